@@ -199,7 +199,7 @@ fn own(status: &ServerStatus) -> String {
     )
 }
 
-/// Says how old the last backup is, how far the archive is behind, and how far the next one is.
+/// Says how old the last backup is, how far the archive is behind, when all was last verified, and how far the next one is.
 fn backup_line(backup: &BackupStatus) -> String {
     let span = |seconds: u64| TimeSpan(Duration::from_secs(seconds));
     let last = match backup.last_age_seconds {
@@ -215,9 +215,14 @@ fn backup_line(backup: &BackupStatus) -> String {
             run.groups_done, run.groups
         )
     });
+    let verified = backup
+        .verified
+        .as_ref()
+        .map(|time| format!(", found whole at {time}"));
     format!(
-        "backup: {last}{}{}, in {}\n",
+        "backup: {last}{}{}{}, in {}\n",
         lag.unwrap_or_default(),
+        verified.unwrap_or_default(),
         run.unwrap_or_default(),
         backup.to
     )

@@ -162,7 +162,21 @@ fn judge_backup(notes: &mut FindingsBuilder, backup: &BackupStatus) {
                 "It goes on by itself once the place of the backups can be written to.",
             );
         }
-        Some(_) => {}
+        Some(_) if !backup.troubles.is_empty() => notes.add(
+            Severity::Warning,
+            format!("Backups are made, but something is wrong{because}."),
+            "`mailrook backup verify` reads all of them, and says what is damaged or missing.",
+        ),
+        Some(age) => {
+            let proof = match &backup.verified {
+                Some(time) => format!("all were found whole at {time}"),
+                None => "none was read again yet".to_owned(),
+            };
+            notes.good(format!(
+                "The last backup is {} old; {proof}.",
+                days_or_hours(age)
+            ));
+        }
     }
 }
 
@@ -274,11 +288,15 @@ mod tests {
             let mut status = status();
             status.backup = Some(serde_json::from_value(backup).unwrap());
             let mut found = judge(&status);
-            found.pop();
+            found.retain(|finding| finding.found.to_lowercase().contains("backup"));
             found.pop().map(|finding| finding.found)
         };
         let good = json!({"to": "/b", "every_seconds": 86_400, "last_age_seconds": 90_000, "lag_seconds": 20});
-        assert_eq!(found(good.clone()), None);
+        let said = found(good.clone()).unwrap();
+        assert_eq!(
+            said,
+            "The last backup is 25 h old; none was read again yet."
+        );
         let with = |name: &str, value: serde_json::Value| {
             let mut backup = good.clone();
             backup[name] = value;
@@ -293,6 +311,13 @@ mod tests {
             "There is no backup yet."
         );
         assert!(with("lag_seconds", json!(900)).starts_with("What has happened lately"));
+        assert!(
+            with("verified", json!("2026-12-01T03:00:00Z"))
+                .ends_with("whole at 2026-12-01T03:00:00Z.")
+        );
+        assert!(
+            with("troubles", json!(["a pack is damaged"])).ends_with("wrong: a pack is damaged.")
+        );
     }
 
     #[test]

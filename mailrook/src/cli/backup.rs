@@ -8,6 +8,7 @@ use std::{
     path::PathBuf,
 };
 
+use chrono::{DateTime, SecondsFormat};
 use clap::{Args, Subcommand};
 use mailrook_admin_cli::{self as admin_cli, CliError, Context, human_bytes, table};
 use mailrook_backup::{BackupCatalog, BackupTarget, Identity, SnapshotSummary, VerifyDepth};
@@ -181,10 +182,11 @@ fn list(arguments: &RepositoryArguments, context: &Context) -> Result<(), CliErr
     let infos: Vec<_> = snapshots.iter().map(info).collect();
     context.output.print(&json!({ "snapshots": infos }), || {
         let row = |snapshot: &SnapshotSummary| {
-            // The next whole second, as the time may be given to --at.
-            let time = Timestamp(snapshot.first_moment_ms().saturating_add(999));
+            // To the millisecond, as the time may be given to --at, and no log may follow it.
+            let time =
+                DateTime::from_timestamp_millis(snapshot.first_moment_ms()).unwrap_or_default();
             vec![
-                time.rfc3339(),
+                time.to_rfc3339_opts(SecondsFormat::Millis, true),
                 human_bytes(sum(snapshot)),
                 snapshot.id.to_string(),
             ]

@@ -47,6 +47,38 @@ fn content(imap: &mut Session, mailbox: &str) -> BTreeSet<String> {
     lines
 }
 
+/// Names that POP3 clients know the messages by.
+fn pop3_names(node: &Node) -> Vec<String> {
+    let (mut pop3, _) = Session::open(node.port("pop3"));
+    for command in [&format!("USER {USER}"), &format!("PASS {PASSWORD}"), "UIDL"] {
+        pop3.send(command);
+        let said = pop3.line();
+        assert!(said.starts_with("+OK"), "{said}");
+    }
+    let lines = std::iter::repeat_with(|| pop3.line());
+    let names = lines.take_while(|line| line.trim().len() > 1).collect();
+    pop3.send("QUIT");
+    pop3.line();
+    names
+}
+
+/// Records of the domain's DKIM keys.
+fn dkim_records(node: &Node) -> Vec<String> {
+    let zone = node.done(&["domain", "dns", "example.test"]);
+    let keys = zone.lines().filter(|line| line.contains("._domainkey."));
+    keys.map(str::to_owned).collect()
+}
+
+/// Starts a server with the domain and the user.
+fn start_with_user(node: &mut Node) {
+    node.done(&["cluster", "init"]);
+    node.serve();
+    node.until_ready();
+    node.done(&["domain", "add", "example.test"]);
+    let add = ["account", "add", USER, "--password-stdin"];
+    assert_eq!(node.run_typing(&add, PASSWORD).0, 0);
+}
+
 /// Synchronises a folder with the server, and returns the names of its files.
 fn sync(node: &Node, folder: &Path) -> BTreeSet<String> {
     let path = folder.display();
@@ -84,13 +116,8 @@ fn mail_comes_back_with_its_numbers() {
     let backup = machines.data("backup").display().to_string();
     let key = machines.data("backup.key").display().to_string();
     let local = machines.data("mbsync");
-    machines.nodes[0].done(&["cluster", "init"]);
-    machines.nodes[0].serve();
+    start_with_user(&mut machines.nodes[0]);
     let first = &machines.nodes[0];
-    first.until_ready();
-    first.done(&["domain", "add", "example.test"]);
-    let add = ["account", "add", USER, "--password-stdin"];
-    assert_eq!(first.run_typing(&add, PASSWORD).0, 0);
     let mut imap = login(first);
     assert!(imap.tagged("e", "CREATE Projects").contains("e OK"));
     for number in 0..30 {
@@ -100,6 +127,8 @@ fn mail_comes_back_with_its_numbers() {
     let before = ["INBOX", "Projects"].map(|name| content(&mut imap, name));
     let files = sync(first, &local);
     assert_eq!(files.len(), 60);
+    let (names, keys) = (pop3_names(first), dkim_records(first));
+    assert!(names.len() == 30 && !keys.is_empty(), "{names:?} {keys:?}");
 
     first.done(&["backup", "key", &key]);
     first.done(&["backup", "create", "--to", &backup, "--recipient", &key]);
@@ -145,8 +174,82 @@ fn mail_comes_back_with_its_numbers() {
         assert_eq!(&content(&mut imap, name), before, "{name}");
     }
     assert_eq!(sync(second, &local), files, "nothing is downloaded again");
+    assert_eq!((pop3_names(second), dkim_records(second)), (names, keys));
     append(&mut imap, "INBOX", "new");
     until("a token for others", || {
         second.json(&["node", "token", "--json"]).map(drop)
     });
+}
+
+#[test]
+fn a_domain_or_some_messages_come_back_and_mistakes_are_explained() {
+    let mut machines = Machines::new(1);
+    let [backup, key, other_key] =
+        ["backup", "backup.key", "other.key"].map(|name| machines.data(name).display().to_string());
+    start_with_user(&mut machines.nodes[0]);
+    let node = &machines.nodes[0];
+    let mut imap = login(node);
+    for subject in ["invoice 7", "holidays", "invoice 8"] {
+        append(&mut imap, "INBOX", subject);
+    }
+    let before = content(&mut imap, "INBOX");
+    node.done(&["alias", "add", "info@example.test", USER]);
+    node.done(&["domain", "catch-all", "example.test", USER]);
+    node.done(&["backup", "key", &key]);
+    node.done(&["backup", "key", &other_key]);
+    let create = ["backup", "create", "--to", &backup, "--recipient", &key];
+    node.done(&create);
+    imap.tagged("e", "STORE 1:* +FLAGS.SILENT (\\Deleted)");
+    imap.tagged("f", "EXPUNGE");
+    node.done(&create);
+
+    // The time of a backup, as it is listed, is one to go back to.
+    let listed = node.done(&["backup", "list", "--from", &backup]);
+    let first = listed.lines().nth(1).unwrap().split(' ').next().unwrap();
+    let from = ["--from", &backup, "--key", &key, "--at", first];
+    let with_backup = |words: &[&str]| node.done(&[words, &from].concat());
+    let said = with_backup(&["backup", "browse", USER, "INBOX"]);
+    assert!(said.contains("holidays"), "{said}");
+    let said = with_backup(&["restore", "account", USER, "--search", "Invoice"]);
+    assert!(said.contains("2 messages are back"), "{said}");
+    with_backup(&["restore", "account", USER]);
+
+    let restore = ["restore", "account", USER, "--from", &backup];
+    for (mistake, advice) in [
+        (&[][..], "--key backup.key"),
+        (&["--key", &other_key], "does not open"),
+        (&["--key", &key, "--at", "soon"], "yesterday 14:00"),
+        (
+            &["--key", &key, "--at", "2020-01-01"],
+            "can be restored is --at",
+        ),
+    ] {
+        let (code, _, said) = node.run(&[&restore[..], mistake].concat());
+        assert!(code != 0 && said.contains(advice), "{mistake:?}: {said}");
+    }
+
+    // The account is above its quota when all of the domain is removed.
+    node.done(&["account", "quota", USER, "none", "--messages", "2"]);
+    let had = content(&mut imap, "INBOX");
+    assert_eq!(had.len(), before.len());
+    node.done(&create);
+    node.done(&["domain", "catch-all", "example.test", "--none"]);
+    node.done(&["alias", "remove", "info@example.test"]);
+    node.done(&["account", "remove", USER, "--yes"]);
+    node.done(&["domain", "remove", "example.test", "--yes"]);
+    node.done(&[&["restore", "domain", "example.test"], &from[..4]].concat());
+    assert_eq!(content(&mut login(node), "INBOX"), had);
+    let account = node
+        .done(&["account", "show", USER, "--json"])
+        .replace(' ', "");
+    assert!(account.contains("\"quota_messages\":2"), "{account}");
+    assert!(node.done(&["alias", "list"]).contains("info@example.test"));
+    assert!(
+        node.done(&["domain", "list"]).contains(USER),
+        "the catch-all"
+    );
+
+    node.done(&["backup", "prune", "--from", &backup]);
+    let kept = node.done(&["backup", "list", "--from", &backup]);
+    assert_eq!(kept.lines().count(), 4, "none is old: {kept}");
 }

@@ -83,6 +83,16 @@ pub(crate) struct LogBegin(pub(crate) i64);
 
 mailrook_kv::wire_format!(LogBegin, "begin of the logs");
 
+/// File with the [`LogEnd`].
+pub(crate) const LOG_END_FILE: &str = "log-end";
+
+/// Time, in milliseconds since 1970, up to which the logs of all groups are archived. Without it, a group that was not
+/// archived would look like one in which nothing happened.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct LogEnd(pub(crate) i64);
+
+mailrook_kv::wire_format!(LogEnd, "end of the logs");
+
 /// Folder of a group's entries.
 pub(crate) fn folder(group: u32) -> String {
     format!("logs/{group}")

@@ -54,7 +54,7 @@ pub(crate) fn missing_after(
 ) -> Option<MissingEntries> {
     let positions = || {
         let position_of =
-            |snapshot: &SnapshotSummary| (position_in(snapshot, group), snapshot.time_ms);
+            |snapshot: &SnapshotSummary| (position_in(snapshot, group), snapshot.first_moment_ms());
         snapshots.iter().map(position_of)
     };
     let later = positions()
@@ -166,6 +166,12 @@ mod tests {
             assert_eq!(reader.check_moment(until_ms).is_ok(), read.is_ok());
             read.map(|_| count)
         };
+        assert_eq!(site.reader().complete_until_ms().unwrap(), DAY_MS);
+        writer.record_all_archived(DAY_MS + MINUTE_MS).unwrap();
+        assert_eq!(
+            site.reader().complete_until_ms().unwrap(),
+            DAY_MS + MINUTE_MS
+        );
         // Nothing tells that anything is missing.
         assert_eq!(read(DAY_MS + 100 * MINUTE_MS).unwrap(), 60);
         site.back_up(&writer, &[(1, &state)], 2 * DAY_MS);

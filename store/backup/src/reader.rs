@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use crate::{
     ArchivedEntry, BackupError, BackupTarget, GroupPosition, GroupSummary, Identity, SnapshotId,
     SnapshotSummary, age,
-    archive::{self, GroupLog, LogPart},
+    archive::{self, GroupLog, LOG_END_FILE, LogEnd, LogPart},
     group_writer::space_number,
     index_cache::IndexCache,
     moments::{self, MissingEntries},
@@ -110,6 +110,22 @@ impl BackupReader {
                 ),
             })
         })
+    }
+
+    /// Time up to which the backup is known to have all of every group, in milliseconds since 1970.
+    pub fn complete_until_ms(&self) -> Result<i64, BackupError> {
+        let repository = self.repository();
+        let archived_ms = match repository.read_signed(LOG_END_FILE) {
+            Err(BackupError::Missing { .. }) => i64::MIN,
+            end => {
+                let end = LogEnd::decode(&end?);
+                end.map_err(|error| repository.damaged(LOG_END_FILE, error.to_string()))?
+                    .0
+            }
+        };
+        let snapshots = self.snapshots()?;
+        let moments = snapshots.iter().map(SnapshotSummary::first_moment_ms);
+        Ok(moments.fold(archived_ms, i64::max))
     }
 
     /// Decrypts what the maker of a snapshot has added for the holder of the key.

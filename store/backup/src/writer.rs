@@ -13,7 +13,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::{
     ArchivedEntry, BackupError, BackupTarget, GroupManifest, GroupPosition, GroupWriter, Recipient,
     RepositoryId, RepositorySecrets, SnapshotFacts, SnapshotId, SnapshotSummary, age, archive,
-    archive::LogFile,
+    archive::{LOG_END_FILE, LogEnd, LogFile},
     format::{FORMAT_FILE, Format},
     index_cache::IndexCache,
     known::KnownObjects,
@@ -182,6 +182,12 @@ impl BackupWriter {
         self.shared.write_signed(&name, sealed)?;
         self.shared.note_archived(group, [file]);
         Ok(())
+    }
+
+    /// Records that the logs of all groups are archived up to this time, in milliseconds since 1970.
+    pub fn record_all_archived(&self, time_ms: i64) -> Result<(), BackupError> {
+        self.shared
+            .write_signed(LOG_END_FILE, LogEnd(time_ms).encode())
     }
 
     /// Position of the last archived entry of a group.

@@ -4,14 +4,14 @@
 //! its state at a moment is its records in a snapshot and the commands that concern it. Cleanup is left out: nothing
 //! depends on when it happens, and it would have to read what belongs to others.
 
-use std::collections::HashSet;
+use std::{borrow::Cow, collections::HashSet};
 
 use mailrook_kv::{KeySpace, KvError, StateView};
 use mailrook_types::{AccountId, BlobHash, UploadId};
 
 use crate::{
-    AccountMoveStep, AccountOperation, BodySource, NewMessageBody, ReplacementMessage,
-    ShardCommand,
+    AccountMoveStep, AccountOperation, BodySource, DeliveryAckConfirmation, NewMessageBody,
+    ReplacementMessage, ShardCommand,
     key::{self, EXPIRY, PURGE_QUEUE},
     record::ShardRecord,
 };
@@ -131,8 +131,24 @@ impl AccountReplay {
         concerns
     }
 
-    /// True if the second pass needs the command.
-    pub fn needs(&self, command: &ShardCommand) -> bool {
+    /// Returns what the second pass applies of an encoded command, if anything.
+    pub fn select<'a>(&self, command: &ShardCommand, encoded: &'a [u8]) -> Option<Cow<'a, [u8]>> {
+        if self.needs(command) {
+            return Some(Cow::Borrowed(encoded));
+        }
+        // They decide whether the same bytes are a new message, and also travel with the mail of others.
+        let confirmations = match command {
+            ShardCommand::Confirm(confirmations) => confirmations,
+            ShardCommand::Deliver(delivery)
+            | ShardCommand::DeliverTransmission { delivery, .. } => &delivery.confirmed_acks,
+            _ => return None,
+        };
+        let own = confirmations.iter().filter(|of| of.account == self.account);
+        let own: Vec<DeliveryAckConfirmation> = own.cloned().collect();
+        (!own.is_empty()).then(|| Cow::Owned(ShardCommand::Confirm(own).encode()))
+    }
+
+    fn needs(&self, command: &ShardCommand) -> bool {
         match command {
             ShardCommand::Upload(chunk) => {
                 let may_be_needed = || !self.uploads_of_others.contains(&chunk.upload);
@@ -157,7 +173,15 @@ impl AccountReplay {
             ShardCommand::MoveAccount(command) => command.account == self.account,
             // The next UIDs depend on it.
             ShardCommand::SkipNumbers => true,
-            _ => false,
+            // POP3 deletes only under its lock.
+            ShardCommand::MaildropLock(command) => command.account == self.account,
+            // These matter only for a later command of the account.
+            ShardCommand::Upload(_) | ShardCommand::Confirm(_) => false,
+            ShardCommand::Table(_)
+            | ShardCommand::Tick
+            | ShardCommand::MoveSlots(_)
+            | ShardCommand::Queue(_)
+            | ShardCommand::FreeBodies(_) => false,
         }
     }
 }
@@ -170,10 +194,13 @@ mod tests {
         KeySpace, KvError, KvStore, MemorySnapshot, ReadView, ScanDirection, StateMachine,
         WriteOverlay,
     };
-    use mailrook_types::AccountId;
+    use mailrook_types::{AccountId, Uid};
 
     use super::*;
-    use crate::{AccountAdminOperation, AccountCommand, QuotaLimit, ShardStateMachine, testing::*};
+    use crate::{
+        AccountAdminOperation, AccountCommand, DeduplicationKey, MaildropLockAction,
+        MaildropLockCommand, QuotaLimit, ShardStateMachine, testing::*,
+    };
 
     /// Snapshot without the queues of cleanup.
     struct WithoutCleanup(MemorySnapshot);
@@ -253,19 +280,72 @@ mod tests {
         apply(&mut world, ShardCommand::Deliver(delivery));
         apply(&mut world, ShardCommand::Tick);
 
+        assert_eq!(assert_replayed(&world, snapshot, &log), 4);
+    }
+
+    /// A device sends the same alarm three times, and a POP3 client deletes the first.
+    #[test]
+    fn confirmations_and_locks_are_replayed() {
+        let mut world = World::new();
+        let snapshot = world.store.snapshot();
+        let confirmation = |uid| DeliveryAckConfirmation {
+            account: ACCOUNT,
+            mailbox: INBOX,
+            uid: Uid::new(uid).unwrap(),
+            key: DeduplicationKey([7; 32]),
+        };
+        let first = world.delivery(7);
+        let second = world.delivery(7);
+        let mut of_other = world.delivery(8);
+        of_other.recipients[0].account = AccountId(ACCOUNT.0 + 1);
+        of_other.confirmed_acks.push(confirmation(2));
+        let commands = [
+            ShardCommand::Deliver(first),
+            ShardCommand::Confirm(vec![confirmation(1)]),
+            ShardCommand::Deliver(second),
+            ShardCommand::Deliver(of_other),
+            ShardCommand::Deliver(world.delivery(7)),
+            ShardCommand::MaildropLock(MaildropLockCommand {
+                account: ACCOUNT,
+                holder: holder(1, 1),
+                step: MaildropLockAction::Take { lease_ms: 10_000 },
+            }),
+            ShardCommand::Account(AccountCommand {
+                account: ACCOUNT,
+                op: world.op(),
+                operation: AccountOperation::CloseMaildrop {
+                    holder: holder(1, 1),
+                    mailbox: INBOX,
+                    uids: set("1"),
+                },
+            }),
+        ];
+        let log = commands.map(|command| {
+            world.apply(&command);
+            (world.now, command)
+        });
+        assert_eq!(world.uids(INBOX), "2:3");
+        assert_replayed(&world, snapshot, &log);
+    }
+
+    /// Checks that the account's commands lead from the snapshot to its inbox as it is. Returns how many concern it.
+    fn assert_replayed(
+        world: &World,
+        snapshot: MemorySnapshot,
+        log: &[(i64, ShardCommand)],
+    ) -> usize {
         let mut replay = AccountReplay::new(ACCOUNT);
         let concerning = log
             .iter()
             .filter(|(_, command)| replay.note(command))
             .count();
-        assert_eq!(concerning, 4);
         let base = WithoutCleanup(snapshot);
         let mut view = WriteOverlay::new(&base as &dyn ReadView);
         begin_partial_replay(&mut view).unwrap();
-        for (time_ms, command) in &log {
-            if replay.needs(command) {
+        for (time_ms, command) in log {
+            if let Some(selected) = replay.select(command, &command.encode()) {
                 ShardStateMachine
-                    .apply(&mut view, *time_ms, &command.encode())
+                    .apply(&mut view, *time_ms, &selected)
                     .unwrap();
             }
         }
@@ -279,5 +359,6 @@ mod tests {
             crate::execute_query(view, world.now, &query).unwrap()
         };
         assert_eq!(entries(&view), entries(&world.store.snapshot()));
+        concerning
     }
 }

@@ -1,4 +1,4 @@
-//! `mailrook restore account` and `restore domain`: mail back into a running cluster.
+//! `mailrook restore account`: mail back into a running cluster.
 //!
 //! The secret key stays with this command. It builds the account from the backup, compares it with what the server
 //! has, and hands over what is missing.
@@ -16,7 +16,7 @@ use mailrook_store_api::{
     meta::{AccountRecord, CredentialScope, MetaAnswer, MetaQuery, SecondFactor},
     shard::{MailboxInfo, MailboxList},
 };
-use mailrook_types::{Address, Domain};
+use mailrook_types::Address;
 use serde_json::json;
 
 use super::{
@@ -45,19 +45,6 @@ pub struct AccountArguments {
     /// Only messages with these words in the subject or an address
     #[arg(long, value_name = "WORDS")]
     search: Option<String>,
-    /// Only say what is missing
-    #[arg(long)]
-    dry_run: bool,
-}
-
-/// Arguments of `mailrook restore domain`.
-#[derive(Debug, Args)]
-pub struct DomainArguments {
-    /// The domain
-    #[arg(value_parser = Domain::parse)]
-    domain: Domain,
-    #[command(flatten)]
-    source: SourceArguments,
     /// Only say what is missing
     #[arg(long)]
     dry_run: bool,
@@ -115,156 +102,6 @@ pub(super) fn run_account(arguments: AccountArguments, context: &Context) -> Res
     Ok(())
 }
 
-/// Restores all accounts and aliases of a domain.
-pub(super) fn run_domain(arguments: DomainArguments, context: &Context) -> Result<(), CliError> {
-    let source = arguments.source.open(context)?;
-    let selection = Selection {
-        folder: None,
-        words: Vec::new(),
-        dry_run: arguments.dry_run,
-    };
-    let domain = &arguments.domain;
-    let past = DirectoryState::with(&source, |directory| past_domain(directory, domain))?;
-    let past = past.ok_or_else(|| {
-        CliError::Refused(format!(
-            "{domain} was not one of the domains {}: --at names another time",
-            source.moment_text()
-        ))
-    })?;
-    source.warn_if_short(context);
-    let is_added = !selection.dry_run && add_domain(domain, context)?;
-    for record in &past.accounts {
-        let results = restore_account(&source, record, &selection, context)?;
-        show(&record.address, &results, &selection, context);
-    }
-    if !selection.dry_run {
-        past.restore_aliases(domain, context)?;
-    }
-    if is_added && past.catch_all.is_some() {
-        let (domain, target) = (domain.clone(), past.catch_all);
-        context.ask(&AdminRequest::DomainCatchAll { domain, target })?;
-    }
-    Ok(())
-}
-
-/// Adds a domain if it is gone. Returns true if it was.
-fn add_domain(domain: &Domain, context: &Context) -> Result<bool, CliError> {
-    let mut after = None;
-    loop {
-        let AdminReply::Domains { domains } = context.ask(&AdminRequest::DomainList { after })?
-        else {
-            return Err(unexpected());
-        };
-        if domains.iter().any(|known| known.domain == *domain) {
-            return Ok(false);
-        }
-        match domains.last() {
-            Some(last) => after = Some(last.domain.clone()),
-            None => break,
-        }
-    }
-    let add = AdminRequest::DomainAdd {
-        domain: domain.clone(),
-        without_keys: false,
-    };
-    context.ask(&add).map(|_| true)
-}
-
-/// Domain as it was.
-struct PastDomain {
-    accounts: Vec<AccountRecord>,
-    aliases: Vec<(Address, Vec<Address>)>,
-    catch_all: Option<Address>,
-}
-
-fn past_domain(
-    directory: &DirectoryState<'_>,
-    domain: &Domain,
-) -> Result<Option<PastDomain>, CliError> {
-    let mut known = None;
-    let mut after = None;
-    while let MetaAnswer::Domains(page) = directory.ask(&MetaQuery::Domains {
-        after,
-        limit: 1_000,
-    })? {
-        known = known.or(page.iter().find(|record| record.domain == *domain).cloned());
-        match page.last() {
-            Some(last) => after = Some(last.domain.clone()),
-            None => break,
-        }
-    }
-    let Some(known) = known else {
-        return Ok(None);
-    };
-    let mut past = PastDomain {
-        accounts: Vec::new(),
-        aliases: Vec::new(),
-        catch_all: known.catch_all,
-    };
-    let of_domain = Some(domain.clone());
-    loop {
-        let query = MetaQuery::Accounts {
-            domain: of_domain.clone(),
-            after: past
-                .accounts
-                .last()
-                .map(|record: &AccountRecord| record.address.clone()),
-            limit: 1_000,
-        };
-        match directory.ask(&query)? {
-            MetaAnswer::Accounts(page) if !page.is_empty() => past.accounts.extend(page),
-            _ => break,
-        }
-    }
-    loop {
-        let query = MetaQuery::Aliases {
-            domain: of_domain.clone(),
-            after: past.aliases.last().map(|(address, _)| address.clone()),
-            limit: 1_000,
-        };
-        match directory.ask(&query)? {
-            MetaAnswer::Aliases(page) if !page.is_empty() => {
-                let pairs = page.into_iter().map(|alias| (alias.address, alias.targets));
-                past.aliases.extend(pairs);
-            }
-            _ => return Ok(Some(past)),
-        }
-    }
-}
-
-impl PastDomain {
-    /// Adds aliases that are gone. They may lead to restored accounts. Those that are there keep the targets that they have now.
-    fn restore_aliases(&self, domain: &Domain, context: &Context) -> Result<(), CliError> {
-        let mut present: Vec<Address> = Vec::new();
-        loop {
-            let list = AdminRequest::AliasList {
-                domain: Some(domain.clone()),
-                after: present.last().cloned(),
-            };
-            let AdminReply::Aliases { aliases } = context.ask(&list)? else {
-                return Err(unexpected());
-            };
-            if aliases.is_empty() {
-                break;
-            }
-            present.extend(aliases.into_iter().map(|info| info.alias));
-        }
-        let gone = |(address, _): &&(Address, Vec<Address>)| !present.contains(address);
-        for (address, targets) in self.aliases.iter().filter(gone) {
-            let add = AdminRequest::AliasAdd {
-                address: address.clone(),
-                targets: targets.clone(),
-            };
-            if let Err(CliError::Refused(why)) = context.ask(&add) {
-                context
-                    .output
-                    .warn(&format!("the alias {address} is not restored: {why}"));
-            }
-        }
-        Ok(())
-    }
-}
-
 /// Second factor that the account had.
 fn past_second_factor(
     source: &dyn GroupSource,
@@ -290,8 +127,25 @@ fn past_second_factor(
     Ok(factor.map(restored))
 }
 
-fn unexpected() -> CliError {
+pub(super) fn unexpected() -> CliError {
     CliError::Refused("the server's answer does not fit the question".to_owned())
+}
+
+/// Restores all of an account, or says what is missing, and prints the result.
+pub(super) fn restore_whole_account(
+    source: &dyn GroupSource,
+    record: &AccountRecord,
+    dry_run: bool,
+    context: &Context,
+) -> Result<(), CliError> {
+    let selection = Selection {
+        folder: None,
+        words: Vec::new(),
+        dry_run,
+    };
+    let results = restore_account(source, record, &selection, context)?;
+    show(&record.address, &results, &selection, context);
+    Ok(())
 }
 
 fn restore_account(
@@ -402,8 +256,9 @@ impl<'c> LivingAccount<'c> {
             });
         self.step(RestoreStep::Account {
             enabled: record.enabled,
-            quota_bytes: record.quota_storage_bytes,
-            quota_messages: record.quota_messages,
+            // It gets them when it is complete: it may have been above them.
+            quota_bytes: None,
+            quota_messages: None,
             passwords: passwords.collect(),
             second_factor: past_second_factor(source, record)?,
         })?;
@@ -493,6 +348,11 @@ impl AccountRestore<'_> {
             results.push(self.restore_mailbox(info, is_subscribed)?);
         }
         if !self.selection.dry_run && self.target.address != record.address {
+            self.target.context.ask(&AdminRequest::AccountQuota {
+                address: self.target.address.clone(),
+                quota_bytes: record.quota_storage_bytes,
+                quota_messages: record.quota_messages,
+            })?;
             let rename = AdminRequest::AccountRename {
                 from: self.target.address.clone(),
                 to: record.address.clone(),

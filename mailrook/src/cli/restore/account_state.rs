@@ -168,8 +168,9 @@ impl AccountState<'_> {
             command.map_err(|error| CliError::Refused(error.to_string()))
         };
         let mut replay = AccountReplay::new(record.id);
-        let mut concerned = false;
+        let (mut concerned, mut last_index) = (false, position.index);
         source.visit_entries(shard, position, &mut |entry| {
+            last_index = entry.index;
             if !entry.command.is_empty() {
                 concerned |= replay.note(&decode(&entry.command)?);
             }
@@ -182,11 +183,17 @@ impl AccountState<'_> {
             let mut time_ms = position.time_ms;
             source.visit_entries(shard, position, &mut |entry| {
                 time_ms = time_ms.max(entry.time_ms);
-                if !entry.command.is_empty() && replay.needs(&decode(&entry.command)?) {
-                    let applied = ShardStateMachine.apply(&mut view, time_ms, &entry.command);
+                if !entry.command.is_empty()
+                    && let Some(command) = replay.select(&decode(&entry.command)?, &entry.command)
+                {
+                    let applied = ShardStateMachine.apply(&mut view, time_ms, &command);
                     applied.map_err(|error| base.explain(error))?;
                 }
-                Ok(ControlFlow::Continue(()))
+                // The archive may have grown since the first pass.
+                Ok(match entry.index < last_index {
+                    true => ControlFlow::Continue(()),
+                    false => ControlFlow::Break(()),
+                })
             })?;
         }
         read(&AccountState {

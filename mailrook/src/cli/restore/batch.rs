@@ -5,6 +5,8 @@ use mailrook_admin_cli::{CliError, Context};
 use mailrook_store_api::shard::{AppendBatch, BodySource, MailboxRef, NewMessage};
 use mailrook_types::{Address, MailboxName, SystemFlags, Uid, UidSet};
 
+use super::account::unexpected;
+
 /// Bytes of bodies in one request, as they are stored, unless one is longer.
 const BATCH_BYTES: usize = 8 << 20;
 /// Messages in one request.

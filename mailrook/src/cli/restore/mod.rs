@@ -9,6 +9,7 @@ pub mod browse;
 mod cluster;
 mod cluster_import;
 mod comparison;
+mod domain;
 mod moment;
 mod progress;
 pub mod proof;
@@ -40,14 +41,14 @@ const KEY_FILE_BYTES_MAX: u64 = 64 << 10;
 pub enum RestoreCommand {
     /// Bring mail back into an account: what is there stays, what is missing comes back
     #[command(
-        after_help = "Examples:\n  mailrook restore account alice@example.org --key backup.key --at \"yesterday 14:00\" --dry-run\n  mailrook restore account alice@example.org --key backup.key --at \"yesterday 14:00\"\n  mailrook restore account alice@example.org --key backup.key --folder Archive --search invoice\n\nAn account that was removed comes back as it was, with its passwords. Messages that were moved to another mailbox since\nare not missing; those in the trash are. Say it again after an interruption: nothing comes back twice."
+        after_help = "Examples:\n  mailrook restore account alice@example.org --key backup.key --at \"yesterday 14:00\" --dry-run\n  mailrook restore account alice@example.org --key backup.key --at \"yesterday 14:00\"\n  mailrook restore account alice@example.org --key backup.key --folder Archive --search invoice\n\nAn account that was removed comes back with its mail, passwords and quota. Messages that were moved to another mailbox since\nare not missing; those in the trash are. Say it again after an interruption: nothing comes back twice."
     )]
     Account(account::AccountArguments),
     /// Bring a domain's accounts, aliases and mail back
     #[command(
         after_help = "Example:\n  mailrook restore domain example.org --key backup.key --at \"2026-12-22 14:00\" --dry-run"
     )]
-    Domain(account::DomainArguments),
+    Domain(domain::DomainArguments),
     /// Restore everything on a new machine, as it was at a time
     #[command(
         after_help = "Examples:\n  mailrook restore cluster --from /mnt/backup --key backup.key\n  mailrook restore cluster --from s3://mail-backup/example.org --key backup.key --at \"2026-12-22 14:00\"\n  mailrook serve\n\nThe data directory must be new. Mail, UIDs, passwords, DKIM keys and settings are as they were. Outgoing mail that may have\nbeen sent since is held and listed. The nodes of the old cluster are refused; new ones join as usual.\nSay it again after an interruption: it goes on."
@@ -78,7 +79,7 @@ pub struct SourceArguments {
 pub fn run(command: RestoreCommand, context: &Context) -> Result<(), CliError> {
     match command {
         RestoreCommand::Account(arguments) => account::run_account(arguments, context),
-        RestoreCommand::Domain(arguments) => account::run_domain(arguments, context),
+        RestoreCommand::Domain(arguments) => domain::run(arguments, context),
         RestoreCommand::Cluster(arguments) => cluster::run(&arguments, context),
     }
 }

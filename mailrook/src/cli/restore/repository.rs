@@ -13,8 +13,8 @@ use mailrook_types::{ShardId, Timestamp};
 use super::source::{EntryVisitor, GroupSource, RecordVisitor};
 use crate::server::backup_cache_dir;
 
-/// Longest time without an entry that is not worth a word: the archive is less than a minute behind.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// Time by which some groups may be archived further than others, because a round of the archive is under way.
+const ROUND_MAX: Duration = Duration::from_secs(60);
 
 /// Backup, read up to one moment.
 pub(super) struct RepositorySource {
@@ -26,6 +26,8 @@ pub(super) struct RepositorySource {
     snapshot: SnapshotId,
     /// Log's time of the last entry that was read, or of the snapshot.
     reached_ms: Cell<i64>,
+    /// Moment up to which the backup had all of every group when it was opened.
+    complete_until: Timestamp,
 }
 
 fn refused(error: impl std::fmt::Display) -> CliError {
@@ -80,6 +82,7 @@ impl RepositorySource {
             groups.insert(ShardId(summary.group), Some(group));
         }
         let mut source = RepositorySource {
+            complete_until: Timestamp(reader.complete_until_ms().map_err(refused)?),
             reader,
             groups,
             until,
@@ -115,15 +118,18 @@ impl RepositorySource {
         }
     }
 
-    /// Says so if the backup ends long before the moment. An idle cluster writes no log, so this is no error.
+    /// Says so if the backup may lack something up to the moment, or one group's log ends long before another's.
     pub(super) fn warn_if_short(&self, context: &Context) {
-        let reached = Timestamp(self.reached_ms.get());
-        if let Some(until) = self.until
-            && until.saturating_since(reached) > SILENCE_MAX
-        {
+        let is_short = match self.until {
+            Some(until) => until > self.complete_until,
+            None => {
+                Timestamp(self.reached_ms.get()).saturating_since(self.complete_until) > ROUND_MAX
+            }
+        };
+        if is_short {
             context.output.warn(&format!(
-                "the backup has nothing after {}: either nothing happened since, or it was not archived",
-                reached.rfc3339()
+                "the backup is complete up to {}: of what happened later, something may be missing",
+                self.complete_until.rfc3339()
             ));
         }
     }

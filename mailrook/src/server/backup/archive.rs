@@ -1,9 +1,10 @@
 //! The logs of all groups on their way into the archive, so that any moment between two snapshots can be restored.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use futures::future::join_all;
 use mailrook_types::{ShardId, Timestamp};
+use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::{
@@ -39,7 +40,13 @@ impl ArchiveState {
         order: &BackupOrder,
     ) {
         let begun = Timestamp::now();
-        self.trouble = match self.archive_all(workers, replicas, order).await {
+        let round = async {
+            self.archive_all(workers, replicas, order).await?;
+            let (worker, order) = (Arc::clone(&workers.own), order.clone());
+            let recorded = spawn_blocking(move || worker.record_all_archived(&order, begun));
+            recorded.await.map_err(|error| error.to_string())?
+        };
+        self.trouble = match round.await {
             Ok(()) => {
                 self.until = Some(begun);
                 None

@@ -371,6 +371,7 @@ impl BackupService {
             replicas: &self.replicas,
             order,
             run,
+            has_archive: is_configured,
         };
         let made = match maker.make().await {
             Ok(made) if is_configured => self.record_snapshot(made).await,
@@ -475,8 +476,15 @@ impl BackupService {
         let config = self.config.read().clone();
         let order = match destination {
             Some(destination) if Some(&destination.to) != config.to.as_ref() => {
-                let mut known = self.shared().records().await?.repositories;
-                let known = known.remove(&destination.to).ok_or_else(|| {
+                let mut records = self.shared().records().await?;
+                // This node's times to keep would be the defaults, or those of another place.
+                if records.last.is_some_and(|last| last.to == destination.to) {
+                    return Err(format!(
+                        "{} is the place in [backup] of other nodes, which also says how long to keep: say this on one of them",
+                        destination.to
+                    ));
+                }
+                let known = records.repositories.remove(&destination.to).ok_or_else(|| {
                     format!(
                         "this cluster keeps no backups in {}: name the place as it was named for them",
                         destination.to

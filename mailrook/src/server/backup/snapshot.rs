@@ -109,6 +109,8 @@ pub struct SnapshotMaker<'a> {
     pub replicas: &'a Replicas,
     pub order: &'a BackupOrder,
     pub run: &'a RunState,
+    /// True if the place has an archive of the logs, which must stay without gaps.
+    pub has_archive: bool,
 }
 
 impl SnapshotMaker<'_> {
@@ -262,13 +264,17 @@ impl SnapshotMaker<'_> {
     async fn archive(&self, group: &BackedUpGroup, after: u64) -> Result<(), String> {
         let mut cause = format!("no node has a copy of shard {} that runs", group.shard);
         for node in own_first(&group.nodes, self.order.only_seen_by(self.workers.own_id)) {
-            let archived = self.workers.archive_log(
-                node,
-                self.order,
-                group.shard,
-                Some(after),
-                group.committed_index,
-            );
+            let archive = |after, until| {
+                self.workers
+                    .archive_log(node, self.order, group.shard, after, until)
+            };
+            let archived = async {
+                // The next node that has the archive in hand goes on behind the last file, so none may be left out before it.
+                if self.has_archive {
+                    archive(None, group.committed_index).await?;
+                }
+                archive(Some(after), group.committed_index).await
+            };
             match archived.await {
                 Ok(archived) if archived.gap.is_none() => return Ok(()),
                 Ok(_) => {

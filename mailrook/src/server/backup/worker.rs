@@ -11,7 +11,7 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_backup::{ArchivedEntry, BackupWriter, GroupManifest};
 use mailrook_cluster::{CommittedEntries, CommittedEntry, Node};
-use mailrook_types::ShardId;
+use mailrook_types::{ShardId, Timestamp};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
@@ -247,6 +247,15 @@ impl BackupWorker {
         }
         self.record_archived(shard, &order.to, Some(archived.index));
         Ok(archived)
+    }
+
+    /// Tells those who restore that all logs are archived up to this time. Blocks.
+    ///
+    /// # Errors
+    /// The problem.
+    pub fn record_all_archived(&self, order: &BackupOrder, until: Timestamp) -> Result<(), String> {
+        let recorded = self.archive(order)?.record_all_archived(until.0);
+        recorded.map_err(|error| error.to_string())
     }
 
     /// Entry after which the archive of a group goes on.
