@@ -214,13 +214,26 @@ async fn session_ends_with_its_password_and_with_the_account() {
     .await;
     assert_eq!(front.logins.user_of_cookie(&first).await, over);
 
+    let put = |credential| MetaCommand::PutCredential {
+        address: user(),
+        credential,
+    };
+    let phone = Credential {
+        name: "phone".to_owned(),
+        scopes: vec![CredentialScope::Imap],
+        ..main_password("of the phone")
+    };
+    change(&cluster, put(phone)).await;
     let second = front.log_in("newer", None).await.unwrap();
     for enabled in [false, true] {
         let address = user();
         change(&cluster, MetaCommand::SetEnabled { address, enabled }).await;
     }
     assert_eq!(front.logins.user_of_cookie(&second).await, over);
-    assert!(front.log_in("newer", None).await.is_ok());
+    // No other password keeps the next session alive.
+    let third = front.log_in("newer", None).await.unwrap();
+    change(&cluster, put(main_password("newest"))).await;
+    assert_eq!(front.logins.user_of_cookie(&third).await, over);
 }
 
 #[tokio::test]

@@ -113,8 +113,11 @@ impl CommandHandler<'_, '_> {
             record.credentials_version += 1;
             // Sessions in a browser end for good, and do not come back once the account is enabled again.
             if !enabled && self.feature_level()? >= LEVEL_APP_PASSWORDS {
-                let version = record.credentials_version;
-                (record.credentials.iter_mut()).for_each(|password| password.version = version);
+                // A session knows its password by the version, so no two may have the same.
+                for password in &mut record.credentials {
+                    record.credentials_version += 1;
+                    password.version = record.credentials_version;
+                }
             }
             self.put_account(&record);
         }

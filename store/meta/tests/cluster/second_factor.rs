@@ -135,9 +135,7 @@ fn nothing_changes_below_the_level() {
     assert!(group.refused(put("y", &six)).contains("five scopes"));
     // Sessions that began with the old version have ended for good.
     let disabled = passwords(group.done(set_enabled(false)));
-    assert!(
-        disabled.iter().all(|(.., version)| *version == 5),
-        "{disabled:?}"
-    );
+    let versions: Vec<u64> = disabled.iter().map(|(.., version)| *version).collect();
+    assert_eq!(versions, [6, 7], "each has a new one of its own");
     assert_eq!(passwords(group.done(set_enabled(true))), disabled);
 }
