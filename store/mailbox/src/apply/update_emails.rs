@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
-use mailrook_types::{FlagUpdate, Flags, Keyword, MailboxId, Uid, UidSet};
+use mailrook_types::{FlagUpdate, Flags, Keyword, MailboxId, SystemFlags, Uid, UidSet};
 
 use super::{
     append::require_quota,
@@ -72,12 +72,19 @@ fn update_email(
     copies: &[EmailCopy],
     update: &EmailUpdate,
 ) -> HandlerResult<()> {
-    let original = copies.first().ok_or(CommandRefusal::NoSuchMessage)?;
+    // New copies take over the original's flags, and must not be born marked as deleted.
+    let is_deleted = |copy: &&EmailCopy| copy.entry.system.contains(SystemFlags::DELETED);
+    let original = copies.iter().min_by_key(is_deleted);
+    let original = original.ok_or(CommandRefusal::NoSuchMessage)?;
     let before: BTreeSet<MailboxId> = copies.iter().map(|copy| copy.mailbox).collect();
     let after = match &update.mailboxes {
         None => before.clone(),
         Some(change) => mailboxes_after(&before, change),
     };
+    // Two clients have each taken it out of one of its two mailboxes. Neither wants to destroy it.
+    if after.is_empty() && matches!(update.mailboxes, Some(MailboxesUpdate::Change { .. })) {
+        return Err(CommandRefusal::NoSuchMailbox.into());
+    }
     let flags = update.flags.as_deref().unwrap_or_default();
     require_room(account, copies, &before, &after)?;
     require_keywords(account, copies, &after, flags)?;
@@ -291,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn an_email_in_no_mailbox_is_gone() {
+    fn an_email_leaves_its_last_mailbox_only_if_it_is_to_be_destroyed() {
         let mut world = world(2);
         let trash = world.create("Trash").unwrap();
         let change = |add: &[MailboxId], remove: &[MailboxId]| EmailUpdate {
@@ -306,9 +313,25 @@ mod tests {
             [Ok(())]
         );
         assert_eq!(mailboxes(&world, 1), [trash]);
-        assert_eq!(update(&mut world, vec![change(&[], &[trash])]), [Ok(())]);
+        let refused = update(&mut world, vec![change(&[], &[trash])]);
+        assert_eq!(refused, [Err(CommandRefusal::NoSuchMailbox)]);
+        assert_eq!(update(&mut world, vec![into(1, &[])]), [Ok(())]);
         assert_eq!(email(&world, 1), None);
         assert_eq!(world.uids(INBOX), "2");
+    }
+
+    /// An IMAP client has moved the email by COPY and a mark, and has not expunged yet.
+    #[test]
+    fn an_email_is_not_moved_by_a_copy_that_is_marked_as_deleted() {
+        let mut world = world(1);
+        let [archive, projects] = ["Archive", "Projects"].map(|name| world.create(name).unwrap());
+        update(&mut world, vec![into(1, &[INBOX, archive])]);
+        world.flag("1", SystemFlags::DELETED);
+        assert_eq!(
+            update(&mut world, vec![into(1, &[INBOX, projects])]),
+            [Ok(())]
+        );
+        assert_eq!(world.index(projects)[0].flags, Flags::default());
     }
 
     /// The account has no index, so that the copies are searched for.

@@ -5,13 +5,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mailrook_jmap::{Id, SetError, SetErrorType};
 use mailrook_store_api::{
-    DeliveryRequest, MailboxRecipient, Mailstore, MessageLocation, PreparedMessage, StoreError,
+    DeliveryRequest, MailboxRecipient, Mailstore, MessageLocation, OperationTracker,
+    PreparedMessage, StoreError,
     shard::{
-        AccountOperation, DeduplicationKey, DeliveryOutcome, EmailRecord, EmailUpdate,
-        MailboxesUpdate,
+        AccountOperation, AccountOperationReply, CommandRefusal, DeduplicationKey, DeliveryOutcome,
+        EmailRecord, EmailUpdate, MailboxesUpdate,
     },
+    unexpected_reply,
 };
-use mailrook_types::{AccountId, Flags, MailboxId, MailboxName, Timestamp, UidSet};
+use mailrook_types::{AccountId, Flags, MailboxId, MailboxName, MessageId, Timestamp, UidSet};
 use serde_json::{Map, Value, json};
 
 use crate::{
@@ -127,20 +129,38 @@ impl MailMethods {
             } else {
                 vec![location.mailbox]
             };
-            let update = EmailUpdate {
-                message: created.message,
-                flags: None,
-                mailboxes: Some(MailboxesUpdate::Change { add, remove }),
+            let mut change = async |mailboxes| {
+                change_mailboxes(store, &mut sequence, account, created.message, mailboxes).await
             };
-            let update = AccountOperation::UpdateEmails(vec![update]);
-            let added = store
-                .execute_operation(&mut sequence, account, update)
-                .await;
-            added
-                .map_err(store_set_error)?
-                .map_err(|refusal| refusal_error(&refusal))?;
+            if let Err(refusal) = change(MailboxesUpdate::Change { add, remove }).await? {
+                // An email is created in all of its mailboxes, or not at all. If it is gone already, that is as well.
+                let _ = change(MailboxesUpdate::Set(Vec::new())).await?;
+                return Err(refusal_error(&refusal));
+            }
         }
         Ok(created)
+    }
+}
+
+async fn change_mailboxes(
+    store: &dyn Mailstore,
+    sequence: &mut OperationTracker,
+    account: AccountId,
+    message: MessageId,
+    mailboxes: MailboxesUpdate,
+) -> Result<Result<(), CommandRefusal>, SetError> {
+    let update = AccountOperation::UpdateEmails(vec![EmailUpdate {
+        message,
+        flags: None,
+        mailboxes: Some(mailboxes),
+    }]);
+    let reply = store.execute_operation(sequence, account, update).await;
+    match reply.map_err(store_set_error)? {
+        Ok(AccountOperationReply::EmailsUpdated(updated)) => {
+            Ok(updated.outcomes.into_iter().collect())
+        }
+        Ok(other) => Err(store_set_error(unexpected_reply(&other))),
+        Err(refusal) => Ok(Err(refusal)),
     }
 }
 

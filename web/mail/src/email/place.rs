@@ -127,13 +127,17 @@ pub(crate) fn parse_update(
         let is_hidden = !before.contains(&copy.mailbox);
         is_hidden && after.contains(&copy.mailbox)
     };
+    let mut leaves: BTreeSet<MailboxId> = before.difference(&after).copied().collect();
     if email.locations.iter().any(returns) {
         remove.system |= SystemFlags::DELETED;
+        // Flags change for all copies, and those that are marked elsewhere must not come back.
+        let all = email.locations.iter().map(|copy| copy.mailbox);
+        leaves.extend(all.filter(|mailbox| !after.contains(mailbox)));
     }
     let flags = flag_updates(email, &known, add, remove);
     let mailboxes = (after != before).then(|| MailboxesUpdate::Change {
         add: after.difference(&before).copied().collect(),
-        remove: before.difference(&after).copied().collect(),
+        remove: leaves.into_iter().collect(),
     });
     let update = EmailUpdate {
         message: email.message,
