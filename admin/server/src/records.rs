@@ -126,6 +126,13 @@ impl PublicSite {
                 value: format!("0 1 443 {}.", self.host),
                 purpose: "where Outlook finds the servers".to_owned(),
             },
+            // RFC 8620 §2.2
+            DnsRecord {
+                name: format!("_jmap._tcp.{domain}"),
+                kind: "SRV".to_owned(),
+                value: format!("0 1 443 {}.", self.host),
+                purpose: "where JMAP clients find the servers".to_owned(),
+            },
         ];
         if let Some(mode) = self.mta_sts {
             let purpose = "where others read that mail comes over verified TLS (MTA-STS); needs a certificate for this name";
@@ -273,6 +280,7 @@ mod tests {
             &format!("s1._domainkey.example.org.      IN TXT \"{key}\""),
             "_submissions._tcp.example.org.  IN SRV 0 1 465 mx1.example.net.",
             "_imaps._tcp.example.org.        IN SRV 0 1 993 imap.example.net.",
+            "_jmap._tcp.example.org.         IN SRV 0 1 443 mail.example.net.",
             "mta-sts.example.org.            IN CNAME mail.example.net.",
         ];
         for line in lines {
@@ -280,7 +288,7 @@ mod tests {
         }
         // Nobody is sent to where nobody listens.
         let counted = |kind: &str| text.matches(kind).count();
-        assert_eq!((counted(" MX "), counted(" SRV ")), (2, 4));
+        assert_eq!((counted(" MX "), counted(" SRV ")), (2, 5));
         assert!(
             text.lines()
                 .all(|line| line.starts_with([';', 'a', 'e', 'm', 's', '_']))
