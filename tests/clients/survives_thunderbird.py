@@ -1,31 +1,15 @@
 """Thunderbird without a screen, for as long as $WORK/stop is not there: keeps INBOX with all bodies, and has what came marked as
-read. It is driven by Marionette, its remote protocol: https://firefox-source-docs.mozilla.org/testing/marionette/. What it has goes
-to $WORK/seen, a subject a line. Whatever it would show its user as an error ends it.
+read. What it has goes to $WORK/seen, a subject a line. Whatever it would show its user as an error ends it.
 
 2026-11-23: 153 ESR looks for new mail in IDLE and by its second connection, downloads bodies by itself a while later, and takes
 `localhost` for the IPv4 address."""
-import json
 import os
-import signal
-import socket
-import subprocess
-import sys
 import time
 
-PORT = 2828
-STARTS_WITHIN = 60
+import thunderbird
+
 ENDS_WITHIN = 40  # after the last message or body that came
 folder = os.environ["WORK"]
-
-PREFERENCES = f"""
-user_pref("marionette.port", {PORT});
-user_pref("mail.provider.suppress_dialog_on_startup", true);
-user_pref("mail.shell.checkDefaultClient", false);
-user_pref("app.update.auto", false);
-user_pref("datareporting.policy.dataSubmissionEnabled", false);
-"""
-
-IMPORT = 'const { MailServices } = ChromeUtils.importESModule("resource:///modules/MailServices.sys.mjs");'
 
 # What a user would be shown is kept; then the account is made, as its assistant makes one.
 BEGIN = """
@@ -72,59 +56,7 @@ try {
 }
 """
 
-
-class Marionette:
-    """A message is its length, a colon and JSON."""
-
-    def __init__(self):
-        begun = time.monotonic()
-        while True:
-            try:
-                self.socket = socket.create_connection(("127.0.0.1", PORT), 5)
-                break
-            except OSError:
-                assert time.monotonic() - begun < STARTS_WITHIN, "Thunderbird does not start"
-                time.sleep(0.2)
-        self.socket.settimeout(60)
-        self.file, self.number = self.socket.makefile("rb"), 0
-        self.read()
-        self.call("WebDriver:NewSession", {"capabilities": {}})
-        self.call("Marionette:SetContext", {"value": "chrome"})
-
-    def read(self):
-        length = b""
-        while (byte := self.file.read(1)) != b":":
-            assert byte, "Thunderbird is gone"
-            length += byte
-        return json.loads(self.file.read(int(length)))
-
-    def call(self, name, arguments):
-        self.number += 1
-        octets = json.dumps([0, self.number, name, arguments]).encode()
-        self.socket.sendall(b"%d:%s" % (len(octets), octets))
-        _, _, error, result = self.read()
-        assert not error, error
-        return result
-
-    def run(self, script, *arguments):
-        promise = f"(async function () {{ {IMPORT} {script} }}).apply(null, arguments)"
-        script = f"const done = arguments[arguments.length - 1]; {promise}.then(value => done({{ value }}), error => done({{ error: String(error) }}));"
-        result = self.call("WebDriver:ExecuteAsyncScript", {"script": script, "args": list(arguments)})["value"]
-        assert "error" not in result, result
-        return result.get("value")
-
-
-# So that Thunderbird ends with this script, whatever ends it.
-signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-profile = f"{folder}/profile"
-os.mkdir(profile)
-with open(f"{profile}/user.js", "w", encoding="utf-8") as file:
-    file.write(PREFERENCES)
-command = ["thunderbird", "--headless", "--no-remote", "--marionette", "--remote-allow-system-access", "--profile", profile]
-with open(f"{folder}/thunderbird", "wb") as log:
-    thunderbird = subprocess.Popen(command, env=os.environ | {"HOME": folder}, stdout=log, stderr=log)
-try:
-    marionette = Marionette()
+with thunderbird.started(folder) as marionette:
     marionette.run(BEGIN, os.environ["IMAP"], os.environ["USER"], os.environ["PASSWORD"])
     looked = {}
 
@@ -148,8 +80,5 @@ try:
             progressed = time.monotonic()
         before = dict(looked)
     assert looked["bodies"] == len(looked["subjects"]), (looked["bodies"], len(looked["subjects"]))
-finally:
-    thunderbird.kill()
-    thunderbird.wait()
 with open(f"{folder}/seen", "w", encoding="utf-8") as file:
     file.writelines(f"{subject}\n" for subject in looked["subjects"])

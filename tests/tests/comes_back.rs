@@ -37,11 +37,19 @@ const MBSYNC: MailProgram = MailProgram {
     script: "mbsync.sh",
     protocol: "IMAP",
 };
+/// It finds its settings by itself.
+const THUNDERBIRD: MailProgram = MailProgram {
+    name: "Thunderbird",
+    interpreter: Interpreter::PythonPackages,
+    script: "comes_back_thunderbird.py",
+    protocol: "IMAP",
+};
 
 #[test]
 fn programs_go_on_at_another_node_and_miss_nothing() {
     let mut cluster = Cluster::start(ClusterOptions {
-        accounts: 2,
+        accounts: 3,
+        settings: format!("[web]\nmail_host = \"{MAIL_HOST}\"\n"),
         serves_network: true,
         ..ClusterOptions::default()
     })
@@ -55,22 +63,27 @@ fn programs_go_on_at_another_node_and_miss_nothing() {
     let start = |program, account| outside.start_program(program, account, &trusted).unwrap();
     let imapflow = start(&IMAPFLOW, &accounts[0]);
     let mbsync = start(&MBSYNC, &accounts[1]);
+    let thunderbird = start(&THUNDERBIRD, &accounts[2]);
     let has = |program: &RunningProgram| match program.name() {
-        "imapflow" => program.lines("seen"),
-        _ => subjects_in(&program.folder().join("mail/INBOX")),
+        "mbsync" => subjects_in(&program.folder().join("mail/INBOX")),
+        _ => program.lines("seen"),
     };
     let stays = cluster.member(STAYS).space().clone();
     let is_killed = AtomicBool::new(false);
     thread::scope(|scope| {
         let sending = scope.spawn(|| send(&stays, &accounts, &is_killed));
-        for program in [&imapflow, &mbsync] {
-            wait_until(LONG, "the first messages", || has(program).len() > HALF / 2)
-                .unwrap_or_else(|e| panic!("{e}: {}: {}", program.name(), program.said()));
+        for program in [&imapflow, &mbsync, &thunderbird] {
+            let waited = wait_until(LONG, "the first messages", || has(program).len() > HALF / 2);
+            if let Err(error) = waited {
+                // The sender would go on for ever.
+                is_killed.store(true, Ordering::Relaxed);
+                panic!("{error}: {}: {}", program.name(), program.said());
+            }
         }
         cluster.kill9(DIES).unwrap();
         is_killed.store(true, Ordering::Relaxed);
         let sent = sending.join().unwrap();
-        for mut program in [imapflow, mbsync] {
+        for mut program in [imapflow, mbsync, thunderbird] {
             let complete = || has(&program).len() >= sent.len();
             let waited = wait_until(LONG, "the last message", complete);
             program.ask_to_stop().unwrap();

@@ -42,11 +42,18 @@ servers = [\"DNS\"]
 dnssec = \"off\"
 [filter]
 greylist = \"never\"
+[web]
+mail_host = \"mail.example.test\"
 [smtp]
 client_messages_per_minute = 6000
 ";
 
-const PROGRAMS: [MailProgram; 7] = [
+const PROGRAMS: [MailProgram; 8] = [
+    program(
+        "Thunderbird, asked for mail after 5 s",
+        Interpreter::PythonPackages,
+        "comes_back_thunderbird.py",
+    ),
     program(
         "imapflow, in IDLE",
         Interpreter::Node,

@@ -43,7 +43,7 @@ pub const NETWORK_PORTS: Ports = Ports {
     submissions: 465,
     imaps: 993,
     pop3s: 995,
-    https: 0,
+    https: 443,
 };
 /// Environment variable that names a fault for the server to have; it is accepted only with
 /// `--keep-root`, which no real server uses.
@@ -309,6 +309,7 @@ fn config_text(options: &MemberOptions, data: &Path) -> String {
         roles.push("front");
         local_services.push(("submission", PORTS.submission));
         tls_services.push(("submissions", PORTS.submissions, NETWORK_PORTS.submissions));
+        tls_services.push(("https", PORTS.https, NETWORK_PORTS.https));
         let (smtp, lmtp) = (PORTS.smtp, PORTS.lmtp);
         listen += &format!("smtp = [\"{host}:{smtp}\", \"{address}:25\"]\n");
         listen += &format!("lmtp = [\"{host}:{lmtp}\"]\n");
@@ -322,7 +323,8 @@ fn config_text(options: &MemberOptions, data: &Path) -> String {
         let network = options
             .serves_network
             .then(|| format!("\"{address}:{port}\""));
-        let addresses: Vec<String> = loopback.into_iter().chain(network).collect();
+        // Mail programs are told the first port.
+        let addresses: Vec<String> = network.into_iter().chain(loopback).collect();
         listen += &format!("{service} = [{}]\n", addresses.join(", "));
     }
     let connections = options.connections_max.map_or(String::new(), |max| {

@@ -57,9 +57,13 @@ pub struct RunningProgram {
 }
 
 impl Outside {
-    /// Gives the nodes one name, [`MAIL_HOST`], whose addresses are always in this order.
+    /// Gives the nodes one name, [`MAIL_HOST`], whose addresses are always in this order. The name at which programs ask for
+    /// their settings leads there, too.
     pub fn add_mail_host(&self, nodes: &[usize]) -> io::Result<()> {
-        let record = |node: &usize| format!("{MAIL_HOST} A {}\n", Network::address(*node));
+        let record = |node: &usize| {
+            let address = Network::address(*node);
+            format!("{MAIL_HOST} A {address}\nautoconfig.example.test A {address}\n")
+        };
         self.dns.add(&nodes.iter().map(record).collect::<String>())
     }
 
