@@ -47,7 +47,7 @@ pub use limits::{
     ConnectionTotals, ProcessReachability, UserSessionLimiter, UserSessionPermit, client_prefix_of,
 };
 pub use listener::{BindAddress, InheritedSockets, Listener, remove_stale_socket};
-pub use network::{IpNetwork, IpNetworkError, is_public_address};
+pub use network::{IpNetwork, IpNetworkError, is_internet_address, is_public_address};
 pub use not_ready::refuse_until_ready;
 pub use registry::{
     SESSION_END_TIMEOUT, STALLED_COMMANDS_KEPT_MAX, SessionEndMessage, SessionEndMessageError,

@@ -39,6 +39,25 @@ pub fn is_public_address(address: IpAddr) -> bool {
     }
 }
 
+/// True if a server may connect to this address on a stranger's word: it is [public](is_public_address), and reserved
+/// for nothing else (RFC 6890).
+pub fn is_internet_address(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(v4) => {
+            let is_reserved = matches!(
+                v4.octets(),
+                [0 | 224.., ..] | [192, 0, 0 | 2, _] | [198, 18 | 19, ..]
+            );
+            is_public_address(address) && !is_reserved
+        }
+        // All allocated addresses are in 2000::/3. Those of Teredo and 6to4 stand for an IPv4 address of any kind.
+        IpAddr::V6(v6) => match v6.segments() {
+            [0x2001, 0, ..] | [0x2002, ..] => false,
+            [first, ..] => first >> 13 == 1,
+        },
+    }
+}
+
 impl IpNetwork {
     /// Loopback networks: 127.0.0.0/8 and ::1.
     pub fn loopback() -> [IpNetwork; 2] {
@@ -135,6 +154,40 @@ mod tests {
         assert!(contains("2001:db8::/32", "2001:db8:ffff::1"));
         assert!(!contains("::/0", "192.0.2.1"));
         assert!(IpNetwork::loopback()[0].contains("127.1.2.3".parse().unwrap()));
+    }
+
+    #[test]
+    fn a_stranger_leads_nowhere_inside() {
+        for ip in [
+            "127.0.0.1",
+            "10.1.2.3",
+            "192.168.0.1",
+            "172.16.0.1",
+            "169.254.169.254",
+            "100.64.0.1",
+            "0.0.0.0",
+            "192.0.0.170",
+            "198.18.0.1",
+            "224.0.0.1",
+            "255.255.255.255",
+            "::1",
+            "fe80::1",
+            "fc00::1",
+            "::ffff:127.0.0.1",
+            "64:ff9b::a00:1",
+            "2002:a00:1::1",
+        ] {
+            assert!(!is_internet_address(ip.parse().unwrap()), "{ip}");
+        }
+        for ip in [
+            "9.9.9.9",
+            "2a00:1450::1",
+            "172.32.0.1",
+            "100.128.0.1",
+            "192.0.77.2",
+        ] {
+            assert!(is_internet_address(ip.parse().unwrap()), "{ip}");
+        }
     }
 
     #[test]

@@ -289,6 +289,7 @@ impl Server {
         let users = browser_logins::new(logins, &admin, Arc::clone(&running.sessions));
         let site = mailrook_web::router(site)
             .merge(mailrook_web::auth_router(Arc::clone(&users)))
+            .merge(web::image_router(&running, dns.as_ref(), &users)?)
             .merge(jmap::router(&running, &store_client, users));
         let routers = accept::HttpRouters {
             https: site,

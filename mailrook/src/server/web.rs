@@ -5,13 +5,17 @@ use std::{
     time::{Duration, Instant},
 };
 
+use axum::Router;
 use futures::future::{BoxFuture, FutureExt};
 use mailrook_admin_server::{PublicSite, ServerHost, mx_hosts};
+use mailrook_auth::BrowserLogins;
 use mailrook_config::{Config, ListenAddress, MtaStsConfig};
+use mailrook_dns::Resolve;
 use mailrook_store_api::AccountDirectory;
 use mailrook_types::Domain;
 use mailrook_web::{
-    ConnectionSecurity, MailServer, MailServerProtocol, MtaStsMode, Site, SiteUnavailable,
+    ConnectionSecurity, ImageFetcher, MailServer, MailServerProtocol, MtaStsMode, Site,
+    SiteUnavailable,
 };
 use tokio::sync::Mutex;
 
@@ -45,6 +49,22 @@ pub(super) fn public_site(config: &Config) -> Option<PublicSite> {
         host: mail_host(config).clone(),
         mta_sts,
     })
+}
+
+/// Path by which the webmail gets images from other sites. They are looked up and trusted as the hosts of outgoing mail
+/// are.
+pub(super) fn image_router(
+    running: &RunningServer,
+    dns: Option<&Arc<dyn Resolve>>,
+    logins: &Arc<BrowserLogins>,
+) -> Result<Router, String> {
+    let config = running.config.read();
+    let Some(dns) = dns.filter(|_| !config.listen.https.is_empty()) else {
+        return Ok(Router::new());
+    };
+    let roots = mailrook_net::trusted_roots(config.outgoing.ca_file.as_deref())?;
+    let fetcher = ImageFetcher::new(Arc::clone(dns), roots).map_err(|error| error.to_string())?;
+    Ok(mailrook_web::image_router(Arc::clone(logins), fetcher))
 }
 
 /// Name that mail programs connect to.

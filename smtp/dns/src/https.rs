@@ -22,6 +22,9 @@ use crate::{
 /// Default port of `https` URLs (RFC 9110 §4.2.2).
 pub const HTTPS_PORT: u16 = 443;
 
+/// Default port of `http` URLs (RFC 9110 §4.2.1).
+pub const HTTP_PORT: u16 = 80;
+
 /// Timeout for one address, short enough to leave time for the next one.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -89,12 +92,7 @@ impl HttpsClient {
         request: Builder,
         body: Bytes,
     ) -> Result<HttpResponse, HttpsError> {
-        // RFC 9110 §7.2: the port is left out if it is the default.
-        let authority = match port {
-            HTTPS_PORT => host.as_str().to_owned(),
-            _ => format!("{host}:{port}"),
-        };
-        let request = request.header(header::HOST, authority);
+        let request = request.header(header::HOST, authority(host, port, HTTPS_PORT));
         let name = ServerName::try_from(host.as_str().to_owned());
         let name =
             name.map_err(|_| HttpsError::Failed("the name is not a valid host name".to_owned()))?;
@@ -108,6 +106,22 @@ impl HttpsClient {
                 _ => HttpsError::Failed(format!("TLS: {error}")),
             }
         })?;
+        Ok(send_http_request(stream, request, body).await?)
+    }
+
+    /// Sends a request without TLS, for addresses that begin with `http:`. The caller sets the time limit.
+    ///
+    /// # Errors
+    /// Fails without a response. An error status is a response.
+    pub async fn send_plain_request(
+        &self,
+        host: &DnsName,
+        port: u16,
+        request: Builder,
+        body: Bytes,
+    ) -> Result<HttpResponse, HttpsError> {
+        let request = request.header(header::HOST, authority(host, port, HTTP_PORT));
+        let stream = self.connect(host, port).await?;
         Ok(send_http_request(stream, request, body).await?)
     }
 
@@ -140,5 +154,13 @@ impl HttpsClient {
             }
         }
         Err(why)
+    }
+}
+
+/// Value of `Host`, which leaves the default port out (RFC 9110 §7.2).
+fn authority(host: &DnsName, port: u16, default_port: u16) -> String {
+    match port == default_port {
+        true => host.as_str().to_owned(),
+        false => format!("{host}:{port}"),
     }
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use mailrook_types::AccountId;
 
-use crate::{Id, IdReference, Limits, MethodError, MethodErrorType};
+use crate::{ByteBudget, Id, IdReference, Limits, MethodError, MethodErrorType};
 
 /// Account that the user may reach.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +26,8 @@ pub struct CallContext {
     pub session_state: String,
     /// Key that is the same if a client sends a request again because the answer was lost.
     pub request_key: [u8; 32],
+    /// Bytes of blobs that the request may still read or make.
+    pub budget: ByteBudget,
     /// Capabilities that the request uses.
     pub(crate) using: Vec<String>,
     /// Index of the current call.
@@ -37,6 +39,7 @@ impl CallContext {
     /// Context of a request that has not begun.
     pub fn new(limits: Arc<Limits>, accounts: Vec<AccessibleAccount>) -> CallContext {
         CallContext {
+            budget: ByteBudget::new(&limits),
             limits,
             accounts,
             session_state: String::new(),
@@ -78,9 +81,19 @@ impl CallContext {
     /// Key of one creation of the current call. It is the same when the request is sent again because its answer was
     /// lost, on any node, and differs from that of every other creation.
     pub fn creation_key(&self, creation: &Id) -> [u8; 32] {
-        let mut hasher = blake3::Hasher::new_keyed(&self.request_key);
-        hasher.update(&self.call_index.to_be_bytes());
+        let mut hasher = self.call_hasher();
         hasher.update(creation.as_str().as_bytes());
         *hasher.finalize().as_bytes()
+    }
+
+    /// Key of the current call as a whole, with the same qualities.
+    pub fn call_key(&self) -> [u8; 32] {
+        *self.call_hasher().finalize().as_bytes()
+    }
+
+    fn call_hasher(&self) -> blake3::Hasher {
+        let mut hasher = blake3::Hasher::new_keyed(&self.request_key);
+        hasher.update(&self.call_index.to_be_bytes());
+        hasher
     }
 }

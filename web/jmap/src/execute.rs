@@ -1,10 +1,15 @@
 //! Execution of a request's calls, one after the other.
 
 use futures::future::BoxFuture;
+use serde_json::{Map, Value};
 
 use crate::{
-    CallContext, Invocation, MethodError, Request, Response, result_reference::ReferenceResolver,
+    CallContext, Invocation, MethodError, MethodErrorType, Request, Response,
+    result_reference::ReferenceResolver,
 };
+
+/// Size of a request's responses from which further calls are refused: as much as the largest single one.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// Methods of one or more data types.
 pub trait Methods: Send + Sync {
@@ -32,16 +37,23 @@ pub async fn execute(
     context.created_ids = request.created_ids.unwrap_or_default();
     let mut references = ReferenceResolver::new();
     let mut responses: Vec<Invocation> = Vec::with_capacity(request.method_calls.len());
+    let mut response_bytes = 0;
     for (index, mut call) in (0..).zip(request.method_calls) {
         context.call_index = index;
         let call_id = call.call_id.clone();
         let answers = match references.resolve_arguments(&mut call.arguments, &responses) {
             Err(error) => Err(error),
+            Ok(()) if response_bytes > RESPONSE_BYTES_MAX => Err(MethodError::new(
+                MethodErrorType::RequestTooLarge,
+                "the responses so far are too long; send the rest in another request",
+            )),
             // RFC 8620 §4: the arguments come back as they are.
             Ok(()) if call.name == "Core/echo" => Ok(vec![call]),
             Ok(()) => methods.call(call, &mut context).await,
         };
         let answers = answers.unwrap_or_else(|error| vec![error.into_invocation()]);
+        let sizes = answers.iter().map(|answer| object_bytes(&answer.arguments));
+        response_bytes += sizes.sum::<usize>();
         responses.extend(answers.into_iter().map(|answer| Invocation {
             call_id: call_id.clone(),
             ..answer
@@ -52,4 +64,20 @@ pub async fn execute(
         created_ids: wants_created_ids.then_some(context.created_ids),
         session_state: context.session_state,
     }
+}
+
+/// Approximate size of an object in memory.
+fn object_bytes(object: &Map<String, Value>) -> usize {
+    let entry_bytes = |(name, value): (&String, &Value)| name.len() + value_bytes(value);
+    object.iter().map(entry_bytes).sum()
+}
+
+fn value_bytes(value: &Value) -> usize {
+    size_of::<Value>()
+        + match value {
+            Value::String(text) => text.len(),
+            Value::Array(items) => items.iter().map(value_bytes).sum(),
+            Value::Object(object) => object_bytes(object),
+            Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+        }
 }

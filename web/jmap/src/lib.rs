@@ -10,6 +10,7 @@
 //! *Architecture Invariant:* this crate knows no sockets, no storage, no async runtime and no data type but `Core`.
 
 mod arguments;
+mod budget;
 mod context;
 mod date;
 mod execute;
@@ -28,6 +29,7 @@ mod standard;
 mod tests;
 
 pub use arguments::Arguments;
+pub use budget::{BudgetExceeded, ByteBudget};
 pub use context::{AccessibleAccount, CallContext};
 pub use date::{OffsetDate, UtcDate};
 pub use execute::{Methods, execute};

@@ -22,6 +22,14 @@ pub struct Invocation {
 }
 
 impl Invocation {
+    /// True if the call may create something.
+    pub fn may_create(&self) -> bool {
+        let is_given = |name: &&str| self.arguments.get(*name).is_some_and(|of| !of.is_null());
+        ["create", "#create", "emails", "#emails"]
+            .iter()
+            .any(is_given)
+    }
+
     /// Response of a method, with the properties of `arguments`.
     pub fn reply(name: &str, arguments: &impl Serialize) -> Invocation {
         match serde_json::to_value(arguments) {
@@ -113,16 +121,7 @@ impl Request {
 
     /// True if a call may create something, so that the request must not be carried out twice.
     pub fn may_create(&self) -> bool {
-        let creates = |call: &Invocation| {
-            ["create", "#create", "emails", "#emails"]
-                .iter()
-                .any(|name| {
-                    call.arguments
-                        .get(*name)
-                        .is_some_and(|value| !value.is_null())
-                })
-        };
-        self.method_calls.iter().any(creates)
+        self.method_calls.iter().any(Invocation::may_create)
     }
 }
 

@@ -32,6 +32,8 @@ pub enum SetErrorType {
     NotFound,
     OverQuota,
     RateLimit,
+    /// The store has not answered, so that nobody knows the outcome. Not in the RFCs, which allow further types.
+    ServerUnavailable,
     Singleton,
     TooLarge,
     TooManyKeywords,

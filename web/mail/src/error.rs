@@ -21,7 +21,7 @@ pub(crate) fn store_set_error(error: StoreError) -> SetError {
     match &error {
         StoreError::Unacceptable(_) => SetError::new(SetErrorType::TooLarge, error),
         StoreError::Full(_) => SetError::new(SetErrorType::OverQuota, error),
-        StoreError::Unavailable(_) => SetError::new(SetErrorType::RateLimit, error),
+        StoreError::Unavailable(_) => SetError::new(SetErrorType::ServerUnavailable, error),
         StoreError::Damaged(_) | StoreError::Internal(_) => {
             tracing::error!(%error, "a JMAP method has failed");
             SetError::new(SetErrorType::Forbidden, "the server has failed to do this")

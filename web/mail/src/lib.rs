@@ -81,7 +81,7 @@ impl MailMethods {
         // Base64 makes 78 bytes of 57.
         let attachments = self.message_bytes_max / 78 * 57;
         json!({
-            "maxMailboxesPerEmail": null,
+            "maxMailboxesPerEmail": mailrook_store_api::shard::limits::COPIES_MAX,
             "maxMailboxDepth": MailboxName::DEPTH_MAX,
             "maxSizeMailboxName": MailboxName::LEN_MAX,
             "maxSizeAttachmentsPerEmail": attachments,

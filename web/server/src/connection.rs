@@ -71,6 +71,10 @@ pub async fn serve_connection(
     }
     match ended {
         Some(Ok(())) => close(serving.into_parts().io.into_inner(), &shared).await,
+        // The client has kept the connection, and had nothing more to ask.
+        Some(Err(error)) if error.is_timeout() => {
+            close(serving.into_parts().io.into_inner(), &shared).await;
+        }
         Some(Err(error)) => tracing::debug!(%error, "an HTTP connection ended early"),
         None => {}
     }

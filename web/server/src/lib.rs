@@ -9,6 +9,7 @@
 //! | `/.well-known/mta-sts.txt` at `mta-sts.DOMAIN` | mail servers that send to the domain (RFC 8461) |
 //! | `/jmap/…`, `/.well-known/jmap` | JMAP clients ([`jmap_router`]) |
 //! | `/auth/…` | users who log in in a browser ([`auth_router`]) |
+//! | `/image?url=…` | the webmail: images that a message takes from other sites ([`image_router`]) |
 //!
 //! A second port, for plain HTTP, answers certificate authorities and sends browsers to the site.
 //!
@@ -20,16 +21,19 @@
 mod auth;
 mod client_settings;
 mod connection;
+mod images;
 mod jmap;
 mod mta_sts;
 mod plain_http;
 mod request_connection;
 mod routes;
 mod site;
+mod usage;
 
 pub use auth::{AuthRefusal, ClientAddress, SignedInUser, auth_router};
 pub use client_settings::{ConnectionSecurity, MailServer, MailServerProtocol};
 pub use connection::{connection_refusal_reply, serve_connection, serve_http};
+pub use images::{ImageFetcher, image_router};
 pub use jmap::{BlobContent, BlobSource, JmapCapability, JmapServices, UploadedBlobs, jmap_router};
 pub use mta_sts::MtaStsMode;
 pub use plain_http::{ChallengeAnswers, plain_http_router};

@@ -517,7 +517,7 @@ fn email_changes(
 fn set_error(error: StoreError) -> SetError {
     tracing::warn!(%error, "a submission cannot be carried out");
     SetError::new(
-        SetErrorType::RateLimit,
+        SetErrorType::ServerUnavailable,
         "the mail store does not answer; try again later",
     )
 }

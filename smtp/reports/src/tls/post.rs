@@ -1,7 +1,7 @@
 //! Posts reports over HTTPS (RFC 8460 §3, §5.4). The URL is untrusted: only public addresses are allowed, redirects are
 //! not followed, and the response is not read.
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -11,6 +11,7 @@ use mailrook_dns::{
     https::{HTTPS_PORT, HttpsClient},
     tlsrpt::TlsReportFile,
 };
+use mailrook_net::is_internet_address;
 use rustls::RootCertStore;
 use tokio::time::timeout;
 
@@ -32,7 +33,7 @@ impl HttpsReportPoster {
         resolver: Arc<dyn Resolve>,
         roots: Arc<RootCertStore>,
     ) -> Result<HttpsReportPoster, rustls::Error> {
-        HttpsClient::new(resolver, roots, is_public).map(HttpsReportPoster)
+        HttpsClient::new(resolver, roots, is_internet_address).map(HttpsReportPoster)
     }
 
     async fn send_post(&self, url: &str, file: Bytes) -> Result<(), String> {
@@ -57,48 +58,5 @@ impl ReportPoster for HttpsReportPoster {
             let posted = timeout(TIMEOUT, self.send_post(url, file)).await;
             posted.unwrap_or_else(|_| Err("no answer in time".to_owned()))
         })
-    }
-}
-
-/// True for public internet addresses, false for this machine and private networks (RFC 6890).
-fn is_public(ip: IpAddr) -> bool {
-    match ip.to_canonical() {
-        IpAddr::V4(v4) => {
-            let [a, b, ..] = v4.octets();
-            let reserved =
-                a == 0 || a >= 240 || (a == 192 && b == 0) || (a == 198 && (b & !1) == 18);
-            mailrook_net::is_public_address(ip) && !v4.is_multicast() && !reserved
-        }
-        // All allocated addresses are in 2000::/3.
-        IpAddr::V6(v6) => v6.segments()[0] >> 13 == 1,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_stranger_leads_nowhere_inside() {
-        for ip in [
-            "127.0.0.1",
-            "10.1.2.3",
-            "192.168.0.1",
-            "172.16.0.1",
-            "169.254.169.254",
-            "100.64.0.1",
-            "0.0.0.0",
-            "224.0.0.1",
-            "255.255.255.255",
-            "::1",
-            "fe80::1",
-            "fc00::1",
-            "::ffff:127.0.0.1",
-        ] {
-            assert!(!is_public(ip.parse().unwrap()), "{ip}");
-        }
-        for ip in ["9.9.9.9", "2a00:1450::1", "172.32.0.1", "100.128.0.1"] {
-            assert!(is_public(ip.parse().unwrap()), "{ip}");
-        }
     }
 }

@@ -1,8 +1,12 @@
 //! `Blob/get` (RFC 9404 §4.2).
 
+use std::collections::BTreeSet;
+
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
 use futures::StreamExt;
-use mailrook_jmap::{Arguments, CallContext, Id, Invocation, MethodError, MethodErrorType};
+use mailrook_jmap::{
+    Arguments, ByteBudget, CallContext, Id, Invocation, MethodError, MethodErrorType,
+};
 use ring::digest::{Algorithm, SHA1_FOR_LEGACY_USE_ONLY, SHA256, SHA512, digest};
 use serde_json::{Map, Value, json};
 
@@ -68,11 +72,11 @@ pub(super) async fn get(
 ) -> Result<Invocation, MethodError> {
     let account_id: Id = arguments.take("accountId")?;
     let (ids, unknown) = take_ids(&mut arguments, context)?;
-    let names: Option<Vec<String>> = arguments.take_optional("properties")?;
+    let names: Option<BTreeSet<String>> = arguments.take_optional("properties")?;
     let offset: Option<u64> = arguments.take_optional("offset")?;
     let length: Option<u64> = arguments.take_optional("length")?;
     arguments.finish()?;
-    let names = names.unwrap_or_else(|| vec!["data".to_owned(), "size".to_owned()]);
+    let names = names.unwrap_or_else(|| ["data", "size"].map(str::to_owned).into());
     let names = names.into_iter().filter(|name| name != "id");
     let properties = names.map(|name| Ok((Property::parse(&name)?, name)));
     let properties: Vec<(Property, String)> = properties.collect::<Result<_, MethodError>>()?;
@@ -100,7 +104,8 @@ pub(super) async fn get(
             not_found.push(json!(id));
             continue;
         };
-        let selection = reader.read(blob).await?;
+        context.budget.spend(0)?;
+        let selection = reader.read(blob, &context.budget).await?;
         let mut object = Map::from_iter([("id".to_owned(), json!(id))]);
         if selection.is_truncated && wants_bytes {
             object.insert("isTruncated".to_owned(), json!(true));
@@ -152,7 +157,7 @@ struct Reader {
 }
 
 impl Reader {
-    async fn read(&mut self, blob: Blob) -> Result<Selection, MethodError> {
+    async fn read(&mut self, blob: Blob, budget: &ByteBudget) -> Result<Selection, MethodError> {
         let known_size = blob.size();
         let end = self.length.map(|length| self.start.saturating_add(length));
         let mut bytes = Vec::new();
@@ -168,6 +173,7 @@ impl Reader {
                 break;
             };
             let piece = piece.map_err(store_error)?;
+            budget.spend(piece.len())?;
             let position = |offset: u64| {
                 let within = offset.saturating_sub(at).min(piece.len() as u64);
                 usize::try_from(within).unwrap_or(piece.len())

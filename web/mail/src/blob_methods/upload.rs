@@ -117,7 +117,9 @@ async fn store(
                 offset,
                 length,
             } => {
+                context.budget.spend(0)?;
                 let piece = read(methods, account, &blob, context).await?;
+                context.budget.spend(piece.len())?;
                 let start = offset.unwrap_or(0);
                 let end = length.map_or(piece.len() as u64, |length| start.saturating_add(length));
                 let range = usize::try_from(start).ok().zip(usize::try_from(end).ok());

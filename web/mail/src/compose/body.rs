@@ -16,6 +16,9 @@ const DEPTH_MAX: usize = mailrook_mime::limits::DEPTH_MAX;
 /// Parts of one message, as many as the parser of messages reads.
 const PARTS_MAX: usize = mailrook_mime::limits::PARTS_MAX;
 
+/// Text of all parts together. A request has less, but its parts may all name the same text.
+const TEXT_BYTES_MAX: usize = 32 << 20;
+
 /// Takes the properties of the body out of an email.
 pub(super) fn parse_body(email: &mut Map<String, Value>) -> Result<NewPart, WrongProperty> {
     let values = match email.remove("bodyValues") {
@@ -26,6 +29,7 @@ pub(super) fn parse_body(email: &mut Map<String, Value>) -> Result<NewPart, Wron
     let mut parser = BodyParser {
         values,
         parts_left: PARTS_MAX,
+        text_bytes: 0,
     };
     let mut take = |name: &str| email.remove(name).filter(|value| !value.is_null());
     let structure = take("bodyStructure");
@@ -101,6 +105,7 @@ struct BodyParser {
     /// `bodyValues` by `partId`.
     values: Map<String, Value>,
     parts_left: usize,
+    text_bytes: usize,
 }
 
 impl BodyParser {
@@ -209,7 +214,7 @@ impl BodyParser {
     }
 
     /// Text of `bodyValues`. Two parts may have the same.
-    fn take_value(&self, part_id: &str) -> Result<String, WrongProperty> {
+    fn take_value(&mut self, part_id: &str) -> Result<String, WrongProperty> {
         let Some(Value::Object(value)) = self.values.get(part_id) else {
             return Err(WrongProperty::new("partId", "bodyValues has no such part"));
         };
@@ -223,7 +228,14 @@ impl BodyParser {
             return Err(WrongProperty::new("partId", reason));
         }
         match value.get("value") {
-            Some(Value::String(text)) => Ok(text.clone()),
+            Some(Value::String(text)) => {
+                self.text_bytes += text.len();
+                if self.text_bytes > TEXT_BYTES_MAX {
+                    let reason = format!("the parts have more than {TEXT_BYTES_MAX} bytes of text");
+                    return Err(WrongProperty::new("partId", reason));
+                }
+                Ok(text.clone())
+            }
             _ => Err(WrongProperty::new(
                 "partId",
                 "its value in bodyValues is no text",

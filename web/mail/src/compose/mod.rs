@@ -6,7 +6,7 @@ mod body;
 mod header;
 mod write;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use mail_builder::headers::HeaderType;
 use mailrook_jmap::{Id, SetError};
@@ -96,21 +96,19 @@ impl NewMessage {
         Ok(NewMessage { headers, body })
     }
 
-    /// Blobs that the message is made of.
-    pub(crate) fn blobs(&self) -> BTreeSet<Id> {
-        let mut blobs = BTreeSet::new();
+    /// Blobs that the message is made of, each with the number of its parts.
+    pub(crate) fn blobs(&self) -> BTreeMap<Id, usize> {
+        let mut blobs = BTreeMap::new();
         self.body.add_blobs(&mut blobs);
         blobs
     }
 }
 
 impl NewPart {
-    fn add_blobs(&self, blobs: &mut BTreeSet<Id>) {
+    fn add_blobs(&self, blobs: &mut BTreeMap<Id, usize>) {
         match &self.content {
             NewContent::Text(_) => {}
-            NewContent::Blob(id) => {
-                blobs.insert(id.clone());
-            }
+            NewContent::Blob(id) => *blobs.entry(id.clone()).or_default() += 1,
             NewContent::Parts(parts) => parts.iter().for_each(|part| part.add_blobs(blobs)),
         }
     }

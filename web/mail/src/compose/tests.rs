@@ -26,7 +26,7 @@ fn write(email: Value, blobs: &[(&str, &[u8])]) -> Vec<u8> {
         .iter()
         .map(|(name, bytes)| (id(name), bytes.to_vec()))
         .collect();
-    assert!(message.blobs().iter().all(|id| blobs.contains_key(id)));
+    assert!(message.blobs().keys().all(|id| blobs.contains_key(id)));
     message.write(&blobs, &[7; 32], Timestamp::from_secs(1_000_000_000))
 }
 

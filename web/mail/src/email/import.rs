@@ -107,7 +107,9 @@ async fn import_email(
         .await
         .map_err(store_set_error)?;
     let blob = blob.ok_or_else(|| wrong_blob("there is no such blob"))?;
+    context.budget.spend(0)?;
     let raw = blob.read_all().await.map_err(store_set_error)?;
+    context.budget.spend(raw.len())?;
     if !looks_like_message(&raw) {
         let text = "the blob does not begin with a header field";
         return Err(SetError::new(SetErrorType::InvalidEmail, text));

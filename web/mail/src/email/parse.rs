@@ -48,7 +48,9 @@ pub(crate) async fn parse(
             not_found.push(id);
             continue;
         };
+        context.budget.spend(0)?;
         let raw = blob.read_all().await.map_err(store_error)?;
+        context.budget.spend(raw.len())?;
         if !looks_like_message(&raw) {
             not_parsable.push(id);
             continue;

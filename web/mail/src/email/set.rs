@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use mailrook_jmap::{
-    Arguments, CallContext, Id, IdReference, Invocation, MethodError, MethodErrorType,
+    Arguments, ByteBudget, CallContext, Id, IdReference, Invocation, MethodError, MethodErrorType,
     SetArguments, SetError, SetErrorType, SetResponse, UtcDate,
 };
 use mailrook_store_api::shard::{
@@ -128,12 +128,15 @@ impl EmailSetter<'_> {
         let flags = take_keywords(&mut properties)?.unwrap_or_default();
         let now = Timestamp::now();
         let received = take_received(&mut properties)?.unwrap_or(now);
+        context.budget.spend(0)?;
         let message = NewMessage::parse(properties)?;
-        let blobs = self.read_blobs(&message).await?;
+        let blobs = self.read_blobs(&message, &context.budget).await?;
         let key = context.creation_key(creation);
+        let raw = message.write(&blobs, &key, now);
+        context.budget.spend(raw.len())?;
         let steps = if mailboxes.len() > 1 { 2 } else { 1 };
         let email = NewEmail {
-            raw: message.write(&blobs, &key, now),
+            raw,
             mailboxes,
             flags,
             received,
@@ -147,9 +150,13 @@ impl EmailSetter<'_> {
     }
 
     /// Reads the blobs that a message is made of, as many bytes as a message may have.
-    async fn read_blobs(&self, message: &NewMessage) -> Result<BTreeMap<Id, Vec<u8>>, SetError> {
+    async fn read_blobs(
+        &self,
+        message: &NewMessage,
+        budget: &ByteBudget,
+    ) -> Result<BTreeMap<Id, Vec<u8>>, SetError> {
         let (mut blobs, mut missing, mut len) = (BTreeMap::new(), Vec::new(), 0);
-        for id in message.blobs() {
+        for (id, parts) in message.blobs() {
             let blob = self
                 .methods
                 .find_blob(self.account, &id)
@@ -160,7 +167,8 @@ impl EmailSetter<'_> {
                 continue;
             };
             let bytes = blob.read_all().await.map_err(store_set_error)?;
-            len += bytes.len();
+            budget.spend(bytes.len())?;
+            len += bytes.len().saturating_mul(parts);
             if len > self.methods.message_bytes_max {
                 let max = self.methods.message_bytes_max;
                 let text = format!("the attachments are longer than a message may be: {max} bytes");

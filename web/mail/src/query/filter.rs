@@ -15,6 +15,9 @@ use crate::index::{AccountIndex, EmailRow, InternedSet, KeywordTest};
 /// Words in one filter: each is searched for in each message that is read.
 const WORDS_MAX: usize = 64;
 
+/// Conditions on the keywords of threads: each makes a table of all threads.
+const THREAD_TESTS_MAX: usize = 8;
+
 /// Compiled filter. It is bound to the index that it was compiled for only in its tests of rows.
 #[derive(Debug)]
 pub(crate) struct EmailFilter {
@@ -234,13 +237,13 @@ impl FilterCompiler<'_> {
             nodes.push(FilterNode::Not(Box::new(self.keyword(keyword))));
         }
         if let Some(keyword) = all_in_thread_have_keyword {
-            nodes.push(self.threads(keyword, ThreadMatch::All));
+            nodes.push(self.threads(keyword, ThreadMatch::All)?);
         }
         if let Some(keyword) = some_in_thread_have_keyword {
-            nodes.push(self.threads(keyword, ThreadMatch::Some));
+            nodes.push(self.threads(keyword, ThreadMatch::Some)?);
         }
         if let Some(keyword) = none_in_thread_have_keyword {
-            let some = self.threads(keyword, ThreadMatch::Some);
+            let some = self.threads(keyword, ThreadMatch::Some)?;
             nodes.push(FilterNode::Not(Box::new(some)));
         }
         if let Some(has_attachment) = has_attachment {
@@ -296,11 +299,21 @@ impl FilterCompiler<'_> {
         self.row(RowTest::Keyword(test))
     }
 
-    fn threads(&mut self, keyword: &str, wanted: ThreadMatch) -> FilterNode {
+    fn threads(&mut self, keyword: &str, wanted: ThreadMatch) -> Result<FilterNode, MethodError> {
+        let tests = self.row_tests.iter();
+        if tests
+            .filter(|test| matches!(test, RowTest::Threads(_)))
+            .count()
+            >= THREAD_TESTS_MAX
+        {
+            let text =
+                format!("more than {THREAD_TESTS_MAX} conditions on the keywords of threads");
+            return Err(MethodError::new(MethodErrorType::UnsupportedFilter, text));
+        }
         self.is_by_email = false;
         let test = self.index.keyword_test(keyword);
         let threads = match_threads(self.index, &test, wanted);
-        self.row(RowTest::Threads(threads))
+        Ok(self.row(RowTest::Threads(threads)))
     }
 
     /// All words of a text have to occur.

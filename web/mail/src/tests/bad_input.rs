@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use mailrook_types::SystemFlags;
 use serde_json::{Value, json};
 
-use super::rig::Rig;
+use super::rig::{MESSAGE_BYTES_MAX, Rig};
 
 #[tokio::test]
 async fn wrong_arguments_have_the_errors_of_the_rfc() {
@@ -16,7 +16,13 @@ async fn wrong_arguments_have_the_errors_of_the_rfc() {
     );
     let wide = json!({"operator": "OR", "conditions": vec![json!({"text": "x"}); 10_000]});
     let words = "word ".repeat(10_000);
+    let threads = vec![json!({"someInThreadHaveKeyword": "x"}); 20];
     for (method, arguments, error) in [
+        (
+            "Email/query",
+            json!({"filter": {"operator": "OR", "conditions": threads}}),
+            "unsupportedFilter",
+        ),
         (
             "Email/get",
             json!({"accountId": "a3", "ids": []}),
@@ -227,4 +233,40 @@ async fn a_store_that_does_not_answer_is_told_as_such() {
         let answer: Result<Value, String> = rig.call(method, arguments).await;
         assert_eq!(answer, Err("serverUnavailable".to_owned()), "{method}");
     }
+}
+
+#[tokio::test]
+async fn content_counts_each_time_that_it_is_named() {
+    let rig = Rig::new().await;
+    rig.upload("Ufile", &vec![0; MESSAGE_BYTES_MAX / 2]);
+    let mailboxes = json!({rig.mailbox("Inbox").await: true});
+    let files =
+        json!({"mailboxIds": mailboxes, "attachments": vec![json!({"blobId": "Ufile"}); 900]});
+    let texts = json!({
+        "mailboxIds": mailboxes,
+        "attachments": vec![json!({"partId": "1"}); 900],
+        "bodyValues": {"1": {"value": "x".repeat(500_000)}},
+    });
+    let set = json!({"create": {"files": files, "texts": texts}});
+    let refused = rig.call("Email/set", set).await.unwrap()["notCreated"].take();
+    let reason = |name: &str| refused[name]["description"].as_str().unwrap();
+    assert!(
+        reason("files").starts_with("the attachments are longer"),
+        "{refused}"
+    );
+    assert!(reason("texts").contains("bytes of text"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_request_reads_a_bounded_amount_however_small_it_is() {
+    let rig = Rig::new().await;
+    rig.upload("Ufile", &vec![0; MESSAGE_BYTES_MAX]);
+    let email = json!({"blobId": "Ufile", "mailboxIds": {rig.mailbox("Inbox").await: true}});
+    let emails: serde_json::Map<_, _> = (100..600)
+        .map(|n| (format!("k{n}"), email.clone()))
+        .collect();
+    let import = rig.call("Email/import", json!({"emails": emails})).await;
+    let refused = import.unwrap()["notCreated"].take();
+    assert_eq!(refused["k100"]["type"], "invalidEmail");
+    assert_eq!(refused["k599"]["type"], "rateLimit");
 }

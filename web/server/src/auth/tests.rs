@@ -31,8 +31,8 @@ impl MailSessions for NoMailSessions {
     }
 }
 
-/// Site with the user `u@a.test`, and a path `/who` that needs a user.
-async fn site() -> Router {
+/// Logins of the user `u@a.test`, whose password is `secret`.
+pub(crate) async fn logins() -> Arc<BrowserLogins> {
     let cluster = MemoryCluster::new();
     let password = Password::prepare(b"secret").unwrap();
     let verifier = PasswordVerifier::new(&password, PasswordSalt::random().unwrap());
@@ -65,7 +65,12 @@ async fn site() -> Router {
         app_password_uses: Arc::default(),
     };
     let (directory, tables) = (Arc::new(cluster.clone()), Arc::new(cluster));
-    let logins = BrowserLogins::new(services, directory, tables, Arc::new(NoMailSessions));
+    BrowserLogins::new(services, directory, tables, Arc::new(NoMailSessions))
+}
+
+/// Site with that user, and a path `/who` that needs a user.
+async fn site() -> Router {
+    let logins = logins().await;
     let who = async |SignedInUser(user): SignedInUser| user.address.to_string();
     Router::new()
         .route("/who", get(who))

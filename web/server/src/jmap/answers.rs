@@ -8,6 +8,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_jmap::Invocation;
 use mailrook_store_api::{
     SharedTables, StoreError,
     shard::{SharedTableOp, limits::TABLE_ENTRY_BYTES_MAX},
@@ -32,6 +33,13 @@ enum StoredAnswer {
         #[serde(with = "serde_bytes")]
         response: Option<Vec<u8>>,
     },
+}
+
+/// Versions of the stored responses to one call.
+#[derive(Serialize, Deserialize)]
+enum StoredCall {
+    /// JSON: for each response its name and its arguments.
+    V1(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
 /// Kept answers of all requests.
@@ -131,6 +139,52 @@ impl AnswerStore {
             expires: Some(Timestamp::now().saturating_add(RETENTION)),
         };
         self.update(attempt, change).await
+    }
+
+    /// Responses that a call had in an earlier run of its request. `key` is its
+    /// [`call_key`](mailrook_jmap::CallContext::call_key).
+    pub(super) async fn find_call(
+        &self,
+        key: [u8; 32],
+    ) -> Result<Option<Vec<Invocation>>, StoreError> {
+        let Some(stored) = self.tables.get(JMAP_ANSWERS, key.to_vec()).await? else {
+            return Ok(None);
+        };
+        let damaged = |error: &dyn std::fmt::Display| StoreError::Internal(error.to_string());
+        let StoredCall::V1(json) = mailrook_kv::decode(&stored).map_err(|error| damaged(&error))?;
+        let responses: Vec<(String, _)> =
+            serde_json::from_slice(&json).map_err(|error| damaged(&error))?;
+        let response = |(name, arguments)| Invocation {
+            name,
+            arguments,
+            call_id: String::new(),
+        };
+        Ok(Some(responses.into_iter().map(response).collect()))
+    }
+
+    /// Keeps the responses to a call for another run of its request, unless they are too long.
+    pub(super) async fn keep_call(
+        &self,
+        key: [u8; 32],
+        responses: &[Invocation],
+    ) -> Result<(), StoreError> {
+        let pairs: Vec<_> = responses
+            .iter()
+            .map(|of| (&of.name, &of.arguments))
+            .collect();
+        // Maps with text as keys, and nothing that could fail.
+        let json = serde_json::to_vec(&pairs).unwrap_or_default();
+        if json.len() > ANSWER_BYTES_MAX {
+            return Ok(());
+        }
+        let change = SharedTableOp::Put {
+            value: mailrook_kv::encode(&StoredCall::V1(json)),
+            expires: Some(Timestamp::now().saturating_add(RETENTION)),
+        };
+        self.tables
+            .update(vec![(JMAP_ANSWERS, key.to_vec(), change)])
+            .await?;
+        Ok(())
     }
 
     /// Records that the client has seen the answer.

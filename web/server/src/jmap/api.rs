@@ -8,7 +8,7 @@ use axum::{
     http::{HeaderMap, header},
     response::{IntoResponse, Response},
 };
-use mailrook_jmap::{CORE_CAPABILITY, CallContext, Request, RequestError, execute};
+use mailrook_jmap::{CORE_CAPABILITY, CallContext, Methods, Request, RequestError, execute};
 use mailrook_store_api::StoreError;
 use tokio::time::timeout;
 
@@ -16,9 +16,12 @@ use super::{
     JmapServer, JmapState, JmapUser, Problem,
     answers::{AnswerStore, KnownRequest},
     capability::AllMethods,
+    journal::JournaledMethods,
+};
+use crate::{
+    request_connection::{RequestConnection, UnseenAnswer},
     usage::RequestKind,
 };
-use crate::request_connection::{RequestConnection, UnseenAnswer};
 
 /// Time for a request's body: the largest one over a line of 0.3 Mbit/s.
 const BODY_TIMEOUT: Duration = Duration::from_secs(300);
@@ -53,8 +56,9 @@ pub(super) async fn api(
         done.map_err(|_| Problem::new(500, "the request failed; the server's log says why"))?
     } else {
         drop(body);
+        let methods = AllMethods(&server.capabilities);
         let (answer, ()) = tokio::join!(
-            server.answer(request, context),
+            run_calls(request, &methods, context),
             confirm_answers(&connection, seen)
         );
         Ok(answer)
@@ -67,13 +71,13 @@ pub(super) async fn api(
     Ok((headers, answer).into_response())
 }
 
-impl JmapServer {
-    async fn answer(&self, request: Request, context: CallContext) -> Vec<u8> {
-        let response = execute(request, &AllMethods(&self.capabilities), context).await;
-        // Maps with text as keys, and nothing that could fail.
-        serde_json::to_vec(&response).unwrap_or_default()
-    }
+async fn run_calls(request: Request, methods: &dyn Methods, context: CallContext) -> Vec<u8> {
+    let response = execute(request, methods, context).await;
+    // Maps with text as keys, and nothing that could fail.
+    serde_json::to_vec(&response).unwrap_or_default()
+}
 
+impl JmapServer {
     /// Answers a request that may create something; one that was answered before, and whose answer may be lost, by the
     /// same answer.
     async fn answer_once(
@@ -93,7 +97,17 @@ impl JmapServer {
                 KnownRequest::Answered(attempt, answer) => (attempt, answer),
                 KnownRequest::New(attempt) => {
                     context.request_key = attempt.key();
-                    let answer = self.answer(request, context).await;
+                    let all = AllMethods(&self.capabilities);
+                    let calls = request.method_calls.len();
+                    let methods = JournaledMethods::new(&all, &self.answers, calls);
+                    let answer = run_calls(request, &methods, context).await;
+                    // Nothing is kept, so that the same request goes on under the same key.
+                    if methods.is_in_doubt() {
+                        return Err(StoreError::Unavailable(
+                            "a change may have been made or not; send the same request again"
+                                .into(),
+                        ));
+                    }
                     self.answers.keep(&attempt, &answer).await?;
                     (attempt, answer)
                 }

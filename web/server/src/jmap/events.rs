@@ -19,12 +19,15 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{
-    JmapState, JmapUser, Problem,
-    polled_states::PolledStates,
+use super::{JmapState, JmapUser, Problem, polled_states::PolledStates};
+use crate::{
+    auth::session_cookie,
+    request_connection::RequestConnection,
     usage::{RequestKind, UsagePermit},
 };
-use crate::{auth::session_cookie, request_connection::RequestConnection};
+
+/// Interval at which a stream without pings looks whether its session has ended.
+const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Data types whose states are the MODSEQ of the account.
 const DATA_TYPES: [&str; 4] = ["Email", "Mailbox", "Thread", EMAIL_DELIVERY];
@@ -282,13 +285,15 @@ impl EventStream {
                     self.next_poll = Instant::now() + POLL_INTERVAL;
                     self.polls_now = true;
                 }
-                () = sleep_until(next_ping), if ping.is_some() => {
+                // Without pings, too, a stream ends with its session.
+                () = sleep_until(next_ping), if ping.is_some() || self.session.is_some() => {
                     if let Some(session) = &self.session && session.has_ended().await {
                         return None;
                     }
-                    let interval = ping.unwrap_or_default();
-                    self.next_ping = Instant::now() + interval;
-                    break format!("event: ping\ndata: {}\n\n", json!({"interval": interval.as_secs()}));
+                    self.next_ping = Instant::now() + ping.unwrap_or(SESSION_CHECK_INTERVAL);
+                    if let Some(interval) = ping {
+                        break format!("event: ping\ndata: {}\n\n", json!({"interval": interval.as_secs()}));
+                    }
                 }
             }
         };

@@ -17,11 +17,11 @@ mod capability;
 mod cors;
 mod download;
 mod events;
+mod journal;
 mod media_type;
 mod polled_states;
 mod session;
 mod upload;
-mod usage;
 
 #[cfg(test)]
 mod tests;
@@ -44,9 +44,8 @@ pub(crate) use answers::{AnswerStore, RequestAttempt};
 pub(crate) use api::confirm_answers;
 pub use blobs::{BlobContent, BlobSource, UploadedBlobs};
 pub use capability::JmapCapability;
-use usage::UserUsage;
 
-use crate::{AuthRefusal, SignedInUser, request_connection::RequestConnection};
+use crate::{AuthRefusal, SignedInUser, request_connection::RequestConnection, usage::UserUsage};
 
 /// Parts that the JMAP server of a process is made of.
 pub struct JmapServices {

@@ -1,7 +1,7 @@
 //! Requests of JMAP clients over the in-memory store: on a router, and on connections where those matter.
 
 use std::{
-    sync::atomic::{AtomicUsize, Ordering},
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering},
     time::Duration,
 };
 
@@ -12,7 +12,9 @@ use axum::{
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use http_body_util::BodyExt;
 use mailrook_auth::{LoginServices, MailSessions};
-use mailrook_jmap::{CallContext, Invocation, MethodError, Methods, SetArguments, SetResponse};
+use mailrook_jmap::{
+    CallContext, Invocation, MethodError, Methods, SetArguments, SetErrorType, SetResponse,
+};
 use mailrook_net::{
     BlockingPool, ClientConnection, ConnectionLimiter, ConnectionLimits, LoginThrottle,
     LoginThrottleSettings, PeerAddress, SessionId, SessionRegistry, ShutdownSignal,
@@ -56,6 +58,8 @@ impl MailSessions for NoMailSessions {
 #[derive(Default)]
 struct Notes {
     created: AtomicUsize,
+    /// The store does not answer for a note with the creation id `late`.
+    is_away: AtomicBool,
 }
 
 impl Methods for Notes {
@@ -74,6 +78,11 @@ impl Methods for Notes {
             context.account(&set.account_id)?;
             let mut response = SetResponse::new(set.account_id, None, "1".to_owned());
             for (creation, _) in set.create {
+                if creation.as_str() == "late" && self.is_away.load(Ordering::Relaxed) {
+                    let error = SetErrorType::ServerUnavailable.into();
+                    response.not_created.insert(creation, error);
+                    continue;
+                }
                 let id = self.created.fetch_add(1, Ordering::Relaxed);
                 let id = json!({"id": format!("N{id}")});
                 let properties = serde_json::from_value(id).unwrap();
@@ -562,7 +571,14 @@ struct Client {
 
 impl Client {
     fn connect(site: &Site, shutdown: ShutdownSignal) -> Client {
-        let (client, server) = Stream::duplex(1 << 16);
+        Client::connect_by(Stream::duplex(1 << 16), site, shutdown)
+    }
+
+    fn connect_by(
+        (client, server): (Stream, Stream),
+        site: &Site,
+        shutdown: ShutdownSignal,
+    ) -> Client {
         let limiter = ConnectionLimiter::new(ConnectionLimits::default());
         let connection = ClientConnection {
             stream: server,
@@ -647,6 +663,65 @@ async fn the_same_bytes_are_a_new_request_once_the_answer_was_seen() {
     client.serving.await.unwrap();
     let again = site.ask("POST /jmap/api", &[LOGIN, JSON], create).await;
     assert!(again.text().contains("\"N2\""), "{}", again.text());
+}
+
+#[tokio::test]
+async fn a_request_that_broke_off_goes_on_at_another_node_where_it_was() {
+    let site = Site::new().await;
+    let create = |creation: &str| {
+        let set = json!({"accountId": site.account.to_string(), "create": {creation: {}}});
+        json!(["Note/set", set, creation])
+    };
+    let calls = ["early", "late", "last"].map(create);
+    let request = json!({"using": ["urn:test:notes"], "methodCalls": calls, "createdIds": {}});
+    site.notes.is_away.store(true, Ordering::Relaxed);
+    let answer = site.ask("POST /jmap/api", &[LOGIN, JSON], request.to_string());
+    assert_eq!(
+        answer.await.status,
+        503,
+        "no failure is told of what may have happened"
+    );
+    assert_eq!(site.notes.created.load(Ordering::Relaxed), 1);
+
+    site.notes.is_away.store(false, Ordering::Relaxed);
+    let other = node(&site.cluster, &site.notes);
+    let again = ask(
+        &other,
+        "POST /jmap/api",
+        &[LOGIN, JSON],
+        request.to_string(),
+    );
+    let again = again.await.json();
+    assert_eq!(again["createdIds"]["early"], "N0");
+    for (at, creation) in ["early", "late", "last"].into_iter().enumerate() {
+        let response = &again["methodResponses"][at];
+        assert_eq!(response[1]["created"][creation]["id"], format!("N{at}"));
+        assert_eq!(response[2], creation);
+    }
+    assert_eq!(site.notes.created.load(Ordering::Relaxed), 3);
+}
+
+#[tokio::test]
+async fn an_answer_was_seen_if_the_client_follows_the_close_of_its_idle_connection() {
+    let site = Site::new().await;
+    let create = create_note(&site);
+    // A socket, which tells that all has arrived.
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let ours = tokio::net::TcpStream::connect(listener.local_addr().unwrap());
+    let ours = ours.await.unwrap();
+    let (theirs, _) = listener.accept().await.unwrap();
+    let mut client =
+        Client::connect_by((ours.into(), theirs.into()), &site, ShutdownSignal::never());
+    client.send("POST /jmap/api", &create).await;
+    client.read_until("\"N0\"").await;
+    tokio::time::pause();
+    tokio::time::sleep(Duration::from_secs(31)).await;
+    tokio::time::resume();
+    client.stream.read_to_end(&mut Vec::new()).await.unwrap();
+    drop(client.stream);
+    client.serving.await.unwrap();
+    let again = site.ask("POST /jmap/api", &[LOGIN, JSON], create).await;
+    assert!(again.text().contains("\"N1\""), "{}", again.text());
 }
 
 #[tokio::test]

@@ -15,7 +15,8 @@ use mailrook_store_api::UploadError;
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::{JmapState, JmapUser, Problem, blobs::upload_id_text, usage::RequestKind};
+use super::{JmapState, JmapUser, Problem, blobs::upload_id_text};
+use crate::usage::RequestKind;
 
 /// Longest pause of a client that sends a file.
 const PAUSE_MAX: Duration = Duration::from_secs(60);

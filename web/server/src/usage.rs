@@ -9,32 +9,37 @@ use parking_lot::Mutex;
 /// Event streams of a user at a node: a browser with many windows and some devices.
 const EVENT_STREAMS_MAX: u32 = 32;
 
+/// Images that are fetched for a user at a node: a page asks for four at a time.
+const IMAGES_MAX: u32 = 12;
+
 /// Kind of a request, each with a limit of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum RequestKind {
+pub(crate) enum RequestKind {
     /// Method calls.
     Api,
     /// Upload of a file.
     Upload,
     /// Stream of notices.
     Events,
+    /// Image from another site.
+    Image,
 }
 
 /// Counter of the requests under way.
-pub(super) struct UserUsage {
+pub(crate) struct UserUsage {
     api_max: u32,
     uploads_max: u32,
     under_way: Mutex<HashMap<(AccountId, RequestKind), u32>>,
 }
 
 /// Count of one request, taken back when it is dropped.
-pub(super) struct UsagePermit {
+pub(crate) struct UsagePermit {
     usage: Arc<UserUsage>,
     counted: (AccountId, RequestKind),
 }
 
 impl UserUsage {
-    pub(super) fn new(limits: &Limits) -> Arc<UserUsage> {
+    pub(crate) fn new(limits: &Limits) -> Arc<UserUsage> {
         Arc::new(UserUsage {
             api_max: limits.max_concurrent_requests,
             uploads_max: limits.max_concurrent_upload,
@@ -43,7 +48,7 @@ impl UserUsage {
     }
 
     /// Counts a request, unless the user has too many under way.
-    pub(super) fn begin(
+    pub(crate) fn begin(
         self: &Arc<UserUsage>,
         account: AccountId,
         kind: RequestKind,
@@ -52,6 +57,7 @@ impl UserUsage {
             RequestKind::Api => (self.api_max, "maxConcurrentRequests"),
             RequestKind::Upload => (self.uploads_max, "maxConcurrentUpload"),
             RequestKind::Events => (EVENT_STREAMS_MAX, "maxConcurrentRequests"),
+            RequestKind::Image => (IMAGES_MAX, "maxConcurrentRequests"),
         };
         let counted = (account, kind);
         let mut under_way = self.under_way.lock();

@@ -1,0 +1,21 @@
+//! Formats that can only be pictures, known by their first bytes: what a server calls a file is not believed.
+
+/// Media type of a raster image; `None` for anything else, SVG too, which can hold scripts.
+///
+/// The signatures are those of <https://mimesniff.spec.whatwg.org/#matching-an-image-type-pattern>, and AVIF's brands.
+pub(super) fn raster_media_type(content: &[u8]) -> Option<&'static str> {
+    let has = |at: usize, mark: &[u8]| content.get(at..at + mark.len()) == Some(mark);
+    if has(0, b"\x89PNG\r\n\x1a\n") {
+        Some("image/png")
+    } else if has(0, b"\xff\xd8\xff") {
+        Some("image/jpeg")
+    } else if has(0, b"GIF87a") || has(0, b"GIF89a") {
+        Some("image/gif")
+    } else if has(0, b"RIFF") && has(8, b"WEBPVP") {
+        Some("image/webp")
+    } else if has(4, b"ftypavif") || has(4, b"ftypavis") {
+        Some("image/avif")
+    } else {
+        None
+    }
+}

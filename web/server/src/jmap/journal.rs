@@ -1,0 +1,122 @@
+//! Calls of a request that may be carried out again.
+//!
+//! The store knows each creation by its key, but a later call may have moved or destroyed what an earlier one made: a
+//! draft is created, sent, and put into Sent. So the responses of a call that creates something are kept before the next
+//! call runs, and a second run of the request takes them as they were.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use futures::future::{BoxFuture, FutureExt};
+use mailrook_jmap::{CallContext, Id, Invocation, MethodError, MethodErrorType, Methods};
+use serde_json::{Map, Value};
+
+use super::answers::AnswerStore;
+
+/// Methods for one request that may create something.
+pub(super) struct JournaledMethods<'a> {
+    methods: &'a dyn Methods,
+    answers: &'a AnswerStore,
+    calls_left: AtomicUsize,
+    is_in_doubt: AtomicBool,
+}
+
+impl<'a> JournaledMethods<'a> {
+    /// Wraps `methods` for a request of so many calls.
+    pub(super) fn new(
+        methods: &'a dyn Methods,
+        answers: &'a AnswerStore,
+        calls: usize,
+    ) -> JournaledMethods<'a> {
+        JournaledMethods {
+            methods,
+            answers,
+            calls_left: AtomicUsize::new(calls),
+            is_in_doubt: AtomicBool::new(false),
+        }
+    }
+
+    /// True if the store has left a change without an answer. It may have happened, so the client must not hear that it
+    /// failed: it would try again by another request.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.is_in_doubt.load(Ordering::Relaxed)
+    }
+
+    async fn call_once(
+        &self,
+        call: Invocation,
+        context: &mut CallContext,
+    ) -> Result<Vec<Invocation>, MethodError> {
+        let unavailable = |error| MethodError::new(MethodErrorType::ServerUnavailable, error);
+        // The last call's responses are kept with the whole answer.
+        let is_last = self.calls_left.fetch_sub(1, Ordering::Relaxed) == 1;
+        if is_last || !call.may_create() {
+            return self.methods.call(call, context).await;
+        }
+        let key = context.call_key();
+        if let Some(responses) = self.answers.find_call(key).await.map_err(unavailable)? {
+            record_creations(&responses, context);
+            return Ok(responses);
+        }
+        let responses = self.methods.call(call, context).await?;
+        if !responses.iter().any(has_unknown_outcome) {
+            let kept = self.answers.keep_call(key, &responses).await;
+            kept.map_err(unavailable)?;
+        }
+        Ok(responses)
+    }
+}
+
+impl Methods for JournaledMethods<'_> {
+    fn call<'a>(
+        &'a self,
+        call: Invocation,
+        context: &'a mut CallContext,
+    ) -> BoxFuture<'a, Result<Vec<Invocation>, MethodError>> {
+        async move {
+            if self.is_in_doubt() {
+                return Err(MethodErrorType::ServerUnavailable.into());
+            }
+            let result = self.call_once(call, context).await;
+            let is_in_doubt = match &result {
+                Ok(responses) => responses.iter().any(has_unknown_outcome),
+                Err(error) => has_unknown_outcome(&Invocation::reply("error", error)),
+            };
+            self.is_in_doubt.store(is_in_doubt, Ordering::Relaxed);
+            result
+        }
+        .boxed()
+    }
+}
+
+/// True if a response says that the store did not answer, for the call or for one of its creations.
+fn has_unknown_outcome(response: &Invocation) -> bool {
+    let is_unknown = |error: &Map<String, Value>| {
+        let kind = error.get("type").and_then(Value::as_str);
+        matches!(kind, Some("serverUnavailable" | "serverPartialFail"))
+    };
+    match response.name.as_str() {
+        "error" => is_unknown(&response.arguments),
+        _ => objects_in(response, "notCreated").any(|(_, error)| is_unknown(error)),
+    }
+}
+
+/// Lets later calls refer to what these responses have created (RFC 8620 §5.3).
+fn record_creations(responses: &[Invocation], context: &mut CallContext) {
+    let created = responses.iter().flat_map(|of| objects_in(of, "created"));
+    for (creation, object) in created {
+        let id = object.get("id").and_then(Value::as_str).map(Id::parse);
+        if let (Ok(creation), Some(Ok(id))) = (Id::parse(creation), id) {
+            context.record_created(creation, id);
+        }
+    }
+}
+
+/// Objects in an argument that maps creation ids to them.
+fn objects_in<'a>(
+    response: &'a Invocation,
+    argument: &str,
+) -> impl Iterator<Item = (&'a String, &'a Map<String, Value>)> + use<'a> {
+    let map = response.arguments.get(argument).and_then(Value::as_object);
+    let entries = map.into_iter().flatten();
+    entries.filter_map(|(creation, object)| Some((creation, object.as_object()?)))
+}
