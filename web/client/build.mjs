@@ -1,5 +1,6 @@
 // Builds the client into a folder: `node build.mjs [FOLDER]`, by default dist.
-// `--test` runs the unit tests, `--test-browser [NAME…]` those in Chromium, `--trial [PORT]` serves the client with invented mail.
+// `--test` runs the unit tests, `--test-browser [NAME…]` those in Chromium, `--trial [PORT]` serves the client with invented mail,
+// `--bench [MESSAGES]` measures it against the program MAILROOK_BIN.
 import { spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -29,10 +30,10 @@ const pagePolicy = (inlineScript) =>
     "frame-ancestors 'none'",
   ].join("; ");
 
-/** Rights of the documents that show a message; the client's frame says the same. Never `allow-scripts`. */
+/** Rights of the document that shows a message; the client's frame says the same. Never `allow-scripts`. */
 const SANDBOX = "allow-same-origin allow-popups allow-popups-to-escape-sandbox";
 
-/** Documents that show a message: their policies stand in them, and go out as headers, too. */
+/** Document that shows a message: its policy stands in it, and goes out as a header, too. */
 const frames = {
   name: "frames",
   setup(builder) {
@@ -135,7 +136,7 @@ async function run(entryPoints, runner, args) {
     const outExtension = { ".js": ".mjs" };
     await build({ ...options, entryPoints, outdir: folder, platform: "node", packages: "external", outExtension });
     const files = readdirSync(folder);
-    const environment = { ...process.env, MAILROOK_WEBMAIL: dist };
+    const environment = { ...process.env, MAILROOK_WEBMAIL: dist, MAILROOK_CLIENT_SOURCE: source("") };
     const paths = files.map((name) => join(folder, name));
     return (
       spawnSync(process.execPath, [...runner, ...paths, ...args], { stdio: "inherit", env: environment }).status ?? 1
@@ -158,6 +159,8 @@ if (first === "--test") {
 } else if (first === "--trial") {
   await buildClient(dist);
   process.exitCode = await run([join(home, "tests/server/trial.ts")], [], rest);
+} else if (first === "--bench") {
+  process.exitCode = await run([join(home, "tests/bench/webmail.ts")], [], rest);
 } else {
   console.log(await buildClient(resolve(first ?? dist)));
 }

@@ -162,7 +162,7 @@ export class Connection {
   }
 
   async download(blobId: Id, name: string, type: string): Promise<Blob> {
-    return (await fetchAnswer(this.downloadUrl(blobId, name, type), {}, 300_000)).blob();
+    return (await fetchAnswer(this.downloadUrl(blobId, name, type), {}, { timeoutMs: 300_000 })).blob();
   }
 
   /** Uploads a file, from its beginning if the server dies on the way: the same bytes are the same blob. */

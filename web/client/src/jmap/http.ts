@@ -6,7 +6,7 @@
  */
 import { signal } from "@preact/signals";
 
-/** Time at which requests began to go unanswered; null while all is well. */
+/** Time at which the oldest request without an answer was sent, once it has failed or is late; null while all is well. */
 export const unansweredSince = signal<number | null>(null);
 
 /** The server has refused the browser's session. */
@@ -30,6 +30,8 @@ export class RequestRefused extends Error {
 class TooManyRequests extends Error {}
 
 const ANSWER_TIMEOUT_MS = 20_000;
+/** A machine that has lost its power refuses nothing: silence is all that tells of it. */
+const LATE_MS = 1_000;
 const RETRY_DELAY_MS_MIN = 100;
 const RETRY_DELAY_MS_MAX = 5_000;
 
@@ -53,15 +55,36 @@ async function refusalOf(response: Response): Promise<Error> {
   return new RequestRefused(response.status, problem.type ?? "", problem.detail ?? "");
 }
 
+export interface Patience {
+  /** Time for one try. */
+  timeoutMs?: number;
+  /** The answer may take seconds though the server is well. */
+  isSlow?: boolean;
+}
+
 let waiting = 0;
 
+/** Notes a request that was sent at this time and has no answer. Returns the function that ends its wait. */
+function beginWait(since: number): () => void {
+  waiting += 1;
+  unansweredSince.value ??= since;
+  return () => {
+    waiting -= 1;
+    if (waiting === 0) unansweredSince.value = null;
+  };
+}
+
 /** One try: a response that counts, or null if nobody answered. */
-async function attempt(url: string, init: RequestInit, timeoutMs: number): Promise<Response | null> {
+async function attempt(url: string, init: RequestInit, patience: Patience): Promise<Response | null> {
   const abort = new AbortController();
-  const timer = setTimeout(() => abort.abort(), timeoutMs);
+  const timer = setTimeout(() => abort.abort(), patience.timeoutMs ?? ANSWER_TIMEOUT_MS);
   init.signal?.addEventListener("abort", () => abort.abort(), { once: true });
+  let endWait: (() => void) | undefined;
+  const begun = Date.now();
+  const late = patience.isSlow ? undefined : setTimeout(() => (endWait = beginWait(begun)), LATE_MS);
   try {
     const response = await fetch(url, { ...init, signal: abort.signal, headers: { ...OWN_REQUEST, ...init.headers } });
+    clearTimeout(late);
     if (isPassing(response.status)) return null;
     // The body belongs to the answer: a server that dies in the middle of it has not answered.
     return new Response(response.status === 204 ? null : await response.blob(), response);
@@ -69,43 +92,40 @@ async function attempt(url: string, init: RequestInit, timeoutMs: number): Promi
     return null;
   } finally {
     clearTimeout(timer);
+    clearTimeout(late);
+    // After the caller has begun its own wait, so that the line does not flicker between two tries.
+    if (endWait) setTimeout(endWait);
   }
 }
 
 /** Calls `ask` until it returns an answer; null stands for none. */
 export async function untilAnswered<T>(ask: () => Promise<T | null>, stop?: AbortSignal | null): Promise<T> {
   let delay = RETRY_DELAY_MS_MIN;
-  let hasFailed = false;
+  let endWait: (() => void) | undefined;
   try {
     for (;;) {
       stop?.throwIfAborted();
       const answer = await ask();
       if (answer !== null) return answer;
-      if (!hasFailed) {
-        hasFailed = true;
-        waiting += 1;
-        unansweredSince.value ??= Date.now();
-      }
+      stop?.throwIfAborted();
+      endWait ??= beginWait(Date.now());
       await sleep(delay * (0.5 + Math.random() / 2));
       delay = Math.min(delay * 2, RETRY_DELAY_MS_MAX);
     }
   } finally {
-    if (hasFailed) {
-      waiting -= 1;
-      if (waiting === 0) unansweredSince.value = null;
-    }
+    endWait?.();
   }
 }
 
 /** Sends a request until it is answered, be it by a refusal. */
-export function fetchReply(url: string, init: RequestInit = {}, timeoutMs = ANSWER_TIMEOUT_MS): Promise<Response> {
-  return untilAnswered(() => attempt(url, init, timeoutMs), init.signal);
+export function fetchReply(url: string, init: RequestInit = {}, patience: Patience = {}): Promise<Response> {
+  return untilAnswered(() => attempt(url, init, patience), init.signal);
 }
 
 /** Sends a request until it is answered; throws {@link SignedOut} or {@link RequestRefused}. */
-export function fetchAnswer(url: string, init: RequestInit = {}, timeoutMs = ANSWER_TIMEOUT_MS): Promise<Response> {
+export function fetchAnswer(url: string, init: RequestInit = {}, patience: Patience = {}): Promise<Response> {
   const ask = async () => {
-    const response = await attempt(url, init, timeoutMs);
+    const response = await attempt(url, init, patience);
     if (!response || response.ok) return response;
     const refusal = await refusalOf(response);
     if (refusal instanceof SignedOut) isSignedOut.value = true;

@@ -4,7 +4,7 @@ import type { BodyPart, Email } from "../jmap/types.ts";
 import type { EmbeddedImages } from "./sanitized-html.ts";
 
 /** Formats that can only be pictures. SVG can be more. */
-const RASTER = /^image\/(png|jpe?g|gif|webp)$/i;
+export const RASTER = /^image\/(png|jpe?g|gif|webp|avif)$/i;
 
 export async function dataUrl(blob: Blob, type: string): Promise<string> {
   const reader = new FileReader();

@@ -9,7 +9,8 @@ import DOMPurify from "dompurify";
 export interface SanitizedHtml {
   /** `<body>` of the message, its style sheets first. */
   body: HTMLElement;
-  hasRemoteImages: boolean;
+  /** Places that want an image of another site, by its address, in the order of the text. They are empty until then. */
+  remoteImages: RemoteImages;
   /** The message brings colours of its own, and so needs the white paper that it was made for. */
   hasOwnColours: boolean;
 }
@@ -27,7 +28,7 @@ const FORBIDDEN_TAGS = [
   "source",
 ];
 const REMOTE = /^\s*(https?:)?\/\//i;
-const REMOTE_IN_STYLE = /url\(\s*(['"]\s*)?(https?:)?\/\//i;
+const ADDRESS_IN_STYLE = /(?:url|image|image-set|src)\((?!\s*['"]?data:)([^)]*)\)?/gi;
 const COLOURS = /(^|[\s;{"])(background|background-color|color)\s*:|bgcolor=/i;
 
 /** Addresses that a link may lead to. One without a scheme would lead into this site. */
@@ -48,42 +49,74 @@ function prepareLink(link: Element): void {
   }
 }
 
-function prepareImage(image: Element, embedded: EmbeddedImages, showRemote: boolean): void {
+/** Puts an image, given as a `data:` address, into its place. */
+type ImagePlace = (data: string) => void;
+
+export type RemoteImages = Map<string, ImagePlace[]>;
+
+/** Notes a place for the image at this address. Returns false if that is not one of another site. */
+function wantImage(remote: RemoteImages, written: string, place: ImagePlace): boolean {
+  if (!REMOTE.test(written)) return false;
+  const address = written.trim().replace(/^\/\//, "https://");
+  const places = remote.get(address) ?? [];
+  places.push(place);
+  remote.set(address, places);
+  return true;
+}
+
+function decodeCid(text: string): string {
+  try {
+    return decodeURIComponent(text);
+  } catch {
+    return text;
+  }
+}
+
+function prepareImage(image: Element, embedded: EmbeddedImages, remote: RemoteImages): void {
   const source = (image.getAttribute("src") ?? "").trim();
   let shown: string | undefined;
-  if (source.toLowerCase().startsWith("cid:")) shown = embedded.get(decodeURIComponent(source.slice(4)));
+  if (source.toLowerCase().startsWith("cid:")) shown = embedded.get(decodeCid(source.slice(4)));
   else if (source.toLowerCase().startsWith("data:image/")) shown = source;
-  else if (showRemote && REMOTE.test(source)) shown = source.replace(/^(http:)?\/\//i, "https://");
+  else wantImage(remote, source, (data) => image.setAttribute("src", data));
   image.removeAttribute("srcset");
   if (shown) image.setAttribute("src", shown);
   else image.removeAttribute("src");
 }
 
-/** Style without addresses. One that hides them behind escapes is dropped whole. */
-function withoutAddresses(style: string): string {
-  if (style.includes("\\")) return "";
-  return style
-    .replace(/@import[^;]*;?/gi, "")
-    .replace(/(url|image|image-set|src)\((?!\s*['"]?data:)[^)]*\)?/gi, "none");
-}
-
-function removeRemoteStyles(body: HTMLElement): void {
+/** Takes the addresses out of styles and backgrounds. */
+function prepareStyles(body: HTMLElement, remote: RemoteImages): void {
+  // An image in a style becomes a property of the body, so that its data is there once, however often it is named.
+  const properties = new Map<string, string>();
+  const propertyFor = (_: string, quoted: string) => {
+    const address = quoted.replace(/^[\s'"]+/, "").split(/['"]/, 1)[0] ?? "";
+    const name = properties.get(address) ?? `--remote-image-${properties.size}`;
+    const place = (data: string) => body.style.setProperty(name, `url("${data}")`);
+    if (!properties.has(address) && !wantImage(remote, address, place)) return "none";
+    properties.set(address, name);
+    return `var(${name}, none)`;
+  };
+  // A style that hides addresses behind escapes is dropped whole. Fonts are no images.
+  const withoutAddresses = (style: string) =>
+    style.includes("\\")
+      ? ""
+      : style.replace(/@import[^;]*;?|@font-face[^}]*\}?/gi, " ").replace(ADDRESS_IN_STYLE, propertyFor);
   for (const sheet of body.querySelectorAll("style")) sheet.textContent = withoutAddresses(sheet.textContent ?? "");
-  for (const part of body.querySelectorAll("[style]")) {
-    part.setAttribute("style", withoutAddresses(part.getAttribute("style") ?? ""));
+  for (const part of [body, ...body.querySelectorAll<HTMLElement>("[style], [background]")]) {
+    const [style, background] = [part.getAttribute("style"), part.getAttribute("background")];
+    if (style) part.setAttribute("style", withoutAddresses(style));
+    if (background) part.style.backgroundImage ||= propertyFor("", background);
+    part.removeAttribute("background");
   }
-  for (const part of [body, ...body.querySelectorAll("[background]")]) part.removeAttribute("background");
 }
 
 export interface SanitizeOptions {
   embedded?: EmbeddedImages;
-  showRemote?: boolean;
   /** Window whose policy the text is parsed under. */
   view?: Window & typeof globalThis;
 }
 
 export function sanitizeHtml(html: string, options: SanitizeOptions = {}): SanitizedHtml {
-  const { embedded = new Map(), showRemote = false, view = window } = options;
+  const { embedded = new Map(), view = window } = options;
   const page = DOMPurify(view).sanitize(html, {
     USE_PROFILES: { html: true },
     FORBID_TAGS: FORBIDDEN_TAGS,
@@ -94,16 +127,12 @@ export function sanitizeHtml(html: string, options: SanitizeOptions = {}): Sanit
   });
   const body = page?.querySelector("body") ?? document.createElement("body");
   body.prepend(...(page?.querySelectorAll("head style") ?? []));
-  const images = [...body.querySelectorAll("img")];
-  const hasRemoteImages =
-    images.some((image) => REMOTE.test(image.getAttribute("src") ?? "")) ||
-    [...body.querySelectorAll("[background]")].some((part) => REMOTE.test(part.getAttribute("background") ?? "")) ||
-    REMOTE_IN_STYLE.test(body.outerHTML);
-  if (!showRemote) removeRemoteStyles(body);
-  for (const image of images) prepareImage(image, embedded, showRemote);
+  const remoteImages: RemoteImages = new Map();
+  for (const image of body.querySelectorAll("img")) prepareImage(image, embedded, remoteImages);
+  prepareStyles(body, remoteImages);
   for (const link of body.querySelectorAll("a[href], area[href]")) prepareLink(link);
   const hasOwnColours = COLOURS.test(body.outerHTML) || body.querySelector("font[color]") !== null;
-  return { body, hasRemoteImages, hasOwnColours };
+  return { body, remoteImages, hasOwnColours };
 }
 
 const TRAILING_QUOTES = "blockquote[type=cite], .gmail_quote, .yahoo_quoted, #divRplyFwdMsg ~ *, .protonmail_quote";

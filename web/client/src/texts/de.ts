@@ -76,6 +76,7 @@ export const de: Texts = {
   forward: "Weiterleiten",
   showQuote: "Zitierten Text zeigen",
   showImages: "Bilder zeigen",
+  imagesMissing: "Bilder, die sich nicht laden ließen: {missing} von {count}.",
   imagesHidden: "Bilder aus dem Netz werden nicht geladen. Sie würden dem Absender verraten, dass du das liest.",
   showDetails: "Details",
   from: "Von",

@@ -81,6 +81,7 @@ export const en = {
   forward: "Forward",
   showQuote: "Show quoted text",
   showImages: "Show images",
+  imagesMissing: "Images that could not be loaded: {missing} of {count}.",
   imagesHidden: "Images from the web are not loaded. They would tell the sender that you read this.",
   showDetails: "Details",
   from: "From",

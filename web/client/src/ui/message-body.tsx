@@ -5,7 +5,8 @@ import type { Email } from "../jmap/types.ts";
 import { bodyText } from "../mail/drafts.ts";
 import { loadEmbeddedImages } from "../mail/embedded-images.ts";
 import { type TextBlock, textBlocks, textSpans } from "../mail/plain-text.ts";
-import type { EmbeddedImages } from "../mail/sanitized-html.ts";
+import { loadRemoteImages } from "../mail/remote-images.ts";
+import type { EmbeddedImages, RemoteImages } from "../mail/sanitized-html.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { MessageFrame } from "./message-frame.tsx";
@@ -23,6 +24,36 @@ function useEmbeddedImages(email: Email, html: string): EmbeddedImages {
       .catch(() => {});
   }, [email.id]);
   return images.value;
+}
+
+/** Line above a message with images of other sites: offers to show them, and tells if some cannot be had. */
+function RemoteImagesLine({ images }: { images: RemoteImages }) {
+  const isWanted = useSignal(false);
+  const missing = useSignal(0);
+  useEffect(() => {
+    if (!isWanted.value) return;
+    const abort = new AbortController();
+    const show = (address: string, data: string) => {
+      for (const place of images.get(address) ?? []) place(data);
+    };
+    void loadRemoteImages([...images.keys()], show, abort.signal).then((count) => {
+      if (!abort.signal.aborted) missing.value = count;
+    });
+    return () => abort.abort();
+  }, [images, isWanted.value]);
+  if (isWanted.value) {
+    return missing.value > 0 ? (
+      <p class="images-hidden">{t("imagesMissing", { missing: missing.value, count: images.size })}</p>
+    ) : null;
+  }
+  return (
+    <p class="images-hidden">
+      <span>{t("imagesHidden")}</span>
+      <button type="button" onClick={() => (isWanted.value = true)}>
+        {t("showImages")}
+      </button>
+    </p>
+  );
 }
 
 function Linked({ text }: { text: string }) {
@@ -63,26 +94,17 @@ export function MessageBody({ email }: { email: Email }) {
   const text = bodyText(email, "text/plain");
   const blocks = useMemo(() => (html ? [] : textBlocks(text)), [html, text]);
   const images = useEmbeddedImages(email, html);
-  const hasRemoteImages = useSignal(false);
-  const showRemote = useSignal(false);
+  const remoteImages = useSignal<RemoteImages>(new Map());
   const isTruncated = Object.values(email.bodyValues).some((value) => value.isTruncated);
   return (
     <div class="message-body">
-      {hasRemoteImages.value && !showRemote.value && (
-        <p class="images-hidden">
-          <span>{t("imagesHidden")}</span>
-          <button type="button" onClick={() => (showRemote.value = true)}>
-            {t("showImages")}
-          </button>
-        </p>
-      )}
+      {remoteImages.value.size > 0 && <RemoteImagesLine images={remoteImages.value} />}
       {html ? (
         <MessageFrame
           email={email}
           html={html}
           images={images}
-          showRemote={showRemote.value}
-          onSanitized={(result) => (hasRemoteImages.value = result.hasRemoteImages)}
+          onSanitized={(result) => (remoteImages.value = result.remoteImages)}
         />
       ) : (
         <div class="plain-text">

@@ -1,7 +1,6 @@
 /** HTML of a message in a document of its own, whose policy lets nothing run and nothing load. */
 import { useEffect, useRef } from "preact/hooks";
-import closedFrame from "../frames/closed.html";
-import imagesFrame from "../frames/images.html";
+import messageFrame from "../frames/message.html";
 import type { Email } from "../jmap/types.ts";
 import { type EmbeddedImages, foldQuotes, type SanitizedHtml, sanitizeHtml } from "../mail/sanitized-html.ts";
 import { t } from "../texts/index.ts";
@@ -26,11 +25,10 @@ interface MessageFrameProps {
   email: Email;
   html: string;
   images: EmbeddedImages;
-  showRemote: boolean;
   onSanitized: (result: SanitizedHtml) => void;
 }
 
-export function MessageFrame({ email, html, images, showRemote, onSanitized }: MessageFrameProps) {
+export function MessageFrame({ email, html, images, onSanitized }: MessageFrameProps) {
   const app = useApp();
   const frame = useRef<HTMLIFrameElement>(null);
 
@@ -38,7 +36,7 @@ export function MessageFrame({ email, html, images, showRemote, onSanitized }: M
     const page = frame.current?.contentDocument;
     if (!page?.body || page.URL === "about:blank") return;
     const view = page.defaultView as (Window & typeof globalThis) | null;
-    const result = sanitizeHtml(html, { embedded: images, showRemote, view: view ?? window });
+    const result = sanitizeHtml(html, { embedded: images, view: view ?? window });
     foldQuotes(result.body, t("showQuote"));
     const body = page.adoptNode(result.body);
     body.dir ||= "auto";
@@ -68,14 +66,13 @@ export function MessageFrame({ email, html, images, showRemote, onSanitized }: M
   useEffect(() => {
     // A document that is already there is filled anew when images or the message change.
     if (frame.current?.contentDocument?.readyState === "complete") fill();
-  }, [html, images, showRemote]);
+  }, [html, images]);
 
   return (
     <iframe
-      key={showRemote ? "images" : "closed"}
       ref={frame}
       class="message-frame"
-      src={showRemote ? imagesFrame : closedFrame}
+      src={messageFrame}
       sandbox={SANDBOX}
       referrerpolicy="no-referrer"
       title={email.subject ?? t("noSubject")}

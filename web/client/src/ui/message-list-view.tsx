@@ -13,6 +13,9 @@ export const ROW_HEIGHT_PX = 84;
 /** Rows beyond the edges, so that a turn of the wheel finds them drawn. */
 const MARGIN_ROWS = 8;
 
+/** Rows beyond the edges that are loaded while the list moves: half a second of quick scrolling. */
+const AHEAD_ROWS = 30;
+
 /** While the list flies by, only the rows where it rests are worth a request. */
 const REST_MS = 40;
 
@@ -46,16 +49,20 @@ export function MessageListView({ list }: { list: MessageList }) {
   const timer = useRef<ReturnType<typeof setTimeout>>(undefined);
 
   function load() {
-    void list.show(first.peek(), first.peek() + count.peek());
+    // The first rows come sooner alone.
+    const ahead = first.peek() > 0 ? AHEAD_ROWS : 0;
+    void list.show(Math.max(0, first.peek() - ahead), first.peek() + count.peek() + ahead);
   }
 
   function followScroll() {
     const element = scroller.current;
     if (!element) return;
+    const before = first.peek();
     first.value = Math.floor(element.scrollTop / ROW_HEIGHT_PX);
     count.value = Math.ceil(element.clientHeight / ROW_HEIGHT_PX);
     clearTimeout(timer.current);
-    timer.current = setTimeout(load, REST_MS);
+    if (Math.abs(first.peek() - before) <= count.peek()) load();
+    else timer.current = setTimeout(load, REST_MS);
   }
 
   useEffect(() => {

@@ -12,7 +12,7 @@ const ANSWER_TIMEOUT_MS = 60_000;
 async function signIn(form: FormData): Promise<Refusal | null> {
   const headers = { "Content-Type": "application/json" };
   const body = JSON.stringify(Object.fromEntries(form));
-  const response = await fetchReply("/auth/login", { method: "POST", headers, body }, ANSWER_TIMEOUT_MS);
+  const response = await fetchReply("/auth/login", { method: "POST", headers, body }, { timeoutMs: ANSWER_TIMEOUT_MS });
   if (response.ok) return null;
   const refusal = await response.json().catch(() => null);
   if (refusal?.type === undefined) throw new Error(`${response.status}`);

@@ -9,11 +9,12 @@ const SILENT_WAIT_MS = 2_000;
 export function WaitingLine() {
   const isLong = useSignal(false);
   useSignalEffect(() => {
-    if (unansweredSince.value === null) {
+    const since = unansweredSince.value;
+    if (since === null) {
       isLong.value = false;
       return;
     }
-    const timer = setTimeout(() => (isLong.value = true), SILENT_WAIT_MS);
+    const timer = setTimeout(() => (isLong.value = true), since + SILENT_WAIT_MS - Date.now());
     return () => clearTimeout(timer);
   });
   return (

@@ -1,9 +1,10 @@
 /** The real program, as a cluster, and Chromium: nobody notices when a node dies. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { type Browser, chromium } from "playwright-core";
+import type { Browser } from "playwright-core";
 import { sleep } from "../../src/jmap/http.ts";
 import type { Email, Mailbox } from "../../src/jmap/types.ts";
+import { launchChromium } from "../server/chromium.ts";
 import { type Account, Cluster } from "../server/cluster.ts";
 import { listenInFront } from "../server/front.ts";
 import { annasMail, bensMail, type Place, prepare, TASKS } from "./everyday-tasks.ts";
@@ -27,10 +28,7 @@ before(async () => {
     listenInFront(new URL(address), Number(process.env.MAILROOK_CLIENT_PORT)).unref();
     address = `http://localhost:${process.env.MAILROOK_CLIENT_PORT}/`;
   }
-  browser = await chromium.launch({
-    executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium",
-    args: ["--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update"],
-  });
+  browser = await launchChromium();
 });
 
 after(async () => {

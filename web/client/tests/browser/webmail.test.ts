@@ -2,12 +2,14 @@
 import assert from "node:assert/strict";
 import { after, before, beforeEach, test } from "node:test";
 import axe from "axe-core";
-import { type Browser, chromium, type Page } from "playwright-core";
+import type { Browser, Page } from "playwright-core";
+import { launchChromium } from "../server/chromium.ts";
 import { WebServer } from "../server/http.ts";
 import { JmapServer } from "../server/jmap.ts";
 import { allTricks, hostileHtml } from "./hostile-html.ts";
 
-const HOSTILE_MESSAGES = Number(process.env.MAILROOK_HOSTILE_MESSAGES ?? 25);
+/** Those that are read one by one; `hostile.test.ts` has many more. */
+const HOSTILE_MESSAGES = 25;
 
 const server = new WebServer(new JmapServer(400));
 const { jmap } = server;
@@ -17,10 +19,7 @@ let address: string;
 
 before(async () => {
   address = await server.listen(0);
-  browser = await chromium.launch({
-    executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium",
-    args: ["--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update"],
-  });
+  browser = await launchChromium();
 });
 
 after(async () => {
@@ -31,6 +30,7 @@ after(async () => {
 beforeEach(async () => {
   server.isMute = false;
   server.isDown = false;
+  server.isSilent = false;
   const context = await browser.newContext({ locale: "en-GB", viewport: { width: 1300, height: 800 } });
   context.setDefaultTimeout(15_000);
   page = await context.newPage();
@@ -149,6 +149,42 @@ test("while the server is silent, work goes on, and a line tells of the wait", a
   await page.reload();
   await page.locator(".row time").first().waitFor();
   assert.ok(!(await subjects()).includes(first));
+});
+
+test("the line also tells of a server that has fallen silent, long before a request is given up", async () => {
+  server.isSilent = true;
+  await page.getByRole("link", { name: "Drafts" }).click();
+  await page.getByText("No answer from the server").waitFor();
+});
+
+test("rows are loaded before they are scrolled into view", async () => {
+  const hasAskedForMore = () => jmap.requests.some((request) => request.includes('"position":40'));
+  jmap.requests.length = 0;
+  await page.locator(".list-scroller").evaluate((list) => list.scrollBy(0, 500));
+  await until(hasAskedForMore);
+});
+
+test("images of other sites come through the server, and only when they are asked for", async () => {
+  const stranger = address.replace("localhost", "127.0.0.1");
+  const html = `<style>.hero { background: url("${stranger}sheet.png") } @font-face { src: url(${stranger}font) }</style>
+    <p class=hero>Hello</p><img alt=logo src="${stranger}logo.png?a=1&amp;b=2"><img src="${stranger}gone.png">
+    <img src="cid:100%"><table><td background="${stranger}cell.png">Cell</table>`;
+  server.images.length = 0;
+  jmap.deliver("Pictures", html, "text/html");
+  await page.locator(".row a", { hasText: "Pictures" }).click();
+  const frame = page.frameLocator("iframe");
+  await frame.getByText("Hello").waitFor();
+  assert.equal(server.images.length, 0);
+  await button("Show images").click();
+  await page.getByText("could not be loaded: 1 of 4").waitFor();
+  const asked = server.images.map((image) => image.replace(stranger, ""));
+  assert.deepEqual(asked.sort(), ["cell.png", "gone.png", "logo.png?a=1&b=2", "sheet.png"]);
+  assert.ok(await frame.getByAltText("logo").evaluate((image: HTMLImageElement) => image.naturalWidth > 0));
+  for (const text of ["Hello", "Cell"]) {
+    const background = await frame.getByText(text).evaluate((part) => getComputedStyle(part).backgroundImage);
+    assert.match(background, /^url\("data:image\/png/, text);
+  }
+  assert.deepEqual(server.leaks, []);
 });
 
 test("no message's HTML runs a script or tells anybody that it is read", async () => {

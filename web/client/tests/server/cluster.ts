@@ -17,7 +17,7 @@ export interface Account {
 
 interface Node {
   pid: number;
-  ports: { http: number; https: number };
+  ports: { http: number; https: number; imap: number };
   config: string;
 }
 
@@ -46,7 +46,7 @@ export class Cluster {
     accounts: Account[],
   ) {
     this.accounts = accounts;
-    this.balancer = createServer((socket) => this.pass(socket));
+    this.balancer = createServer({ noDelay: true }, (socket) => this.pass(socket));
   }
 
   static async start(program: string, size: ClusterSize, accounts: number): Promise<Cluster> {
@@ -77,7 +77,7 @@ export class Cluster {
   private pass(client: Socket, tried = 0): void {
     const front = this.fronts[tried];
     if (!front) return void client.destroy();
-    const server = connect(front.ports.https, "127.0.0.1");
+    const server = connect({ port: front.ports.https, host: "127.0.0.1", noDelay: true });
     let isConnected = false;
     server.on("connect", () => {
       isConnected = true;
@@ -87,6 +87,19 @@ export class Cluster {
     server.on("close", () => (isConnected ? client.destroy() : this.pass(client, tried + 1)));
     client.on("error", () => {});
     client.on("close", () => server.destroy());
+  }
+
+  /** Port of IMAP at the front end that browsers are connected to. */
+  get imapPort(): number {
+    return this.fronts[0]?.ports.imap ?? 0;
+  }
+
+  /** Halts the front end that browsers are connected to. Returns the function that lets it go on. */
+  pauseFront(): () => void {
+    const node = this.fronts[0];
+    if (!node) throw new Error("there is no front end");
+    process.kill(node.pid, "SIGSTOP");
+    return () => process.kill(node.pid, "SIGCONT");
   }
 
   /** Kills the front end that browsers are connected to. */

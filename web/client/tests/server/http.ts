@@ -3,6 +3,7 @@ import { readFileSync } from "node:fs";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import { join } from "node:path";
 import type { JmapServer } from "./jmap.ts";
+import { DOT } from "./mail.ts";
 
 const folder = process.env.MAILROOK_WEBMAIL ?? ".";
 const files = new Map(
@@ -73,6 +74,10 @@ export class WebServer {
   isMute = false;
   /** Nobody is there. */
   isDown = false;
+  /** Requests are taken, and never answered. */
+  isSilent = false;
+  /** Addresses of the images that the server was asked to fetch. */
+  readonly images: string[] = [];
   /** Paths that were asked for under the server's other name, 127.0.0.1, as a stranger's server. */
   readonly leaks: string[] = [];
   private readonly server = createServer((request, response) => void this.answer(request, response));
@@ -91,18 +96,27 @@ export class WebServer {
     this.server.closeAllConnections();
   }
 
+  private sendImage(response: ServerResponse, address: string): void {
+    this.images.push(address);
+    if (address.includes("gone")) answer(response, 424);
+    else response.writeHead(200, { "Content-Type": "image/png" }).end(DOT);
+  }
+
   private async answer(request: IncomingMessage, response: ServerResponse): Promise<unknown> {
     const { jmap } = this;
     if (this.isDown) return response.destroy();
+    if (this.isSilent) return;
     if (request.headers.host?.startsWith("127.0.0.1")) {
       this.leaks.push(request.url ?? "");
       return answer(response, 404);
     }
-    const { pathname } = new URL(request.url ?? "/", "http://localhost");
+    const { pathname, searchParams } = new URL(request.url ?? "/", "http://localhost");
+    if (pathname === "/unguarded") return response.writeHead(200, { "Content-Type": "text/html" }).end("<body>");
     if (pathname === "/auth/login") return signIn(request, response);
-    if (!/^\/(jmap|auth)\//.test(pathname)) return serveFile(response, pathname);
+    if (!/^\/(jmap\/|auth\/|image$)/.test(pathname)) return serveFile(response, pathname);
     const isKnown = request.headers["x-mailrook"] === "1" && request.headers.cookie?.includes("trial=1");
     if (!isKnown) return answer(response, 401);
+    if (pathname === "/image") return this.sendImage(response, searchParams.get("url") ?? "");
     if (pathname === "/auth/logout")
       return response.writeHead(204, { "Set-Cookie": "trial=; Max-Age=0; Path=/" }).end();
     if (pathname === "/auth/sessions") return answer(response, 200, SESSIONS);

@@ -36,7 +36,7 @@ const NEWSLETTER = `<html><head><style>.lead{font-size:18px;color:#345}</style><
 <p style="font-size:12px;color:#888">You get this letter because you asked for it. <a href="https://garden.example.com/leave">Leave</a></p>
 </td></tr></table><script>document.title = "script ran"</script></body></html>`;
 
-const DOT = Uint8Array.from(
+export const DOT = Uint8Array.from(
   atob("iVBORw0KGgoAAAANSUhEUgAAAAoAAAAKCAYAAACNMs+9AAAAFUlEQVR42mNk+M9Qz0AEYBxVSF+FABJADveWkH6oAAAAAElFTkSuQmCC"),
   (character) => character.charCodeAt(0),
 );
