@@ -114,15 +114,10 @@ impl BackupReader {
 
     /// Time up to which the backup is known to have all of every group, in milliseconds since 1970.
     pub fn complete_until_ms(&self) -> Result<i64, BackupError> {
-        let repository = self.repository();
-        let archived_ms = match repository.read_signed(LOG_END_FILE) {
-            Err(BackupError::Missing { .. }) => i64::MIN,
-            end => {
-                let end = LogEnd::decode(&end?);
-                end.map_err(|error| repository.damaged(LOG_END_FILE, error.to_string()))?
-                    .0
-            }
-        };
+        // If it is damaged, less is known, and nothing is lost. The check of the repository tells of it.
+        let end = self.repository().read_signed(LOG_END_FILE).ok();
+        let end = end.and_then(|end| LogEnd::decode(&end).ok());
+        let archived_ms = end.map_or(i64::MIN, |end| end.0);
         let snapshots = self.snapshots()?;
         let moments = snapshots.iter().map(SnapshotSummary::first_moment_ms);
         Ok(moments.fold(archived_ms, i64::max))

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::{
     BackupError, BackupReader, BackupWriter, SnapshotId, age,
-    archive::{self, LOG_BEGIN_FILE, LogBegin},
+    archive::{self, LOG_BEGIN_FILE, LOG_END_FILE, LogBegin},
     pack::PackId,
     parallel,
     rate::RateLimit,
@@ -89,6 +89,11 @@ pub(crate) fn verify(
             begin.map_or(i64::MIN, |begin| begin.0)
         }
     };
+    match repository.read_signed(LOG_END_FILE) {
+        // The place has no archive.
+        Err(BackupError::Missing { .. }) => {}
+        end => drop(verified.note(end)?),
+    }
     for file in repository.storage.list("snapshots", "")? {
         let Ok(id) = file.name.parse::<SnapshotId>() else {
             continue;

@@ -22,7 +22,7 @@ use serde_json::json;
 use super::{
     SourceArguments,
     account_state::{AccountState, DirectoryState, PastMessage},
-    batch::{BATCH_MESSAGES, MessageBatch},
+    batch::{BATCH_MESSAGES, EncodedBatch, MessageBatch},
     comparison::{MessageMark, Presence, PresentMessages},
     progress::Progress,
     source::GroupSource,
@@ -30,6 +30,9 @@ use super::{
 
 /// End of the name of a mailbox that is not complete yet.
 const UNFINISHED: &str = " (being restored)";
+
+/// Batches that wait to be sent: enough to keep the server at work while the next bodies are read.
+const BATCHES_AHEAD: usize = 4;
 
 /// Arguments of `mailrook restore account`.
 #[derive(Debug, Args)]
@@ -471,7 +474,7 @@ impl AccountRestore<'_> {
     ) -> Result<usize, CliError> {
         let context = self.target.context;
         thread::scope(|scope| {
-            let (batches, to_send) = mpsc::sync_channel::<MessageBatch>(1);
+            let (batches, to_send) = mpsc::sync_channel::<EncodedBatch>(BATCHES_AHEAD);
             let sending = scope.spawn(move || {
                 let sent = to_send.iter().map(|batch| batch.send(context));
                 sent.sum::<Result<usize, CliError>>()
@@ -493,7 +496,7 @@ impl AccountRestore<'_> {
         info: &MailboxInfo,
         to: &str,
         messages: &[&PastMessage],
-        batches: &mpsc::SyncSender<MessageBatch>,
+        batches: &mpsc::SyncSender<EncodedBatch>,
     ) -> Result<(), CliError> {
         let new_batch = || MessageBatch::new(&self.target.address, to);
         let (mut batch, mut rest) = (new_batch(), messages);
@@ -504,7 +507,7 @@ impl AccountRestore<'_> {
                 for (message, stored) in some.iter().zip(stored) {
                     if batch.is_full_with(&stored) {
                         let full = std::mem::replace(&mut batch, new_batch());
-                        if batches.send(full).is_err() {
+                        if batches.send(full.encode()?).is_err() {
                             return Ok(());
                         }
                     }
@@ -518,7 +521,7 @@ impl AccountRestore<'_> {
         }
         if !batch.is_empty() {
             // The sender knows why it has ended.
-            let _ = batches.send(batch);
+            let _ = batches.send(batch.encode()?);
         }
         Ok(())
     }

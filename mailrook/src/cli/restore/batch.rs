@@ -53,16 +53,32 @@ impl MessageBatch {
         self.messages.push(message);
     }
 
-    /// Sends the messages, and returns how many got new UIDs.
-    pub(super) fn send(self, context: &Context) -> Result<usize, CliError> {
-        let head = &self.head;
+    /// Ends the batch. The one before is under way meanwhile.
+    pub(super) fn encode(self) -> Result<EncodedBatch, CliError> {
+        let head = self.head;
         let mailbox = MailboxName::parse(&head.mailbox)
             .map_err(|error| CliError::Refused(format!("{:?}: {error}", head.mailbox)))?;
         let messages = AppendBatch {
             mailbox: MailboxRef::Name(mailbox),
             messages: self.messages,
         };
-        let octets = &messages.encode();
+        Ok(EncodedBatch {
+            head,
+            octets: messages.encode(),
+        })
+    }
+}
+
+/// Request with messages, ready to be sent.
+pub(super) struct EncodedBatch {
+    head: RestoreBatch,
+    octets: Vec<u8>,
+}
+
+impl EncodedBatch {
+    /// Sends the messages, and returns how many got new UIDs.
+    pub(super) fn send(self, context: &Context) -> Result<usize, CliError> {
+        let EncodedBatch { head, octets } = &self;
         let sent =
             context.ask_all(|client| async move { Ok(client.restore(head, octets).await?) })?;
         let AdminReply::Restored {

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering},
@@ -39,6 +40,10 @@ const READ_AT_ONCE: usize = 2;
 /// Logs that are archived at a time.
 const ARCHIVE_AT_ONCE: usize = 8;
 
+/// Interval at which the logs are archived while groups are read, in a place that has no archive of its own. A backup of
+/// a small server is over before.
+const FOLLOW_EVERY: Duration = Duration::from_secs(3);
+
 /// Questions without an answer after which another node reads the group: it may only be busy.
 const UNANSWERED_MAX: u32 = 3;
 
@@ -56,7 +61,17 @@ pub struct RunState {
     groups: AtomicU32,
     /// Bytes read of each group, and whether that is all.
     read: Mutex<BTreeMap<ShardId, (u64, bool)>>,
+    /// Logs of the groups whose reading has begun.
+    logs: Mutex<BTreeMap<ShardId, FollowedLog>>,
     outcome: Mutex<Option<BackupOutcome>>,
+}
+
+/// Part of a group's log that a snapshot has archived.
+#[derive(Clone, Copy)]
+struct FollowedLog {
+    /// Entry whose state is read.
+    position: u64,
+    last_archived: u64,
 }
 
 impl RunState {
@@ -68,6 +83,7 @@ impl RunState {
             started: Timestamp::now(),
             groups: AtomicU32::new(0),
             read: Mutex::default(),
+            logs: Mutex::default(),
             outcome: Mutex::default(),
         })
     }
@@ -95,6 +111,20 @@ impl RunState {
     /// Records the end.
     pub fn end(&self, outcome: BackupOutcome) {
         *self.outcome.lock() = Some(outcome);
+    }
+
+    /// Notes the entry whose state is read of a group. Another node that reads it anew has another.
+    fn note_position(&self, shard: ShardId, position: u64) {
+        let mut logs = self.logs.lock();
+        if logs.get(&shard).is_none_or(|log| log.position != position) {
+            logs.insert(
+                shard,
+                FollowedLog {
+                    position,
+                    last_archived: position,
+                },
+            );
+        }
     }
 
     /// True once it has ended.
@@ -134,15 +164,21 @@ impl SnapshotMaker<'_> {
     }
 
     async fn read_and_commit(&self, groups: Vec<BackedUpGroup>) -> Result<SnapshotRecord, String> {
-        let read = self.read_all(groups).await?;
+        let read = tokio::select! {
+            read = self.read_all(groups) => read?,
+            never = self.follow_logs(), if !self.has_archive => match never {},
+        };
         // Each group was read at another moment. With its log up to now, all are as of one.
         let moment = Timestamp::now();
         let mut groups = self.replicas.groups().await?;
         // A group that was made meanwhile is in the next one.
         groups.retain(|group| read.contains_key(&group.shard));
         let archived = groups.into_iter().map(|group| {
-            let after = read[&group.shard].summary().position.index;
-            async move { self.archive(&group, after).await }
+            let position = read[&group.shard].summary().position.index;
+            let followed = self.run.logs.lock().get(&group.shard).copied();
+            let followed = followed.filter(|log| log.position == position);
+            let after = followed.map_or(position, |log| log.last_archived);
+            async move { self.archive(&group, after).await.map(drop) }
         });
         let archived = stream::iter(archived).buffer_unordered(ARCHIVE_AT_ONCE);
         archived.try_collect::<()>().await?;
@@ -173,6 +209,24 @@ impl SnapshotMaker<'_> {
             bytes,
             new_bytes,
         })
+    }
+
+    /// Archives the logs while the groups are read, which may take longer than the nodes can keep them. What fails here is
+    /// tried again at the end.
+    async fn follow_logs(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(FOLLOW_EVERY).await;
+            for group in self.replicas.groups().await.unwrap_or_default() {
+                let known = self.run.logs.lock().get(&group.shard).copied();
+                if let Some(known) = known.filter(|log| log.last_archived < group.committed_index)
+                    && let Ok(last) = self.archive(&group, known.last_archived).await
+                    && let Some(log) = self.run.logs.lock().get_mut(&group.shard)
+                    && log.position == known.position
+                {
+                    log.last_archived = last;
+                }
+            }
+        }
     }
 
     /// Reads all groups, each node a few at a time.
@@ -233,7 +287,10 @@ impl SnapshotMaker<'_> {
                 self.run.read.lock().insert(shard, (bytes, done));
             };
             match asked {
-                Ok(GroupProgress::Reading { bytes }) => {
+                Ok(GroupProgress::Reading { bytes, position }) => {
+                    if let Some(position) = position {
+                        self.run.note_position(shard, position);
+                    }
                     unanswered = 0;
                     note(bytes, false);
                 }
@@ -242,7 +299,11 @@ impl SnapshotMaker<'_> {
                     let manifest = STANDARD
                         .decode(manifest)
                         .map_err(|error| error.to_string())?;
-                    return GroupManifest::decode(&manifest).map_err(|error| error.to_string());
+                    let manifest =
+                        GroupManifest::decode(&manifest).map_err(|error| error.to_string())?;
+                    self.run
+                        .note_position(shard, manifest.summary().position.index);
+                    return Ok(manifest);
                 }
                 Ok(GroupProgress::Failed { cause }) => return Err(cause),
                 Err(cause) => {
@@ -260,8 +321,8 @@ impl SnapshotMaker<'_> {
         }
     }
 
-    /// Archives the log of a group from its snapshot up to what is committed.
-    async fn archive(&self, group: &BackedUpGroup, after: u64) -> Result<(), String> {
+    /// Archives the log of a group up to what is committed, and returns the last entry.
+    async fn archive(&self, group: &BackedUpGroup, after: u64) -> Result<u64, String> {
         let mut cause = format!("no node has a copy of shard {} that runs", group.shard);
         for node in own_first(&group.nodes, self.order.only_seen_by(self.workers.own_id)) {
             let archive = |after, until| {
@@ -276,7 +337,7 @@ impl SnapshotMaker<'_> {
                 archive(Some(after), group.committed_index).await
             };
             match archived.await {
-                Ok(archived) if archived.gap.is_none() => return Ok(()),
+                Ok(archived) if archived.gap.is_none() => return Ok(archived.index),
                 Ok(_) => {
                     cause = format!(
                         "the log of shard {} was purged before it was archived: the backup is slower than what comes in. Raise store.log_max, or backup.rate_max",

@@ -3,6 +3,7 @@
 
 use std::{
     collections::BTreeMap,
+    ops::RangeInclusive,
     path::PathBuf,
     sync::{Arc, OnceLock},
     time::{Duration, Instant},
@@ -36,7 +37,12 @@ const JOBS_MAX: usize = 256;
 #[serde(tag = "state", rename_all = "kebab-case")]
 pub enum GroupProgress {
     /// It is being read.
-    Reading { bytes: u64 },
+    Reading {
+        bytes: u64,
+        /// Entry of the log whose state is read, once it is known.
+        #[serde(default)]
+        position: Option<u64>,
+    },
     /// Its part of the snapshot, in Base64.
     Done { bytes: u64, manifest: String },
     /// The problem.
@@ -55,7 +61,11 @@ pub struct ArchivedLog {
 
 /// Reading of one group for one snapshot.
 struct GroupJob {
+    /// Place of the snapshot.
+    to: String,
     progress: Arc<ReadProgress>,
+    /// Entry of the log whose state is read.
+    position: OnceLock<u64>,
     result: OnceLock<Result<GroupManifest, String>>,
 }
 
@@ -63,7 +73,10 @@ impl GroupJob {
     fn look(&self) -> GroupProgress {
         let bytes = self.progress.ask();
         match self.result.get() {
-            None => GroupProgress::Reading { bytes },
+            None => GroupProgress::Reading {
+                bytes,
+                position: self.position.get().copied(),
+            },
             Some(Ok(manifest)) => GroupProgress::Done {
                 bytes,
                 manifest: STANDARD.encode(manifest.encode()),
@@ -125,7 +138,9 @@ impl BackupWorker {
             jobs.pop_first();
         }
         let job = Arc::new(GroupJob {
+            to: order.to.clone(),
             progress: ReadProgress::new(),
+            position: OnceLock::new(),
             result: OnceLock::new(),
         });
         let (worker, order, reading) = (Arc::clone(self), order.clone(), Arc::clone(&job));
@@ -134,7 +149,7 @@ impl BackupWorker {
         let spawned = std::thread::Builder::new()
             .name("backup".to_owned())
             .spawn(move || {
-                let result = worker.read_group(&order, &run, shard, &reading.progress);
+                let result = worker.read_group(&order, &run, shard, &reading);
                 if let Err(cause) = &result {
                     warn!(%shard, cause, "the group is not in the backup yet");
                 }
@@ -147,7 +162,10 @@ impl BackupWorker {
             };
         }
         jobs.insert(name, job);
-        GroupProgress::Reading { bytes: 0 }
+        GroupProgress::Reading {
+            bytes: 0,
+            position: None,
+        }
     }
 
     fn read_group(
@@ -155,13 +173,16 @@ impl BackupWorker {
         order: &BackupOrder,
         run: &str,
         shard: ShardId,
-        progress: &ReadProgress,
+        job: &GroupJob,
     ) -> Result<GroupManifest, String> {
         lower_priority();
         let writer = self.writer_of_run(order, run)?;
         // The archive goes on meanwhile, and lets go what this snapshot still needs: so the snapshot has a mark of its own.
-        let begins = |index| self.record_archived(shard, run, Some(index));
-        let read = back_up_group(&self.node, &writer, shard, progress, &begins);
+        let begins = |index| {
+            self.record_archived(shard, run, Some(index));
+            job.position.get_or_init(|| index);
+        };
+        let read = back_up_group(&self.node, &writer, shard, &job.progress, &begins);
         if read.is_err() {
             self.record_archived(shard, run, None);
         }
@@ -208,7 +229,7 @@ impl BackupWorker {
             Some(index) => ArchivedLog { index, gap: None },
             None => self.archive_end(&writer, shard, until)?,
         };
-        let begun = Instant::now();
+        let (first, begun) = (archived.index, Instant::now());
         loop {
             let read = self.node.export_log(shard, archived.index, LOG_PART_BYTES);
             match read.map_err(|error| text(&error))? {
@@ -246,7 +267,26 @@ impl BackupWorker {
             }
         }
         self.record_archived(shard, &order.to, Some(archived.index));
+        self.release_log_of_snapshots(&order.to, shard, first..=archived.index);
         Ok(archived)
+    }
+
+    /// Lets the marks of snapshots in the making go whose beginning the archive of their place has passed. Its own mark
+    /// keeps the rest.
+    fn release_log_of_snapshots(&self, to: &str, shard: ShardId, archived: RangeInclusive<u64>) {
+        let jobs = self.jobs.lock();
+        let of_place = jobs
+            .iter()
+            .filter(|((_, of), job)| *of == shard && job.to == to);
+        for ((run, _), job) in of_place {
+            if job
+                .position
+                .get()
+                .is_some_and(|position| archived.contains(position))
+            {
+                self.record_archived(shard, run, None);
+            }
+        }
     }
 
     /// Tells those who restore that all logs are archived up to this time. Blocks.

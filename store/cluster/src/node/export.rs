@@ -1,7 +1,7 @@
 //! Reading a replica for a backup: its state at one entry of the log, and the log from an entry on.
 //!
 //! Neither holds up the group. The state is a snapshot of the tables. The log keeps what a backup still waits for only
-//! until it is half full: then the entries are purged as they are without a backup, and the backup has a gap until its
+//! [for a while](super::archive_wait): then the entries are purged as they are without a backup, and the backup has a gap until its
 //! next snapshot of the group.
 
 use std::sync::Arc;
@@ -134,7 +134,7 @@ impl Node {
         })
     }
 
-    /// Keeps the log after the entry at `archived` for a backup, as long as the log is less than half full. `None` ends
+    /// Keeps the log after the entry at `archived` for a backup, as long as the log has room. `None` ends
     /// that. A replica that is not there needs none.
     pub fn keep_log_after(&self, shard: ShardId, archived: Option<u64>) {
         if let Some(group) = self.inner.group(shard) {

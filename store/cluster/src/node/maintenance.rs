@@ -23,7 +23,7 @@ use mailrook_kv::KvError;
 use mailrook_types::ShardId;
 use tokio::time::Instant;
 
-use super::NodeInner;
+use super::{NodeInner, archive_wait::ArchiveWaits};
 use crate::{
     WarningRateLimit,
     disk_reserve::DiskSpaceWait,
@@ -123,6 +123,7 @@ fn sample_disk_space(inner: &NodeInner) {
 async fn run_as_task(inner: Weak<NodeInner>) {
     let mut log_tick = Instant::now();
     let mut delayed_flushes = BTreeMap::new();
+    let mut archive_waits = ArchiveWaits::default();
     loop {
         tokio::time::sleep(FLUSH_TICK).await;
         let Some(inner) = inner.upgrade() else { return };
@@ -131,10 +132,12 @@ async fn run_as_task(inner: Weak<NodeInner>) {
             inner: &inner,
             log_tick,
             delayed_flushes: std::mem::take(&mut delayed_flushes),
+            archive_waits: std::mem::take(&mut archive_waits),
         };
         maintenance.tick();
         log_tick = maintenance.log_tick;
         delayed_flushes = maintenance.delayed_flushes;
+        archive_waits = maintenance.archive_waits;
     }
 }
 
@@ -244,6 +247,7 @@ struct Maintenance<'a> {
     log_tick: Instant,
     /// Groups whose flush found no disk space, with the time of the next attempt.
     delayed_flushes: BTreeMap<ShardId, (DiskSpaceWait, Instant)>,
+    archive_waits: ArchiveWaits,
 }
 
 impl Maintenance<'_> {
@@ -252,6 +256,7 @@ impl Maintenance<'_> {
             inner,
             log_tick: Instant::now(),
             delayed_flushes: BTreeMap::new(),
+            archive_waits: ArchiveWaits::default(),
         }
     }
 
@@ -351,20 +356,36 @@ impl Maintenance<'_> {
         for group in lagging {
             tracing::debug!(shard = %group.shard(), "flushing a group whose old entries prevent the deletion of log files");
             self.flush(&group);
-            group.compact_log();
+            self.compact_unless_awaited(&group);
         }
         self.compact_logs();
     }
 
     /// Compacts the logs up to the flushed state. Groups with several replicas keep their log until it is
-    /// half full, so that a replica that was away gets the missing entries and not a whole snapshot. So do groups
-    /// whose log a backup still waits for.
-    fn compact_logs(&self) {
-        let used = self.inner.log.store().map_or(0, |log| log.used_bytes());
-        let keep = used < self.inner.log_bytes_max / 2;
-        self.running()
-            .filter(|group| !keep || (group.is_only_replica() && !group.awaits_archiving()))
-            .for_each(|group| group.compact_log());
+    /// half full, so that a replica that was away gets the missing entries and not a whole snapshot.
+    fn compact_logs(&mut self) {
+        let keep = self.log_bytes() < self.inner.log_bytes_max / 2;
+        let due = self
+            .running()
+            .filter(|group| !keep || group.is_only_replica());
+        for group in due.collect::<Vec<_>>() {
+            self.compact_unless_awaited(&group);
+        }
+    }
+
+    /// Compacts a group's log, unless it waits for a backup.
+    fn compact_unless_awaited(&mut self, group: &RaftGroup) {
+        let is_awaited = group.archived_before_flushed().is_some_and(|archived| {
+            let percent_full = self.log_bytes() / (self.inner.log_bytes_max / 100).max(1);
+            (self.archive_waits).keeps(group.shard(), archived, percent_full, Instant::now())
+        });
+        if !is_awaited {
+            group.compact_log();
+        }
+    }
+
+    fn log_bytes(&self) -> u64 {
+        self.inner.log.store().map_or(0, |log| log.used_bytes())
     }
 
     /// Flushes a group, and compacts its log if allowed. Returns false if that failed.
@@ -391,8 +412,8 @@ impl Maintenance<'_> {
             }
         }
         tracing::debug!(shard = %group.shard(), elapsed = ?started.elapsed(), "flushed");
-        if group.is_only_replica() && !group.awaits_archiving() {
-            group.compact_log();
+        if group.is_only_replica() {
+            self.compact_unless_awaited(group);
         }
         true
     }

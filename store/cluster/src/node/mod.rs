@@ -1,5 +1,6 @@
 //! Back end of a node: its data directory, its log, and its replicas of groups.
 
+mod archive_wait;
 mod damaged_node;
 mod error;
 mod export;

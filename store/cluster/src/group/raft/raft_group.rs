@@ -411,10 +411,10 @@ impl RaftGroup {
             .store(index.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// True if a compaction would delete entries that a backup still waits for.
-    pub(crate) fn awaits_archiving(&self) -> bool {
+    /// Last entry that a backup has, if a compaction would delete later ones that it still waits for.
+    pub(crate) fn archived_before_flushed(&self) -> Option<u64> {
         let flushed = self.state.flushed().log_id.map_or(0, |id| id.index);
-        flushed > self.archived_index.load(Ordering::Relaxed)
+        Some(self.archived_index.load(Ordering::Relaxed)).filter(|archived| *archived < flushed)
     }
 
     /// True if this replica leads, as far as it knows.

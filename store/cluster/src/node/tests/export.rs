@@ -119,9 +119,9 @@ async fn the_log_waits_for_a_backup_but_not_for_ever() {
     let last = read_log(&node, 0, usize::MAX).pop().unwrap().index;
     node.keep_log_after(ONE, Some(last));
     wait_purged(&node, last).await;
-    // Nobody fetches more than half of the log's limit, 8 MiB.
+    // Nobody fetches more than the log's limit, 8 MiB.
     // It consists of files of 1 MiB, and a new one begins with the next write.
-    for first in 0..12 {
+    for first in 0..20 {
         propose(&node, first * 5..first * 5 + 5, 110_000).await;
     }
     flush();
