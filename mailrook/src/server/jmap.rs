@@ -6,6 +6,7 @@ use axum::Router;
 use bytes::Bytes;
 use futures::{FutureExt, TryStreamExt, future::BoxFuture};
 use mailrook_auth::BrowserLogins;
+use mailrook_bayes::{JunkClassifier, JunkTrainer};
 use mailrook_jmap::{Id, Limits, Methods};
 use mailrook_jmap_mail::{
     BLOB_CAPABILITY, BlobMethods, MAIL_CAPABILITY, MailMethods, UploadSource,
@@ -30,6 +31,7 @@ pub(super) fn router(
     running: &Arc<RunningServer>,
     client: &StoreClient,
     logins: Arc<BrowserLogins>,
+    bayes: Arc<JunkClassifier>,
 ) -> Router {
     let message_bytes_max = running.config.read().smtp.message_size_max.0;
     let limits = Limits {
@@ -39,11 +41,14 @@ pub(super) fn router(
     };
     let store = Arc::new(client.clone());
     let uploads = UploadedFiles::new(Arc::clone(&store) as _, limits.max_size_upload);
-    let emails = Arc::new(MailMethods::new(
-        Arc::clone(&store) as _,
-        Arc::new(WholeUploads(UploadedBlobs(uploads.clone()))),
-        usize::try_from(message_bytes_max).unwrap_or(usize::MAX),
-    ));
+    let emails = Arc::new(
+        MailMethods::new(
+            Arc::clone(&store) as _,
+            Arc::new(WholeUploads(UploadedBlobs(uploads.clone()))),
+            usize::try_from(message_bytes_max).unwrap_or(usize::MAX),
+        )
+        .with_trainer(JunkTrainer::start(bayes, Arc::clone(&store) as _)),
+    );
     let submission: Arc<dyn Methods> = Arc::new(SubmissionMethods {
         mailstore: Arc::clone(&store) as _,
         directory: Arc::clone(&store) as _,

@@ -290,7 +290,12 @@ impl Server {
         let site = mailrook_web::router(site)
             .merge(mailrook_web::auth_router(Arc::clone(&users)))
             .merge(web::image_router(&running, dns.as_ref(), &users)?)
-            .merge(jmap::router(&running, &store_client, users));
+            .merge(jmap::router(
+                &running,
+                &store_client,
+                users,
+                Arc::clone(&admin.bayes),
+            ));
         let routers = accept::HttpRouters {
             https: site,
             acme: acme::port_router(&running.config.read(), orders),

@@ -60,7 +60,7 @@ impl ImpliedLabel {
 
 impl UserMailAction {
     /// True if the action may imply a label, so that the mailboxes' special uses must be read.
-    pub(crate) fn may_imply_label(&self) -> bool {
+    pub fn may_imply_label(&self) -> bool {
         match self {
             UserMailAction::Appended | UserMailAction::Copied { .. } => true,
             UserMailAction::Flagged { update, flags } => label_from_flags(*update, flags).is_some(),

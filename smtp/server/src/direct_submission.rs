@@ -59,7 +59,9 @@ pub enum SubmissionRefusal {
     Recipients(Vec<Address>, String),
     /// The message is not acceptable.
     Message(String),
-    /// It may work later.
+    /// It is not taken now, by a limit or a rule, and may be later.
+    Deferred(String),
+    /// The store has not answered: it may have the message or not.
     Unavailable(String),
 }
 
@@ -162,7 +164,7 @@ impl Conversation {
                     .0
                     .push(to.clone()),
                 // All recipients get the message together.
-                _ => return Ok(Err(SubmissionRefusal::Unavailable(reply))),
+                _ => return Ok(Err(temporary_refusal(reply))),
             }
         }
         if let Some((refused, reply)) = refused {
@@ -207,10 +209,18 @@ fn joined(parameters: &[String]) -> String {
     parameters.iter().map(|one| format!(" {one}")).collect()
 }
 
-/// Refusal for a reply: temporary ones are all the same.
+/// Refusal for a reply.
 fn refusal(reply: String, permanent: fn(String) -> SubmissionRefusal) -> SubmissionRefusal {
     match reply.starts_with('5') {
         true => permanent(reply),
-        false => SubmissionRefusal::Unavailable(reply),
+        false => temporary_refusal(reply),
+    }
+}
+
+fn temporary_refusal(reply: String) -> SubmissionRefusal {
+    // With 421 the server stops, and another one answers next time.
+    match reply.starts_with("421") || reply.ends_with(crate::policy::STORE_UNREACHABLE) {
+        true => SubmissionRefusal::Unavailable(reply),
+        false => SubmissionRefusal::Deferred(reply),
     }
 }

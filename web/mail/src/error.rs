@@ -17,7 +17,7 @@ pub fn store_error(error: StoreError) -> MethodError {
 }
 
 /// Error of a record that the store cannot change now.
-pub(crate) fn store_set_error(error: StoreError) -> SetError {
+pub fn store_set_error(error: StoreError) -> SetError {
     match &error {
         StoreError::Unacceptable(_) => SetError::new(SetErrorType::TooLarge, error),
         StoreError::Full(_) => SetError::new(SetErrorType::OverQuota, error),

@@ -27,6 +27,7 @@ mod tests;
 use std::sync::Arc;
 
 use futures::{FutureExt, future::BoxFuture};
+use mailrook_bayes::JunkTrainer;
 use mailrook_jmap::{Arguments, CallContext, Invocation, MethodError, MethodErrorType, Methods};
 use mailrook_store_api::{Mailstore, shard::LEVEL_EMAILS};
 use mailrook_types::{AccountId, MailboxName, ModSeq};
@@ -37,7 +38,7 @@ pub use crate::{
     blob::{Blob, UploadSource},
     blob_id::{BlobId, BlobSource},
     blob_methods::{BLOB_CAPABILITY, BlobMethods},
-    error::store_error,
+    error::{store_error, store_set_error},
 };
 use crate::{
     error::unknown_account,
@@ -54,6 +55,7 @@ pub struct MailMethods {
     uploads: Arc<dyn UploadSource>,
     /// Bytes that a new message may have.
     message_bytes_max: usize,
+    trainer: Option<JunkTrainer>,
     indexes: IndexCache,
     sort_keys: SortKeyCache,
     search_memory: Arc<Semaphore>,
@@ -70,9 +72,19 @@ impl MailMethods {
             store,
             uploads,
             message_bytes_max,
+            trainer: None,
             indexes: IndexCache::default(),
             sort_keys: SortKeyCache::default(),
             search_memory: Arc::new(Semaphore::new(SEARCH_MEMORY_KIB as usize)),
+        }
+    }
+
+    /// Has the junk filter learn from what users do with their mail.
+    #[must_use]
+    pub fn with_trainer(self, trainer: JunkTrainer) -> MailMethods {
+        MailMethods {
+            trainer: Some(trainer),
+            ..self
         }
     }
 

@@ -9,7 +9,7 @@ use mailrook_jmap::{
     MethodError, QueryArguments, QueryChangesArguments, SetArguments, SetError, SetErrorType,
     SetResponse, UtcDate,
 };
-use mailrook_jmap_mail::store_error;
+use mailrook_jmap_mail::{store_error, store_set_error};
 use mailrook_smtp_server::DirectSubmission;
 use mailrook_store_api::{
     BODY_READ_MAX, StoreError,
@@ -242,8 +242,13 @@ impl SubmissionMethods {
         let email_id = context.resolve(&new.email_id);
         let email_id = email_id.ok_or_else(|| unknown("emailId"))?;
         let account = user.record.id;
-        let email = self.email(account, &email_id).await.map_err(set_error)?;
+        context.budget.spend(0)?;
+        let email = self
+            .email(account, &email_id)
+            .await
+            .map_err(store_set_error)?;
         let (email, message) = email.ok_or_else(|| unknown("emailId"))?;
+        context.budget.spend(message.len())?;
 
         let now = Timestamp::now();
         let envelope = new
@@ -317,14 +322,14 @@ impl SubmissionMethods {
             && self
                 .take_back(account, &held.log_id)
                 .await
-                .map_err(set_error)?;
+                .map_err(store_set_error)?;
         if !taken_back {
             let text = "the message is on its way already";
             return Err(SetError::new(SetErrorType::CannotUnsend, text));
         }
         held.is_canceled = true;
         let written = self.write_held(account, id, &held).await;
-        written.map_err(set_error)?;
+        written.map_err(store_set_error)?;
         Ok((id.clone(), email))
     }
 
@@ -511,13 +516,4 @@ fn email_changes(
         change.insert("destroy".to_owned(), json!(destroyed));
     }
     (!change.is_empty()).then_some(change)
-}
-
-/// Error of one submission that the store cannot serve now.
-fn set_error(error: StoreError) -> SetError {
-    tracing::warn!(%error, "a submission cannot be carried out");
-    SetError::new(
-        SetErrorType::ServerUnavailable,
-        "the mail store does not answer; try again later",
-    )
 }

@@ -30,12 +30,15 @@ pub(crate) use sender_authentication::is_sender_authenticated;
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_store_api::StoreError;
 
+/// Text of [`store_unreachable`].
+pub(crate) const STORE_UNREACHABLE: &str = "the mail store cannot be reached now, try again later";
+
 /// Defers a request because the store cannot answer. What is unknown is never refused.
 pub(crate) fn store_unreachable(error: &StoreError) -> SmtpReply {
     tracing::warn!(%error, "cannot reach the mail store");
     SmtpReply::new(
         ReplyCode::LocalError451,
         EnhancedCode::SYSTEM,
-        "the mail store cannot be reached now, try again later",
+        STORE_UNREACHABLE,
     )
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use mailrook_jmap::{
-    Arguments, CallContext, Id, Invocation, MethodError, MethodErrorType, SetError, SetErrorType,
+    Arguments, ByteBudget, CallContext, Id, Invocation, MethodError, MethodErrorType, SetError,
+    SetErrorType,
 };
 use mailrook_store_api::UploadError;
 use mailrook_types::AccountId;
@@ -30,7 +31,7 @@ pub(super) async fn copy(
     let from = from.map_err(|_| MethodError::from(MethodErrorType::FromAccountNotFound))?;
     let (mut copied, mut not_copied) = (BTreeMap::new(), BTreeMap::new());
     for blob in blobs {
-        match copy_blob(methods, from, to, &blob).await {
+        match copy_blob(methods, from, to, &blob, &context.budget).await {
             Ok(copy) => {
                 copied.insert(blob, copy);
             }
@@ -53,9 +54,13 @@ async fn copy_blob(
     from: AccountId,
     to: AccountId,
     id: &Id,
+    budget: &ByteBudget,
 ) -> Result<Id, SetError> {
+    budget.spend(0)?;
     let blob = methods.find_blob(from, id).await.map_err(store_set_error)?;
     let blob = blob.ok_or_else(|| SetError::from(SetErrorType::NotFound))?;
+    let size = blob.size().and_then(|size| usize::try_from(size).ok());
+    budget.spend(size.unwrap_or_default())?;
     if from == to {
         return Ok(id.clone());
     }

@@ -99,12 +99,12 @@ pub(super) async fn get(
     let mut list = Vec::new();
     let mut not_found: Vec<Value> = unknown.iter().map(|id| json!(id)).collect();
     for id in ids {
+        context.budget.spend(0)?;
         let blob = methods.find_blob(account, &id).await.map_err(store_error)?;
         let Some(blob) = blob else {
             not_found.push(json!(id));
             continue;
         };
-        context.budget.spend(0)?;
         let selection = reader.read(blob, &context.budget).await?;
         let mut object = Map::from_iter([("id".to_owned(), json!(id))]);
         if selection.is_truncated && wants_bytes {

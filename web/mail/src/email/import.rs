@@ -102,12 +102,12 @@ async fn import_email(
         let text = format!("an email to import has no \"{name}\"");
         return Err(SetError::invalid_properties([name], text));
     }
+    context.budget.spend(0)?;
     let blob = methods
         .find_blob(account, &blob)
         .await
         .map_err(store_set_error)?;
     let blob = blob.ok_or_else(|| wrong_blob("there is no such blob"))?;
-    context.budget.spend(0)?;
     let raw = blob.read_all().await.map_err(store_set_error)?;
     context.budget.spend(raw.len())?;
     if !looks_like_message(&raw) {

@@ -14,6 +14,7 @@ mod parse;
 mod part;
 mod place;
 mod set;
+mod training;
 
 use mailrook_store_api::{ParsedMessageDetail, StoreError, shard::EmailDetail};
 use mailrook_types::BodyPart;

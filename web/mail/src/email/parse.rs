@@ -43,12 +43,12 @@ pub(crate) async fn parse(
     let account = context.account(&account_id)?;
     let (mut parsed, mut not_parsable, mut not_found) = (BTreeMap::new(), Vec::new(), Vec::new());
     for id in blob_ids {
+        context.budget.spend(0)?;
         let blob = methods.find_blob(account, &id).await.map_err(store_error)?;
         let (Some(blob), Some(source)) = (blob, BlobId::parse(&id)) else {
             not_found.push(id);
             continue;
         };
-        context.budget.spend(0)?;
         let raw = blob.read_all().await.map_err(store_error)?;
         context.budget.spend(raw.len())?;
         if !looks_like_message(&raw) {

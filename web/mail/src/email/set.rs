@@ -16,6 +16,7 @@ use super::{
     create::{MailboxNames, NewEmail, created_value},
     get::get,
     place::{parse_update, take_keywords, take_mailboxes},
+    training::TelltaleChange,
 };
 use crate::{
     MailMethods,
@@ -108,6 +109,10 @@ impl EmailSetter<'_> {
                     let (id, properties) = created_value(&email);
                     context.record_created(creation.clone(), id);
                     self.response.created.insert(creation, properties);
+                }
+                // The call is repeated. Nothing must be destroyed before that the email is made of.
+                Err(error) if error.kind == SetErrorType::ServerUnavailable => {
+                    return Err(MethodErrorType::ServerPartialFail.into());
                 }
                 Err(error) => {
                     self.response.not_created.insert(creation, error);
@@ -246,7 +251,17 @@ impl EmailSetter<'_> {
                 Some(_) => {}
             }
         }
-        self.execute(updates, context).await
+        let telltale = |(_, update): &(Change, EmailUpdate)| {
+            let email = emails.get(&update.message)?;
+            Some((update.message, TelltaleChange::of(email, update)))
+        };
+        let mut telltale: HashMap<_, _> = updates.iter().filter_map(telltale).collect();
+        self.execute(updates, context).await?;
+        telltale.retain(|message, changes| {
+            !changes.is_empty() && self.response.updated.contains_key(&email_id(*message))
+        });
+        self.methods.train(self.account, telltale).await;
+        Ok(())
     }
 
     async fn without_unchanged(

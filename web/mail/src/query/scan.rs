@@ -22,10 +22,10 @@ use crate::{
 };
 
 /// Messages whose details are read at a time.
-const DETAIL_PAGE: usize = 64;
+const DETAIL_PAGE: usize = 256;
 
-/// Messages that are read at a time: enough to hide the latency of the store.
-const IN_FLIGHT_MAX: usize = 8;
+/// Messages that are read at a time: in a cluster, reads that wait together share a round among the copies.
+const IN_FLIGHT_MAX: usize = 64;
 
 /// Memory of all messages that searches of this process hold, in KiB. A larger message is searched alone.
 pub(crate) const SEARCH_MEMORY_KIB: u32 = 128 << 10;

@@ -399,3 +399,33 @@ async fn messages_that_imap_marks_as_deleted_do_not_exist() {
     rig.operate(store(FlagUpdate::Remove)).await;
     assert_eq!(rig.query(json!({})).await, [id]);
 }
+
+#[tokio::test]
+async fn the_junk_filter_learns_from_moves_and_keywords() {
+    let rig = Rig::new().await;
+    let id = add(&rig).await;
+    let (inbox, junk) = (rig.mailbox("Inbox").await, rig.mailbox("Junk").await);
+    for (patch, junk_and_good) in [
+        (json!({"mailboxIds": {junk: true}}), (1, 0)),
+        (json!({"mailboxIds": {inbox: true}}), (0, 1)),
+        (json!({"keywords/$junk": true}), (1, 0)),
+    ] {
+        let update = json!({"update": {&id: patch}});
+        rig.call("Email/set", update).await.unwrap();
+        let learnt = async {
+            loop {
+                let stats = rig
+                    .bayes
+                    .stats(Some(mailrook_types::AccountId(1)))
+                    .await
+                    .unwrap();
+                if (stats.junk, stats.good) == junk_and_good {
+                    break;
+                }
+                tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+            }
+        };
+        let learnt = tokio::time::timeout(std::time::Duration::from_secs(30), learnt).await;
+        assert!(learnt.is_ok(), "{patch}");
+    }
+}

@@ -10,6 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
+use mailrook_bayes::{JunkClassifier, JunkTrainer};
 use mailrook_jmap::{
     AccessibleAccount, CallContext, Id, Invocation, Limits, MethodError, Methods, Request, execute,
 };
@@ -66,6 +67,7 @@ impl Methods for AllMethods<'_> {
 /// User with two accounts, `a1` and `a2`. A third one is somebody else's.
 pub(crate) struct Rig {
     pub(crate) store: MemoryCluster,
+    pub(crate) bayes: Arc<JunkClassifier>,
     pub(crate) methods: Arc<MailMethods>,
     blobs: BlobMethods,
     uploads: Arc<Uploads>,
@@ -94,8 +96,11 @@ impl Rig {
         let uploads = Arc::new(Uploads::default());
         let files = Arc::clone(&uploads) as Arc<dyn UploadSource>;
         let methods = MailMethods::new(Arc::new(store.clone()), files, MESSAGE_BYTES_MAX);
-        let methods = Arc::new(methods);
+        let bayes = JunkClassifier::new(Arc::new(store.clone()));
+        let trainer = JunkTrainer::start(Arc::clone(&bayes), Arc::new(store.clone()));
+        let methods = Arc::new(methods.with_trainer(trainer));
         Rig {
+            bayes,
             blobs: BlobMethods(Arc::clone(&methods)),
             methods,
             store,

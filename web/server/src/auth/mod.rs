@@ -38,9 +38,9 @@ use mailrook_auth::{BrowserLogin, BrowserLogins};
 use serde::Deserialize;
 
 pub use refusal::AuthRefusal;
-pub(crate) use user::session_cookie;
 pub use user::{ClientAddress, SignedInUser};
-use user::{SESSION_COOKIE, SessionUser, require_own_page};
+use user::{SESSION_COOKIE, SessionUser};
+pub(crate) use user::{require_own_page, session_cookie};
 
 /// Longest request: names and passwords are short.
 const REQUEST_BYTES_MAX: usize = 16 << 10;

@@ -125,7 +125,7 @@ pub(crate) fn session_cookie(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// Refuses what another site could have sent in the user's name.
-pub(super) fn require_own_page(headers: &HeaderMap) -> Result<(), AuthRefusal> {
+pub(crate) fn require_own_page(headers: &HeaderMap) -> Result<(), AuthRefusal> {
     match is_own_page(headers) {
         true => Ok(()),
         false => Err(AuthRefusal::OtherSite),

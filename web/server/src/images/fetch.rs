@@ -1,7 +1,7 @@
 //! Fetches an image from an address that a stranger has written.
 //!
 //! Only hosts of the internet are asked, at the ports of the web. The address that is checked is the one that is
-//! connected to, at each redirect anew, so no answer of the DNS leads into the site's own network.
+//! connected to, at each redirect anew, so no answer of the DNS leads into a private network.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 

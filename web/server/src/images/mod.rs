@@ -1,4 +1,4 @@
-//! Images that a message takes from other sites: `GET /image?url=…`.
+//! Images that a message takes from other sites: `GET /image?url=…`, with the header `X-Mailrook: 1`.
 //!
 //! The front end fetches them for a user who has asked to see them, so that the sender learns neither the reader's
 //! address nor the browser, and can set no cookie.
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use axum::{
     Extension, Router,
     extract::{FromRef, Query, State},
-    http::{HeaderName, StatusCode, header},
+    http::{HeaderMap, HeaderName, StatusCode, header},
     response::{IntoResponse, Response},
     routing::get,
 };
@@ -33,6 +33,7 @@ use serde::Deserialize;
 
 use crate::{
     SignedInUser,
+    auth::require_own_page,
     request_connection::RequestConnection,
     usage::{RequestKind, UserUsage},
 };
@@ -70,8 +71,13 @@ async fn serve_image(
     State(proxy): State<ImageProxy>,
     SignedInUser(user): SignedInUser,
     connection: Option<Extension<RequestConnection>>,
+    headers: HeaderMap,
     Query(query): Query<ImageQuery>,
 ) -> Response {
+    // A script has to ask. A style in a quoted message can name this path, too, but sends no such header.
+    if let Err(refusal) = require_own_page(&headers) {
+        return refusal.into_response();
+    }
     if let Some(Extension(connection)) = connection {
         connection.set_user(&user);
     }

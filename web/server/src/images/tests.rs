@@ -19,6 +19,9 @@ use super::{
     *,
 };
 
+/// `u@a.test` with the password `secret`.
+const LOGIN: &str = "Basic dUBhLnRlc3Q6c2VjcmV0";
+
 const PNG: &[u8] = b"\x89PNG\r\n\x1a\n and its pixels";
 
 /// Address of the site that counts as one of the internet. Its other one, 127.0.0.1, counts as private.
@@ -93,11 +96,11 @@ fn fetcher() -> ImageFetcher {
 
 async fn ask(proxy: &Router, url: &str, has_user: bool) -> Response {
     let mut request = Request::get(format!("/image?url={url}"))
+        .header("x-mailrook", "1")
         .header("user-agent", "The reader's browser")
         .header("referer", "https://mail.a.test/");
     if has_user {
-        // u@a.test:secret
-        request = request.header("authorization", "Basic dUBhLnRlc3Q6c2VjcmV0");
+        request = request.header("authorization", LOGIN);
     }
     let request = request.body(Body::empty()).unwrap();
     proxy.clone().oneshot(request).await.unwrap()
@@ -109,6 +112,9 @@ async fn an_image_comes_through_and_its_site_learns_nothing_of_the_reader() {
     let proxy = image_router(crate::auth::tests::logins().await, fetcher());
     let url = site.url("/old/logo.png");
     assert_eq!(ask(&proxy, &url, false).await.status(), 401);
+    let by_style = Request::get(format!("/image?url={url}")).header("authorization", LOGIN);
+    let by_style = proxy.clone().oneshot(by_style.body(Body::empty()).unwrap());
+    assert_eq!(by_style.await.unwrap().status(), 403);
     assert!(site.requests.lock().is_empty());
 
     let (answer, body) = ask(&proxy, &url, true).await.into_parts();

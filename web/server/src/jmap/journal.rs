@@ -58,7 +58,7 @@ impl<'a> JournaledMethods<'a> {
             return Ok(responses);
         }
         let responses = self.methods.call(call, context).await?;
-        if !responses.iter().any(has_unknown_outcome) {
+        if !responses.first().is_some_and(has_unknown_outcome) {
             let kept = self.answers.keep_call(key, &responses).await;
             kept.map_err(unavailable)?;
         }
@@ -78,7 +78,8 @@ impl Methods for JournaledMethods<'_> {
             }
             let result = self.call_once(call, context).await;
             let is_in_doubt = match &result {
-                Ok(responses) => responses.iter().any(has_unknown_outcome),
+                // Further ones are of what follows a success, as the move of a message that was sent.
+                Ok(responses) => responses.first().is_some_and(has_unknown_outcome),
                 Err(error) => has_unknown_outcome(&Invocation::reply("error", error)),
             };
             self.is_in_doubt.store(is_in_doubt, Ordering::Relaxed);
