@@ -219,11 +219,9 @@ export class App {
     if (!email || email.receivedAt <= this.toldUntil) return;
     this.toldUntil = email.receivedAt;
     const title = email.from?.[0] ? displayName(email.from[0]) : t("newMail");
-    const notification = new Notification(title, { body: email.subject ?? "", tag: "mail" });
-    notification.onclick = () => {
-      window.focus();
-      this.go({ view: "mail", mailbox: "inbox", search: "", threadId: email.threadId, emailId: null });
-    };
+    // By the worker, as phones allow no other way.
+    const options = { body: email.subject ?? "", tag: "mail", data: `/#/inbox/${email.threadId}` };
+    await (await navigator.serviceWorker.ready).showNotification(title, options);
   }
 
   notify(text: string, undo: (() => void) | null = null): void {

@@ -47,7 +47,7 @@ export const SHORTCUTS: Shortcut[] = [
 /** Keys that may be held down. The others would go through one message after the other. */
 const REPEATED = ["j", "k"];
 
-const ALIASES: Record<string, string> = { Delete: "#", ArrowDown: "j", ArrowUp: "k", y: "e", Escape: "u" };
+const ALIASES: Record<string, string> = { Delete: "#", ArrowDown: "j", ArrowUp: "k", y: "e", "]": "e", Escape: "u" };
 
 function isTyping(target: EventTarget | null): boolean {
   if (!(target instanceof HTMLElement)) return false;

@@ -69,7 +69,7 @@ export function textToHtml(text: string): string {
 export function signatureHtml(identity: Identity | undefined): string {
   if (!identity) return "";
   const html = identity.htmlSignature || textToHtml(identity.textSignature).replace(/^<div><br><\/div>$/, "");
-  return html && `<div><br></div><div class="signature">${html}</div>`;
+  return html && `<div><br></div><div data-signature>${html}</div>`;
 }
 
 /** The identity that a message was sent to, or else the first. */

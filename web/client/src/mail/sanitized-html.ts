@@ -28,7 +28,11 @@ const FORBIDDEN_TAGS = [
   "source",
 ];
 const REMOTE = /^\s*(https?:)?\/\//i;
-const ADDRESS_IN_STYLE = /(?:url|image|image-set|src)\((?!\s*['"]?data:)([^)]*)\)?/gi;
+/** Functions of CSS that take an address. Only `url()` takes a single one, which may be `data:`. */
+const ADDRESS_IN_STYLE = /(?:url\((?![ \t\n]*['"]?data:)|image\(|image-set\(|src\()([^)]*)\)?/gi;
+
+/** Characters of images in the elements of one message, which may all name the same large one. */
+const PLACED_CHARS_MAX = 60_000_000;
 const COLOURS = /(^|[\s;{"])(background|background-color|color)\s*:|bgcolor=/i;
 
 /** Addresses that a link may lead to. One without a scheme would lead into this site. */
@@ -72,15 +76,20 @@ function decodeCid(text: string): string {
   }
 }
 
-function prepareImage(image: Element, embedded: EmbeddedImages, remote: RemoteImages): void {
-  const source = (image.getAttribute("src") ?? "").trim();
-  let shown: string | undefined;
-  if (source.toLowerCase().startsWith("cid:")) shown = embedded.get(decodeCid(source.slice(4)));
-  else if (source.toLowerCase().startsWith("data:image/")) shown = source;
-  else wantImage(remote, source, (data) => image.setAttribute("src", data));
-  image.removeAttribute("srcset");
-  if (shown) image.setAttribute("src", shown);
-  else image.removeAttribute("src");
+function prepareImages(body: HTMLElement, embedded: EmbeddedImages, remote: RemoteImages): void {
+  let placedChars = 0;
+  for (const image of body.querySelectorAll("img")) {
+    const source = (image.getAttribute("src") ?? "").trim();
+    const place = (data = "") => {
+      placedChars += data.length;
+      if (data && placedChars <= PLACED_CHARS_MAX) image.setAttribute("src", data);
+    };
+    image.removeAttribute("srcset");
+    image.removeAttribute("src");
+    if (source.toLowerCase().startsWith("cid:")) place(embedded.get(decodeCid(source.slice(4))));
+    else if (source.toLowerCase().startsWith("data:image/")) place(source);
+    else wantImage(remote, source, place);
+  }
 }
 
 /** Takes the addresses out of styles and backgrounds. */
@@ -128,10 +137,10 @@ export function sanitizeHtml(html: string, options: SanitizeOptions = {}): Sanit
   const body = page?.querySelector("body") ?? document.createElement("body");
   body.prepend(...(page?.querySelectorAll("head style") ?? []));
   const remoteImages: RemoteImages = new Map();
-  for (const image of body.querySelectorAll("img")) prepareImage(image, embedded, remoteImages);
+  const hasOwnColours = COLOURS.test(body.outerHTML) || body.querySelector("font[color]") !== null;
+  prepareImages(body, embedded, remoteImages);
   prepareStyles(body, remoteImages);
   for (const link of body.querySelectorAll("a[href], area[href]")) prepareLink(link);
-  const hasOwnColours = COLOURS.test(body.outerHTML) || body.querySelector("font[color]") !== null;
   return { body, remoteImages, hasOwnColours };
 }
 

@@ -12,11 +12,22 @@ declare const VERSION: string;
 /** Parts of a service worker's world that are used here; the types of pages do not know them. */
 interface WorkerScope {
   skipWaiting(): Promise<void>;
-  clients: { claim(): Promise<void> };
+  clients: {
+    claim(): Promise<void>;
+    matchAll(): Promise<OpenPage[]>;
+    openWindow(address: string): Promise<unknown>;
+  };
   addEventListener(type: string, listener: (event: WorkerEvent) => void): void;
 }
 
+interface OpenPage {
+  focus(): Promise<OpenPage>;
+  navigate(address: string): Promise<unknown>;
+}
+
 interface WorkerEvent {
+  /** Its data is the address of the conversation. */
+  notification: Notification;
   data: LastRequests;
   request: Request;
   waitUntil(promise: Promise<unknown>): void;
@@ -77,6 +88,13 @@ async function page(request: Request): Promise<Response> {
   }
 }
 
+async function followNotification(notification: Notification): Promise<void> {
+  notification.close();
+  const [open] = await scope.clients.matchAll();
+  await (open ? (await open.focus()).navigate(notification.data) : scope.clients.openWindow(notification.data));
+}
+
+scope.addEventListener("notificationclick", (event) => event.waitUntil(followNotification(event.notification)));
 scope.addEventListener("install", (event) => event.waitUntil(install()));
 scope.addEventListener("activate", (event) => event.waitUntil(removeOldVersions()));
 scope.addEventListener("message", (event) => event.waitUntil(sendLast(event.data)));

@@ -6,7 +6,7 @@ import type { EmailAddress } from "../jmap/types.ts";
 import { formatAddress, isAddress } from "../mail/addresses.ts";
 import { type Composition, FileTooLarge, type SaveState } from "../mail/composition.ts";
 import { loadContacts } from "../mail/contacts.ts";
-import { type Draft, isAttachmentForgotten } from "../mail/drafts.ts";
+import { type Draft, isAttachmentForgotten, signatureHtml } from "../mail/drafts.ts";
 import { formatSize, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { Editor } from "./editor.tsx";
@@ -214,6 +214,7 @@ export function Composer({ composition }: { composition: Composition }) {
       </label>
       <Editor
         html={draft.html}
+        signature={signatureHtml(composition.identity)}
         hasFocus={draft.to.length > 0}
         onStart={(sent) => {
           composition.sentText = sent;

@@ -15,6 +15,7 @@ function sentHtml(root: HTMLElement): string {
     if (image.dataset.cid) image.src = `cid:${image.dataset.cid}`;
     delete image.dataset.cid;
   }
+  copy.querySelector(":scope > [data-signature]")?.removeAttribute("data-signature");
   return copy.innerHTML;
 }
 
@@ -34,6 +35,8 @@ function sanitizeToFragment(html: string): DocumentFragment {
 
 interface EditorProps {
   html: string;
+  /** Of the identity that writes; another one takes the place of the one in the text. */
+  signature: string;
   hasFocus: boolean;
   onStart: (sent: SentText) => void;
   onChange: (html: string, sent: SentText) => void;
@@ -41,7 +44,7 @@ interface EditorProps {
   onFiles: (files: File[]) => void;
 }
 
-export function Editor({ html, hasFocus, onStart, onChange, onImage, onFiles }: EditorProps) {
+export function Editor({ html, signature, hasFocus, onStart, onChange, onImage, onFiles }: EditorProps) {
   const root = useRef<HTMLDivElement>(null);
   const squire = useRef<Squire | null>(null);
 
@@ -68,6 +71,16 @@ export function Editor({ html, hasFocus, onStart, onChange, onImage, onFiles }: 
     });
     return () => editor.destroy();
   }, []);
+
+  const shownSignature = useRef(signature);
+  useEffect(() => {
+    if (signature === shownSignature.current || !root.current) return;
+    shownSignature.current = signature;
+    const next = sanitizeToFragment(signature);
+    const own = root.current.querySelector(":scope > [data-signature]");
+    if (own) own.replaceWith(next.lastChild ?? "");
+    else root.current.insertBefore(next, root.current.querySelector(":scope > blockquote")?.previousSibling ?? null);
+  }, [signature]);
 
   async function insertImage(file: File) {
     const cid = `${crypto.randomUUID()}@mailrook`;

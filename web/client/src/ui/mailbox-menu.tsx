@@ -1,5 +1,6 @@
-/** Things to do with a folder: rename it, delete it, empty it. */
+/** Things to do with a folder: rename it, make one in it, delete it, empty it. */
 import { useSignal } from "@preact/signals";
+import { newId } from "../jmap/outbox.ts";
 import type { Id, Mailbox, SetResponse } from "../jmap/types.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
@@ -11,14 +12,19 @@ export function MailboxMenu({ mailbox }: { mailbox: Mailbox }) {
   const isGarbage = mailbox.role === "trash" || mailbox.role === "junk";
   if (mailbox.role && !isGarbage) return null;
 
-  async function change(args: { update?: Record<Id, object>; destroy?: Id[] }) {
+  async function change(args: { create?: Record<Id, object>; update?: Record<Id, object>; destroy?: Id[] }) {
     isOpen.value = false;
     const response = await app.connection.call<SetResponse<Mailbox>>("Mailbox/set", { ...args });
-    const refusal = response.notUpdated?.[mailbox.id] ?? response.notDestroyed?.[mailbox.id];
+    const refusal = Object.values({ ...response.notCreated, ...response.notUpdated, ...response.notDestroyed })[0];
     if (refusal?.type === "mailboxHasEmail") app.notify(t("folderNotEmpty"));
     else if (refusal) app.reportFailure(new Error(refusal.description ?? refusal.type));
     else if (args.destroy) app.openMailbox("inbox");
     await app.store.refreshMailboxes();
+  }
+
+  function addChild() {
+    const name = prompt(t("folderName"))?.trim();
+    if (name) void change({ create: { [newId()]: { name, parentId: mailbox.id } } });
   }
 
   function rename() {
@@ -48,6 +54,9 @@ export function MailboxMenu({ mailbox }: { mailbox: Mailbox }) {
             </button>
           ) : (
             <>
+              <button type="button" onClick={addChild}>
+                {t("newSubfolder")}
+              </button>
               <button type="button" onClick={rename}>
                 {t("renameFolder")}
               </button>

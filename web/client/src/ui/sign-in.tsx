@@ -12,7 +12,11 @@ const ANSWER_TIMEOUT_MS = 60_000;
 async function signIn(form: FormData): Promise<Refusal | null> {
   const headers = { "Content-Type": "application/json" };
   const body = JSON.stringify(Object.fromEntries(form));
-  const response = await fetchReply("/auth/login", { method: "POST", headers, body }, { timeoutMs: ANSWER_TIMEOUT_MS });
+  const response = await fetchReply(
+    "/auth/login",
+    { method: "POST", headers, body },
+    { timeoutMs: ANSWER_TIMEOUT_MS, isSlow: true },
+  );
   if (response.ok) return null;
   const refusal = await response.json().catch(() => null);
   if (refusal?.type === undefined) throw new Error(`${response.status}`);
@@ -62,7 +66,7 @@ export function SignIn({ isReturn, onSignedIn }: { isReturn: boolean; onSignedIn
         {needsCode.value && (
           <label>
             {t("code")}
-            <input name="code" inputmode="numeric" autocomplete="one-time-code" required ref={takeFocus} dir="ltr" />
+            <input name="code" autocapitalize="none" autocomplete="one-time-code" required ref={takeFocus} dir="ltr" />
           </label>
         )}
         <p class="form-message" role="alert">

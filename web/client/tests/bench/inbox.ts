@@ -1,7 +1,7 @@
 /** Fills an inbox by IMAP: small messages of 200 senders, a third of them HTML, and conversations among them. */
 import { once } from "node:events";
-import { connect } from "node:net";
 import { createInterface } from "node:readline";
+import { connect } from "node:tls";
 import type { Account } from "../server/cluster.ts";
 
 const AT_ONCE = 500;
@@ -43,7 +43,7 @@ function imapDate(ms: number): string {
 }
 
 export async function fillInbox(port: number, { user, password }: Account, count: number): Promise<void> {
-  const socket = connect(port, "127.0.0.1");
+  const socket = connect({ port, host: "127.0.0.1", rejectUnauthorized: false });
   const lines = createInterface(socket)[Symbol.asyncIterator]();
   const ask = async (command: string) => {
     socket.write(`a ${command}\r\n`);

@@ -97,12 +97,18 @@ async function measureSizes(): Promise<void> {
 
 async function measureList(): Promise<void> {
   await measure("first rows, in a browser with an empty cache", visit);
-  await measure("the same at a front end that has just started", async () => {
-    // Browsers reach the first of the two again when the second has died, too.
-    await cluster.killFront();
-    await cluster.killFront();
-    return visit();
+  // Browsers reach the first of the two again when the second has died, too.
+  const restartFronts = () => cluster.killFront().then(() => cluster.killFront());
+  await measure("the same at a front end that has just started", () => restartFronts().then(visit));
+  const known = await openInbox();
+  await known.goto("about:blank");
+  await measure("a browser that was here before, at a front end that has just started", async () => {
+    await restartFronts();
+    const again = await known.context().newPage();
+    await sleep(1_000);
+    return timeOfVisit(again, cluster.address, FIRST_ROWS).finally(() => again.close());
   });
+  await known.context().close();
   const page = await openInbox();
   const { frames, blankFrames, rowsMax } = await scroll(page, 3_000, 10);
   report(
@@ -174,7 +180,7 @@ async function measureWriting(): Promise<void> {
   await addMessage("sent", "Hello", "beatrice@example.net");
   const page = await openInbox();
   await measure("the editor opens", () => timeOfKey(page, "c", { selector: ".editor" }), 1);
-  const to = page.getByLabel("To", { exact: true });
+  const to = page.getByRole("combobox", { name: "To", exact: true });
   await measure("a recipient is offered from mail sent", async () => {
     await to.fill("");
     return timeOfKey(page, "b", { selector: ".offers", text: "beatrice" });
@@ -241,7 +247,7 @@ async function measureOffline(): Promise<void> {
 }
 
 try {
-  await fillInbox(cluster.imapPort, user, MESSAGES);
+  await fillInbox(cluster.imapsPort, user, MESSAGES);
   await signIn();
   console.log(`${cpus()[0]?.model}, ${cpus().length} cores; Chromium ${browser.version()}; ${MESSAGES} messages\n`);
   console.log("| what | median (lowest–highest) |\n|---|---|");

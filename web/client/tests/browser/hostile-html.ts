@@ -23,6 +23,8 @@ const TRICKS = [
   "<body background='URL' onload=\"fetch('URL')\">",
   "<table background='URL'><td background='URL'>x</table>",
   "<div style='background-image:url(URL);cursor:url(URL),auto;mask:url(URL)'>x</div>",
+  "<div style=\"background:image-set('data:,' .1x,'URL' 1x)\">x</div><style>p { background: -webkit-image-set('URL' 1x) }</style>",
+  "<div style='background:url(\u00a0data:/../URL)'>x</div><div style='background:u\\72l(URL)'>y</div>",
   "<input type=image src='URL'><form action='URL'><button autofocus onfocus=\"fetch('URL')\">x</button></form>",
   "<details open ontoggle=\"fetch('URL')\"><summary>x</summary></details>",
   "<a href=\"javascript:fetch('URL')\">x</a><a href='URL' ping='URL'>y</a>",

@@ -107,6 +107,29 @@ test("an answer is kept as a draft, taken back once, and then sent once", async 
   assert.ok(!email?.keywords.$draft);
 });
 
+test("the signature follows the sender", async () => {
+  const [own] = jmap.identities;
+  assert.ok(own);
+  jmap.identities = [own, { ...own, id: "i2", email: "board@example.org", textSignature: "For the board" }];
+  await page.reload();
+  await page.locator(".row time").first().waitFor();
+  await page.keyboard.press("c");
+  await page.locator(".editor").getByText("Anna Winter").waitFor();
+  await page.locator(".composer select").selectOption("i2");
+  await until(() => jmap.requests.some((request) => request.includes("For the board")));
+  assert.equal((await page.locator(".editor").innerText()).trim(), "For the board");
+  jmap.identities = [own];
+});
+
+test("a folder is made within another", async () => {
+  await page.getByRole("link", { name: "Travel" }).click();
+  await page.locator(".list-title").getByRole("button", { name: "More" }).click();
+  page.once("dialog", (dialog) => void dialog.accept("Ghent"));
+  await button("New folder in this one").click();
+  await page.getByRole("link", { name: "Ghent", exact: true }).waitFor();
+  assert.match(jmap.requests.findLast((request) => request.includes('"Ghent"')) ?? "", /"parentId":"/);
+});
+
 test("an invitation is answered once, though the page is closed at once", async () => {
   await page.evaluate(() => navigator.serviceWorker.ready.then(() => {}));
   await page.waitForFunction(() => navigator.serviceWorker.controller);

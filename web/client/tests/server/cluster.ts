@@ -17,7 +17,7 @@ export interface Account {
 
 interface Node {
   pid: number;
-  ports: { http: number; https: number; imap: number };
+  ports: { http: number; https: number; imaps: number };
   config: string;
 }
 
@@ -89,9 +89,9 @@ export class Cluster {
     client.on("close", () => server.destroy());
   }
 
-  /** Port of IMAP at the front end that browsers are connected to. */
-  get imapPort(): number {
-    return this.fronts[0]?.ports.imap ?? 0;
+  /** Port of IMAP over TLS at the front end that browsers are connected to. */
+  get imapsPort(): number {
+    return this.fronts[0]?.ports.imaps ?? 0;
   }
 
   /** Halts the front end that browsers are connected to. Returns the function that lets it go on. */

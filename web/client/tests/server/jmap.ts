@@ -49,7 +49,7 @@ export class JmapServer {
   isFull = false;
   private readonly mailboxes: Omit<Mailbox, "totalEmails" | "unreadEmails" | "totalThreads" | "unreadThreads">[] = [];
   private readonly emails = new Map<Id, Email>();
-  private identities: Identity[] = [
+  identities: Identity[] = [
     {
       id: "i1",
       ...ME,
