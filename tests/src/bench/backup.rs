@@ -241,7 +241,12 @@ impl BackupBench<'_> {
         while self.goes_on(round, 2) {
             let mut theirs = f64::INFINITY;
             for peer in &peers {
-                theirs = theirs.min(peer.restore(messages)?);
+                let seconds = peer.restore(messages)?;
+                self.note(&format!(
+                    "an account: doveadm, {}, {seconds:.2} s",
+                    peer.format
+                ))?;
+                theirs = theirs.min(seconds);
             }
             say(node, &["account", "remove", &account.user, "--yes"])?;
             settle(node);
@@ -461,6 +466,8 @@ impl LostAccount {
         restore
             .arg("-c")
             .arg(self.folder.join("etc/dovecot.conf"))
+            // Or it links the copy's files and moves no mail, which works only if the copy is on the same disk.
+            .args(["-o", "maildir_copy_with_hardlinks=no"])
             .args(["backup", "-R", "-u", &self.account.user])
             .arg(format!("{}:{}", self.format, self.copy().display()));
         let took = time(|| run(&mut restore))?;

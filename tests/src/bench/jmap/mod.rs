@@ -110,7 +110,7 @@ pub fn measure_jmap(options: &JmapOptions, progress: &mut dyn Write) -> io::Resu
     for round in 1..=options.rounds {
         for server in &mut servers {
             server.restart()?;
-            for figure in Session::open(&**server, options.messages)?.measure()? {
+            for figure in Session::open(&**server, options.messages, round)?.measure()? {
                 let Figure {
                     load, server, ms, ..
                 } = figure;
@@ -147,7 +147,7 @@ struct Session {
 }
 
 impl Session {
-    fn open(server: &dyn MailServer, messages: usize) -> io::Result<Session> {
+    fn open(server: &dyn MailServer, messages: usize, round: usize) -> io::Result<Session> {
         let mut imap = server.imap()?;
         // MAILBOXID, which is the mailbox's id in JMAP (RFC 8474 §4.1).
         let status = imap.ok("STATUS INBOX (MAILBOXID)")?.lines().join(" ");
@@ -162,7 +162,8 @@ impl Session {
             imap,
             pids: server.processes().pids(),
             messages,
-            corpus: Corpus::new(SEED + 1),
+            // Cyrus takes the same bytes for the same email.
+            corpus: Corpus::new(SEED + round as u64),
         })
     }
 
