@@ -360,8 +360,11 @@ export class App {
     const { store } = this;
     if (store.threadEmails(threadId).length === 0) await store.loadThread(threadId);
     const emails = store.threadEmails(threadId).filter((email) => !emailId || email.id === emailId);
-    await store.loadFullEmails(emails.map((email) => email.id));
-    if (this.route.peek().threadId !== threadId) return [];
+    // What was fetched ahead is on the screen already, and counts as read however soon the user goes on.
+    if (!emails.every((email) => store.fullEmail(email.id))) {
+      await store.loadFullEmails(emails.map((email) => email.id));
+      if (this.route.peek().threadId !== threadId) return [];
+    }
     const unread = emails.filter((email) => !email.keywords.$seen && this.isInConversation(email));
     this.changeEmails(unread, { keywords: { $seen: true } });
     this.fetchNeighbours(threadId);

@@ -71,9 +71,8 @@ pub async fn serve_connection(
     }
     match ended {
         Some(Ok(())) => close(serving.into_parts().io.into_inner(), &shared).await,
-        // The client had nothing more to ask, or is gone behind a balancer. A script may mean the same bytes anew next
-        // time; the webmail never does, and repeats them when its network is back.
-        Some(Err(error)) if error.is_timeout() && !shared.has_browser_session() => {
+        // The client had nothing more to ask.
+        Some(Err(error)) if error.is_timeout() => {
             close(serving.into_parts().io.into_inner(), &shared).await;
         }
         Some(Err(error)) => tracing::debug!(%error, "an HTTP connection ended early"),

@@ -1,9 +1,6 @@
 //! Connection of a request, as far as handlers have to know it.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
-};
+use std::sync::Arc;
 
 use mailrook_auth::RequestUser;
 use mailrook_net::{ConnectionPermit, SessionEndSignal, SessionRegistration};
@@ -21,7 +18,6 @@ struct ConnectionState {
     /// Count of the connection.
     permit: ConnectionPermit,
     end: SessionEndSignal,
-    has_browser_session: AtomicBool,
     /// Answers that the client has not shown to have seen.
     unseen: Mutex<Vec<UnseenAnswer>>,
 }
@@ -39,7 +35,6 @@ impl RequestConnection {
             registration,
             permit,
             end,
-            has_browser_session: AtomicBool::new(false),
             unseen: Mutex::default(),
         })))
     }
@@ -50,14 +45,7 @@ impl RequestConnection {
             let name = user.address.to_string();
             state.registration.set_user(&name, Some(user.account));
             state.permit.mark_logged_in();
-            (state.has_browser_session).fetch_or(user.session.is_some(), Ordering::Relaxed);
         }
-    }
-
-    /// True if a request has come with the cookie of a session.
-    pub(crate) fn has_browser_session(&self) -> bool {
-        let state = self.0.as_ref();
-        state.is_some_and(|state| state.has_browser_session.load(Ordering::Relaxed))
     }
 
     /// Waits until the connection has to end, because the process stops, the node is emptied, or an administrator wants

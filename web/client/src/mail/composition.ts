@@ -174,19 +174,28 @@ export class Composition {
     const onSent = { "keywords/$draft": null, [`mailboxIds/${drafts.id}`]: null, [`mailboxIds/${sent.id}`]: true };
     const creationId = newId();
     this.submissionId = newId();
+    const marked = origin && !store.email(origin.id)?.keywords[origin.keyword] ? origin : null;
     const submission = store.outbox.send(
-      (batch) =>
+      (batch) => {
         batch.call("EmailSubmission/set", {
           create: { [creationId]: { emailId, identityId: identity?.id } },
           onSuccessUpdateEmail: { [`#${creationId}`]: onSent },
-        }),
+        });
+        // In the same request, which may leave after the page is gone.
+        if (marked) batch.call("Email/set", { update: { [marked.id]: { [`keywords/${marked.keyword}`]: true } } });
+      },
       SEND_DELAY_MS,
       this.submissionId,
       emailId,
     );
     this.unsaved.delete(this);
-    createdId(await submission, "EmailSubmission/set", creationId);
-    if (origin) store.change(new Map([[origin.id, { keywords: { [origin.keyword]: true } }]]));
+    try {
+      createdId(await submission, "EmailSubmission/set", creationId);
+    } catch (error) {
+      const isRefused = error instanceof MethodError;
+      if (marked && isRefused) store.change(new Map([[marked.id, { keywords: { [marked.keyword]: false } }]]));
+      throw error;
+    }
     await this.removeEarlier().catch(() => {});
   }
 

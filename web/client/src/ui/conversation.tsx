@@ -1,6 +1,6 @@
 /** A conversation on one page: read messages as a line each, the others open. */
 import { useSignal } from "@preact/signals";
-import { useEffect, useRef } from "preact/hooks";
+import { useLayoutEffect, useRef } from "preact/hooks";
 import type { BodyPart, Email, EmailAddress, EmailSummary, Id } from "../jmap/types.ts";
 import { displayName, formatAddress } from "../mail/addresses.ts";
 import { formatSize, longDate, mediumDate, shortDate, t } from "../texts/index.ts";
@@ -201,7 +201,7 @@ export function Conversation({ threadId, emailId }: { threadId: Id; emailId: Id 
   const emails = single ? [single] : store.threadEmails(threadId).filter((email) => app.isInConversation(email));
   const last = emails.findLast((email) => !email.keywords.$draft) ?? emails.at(-1);
 
-  useEffect(() => {
+  useLayoutEffect(() => {
     hasFailed.value = false;
     unfolded.value = new Map();
     top.current?.scrollTo(0, 0);

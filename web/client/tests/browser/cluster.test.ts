@@ -28,7 +28,8 @@ before(async () => {
     listenInFront(new URL(address), Number(process.env.MAILROOK_CLIENT_PORT)).unref();
     address = `http://localhost:${process.env.MAILROOK_CLIENT_PORT}/`;
   }
-  browser = await launchChromium();
+  // Service workers refuse a certificate that only a context was told to accept.
+  browser = await launchChromium("--ignore-certificate-errors");
 });
 
 after(async () => {
@@ -64,7 +65,7 @@ async function expectMail(account: Account, expected: string[]): Promise<void> {
 async function spendDay(rounds: string[], strike: () => Promise<void>): Promise<void> {
   const [anna, ben] = cluster.accounts as [Account, Account];
   const round = rounds.at(-1) ?? "";
-  const context = await browser.newContext({ locale: "en-GB", ignoreHTTPSErrors: true });
+  const context = await browser.newContext({ locale: "en-GB" });
   context.setDefaultTimeout(30_000);
   const page = await context.newPage();
   const complaints: string[] = [];

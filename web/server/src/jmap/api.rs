@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::{
     JmapServer, JmapState, JmapUser, Problem,
-    answers::{AnswerStore, KnownRequest},
+    answers::{AnswerStore, KnownRequest, RequestAttempt},
     capability::AllMethods,
     journal::JournaledMethods,
 };
@@ -45,12 +45,17 @@ pub(super) async fn api(
     let answer = if request.may_create() {
         let digest = AnswerStore::digest(user.account, &body);
         drop(body);
+        // The webmail never means the same bytes anew, and what a browser has received, its page may not have seen.
+        let may_repeat_on_purpose = user.session.is_none();
         // A client that leaves does not stop the work in the middle: it will ask for the answer again.
         let work = async move {
             let _permit = permit;
-            server
-                .answer_once(request, context, digest, connection, seen)
-                .await
+            let answering = server.answer_once(request, context, digest, &connection, seen);
+            let (attempt, answer) = answering.await?;
+            if may_repeat_on_purpose {
+                connection.add_unseen((server.answers.clone(), attempt));
+            }
+            Ok(answer)
         };
         let done = tokio::spawn(work).await;
         done.map_err(|_| Problem::new(500, "the request failed; the server's log says why"))?
@@ -85,15 +90,15 @@ impl JmapServer {
         request: Request,
         mut context: CallContext,
         digest: [u8; 32],
-        connection: RequestConnection,
+        connection: &RequestConnection,
         mut seen: Vec<UnseenAnswer>,
-    ) -> Result<Vec<u8>, StoreError> {
+    ) -> Result<(RequestAttempt, Vec<u8>), StoreError> {
         // After an answer that the client has seen, the same bytes are a new request.
         let same = seen.extract_if(.., |(_, attempt)| attempt.has_digest(&digest));
         let same: Vec<UnseenAnswer> = same.collect();
-        confirm_answers(&connection, same).await;
+        confirm_answers(connection, same).await;
         let answer = async {
-            let (attempt, answer) = match self.answers.find(digest).await? {
+            Ok(match self.answers.find(digest).await? {
                 KnownRequest::Answered(attempt, answer) => (attempt, answer),
                 KnownRequest::New(attempt) => {
                     context.request_key = attempt.key();
@@ -111,11 +116,9 @@ impl JmapServer {
                     self.answers.keep(&attempt, &answer).await?;
                     (attempt, answer)
                 }
-            };
-            connection.add_unseen((self.answers.clone(), attempt));
-            Ok(answer)
+            })
         };
-        tokio::join!(answer, confirm_answers(&connection, seen)).0
+        tokio::join!(answer, confirm_answers(connection, seen)).0
     }
 }
 
