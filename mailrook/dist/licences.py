@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Prints the licences of all that is compiled into the program: of crates, and of the C and C++ that some of them bring.
+"""Prints the licences of all that is compiled into the program: of crates, of the C and C++ that some of them bring, and of the
+webmail's packages.
 
 Fails if a licence is none that deny.toml allows, or if a text is not where it was.
 """
@@ -33,17 +34,23 @@ def packages():
     host = re.search(r"^host: (.*)$", subprocess.check_output(["rustc", "-vV"], text=True), re.MULTILINE)[1]
     command = ["cargo", "metadata", "--format-version", "1", "--locked", "--filter-platform", host]
     metadata = json.loads(subprocess.check_output(command, cwd=ROOT))
-    by_id = {package["id"]: package for package in metadata["packages"]}
-    nodes = {node["id"]: node for node in metadata["resolve"]["nodes"]}
-    linked, waiting = set(), [id for id, package in by_id.items() if package["name"] == "mailrook"]
-    while waiting:
-        id = waiting.pop()
-        if id not in linked:
-            linked.add(id)
-            # Not what only builds or tests.
-            waiting += [dep["pkg"] for dep in nodes[id]["deps"] if any(kind["kind"] is None for kind in dep["dep_kinds"])]
-    foreign = [by_id[id] for id in linked if by_id[id]["source"]]
+    # Not what only builds or tests. The metadata's own graph has the features that tests turn on, too.
+    command = ["cargo", "tree", "--locked", "--package", "mailrook", "--edges", "normal", "--prefix", "none"]
+    linked = set(re.findall(r"^(\S+) v(\S+)", subprocess.check_output(command, cwd=ROOT, text=True), re.MULTILINE))
+    foreign = [package for package in metadata["packages"] if package["source"] and (package["name"], package["version"]) in linked]
     return sorted(foreign, key=lambda package: (package["name"], package["version"]))
+
+
+def webmail_packages():
+    """Name, licence, address and folder of each package that is bundled into the webmail, if that was built."""
+    client = os.path.join(ROOT, "web", "client")
+    with open(os.path.join(client, "package-lock.json"), encoding="utf-8") as file:
+        locked = json.load(file)["packages"]
+    for path, package in locked.items():
+        name, folder = path.removeprefix("node_modules/"), os.path.join(client, path)
+        # The bundler itself is not in the bundle.
+        if path and not package.get("dev") and not package.get("optional") and name != "esbuild" and os.path.isdir(folder):
+            yield f"{name} {package['version']}", package["license"], f"https://www.npmjs.com/package/{name}", folder
 
 
 def allowed():
@@ -127,6 +134,13 @@ def main():
             sys.exit(f"licences.py: {crate} has no {file} any more; say in BROUGHT where the licence of {name} is")
         table.append((name, licence, f"in {crate}"))
         add(read(path), name)
+
+    for name, licence, where, folder in webmail_packages():
+        if not permits(licence, good):
+            sys.exit(f"licences.py: {name} is under {licence}, which deny.toml does not allow")
+        table.append((name, licence, where))
+        for file in sorted(filter(TEXT_FILE.match, os.listdir(folder))):
+            add(read(os.path.join(folder, file)), name)
 
     table.append(("list of public suffixes", "MPL-2.0", "in psl"))
     add("Its source is https://publicsuffix.org/list/public_suffix_list.dat, and its licence https://mozilla.org/MPL/2.0/.", "list of public suffixes")

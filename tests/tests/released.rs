@@ -279,7 +279,7 @@ fn the_directory_of_fa0d0e2_opens_whole() {
     server.stop();
 }
 
-/// Emails from before threads have one each once the cluster's feature level is raised, while somebody is logged in. Answers
+/// Emails from before threads have one each once the server has raised its feature level, while somebody is logged in. Answers
 /// to them join it.
 fn threads_are_gained_in_use(server: &Server, answers: &Answers) {
     let (user, expected) = answers.imap.first_key_value().unwrap();
@@ -292,15 +292,12 @@ fn threads_are_gained_in_use(server: &Server, answers: &Answers) {
     imap.ok("SELECT INBOX").unwrap();
     let mut jmap = server.jmap(user, &expected.password);
     let all = json!({"ids": null, "properties": ["messageId", "threadId", "subject"]});
-    let early = jmap.call(&[("Email/get", all.clone())]).unwrap();
-    assert_eq!(early[0]["type"], "serverUnavailable", "{}", early[0]);
-
-    server.json(&["cluster", "upgrade"]);
     let mut emails = Vec::new();
     let upgraded = wait_until(Duration::from_secs(60), "the emails", || {
         let answer = jmap.call(&[("Email/get", all.clone())]).unwrap();
         emails = answer[0]["list"].as_array().cloned().unwrap_or_default();
-        !emails.is_empty()
+        // Until then, clients are told to come again.
+        answer[0]["type"] != "serverUnavailable"
     });
     upgraded.unwrap();
     assert_eq!(emails.len(), old);

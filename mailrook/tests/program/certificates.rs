@@ -69,7 +69,13 @@ fn a_server_gets_its_certificate_by_itself() {
     let begun = Instant::now();
     let names = ["mail.example.test", "imap.example.test"];
     let is_trusted = |name: &&str| issuer(imaps, name).contains("Pebble");
-    while !names.iter().all(is_trusted) {
+    // A name without a certificate of its own is served with the other's.
+    let count = || {
+        status(&config)["certificates"]
+            .as_array()
+            .map_or(0, Vec::len)
+    };
+    while count() < names.len() || !names.iter().all(is_trusted) {
         let seen = status(&config);
         assert!(begun.elapsed() < Duration::from_secs(60), "{seen:#}");
         std::thread::sleep(Duration::from_millis(100));

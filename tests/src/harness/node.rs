@@ -16,7 +16,7 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde::Deserialize;
 use tempfile::TempDir;
 
-use super::{HeldPorts, ProcessTree};
+use super::{HeldPorts, ProcessTree, wait_until};
 
 /// Timeout of the start: keys and password hashes of 100 accounts on a busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -326,6 +326,13 @@ impl Node {
                     pid.ok_or_else(|| io::Error::other("no process"))?,
                     Signal::KILL,
                 )?;
+                // It is the child of another process. Its ports and its lock are free once its last thread has ended.
+                let status = format!("/proc/{}/status", self.info.nodes[index].pid);
+                let is_dead = |status: String| {
+                    status.contains("(zombie)") && status.contains("Threads:\t1\n")
+                };
+                let has_ended = || fs::read_to_string(&status).map_or(true, is_dead);
+                wait_until(STOP_TIMEOUT, "a killed node to end", has_ended)?;
             }
         }
         let mut command = self.program(index)?;

@@ -114,9 +114,6 @@ impl MailMethods {
         call: Invocation,
         context: &mut CallContext,
     ) -> Result<Vec<Invocation>, MethodError> {
-        if !context.uses(MAIL_CAPABILITY) {
-            return Err(MethodErrorType::UnknownMethod.into());
-        }
         if !self
             .store
             .has_feature_level(LEVEL_EMAILS)
