@@ -291,7 +291,8 @@ fn threads_are_gained_in_use(server: &Server, answers: &Answers) {
     let mut imap = server.imap(user, &expected.password);
     imap.ok("SELECT INBOX").unwrap();
     let mut jmap = server.jmap(user, &expected.password);
-    let all = json!({"ids": null, "properties": ["messageId", "threadId", "subject"]});
+    let all =
+        json!({"ids": null, "properties": ["messageId", "threadId", "subject", "mailboxIds"]});
     let mut emails = Vec::new();
     let upgraded = wait_until(Duration::from_secs(60), "the emails", || {
         let answer = jmap.call(&[("Email/get", all.clone())]).unwrap();
@@ -300,7 +301,11 @@ fn threads_are_gained_in_use(server: &Server, answers: &Answers) {
         answer[0]["type"] != "serverUnavailable"
     });
     upgraded.unwrap();
-    assert_eq!(emails.len(), old);
+    // Copies of a message are one email in several mailboxes.
+    let places = emails
+        .iter()
+        .map(|email| email["mailboxIds"].as_object().unwrap().len());
+    assert_eq!(places.sum::<usize>(), old, "{emails:?}");
     assert!(emails.iter().all(|email| email["threadId"].is_string()));
     let question = emails.iter().find(|email| email["messageId"].is_array());
     let question = question.unwrap();

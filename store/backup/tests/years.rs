@@ -1,4 +1,5 @@
 //! More than a year of daily backups, pruned after each as a server does it by default.
+#![allow(clippy::unwrap_used, reason = "a test")]
 
 mod support;
 

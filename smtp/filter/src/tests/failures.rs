@@ -92,9 +92,11 @@ async fn a_dns_that_does_not_answer_costs_seconds_once() {
     );
     *rig.quiet.silent.lock() = Some("");
     let mut took = Vec::new();
-    for _ in 0..3 {
+    for number in 0..3 {
+        // The store's clock does not jump with this test's, so the same bytes would look like a late copy.
+        let message = format!("X-Number: {number}\n{signed}");
         let begun = Instant::now();
-        let reply = front.send(GOOD, "a@good.test", &signed).await;
+        let reply = front.send(GOOD, "a@good.test", &message).await;
         assert!(reply.starts_with("250"), "{reply}");
         took.push(begun.elapsed().as_secs_f32());
     }

@@ -47,7 +47,10 @@ pub(crate) fn apply(
         };
         match stored.record.transmission {
             None => stored.delete(&mut account),
-            Some(known) if known.is_confirmed => continue,
+            // An expired key must not come back because the cleanup has not reached it yet.
+            Some(known) if known.is_confirmed || stored.record.expires_ms <= account.now => {
+                continue;
+            }
             Some(known) => {
                 let record = DeduplicationRecord {
                     expires_ms: account.now.saturating_add(millis(CONFIRMED_KEY_RETENTION)),

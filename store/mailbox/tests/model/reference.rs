@@ -471,7 +471,7 @@ impl Reference {
             let Some(known) = account.deliveries.get_mut(&at) else {
                 continue;
             };
-            if known.uid != confirmation.uid.get() || known.confirmed {
+            if known.uid != confirmation.uid.get() || known.confirmed || known.expires <= now {
                 continue;
             }
             if known.accepted.is_none() {
