@@ -148,16 +148,16 @@ export function Shell() {
       {view === "settings" ? (
         Settings && <Settings />
       ) : (
-        <>
+        <main class="panes">
           <ListPane onMenu={() => (isMenuOpen.value = true)} />
-          <main class="reading-pane">
+          <div class="reading-pane">
             {threadId ? (
               Conversation && <Conversation threadId={threadId} emailId={emailId} />
             ) : (
               <p class="empty muted nothing-open">{t("nothingOpen")}</p>
             )}
-          </main>
-        </>
+          </div>
+        </main>
       )}
       {view === "mail" && (
         <button type="button" class="primary compose-small" aria-label={t("compose")} onClick={write}>

@@ -1,7 +1,5 @@
 /** `./mailrook-dev bench webmail [MESSAGES]`: what a person notices of the webmail, in Chromium against a cluster. */
-import { readFileSync } from "node:fs";
 import { cpus } from "node:os";
-import { join } from "node:path";
 import { gzipSync } from "node:zlib";
 import type { BrowserContext, Page } from "playwright-core";
 import { sleep } from "../../src/jmap/http.ts";
@@ -82,16 +80,16 @@ async function measureSizes(): Promise<void> {
   const page = await openInbox();
   await page.keyboard.press("c");
   await page.locator(".editor").waitFor();
-  const folder = process.env.MAILROOK_WEBMAIL ?? "";
-  const size = (names: string[]) =>
-    names.reduce((sum, name) => sum + gzipSync(readFileSync(join(folder, name))).length, 0);
-  const linked = (await page.evaluate(() => performance.getEntriesByType("resource").map(({ name }) => name)))
-    .map((url) => new URL(url).pathname.slice(1))
-    .filter((name, index, all) => /\.(js|css)$/.test(name) && all.indexOf(name) === index);
-  const start = readFileSync(join(folder, "index.html"), "utf8");
-  const first = linked.filter((name) => start.includes(name));
-  report("download until the list shows, by gzip", `${Math.round(size(["index.html", ...first]) / 1_000)} KB`);
-  report("the same with reading and the editor", `${Math.round(size(["index.html", ...linked]) / 1_000)} KB`);
+  const files = await page.evaluate(() => {
+    const paths = performance.getEntriesByType("resource").map(({ name }) => new URL(name).pathname);
+    const wanted = new Set(["/", ...paths.filter((path) => /\.(js|css)$/.test(path))]);
+    return Promise.all([...wanted].map(async (path) => ({ path, text: await (await fetch(path)).text() })));
+  });
+  const size = (some: typeof files) =>
+    `${Math.round(some.reduce((sum, { text }) => sum + gzipSync(text).length, 0) / 1_000)} KB`;
+  const isFirst = ({ path }: { path: string }) => files[0]?.text.includes(path.slice(1));
+  report("download until the list shows, by gzip", size(files.filter(isFirst)));
+  report("the same with reading and the editor", size(files));
   await page.context().close();
 }
 

@@ -272,7 +272,33 @@ test("screen readers and keyboards find their way in every view, light and dark"
     await serious(`settings, ${colorScheme}`);
     await page.getByRole("link", { name: "Inbox" }).click();
     await page.locator(".row time").first().waitFor();
+    await page.keyboard.press("?");
+    await page.locator(".help").waitFor();
+    await serious(`keys, ${colorScheme}`);
+    await page.keyboard.press("Escape");
+    await page.locator(".help").waitFor({ state: "detached" });
   }
+  await page.setViewportSize({ width: 360, height: 700 });
+  await serious("list on a phone");
+  await page.locator(".row-subject").first().click();
+  await page.locator(".answers").waitFor();
+  await serious("conversation on a phone");
+  await page.context().clearCookies();
+  await page.reload();
+  await page.getByLabel("Password").waitFor();
+  await serious("signing in");
+});
+
+test("a German browser gets German texts, and Arabic mail runs from right to left", async () => {
+  jmap.deliver("مرحبا", "صباح الخير");
+  const context = await browser.newContext({ locale: "de-DE", storageState: await page.context().storageState() });
+  const german = await context.newPage();
+  await german.goto(address);
+  await german.getByRole("link", { name: "Posteingang" }).waitFor();
+  await german.locator(".row-subject", { hasText: "مرحبا" }).click();
+  const text = german.locator(".message-body").getByText("صباح الخير");
+  assert.equal(await text.evaluate((element) => getComputedStyle(element).direction), "rtl");
+  await context.close();
 });
 
 test("without any server, the page opens with the latest mail, and changes wait", async () => {
