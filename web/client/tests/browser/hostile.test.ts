@@ -1,7 +1,7 @@
 /** Each of the two walls against hostile HTML is enough alone. */
 import assert from "node:assert/strict";
 import { readdirSync } from "node:fs";
-import { after, before, beforeEach, test } from "node:test";
+import { after, afterEach, before, beforeEach, test } from "node:test";
 import { build } from "esbuild";
 import type { Browser, Page } from "playwright-core";
 import type * as Sanitizer from "../../src/mail/sanitized-html.ts";
@@ -17,26 +17,28 @@ const MESSAGES = Number(process.env.MAILROOK_HOSTILE_MESSAGES ?? 200);
 /** Messages that are in the page together. */
 const AT_ONCE = 50;
 
-const server = new WebServer(new JmapServer(0));
+let server: WebServer;
 let browser: Browser;
 let page: Page;
 let address: string;
 let stranger: string;
 
 before(async () => {
-  address = await server.listen(0);
-  stranger = address.replace("localhost", "127.0.0.1");
   browser = await launchChromium();
 });
 
-after(async () => {
-  await browser.close();
+after(() => browser.close());
+
+afterEach(async () => {
+  await page.close();
   server.close();
 });
 
+// Requests of a closed page may still be on their way: each test has a server of its own.
 beforeEach(async () => {
-  await page?.close();
-  server.leaks.length = 0;
+  server = new WebServer(new JmapServer(0));
+  address = await server.listen(0);
+  stranger = address.replace("localhost", "127.0.0.1");
   page = await browser.newPage();
   await page.goto(`${address}unguarded`);
 });
