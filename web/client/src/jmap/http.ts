@@ -4,7 +4,9 @@
  * A front end may die at any moment, and another then answers at the same address. So a request that found nobody is
  * sent again, byte for byte: the server knows it by its bytes, and carries it out once.
  */
+
 import { signal } from "@preact/signals";
+import type { Invocation } from "./connection.ts";
 
 /** Time at which the oldest request without an answer was sent, once it has failed or is late; null while all is well. */
 export const unansweredSince = signal<number | null>(null);
@@ -115,6 +117,16 @@ export async function untilAnswered<T>(ask: () => Promise<T | null>, stop?: Abor
   } finally {
     endWait?.();
   }
+}
+
+/** Sends a request with changes until it has reached the store: a front end may be there while that is not. */
+export function postChanges(url: string, body: string): Promise<Invocation[]> {
+  const init = { method: "POST", headers: { "Content-Type": "application/json" }, body };
+  return untilAnswered(async () => {
+    const responses: Invocation[] = (await (await fetchAnswer(url, init)).json()).methodResponses;
+    const [name, result] = responses[0] ?? [];
+    return name === "error" && result?.type === "serverUnavailable" ? null : responses;
+  });
 }
 
 /** Sends a request until it is answered, be it by a refusal. */

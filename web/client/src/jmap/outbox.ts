@@ -12,7 +12,7 @@
 import { takeSentNote } from "../offline/sent-entries.ts";
 import type { LastRequests } from "../offline/worker.ts";
 import { type Batch, type Connection, type Invocation, MethodError } from "./connection.ts";
-import { fetchOnce, SignedOut, untilAnswered } from "./http.ts";
+import { fetchOnce, postChanges, SignedOut } from "./http.ts";
 import { type EntryStorage, readStored, writeStored } from "./storage.ts";
 import type { GetResponse, Id, NameSet } from "./types.ts";
 
@@ -178,19 +178,12 @@ export class Outbox {
     return !list[0]?.keywords.$draft;
   }
 
-  /** One try; null if the front end is there and its store is not. */
-  private async post({ body }: StoredEntry): Promise<Invocation[] | null> {
-    const responses = await this.connection.post(body);
-    const [name, result] = responses[0] ?? [];
-    return name === "error" && result?.type === "serverUnavailable" ? null : responses;
-  }
-
   private async sendEntry(waiting: Waiting): Promise<void> {
     this.isSending = true;
     this.current = waiting;
     try {
       const isSent = waiting.isAbandoned && (await this.isSent(waiting.entry));
-      const responses = isSent ? [] : await untilAnswered(() => this.post(waiting.entry));
+      const responses = isSent ? [] : await postChanges(this.connection.session.apiUrl, waiting.entry.body);
       this.remove(waiting);
       // Of several calls, the first carries the others: mail that was sent stays sent if moving it fails afterwards.
       const [name, result] = responses[0] ?? [];

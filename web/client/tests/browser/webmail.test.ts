@@ -130,11 +130,12 @@ test("a folder is made within another", async () => {
   assert.match(jmap.requests.findLast((request) => request.includes('"Ghent"')) ?? "", /"parentId":"/);
 });
 
-test("an invitation is answered once, though the page is closed at once", async () => {
+test("an invitation is answered once, though the page is closed at once and the store is away", async () => {
   await page.evaluate(() => navigator.serviceWorker.ready.then(() => {}));
   await page.waitForFunction(() => navigator.serviceWorker.controller);
   await page.locator(".row a", { hasText: "first planning" }).first().click();
   const sent = jmap.sent.length;
+  server.storeMisses = 2;
   await page.locator(".invitation").getByRole("button", { name: "Accept" }).click();
   await page.waitForFunction(() => Object.values(localStorage).some((value) => value.includes("EmailSubmission")));
   await page.goto("about:blank");

@@ -76,6 +76,8 @@ export class WebServer {
   isDown = false;
   /** Requests are taken, and never answered. */
   isSilent = false;
+  /** Number of the next requests to send mail that find no store behind the front end. */
+  storeMisses = 0;
   /** Addresses of the images that the server was asked to fetch. */
   readonly images: string[] = [];
   /** Paths that were asked for under the server's other name, 127.0.0.1, as a stranger's server. */
@@ -128,6 +130,10 @@ export class WebServer {
     if (pathname === "/jmap/events") return sendEvents(jmap, request, response);
     const body = await bodyOf(request);
     if (pathname === "/jmap/api") {
+      if (this.storeMisses > 0 && String(body).includes("EmailSubmission/set")) {
+        this.storeMisses -= 1;
+        return answer(response, 200, { methodResponses: [["error", { type: "serverUnavailable" }, "0"]] });
+      }
       const answered = jmap.execute(String(body));
       return this.isMute ? response.destroy() : answer(response, 200, answered);
     }
