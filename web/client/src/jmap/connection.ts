@@ -1,5 +1,5 @@
 /** Requests to the JMAP API: calls that are made at the same time travel together. */
-import { fetchAnswer, isPassing, sleep, untilAnswered } from "./http.ts";
+import { fetchAnswer, isPassing, postCalls, sleep, untilAnswered } from "./http.ts";
 import type { CoreCapability, Id, Session, Upload } from "./types.ts";
 
 const USING = [
@@ -139,7 +139,7 @@ export class Connection {
 
   private async send(batch: Batch): Promise<void> {
     try {
-      const responses = await this.post(this.encode(batch));
+      const responses = await postCalls(this.session.apiUrl, this.encode(batch));
       for (const call of batch.calls) call.answer(responses);
     } catch (error) {
       for (const call of batch.calls) call.fail(error);
@@ -149,12 +149,6 @@ export class Connection {
   encode(batch: Batch): string {
     const using = USING.filter((name) => name in this.session.capabilities);
     return JSON.stringify({ using, methodCalls: batch.calls.map((call) => call.invocation) });
-  }
-
-  async post(body: string): Promise<Invocation[]> {
-    const headers = { "Content-Type": "application/json" };
-    const response = await fetchAnswer(this.session.apiUrl, { method: "POST", headers, body });
-    return (await response.json()).methodResponses;
   }
 
   downloadUrl(blobId: Id, name: string, type: string): string {

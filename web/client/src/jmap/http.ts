@@ -119,11 +119,16 @@ export async function untilAnswered<T>(ask: () => Promise<T | null>, stop?: Abor
   }
 }
 
+/** Sends method calls until they are answered. Returns their responses. */
+export async function postCalls(url: string, body: string): Promise<Invocation[]> {
+  const response = await fetchAnswer(url, { method: "POST", headers: { "Content-Type": "application/json" }, body });
+  return (await response.json()).methodResponses;
+}
+
 /** Sends a request with changes until it has reached the store: a front end may be there while that is not. */
 export function postChanges(url: string, body: string): Promise<Invocation[]> {
-  const init = { method: "POST", headers: { "Content-Type": "application/json" }, body };
   return untilAnswered(async () => {
-    const responses: Invocation[] = (await (await fetchAnswer(url, init)).json()).methodResponses;
+    const responses = await postCalls(url, body);
     const [name, result] = responses[0] ?? [];
     return name === "error" && result?.type === "serverUnavailable" ? null : responses;
   });
