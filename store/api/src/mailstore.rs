@@ -268,27 +268,29 @@ pub struct MessageLocation {
 /// Subscription to the changes of one account.
 #[derive(Clone, Debug)]
 pub struct AccountWatch {
-    highest: watch::Receiver<ModSeq>,
+    notices: watch::Receiver<Option<ModSeq>>,
 }
 
 impl AccountWatch {
-    /// Creates a watch over a channel that carries the highest MODSEQ of the account known to the
-    /// watched node.
-    pub fn new(highest: watch::Receiver<ModSeq>) -> AccountWatch {
-        AccountWatch { highest }
+    /// Creates a watch over a channel that carries what [`AccountWatch::wait_for_change`] returns.
+    pub fn new(notices: watch::Receiver<Option<ModSeq>>) -> AccountWatch {
+        AccountWatch { notices }
     }
 
-    /// Waits until the account has changed since the last call, or since the watch began.
+    /// Waits until the account may have changed since the last call, or since the watch began.
     /// Cancel-safe.
+    ///
+    /// Returns its new MODSEQ, or `None` after a gap in the notices, as when a leader has died:
+    /// only a read tells then whether something has changed.
     ///
     /// # Errors
     /// [`StoreError::Unavailable`] when the watched node is gone. Watch again, and compare the
     /// current state with the known one.
-    pub async fn wait_for_change(&mut self) -> Result<ModSeq, StoreError> {
+    pub async fn wait_for_change(&mut self) -> Result<Option<ModSeq>, StoreError> {
         let gone =
             |_| StoreError::Unavailable("lost the connection to the watched node".to_owned());
-        self.highest.changed().await.map_err(gone)?;
-        Ok(*self.highest.borrow_and_update())
+        self.notices.changed().await.map_err(gone)?;
+        Ok(*self.notices.borrow_and_update())
     }
 }
 

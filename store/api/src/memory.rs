@@ -63,6 +63,7 @@ struct State {
     shard: Mutex<MemoryStore>,
     meta: Mutex<MemoryStore>,
     loses_answers: AtomicBool,
+    loses_notices: AtomicBool,
     locks_maildrops: AtomicBool,
     has_queue: AtomicBool,
     level: AtomicU32,
@@ -70,7 +71,7 @@ struct State {
     ahead_ms: AtomicI64,
     clients: AtomicU64,
     sequences: AtomicU64,
-    watches: Mutex<HashMap<AccountId, watch::Sender<ModSeq>>>,
+    watches: Mutex<HashMap<AccountId, watch::Sender<Option<ModSeq>>>>,
 }
 
 impl Default for MemoryCluster {
@@ -79,6 +80,7 @@ impl Default for MemoryCluster {
             shard: Mutex::default(),
             meta: Mutex::default(),
             loses_answers: AtomicBool::new(false),
+            loses_notices: AtomicBool::new(false),
             locks_maildrops: AtomicBool::new(true),
             has_queue: AtomicBool::new(true),
             level: AtomicU32::new(u32::MAX),
@@ -123,6 +125,11 @@ impl MemoryCluster {
     /// [`StoreError::Unavailable`]; or delivers replies again.
     pub fn set_loses_replies(&self, loses: bool) {
         self.0.loses_answers.store(loses, Ordering::SeqCst);
+    }
+
+    /// Has watchers learn of changes only that they may have missed some, as after the death of a leader.
+    pub fn set_loses_notices(&self, loses: bool) {
+        self.0.loses_notices.store(loses, Ordering::SeqCst);
     }
 
     /// Sets whether all nodes support cluster-wide maildrop locks. They do at first.
@@ -199,10 +206,11 @@ impl MemoryCluster {
         let applied = apply(&store, &ShardStateMachine, self.now_ms(), &command.encode())?;
         let reply = ShardReply::decode(&applied.reply).map_err(internal)?;
         drop(store);
+        let tells_states = !self.0.loses_notices.load(Ordering::SeqCst);
         let mut watches = self.0.watches.lock();
         for (account, modseq) in applied.change_notifications {
             if let Some(sender) = watches.get(&AccountId(account))
-                && sender.send(ModSeq(modseq)).is_err()
+                && sender.send(tells_states.then_some(ModSeq(modseq))).is_err()
             {
                 watches.remove(&AccountId(account));
             }
@@ -461,7 +469,7 @@ impl MemoryCluster {
         let mut watches = self.0.watches.lock();
         let sender = watches
             .entry(account)
-            .or_insert_with(|| watch::channel(ModSeq::ZERO).0);
+            .or_insert_with(|| watch::channel(None).0);
         Ok(AccountWatch::new(sender.subscribe()))
     }
 }

@@ -51,7 +51,7 @@ impl WatchState {
 struct WatchedAccount {
     /// Shard of the account; `None` if the directory does not have it.
     shard: Option<ShardId>,
-    changes: watch::Sender<ModSeq>,
+    changes: watch::Sender<Option<ModSeq>>,
 }
 
 /// Number of channels below which unused ones are not searched for.
@@ -184,7 +184,7 @@ impl AccountWatches {
         state.send_account(account, shard);
         let fresh = || WatchedAccount {
             shard,
-            changes: watch::channel(ModSeq::ZERO).0,
+            changes: watch::channel(None).0,
         };
         let watched = state.accounts.entry(account).or_insert_with(fresh);
         // An existing channel may have another shard, or none.
@@ -240,7 +240,8 @@ impl AccountWatches {
         let mut unwatched = Vec::new();
         for (account, modseq) in keys {
             let watched = state.accounts.get(&AccountId(*account));
-            if watched.is_some_and(|watched| watched.changes.send(ModSeq(*modseq)).is_ok()) {
+            let notice = Some(ModSeq(*modseq));
+            if watched.is_some_and(|watched| watched.changes.send(notice).is_ok()) {
                 continue;
             }
             state.accounts.remove(&AccountId(*account));
@@ -254,8 +255,7 @@ impl AccountWatches {
         let state = self.state.lock();
         for account in accounts {
             if let Some(watched) = state.accounts.get(&AccountId(*account)) {
-                // The value stays the last known one; sending it again wakes the watchers.
-                watched.changes.send_modify(|_| {});
+                watched.changes.send_replace(None);
             }
         }
     }
@@ -264,8 +264,7 @@ impl AccountWatches {
     pub(crate) fn notify_shard(&self, shard: ShardId) {
         self.state.lock().accounts.retain(|_, watched| {
             if watched.shard == Some(shard) {
-                // The value stays the last known one; sending it again wakes the watchers.
-                watched.changes.send_modify(|_| {});
+                watched.changes.send_replace(None);
             }
             watched.changes.receiver_count() > 0
         });
@@ -284,10 +283,14 @@ mod tests {
         let mut one = watches.watch(AccountId(1), Some(ShardId(1)));
         let mut two = watches.watch(AccountId(2), Some(ShardId(2)));
         watches.notify_shard(ShardId(1));
-        assert!(one.wait_for_change().now_or_never().is_some());
+        let told = one.wait_for_change().now_or_never();
+        assert!(matches!(told, Some(Ok(None))));
         assert!(two.wait_for_change().now_or_never().is_none());
         watches.notify_accounts(&[(2, 7)]);
         let told = two.wait_for_change().now_or_never();
-        assert!(matches!(told, Some(Ok(ModSeq(7)))));
+        assert!(matches!(told, Some(Ok(Some(ModSeq(7))))));
+        watches.wake_watchers(&[2]);
+        let told = two.wait_for_change().now_or_never();
+        assert!(matches!(told, Some(Ok(None))), "an old state is no news");
     }
 }

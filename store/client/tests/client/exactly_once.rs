@@ -456,6 +456,7 @@ async fn a_change_notifies_watchers() {
         .await
         .unwrap()
         .unwrap();
+    let first = first.expect("a local replica tells the state");
     assert_eq!(inbox.highest_modseq, first);
     let store_flags = AccountOperation::StoreFlags {
         mailbox: inbox.id,
@@ -473,7 +474,7 @@ async fn a_change_notifies_watchers() {
         .await
         .unwrap()
         .unwrap();
-    assert!(second > first);
+    assert!(second > Some(first));
     let changes = store
         .changes(account, inbox.id, first, None, (None, 100))
         .await

@@ -3,7 +3,6 @@ import { cpus } from "node:os";
 import { gzipSync } from "node:zlib";
 import type { BrowserContext, Page } from "playwright-core";
 import { sleep } from "../../src/jmap/http.ts";
-import type { Mailbox, MailboxRole } from "../../src/jmap/types.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { type Account, Cluster } from "../server/cluster.ts";
 import { CONVERSATION_LENGTH, fillInbox, RARE_WORD } from "./inbox.ts";
@@ -57,12 +56,6 @@ async function openInbox(): Promise<Page> {
   await timeOfVisit(page, cluster.address, FIRST_ROWS);
   await sleep(2_000);
   return page;
-}
-
-async function addMessage(role: MailboxRole, subject: string, to = user.user): Promise<void> {
-  const { list } = await cluster.call<{ list: Mailbox[] }>(user, "Mailbox/get", { ids: null });
-  const mailboxIds = { [list.find((mailbox) => mailbox.role === role)?.id ?? ""]: true };
-  await cluster.call(user, "Email/set", { create: { made: { mailboxIds, subject, to: [{ email: to }] } } });
 }
 
 async function signIn(): Promise<void> {
@@ -175,7 +168,7 @@ async function measureSearch(): Promise<void> {
 }
 
 async function measureWriting(): Promise<void> {
-  await addMessage("sent", "Hello", "beatrice@example.net");
+  await cluster.addMessage(user, "sent", { subject: "Hello", to: [{ email: "beatrice@example.net" }] });
   const page = await openInbox();
   await measure("the editor opens", () => timeOfKey(page, "c", { selector: ".editor" }), 1);
   const to = page.getByRole("combobox", { name: "To", exact: true });
@@ -198,7 +191,7 @@ async function measureNews(): Promise<void> {
     const subject = `News ${++count}`;
     const happen = () => {
       before();
-      return addMessage("inbox", subject);
+      return cluster.addMessage(user, "inbox", { subject });
     };
     return timeOfEvent(page, happen, { selector: ".row-subject", text: subject });
   };

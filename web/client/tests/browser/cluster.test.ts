@@ -7,7 +7,7 @@ import type { Email, Mailbox } from "../../src/jmap/types.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { type Account, Cluster } from "../server/cluster.ts";
 import { listenInFront } from "../server/front.ts";
-import { annasMail, bensMail, type Place, prepare, TASKS } from "./everyday-tasks.ts";
+import { annasMail, bensMail, fillSignIn, type Place, prepare, TASKS } from "./everyday-tasks.ts";
 
 const program = process.env.MAILROOK_BIN;
 const skip = !program && "MAILROOK_BIN names no program";
@@ -21,7 +21,7 @@ let address: string;
 
 before(async () => {
   if (!program) return;
-  cluster = await Cluster.start(program, { backs: 3, fronts: 2 }, 2);
+  cluster = await Cluster.start(program, { backs: 3, fronts: 2 }, 3);
   address = cluster.address;
   // A program that was built before has an older client in it.
   if (process.env.MAILROOK_CLIENT_PORT) {
@@ -100,4 +100,21 @@ test("the same while a front end and a back end die during each", { skip }, asyn
   });
   await returned;
   assert.equal(cluster.kills, 2 * Object.keys(TASKS).length);
+});
+
+test("mail shows that came while the front end had lost its back end", { skip }, async () => {
+  const reader = cluster.accounts[2] as Account;
+  const page = await browser.newPage({ locale: "en-GB" });
+  await fillSignIn(page, address, reader);
+  await page.keyboard.press("Enter");
+  await cluster.addMessage(reader, "inbox", { subject: "Before" });
+  await page.getByText("Before").waitFor();
+  // Whichever of them leads the account's shard is among them.
+  for (const subject of ["First death", "Second death", "Third death"]) {
+    const resume = cluster.pauseFront();
+    await cluster.killBack();
+    await cluster.addMessage(reader, "inbox", { subject }, cluster.otherAddress).finally(resume);
+    await page.getByText(subject).waitFor();
+  }
+  await page.close();
 });

@@ -18,6 +18,12 @@ export interface Place {
   strike: () => Promise<void>;
 }
 
+export async function fillSignIn(page: Page, address: string, { user, password }: Account): Promise<void> {
+  await page.goto(address);
+  await page.getByLabel("Email address").fill(user);
+  await page.getByLabel("Password").fill(password);
+}
+
 const MINUTES = "1. Welcome\n2. Pläne\n";
 
 /** Messages that are there before the day begins. */
@@ -60,9 +66,7 @@ async function send(page: Page): Promise<void> {
 
 export const TASKS: Record<string, (place: Place) => Promise<void>> = {
   async "sign in"({ page, address, anna, strike }) {
-    await page.goto(address);
-    await page.getByLabel("Email address").fill(anna.user);
-    await page.getByLabel("Password").fill(anna.password);
+    await fillSignIn(page, address, anna);
     await strike();
     await page.keyboard.press("Enter");
     await page.locator(".row time").first().waitFor();

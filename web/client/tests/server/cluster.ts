@@ -8,7 +8,7 @@ import { createInterface } from "node:readline";
 import { text } from "node:stream/consumers";
 import type { Arguments, Invocation } from "../../src/jmap/connection.ts";
 import { isPassing, untilAnswered } from "../../src/jmap/http.ts";
-import type { Session, Upload } from "../../src/jmap/types.ts";
+import type { Email, Mailbox, MailboxRole, Session, SetResponse, Upload } from "../../src/jmap/types.ts";
 
 export interface Account {
   user: string;
@@ -94,6 +94,11 @@ export class Cluster {
     return this.fronts[0]?.ports.imaps ?? 0;
   }
 
+  /** Address of a front end that browsers are not connected to. */
+  get otherAddress(): string {
+    return `https://localhost:${this.fronts.at(-1)?.ports.https}/`;
+  }
+
   /** Halts the front end that browsers are connected to. Returns the function that lets it go on. */
   pauseFront(): () => void {
     const node = this.fronts[0];
@@ -147,7 +152,7 @@ export class Cluster {
   }
 
   /** Asks as another client of the same user would, until it is answered. */
-  private async ask({ user, password }: Account, path: string, body?: string): Promise<unknown> {
+  private async ask({ user, password }: Account, url: string, body?: string): Promise<unknown> {
     const options = {
       auth: `${user}:${password}`,
       method: body ? "POST" : "GET",
@@ -155,7 +160,7 @@ export class Cluster {
       rejectUnauthorized: false,
     };
     const response = await untilAnswered(async () => {
-      const asked = request(new URL(path, this.address), options).end(body);
+      const asked = request(url, options).end(body);
       try {
         const [response] = (await once(asked, "response")) as [IncomingMessage];
         return isPassing(response.statusCode ?? 0) ? null : { status: response.statusCode, text: await text(response) };
@@ -163,26 +168,35 @@ export class Cluster {
         return null;
       }
     });
-    if (response.status !== 200 && response.status !== 201) throw new Error(`${path}: ${JSON.stringify(response)}`);
+    if (response.status !== 200 && response.status !== 201) throw new Error(`${url}: ${JSON.stringify(response)}`);
     return JSON.parse(response.text);
   }
 
-  private async accountId(account: Account): Promise<string> {
-    const session = (await this.ask(account, "/jmap/session")) as Session;
+  private async accountId(account: Account, address = this.address): Promise<string> {
+    const session = (await this.ask(account, `${address}jmap/session`)) as Session;
     return session.primaryAccounts["urn:ietf:params:jmap:mail"] ?? "";
   }
 
   async upload(account: Account, content: string): Promise<Upload> {
-    return (await this.ask(account, `/jmap/upload/${await this.accountId(account)}`, content)) as Upload;
+    return (await this.ask(account, `${this.address}jmap/upload/${await this.accountId(account)}`, content)) as Upload;
   }
 
-  async call<T>(account: Account, name: string, args: Arguments): Promise<T> {
+  async call<T>(account: Account, name: string, args: Arguments, address = this.address): Promise<T> {
     const using = ["urn:ietf:params:jmap:core", "urn:ietf:params:jmap:mail"];
-    const methodCalls = [[name, { accountId: await this.accountId(account), ...args }, "c"]];
-    const response = await this.ask(account, "/jmap/api", JSON.stringify({ using, methodCalls }));
+    const methodCalls = [[name, { accountId: await this.accountId(account, address), ...args }, "c"]];
+    const response = await this.ask(account, `${address}jmap/api`, JSON.stringify({ using, methodCalls }));
     const { methodResponses } = response as { methodResponses: Invocation[] };
     const [answered, result] = methodResponses[0] ?? [];
     if (answered !== name || !result) throw new Error(`${name}: ${JSON.stringify(methodResponses)}`);
     return result as T;
+  }
+
+  /** Puts a message without a text into a mailbox. */
+  async addMessage(account: Account, role: MailboxRole, email: Arguments, address = this.address): Promise<void> {
+    const { list } = await this.call<{ list: Mailbox[] }>(account, "Mailbox/get", { ids: null }, address);
+    const mailboxIds = { [list.find((mailbox) => mailbox.role === role)?.id ?? ""]: true };
+    const create = { made: { mailboxIds, ...email } };
+    const { notCreated } = await this.call<SetResponse<Email>>(account, "Email/set", { create }, address);
+    if (notCreated) throw new Error(JSON.stringify(notCreated));
   }
 }

@@ -92,13 +92,13 @@ pub(super) async fn events(
         mailstore: Arc::clone(&server.mailstore),
         account: user.account,
         watch: None,
-        current: ModSeq::ZERO,
+        current: None,
         told: ModSeq::ZERO,
     };
-    let begun = changes.begin().await;
-    begun.map_err(|error| Problem::unavailable(&error))?;
+    let current = changes.read().await;
+    let current = current.map_err(|error| Problem::unavailable(&error))?;
     // A client that knows no state yet asks for it; one that comes back is told what it missed.
-    changes.told = last.parse().map_or(changes.current, ModSeq);
+    changes.told = last.parse().map_or(current, ModSeq);
     let mut polled = PolledStates::new(&server, server.accounts(&user), is_wanted);
     polled.take_changed().await;
     let has_missed = last_digest.is_some_and(|last| polled.digest().is_some_and(|now| now != last));
@@ -147,41 +147,47 @@ struct AccountChanges {
     account: AccountId,
     /// `None` after the watched node was lost.
     watch: Option<AccountWatch>,
-    /// Latest known state.
-    current: ModSeq,
+    /// Latest state; `None` if notices may have been missed since it was known.
+    current: Option<ModSeq>,
     /// State that the client knows.
     told: ModSeq,
 }
 
 impl AccountChanges {
-    /// Watches the account, and reads its state: whatever changes after that is noticed.
-    async fn begin(&mut self) -> Result<(), StoreError> {
-        let watch = self.mailstore.watch_account(self.account).await?;
+    /// Reads the state. The account is watched first, so that whatever changes after that is noticed.
+    async fn read(&mut self) -> Result<ModSeq, StoreError> {
+        if self.watch.is_none() {
+            self.watch = Some(self.mailstore.watch_account(self.account).await?);
+        }
         let changes = self.mailstore.account_changes(self.account, ModSeq::MAX);
-        self.current = changes
-            .await?
-            .map_or(ModSeq::ZERO, |changes| changes.modseq);
-        self.watch = Some(watch);
-        Ok(())
+        let changes = changes.await?;
+        let state = changes.map_or(ModSeq::ZERO, |changes| changes.modseq);
+        self.current = Some(state);
+        Ok(state)
     }
 
     /// Waits for a state that the client does not know. Cancel-safe.
     async fn next(&mut self) -> ModSeq {
-        while self.current <= self.told {
-            let waited = match &mut self.watch {
-                Some(watch) => watch
-                    .wait_for_change()
-                    .await
-                    .map(|state| self.current = state),
-                None => self.begin().await,
-            };
-            if waited.is_err() {
-                self.watch = None;
-                sleep(RETRY_PAUSE).await;
+        loop {
+            match (self.current, &mut self.watch) {
+                (Some(state), _) if state > self.told => {
+                    self.told = state;
+                    return state;
+                }
+                (Some(_), Some(watch)) => match watch.wait_for_change().await {
+                    Ok(state) => self.current = state,
+                    Err(_) => {
+                        (self.current, self.watch) = (None, None);
+                        sleep(RETRY_PAUSE).await;
+                    }
+                },
+                _ => {
+                    if self.read().await.is_err() {
+                        sleep(RETRY_PAUSE).await;
+                    }
+                }
             }
         }
-        self.told = self.current;
-        self.told
     }
 
     /// True if emails may have been added after a state.

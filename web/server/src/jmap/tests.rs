@@ -505,6 +505,18 @@ async fn changes_are_told_as_they_happen() {
 }
 
 #[tokio::test]
+async fn a_change_during_a_gap_in_the_notices_is_told() {
+    let site = Site::new().await;
+    let mut events = open_events(&site, "Email", "no", &[]).await;
+    site.append().await;
+    let first = next_event(&mut events).await.unwrap();
+    site.cluster.set_loses_notices(true);
+    site.append().await;
+    let second = next_event(&mut events).await.unwrap();
+    assert!(second > first, "{second}");
+}
+
+#[tokio::test]
 async fn new_mail_is_told_apart_from_other_changes() {
     let site = Site::new().await;
     let events_since = async |state: &str| {
