@@ -106,7 +106,9 @@ export class App {
     addEventListener("popstate", () => this.followAddress(), { signal: stop });
     addEventListener("pagehide", () => this.outbox.flush(), { signal: stop });
     addEventListener("beforeunload", (event) => this.unsaved.size > 0 && event.preventDefault(), { signal: stop });
-    addEventListener("online", () => this.syncQuietly(), { signal: stop });
+    // If the server refuses, what is shown stays as it is, and the next news are another try.
+    const takeNews = (change: StateChange | null) => this.takeNews(change).catch(() => {});
+    addEventListener("online", () => takeNews(null), { signal: stop });
     this.store.refreshMailboxes().catch((error) => this.reportFailure(error));
     this.connection
       .call<GetResponse<Identity>>("Identity/get", { ids: null })
@@ -114,7 +116,7 @@ export class App {
         this.identities.value = list;
       })
       .catch(() => {});
-    followChanges(this.connection.session.eventSourceUrl, (change) => this.takeNews(change), stop);
+    followChanges(this.connection.session.eventSourceUrl, takeNews, stop);
     const ends = [
       effect(() => {
         this.listKey.value;
@@ -190,17 +192,17 @@ export class App {
     return this.syncing;
   }
 
-  private takeNews(change: StateChange | null): void {
-    const states = change?.changed[this.connection.accountId] ?? {};
+  private async takeNews(change: StateChange | null): Promise<void> {
+    const states = change ? change.changed[this.connection.accountId] : await this.readStates();
     // The answer to one's own change has told it already.
-    if (states.Email === this.list.peek()?.state && states.Mailbox === this.store.mailboxState) return;
-    this.syncQuietly();
-    this.tellOfNewMail().catch(() => {});
+    if (states?.Email === this.list.peek()?.state && states?.Mailbox === this.store.mailboxState) return;
+    await Promise.all([this.sync(), this.tellOfNewMail()]);
   }
 
-  /** After news from outside. If it fails, what is shown stays as it is, and the next news are another try. */
-  private syncQuietly(): void {
-    this.sync().catch(() => {});
+  private async readStates(): Promise<Record<string, string>> {
+    const read = (type: string) => this.connection.call<GetResponse<never>>(`${type}/get`, { ids: [] });
+    const [emails, mailboxes] = await Promise.all([read("Email"), read("Mailbox")]);
+    return { Email: emails.state, Mailbox: mailboxes.state };
   }
 
   /** Notification of the system for unread mail in the inbox that has come since the last one. */

@@ -41,7 +41,7 @@ function parseEvent(block: string): ServerEvent {
 }
 
 /**
- * Tells of changes until `signal` says stop; null stands for a break in which some may have been missed. Only one page
+ * Tells of changes until `signal` says stop; null stands for a time without a stream, now over. Only one page
  * of a browser has a stream, and tells the others: over HTTP/1.1, a few streams would take all connections to a server.
  */
 export function followChanges(template: string, tell: (change: StateChange | null) => void, signal: AbortSignal): void {
@@ -60,16 +60,16 @@ export function followChanges(template: string, tell: (change: StateChange | nul
 async function listenForChanges(
   template: string,
   onChange: (change: StateChange) => void,
-  onBack: () => void,
+  onOpen: () => void,
   signal: AbortSignal,
 ): Promise<void> {
   const url = template.replace("{types}", TYPES).replace("{closeafter}", "no").replace("{ping}", `${PING_SECONDS}`);
   let delay = RETRY_DELAY_MS_MIN;
-  for (let isFirst = true; !signal.aborted; isFirst = false) {
+  while (!signal.aborted) {
     try {
       await readStream(url, signal, onChange, () => {
         delay = RETRY_DELAY_MS_MIN;
-        if (!isFirst) onBack();
+        onOpen();
       });
     } catch {
       // Whoever is needed says so by the next request; here only time helps.

@@ -12,7 +12,7 @@
 import { takeSentNote } from "../offline/sent-entries.ts";
 import type { LastRequests } from "../offline/worker.ts";
 import { type Batch, type Connection, type Invocation, MethodError } from "./connection.ts";
-import { fetchOnce, postChanges, SignedOut } from "./http.ts";
+import { fetchOnce, postCalls, SignedOut } from "./http.ts";
 import { type EntryStorage, readStored, writeStored } from "./storage.ts";
 import type { GetResponse, Id, NameSet } from "./types.ts";
 
@@ -183,7 +183,7 @@ export class Outbox {
     this.current = waiting;
     try {
       const isSent = waiting.isAbandoned && (await this.isSent(waiting.entry));
-      const responses = isSent ? [] : await postChanges(this.connection.session.apiUrl, waiting.entry.body);
+      const responses = isSent ? [] : await postCalls(this.connection.session.apiUrl, waiting.entry.body);
       this.remove(waiting);
       // Of several calls, the first carries the others: mail that was sent stays sent if moving it fails afterwards.
       const [name, result] = responses[0] ?? [];

@@ -2,7 +2,7 @@
  * Keeps the client's files in the browser, so that the page opens while no server answers, and a page that is open has
  * all its parts, whatever version the servers have. It also sends what a page could not send before it was closed.
  */
-import { postChanges } from "../jmap/http.ts";
+import { postCalls } from "../jmap/http.ts";
 import { noteSent } from "./sent-entries.ts";
 
 /** Paths of the built files; the build fills them in. */
@@ -52,7 +52,7 @@ export interface LastRequests {
 
 async function sendLast({ url, entries }: LastRequests): Promise<void> {
   for (const { id, body } of entries) {
-    await postChanges(url, body);
+    await postCalls(url, body);
     await noteSent(id);
   }
 }

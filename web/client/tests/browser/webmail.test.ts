@@ -74,6 +74,16 @@ test("new mail shows by itself", async () => {
   await page.getByText("Fresh from the press").waitFor();
 });
 
+test("mail that comes between the first rows and the stream of news shows, too", async () => {
+  await page.route("**/jmap/events*", async (route) => {
+    await page.locator(".row time").first().waitFor();
+    jmap.deliver("In between", "Hello");
+    await route.continue();
+  });
+  await page.reload();
+  await page.getByText("In between").waitFor();
+});
+
 test("an answer is kept as a draft, taken back once, and then sent once", async () => {
   await page.getByRole("searchbox").fill("from:hilde");
   await page.keyboard.press("Enter");

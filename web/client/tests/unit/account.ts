@@ -1,5 +1,5 @@
 /** An account on the server in memory, with a network that can fail. */
-import { Connection } from "../../src/jmap/connection.ts";
+import { Connection, type Invocation } from "../../src/jmap/connection.ts";
 import { Outbox, type StoredEntry } from "../../src/jmap/outbox.ts";
 import { MailStore } from "../../src/mail/store.ts";
 import { JmapServer } from "../server/jmap.ts";
@@ -19,11 +19,15 @@ export class TestAccount {
   readonly storage = new MemoryStorage();
   /** Answers that get lost on their way, after the server has carried the request out. */
   lostAnswers = 0;
+  /** Responses that the next requests get without being carried out. */
+  readonly failures: Invocation[][] = [];
 
   constructor() {
     globalThis.fetch = async (_, init) => {
       const body = String(init?.body);
       this.requests.push(body);
+      const methodResponses = this.failures.shift();
+      if (methodResponses) return Response.json({ methodResponses });
       const answer = this.server.execute(body);
       if (this.lostAnswers > 0) {
         this.lostAnswers -= 1;

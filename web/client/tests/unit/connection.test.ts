@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import type { Invocation } from "../../src/jmap/connection.ts";
 import { EventParser } from "../../src/jmap/events.ts";
 import { unansweredSince } from "../../src/jmap/http.ts";
 import { type StoredEntry, TakenBack } from "../../src/jmap/outbox.ts";
@@ -37,6 +38,27 @@ test("a change whose answer was lost is sent again, byte for byte, and creates n
   assert.equal(new Set(account.requests).size, 1);
   assert.equal(unansweredSince.value, null);
   assert.ok(outbox.isEmpty && ![...account.storage.items.keys()].some((key) => key.includes("outbox")));
+});
+
+test("calls are sent again until each has reached the store", async () => {
+  const account = new TestAccount();
+  const { connection } = account.connect();
+  const away = { type: "serverUnavailable" };
+  const echo: Invocation = ["Core/echo", {}, "c0"];
+  account.failures.push([echo, ["error", away, "c1"]], [echo, ["Mailbox/set", { notUpdated: { m1: away } }, "c1"]]);
+  const [, second] = await Promise.all([connection.call("Core/echo", {}), connection.call("Core/echo", { b: 2 })]);
+  assert.deepEqual(second, { b: 2, accountId: "a1" });
+  assert.equal(account.requests.length, 3);
+});
+
+test("mail that was sent is not sent again because moving it has failed", async () => {
+  const account = new TestAccount();
+  account.failures.push([
+    ["EmailSubmission/set", { created: { sent: {} } }, "c0"],
+    ["error", { type: "serverUnavailable" }, "c0"],
+  ]);
+  await account.connect().outbox.send((batch) => batch.call("EmailSubmission/set", {}));
+  assert.equal(account.requests.length, 1);
 });
 
 test("changes outlive the page, but a message that has left with it is not sent again", async () => {
