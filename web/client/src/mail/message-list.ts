@@ -17,7 +17,7 @@ export interface ListQuery {
 }
 
 export class MessageList {
-  /** Null until the first answer. */
+  /** Null until the first answer. Of a search, the rows that are found so far: it goes on as they come into view. */
   readonly total = signal<number | null>(null);
   readonly failure = signal<unknown>(null);
   readonly snippets = new Map<Id, SearchSnippet>();
@@ -29,6 +29,7 @@ export class MessageList {
   private firstRow = 0;
   private lastRow = 0;
   private generation = 0;
+  private hasMore = false;
 
   constructor(
     private readonly store: MailStore,
@@ -39,6 +40,16 @@ export class MessageList {
   seed(ids: Id[]): void {
     this.ids = [...ids];
     this.total.value = ids.length;
+  }
+
+  /** Number of all rows; null while it is not known. */
+  get size(): number | null {
+    return this.hasMore ? null : this.total.value;
+  }
+
+  /** The rows that are loaded. */
+  get loadedIds(): Id[] {
+    return this.ids.filter((id) => id !== undefined);
   }
 
   idAt(row: number): Id | undefined {
@@ -143,14 +154,16 @@ export class MessageList {
 
   private async readPage(page: number, isCurrent: () => boolean): Promise<void> {
     const { filter, isByThread, hasSnippets } = this.query;
+    // To count what a search finds, the server would read all mail. One more row tells whether there is another page.
+    const isSearch = this.query.mailboxId === null;
     const batch = this.store.connection.batch(5);
     const query = batch.call<QueryResponse>("Email/query", {
       filter,
       sort: [{ property: "receivedAt", isAscending: false }],
       collapseThreads: isByThread,
       position: page * PAGE_ROWS,
-      limit: PAGE_ROWS,
-      calculateTotal: true,
+      limit: isSearch ? PAGE_ROWS + 1 : PAGE_ROWS,
+      calculateTotal: !isSearch,
     });
     const emails = batch.call<GetResponse<EmailSummary>>("Email/get", {
       "#ids": query.at("/ids"),
@@ -183,12 +196,22 @@ export class MessageList {
   }
 
   private takeRows(position: number, found: QueryResponse): void {
-    const ids = found.ids.filter((id) => this.isListed(id));
-    const total = (found.total ?? position + found.ids.length) - (found.ids.length - ids.length);
+    const page = found.ids.slice(0, PAGE_ROWS);
+    const ids = page.filter((id) => this.isListed(id));
+    const total = (found.total ?? this.countFound(position, found.ids.length)) - (page.length - ids.length);
     if (this.ids.length < position) this.ids.length = position;
     this.ids.splice(position, PAGE_ROWS, ...ids);
     if (this.ids.length > total) this.ids.length = total;
     this.total.value = total;
     this.store.revision.value += 1;
+  }
+
+  /** Rows that a search is known to have, now that it has found so many from a position on. */
+  private countFound(position: number, count: number): number {
+    const known = this.total.peek() ?? 0;
+    if (count > PAGE_ROWS && known >= position + count) return known;
+    this.hasMore = count > PAGE_ROWS;
+    // An empty page may lie far behind the end.
+    return count === 0 ? Math.min(known, position) : position + count;
   }
 }

@@ -123,7 +123,7 @@ export function MessageListView({ list }: { list: MessageList }) {
         snippet={list.snippets.get(id)}
         top={top}
         position={row + 1}
-        total={total ?? 0}
+        total={list.size}
         isOpen={emailId ? emailId === id : threadId === email.threadId}
         isSelected={app.selection.value.has(id)}
         isOutgoing={isOutgoing}

@@ -47,7 +47,7 @@ interface RowProps {
   snippet: SearchSnippet | undefined;
   top: number;
   position: number;
-  total: number;
+  total: number | null;
   isOpen: boolean;
   isSelected: boolean;
   isOutgoing: boolean;
@@ -72,7 +72,7 @@ export const MessageRow = memo((props: RowProps) => {
       class={`row ${state}`}
       style={{ transform: `translateY(${props.top}px)` }}
       aria-posinset={props.position}
-      aria-setsize={props.total}
+      aria-setsize={props.total ?? -1}
       onContextMenu={(event) => {
         // A long press of a finger; the pointer of a mouse has the box to tick, and its own menu.
         if ((event as unknown as PointerEvent).pointerType !== "touch") return;

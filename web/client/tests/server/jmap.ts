@@ -424,7 +424,8 @@ export class JmapServer {
     });
   }
 
-  private queryEmails({ filter = {}, collapseThreads, position = 0, limit = 256 }: Arguments): Arguments {
+  private queryEmails(args: Arguments): Arguments {
+    const { filter = {}, collapseThreads, position = 0, limit = 256, calculateTotal } = args;
     const rows = this.remembered(JSON.stringify([filter, collapseThreads]), () => {
       const found = [...this.emails.values()].filter((email) => this.matches(email, filter as Filter));
       found.sort((a, b) => (a.receivedAt < b.receivedAt ? 1 : -1));
@@ -440,7 +441,7 @@ export class JmapServer {
       canCalculateChanges: false,
       position,
       ids,
-      total: rows.length,
+      total: calculateTotal ? rows.length : undefined,
     };
   }
 

@@ -29,6 +29,20 @@ test("one request brings the first rows, whatever the folder holds", async () =>
   assert.ok(list.idAt(100) && !list.idAt(60));
 });
 
+test("a search goes on only as far as its rows are looked at", async () => {
+  const { store, account } = await openInbox();
+  const search = new MessageList(store, { mailboxId: null, filter: {}, isByThread: false, hasSnippets: false });
+  await search.show(0, 10);
+  assert.deepEqual([search.total.value, search.size, search.loadedIds.length], [41, null, 40]);
+  for (let row = 40; search.size === null; row += 40) await search.show(row - 10, row);
+  const { ids } = await store.connection.call<{ ids: string[] }>("Email/query", {});
+  assert.deepEqual(search.loadedIds, ids);
+  await search.show(0, 10);
+  await search.refresh();
+  assert.equal(search.size, ids.length);
+  assert.ok(account.requests.at(-1)?.includes('"calculateTotal":false'));
+});
+
 test("a conversation is one row, with those who wrote it", async () => {
   const { list } = await openInbox();
   const id = list.idAt(0) ?? "";
