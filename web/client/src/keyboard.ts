@@ -23,11 +23,39 @@ function answer(app: App, kind: "reply" | "replyAll" | "forward"): void {
   if (email) write(app, (_, compose) => void compose.answer(app, kind, email));
 }
 
+/** Buttons that fold and unfold the messages of the open conversation. */
+function messageHeads(): HTMLElement[] {
+  return [...document.querySelectorAll<HTMLElement>("[data-folds]")];
+}
+
+/** The message that keys are for: the one with the focus, or else the latest. */
+function currentHead(heads: HTMLElement[]): number {
+  const focused = heads.findIndex((head) => head.closest("article")?.contains(document.activeElement));
+  return focused < 0 ? heads.length - 1 : focused;
+}
+
+function focusMessage(step: 1 | -1): void {
+  const heads = messageHeads();
+  const current = currentHead(heads);
+  (heads[current + step] ?? heads[current])?.focus();
+}
+
+function open(app: App): void {
+  const heads = messageHeads();
+  if (heads.length === 0) app.openNeighbour(1);
+  else heads[currentHead(heads)]?.click();
+}
+
 export const SHORTCUTS: Shortcut[] = [
   { keys: "j", label: "key.next", run: (app) => app.openNeighbour(1) },
   { keys: "k", label: "key.previous", run: (app) => app.openNeighbour(-1) },
+  { keys: "n", label: "key.later", run: () => focusMessage(1) },
+  { keys: "p", label: "key.earlier", run: () => focusMessage(-1) },
+  { keys: "o", label: "key.open", run: open },
   { keys: "u", label: "key.back", run: (app) => app.closeConversation() },
   { keys: "x", label: "select", run: (app) => app.selectOpen() },
+  { keys: "* a", label: "key.selectAll", run: (app) => (app.selection.value = new Set(app.list.peek()?.loadedIds)) },
+  { keys: "* n", label: "clearSelection", run: (app) => (app.selection.value = new Set()) },
   { keys: "e", label: "archiveAction", run: (app) => app.archive() },
   { keys: "#", label: "deleteAction", run: (app) => app.delete() },
   { keys: "!", label: "junkAction", run: (app) => app.junk() },
@@ -45,7 +73,7 @@ export const SHORTCUTS: Shortcut[] = [
 ];
 
 /** Keys that may be held down. The others would go through one message after the other. */
-const REPEATED = ["j", "k"];
+const REPEATED = ["j", "k", "n", "p"];
 
 const ALIASES: Record<string, string> = { Delete: "#", ArrowDown: "j", ArrowUp: "k", y: "e", "]": "e", Escape: "u" };
 
@@ -56,18 +84,19 @@ function isTyping(target: EventTarget | null): boolean {
 }
 
 export function listenForKeys(app: App, signal: AbortSignal): void {
-  let pairUntil = 0;
+  let before = { key: "", at: 0 };
   const follow = (event: KeyboardEvent) => {
     if (event.ctrlKey || event.metaKey || event.altKey || isTyping(event.target)) return;
     if (event.key === "Escape" && app.isHelpOpen.peek()) {
       app.isHelpOpen.value = false;
       return;
     }
-    const place = Date.now() < pairUntil ? PLACES[event.key] : undefined;
-    pairUntil = event.key === "g" ? Date.now() + PAIR_MS : 0;
+    const first = Date.now() < before.at + PAIR_MS ? before.key : "";
+    before = { key: event.key, at: Date.now() };
+    const place = first === "g" ? PLACES[event.key] : undefined;
     const key = ALIASES[event.key] ?? event.key;
     if (event.repeat && !REPEATED.includes(key)) return;
-    const shortcut = SHORTCUTS.find((known) => known.keys === key);
+    const shortcut = SHORTCUTS.find((known) => known.keys === (first === "*" ? `* ${key}` : key));
     if (place?.startsWith("search/")) app.search(place.slice(7));
     else if (place) app.openMailbox(place);
     else if (shortcut) shortcut.run(app);

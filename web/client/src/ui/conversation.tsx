@@ -79,7 +79,7 @@ function OpenMessage({ email, onFold }: { email: Email; onFold: () => void }) {
   return (
     <article class="message" aria-label={sender && displayName(sender)}>
       <header>
-        <button type="button" class="message-head" aria-expanded="true" onClick={onFold}>
+        <button type="button" class="message-head" data-folds={email.id} aria-expanded="true" onClick={onFold}>
           <strong dir="auto">{sender ? displayName(sender) : t("noSender")}</strong>
           {sender?.name && <span class="muted message-address">{sender.email}</span>}
         </button>
@@ -115,7 +115,7 @@ function FoldedMessage({ email, onOpen }: { email: EmailSummary; onOpen: () => v
   const sender = email.from?.[0];
   return (
     <article class="message folded">
-      <button type="button" aria-expanded="false" onClick={onOpen}>
+      <button type="button" data-folds={email.id} aria-expanded="false" onClick={onOpen}>
         {email.keywords.$draft ? (
           <strong class="draft">{t("draft")}</strong>
         ) : (
@@ -196,6 +196,7 @@ export function Conversation({ threadId, emailId }: { threadId: Id; emailId: Id 
   const unfolded = useSignal<ReadonlyMap<Id, boolean>>(new Map());
   const hasFailed = useSignal(false);
   const top = useRef<HTMLElement>(null);
+  const toggled = useRef<Id | null>(null);
   store.revision.value;
   const single = emailId ? store.email(emailId) : undefined;
   const emails = single ? [single] : store.threadEmails(threadId).filter((email) => app.isInConversation(email));
@@ -215,9 +216,17 @@ export function Conversation({ threadId, emailId }: { threadId: Id; emailId: Id 
     );
   }, [threadId, emailId]);
 
+  // Folding replaces the button that had the focus.
+  useLayoutEffect(() => {
+    const heads = top.current?.querySelectorAll<HTMLElement>("[data-folds]") ?? [];
+    [...heads].find((head) => head.dataset.folds === toggled.current)?.focus();
+    toggled.current = null;
+  });
+
   if (hasFailed.value) return <div class="empty">{t("loadFailed")}</div>;
   const subject = emails[0]?.subject?.trim() || t("noSubject");
   const toggle = (id: Id, isOpen: boolean) => {
+    toggled.current = id;
     unfolded.value = new Map(unfolded.value).set(id, isOpen);
   };
   const lastFull = last && store.fullEmail(last.id);
