@@ -149,6 +149,7 @@ export class App {
     await this.outbox.finish();
     await fetchAnswer("/auth/logout", { method: "POST" }).catch(() => {});
     // Nothing of the account stays behind, on the screen or in the browser.
+    this.stop();
     this.store.forget();
     await removeSnapshot().catch(() => {});
     location.replace("./");

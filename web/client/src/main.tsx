@@ -8,7 +8,7 @@ import { Outbox } from "./jmap/outbox.ts";
 import { listenForKeys } from "./keyboard.ts";
 import { settings } from "./mail/settings.ts";
 import { keepMail } from "./offline/keeper.ts";
-import { readSnapshot } from "./offline/snapshot.ts";
+import { readSnapshot, removeSnapshot } from "./offline/snapshot.ts";
 import { language } from "./texts/index.ts";
 import { AppContext } from "./ui/context.ts";
 import { fetchAhead } from "./ui/late.ts";
@@ -21,8 +21,10 @@ type Place = { app: App } | { app: null; isReturn: boolean };
 
 const place = signal<Place | null>(null);
 
+/** The server does not know this browser. It may be on a lost device, so that no mail stays in it. */
 function leave(isReturn: boolean): void {
   place.peek()?.app?.stop();
+  removeSnapshot().catch(() => {});
   place.value = { app: null, isReturn };
 }
 
@@ -31,7 +33,9 @@ async function enter(): Promise<void> {
   try {
     const snapshot = settings.value.keepsMail ? await readSnapshot().catch(() => null) : null;
     const connection = await Connection.open(snapshot?.session ?? null);
-    const app = new App(connection, await Outbox.open(connection), () => leave(true), snapshot);
+    // Another user may have signed in on another page.
+    const own = snapshot?.session.username === connection.session.username ? snapshot : null;
+    const app = new App(connection, await Outbox.open(connection), () => leave(true), own);
     place.value = { app };
     listenForKeys(app, app.start());
     void fetchAhead().then(() => keepMail(app));

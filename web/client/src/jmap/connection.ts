@@ -1,5 +1,5 @@
 /** Requests to the JMAP API: calls that are made at the same time travel together. */
-import { fetchAnswer, isPassing, postCalls, sleep, untilAnswered } from "./http.ts";
+import { fetchAnswer, isPassing, postCalls, untilAnswered, whenUnanswered } from "./http.ts";
 import type { CoreCapability, Id, Session, Upload } from "./types.ts";
 
 const USING = [
@@ -8,9 +8,6 @@ const USING = [
   "urn:ietf:params:jmap:submission",
   "urn:ietf:params:jmap:quota",
 ];
-
-/** Time for the server's first answer before the client begins with what it has kept. */
-const SESSION_WAIT_MS = 1_500;
 
 /** RFC 8620 §5.1 suggests no lower limits than these. */
 const LIMITS_SUGGESTED: CoreCapability = {
@@ -106,7 +103,7 @@ export class Connection {
     const answer: Promise<Session> = fetchAnswer("/jmap/session").then((response) => response.json());
     // Whoever is signed out meanwhile hears it by `isSignedOut`.
     answer.catch(() => {});
-    const instead = earlier && sleep(SESSION_WAIT_MS).then(() => earlier);
+    const instead = earlier && whenUnanswered().then(() => earlier);
     return new Connection(await (instead ? Promise.race([answer, instead]) : answer));
   }
 

@@ -5,7 +5,7 @@
  * sent again, byte for byte: the server knows it by its bytes, and carries it out once.
  */
 
-import { signal } from "@preact/signals";
+import { effect, signal } from "@preact/signals";
 import type { Arguments, Invocation } from "./connection.ts";
 
 /** Time at which the oldest request without an answer was sent, once it has failed or is late; null while all is well. */
@@ -74,6 +74,17 @@ function beginWait(since: number): () => void {
     waiting -= 1;
     if (waiting === 0) unansweredSince.value = null;
   };
+}
+
+/** Resolves as soon as a request has failed, or is late. */
+export function whenUnanswered(): Promise<void> {
+  return new Promise((resolve) => {
+    const end = effect(() => {
+      if (unansweredSince.value === null) return;
+      resolve();
+      queueMicrotask(() => end());
+    });
+  });
 }
 
 /** One try: a response that counts, or null if nobody answered. */

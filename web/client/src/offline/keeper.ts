@@ -26,6 +26,7 @@ async function takeSnapshot(app: App): Promise<void> {
     inboxRows.push(...ids);
     await app.store.loadFullEmails(ids.flatMap((id) => list.rowEmails(id).map((email) => email.id)));
   }
+  if (app.isStopped) return;
   const { session } = app.connection;
   await writeSnapshot({ ...app.store.content(), session, identities: app.identities.value, inboxRows });
 }

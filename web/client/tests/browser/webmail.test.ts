@@ -45,8 +45,8 @@ beforeEach(async () => {
 const subjects = () => page.locator(".row-subject").allTextContents();
 const button = (name: string) => page.getByRole("button", { name, exact: true });
 
-async function until(condition: () => boolean): Promise<void> {
-  for (let wait = 0; !condition(); wait += 20) {
+async function until(condition: () => boolean | Promise<boolean>): Promise<void> {
+  for (let wait = 0; !(await condition()); wait += 20) {
     assert.ok(wait < 15_000, `never came true: ${condition}`);
     await new Promise((resolve) => setTimeout(resolve, 20));
   }
@@ -67,6 +67,25 @@ test("reading marks as read; archiving goes on to the next message, and can be u
   await page.keyboard.press("z");
   await page.getByRole("heading", { name: first.replace("Re: ", "") }).waitFor();
   assert.equal((await subjects())[0], first);
+});
+
+test("keys lead through a conversation, and select all rows", async () => {
+  const focused = page.locator(".message:focus-within");
+  const folded = page.locator(".message.folded");
+  await page.keyboard.press("o");
+  await page.locator(".answers").waitFor();
+  await page.keyboard.type("pp");
+  assert.equal(await focused.textContent(), await folded.first().textContent());
+  const count = await folded.count();
+  await page.keyboard.press("o");
+  await focused.locator(".message-body").waitFor();
+  assert.equal(await folded.count(), count - 1);
+  await page.keyboard.press("n");
+  assert.equal(await focused.textContent(), await page.locator(".message").nth(1).textContent());
+  await page.keyboard.type("u*a");
+  await page.getByText("40 selected").waitFor();
+  await page.keyboard.type("*n");
+  await page.getByText("40 selected").waitFor({ state: "detached" });
 });
 
 test("new mail shows by itself", async () => {
@@ -312,27 +331,40 @@ test("a German browser gets German texts, and Arabic mail runs from right to lef
   await context.close();
 });
 
-test("without any server, the page opens with the latest mail, and changes wait", async () => {
+/** Runs in the page. */
+function hasKeptMail(): Promise<boolean> {
+  return new Promise((resolve) => {
+    const opening = indexedDB.open("mailrook", 1);
+    opening.onsuccess = () => {
+      const database = opening.result;
+      const count = database.transaction("snapshots").objectStore("snapshots").count();
+      count.onsuccess = () => {
+        database.close();
+        resolve(count.result > 0);
+      };
+    };
+  });
+}
+
+async function keepMail(): Promise<void> {
   await page.evaluate(() => localStorage.setItem("mailrook.settings", '{"keepsMail":true}'));
   await page.reload();
   await page.locator(".row time").first().waitFor();
+  await page.evaluate(() => navigator.serviceWorker.ready.then(() => {}));
+  await until(() => page.evaluate(hasKeptMail));
+}
+
+test("a browser that was signed out from elsewhere keeps no mail", async () => {
+  await keepMail();
+  await page.context().clearCookies();
+  await page.reload();
+  await page.getByLabel("Password").waitFor();
+  await until(async () => !(await page.evaluate(hasKeptMail)));
+});
+
+test("without any server, the page opens with the latest mail, and changes wait", async () => {
+  await keepMail();
   const [first = ""] = await subjects();
-  await page.evaluate(async () => {
-    await navigator.serviceWorker.ready;
-    const isKept = () =>
-      new Promise((resolve) => {
-        const opening = indexedDB.open("mailrook", 1);
-        opening.onsuccess = () => {
-          const database = opening.result;
-          const count = database.transaction("snapshots").objectStore("snapshots").count();
-          count.onsuccess = () => {
-            database.close();
-            resolve(count.result > 0);
-          };
-        };
-      });
-    while (!(await isKept())) await new Promise((resolve) => setTimeout(resolve, 100));
-  });
   server.isDown = true;
   await page.reload();
   await page.locator(".row a", { hasText: first }).first().click();
