@@ -1,8 +1,9 @@
 //! Counts that a mailbox shows (RFC 8621 §2).
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use mailrook_types::{MailboxId, SystemFlags, ThreadId};
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::AccountIndex;
 
@@ -32,16 +33,16 @@ impl AccountIndex {
             !system.contains(SystemFlags::SEEN) && !system.contains(SystemFlags::DRAFT)
         };
         let is_trash = |mailbox: &MailboxId| Some(*mailbox) == trash;
-        let mut unread: HashMap<ThreadId, UnreadPlaces> = HashMap::new();
+        let mut unread: FxHashMap<ThreadId, UnreadPlaces> = FxHashMap::default();
         for row in self.by_received().filter(|row| is_unread(row.system)) {
             let mailboxes = self.mailboxes(row);
             let places = unread.entry(row.thread).or_default();
             places.in_trash |= mailboxes.iter().any(is_trash);
             places.elsewhere |= !mailboxes.iter().all(is_trash);
         }
-        let mut counts: HashMap<MailboxId, MailboxCounts> = HashMap::new();
-        let mut seen: HashSet<(MailboxId, ThreadId)> =
-            HashSet::with_capacity(self.by_received().len());
+        let mut counts: FxHashMap<MailboxId, MailboxCounts> = FxHashMap::default();
+        let mut seen: FxHashSet<(MailboxId, ThreadId)> = FxHashSet::default();
+        seen.reserve(self.by_received().len());
         for row in self.by_received() {
             for mailbox in self.mailboxes(row) {
                 let count = counts.entry(*mailbox).or_default();
@@ -59,6 +60,6 @@ impl AccountIndex {
                 count.unread_threads += u64::from(is_thread_unread);
             }
         }
-        counts
+        counts.into_iter().collect()
     }
 }

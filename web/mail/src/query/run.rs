@@ -1,12 +1,11 @@
 //! `Email/query` (RFC 8621 §4.4).
 
-use std::collections::HashSet;
-
 use mailrook_jmap::{
     Arguments, CallContext, Comparator, Filter, Invocation, MethodError, QueryArguments,
     QueryResponse,
 };
 use mailrook_types::{AccountId, MailboxId, MessageId, ModSeq, ThreadId};
+use rustc_hash::FxHashSet;
 
 use super::{
     EmailCondition, EmailFilter,
@@ -17,7 +16,7 @@ use crate::{
     MailMethods,
     error::{store_error, unknown_account},
     ids::email_id,
-    index::AccountIndex,
+    index::{AccountIndex, EmailRow},
 };
 
 /// Largest number of ids in a response. A client that wants more asks for the next window.
@@ -108,12 +107,27 @@ impl EmailSearch<'_> {
             .await
             .map_err(store_error)?;
         let index = index.ok_or_else(unknown_account)?;
-        let (filter, order, modseq, mut candidates) = {
+        let (filter, order, mut found, mut candidates) = {
             let index = index.get();
             let filter = EmailFilter::compile(self.filter, &index)?;
             let order = EmailOrder::compile(self.sort, &index)?;
-            let candidates = self.candidates(&index, &filter, &order);
-            (filter, order, index.modseq, candidates)
+            let mut found = FoundEmails {
+                emails: Vec::new(),
+                modseq: index.modseq,
+                can_calculate_changes: filter.message_tests.is_empty(),
+                is_by_email: filter.is_by_email && order.is_by_email && !self.collapse_threads,
+            };
+            let rows = possible_rows(&index, &filter, &order);
+            if order.by_received_alone().is_some() && filter.message_tests.is_empty() {
+                found.emails = self.results(rows).take(self.wanted).collect();
+                return Ok(found);
+            }
+            let candidate = |row: &EmailRow| Candidate {
+                row: *row,
+                mailbox: *index.mailboxes(row).first().unwrap_or(&MailboxId(0)),
+            };
+            let candidates: Vec<Candidate> = rows.map(candidate).collect();
+            (filter, order, found, candidates)
         };
         let is_in_order = order.by_received_alone().is_some();
         if !filter.message_tests.is_empty() {
@@ -136,56 +150,19 @@ impl EmailSearch<'_> {
                 .await;
             candidates = sorted.map_err(store_error)?;
         }
-        let mut threads = ThreadFilter::new(self.collapse_threads);
-        candidates.retain(|candidate| threads.admits(candidate));
-        Ok(FoundEmails {
-            emails: candidates
-                .iter()
-                .map(|candidate| candidate.row.message)
-                .collect(),
-            modseq,
-            can_calculate_changes: filter.message_tests.is_empty(),
-            is_by_email: filter.is_by_email && order.is_by_email && !self.collapse_threads,
-        })
+        let rows = candidates.iter().map(|candidate| &candidate.row);
+        found.emails = self.results(rows).collect();
+        Ok(found)
     }
 
-    /// Emails that the index does not exclude, in order if the index has it.
-    fn candidates(
+    /// Emails of matching rows; of each thread only the first, if threads are collapsed.
+    fn results<'r>(
         &self,
-        index: &AccountIndex,
-        filter: &EmailFilter,
-        order: &EmailOrder,
-    ) -> Vec<Candidate> {
-        let results = filter.unknown_results();
-        let candidate = |row| {
-            let may_match = filter.decide(row, &results) != Some(false);
-            let mailbox = index
-                .mailboxes(row)
-                .first()
-                .copied()
-                .unwrap_or(MailboxId(0));
-            may_match.then_some(Candidate { row: *row, mailbox })
-        };
-        let rows = index.by_received();
-        let may_stop = order.by_received_alone().is_some() && filter.message_tests.is_empty();
-        let mut threads = ThreadFilter::new(self.collapse_threads && may_stop);
-        let wanted = if may_stop { self.wanted } else { usize::MAX };
-        match order.by_received_alone() {
-            Some(true) | None => {
-                let found = rows.filter_map(candidate);
-                found
-                    .filter(|found| threads.admits(found))
-                    .take(wanted)
-                    .collect()
-            }
-            Some(false) => {
-                let found = rows.rev().filter_map(candidate);
-                found
-                    .filter(|found| threads.admits(found))
-                    .take(wanted)
-                    .collect()
-            }
-        }
+        rows: impl Iterator<Item = &'r EmailRow>,
+    ) -> impl Iterator<Item = MessageId> {
+        let mut threads = ThreadFilter::new(self.collapse_threads);
+        rows.filter(move |row| threads.admits(row))
+            .map(|row| row.message)
     }
 
     /// Decides emails page by page, until there are enough.
@@ -202,7 +179,7 @@ impl EmailSearch<'_> {
             let (page, later) = rest.split_at(rest.len().min(page_len));
             let hits = scan.decide(page).await?;
             for (candidate, _) in page.iter().zip(hits).filter(|(_, hit)| *hit) {
-                count += usize::from(threads.admits(candidate));
+                count += usize::from(threads.admits(&candidate.row));
                 matches.push(*candidate);
             }
             rest = later;
@@ -212,16 +189,32 @@ impl EmailSearch<'_> {
     }
 }
 
+/// Emails that the index does not exclude, in order if the index has it.
+fn possible_rows<'i>(
+    index: &'i AccountIndex,
+    filter: &EmailFilter,
+    order: &EmailOrder,
+) -> impl Iterator<Item = &'i EmailRow> {
+    let mut rows = index.by_received();
+    let is_descending = order.by_received_alone() == Some(false);
+    let ordered = std::iter::from_fn(move || match is_descending {
+        true => rows.next_back(),
+        false => rows.next(),
+    });
+    let results = filter.unknown_results();
+    ordered.filter(move |row| filter.decide(row, &results) != Some(false))
+}
+
 /// Filter that lets the first email of each thread pass, if threads are collapsed.
-struct ThreadFilter(Option<HashSet<ThreadId>>);
+struct ThreadFilter(Option<FxHashSet<ThreadId>>);
 
 impl ThreadFilter {
     fn new(collapses: bool) -> ThreadFilter {
-        ThreadFilter(collapses.then(HashSet::new))
+        ThreadFilter(collapses.then(FxHashSet::default))
     }
 
-    fn admits(&mut self, candidate: &Candidate) -> bool {
+    fn admits(&mut self, row: &EmailRow) -> bool {
         let threads = self.0.as_mut();
-        threads.is_none_or(|threads| threads.insert(candidate.row.thread))
+        threads.is_none_or(|threads| threads.insert(row.thread))
     }
 }
