@@ -3,7 +3,7 @@
 // `--bench [MESSAGES]` measures it against the program MAILROOK_BIN.
 import { spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
-import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, extname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { brotliCompressSync } from "node:zlib";
@@ -14,12 +14,18 @@ const home = fileURLToPath(new URL(".", import.meta.url));
 const dist = process.env.MAILROOK_WEBMAIL || join(home, "dist");
 const source = (path) => join(home, "src", path);
 
+/** Source by which a policy allows the text of a page's element. */
+function inlineSource(page, element) {
+  const [, text] = new RegExp(`<${element}>(.*?)</${element}>`, "s").exec(page);
+  return `'sha256-${createHash("sha256").update(text).digest("base64")}'`;
+}
+
 // The policy of the client's own page. `style-src-attr` is for the text that is being written.
-const pagePolicy = (inlineScript) =>
+const pagePolicy = (page) =>
   [
     "default-src 'none'",
-    `script-src 'self' 'sha256-${createHash("sha256").update(inlineScript).digest("base64")}'`,
-    "style-src 'self'",
+    `script-src 'self' ${inlineSource(page, "script")}`,
+    `style-src ${inlineSource(page, "style")}`,
     "style-src-attr 'unsafe-inline'",
     "img-src 'self' data: blob:",
     "connect-src 'self'",
@@ -45,6 +51,17 @@ const frames = {
   },
 };
 
+/** With the late parts importing all of the rest, esbuild puts that into one file, not one for each set of users. */
+const oneFirstFile = {
+  name: "one first file",
+  setup(builder) {
+    builder.onLoad({ filter: /late-parts\.ts$/ }, ({ path }) => ({
+      contents: `import "../main.tsx";\n${readFileSync(path, "utf8")}`,
+      loader: "ts",
+    }));
+  },
+};
+
 const options = {
   bundle: true,
   format: "esm",
@@ -53,6 +70,21 @@ const options = {
   jsxImportSource: "preact",
   logLevel: "warning",
 };
+
+/** Writes the page. It has its styles and its icon in it, and names one script: each request costs a connection. */
+function writePage(folder, outputs) {
+  const [stub, { cssBundle, imports }] = Object.entries(outputs).find(([, of]) => of.entryPoint?.endsWith("main.tsx"));
+  const icon = `data:image/svg+xml,${encodeURIComponent(readFileSync(source("icon.svg"), "utf8"))}`;
+  const parts = [
+    ...imports.map(({ path }) => `<script type="module" src="${basename(path)}"></script>`),
+    `<link rel="icon" href="${icon}">`,
+    `<style>${readFileSync(cssBundle, "utf8")}</style>`,
+  ];
+  for (const path of [stub, ...Object.keys(outputs).filter((name) => name.endsWith(".css"))]) rmSync(path);
+  const page = readFileSync(source("index.html"), "utf8").replace("<!-- PARTS -->", () => parts.join("\n"));
+  writeFileSync(join(folder, "index.html"), page);
+  return page;
+}
 
 async function buildClient(folder) {
   rmSync(folder, { recursive: true, force: true });
@@ -64,24 +96,14 @@ async function buildClient(folder) {
     entryNames: "[name]-[hash]",
     chunkNames: "[name]-[hash]",
     assetNames: "[name]-[hash]",
-    plugins: [frames],
+    plugins: [frames, oneFirstFile],
+    loader: { ".svg": "dataurl" },
     splitting: true,
     minify: true,
     metafile: true,
     legalComments: "linked",
   });
-  const main = Object.entries(metafile.outputs).find(([, output]) => output.entryPoint?.endsWith("main.tsx"));
-  const [script, { cssBundle, imports }] = main;
-  const links = [
-    `<link rel="stylesheet" href="${basename(cssBundle)}">`,
-    ...imports
-      .filter(({ kind }) => kind === "import-statement")
-      .map(({ path }) => `<link rel="modulepreload" href="${basename(path)}">`),
-    `<script type="module" src="${basename(script)}"></script>`,
-  ];
-  const page = readFileSync(source("index.html"), "utf8").replace("<!-- LINKS -->", links.join("\n"));
-  writeFileSync(join(folder, "index.html"), page);
-  copyFileSync(source("icon.svg"), join(folder, "icon.svg"));
+  const page = writePage(folder, metafile.outputs);
   const files = readdirSync(folder).filter((name) => !name.endsWith(".txt"));
   await build({
     ...options,
@@ -98,10 +120,8 @@ async function buildClient(folder) {
 }
 
 const MEDIA_TYPES = {
-  ".css": "text/css; charset=utf-8",
   ".html": "text/html; charset=utf-8",
   ".js": "text/javascript; charset=utf-8",
-  ".svg": "image/svg+xml",
   ".txt": "text/plain; charset=utf-8",
 };
 
@@ -109,7 +129,7 @@ const MEDIA_TYPES = {
 function policyOf(name, content) {
   // What the worker may do itself: fetch the client's files.
   if (name === "worker.js") return "default-src 'none'; connect-src 'self'";
-  if (name === "index.html") return pagePolicy(/<script>(.*)<\/script>/.exec(content)[1]);
+  if (name === "index.html") return pagePolicy(content);
   const [, policy] = /Content-Security-Policy" content="([^"]+)"/.exec(content) ?? [];
   return policy
     ? `${policy}; frame-ancestors 'self'; sandbox ${SANDBOX}`

@@ -100,23 +100,35 @@ export class App {
     this.identities.value = snapshot.identities;
   }
 
-  /** Begins to listen; returns the signal that ends it. */
-  start(): AbortSignal {
-    const { signal: stop } = this.stopped;
-    addEventListener("popstate", () => this.followAddress(), { signal: stop });
-    addEventListener("pagehide", () => this.outbox.flush(), { signal: stop });
-    addEventListener("beforeunload", (event) => this.unsaved.size > 0 && event.preventDefault(), { signal: stop });
-    // If the server refuses, what is shown stays as it is, and the next news are another try.
-    const takeNews = (change: StateChange | null) => this.takeNews(change).catch(() => {});
-    addEventListener("online", () => takeNews(null), { signal: stop });
-    this.store.refreshMailboxes().catch((error) => this.reportFailure(error));
+  /** Loads what is shown first. It never fails: the list tells of its own failure. */
+  async load(): Promise<void> {
+    const mailboxes = this.store.refreshMailboxes().catch((error) => this.reportFailure(error));
     this.connection
       .call<GetResponse<Identity>>("Identity/get", { ids: null })
       .then(({ list }) => {
         this.identities.value = list;
       })
       .catch(() => {});
+    // Folders of the last visit let one request ask for all.
+    if (!this.list.peek()) await mailboxes;
+    await this.list.peek()?.show(0, 0);
+  }
+
+  /** Shows changes from elsewhere, those since the list was loaded too. */
+  followNews(): void {
+    const { signal: stop } = this.stopped;
+    // If the server refuses, what is shown stays as it is, and the next news are another try.
+    const takeNews = (change: StateChange | null) => this.takeNews(change).catch(() => {});
+    addEventListener("online", () => takeNews(null), { signal: stop });
     followChanges(this.connection.session.eventSourceUrl, takeNews, stop);
+  }
+
+  /** Begins to listen; returns the signal that ends it. */
+  start(): AbortSignal {
+    const { signal: stop } = this.stopped;
+    addEventListener("popstate", () => this.followAddress(), { signal: stop });
+    addEventListener("pagehide", () => this.outbox.flush(), { signal: stop });
+    addEventListener("beforeunload", (event) => this.unsaved.size > 0 && event.preventDefault(), { signal: stop });
     const ends = [
       effect(() => {
         this.listKey.value;

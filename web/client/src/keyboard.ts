@@ -1,7 +1,7 @@
 /** Keys for everything, those of Gmail where it has them. */
 import type { App } from "./app.ts";
 import type { Texts } from "./texts/en.ts";
-import { loadCompose } from "./ui/late.ts";
+import { startWriting, writeFrom } from "./ui/drafts.ts";
 
 /** Time for the second key of a pair such as `g i`. */
 const PAIR_MS = 1_000;
@@ -14,13 +14,9 @@ interface Shortcut {
 
 const PLACES: Record<string, string> = { i: "inbox", s: "search/is:starred", t: "sent", d: "drafts", a: "archive" };
 
-function write(app: App, start: (app: App, compose: typeof import("./ui/compose.ts")) => void): void {
-  void loadCompose().then((compose) => start(app, compose));
-}
-
 function answer(app: App, kind: "reply" | "replyAll" | "forward"): void {
   const email = app.latestOpenEmail();
-  if (email) write(app, (_, compose) => void compose.answer(app, kind, email));
+  if (email) writeFrom(app, kind, email);
 }
 
 /** Buttons that fold and unfold the messages of the open conversation. */
@@ -64,7 +60,7 @@ export const SHORTCUTS: Shortcut[] = [
   { keys: "I", label: "markRead", run: (app) => app.markRead(true) },
   { keys: "U", label: "markUnread", run: (app) => app.markRead(false) },
   { keys: "z", label: "undo", run: (app) => app.undo() },
-  { keys: "c", label: "compose", run: (app) => write(app, (_, compose) => compose.writeNew(app)) },
+  { keys: "c", label: "compose", run: startWriting },
   { keys: "r", label: "reply", run: (app) => answer(app, "reply") },
   { keys: "a", label: "replyAll", run: (app) => answer(app, "replyAll") },
   { keys: "f", label: "forward", run: (app) => answer(app, "forward") },

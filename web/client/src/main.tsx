@@ -3,7 +3,7 @@ import { signal, useSignalEffect } from "@preact/signals";
 import { render } from "preact";
 import { App } from "./app.ts";
 import { Connection } from "./jmap/connection.ts";
-import { isSignedOut, SignedOut } from "./jmap/http.ts";
+import { isSignedOut, SignedOut, sleep } from "./jmap/http.ts";
 import { Outbox } from "./jmap/outbox.ts";
 import { listenForKeys } from "./keyboard.ts";
 import { settings } from "./mail/settings.ts";
@@ -11,13 +11,19 @@ import { keepMail } from "./offline/keeper.ts";
 import { readSnapshot, removeSnapshot } from "./offline/snapshot.ts";
 import { language } from "./texts/index.ts";
 import { AppContext } from "./ui/context.ts";
-import { fetchAhead } from "./ui/late.ts";
+import { fetchLateParts } from "./ui/late.ts";
 import { Shell } from "./ui/shell.tsx";
 import { SignIn } from "./ui/sign-in.tsx";
 import { WaitingLine } from "./ui/waiting-line.tsx";
 import "./styles/index.css";
 
 type Place = { app: App } | { app: null; isReturn: boolean };
+
+/** Time for which the page stays blank, rather than drawing an empty list just before its rows come. */
+const BLANK_MS_MAX = 150;
+
+/** Time for the browser to draw the first rows. */
+const DRAWING_MS = 100;
 
 const place = signal<Place | null>(null);
 
@@ -28,6 +34,26 @@ function leave(isReturn: boolean): void {
   place.value = { app: null, isReturn };
 }
 
+/** First the rows; what else the client needs would delay them. */
+async function begin(app: App, hasKeptMail: boolean): Promise<void> {
+  const loaded = app.load();
+  if (!hasKeptMail) await Promise.race([loaded, sleep(BLANK_MS_MAX)]);
+  place.value = { app };
+  listenForKeys(app, app.start());
+  if (!hasKeptMail) await loaded;
+  await sleep(DRAWING_MS);
+  if (app.isStopped) return;
+  app.followNews();
+  await fetchLateParts().catch(() => {});
+  installWorker();
+  void keepMail(app);
+}
+
+/** The worker has the client's files at hand for the next visit. */
+function installWorker(): void {
+  navigator.serviceWorker?.register("worker.js").catch(() => {});
+}
+
 async function enter(): Promise<void> {
   isSignedOut.value = false;
   try {
@@ -36,9 +62,7 @@ async function enter(): Promise<void> {
     // Another user may have signed in on another page.
     const own = snapshot?.session.username === connection.session.username ? snapshot : null;
     const app = new App(connection, await Outbox.open(connection), () => leave(true), own);
-    place.value = { app };
-    listenForKeys(app, app.start());
-    void fetchAhead().then(() => keepMail(app));
+    await begin(app, own !== null);
   } catch (error) {
     if (!(error instanceof SignedOut)) throw error;
     leave(false);
@@ -64,6 +88,4 @@ function Root() {
 }
 
 render(<Root />, document.body);
-// Once the page is there: it is for the next visit.
-addEventListener("load", () => void navigator.serviceWorker?.register("worker.js").catch(() => {}));
 void enter();

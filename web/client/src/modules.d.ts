@@ -5,3 +5,9 @@ declare module "*.html" {
   const url: string;
   export default url;
 }
+
+/** A `data:` address. */
+declare module "*.svg" {
+  const address: string;
+  export default address;
+}

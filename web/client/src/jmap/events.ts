@@ -55,6 +55,8 @@ export function followChanges(template: string, tell: (change: StateChange | nul
   const listen = () => listenForChanges(template, tellAll, () => tellAll(null), signal);
   // Rejected when the page stops to wait for its turn.
   navigator.locks.request(CHANNEL, { signal }, listen).catch(() => {});
+  // Another page's stream may have been open for long.
+  tell(null);
 }
 
 async function listenForChanges(

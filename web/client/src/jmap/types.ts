@@ -31,9 +31,6 @@ export interface Mailbox {
   sortOrder: number;
   totalEmails: number;
   unreadEmails: number;
-  totalThreads: number;
-  unreadThreads: number;
-  myRights: { mayAddItems: boolean; mayRemoveItems: boolean; mayRename: boolean; mayDelete: boolean };
 }
 
 export interface EmailAddress {

@@ -36,6 +36,9 @@ const FULL_PROPERTIES = [
   "bodyValues",
 ];
 
+/** Without the counts of threads, for which a server looks at every email. */
+const MAILBOX_PROPERTIES = ["id", "name", "parentId", "role", "sortOrder", "totalEmails", "unreadEmails"];
+
 const BODY_PROPERTIES = ["partId", "blobId", "size", "name", "type", "charset", "disposition", "cid"];
 
 /** Longer texts are cut; the whole message can be downloaded. */
@@ -142,7 +145,10 @@ export class MailStore {
   }
 
   async refreshMailboxes(): Promise<void> {
-    const response = await this.connection.call<GetResponse<Mailbox>>("Mailbox/get", { ids: null });
+    const response = await this.connection.call<GetResponse<Mailbox>>("Mailbox/get", {
+      ids: null,
+      properties: MAILBOX_PROPERTIES,
+    });
     this.mailboxState = response.state;
     writeStored(this.storage, this.storageKey, response.list);
     this.mailboxes.value = response.list;

@@ -1,10 +1,14 @@
-/** Ways from a message to the window to write in. */
+/** Ways to the window to write in. */
 import type { App } from "../app.ts";
 import type { Email, EmailSummary } from "../jmap/types.ts";
-import { loadCompose } from "./late.ts";
+import { needLateParts } from "./late.ts";
+
+export function startWriting(app: App) {
+  void needLateParts().then(({ writeNew }) => writeNew(app));
+}
 
 export function writeFrom(app: App, kind: "reply" | "replyAll" | "forward" | "continue", email: Email) {
-  void loadCompose().then(({ answer }) => answer(app, kind, email));
+  void needLateParts().then(({ answer }) => answer(app, kind, email));
 }
 
 /** A draft is opened to be written on. */

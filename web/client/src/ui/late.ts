@@ -1,13 +1,16 @@
 /**
- * Parts that are loaded when they are first needed. Their names change with each version, so a page of the version
+ * Loads the parts that the list does not need. Their file's name changes with each version, so a page of the version
  * before may ask in vain: it begins anew then, at the same place.
  */
+import { signal } from "@preact/signals";
 import { sleep } from "../jmap/http.ts";
+
+type LateParts = typeof import("./late-parts.ts");
 
 const RETRY_DELAY_MS = 1_000;
 
-/** The list has asked for its rows by then. */
-const AHEAD_DELAY_MS = 200;
+/** Null until they are loaded. */
+export const lateParts = signal<LateParts | null>(null);
 
 async function isServerThere(): Promise<boolean> {
   return fetch("./").then(
@@ -16,9 +19,16 @@ async function isServerThere(): Promise<boolean> {
   );
 }
 
-export async function late<T>(load: () => Promise<T>): Promise<T> {
+/** One try, for parts that will be needed sooner or later. */
+export async function fetchLateParts(): Promise<LateParts> {
+  lateParts.value = await import("./late-parts.ts");
+  return lateParts.value;
+}
+
+/** For parts that are needed now. */
+export async function needLateParts(): Promise<LateParts> {
   try {
-    return await load();
+    return await fetchLateParts();
   } catch {
     do await sleep(RETRY_DELAY_MS);
     while (!(await isServerThere()));
@@ -26,12 +36,3 @@ export async function late<T>(load: () => Promise<T>): Promise<T> {
     return new Promise(() => {});
   }
 }
-
-/** Fetches what will be needed sooner or later, the reading first, while the server is there. */
-export async function fetchAhead(): Promise<void> {
-  await sleep(AHEAD_DELAY_MS);
-  await import("./conversation.tsx").catch(() => {});
-  await Promise.all([import("./compose.ts"), import("./composer.tsx")]).catch(() => {});
-}
-
-export const loadCompose = () => late(() => import("./compose.ts"));

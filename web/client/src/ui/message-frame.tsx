@@ -5,7 +5,7 @@ import type { Email } from "../jmap/types.ts";
 import { type EmbeddedImages, foldQuotes, type SanitizedHtml, sanitizeHtml } from "../mail/sanitized-html.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
-import { loadCompose } from "./late.ts";
+import { needLateParts } from "./late.ts";
 
 /** Below this share of its size nobody can read a page that was made for a wide screen. */
 const SCALE_MIN = 0.45;
@@ -58,7 +58,7 @@ export function MessageFrame({ email, html, images, onSanitized }: MessageFrameP
       const link = (event.target as Element).closest("a[href^='mailto:']");
       if (!link) return;
       event.preventDefault();
-      void loadCompose().then(({ writeTo }) => writeTo(app, link.getAttribute("href") ?? ""));
+      void needLateParts().then(({ writeTo }) => writeTo(app, link.getAttribute("href") ?? ""));
     });
     onSanitized(result);
   }

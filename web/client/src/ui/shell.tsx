@@ -1,29 +1,16 @@
 /** The window: folders, list, and what is read. On small screens one of them at a time. */
 import { useSignal } from "@preact/signals";
-import type { FunctionComponent } from "preact";
-import type { Id } from "../jmap/types.ts";
-import type { Composition } from "../mail/composition.ts";
 import { formatCount, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
+import { startWriting } from "./drafts.ts";
 import { Folders, mailboxName } from "./folders.tsx";
 import { Help } from "./help.tsx";
 import { Icon, IconButton } from "./icons.tsx";
-import { late, loadCompose } from "./late.ts";
+import { lateParts, needLateParts } from "./late.ts";
 import { MailboxMenu } from "./mailbox-menu.tsx";
 import { MessageListView } from "./message-list-view.tsx";
 import { MoveMenu } from "./move-menu.tsx";
 import { SearchBox } from "./search-box.tsx";
-
-/** Part of the client that is loaded when it is first needed. */
-function useLate<P>(load: () => Promise<FunctionComponent<P>>, isNeeded: boolean): FunctionComponent<P> | null {
-  const loaded = useSignal<{ view: FunctionComponent<P> } | null>(null);
-  if (isNeeded && !loaded.value) {
-    void late(load).then((view) => {
-      loaded.value = { view };
-    });
-  }
-  return loaded.value?.view ?? null;
-}
 
 function NoticeLine() {
   const app = useApp();
@@ -109,19 +96,9 @@ export function Shell() {
   const isMenuOpen = useSignal(false);
   const { view, threadId, emailId } = app.route.value;
   const composition = app.composition.value;
-  const Composer = useLate<{ composition: Composition }>(
-    () => import("./composer.tsx").then((module) => module.Composer),
-    composition !== null,
-  );
-  const Conversation = useLate<{ threadId: Id; emailId: Id | null }>(
-    () => import("./conversation.tsx").then((module) => module.Conversation),
-    threadId !== null,
-  );
-  const Settings = useLate(
-    () => import("./settings-view.tsx").then((module) => module.SettingsView),
-    view === "settings",
-  );
-  const write = () => void loadCompose().then(({ writeNew }) => writeNew(app));
+  const { Composer, Conversation, SettingsView } = lateParts.value ?? {};
+  if (!lateParts.value && (composition || threadId || view === "settings")) void needLateParts();
+  const write = () => startWriting(app);
   return (
     <div class={`shell ${threadId ? "reading" : ""} ${isMenuOpen.value ? "menu-open" : ""}`}>
       <aside class="side">
@@ -146,7 +123,7 @@ export function Shell() {
         <button type="button" class="curtain" aria-label={t("close")} onClick={() => (isMenuOpen.value = false)} />
       )}
       {view === "settings" ? (
-        Settings && <Settings />
+        SettingsView && <SettingsView />
       ) : (
         <main class="panes">
           <ListPane onMenu={() => (isMenuOpen.value = true)} />

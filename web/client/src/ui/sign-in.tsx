@@ -1,5 +1,6 @@
 /** Form to sign in. Its fields are named as browsers and password managers expect them. */
 import { useSignal } from "@preact/signals";
+import icon from "../icon.svg";
 import { fetchReply } from "../jmap/http.ts";
 import { t } from "../texts/index.ts";
 import { takeFocus } from "./focus.ts";
@@ -52,7 +53,7 @@ export function SignIn({ isReturn, onSignedIn }: { isReturn: boolean; onSignedIn
   return (
     <main class="sign-in">
       <form onSubmit={submit}>
-        <img src="icon.svg" width="48" height="48" alt="" />
+        <img src={icon} width="48" height="48" alt="" />
         <h1>Mailrook</h1>
         {isReturn && <p>{t("signedOut")}</p>}
         <label>

@@ -75,7 +75,7 @@ async function measureSizes(): Promise<void> {
   await page.locator(".editor").waitFor();
   const files = await page.evaluate(() => {
     const paths = performance.getEntriesByType("resource").map(({ name }) => new URL(name).pathname);
-    const wanted = new Set(["/", ...paths.filter((path) => /\.(js|css)$/.test(path))]);
+    const wanted = new Set(["/", ...paths.filter((path) => path.endsWith(".js"))]);
     return Promise.all([...wanted].map(async (path) => ({ path, text: await (await fetch(path)).text() })));
   });
   const size = (some: typeof files) =>

@@ -12,7 +12,6 @@ type Patch = Record<string, unknown>;
 class Refusal extends Error {}
 
 const ROLES = ["inbox", "archive", "drafts", "sent", "junk", "trash"] as const;
-const ALL_RIGHTS = { mayAddItems: true, mayRemoveItems: true, mayRename: true, mayDelete: true };
 
 /** RFC 8620 §3.7: a JSON pointer that also goes through lists by `*`. */
 export function resolvePath(value: unknown, path: string): unknown {
@@ -301,7 +300,7 @@ export class JmapServer {
 
   private addMailbox(name: string, role: Mailbox["role"], parentId: Id | null = null): Id {
     const id = `F${++this.lastId}`;
-    this.mailboxes.push({ id, name, role, parentId, sortOrder: 0, myRights: ALL_RIGHTS });
+    this.mailboxes.push({ id, name, role, parentId, sortOrder: 0 });
     return id;
   }
 
@@ -321,7 +320,7 @@ export class JmapServer {
       return all;
     });
     const [totalEmails, unreadEmails] = counts.get(mailbox.id) ?? [0, 0];
-    return { ...mailbox, totalEmails, unreadEmails, totalThreads: totalEmails, unreadThreads: unreadEmails };
+    return { ...mailbox, totalEmails, unreadEmails };
   }
 
   private setMailboxes({ create = {}, update = {}, destroy = [] }: Arguments): Arguments {
