@@ -44,7 +44,8 @@ async function begin(app: App, hasKeptMail: boolean): Promise<void> {
   await sleep(DRAWING_MS);
   if (app.isStopped) return;
   app.followNews();
-  await fetchLateParts().catch(() => {});
+  const parts = await fetchLateParts().catch(() => null);
+  parts?.prepareFrame();
   installWorker();
   void keepMail(app);
 }

@@ -2,4 +2,5 @@
 export { answer, writeNew, writeTo } from "./compose.ts";
 export { Composer } from "./composer.tsx";
 export { Conversation } from "./conversation.tsx";
+export { prepareFrame } from "./empty-frames.ts";
 export { SettingsView } from "./settings-view.tsx";

@@ -1,17 +1,14 @@
 /** HTML of a message in a document of its own, whose policy lets nothing run and nothing load. */
-import { useEffect, useRef } from "preact/hooks";
-import messageFrame from "../frames/message.html";
+import { useLayoutEffect, useRef } from "preact/hooks";
 import type { Email } from "../jmap/types.ts";
 import { type EmbeddedImages, foldQuotes, type SanitizedHtml, sanitizeHtml } from "../mail/sanitized-html.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
+import { addFrame, documentOf } from "./empty-frames.ts";
 import { needLateParts } from "./late.ts";
 
 /** Below this share of its size nobody can read a page that was made for a wide screen. */
 const SCALE_MIN = 0.45;
-
-/** Never `allow-scripts`. Same origin, so that this page can fill the document and measure it; it can do nothing itself. */
-const SANDBOX = "allow-same-origin allow-popups allow-popups-to-escape-sandbox";
 
 function fitToWidth(body: HTMLElement): void {
   body.style.zoom = "1";
@@ -30,11 +27,12 @@ interface MessageFrameProps {
 
 export function MessageFrame({ email, html, images, onSanitized }: MessageFrameProps) {
   const app = useApp();
-  const frame = useRef<HTMLIFrameElement>(null);
+  const place = useRef<HTMLDivElement>(null);
+  const placed = useRef<HTMLIFrameElement | null>(null);
 
-  function fill() {
-    const page = frame.current?.contentDocument;
-    if (!page?.body || page.URL === "about:blank") return;
+  function fill(frame: HTMLIFrameElement, signal: AbortSignal) {
+    const page = documentOf(frame);
+    if (!page) return;
     const view = page.defaultView as (Window & typeof globalThis) | null;
     const result = sanitizeHtml(html, { embedded: images, view: view ?? window });
     foldQuotes(result.body, t("showQuote"));
@@ -46,37 +44,41 @@ export function MessageFrame({ email, html, images, onSanitized }: MessageFrameP
     const measure = () => {
       fitToWidth(body);
       // A margin below, as a scroll bar would otherwise come and go.
-      if (frame.current)
-        frame.current.style.height = `${Math.ceil(page.documentElement.getBoundingClientRect().height) + 2}px`;
+      frame.style.height = `${Math.ceil(page.documentElement.getBoundingClientRect().height) + 2}px`;
     };
     measure();
-    new ResizeObserver(measure).observe(body);
-    page.addEventListener("load", measure, true);
-    page.addEventListener("toggle", measure, true);
-    page.addEventListener("keydown", (event) => document.body.dispatchEvent(new KeyboardEvent("keydown", event)));
-    page.addEventListener("click", (event) => {
-      const link = (event.target as Element).closest("a[href^='mailto:']");
-      if (!link) return;
-      event.preventDefault();
-      void needLateParts().then(({ writeTo }) => writeTo(app, link.getAttribute("href") ?? ""));
+    const observer = new ResizeObserver(measure);
+    observer.observe(body);
+    signal.addEventListener("abort", () => observer.disconnect());
+    page.addEventListener("load", measure, { capture: true, signal });
+    page.addEventListener("toggle", measure, { capture: true, signal });
+    page.addEventListener("keydown", (event) => document.body.dispatchEvent(new KeyboardEvent("keydown", event)), {
+      signal,
     });
+    page.addEventListener(
+      "click",
+      (event) => {
+        const link = (event.target as Element).closest("a[href^='mailto:']");
+        if (!link) return;
+        event.preventDefault();
+        void needLateParts().then(({ writeTo }) => writeTo(app, link.getAttribute("href") ?? ""));
+      },
+      { signal },
+    );
     onSanitized(result);
   }
 
-  useEffect(() => {
-    // A document that is already there is filled anew when images or the message change.
-    if (frame.current?.contentDocument?.readyState === "complete") fill();
+  // The document is filled anew when images or the message change.
+  useLayoutEffect(() => {
+    if (!place.current) return;
+    placed.current ??= addFrame(place.current);
+    const frame = placed.current;
+    const filled = new AbortController();
+    frame.title = email.subject ?? t("noSubject");
+    frame.onload = () => fill(frame, filled.signal);
+    fill(frame, filled.signal);
+    return () => filled.abort();
   }, [html, images]);
 
-  return (
-    <iframe
-      ref={frame}
-      class="message-frame"
-      src={messageFrame}
-      sandbox={SANDBOX}
-      referrerpolicy="no-referrer"
-      title={email.subject ?? t("noSubject")}
-      onLoad={fill}
-    />
-  );
+  return <div ref={place} />;
 }

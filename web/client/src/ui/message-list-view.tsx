@@ -100,7 +100,7 @@ export function MessageListView({ list }: { list: MessageList }) {
   });
 
   const total = list.total.value;
-  const { threadId, emailId } = app.route.value;
+  const { mailbox, threadId, emailId } = app.route.value;
   const isOutgoing = ["sent", "drafts"].includes(app.mailbox.value?.role ?? "") && !app.route.value.search;
   app.store.revision.value;
   const rows = [];
@@ -121,6 +121,7 @@ export function MessageListView({ list }: { list: MessageList }) {
         emails={list.rowEmails(id)}
         conversation={list.rowConversation(id)}
         snippet={list.snippets.get(id)}
+        mailbox={mailbox}
         top={top}
         position={row + 1}
         total={list.size}

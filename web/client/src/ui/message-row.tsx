@@ -45,6 +45,8 @@ interface RowProps {
   emails: EmailSummary[];
   conversation: EmailSummary[];
   snippet: SearchSnippet | undefined;
+  /** As the route names it. */
+  mailbox: string;
   top: number;
   position: number;
   total: number | null;
@@ -90,7 +92,7 @@ export const MessageRow = memo((props: RowProps) => {
         }}
       />
       <a
-        href={`#/${app.route.value.mailbox}/${email.threadId}`}
+        href={`#/${props.mailbox}/${email.threadId}`}
         aria-current={isOpen ? "true" : undefined}
         onClick={(event) => {
           if (event.ctrlKey || event.metaKey) return;

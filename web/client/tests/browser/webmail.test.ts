@@ -265,6 +265,20 @@ test("no message's HTML runs a script or tells anybody that it is read", async (
   assert.ok(!(await page.evaluate(() => "hacked" in window)));
 });
 
+test("a message shows though the first requests for its frame get no answer", async () => {
+  jmap.deliver("Late frame", "<p>Here at last</p>", "text/html");
+  const storageState = await page.context().storageState();
+  const context = await browser.newContext({ storageState, serviceWorkers: "block" });
+  let misses = 2;
+  await context.route("**/message-*.html", (route) => (misses-- > 0 ? route.abort() : route.continue()));
+  const other = await context.newPage();
+  await other.goto(address);
+  await other.locator(".row a", { hasText: "Late frame" }).click();
+  await other.frameLocator("iframe").getByText("Here at last").waitFor();
+  assert.ok(misses < 0);
+  await context.close();
+});
+
 test("a quoted message covers nothing beside the text that is written", async () => {
   jmap.deliver(
     "Cover",

@@ -1,0 +1,62 @@
+/**
+ * Frames with the empty document that shows a message. Loading one takes longer than all else of showing the message, so
+ * one is kept ready where the browser can move it without loading it anew.
+ */
+import messageFrame from "../frames/message.html";
+
+/** Never `allow-scripts`. Same origin, so that this page can fill the document and measure it; it can do nothing itself. */
+const SANDBOX = "allow-same-origin allow-popups allow-popups-to-escape-sandbox";
+
+/** The message is on the screen by then. */
+const SPARE_DELAY_MS = 100;
+
+const RETRY_DELAY_MS_MIN = 500;
+const RETRY_DELAY_MS_MAX = 30_000;
+
+type MovingElement = HTMLElement & { moveBefore?(node: Node, before: Node | null): void };
+
+let spare: HTMLIFrameElement | null = null;
+let hidingPlace: ShadowRoot | undefined;
+
+/** The frame's document; null while it is not loaded. */
+export function documentOf(frame: HTMLIFrameElement): Document | null {
+  const page = frame.contentDocument;
+  const isLoaded = page?.readyState === "complete" && page.querySelector("meta[http-equiv=Content-Security-Policy]");
+  return isLoaded ? page : null;
+}
+
+function createFrame(): HTMLIFrameElement {
+  const frame = document.createElement("iframe");
+  frame.setAttribute("sandbox", SANDBOX);
+  frame.className = "message-frame";
+  frame.referrerPolicy = "no-referrer";
+  frame.src = messageFrame;
+  let delay = RETRY_DELAY_MS_MIN;
+  frame.addEventListener("load", () => {
+    if (documentOf(frame)) return;
+    // Its front end has died, or one of another version has answered.
+    setTimeout(() => frame.setAttribute("src", messageFrame), delay);
+    delay = Math.min(delay * 2, RETRY_DELAY_MS_MAX);
+  });
+  return frame;
+}
+
+export function prepareFrame(): void {
+  if (spare || !("moveBefore" in Element.prototype)) return;
+  if (!hidingPlace) {
+    const host = document.documentElement.appendChild(document.createElement("div"));
+    host.hidden = true;
+    hidingPlace = host.attachShadow({ mode: "closed" });
+  }
+  spare = hidingPlace.appendChild(createFrame());
+}
+
+/** Puts a frame that has never held a message into a place. */
+export function addFrame(place: MovingElement): HTMLIFrameElement {
+  const frame = spare ?? createFrame();
+  if (spare && place.moveBefore) place.moveBefore(frame, null);
+  else place.append(frame);
+  spare = null;
+  setTimeout(prepareFrame, SPARE_DELAY_MS);
+  return frame;
+}
