@@ -218,7 +218,10 @@ impl BrowserSessions {
                 expires: Some(now.saturating_add(SESSION_IDLE_MAX)),
             };
             let change = (BROWSER_SESSIONS, row_key(key), put);
-            tables.update(vec![change]).await?;
+            // The user reads on; the next check is another try.
+            if let Err(error) = tables.update(vec![change]).await {
+                tracing::debug!(%error, "the use of a session is not recorded");
+            }
         }
         let user = RequestUser {
             account: record.id,

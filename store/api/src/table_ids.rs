@@ -30,9 +30,9 @@ pub const CONNECTION_COUNTS: SharedTableId = SharedTableId(11);
 /// Last use of app passwords: `auth`.
 pub const APP_PASSWORD_USES: SharedTableId = SharedTableId(12);
 /// Sessions of users in a browser: `auth`.
-pub const BROWSER_SESSIONS: SharedTableId = SharedTableId(13);
+pub const BROWSER_SESSIONS: SharedTableId = SharedTableId::BROWSER_SESSIONS;
 /// Codes of the second factor that were used or wrong lately: `auth`.
-pub const SECOND_FACTOR_CODES: SharedTableId = SharedTableId(14);
+pub const SECOND_FACTOR_CODES: SharedTableId = SharedTableId::SECOND_FACTOR_CODES;
 /// Files that users have uploaded to make mail of them: [`crate::UploadedFiles`].
 pub const UPLOADED_FILES: SharedTableId = SharedTableId(15);
 /// Answers to JMAP requests that clients may not have seen: `web/server`.

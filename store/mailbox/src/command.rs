@@ -100,9 +100,9 @@ impl ShardCommand {
             ShardCommand::Deliver(_)
             | ShardCommand::DeliverTransmission { .. }
             | ShardCommand::Upload(_)
-            | ShardCommand::Table(_)
             | ShardCommand::MoveSlots(_)
             | ShardCommand::SkipNumbers => false,
+            ShardCommand::Table(command) => command.frees_space(),
             // POP3 sessions delete mail, and none can start without the lock, which is small and
             // removed again.
             ShardCommand::MaildropLock(_) => true,

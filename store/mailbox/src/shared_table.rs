@@ -8,6 +8,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SharedTableId(pub u16);
 
+impl SharedTableId {
+    /// Sessions of users in a browser.
+    pub const BROWSER_SESSIONS: SharedTableId = SharedTableId(13);
+    /// Codes of the second factor that were used or wrong lately.
+    pub const SECOND_FACTOR_CODES: SharedTableId = SharedTableId(14);
+}
+
 /// Changes of table entries in slots of one shard, made atomically and once: repeated, the command
 /// returns the first reply. Even setting a value twice would be wrong, as another client may have
 /// changed it in between.
@@ -17,6 +24,19 @@ pub struct SharedTableCommand {
     pub op: OperationId,
     /// Changes in order.
     pub ops: Vec<(SharedTableId, Vec<u8>, SharedTableOp)>,
+}
+
+impl SharedTableCommand {
+    /// True if it removes entries, or signs a user in who may then remove mail. An account has few
+    /// entries for that.
+    pub(crate) fn frees_space(&self) -> bool {
+        let for_logins = [
+            SharedTableId::BROWSER_SESSIONS,
+            SharedTableId::SECOND_FACTOR_CODES,
+        ];
+        let mut ops = self.ops.iter();
+        ops.all(|(table, _, op)| *op == SharedTableOp::Delete || for_logins.contains(table))
+    }
 }
 
 /// Change of one entry. An entry that has expired by log time counts as absent.

@@ -118,3 +118,32 @@ test("mail shows that came while the front end had lost its back end", { skip },
   }
   await page.close();
 });
+
+test("with all disks full, one signs in, hears what finds no room, and deletes mail", { skip }, async () => {
+  const reader = cluster.accounts[2] as Account;
+  await cluster.addMessage(reader, "inbox", { subject: "Ballast" });
+  await cluster.fillDisks();
+  const page = await browser.newPage({ locale: "en-GB" });
+  const button = (name: string) => page.getByRole("button", { name, exact: true }).last();
+  await fillSignIn(page, address, reader);
+  await page.keyboard.press("Enter");
+  await page.locator(".row-subject", { hasText: "Ballast" }).waitFor();
+  await page.keyboard.press("c");
+  await page.getByRole("textbox", { name: "Subject" }).fill("No room");
+  await page.locator("input[type=file]").setInputFiles({ name: "a.txt", mimeType: "", buffer: Buffer.from("text") });
+  await page.locator(".composer .warning", { hasText: "a.txt" }).waitFor();
+  await page.keyboard.press("Escape");
+  await page.getByText("The server has refused that").waitFor();
+  await button("Discard").click();
+  await page.locator(".row-subject", { hasText: "Ballast" }).click();
+  await page.keyboard.press("#");
+  await page.getByRole("link", { name: "Trash" }).click();
+  await page.locator(".row-subject", { hasText: "Ballast" }).click();
+  await page.keyboard.press("#");
+  await page.getByText("Deleted for good").waitFor();
+  await button("Settings").click();
+  await button("Sign out").click();
+  await page.getByLabel("Password", { exact: true }).waitFor();
+  assert.ok(!(await mailOf(reader)).some((line) => /Ballast|No room/.test(line)));
+  await page.close();
+});

@@ -1,6 +1,7 @@
 /** A cluster of the real program whose nodes can die, behind an address that outlives them. */
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
+import { readFile, statfs, writeFile } from "node:fs/promises";
 import type { IncomingMessage } from "node:http";
 import { request } from "node:https";
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
@@ -121,6 +122,16 @@ export class Cluster {
     if (!node) return;
     this.backs.push(node);
     await this.kill(node);
+  }
+
+  /** Starts the nodes with copies anew with a reserve beyond the free space, so that their disks count as full. */
+  async fillDisks(): Promise<void> {
+    for (const node of this.backs) {
+      const { bavail, bsize } = await statfs(node.config);
+      const reserve = `disk_reserve = "${Math.ceil((1.5 * bavail * bsize) / 2 ** 20)}MiB"`;
+      await writeFile(node.config, (await readFile(node.config, "utf8")).replace(/disk_reserve = .*/, reserve));
+      await this.kill(node);
+    }
   }
 
   /** Kills a node, and resolves when it is back. */

@@ -6,8 +6,9 @@ use mailrook_jmap::{
     Arguments, ByteBudget, CallContext, Id, IdReference, Invocation, MethodError, MethodErrorType,
     SetArguments, SetError, SetErrorType, SetResponse, UtcDate,
 };
-use mailrook_store_api::shard::{
-    AccountOperation, AccountOperationReply, EmailRecord, EmailUpdate, MailboxesUpdate,
+use mailrook_store_api::{
+    StoreError,
+    shard::{AccountOperation, AccountOperationReply, EmailRecord, EmailUpdate, MailboxesUpdate},
 };
 use mailrook_types::{AccountId, MessageId, Timestamp};
 use serde_json::{Map, Value};
@@ -298,16 +299,25 @@ impl EmailSetter<'_> {
                 .execute_operation(&mut sequence, self.account, operation)
                 .await;
             let outcomes = match reply {
-                Ok(Ok(AccountOperationReply::EmailsUpdated(updated))) => updated.outcomes,
+                Ok(Ok(AccountOperationReply::EmailsUpdated(updated))) => {
+                    let outcomes = updated.outcomes.into_iter();
+                    outcomes
+                        .map(|outcome| outcome.map_err(|refusal| refusal_error(&refusal)))
+                        .collect()
+                }
                 Ok(Ok(other)) => {
                     return Err(store_error(mailrook_store_api::unexpected_reply(&other)));
                 }
-                Ok(Err(refusal)) => vec![Err(refusal); changes.len()],
+                Ok(Err(refusal)) => vec![Err(refusal_error(&refusal)); changes.len()],
+                // Asking again soon would not help, and would hold up the removals that do.
+                Err(error @ StoreError::Full(_)) => {
+                    vec![Err(store_set_error(error)); changes.len()]
+                }
                 Err(error) => return Err(store_error(error)),
             };
             for (change, outcome) in changes.into_iter().zip(outcomes) {
                 self.steps += u64::from(outcome.is_ok());
-                match (change, outcome.map_err(|refusal| refusal_error(&refusal))) {
+                match (change, outcome) {
                     (Change::Update(reference), Ok(())) => self.note_updated(&reference, context),
                     (Change::Update(reference), Err(error)) => {
                         self.response.not_updated.insert(reference, error);

@@ -138,7 +138,7 @@ impl AnswerStore {
             value: attempt.entry(Some(response.to_vec())),
             expires: Some(Timestamp::now().saturating_add(RETENTION)),
         };
-        self.update(attempt, change).await
+        self.update(attempt.digest, change).await
     }
 
     /// Responses that a call had in an earlier run of its request. `key` is its
@@ -181,10 +181,7 @@ impl AnswerStore {
             value: mailrook_kv::encode(&StoredCall::V1(json)),
             expires: Some(Timestamp::now().saturating_add(RETENTION)),
         };
-        self.tables
-            .update(vec![(JMAP_ANSWERS, key.to_vec(), change)])
-            .await?;
-        Ok(())
+        self.update(key, change).await
     }
 
     /// Records that the client has seen the answer.
@@ -193,16 +190,15 @@ impl AnswerStore {
             value: attempt.entry(None),
             expires: Some(Timestamp::now().saturating_add(RETENTION)),
         };
-        self.update(attempt, change).await
+        self.update(attempt.digest, change).await
     }
 
-    async fn update(
-        &self,
-        attempt: &RequestAttempt,
-        change: SharedTableOp,
-    ) -> Result<(), StoreError> {
-        let change = (JMAP_ANSWERS, attempt.digest.to_vec(), change);
-        self.tables.update(vec![change]).await?;
-        Ok(())
+    async fn update(&self, key: [u8; 32], change: SharedTableOp) -> Result<(), StoreError> {
+        let change = (JMAP_ANSWERS, key.to_vec(), change);
+        match self.tables.update(vec![change]).await {
+            // An answer without room is made again, as one that is too long: the client has to hear of the full disk.
+            Ok(_) | Err(StoreError::Full(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 }

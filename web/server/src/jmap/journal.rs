@@ -89,7 +89,7 @@ impl Methods for JournaledMethods<'_> {
     }
 }
 
-/// True if a response says that the store did not answer, for the call or for one of its records.
+/// True if a response says that the store did not answer, for the call or for one of its creations.
 fn has_unknown_outcome(response: &Invocation) -> bool {
     let is_unknown = |error: &Map<String, Value>| {
         let kind = error.get("type").and_then(Value::as_str);
@@ -97,10 +97,7 @@ fn has_unknown_outcome(response: &Invocation) -> bool {
     };
     match response.name.as_str() {
         "error" => is_unknown(&response.arguments),
-        _ => ["notCreated", "notUpdated", "notDestroyed"]
-            .into_iter()
-            .flat_map(|argument| objects_in(response, argument))
-            .any(|(_, error)| is_unknown(error)),
+        _ => objects_in(response, "notCreated").any(|(_, error)| is_unknown(error)),
     }
 }
 
@@ -115,7 +112,7 @@ fn record_creations(responses: &[Invocation], context: &mut CallContext) {
     }
 }
 
-/// Objects in an argument that maps ids or creation ids to them.
+/// Objects in an argument that maps creation ids to them.
 fn objects_in<'a>(
     response: &'a Invocation,
     argument: &str,

@@ -11,7 +11,7 @@ use axum::{
 };
 use futures::{StreamExt, stream};
 use mailrook_jmap::RequestError;
-use mailrook_store_api::UploadError;
+use mailrook_store_api::{StoreError, UploadError};
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -44,6 +44,9 @@ pub(super) async fn upload(
     });
     let file = match server.uploads.store(user.account, size, pieces).await {
         Ok(file) => file,
+        Err(UploadError::Store(StoreError::Full(_))) => {
+            return Err(Problem::new(507, "the server has no room for the file"));
+        }
         Err(UploadError::Store(error)) => return Err(Problem::unavailable(&error)),
         Err(UploadError::Interrupted(why)) => return Err(Problem::new(400, &why)),
         Err(error @ UploadError::TooLarge(_)) => {
