@@ -439,8 +439,15 @@ export class App {
     const isShown = trash?.id === this.list.peek()?.query.mailboxId;
     const isGarbage = ({ mailboxIds }: EmailSummary) =>
       trash !== undefined && trash.id in mailboxIds && (isShown || Object.keys(mailboxIds).length === 1);
-    if (trash && emails.length > 0 && emails.every(isGarbage)) this.destroy(emails, trash);
-    else this.moveToRole("trash", t("deleted"), emails);
+    if (!trash || emails.length === 0 || !emails.every(isGarbage)) this.moveToRole("trash", t("deleted"), emails);
+    else if (this.selection.peek().size === 0) this.destroy(emails, trash);
+    else {
+      // Selected rows may be out of view, and their mail taken out of the trash elsewhere.
+      this.store.readPlaces(emails.map((email) => email.id)).then(
+        (found) => this.destroy(found.filter(isGarbage), trash),
+        (error) => this.reportFailure(error),
+      );
+    }
   }
 
   private destroy(emails: EmailSummary[], trash: Mailbox): void {

@@ -38,8 +38,8 @@ function focusMessage(step: 1 | -1): void {
 
 function open(app: App): void {
   const heads = messageHeads();
-  if (heads.length === 0) app.openNeighbour(1);
-  else heads[currentHead(heads)]?.click();
+  if (app.route.peek().threadId) heads[currentHead(heads)]?.click();
+  else app.openNeighbour(1);
 }
 
 export const SHORTCUTS: Shortcut[] = [

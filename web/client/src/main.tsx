@@ -22,14 +22,18 @@ type Place = { app: App } | { app: null; isReturn: boolean };
 /** Time for which the page stays blank, rather than drawing an empty list just before its rows come. */
 const BLANK_MS_MAX = 150;
 
+/** A search may take long, and must not hold up news. */
+const ROWS_WAIT_MS_MAX = 1_000;
+
 /** Time for the browser to draw the first rows. */
 const DRAWING_MS = 100;
 
 const place = signal<Place | null>(null);
 
-/** The server does not know this browser. It may be on a lost device, so that no mail stays in it. */
+/** The server does not know this browser. It may be on a lost device: only changes that wait stay in it. */
 function leave(isReturn: boolean): void {
   place.peek()?.app?.stop();
+  place.peek()?.app?.store.forget();
   removeSnapshot().catch(() => {});
   place.value = { app: null, isReturn };
 }
@@ -40,7 +44,7 @@ async function begin(app: App, hasKeptMail: boolean): Promise<void> {
   if (!hasKeptMail) await Promise.race([loaded, sleep(BLANK_MS_MAX)]);
   place.value = { app };
   listenForKeys(app, app.start());
-  if (!hasKeptMail) await loaded;
+  if (!hasKeptMail) await Promise.race([loaded, sleep(ROWS_WAIT_MS_MAX)]);
   await sleep(DRAWING_MS);
   if (app.isStopped) return;
   app.followNews();

@@ -1,5 +1,6 @@
 /** Requests to the JMAP API: calls that are made at the same time travel together. */
-import { fetchAnswer, isPassing, postCalls, untilAnswered, whenUnanswered } from "./http.ts";
+import { fetchAnswer, isPassing, untilAnswered, whenUnanswered } from "./http.ts";
+import { postCalls } from "./post-calls.ts";
 import type { CoreCapability, Id, Session, Upload } from "./types.ts";
 
 const USING = [

@@ -9,6 +9,7 @@ import type { StateChange } from "./types.ts";
 const TYPES = "Email,Mailbox,Thread";
 
 const PING_SECONDS = 30;
+const OPEN_TIMEOUT_MS = 20_000;
 const RETRY_DELAY_MS_MIN = 500;
 const RETRY_DELAY_MS_MAX = 30_000;
 
@@ -89,7 +90,12 @@ async function readStream(
 ): Promise<void> {
   const abort = new AbortController();
   signal.addEventListener("abort", () => abort.abort(), { once: true });
-  const response = await fetchOnce(url, { signal: abort.signal, headers: { Accept: "text/event-stream" } });
+  const within = <T>(ms: number, answer: Promise<T>) => {
+    const silence = setTimeout(() => abort.abort(), ms);
+    return answer.finally(() => clearTimeout(silence));
+  };
+  const request = { signal: abort.signal, headers: { Accept: "text/event-stream" } };
+  const response = await within(OPEN_TIMEOUT_MS, fetchOnce(url, request));
   // A stream ends with its session, so that the page of a browser that was signed out from elsewhere closes by itself.
   if (response.status === 401) isSignedOut.value = true;
   if (!response.ok || !response.body) throw new Error(`${response.status}`);
@@ -98,8 +104,7 @@ async function readStream(
   const parser = new EventParser();
   for (;;) {
     // A connection whose server is gone without a word is noticed by the pings that stay away.
-    const silence = setTimeout(() => abort.abort(), PING_SECONDS * 2_500);
-    const { done, value } = await reader.read().finally(() => clearTimeout(silence));
+    const { done, value } = await within(PING_SECONDS * 2_500, reader.read());
     if (done) return;
     for (const event of parser.push(value)) {
       if (event.name === "state") onChange(JSON.parse(event.data));

@@ -6,7 +6,6 @@
  */
 
 import { effect, signal } from "@preact/signals";
-import type { Arguments, Invocation } from "./connection.ts";
 
 /** Time at which the oldest request without an answer was sent, once it has failed or is late; null while all is well. */
 export const unansweredSince = signal<number | null>(null);
@@ -128,30 +127,6 @@ export async function untilAnswered<T>(ask: () => Promise<T | null>, stop?: Abor
   } finally {
     endWait?.();
   }
-}
-
-/** Errors of a front end that has not reached the store (RFC 8620 §3.6.2). */
-const STORE_AWAY: unknown[] = ["serverUnavailable", "serverPartialFail"];
-
-/** True if the store did not answer for a call, or for one of its records. */
-function hasMissedStore([name, result]: Invocation): boolean {
-  const errors = name === "error" ? [result] : [result.notUpdated, result.notDestroyed].flatMap(errorsIn);
-  return errors.some((error) => STORE_AWAY.includes(error.type));
-}
-
-function errorsIn(byId: unknown): Arguments[] {
-  return Object.values(byId ?? {});
-}
-
-/** Sends method calls until they have reached the store: a front end may be there while that is not. */
-export function postCalls(url: string, body: string): Promise<Invocation[]> {
-  return untilAnswered(async () => {
-    const response = await fetchAnswer(url, { method: "POST", headers: { "Content-Type": "application/json" }, body });
-    const responses: Invocation[] = (await response.json()).methodResponses;
-    // A call's further responses are of what follows a success: mail that was sent stays sent if moving it fails.
-    const own = responses.filter(([, , callId], at) => callId !== responses[at - 1]?.[2]);
-    return own.some(hasMissedStore) ? null : responses;
-  });
 }
 
 /** Sends a request until it is answered, be it by a refusal. */

@@ -12,7 +12,8 @@
 import { takeSentNote } from "../offline/sent-entries.ts";
 import type { LastRequests } from "../offline/worker.ts";
 import { type Batch, type Connection, type Invocation, MethodError } from "./connection.ts";
-import { fetchOnce, postCalls, SignedOut } from "./http.ts";
+import { fetchOnce, SignedOut } from "./http.ts";
+import { postCalls } from "./post-calls.ts";
 import { type EntryStorage, readStored, writeStored } from "./storage.ts";
 import type { GetResponse, Id, NameSet } from "./types.ts";
 

@@ -27,7 +27,18 @@ export function matchingAddresses(known: EmailAddress[], typed: string, excluded
   });
 }
 
-export async function loadContacts(store: MailStore): Promise<EmailAddress[]> {
+/** By store, as another user may sign in on the same page. */
+const loaded = new WeakMap<MailStore, Promise<EmailAddress[]>>();
+
+/** Reads them once; after a failure, anew. */
+export function loadContacts(store: MailStore): Promise<EmailAddress[]> {
+  const contacts = loaded.get(store) ?? readContacts(store);
+  loaded.set(store, contacts);
+  contacts.catch(() => loaded.delete(store));
+  return contacts;
+}
+
+async function readContacts(store: MailStore): Promise<EmailAddress[]> {
   const sent = store.mailboxByRole("sent");
   if (!sent) return [];
   const batch = store.connection.batch(2);

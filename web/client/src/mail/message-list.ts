@@ -47,9 +47,9 @@ export class MessageList {
     return this.hasMore ? null : this.total.value;
   }
 
-  /** The rows that are loaded. */
+  /** The rows that were read since the last change. */
   get loadedIds(): Id[] {
-    return this.ids.filter((id) => id !== undefined);
+    return this.ids.filter((id, row): id is Id => !!id && this.freshPages.has(Math.floor(row / PAGE_ROWS)));
   }
 
   idAt(row: number): Id | undefined {

@@ -1,9 +1,19 @@
 /** Emails, threads and mailboxes that the client knows, with the user's latest changes already in them. */
 import { type Signal, signal } from "@preact/signals";
-import { type Connection, MethodError } from "../jmap/connection.ts";
+import { type Arguments, type Batch, type Connection, MethodError } from "../jmap/connection.ts";
 import { newId, type Outbox } from "../jmap/outbox.ts";
 import { type EntryStorage, readStored, writeStored } from "../jmap/storage.ts";
-import type { Email, EmailSummary, GetResponse, Id, Mailbox, MailboxRole, SetResponse, Thread } from "../jmap/types.ts";
+import type {
+  Email,
+  EmailSummary,
+  GetResponse,
+  Id,
+  Mailbox,
+  MailboxRole,
+  SetError,
+  SetResponse,
+  Thread,
+} from "../jmap/types.ts";
 import { applyChange, type EmailChange, type EmailChanges, inverseOf, patchOf } from "./changes.ts";
 
 export const SUMMARY_PROPERTIES = [
@@ -55,6 +65,13 @@ export interface StoreContent {
   emails: Email[];
   summaries: EmailSummary[];
   threads: Thread[];
+}
+
+/** Cuts a list to a server's limit for one call. */
+function inParts<T>(items: T[], size: number): T[][] {
+  return Array.from({ length: Math.ceil(items.length / size) }, (_, part) =>
+    items.slice(part * size, (part + 1) * size),
+  );
 }
 
 export class MailStore {
@@ -214,10 +231,24 @@ export class MailStore {
     );
   }
 
+  /** Reads where emails are now: rows out of view are not kept up to date. Returns those that still exist. */
+  async readPlaces(ids: Id[]): Promise<EmailSummary[]> {
+    const read = (part: Id[]) =>
+      this.connection.call<GetResponse<EmailSummary>>("Email/get", { ids: part, properties: ["mailboxIds"] });
+    const answers = await Promise.all(inParts(ids, this.connection.limits.maxObjectsInGet).map(read));
+    const found = answers.flatMap(({ list }) => list);
+    this.receiveEmails(found);
+    return found.flatMap(({ id }) => this.emails.get(id) ?? []);
+  }
+
   /** Changes emails: at once on the screen, then at the server. */
   change(changes: EmailChanges): void {
-    const update = Object.fromEntries([...changes].map(([id, change]) => [id, patchOf(change)]));
-    void this.carryOut(changes, { update });
+    const patches = [...changes].map(([id, change]) => [id, patchOf(change)]);
+    const parts = inParts(patches, this.connection.limits.maxObjectsInSet);
+    void this.carryOut(
+      changes,
+      parts.map((part) => ({ update: Object.fromEntries(part) })),
+    );
   }
 
   /** Destroys emails for good after a time in which it can be taken back. */
@@ -225,7 +256,8 @@ export class MailStore {
     const removal = (id: Id): EmailChange => ({
       mailboxIds: Object.fromEntries(Object.keys(this.emails.get(id)?.mailboxIds ?? {}).map((name) => [name, false])),
     });
-    void this.carryOut(new Map(ids.map((id) => [id, removal(id)])), { destroy: ids }, delayMs, outboxId);
+    const calls = inParts(ids, this.connection.limits.maxObjectsInSet).map((destroy) => ({ destroy }));
+    void this.carryOut(new Map(ids.map((id) => [id, removal(id)])), calls, delayMs, outboxId);
   }
 
   /** The changes that lead back to how the emails are. */
@@ -238,15 +270,18 @@ export class MailStore {
     return inverse;
   }
 
-  private async carryOut(changes: EmailChanges, args: object, delayMs = 0, outboxId?: string): Promise<void> {
+  private async carryOut(changes: EmailChanges, calls: Arguments[], delayMs = 0, outboxId?: string): Promise<void> {
     const inverse = this.inverseOf(changes);
     this.pending.add(changes);
     this.showChanges(changes);
     try {
-      const [response] = await this.outbox.send((batch) => batch.call("Email/set", { ...args }), delayMs, outboxId);
-      const { notUpdated, notDestroyed } = (response?.[1] ?? {}) as Partial<SetResponse<Email>>;
+      const build = (batch: Batch) => calls.map((args) => batch.call("Email/set", args));
+      const errors = (await this.outbox.send(build, delayMs, outboxId)).flatMap(([name, result]) => {
+        const { notUpdated, notDestroyed } = result as Partial<SetResponse<Email>>;
+        return name === "error" ? [result as unknown as SetError] : Object.values({ ...notUpdated, ...notDestroyed });
+      });
       // An email that is gone needs no change.
-      const refusal = Object.values({ ...notUpdated, ...notDestroyed }).find((error) => error.type !== "notFound");
+      const refusal = errors.find((error) => error.type !== "notFound");
       if (refusal) throw new MethodError(refusal.type, refusal.description ?? undefined);
     } catch (error) {
       this.pending.delete(changes);

@@ -2,7 +2,7 @@
  * Keeps the client's files in the browser, so that the page opens while no server answers, and a page that is open has
  * all its parts, whatever version the servers have. It also sends what a page could not send before it was closed.
  */
-import { postCalls } from "../jmap/http.ts";
+import { postCalls } from "../jmap/post-calls.ts";
 import { noteSent } from "./sent-entries.ts";
 
 /** Paths of the built files; the build fills them in. */
@@ -59,7 +59,13 @@ async function sendLast({ url, entries }: LastRequests): Promise<void> {
 
 async function install(): Promise<void> {
   const cache = await caches.open(PREFIX + VERSION);
-  await cache.addAll(FILES);
+  try {
+    await cache.addAll(FILES);
+  } catch (error) {
+    // It would count as a version.
+    await caches.delete(PREFIX + VERSION);
+    throw error;
+  }
   await scope.skipWaiting();
 }
 
@@ -70,7 +76,8 @@ async function removeOldVersions(): Promise<void> {
 }
 
 async function kept(request: Request | string): Promise<Response> {
-  return (await caches.match(request)) ?? fetch(request);
+  const own = await caches.match(request, { cacheName: PREFIX + VERSION });
+  return own ?? (await caches.match(request)) ?? fetch(request);
 }
 
 /** The newest page that can be had. */

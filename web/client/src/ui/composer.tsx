@@ -13,8 +13,6 @@ import { Editor } from "./editor.tsx";
 import { Icon, IconButton } from "./icons.tsx";
 import { Recipients } from "./recipients.tsx";
 
-let contacts: Promise<EmailAddress[]> | null = null;
-
 const SAVE_TEXTS = { clean: null, changed: "notSaved", saving: "saving", saved: "saved" } as const;
 
 function SaveNote({ state }: { state: SaveState }) {
@@ -84,14 +82,9 @@ export function Composer({ composition }: { composition: Composition }) {
   const picker = useRef<HTMLInputElement>(null);
 
   useEffect(() => {
-    contacts ??= loadContacts(app.store);
-    contacts.then(
-      (loaded) => {
-        known.value = loaded;
-      },
-      () => {
-        contacts = null;
-      },
+    loadContacts(app.store).then(
+      (contacts) => (known.value = contacts),
+      () => {},
     );
   }, []);
 

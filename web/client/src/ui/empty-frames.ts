@@ -10,7 +10,7 @@ const SANDBOX = "allow-same-origin allow-popups allow-popups-to-escape-sandbox";
 /** The message is on the screen by then. */
 const SPARE_DELAY_MS = 100;
 
-const RETRY_DELAY_MS_MIN = 500;
+const RETRY_DELAY_MS_MIN = 1_000;
 const RETRY_DELAY_MS_MAX = 30_000;
 
 type MovingElement = HTMLElement & { moveBefore?(node: Node, before: Node | null): void };
@@ -31,13 +31,14 @@ function createFrame(): HTMLIFrameElement {
   frame.className = "message-frame";
   frame.referrerPolicy = "no-referrer";
   frame.src = messageFrame;
-  let delay = RETRY_DELAY_MS_MIN;
-  frame.addEventListener("load", () => {
-    if (documentOf(frame)) return;
-    // Its front end has died, or one of another version has answered.
-    setTimeout(() => frame.setAttribute("src", messageFrame), delay);
-    delay = Math.min(delay * 2, RETRY_DELAY_MS_MAX);
-  });
+  // Its front end may die or fall silent, and not every browser tells of that.
+  const checkAfter = (delay: number) =>
+    setTimeout(() => {
+      if (!frame.isConnected || documentOf(frame)) return;
+      frame.src = messageFrame;
+      checkAfter(Math.min(delay * 2, RETRY_DELAY_MS_MAX));
+    }, delay);
+  checkAfter(RETRY_DELAY_MS_MIN);
   return frame;
 }
 

@@ -74,6 +74,11 @@ export function MessageListView({ list }: { list: MessageList }) {
     return () => observer.disconnect();
   }, [list]);
 
+  // Without any rows, the list itself says so.
+  useEffect(() => {
+    if (list.failure.value && list.total.peek() !== null) app.notify(t("loadFailed"));
+  }, [list.failure.value]);
+
   // The open message stays in view as the keys move on.
   useSignalEffect(() => {
     const { threadId, emailId } = app.route.value;

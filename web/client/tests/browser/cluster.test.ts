@@ -112,8 +112,8 @@ test("mail shows that came while the front end had lost its back end", { skip },
   // Whichever of them leads the account's shard is among them.
   for (const subject of ["First death", "Second death", "Third death"]) {
     const resume = cluster.pauseFront();
-    await cluster.killBack();
-    await cluster.addMessage(reader, "inbox", { subject }, cluster.otherAddress).finally(resume);
+    const deliver = () => cluster.addMessage(reader, "inbox", { subject }, cluster.otherAddress);
+    await cluster.killBack().then(deliver).finally(resume);
     await page.getByText(subject).waitFor();
   }
   await page.close();

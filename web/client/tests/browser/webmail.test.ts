@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { after, before, beforeEach, test } from "node:test";
 import axe from "axe-core";
 import type { Browser, Page } from "playwright-core";
+import type { Mailbox } from "../../src/jmap/types.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { WebServer } from "../server/http.ts";
 import { JmapServer } from "../server/jmap.ts";
@@ -94,13 +95,37 @@ test("new mail shows by itself", async () => {
 });
 
 test("mail that comes between the first rows and the stream of news shows, too", async () => {
+  await page.goto("about:blank");
+  const before = jmap.requests.length;
   await page.route("**/jmap/events*", async (route) => {
-    await page.locator(".row time").first().waitFor();
+    // The page's own look for news has been answered by then.
+    await until(() => jmap.requests.slice(before).some((request) => request.includes('"ids":[]')));
     jmap.deliver("In between", "Hello");
     await route.continue();
   });
-  await page.reload();
+  await page.goto(address);
   await page.getByText("In between").waitFor();
+});
+
+test("selected mail that was taken out of the trash elsewhere is not deleted for good", async () => {
+  const [rescued = "", doomed = ""] = ["Rescued", "Doomed"].map((subject) => jmap.deliver(subject, "Hello"));
+  const call = (name: string, args: object) =>
+    jmap.execute(JSON.stringify({ methodCalls: [[name, args, "c"]] })).methodResponses[0]?.[1];
+  const mailboxes = call("Mailbox/get", { ids: null })?.list as Mailbox[];
+  const into = (role: string) => ({ mailboxIds: { [mailboxes.find((one) => one.role === role)?.id ?? ""]: true } });
+  call("Email/set", { update: { [rescued]: into("trash"), [doomed]: into("trash") } });
+  // Without news, rows are as stale as those out of view.
+  await page.route("**/jmap/events*", () => {});
+  await page.goto(`${address}#/trash`);
+  await page.reload();
+  await page.getByText("Rescued").waitFor();
+  await page.keyboard.type("*a");
+  call("Email/set", { update: { [rescued]: into("archive") } });
+  await page.keyboard.press("#");
+  await page.getByText("Deleted for good").waitFor();
+  const waiting = await page.evaluate(() => Object.values(localStorage).find((value) => value.includes("destroy")));
+  assert.ok(waiting?.includes(`"${doomed}\\"`) && !waiting.includes(`"${rescued}\\"`), waiting);
+  await page.keyboard.press("z");
 });
 
 test("an answer is kept as a draft, taken back once, and then sent once", async () => {

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Invocation } from "../../src/jmap/connection.ts";
 import { EventParser } from "../../src/jmap/events.ts";
-import { unansweredSince } from "../../src/jmap/http.ts";
+import { isSignedOut, SignedOut, unansweredSince } from "../../src/jmap/http.ts";
 import { type StoredEntry, TakenBack } from "../../src/jmap/outbox.ts";
 import type { Email, GetResponse, SetResponse } from "../../src/jmap/types.ts";
 import { TestAccount } from "./account.ts";
@@ -51,14 +51,32 @@ test("calls are sent again until each has reached the store", async () => {
   assert.equal(account.requests.length, 3);
 });
 
-test("mail that was sent is not sent again because moving it has failed", async () => {
+test("mail that was sent leaves the drafts, though the store was away in between", async () => {
   const account = new TestAccount();
+  const { connection, outbox } = account.connect();
+  const drafts = () => connection.call<{ ids: string[] }>("Email/query", { filter: { hasKeyword: "$draft" } });
+  const [emailId = ""] = (await drafts()).ids;
+  assert.ok(emailId);
   account.failures.push([
-    ["EmailSubmission/set", { created: { sent: {} } }, "c0"],
+    ["EmailSubmission/set", { created: { one: {} } }, "c0"],
     ["error", { type: "serverUnavailable" }, "c0"],
   ]);
-  await account.connect().outbox.send((batch) => batch.call("EmailSubmission/set", {}));
-  assert.equal(account.requests.length, 1);
+  const args = { create: { one: { emailId } }, onSuccessUpdateEmail: { "#one": { "keywords/$draft": null } } };
+  await outbox.send((batch) => batch.call("EmailSubmission/set", args));
+  assert.equal(account.requests.filter((request) => request.includes("EmailSubmission/set")).length, 1);
+  assert.ok(!(await drafts()).ids.includes(emailId));
+});
+
+test("a page whose cookie has become another user's is signed out, and keeps its changes", async () => {
+  const account = new TestAccount();
+  const { outbox } = account.connect();
+  account.failures.push([["error", { type: "accountNotFound" }, "c0"]]);
+  await assert.rejects(
+    outbox.send((batch) => batch.call("Email/set", {})),
+    SignedOut,
+  );
+  assert.ok(isSignedOut.value && !outbox.isEmpty);
+  isSignedOut.value = false;
 });
 
 test("changes outlive the page, but a message that has left with it is not sent again", async () => {

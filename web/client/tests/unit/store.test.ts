@@ -40,6 +40,7 @@ test("a search goes on only as far as its rows are looked at", async () => {
   await search.show(0, 10);
   await search.refresh();
   assert.equal(search.size, ids.length);
+  assert.deepEqual(search.loadedIds, ids.slice(0, 40), "the others may have changed");
   assert.ok(account.requests.at(-1)?.includes('"calculateTotal":false'));
 });
 
@@ -84,6 +85,17 @@ test("mail that another folder has, too, only leaves the one that is emptied", (
   const { destroyed, leaving } = removalFrom("trash", emails);
   assert.deepEqual(destroyed, ["M1"]);
   assert.deepEqual([...leaving], [["M2", { mailboxIds: { trash: false } }]]);
+});
+
+test("a change of more emails than one call takes is cut into several", async () => {
+  const { store, list, settled, account } = await openInbox();
+  store.connection.limits.maxObjectsInSet = 16;
+  store.change(new Map(list.loadedIds.map((id) => [id, { keywords: { $flagged: true } }])));
+  await settled();
+  const { methodCalls } = JSON.parse(account.requests.find((request) => request.includes("Email/set")) ?? "");
+  assert.equal(methodCalls.length, 3);
+  const { ids } = await store.connection.call<{ ids: string[] }>("Email/query", { filter: { hasKeyword: "$flagged" } });
+  assert.ok(list.loadedIds.every((id) => ids.includes(id)));
 });
 
 test("what the server refuses is shown as it was", async () => {

@@ -1,0 +1,58 @@
+/** Method calls that outlive a back end: a front end may be there while the store behind it is not. */
+import type { Arguments, Invocation } from "./connection.ts";
+import { fetchAnswer, isSignedOut, SignedOut, untilAnswered } from "./http.ts";
+import type { Id } from "./types.ts";
+
+/** Errors of a front end that has not reached the store (RFC 8620 §3.6.2). */
+const STORE_AWAY: unknown[] = ["serverUnavailable", "serverPartialFail"];
+
+/** Entries of an argument that maps ids to objects. */
+function entriesOf(byId: unknown): [Id, Arguments][] {
+  return Object.entries(byId ?? {});
+}
+
+/** True if the store did not answer for a call, or for one of its records. */
+function hasMissedStore([name, result]: Invocation): boolean {
+  const refused = [result.notUpdated, result.notDestroyed].flatMap(entriesOf).map(([, error]) => error);
+  return (name === "error" ? [result] : refused).some((error) => STORE_AWAY.includes(error.type));
+}
+
+async function postOnce(url: string, body: string): Promise<Invocation[]> {
+  const response = await fetchAnswer(url, { method: "POST", headers: { "Content-Type": "application/json" }, body });
+  const responses: Invocation[] = (await response.json()).methodResponses;
+  // Another user has signed in on another page.
+  if (responses.some(([name, result]) => name === "error" && result.type === "accountNotFound")) {
+    isSignedOut.value = true;
+    throw new SignedOut();
+  }
+  return responses;
+}
+
+/** Changes that a call asks for once its messages are sent (RFC 8621 §7.5), as a call of their own. */
+function changesAfterSending([name, args, callId]: Invocation, responses: Invocation[]): Invocation[] {
+  const [sent, ...following] = responses.filter((response) => response[2] === callId);
+  if (name !== "EmailSubmission/set" || !following.some(hasMissedStore)) return [];
+  const created = new Map(entriesOf(sent?.[1].created));
+  const patches = new Map(entriesOf(args.onSuccessUpdateEmail));
+  const update = entriesOf(args.create)
+    .filter(([creation]) => created.has(creation))
+    .map(([creation, { emailId }]) => [emailId, patches.get(`#${creation}`) ?? {}]);
+  return [["Email/set", { accountId: args.accountId, update: Object.fromEntries(update) }, callId]];
+}
+
+/** Sends method calls until they have reached the store. Returns their responses. */
+export async function postCalls(url: string, body: string): Promise<Invocation[]> {
+  const responses = await untilAnswered(async () => {
+    const responses = await postOnce(url, body);
+    // A request that has created something gets the same answer each time.
+    const hasCreated = responses.some(([, result]) => entriesOf(result.created).length > 0);
+    return !hasCreated && responses.some(hasMissedStore) ? null : responses;
+  });
+  if (responses.some(hasMissedStore)) {
+    // Mail that was sent and stays among the drafts would be sent again.
+    const { using, methodCalls } = JSON.parse(body) as { using: string[]; methodCalls: Invocation[] };
+    const rest = methodCalls.flatMap((call) => changesAfterSending(call, responses));
+    if (rest.length > 0) await postCalls(url, JSON.stringify({ using, methodCalls: rest }));
+  }
+  return responses;
+}
