@@ -1,7 +1,6 @@
 /** The signed-in client: where the user is, and what their commands do. */
 import { batch, computed, effect, signal } from "@preact/signals";
 import type { Connection } from "./jmap/connection.ts";
-import { followChanges } from "./jmap/events.ts";
 import { fetchAnswer, isSignedOut, SignedOut } from "./jmap/http.ts";
 import { newId, type Outbox, TakenBack } from "./jmap/outbox.ts";
 import type {
@@ -14,9 +13,7 @@ import type {
   MailboxRole,
   QueryResponse,
   SetResponse,
-  StateChange,
 } from "./jmap/types.ts";
-import { displayName } from "./mail/addresses.ts";
 import { type EmailChange, type EmailChanges, patchOf, removalFrom } from "./mail/changes.ts";
 import type { Composition } from "./mail/composition.ts";
 import { MessageList } from "./mail/message-list.ts";
@@ -53,7 +50,6 @@ export class App {
   private syncing: Promise<void> | null = null;
   private syncAgain = false;
   private lastToggled: Id | null = null;
-  private toldUntil = `${new Date().toISOString().slice(0, 19)}Z`;
 
   /** The folder in view; the inbox while a link names one that is gone. */
   readonly mailbox = computed<Mailbox | undefined>(() => {
@@ -112,15 +108,6 @@ export class App {
     // Folders of the last visit let one request ask for all.
     if (!this.list.peek()) await mailboxes;
     await this.list.peek()?.show(0, 0);
-  }
-
-  /** Shows changes from elsewhere, those since the list was loaded too. */
-  followNews(): void {
-    const { signal: stop } = this.stopped;
-    // If the server refuses, what is shown stays as it is, and the next news are another try.
-    const takeNews = (change: StateChange | null) => this.takeNews(change).catch(() => {});
-    addEventListener("online", () => takeNews(null), { signal: stop });
-    followChanges(this.connection.session.eventSourceUrl, takeNews, stop);
   }
 
   /** Begins to listen; returns the signal that ends it. */
@@ -203,40 +190,6 @@ export class App {
       this.syncing = null;
     });
     return this.syncing;
-  }
-
-  private async takeNews(change: StateChange | null): Promise<void> {
-    const states = change ? change.changed[this.connection.accountId] : await this.readStates();
-    // The answer to one's own change has told it already.
-    if (states?.Email === this.list.peek()?.state && states?.Mailbox === this.store.mailboxState) return;
-    await Promise.all([this.sync(), this.tellOfNewMail()]);
-  }
-
-  private async readStates(): Promise<Record<string, string>> {
-    const read = (type: string) => this.connection.call<GetResponse<never>>(`${type}/get`, { ids: [] });
-    const [emails, mailboxes] = await Promise.all([read("Email"), read("Mailbox")]);
-    return { Email: emails.state, Mailbox: mailboxes.state };
-  }
-
-  /** Notification of the system for unread mail in the inbox that has come since the last one. */
-  private async tellOfNewMail(): Promise<void> {
-    const inbox = this.store.mailboxByRole("inbox");
-    if (!settings.value.hasNotifications || !document.hidden || !inbox) return;
-    const batch = this.connection.batch(2);
-    const filter = { inMailbox: inbox.id, notKeyword: "$seen", after: this.toldUntil };
-    const sort = [{ property: "receivedAt", isAscending: false }];
-    const query = batch.call("Email/query", { filter, sort, limit: 1 });
-    const emails = batch.call<GetResponse<EmailSummary>>("Email/get", {
-      "#ids": query.at("/ids"),
-      properties: ["threadId", "from", "subject", "receivedAt"],
-    });
-    const email = (await emails.result).list[0];
-    if (!email || email.receivedAt <= this.toldUntil) return;
-    this.toldUntil = email.receivedAt;
-    const title = email.from?.[0] ? displayName(email.from[0]) : t("newMail");
-    // By the worker, as phones allow no other way.
-    const options = { body: email.subject ?? "", tag: "mail", data: `/#/inbox/${email.threadId}` };
-    await (await navigator.serviceWorker.ready).showNotification(title, options);
   }
 
   notify(text: string, undo: (() => void) | null = null): void {

@@ -94,6 +94,21 @@ test("new mail shows by itself", async () => {
   await page.getByText("Fresh from the press").waitFor();
 });
 
+test("a page out of sight announces new mail, if the user has allowed it", async () => {
+  await page.addInitScript(() => {
+    localStorage.setItem("mailrook.settings", '{"hasNotifications":true}');
+    Object.defineProperty(document, "hidden", { value: true });
+    // Without a screen, Chromium shows none.
+    ServiceWorkerRegistration.prototype.showNotification = async (title, options) => {
+      document.body.dataset.announced = `${title}: ${options?.body}`;
+    };
+  });
+  await page.reload();
+  await page.locator(".row time").first().waitFor();
+  jmap.deliver("Lunch?", "Hello");
+  await page.locator('[data-announced="Ben Okafor: Lunch?"]').waitFor();
+});
+
 test("mail that comes between the first rows and the stream of news shows, too", async () => {
   await page.goto("about:blank");
   const before = jmap.requests.length;
