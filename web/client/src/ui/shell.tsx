@@ -1,5 +1,6 @@
 /** The window: folders, list, and what is read. On small screens one of them at a time. */
 import { useSignal } from "@preact/signals";
+import { useEffect } from "preact/hooks";
 import { formatCount, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { startWriting } from "./drafts.ts";
@@ -11,6 +12,17 @@ import { MailboxMenu } from "./mailbox-menu.tsx";
 import { MessageListView } from "./message-list-view.tsx";
 import { MoveMenu } from "./move-menu.tsx";
 import { SearchBox } from "./search-box.tsx";
+
+/** Puts a text in front of the page's own title. */
+function useTabTitle(text: string): void {
+  useEffect(() => {
+    const own = document.title;
+    if (text) document.title = `${text} – ${own}`;
+    return () => {
+      document.title = own;
+    };
+  }, [text]);
+}
 
 function NoticeLine() {
   const app = useApp();
@@ -62,6 +74,9 @@ function ListPane({ onMenu }: { onMenu: () => void }) {
   const { search } = app.route.value;
   const mailbox = app.mailbox.value;
   const title = search ? t("searchResults", { query: search }) : mailbox ? mailboxName(mailbox) : "";
+  // A tab that is out of sight shows only the first letters.
+  const unread = app.store.mailboxByRole("inbox")?.unreadEmails;
+  useTabTitle(`${unread ? `(${formatCount(unread)}) ` : ""}${title}`);
   return (
     <section class="list-pane" aria-label={title}>
       <div class="list-top">

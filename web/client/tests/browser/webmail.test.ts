@@ -89,9 +89,12 @@ test("keys lead through a conversation, and select all rows", async () => {
   await page.getByText("40 selected").waitFor({ state: "detached" });
 });
 
-test("new mail shows by itself", async () => {
+test("new mail shows by itself, and in the count of the tab", async () => {
+  await page.waitForFunction(() => /^\(\d+\) Inbox – Mailrook$/.test(document.title));
+  const unread = Number(/\d+/.exec(await page.title()));
   jmap.deliver("Fresh from the press", "Hello");
   await page.getByText("Fresh from the press").waitFor();
+  await until(async () => (await page.title()) === `(${unread + 1}) Inbox – Mailrook`);
 });
 
 test("a page out of sight announces new mail, if the user has allowed it", async () => {
