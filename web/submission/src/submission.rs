@@ -25,6 +25,7 @@ use crate::{
     SubmissionMethods,
     envelope::Envelope,
     error::refusal_error,
+    held_jobs::HeldJobs,
     identity::{Identities, digest_state},
     object_query::{ObjectCondition, query_response, unchanged_query_response},
     quota::{get_response, unchanged_response},
@@ -297,7 +298,7 @@ impl SubmissionMethods {
         &self,
         account: AccountId,
         id: &Id,
-        mut held: HeldSubmission,
+        held: HeldSubmission,
         patch: Map<String, Value>,
     ) -> Result<(Id, Option<Id>), SetError> {
         let object = held.to_object();
@@ -310,51 +311,42 @@ impl SubmissionMethods {
         }
         let email = object["emailId"].as_str().and_then(|id| Id::parse(id).ok());
         match patch.get("undoStatus").and_then(Value::as_str) {
+            Some("canceled") => {}
             Some(status) if status == held.undo_status() => return Ok((id.clone(), email)),
             None if !patch.contains_key("undoStatus") => return Ok((id.clone(), email)),
-            Some("canceled") => {}
             _ => {
                 let text = "the only change is to \"canceled\"";
                 return Err(SetError::invalid_properties(["undoStatus"], text));
             }
         }
-        let taken_back = held.can_cancel()
-            && self
-                .take_back(account, &held.log_id)
-                .await
-                .map_err(store_set_error)?;
-        if !taken_back {
+        let taken_back = self.take_back(account, id, held).await;
+        if !taken_back.map_err(store_set_error)? {
             let text = "the message is on its way already";
             return Err(SetError::new(SetErrorType::CannotUnsend, text));
         }
-        held.is_canceled = true;
-        let written = self.write_held(account, id, &held).await;
-        written.map_err(store_set_error)?;
         Ok((id.clone(), email))
     }
 
-    /// Removes a held message from the queue. False if it is not there.
-    async fn take_back(&self, account: AccountId, log_id: &str) -> Result<bool, StoreError> {
-        let mut is_found = false;
-        for shard in self.queue.shards().await? {
-            let found = self
-                .queue
-                .messages_by_log_id(shard, log_id.to_owned(), None);
-            for message in found.await?.0 {
-                let queued = self.queue.queued_message(shard, message).await?;
-                // Another node may have given the same name.
-                let own = queued.filter(|queued| queued.envelope.account == Some(account));
-                let jobs = own.into_iter().flat_map(|queued| queued.jobs);
-                let jobs: Vec<_> = jobs.map(|job| job.id).collect();
-                if !jobs.is_empty() {
-                    let deleted = self
-                        .queue
-                        .change_jobs(shard, jobs, DeliveryJobAction::Delete);
-                    is_found |= deleted.await? > 0;
-                }
+    /// Removes a held message from the queue; false if it is too late.
+    ///
+    /// Its jobs are deleted last. A try that follows one that broke off could not tell deleted jobs from delivered
+    /// ones, and would call a message sent that nobody gets.
+    async fn take_back(
+        &self,
+        account: AccountId,
+        id: &Id,
+        mut held: HeldSubmission,
+    ) -> Result<bool, StoreError> {
+        let jobs = HeldJobs::find(&*self.queue, account, &held.log_id).await?;
+        if !held.is_canceled {
+            if jobs.is_empty() || !(jobs.are_stopped() || stop_in_time(&jobs, &held).await?) {
+                return Ok(false);
             }
+            held.is_canceled = true;
+            self.write_held(account, id, &held).await?;
         }
-        Ok(is_found)
+        jobs.change(DeliveryJobAction::Delete).await?;
+        Ok(true)
     }
 
     /// Reads an email with its text.
@@ -479,6 +471,20 @@ impl SubmissionMethods {
         let response = unchanged_query_response(query, &to_objects(&held))?;
         Ok(Invocation::reply("EmailSubmission/queryChanges", &response))
     }
+}
+
+/// Stops the jobs of a message, unless a runner may have them by then.
+async fn stop_in_time(jobs: &HeldJobs<'_>, held: &HeldSubmission) -> Result<bool, StoreError> {
+    if !held.can_cancel() {
+        return Ok(false);
+    }
+    jobs.change(DeliveryJobAction::Hold).await?;
+    // The store may have taken its time, as when it elects a leader.
+    let is_in_time = held.can_cancel();
+    if !is_in_time {
+        jobs.change(DeliveryJobAction::Unhold).await?;
+    }
+    Ok(is_in_time)
 }
 
 fn to_objects(held: &BTreeMap<Id, HeldSubmission>) -> Vec<(Id, Value)> {
