@@ -56,7 +56,8 @@ export async function prepare(place: Place): Promise<void> {
 async function open({ page, round }: Place, subject: string): Promise<void> {
   await page.locator(".row a", { hasText: `${subject} ${round}` }).click();
   await page.getByRole("heading", { name: `${subject} ${round}`, exact: true }).waitFor();
-  await page.locator(".message").getByText(`All about it: ${subject}.`).waitFor();
+  // Not its preview, which stands there until the text has come: only then it counts as read.
+  await page.locator(".message-body").getByText(`All about it: ${subject}.`).waitFor();
 }
 
 async function send(page: Page): Promise<void> {
