@@ -1,15 +1,17 @@
 /** One message while it is written: its draft is saved at the server as the writer pauses. */
 import { type Signal, signal } from "@preact/signals";
-import { type Invocation, MethodError } from "../jmap/connection.ts";
+import { type Batch, MethodError } from "../jmap/connection.ts";
 import { newId, TakenBack } from "../jmap/outbox.ts";
-import type { Email, GetResponse, Id, Identity, SetResponse } from "../jmap/types.ts";
+import type { Email, GetResponse, Id, Identity } from "../jmap/types.ts";
+import { patchOf } from "./changes.ts";
 import { type Attachment, type Draft, emailOf, type SentText } from "./drafts.ts";
 import type { MailStore } from "./store.ts";
+import { createdId, Submission } from "./submission.ts";
 
 const SAVE_DELAY_MS = 2_000;
 
-/** Time in which sending can be taken back. */
-export const SEND_DELAY_MS = 10_000;
+/** Time in which discarding can be taken back. */
+const DISCARD_DELAY_MS = 10_000;
 
 export interface FileUpload {
   id: string;
@@ -23,15 +25,6 @@ export type SaveState = "clean" | "changed" | "saving" | "saved";
 
 export class FileTooLarge extends Error {}
 
-/** Created object of a response, or the error that stood in its way. */
-export function createdId(responses: Invocation[], name: string, creationId: string): Id {
-  const response = responses.find((candidate) => candidate[0] === name)?.[1] as SetResponse<{ id: Id }> | undefined;
-  const created = response?.created?.[creationId];
-  if (created) return created.id;
-  const error = response?.notCreated?.[creationId];
-  throw new MethodError(error?.type ?? "serverFail", error?.description ?? undefined);
-}
-
 export class Composition {
   readonly draft: Signal<Draft>;
   readonly uploads = signal<FileUpload[]>([]);
@@ -40,7 +33,9 @@ export class Composition {
   sentText: SentText = { html: "", text: "" };
   private timer: ReturnType<typeof setTimeout> | undefined;
   private saving: Promise<void> = Promise.resolve();
-  private submissionId: string | null = null;
+  private submission: Submission | null = null;
+  /** Takes the mark off the email that this answers, if sending has put it there. */
+  private unmark: () => void = () => {};
   /** Number of the latest try to send. Taking it back counts, too, so that a try that still waits ends by itself. */
   private attempt = 0;
   private removalId: string | null = null;
@@ -158,51 +153,44 @@ export class Composition {
     }
   }
 
-  /** Sends the message after the time in which {@link takeBack} still can; resolves when it is on its way. */
+  /** Sends the message; resolves when the server has it. For some seconds more, {@link takeBack} stops it. */
   async send(): Promise<void> {
     this.attempt += 1;
     const { attempt } = this;
-    this.submissionId = null;
+    this.submission = null;
     if (!this.emailId) this.saveState.value = "changed";
     this.unsaved.add(this);
     await this.save();
-    const { store, emailId, identity } = this;
-    const { origin } = this.current;
-    if (!emailId) throw new MethodError("serverFail");
+    const { store, emailId: draftId, identity } = this;
+    const { origin, to, cc, bcc } = this.current;
+    if (!draftId || !identity) throw new MethodError("serverFail");
     const [drafts, sent] = [await store.roleMailbox("drafts"), await store.roleMailbox("sent")];
     if (attempt !== this.attempt) throw new TakenBack();
-    const onSent = { "keywords/$draft": null, [`mailboxIds/${drafts.id}`]: null, [`mailboxIds/${sent.id}`]: true };
-    const creationId = newId();
-    this.submissionId = newId();
+    const asDraft = (isDraft: boolean) =>
+      patchOf({ keywords: { $draft: isDraft }, mailboxIds: { [drafts.id]: isDraft, [sent.id]: !isDraft } });
     const marked = origin && !store.email(origin.id)?.keywords[origin.keyword] ? origin : null;
-    const submission = store.outbox.send(
-      (batch) => {
-        batch.call("EmailSubmission/set", {
-          create: { [creationId]: { emailId, identityId: identity?.id } },
-          onSuccessUpdateEmail: { [`#${creationId}`]: onSent },
-        });
-        // In the same request, which may leave after the page is gone.
-        if (marked) batch.call("Email/set", { update: { [marked.id]: { [`keywords/${marked.keyword}`]: true } } });
-      },
-      SEND_DELAY_MS,
-      this.submissionId,
-      emailId,
-    );
+    const follow = (batch: Batch) =>
+      marked && batch.call("Email/set", { update: { [marked.id]: patchOf({ keywords: { [marked.keyword]: true } }) } });
+    this.unmark = () => marked && store.change(new Map([[marked.id, { keywords: { [marked.keyword]: false } }]]));
+    const email = { draftId, onSent: asDraft(false), onTakenBack: asDraft(true) };
+    this.submission = new Submission(store.outbox, { identity, recipients: [...to, ...cc, ...bcc], email, follow });
     this.unsaved.delete(this);
     try {
-      createdId(await submission, "EmailSubmission/set", creationId);
+      await this.submission.accepted;
     } catch (error) {
-      const isRefused = error instanceof MethodError;
-      if (marked && isRefused) store.change(new Map([[marked.id, { keywords: { [marked.keyword]: false } }]]));
+      if (error instanceof MethodError) this.unmark();
       throw error;
     }
-    await this.removeEarlier().catch(() => {});
+    this.removeEarlier().catch(() => {});
   }
 
-  /** True if the message had not left. */
-  takeBack(): boolean {
+  /** Resolves to true if the message is a draft again, and to false if it has left. */
+  async takeBack(): Promise<boolean> {
     this.attempt += 1;
-    return this.submissionId === null || this.store.outbox.takeBack(this.submissionId);
+    if (!this.submission) return true;
+    const isBack = await this.submission.takeBack();
+    if (isBack) this.unmark();
+    return isBack;
   }
 
   /** Removes the draft after the time in which {@link restore} still can. */
@@ -215,7 +203,7 @@ export class Composition {
     await this.saving.catch(() => {});
     if (!this.isDiscarded) return;
     this.removalId = newId();
-    if (this.emailId) this.store.destroy([...this.earlierIds, this.emailId], SEND_DELAY_MS, this.removalId);
+    if (this.emailId) this.store.destroy([...this.earlierIds, this.emailId], DISCARD_DELAY_MS, this.removalId);
   }
 
   restore(): void {

@@ -1,7 +1,6 @@
 /** Window to write in. */
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
-import { TakenBack } from "../jmap/outbox.ts";
 import type { EmailAddress } from "../jmap/types.ts";
 import { formatAddress, isAddress } from "../mail/addresses.ts";
 import { type Composition, FileTooLarge, type SaveState } from "../mail/composition.ts";
@@ -12,6 +11,7 @@ import { useApp } from "./context.ts";
 import { Editor } from "./editor.tsx";
 import { Icon, IconButton } from "./icons.tsx";
 import { Recipients } from "./recipients.tsx";
+import { followSending } from "./sending.ts";
 
 const SAVE_TEXTS = { clean: null, changed: "notSaved", saving: "saving", saved: "saved" } as const;
 
@@ -118,17 +118,12 @@ export function Composer({ composition }: { composition: Composition }) {
       mayGoWithout.value = true;
       return;
     }
-    const reopen = () => {
-      app.composition.value = composition;
-    };
     app.composition.value = null;
-    app.notify(t("messageSent"), () => {
-      if (composition.takeBack()) reopen();
-    });
-    composition.send().catch((error) => {
-      if (error instanceof TakenBack) return;
-      reopen();
-      app.notify(t("notSent", { reason: error instanceof Error ? error.message : String(error) }));
+    followSending(app, {
+      accepted: composition.send(),
+      takeBack: () => composition.takeBack(),
+      doneText: t("messageSent"),
+      onUnsent: () => app.write(composition),
     });
   }
 

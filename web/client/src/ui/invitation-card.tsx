@@ -1,14 +1,14 @@
 /** Card for an invitation, with the answers that can be given. */
 import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
-import { newId, TakenBack } from "../jmap/outbox.ts";
 import type { BodyPart, Email, Identity } from "../jmap/types.ts";
 import { displayName, isSameAddress } from "../mail/addresses.ts";
-import { createdId, SEND_DELAY_MS } from "../mail/composition.ts";
 import { type Invitation, invitationReply, type Participation, parseInvitation } from "../mail/invitation.ts";
+import { Submission } from "../mail/submission.ts";
 import { formatPeriod, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { Icon } from "./icons.tsx";
+import { followSending } from "./sending.ts";
 
 /** Larger ones are no invitations. */
 const CALENDAR_BYTES_MAX = 500_000;
@@ -72,28 +72,18 @@ export function InvitationCard({ email, part }: { email: Email; part: BodyPart }
   const given = ANSWERS.find(({ keyword }) => keyword in email.keywords);
 
   async function answer({ participation, keyword, label }: (typeof ANSWERS)[number]) {
-    if (!invitation.value || !identity) return;
+    if (!invitation.value || !identity || !organizer) return;
     const mailbox = await app.store.roleMailbox("sent");
-    const created = answerEmail(invitation.value, identity, participation, mailbox.id);
-    const [creationId, outboxId] = [newId(), newId()];
+    const create = answerEmail(invitation.value, identity, participation, mailbox.id);
     const changes = Object.fromEntries(ANSWERS.map((other) => [other.keyword, other.keyword === keyword]));
     app.changeEmails([email], { keywords: changes });
-    const sent = app.store.outbox.send(
-      (batch) => {
-        batch.call("Email/set", { create: { [creationId]: created } });
-        const submission = { emailId: `#${creationId}`, identityId: identity.id };
-        batch.call("EmailSubmission/set", { create: { [`${creationId}s`]: submission } });
-      },
-      SEND_DELAY_MS,
-      outboxId,
-    );
-    const submitted = sent.then((responses) => createdId(responses, "EmailSubmission/set", `${creationId}s`));
-    const takeBack = () => app.changeEmails([email], { keywords: { [keyword]: false } });
-    submitted.catch((error) => {
-      takeBack();
-      if (!(error instanceof TakenBack)) app.reportFailure(error);
+    const submission = new Submission(app.store.outbox, { identity, recipients: [organizer], email: { create } });
+    followSending(app, {
+      accepted: submission.accepted,
+      takeBack: () => submission.takeBack(),
+      doneText: t(`${label}Done`),
+      onUnsent: () => app.changeEmails([email], { keywords: { [keyword]: false } }),
     });
-    app.notify(t(`${label}Done`), () => app.store.outbox.takeBack(outboxId));
   }
 
   return (

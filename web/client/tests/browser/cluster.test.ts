@@ -21,7 +21,7 @@ let address: string;
 
 before(async () => {
   if (!program) return;
-  cluster = await Cluster.start(program, { backs: 3, fronts: 2 }, 3);
+  cluster = await Cluster.start(program, { backs: 3, fronts: 2 }, 5);
   address = cluster.address;
   // A program that was built before has an older client in it.
   if (process.env.MAILROOK_CLIENT_PORT) {
@@ -81,7 +81,6 @@ async function spendDay(rounds: string[], strike: () => Promise<void>): Promise<
     complaints.push(...(await page.getByText(/has refused|could not be|Not sent/).allTextContents()));
     assert.deepEqual(complaints, [], name);
   }
-  // Whoever leaves has no second thoughts: what waits for its time goes at once.
   await page.goto("about:blank");
   await expectMail(anna, rounds.flatMap(annasMail).sort());
   await expectMail(ben, rounds.flatMap(bensMail).sort());
@@ -100,6 +99,45 @@ test("the same while a front end and a back end die during each", { skip }, asyn
   });
   await returned;
   assert.equal(cluster.kills, 2 * Object.keys(TASKS).length);
+});
+
+test("mail that is taken back stays, and other mail leaves though the browser is gone", { skip }, async () => {
+  const [writer, reader] = cluster.accounts.slice(3) as [Account, Account];
+  const page = await browser.newPage({ locale: "en-GB" });
+  const button = (name: string) => page.getByRole("button", { name, exact: true });
+  const send = async (subject: string) => {
+    if (!(await page.locator(".composer").isVisible())) {
+      await button("Write").first().click();
+      await page.getByLabel("To", { exact: true }).fill(reader.user);
+    }
+    await page.getByLabel("Subject").fill(subject);
+    await button("Send").click();
+    await page.locator(".notice").getByText("Sent", { exact: true }).waitFor();
+  };
+  await fillSignIn(page, address, writer);
+  await page.keyboard.press("Enter");
+  await page.getByText("All done").waitFor();
+  await send("In anger");
+  await button("Undo").click();
+  await page.getByRole("heading", { name: "In anger" }).waitFor();
+  await send("In haste");
+  await button("Undo").click();
+  const killed = Promise.all([cluster.killFront(), cluster.killBack()]);
+  // On a slow machine the nodes may take longer than the mail waits. Either way, what the page says must be true.
+  const outcome = await page.getByText(/^(Undone|Too late)/).textContent();
+  await killed;
+  await send("On reflection");
+  await page.context().setOffline(true);
+  await page.close();
+  const subjects = [...(outcome === "Undone" ? [] : ["In haste"]), "On reflection"];
+  await expectMail(
+    reader,
+    subjects.map((subject) => `Inbox: ${subject}`),
+  );
+  await expectMail(
+    writer,
+    subjects.map((subject) => `Sent: ${subject} $seen`),
+  );
 });
 
 test("mail shows that came while the front end had lost its back end", { skip }, async () => {

@@ -163,11 +163,10 @@ test("an answer is kept as a draft, taken back once, and then sent once", async 
   await page.locator(".composer").getByText("Danke, Oma!").waitFor();
   assert.equal(jmap.sent.length, 0);
   await button("Send").click();
-  await page.getByText("Sent", { exact: true }).last().waitFor();
-  await page.waitForFunction(() => Object.values(localStorage).some((value) => value.includes("EmailSubmission")));
-  // Whoever leaves has no second thoughts: it goes at once, and not again with the next visit.
+  await page.locator(".notice").getByText("Sent", { exact: true }).waitFor();
+  // From that word on it needs the browser no more.
+  assert.equal(jmap.sent.length, 1);
   await page.goto("about:blank");
-  await until(() => jmap.sent.length === 1);
   await page.goto(address);
   await page.locator(".row time").first().waitFor();
   assert.equal(jmap.sent.length, 1);
@@ -207,10 +206,12 @@ test("an invitation is answered once, though the page is closed at once and the 
   await page.waitForFunction(() => navigator.serviceWorker.controller);
   await page.locator(".row a", { hasText: "first planning" }).first().click();
   const sent = jmap.sent.length;
-  server.storeMisses = 2;
+  server.storeMisses = Number.POSITIVE_INFINITY;
   await page.locator(".invitation").getByRole("button", { name: "Accept" }).click();
   await page.waitForFunction(() => Object.values(localStorage).some((value) => value.includes("EmailSubmission")));
+  await page.getByText("Sending…").waitFor();
   await page.goto("about:blank");
+  server.storeMisses = 2;
   await until(() => jmap.sent.length === sent + 1);
   jmap.forgetAnswers();
   await page.goto(address);

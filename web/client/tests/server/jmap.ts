@@ -42,6 +42,8 @@ export class JmapServer {
   readonly accountId = "a1";
   readonly blobs = new Map<Id, Uint8Array>();
   readonly sent: Id[] = [];
+  /** Emails among them that can still be taken back, by their submissions. */
+  readonly held = new Map<Id, Id>();
   readonly requests: string[] = [];
   readonly listeners = new Set<(states: Record<string, string>) => void>();
   /** There is no room for new emails. */
@@ -495,21 +497,33 @@ export class JmapServer {
     return { accountId: this.accountId, list, notFound: null };
   }
 
-  private submit(
-    { create = {}, onSuccessUpdateEmail = {} }: Arguments,
-    createdIds: Map<string, Id>,
-  ): [string, Arguments][] {
+  private submit(args: Arguments, createdIds: Map<string, Id>): [string, Arguments][] {
     this.modseq += 1;
+    const patches = (args.onSuccessUpdateEmail ?? {}) as Record<string, Patch>;
     const update: Record<Id, Patch> = {};
-    const created = Object.entries(create as Record<string, { emailId: Id }>).map(([key, { emailId }]) => {
+    const created = Object.entries((args.create ?? {}) as Record<string, { emailId: Id }>).map(([key, { emailId }]) => {
       const id = emailId.startsWith("#") ? (createdIds.get(emailId.slice(1)) ?? "") : emailId;
       this.sent.push(id);
-      update[id] = (onSuccessUpdateEmail as Record<string, Patch>)[`#${key}`] ?? {};
-      return [key, { id: `S${++this.lastId}`, undoStatus: "final" }];
+      this.held.set(`S${++this.lastId}`, id);
+      update[id] = patches[`#${key}`] ?? {};
+      return [key, { id: `S${this.lastId}`, undoStatus: "pending" }];
     });
+    const [updated, notUpdated, destroy]: [Arguments, Arguments, Id[]] = [{}, {}, []];
+    for (const id of Object.keys(args.update ?? {})) {
+      const emailId = this.held.get(id);
+      if (!emailId) {
+        notUpdated[id] = { type: "cannotUnsend" };
+        continue;
+      }
+      this.held.delete(id);
+      this.sent.splice(this.sent.lastIndexOf(emailId), 1);
+      updated[id] = null;
+      if (args.onSuccessDestroyEmail) destroy.push(emailId);
+      else update[emailId] = patches[id] ?? {};
+    }
     return [
-      ["EmailSubmission/set", { newState: this.state, created: Object.fromEntries(created) }],
-      ["Email/set", this.setEmails({ update }, createdIds)],
+      ["EmailSubmission/set", { newState: this.state, created: Object.fromEntries(created), updated, notUpdated }],
+      ["Email/set", this.setEmails({ update, destroy }, createdIds)],
     ];
   }
 }

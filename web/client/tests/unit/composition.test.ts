@@ -61,17 +61,25 @@ test("a draft that is written on keeps its files, however often it is saved", as
   assert.deepEqual(contents, ["a.png", "b.png", "c.png"]);
 });
 
-test("a message that is taken back while it is saved, and sent again, is sent once", async () => {
-  const { store, outbox } = await openDrafts();
-  const composition = new Composition(store, [ANNA], emptyDraft(ANNA));
-  const first = composition.send();
-  assert.ok(composition.takeBack());
-  const second = composition.send();
-  await assert.rejects(first, TakenBack);
-  while (outbox.isEmpty) await new Promise((resolve) => setTimeout(resolve, 1));
-  assert.ok(composition.takeBack());
-  await assert.rejects(second, TakenBack);
-  assert.ok(outbox.isEmpty);
+test("a message that is taken back at any moment, and sent again, is sent once", async () => {
+  const { server, store, drafts } = await openDrafts();
+  const composition = new Composition(store, [ANNA], { ...emptyDraft(ANNA), to: [ANNA], bcc: [ANNA] });
+  const whileSaved = composition.send();
+  assert.ok(await composition.takeBack());
+  await assert.rejects(whileSaved, TakenBack);
+  await composition.send();
+  assert.deepEqual([server.sent.length, await drafts()], [1, []]);
+  const [[, { create }]] = JSON.parse(server.requests.find((body) => body.includes("HOLDFOR")) ?? "").methodCalls;
+  assert.deepEqual(Object.values<{ envelope: object }>(create)[0]?.envelope, {
+    mailFrom: { email: ANNA.email, parameters: { HOLDFOR: "12" } },
+    rcptTo: [{ email: ANNA.email }],
+  });
+  assert.ok(await composition.takeBack());
+  assert.deepEqual([server.sent.length, (await drafts()).length], [0, 1]);
+  await composition.send();
+  server.held.clear();
+  assert.ok(!(await composition.takeBack()), "its time is over");
+  assert.deepEqual([server.sent.length, await drafts()], [1, []]);
 });
 
 test("a draft that is discarded while it is saved can be taken back", async () => {
