@@ -43,6 +43,14 @@ pub struct DirectSubmission {
     pub release_at: Option<Timestamp>,
 }
 
+impl DirectSubmission {
+    /// Name in the log and in the queue of the message with this key, the same however often it is repeated.
+    pub fn log_id(key: &DeduplicationKey) -> String {
+        let [a, b, c, d, e, ..] = key.0;
+        format!("{:010x}.1", u64::from_be_bytes([0, 0, 0, a, b, c, d, e]))
+    }
+}
+
 /// Terms of the message in a direct session.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DirectDelivery {

@@ -42,8 +42,8 @@ export class App {
   /** The menu of folders to move to is open. */
   readonly isMoving = signal(false);
   readonly isHelpOpen = signal(false);
-  /** Messages that would lose something if the page went; the browser asks before it lets it go. */
-  readonly unsaved = new Set<Composition>();
+  /** Work that would be lost if the page went; the browser asks before it lets it go. */
+  readonly unsaved = new Set<object>();
   readonly store: MailStore;
   private readonly stopped = new AbortController();
   private noticeTimer: ReturnType<typeof setTimeout> | undefined;

@@ -1,15 +1,16 @@
 //! Jobs in the queue of a message that is held back.
 
+use futures::future::try_join_all;
 use mailrook_store_api::{
     MailQueue, StoreError,
-    shard::{DeliveryJobAction, DeliveryJobInfo, DeliveryJobState, QueuedMessageId},
+    shard::{DeliveryJobAction, DeliveryJobId, DeliveryJobState, QueuedMessageId},
 };
 use mailrook_types::{AccountId, ShardId};
 
 /// Jobs of one submission, by the messages that the queue has made of it.
 pub(crate) struct HeldJobs<'q> {
     queue: &'q dyn MailQueue,
-    messages: Vec<(ShardId, Vec<DeliveryJobInfo>)>,
+    pub(crate) messages: Vec<(ShardId, QueuedMessageId, Vec<DeliveryJobId>)>,
 }
 
 impl<'q> HeldJobs<'q> {
@@ -19,36 +20,45 @@ impl<'q> HeldJobs<'q> {
         account: AccountId,
         log_id: &str,
     ) -> Result<HeldJobs<'q>, StoreError> {
+        let shards = queue.shards().await?;
+        let searches = shards
+            .iter()
+            .map(|shard| find_messages(queue, *shard, log_id));
+        let found = try_join_all(searches).await?;
         let mut messages = Vec::new();
-        for shard in queue.shards().await? {
-            for message in find_messages(queue, shard, log_id).await? {
+        for (shard, found) in shards.into_iter().zip(found) {
+            for message in found {
                 let queued = queue.queued_message(shard, message).await?;
-                // Another node may have given the same name.
+                // Another message may have the same name.
                 let own = queued.filter(|queued| queued.envelope.account == Some(account));
-                messages.extend(own.map(|queued| (shard, queued.jobs)));
+                let jobs = own.map(|queued| queued.jobs.iter().map(|job| job.id).collect());
+                messages.extend(jobs.map(|jobs| (shard, message, jobs)));
             }
         }
         Ok(HeldJobs { queue, messages })
     }
 
-    fn jobs(&self) -> impl Iterator<Item = &DeliveryJobInfo> {
-        self.messages.iter().flat_map(|(_, jobs)| jobs)
+    pub(crate) fn count(&self) -> usize {
+        self.messages.iter().map(|(_, _, jobs)| jobs.len()).sum()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.jobs().next().is_none()
-    }
-
-    /// True if all were stopped before their first attempt.
-    pub(crate) fn are_stopped(&self) -> bool {
-        self.jobs()
-            .all(|job| job.state == DeliveryJobState::Held && job.attempts == 0)
+    /// Holds the jobs, and returns the number of those that no runner has tried, or has now.
+    pub(crate) async fn stop(&self) -> Result<usize, StoreError> {
+        self.change(DeliveryJobAction::Hold).await?;
+        let mut stopped = 0;
+        for (shard, message, _) in &self.messages {
+            let queued = self.queue.queued_message(*shard, *message).await?;
+            let jobs = queued.iter().flat_map(|queued| &queued.jobs);
+            stopped += jobs
+                .filter(|job| job.state == DeliveryJobState::Held && job.attempts == 0)
+                .count();
+        }
+        Ok(stopped)
     }
 
     pub(crate) async fn change(&self, action: DeliveryJobAction) -> Result<(), StoreError> {
-        for (shard, jobs) in &self.messages {
-            let ids = jobs.iter().map(|job| job.id).collect();
-            self.queue.change_jobs(*shard, ids, action).await?;
+        for (shard, _, jobs) in &self.messages {
+            self.queue.change_jobs(*shard, jobs.clone(), action).await?;
         }
         Ok(())
     }

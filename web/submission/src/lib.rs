@@ -7,6 +7,7 @@
 
 mod envelope;
 mod error;
+mod held;
 mod held_jobs;
 mod identity;
 mod object_query;

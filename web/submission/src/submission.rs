@@ -1,7 +1,7 @@
 //! Submissions (RFC 8621 §7). Most are sent at once, and are then history. One that is held back can be listed and taken
 //! back until its time has come.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use mailrook_jmap::{
@@ -10,35 +10,25 @@ use mailrook_jmap::{
     SetResponse, UtcDate,
 };
 use mailrook_jmap_mail::{store_error, store_set_error};
-use mailrook_smtp_server::DirectSubmission;
+use mailrook_smtp_server::{DirectSubmission, SubmissionRefusal};
 use mailrook_store_api::{
     BODY_READ_MAX, StoreError,
     meta::LoginAccount,
-    shard::{DeduplicationKey, DeliveryJobAction, EmailRecord, SharedTableOp},
-    table_ids::HELD_SUBMISSIONS,
+    shard::{DeduplicationKey, EmailRecord},
 };
 use mailrook_types::{AccountId, MessageId, Timestamp};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::{
     SubmissionMethods,
     envelope::Envelope,
     error::refusal_error,
-    held_jobs::HeldJobs,
+    held::{HeldSubmission, HeldSubmissions},
     identity::{Identities, digest_state},
     object_query::{ObjectCondition, query_response, unchanged_query_response},
     quota::{get_response, unchanged_response},
 };
-
-/// Time for which a held message is remembered after it was sent.
-const RETENTION: Duration = Duration::from_secs(86_400);
-
-/// Held messages that are listed.
-const LISTED_MAX: u32 = 1_000;
-
-/// Time before the release in which a message can no longer be taken back: a runner may have it already.
-const RELEASE_MARGIN: Duration = Duration::from_secs(1);
 
 /// Properties of a submission that a client sends.
 #[derive(Deserialize)]
@@ -48,42 +38,6 @@ struct NewSubmission {
     email_id: IdReference,
     #[serde(default)]
     envelope: Option<Envelope>,
-}
-
-/// Versions of a held message in the table.
-#[derive(Serialize, Deserialize)]
-enum StoredSubmission {
-    V1(HeldSubmission),
-}
-
-#[derive(Clone, Serialize, Deserialize)]
-struct HeldSubmission {
-    /// Properties that never change, as JSON.
-    properties: String,
-    /// Name of the message in the queue.
-    log_id: String,
-    send_at: Timestamp,
-    is_canceled: bool,
-}
-
-impl HeldSubmission {
-    fn undo_status(&self) -> &'static str {
-        match self.is_canceled {
-            true => "canceled",
-            false if self.can_cancel() => "pending",
-            false => "final",
-        }
-    }
-
-    fn can_cancel(&self) -> bool {
-        Timestamp::now().saturating_add(RELEASE_MARGIN) < self.send_at
-    }
-
-    fn to_object(&self) -> Value {
-        let mut object: Value = serde_json::from_str(&self.properties).unwrap_or_default();
-        object["undoStatus"] = json!(self.undo_status());
-        object
-    }
 }
 
 /// Conditions of `EmailSubmission/query`.
@@ -170,10 +124,8 @@ impl SubmissionMethods {
             }
         }
         for (reference, patch) in set.update {
-            let id = context.resolve(&reference);
-            let found = id.and_then(|id| Some((held.get(&id)?.clone(), id)));
-            let updated = match found {
-                Some((submission, id)) => self.update(account, &id, submission, patch).await,
+            let updated = match context.resolve(&reference) {
+                Some(id) => self.update(account, &id, patch).await,
                 None => Err(SetErrorType::NotFound.into()),
             };
             match updated {
@@ -256,19 +208,8 @@ impl SubmissionMethods {
             .envelope
             .unwrap_or_else(|| Envelope::from_header(&message, &identity.email));
         let smtp = envelope.to_smtp(now)?;
-        let key = context.creation_key(creation);
-        let submission = DirectSubmission {
-            user: Box::new(user.clone()),
-            sender: smtp.sender,
-            recipients: smtp.recipients,
-            message,
-            key: DeduplicationKey(key),
-            release_at: smtp.release_at,
-        };
-        let log_id = self.submitter.submit(submission).await;
-        let log_id = log_id.map_err(|refusal| refusal_error(refusal, self.message_bytes_max))?;
-
-        let id = Id::parse(&format!("S{}", &blake3::Hash::from(key).to_hex()[..24]));
+        let key = DeduplicationKey(context.creation_key(creation));
+        let id = Id::parse(&format!("S{}", &blake3::Hash::from(key.0).to_hex()[..24]));
         let id = id.map_err(|_| SetErrorType::InvalidProperties)?;
         let send_at = smtp.release_at.unwrap_or(now);
         let properties = json!({
@@ -277,17 +218,29 @@ impl SubmissionMethods {
             "sendAt": UtcDate(send_at), "undoStatus": "final", "deliveryStatus": null,
             "dsnBlobIds": [], "mdnBlobIds": [],
         });
-        let held = HeldSubmission {
+        let mut held = HeldSubmission {
             properties: properties.to_string(),
-            log_id,
+            log_id: DirectSubmission::log_id(&key),
             send_at,
             is_canceled: false,
         };
-        if smtp.release_at.is_some()
-            && let Err(error) = self.write_held(account, &id, &held).await
-        {
-            // It is sent all the same, and cannot be taken back.
-            tracing::warn!(%error, "a held message cannot be listed");
+        let (records, is_held) = (self.held_submissions(account), smtp.release_at.is_some());
+        if is_held {
+            held = records.add(&id, held).await.map_err(store_set_error)?;
+        }
+        let submission = DirectSubmission {
+            user: Box::new(user.clone()),
+            sender: smtp.sender,
+            recipients: smtp.recipients,
+            message,
+            key,
+            release_at: is_held.then_some(held.send_at),
+        };
+        if let Err(refusal) = self.submitter.submit(submission).await {
+            if is_held && !matches!(refusal, SubmissionRefusal::Unavailable(_)) {
+                records.remove(&id).await.map_err(store_set_error)?;
+            }
+            return Err(refusal_error(refusal, self.message_bytes_max));
         }
         let created = held.to_object().as_object().cloned().unwrap_or_default();
         Ok((id, email_id, created))
@@ -298,9 +251,11 @@ impl SubmissionMethods {
         &self,
         account: AccountId,
         id: &Id,
-        held: HeldSubmission,
         patch: Map<String, Value>,
     ) -> Result<(Id, Option<Id>), SetError> {
+        let records = self.held_submissions(account);
+        let held = records.get(id).await.map_err(store_set_error)?;
+        let held = held.ok_or(SetErrorType::NotFound)?;
         let object = held.to_object();
         let fixed = patch.iter().filter(|(name, value)| {
             *name != "undoStatus" && object.get(name.as_str()) != Some(*value)
@@ -319,34 +274,11 @@ impl SubmissionMethods {
                 return Err(SetError::invalid_properties(["undoStatus"], text));
             }
         }
-        let taken_back = self.take_back(account, id, held).await;
-        if !taken_back.map_err(store_set_error)? {
+        if !records.take_back(id).await.map_err(store_set_error)? {
             let text = "the message is on its way already";
             return Err(SetError::new(SetErrorType::CannotUnsend, text));
         }
         Ok((id.clone(), email))
-    }
-
-    /// Removes a held message from the queue; false if it is too late.
-    ///
-    /// Its jobs are deleted last. A try that follows one that broke off could not tell deleted jobs from delivered
-    /// ones, and would call a message sent that nobody gets.
-    async fn take_back(
-        &self,
-        account: AccountId,
-        id: &Id,
-        mut held: HeldSubmission,
-    ) -> Result<bool, StoreError> {
-        let jobs = HeldJobs::find(&*self.queue, account, &held.log_id).await?;
-        if !held.is_canceled {
-            if jobs.is_empty() || !(jobs.are_stopped() || stop_in_time(&jobs, &held).await?) {
-                return Ok(false);
-            }
-            held.is_canceled = true;
-            self.write_held(account, id, &held).await?;
-        }
-        jobs.change(DeliveryJobAction::Delete).await?;
-        Ok(true)
     }
 
     /// Reads an email with its text.
@@ -381,34 +313,20 @@ impl SubmissionMethods {
         Ok(Some((email, text.into())))
     }
 
-    /// Reads the held messages of an account.
-    async fn held(&self, account: AccountId) -> Result<BTreeMap<Id, HeldSubmission>, MethodError> {
-        let prefix = account.0.to_be_bytes().to_vec();
-        let found = self.tables.scan(HELD_SUBMISSIONS, prefix, LISTED_MAX).await;
-        let found = found.map_err(store_error)?;
-        let read = |(key, value): (Vec<u8>, Vec<u8>)| {
-            let id = std::str::from_utf8(key.get(8..)?).ok()?;
-            let StoredSubmission::V1(held) = mailrook_kv::decode(&value).ok()?;
-            Some((Id::parse(id).ok()?, held))
-        };
-        Ok(found.into_iter().filter_map(read).collect())
+    fn held_submissions(&self, account: AccountId) -> HeldSubmissions<'_> {
+        HeldSubmissions {
+            tables: &*self.tables,
+            queue: &*self.queue,
+            account,
+        }
     }
 
-    async fn write_held(
-        &self,
-        account: AccountId,
-        id: &Id,
-        held: &HeldSubmission,
-    ) -> Result<(), StoreError> {
-        let key = [&account.0.to_be_bytes(), id.as_str().as_bytes()].concat();
-        let put = SharedTableOp::Put {
-            value: mailrook_kv::encode(&StoredSubmission::V1(held.clone())),
-            expires: Some(held.send_at.saturating_add(RETENTION)),
-        };
-        self.tables
-            .update(vec![(HELD_SUBMISSIONS, key, put)])
-            .await?;
-        Ok(())
+    /// Reads the held messages of an account.
+    async fn held(&self, account: AccountId) -> Result<BTreeMap<Id, HeldSubmission>, MethodError> {
+        self.held_submissions(account)
+            .list()
+            .await
+            .map_err(store_error)
     }
 
     pub(crate) async fn get_submissions(
@@ -471,20 +389,6 @@ impl SubmissionMethods {
         let response = unchanged_query_response(query, &to_objects(&held))?;
         Ok(Invocation::reply("EmailSubmission/queryChanges", &response))
     }
-}
-
-/// Stops the jobs of a message, unless a runner may have them by then.
-async fn stop_in_time(jobs: &HeldJobs<'_>, held: &HeldSubmission) -> Result<bool, StoreError> {
-    if !held.can_cancel() {
-        return Ok(false);
-    }
-    jobs.change(DeliveryJobAction::Hold).await?;
-    // The store may have taken its time, as when it elects a leader.
-    let is_in_time = held.can_cancel();
-    if !is_in_time {
-        jobs.change(DeliveryJobAction::Unhold).await?;
-    }
-    Ok(is_in_time)
 }
 
 fn to_objects(held: &BTreeMap<Id, HeldSubmission>) -> Vec<(Id, Value)> {

@@ -18,6 +18,8 @@ use serde_json::Map;
 
 use super::*;
 
+mod taking_back;
+
 /// Answers calls with their arguments.
 struct EchoedEmails;
 
@@ -291,46 +293,6 @@ async fn a_held_message_can_be_taken_back() {
     for shard in queue.shards().await.unwrap() {
         assert_eq!(queue.summary(shard).await.unwrap().jobs, 0);
     }
-}
-
-#[tokio::test]
-async fn taking_back_goes_on_where_it_broke_off_even_after_the_time_of_release() {
-    let rig = Rig::new().await;
-    let identity = rig.get("Identity/get").await[0]["id"].clone();
-    let email = rig.draft("u@a.test", "u@a.test").await;
-    let submit = async |seconds: &str| {
-        let envelope = json!({
-            "mailFrom": {"email": "u@a.test", "parameters": {"HOLDFOR": seconds}},
-            "rcptTo": [{"email": "far@b.test"}],
-        });
-        let submission = json!({"identityId": identity, "emailId": email, "envelope": envelope});
-        let create = json!({"create": {"s": submission}});
-        let answer = rig.call("EmailSubmission/set", create).await;
-        let id = answer[0][1]["created"]["s"]["id"].as_str().unwrap();
-        json!({"update": {id: {"undoStatus": "canceled"}}})
-    };
-    let cancel = async |update: &Value| {
-        let answer = rig.call("EmailSubmission/set", update.clone()).await;
-        let errors = answer[0][1]["notUpdated"].as_object().cloned();
-        errors.and_then(|errors| Some(errors.values().next()?["type"].clone()))
-    };
-    let broken = submit("3").await;
-    rig.cluster.set_loses_replies(true);
-    assert_eq!(cancel(&broken).await, Some(json!("serverUnavailable")));
-    rig.cluster.set_loses_replies(false);
-    let late = submit("1").await;
-    tokio::time::sleep(Duration::from_secs(3)).await;
-
-    for _ in 0..2 {
-        assert_eq!(cancel(&broken).await, None);
-        assert_eq!(cancel(&late).await, Some(json!("cannotUnsend")));
-    }
-    let queue: &dyn MailQueue = &rig.cluster;
-    let summary = queue
-        .summary(queue.shards().await.unwrap()[0])
-        .await
-        .unwrap();
-    assert_eq!((summary.jobs, summary.held), (1, 0));
 }
 
 #[tokio::test]

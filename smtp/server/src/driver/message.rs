@@ -106,7 +106,10 @@ impl SessionDriver {
             self.log().aborted(&entry, why);
             return Err(SmtpSessionEnd::Timeout);
         }
-        let id = format!("{}.{}", self.registration.id(), self.messages);
+        let id = match self.direct {
+            Some(direct) => crate::DirectSubmission::log_id(&direct.key),
+            None => format!("{}.{}", self.registration.id(), self.messages),
+        };
         let tls = self.stream.as_ref().and_then(Stream::tls_info);
         let trace = TraceInfo {
             hostname: &self.shared.settings.hostname,

@@ -33,7 +33,7 @@ async fn a_submission_is_sent_once() {
     let mut submission = submission(&rig, &[OTHER, "a@one.test"]).await;
     for _ in 0..2 {
         let id = rig.front.submit(submission.clone()).await.unwrap();
-        assert!(!id.is_empty());
+        assert_eq!(id, DirectSubmission::log_id(&submission.key));
     }
     let mail = rig.mail(OTHER, "INBOX").await;
     assert_eq!((mail.len(), rig.queued().await.len()), (1, 1));

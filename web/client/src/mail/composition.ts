@@ -50,7 +50,7 @@ export class Composition {
     /** The draft as it is saved; null before the first time. */
     private emailId: Id | null = null,
     /** Holds this while something of it is neither at the server nor in the outbox. */
-    private readonly unsaved = new Set<Composition>(),
+    private readonly unsaved = new Set<object>(),
   ) {
     this.draft = signal(draft);
   }

@@ -3,13 +3,12 @@
  * server has answered, the mail goes whatever becomes of the browser.
  */
 import { type Arguments, type Batch, type Invocation, MethodError } from "../jmap/connection.ts";
-import { SignedOut } from "../jmap/http.ts";
-import { newId, type Outbox } from "../jmap/outbox.ts";
+import { newId, type Outbox, TakenBack } from "../jmap/outbox.ts";
 import type { EmailAddress, Id, Identity, SetResponse } from "../jmap/types.ts";
 import { withoutDuplicates } from "./addresses.ts";
 
-/** The ten seconds for which undo is offered, and time for its request. */
-const HOLD_SECONDS = 12;
+/** The ten seconds for which undo is offered, and time for its request while a node dies. */
+const HOLD_SECONDS = 15;
 
 export interface SubmissionPlan {
   identity: Identity;
@@ -67,8 +66,8 @@ export class Submission {
   async takeBack(): Promise<boolean> {
     this.outbox.takeBack(this.creationId);
     const id = await this.accepted.catch((error) => {
-      // Without a session, the request waits for the next one.
-      if (error instanceof SignedOut) throw error;
+      // After any other failure the mail may still go.
+      if (!(error instanceof TakenBack || error instanceof MethodError)) throw error;
     });
     if (!id) return true;
     const { email } = this.plan;
@@ -76,6 +75,9 @@ export class Submission {
       "create" in email ? { onSuccessDestroyEmail: [id] } : { onSuccessUpdateEmail: { [id]: email.onTakenBack } };
     const args = { update: { [id]: { undoStatus: "canceled" } }, ...then };
     const responses = await this.outbox.send((batch) => batch.call("EmailSubmission/set", args));
-    return id in (setResponse(responses, "EmailSubmission/set").updated ?? {});
+    const refusal = setResponse(responses, "EmailSubmission/set").notUpdated?.[id];
+    if (refusal && refusal.type !== "cannotUnsend")
+      throw new MethodError(refusal.type, refusal.description ?? undefined);
+    return !refusal;
   }
 }

@@ -19,13 +19,17 @@ export function followSending(app: App, { accepted, takeBack, doneText, onUnsent
   const undo = () => {
     isTakenBack = true;
     app.notify(t("takingBack"));
-    takeBack().then(
-      (isBack) => {
-        app.notify(t(isBack ? "undone" : "tooLate"));
-        if (isBack) onUnsent();
-      },
-      (error) => app.reportFailure(error),
-    );
+    // The mail goes if the page does so before the server has heard this.
+    app.unsaved.add(accepted);
+    takeBack()
+      .finally(() => app.unsaved.delete(accepted))
+      .then(
+        (isBack) => {
+          app.notify(t(isBack ? "undone" : "tooLate"));
+          if (isBack) onUnsent();
+        },
+        (error) => app.reportFailure(error),
+      );
   };
   app.notify(t("sending"), undo);
   const sending = app.notice.peek();

@@ -71,7 +71,7 @@ test("a message that is taken back at any moment, and sent again, is sent once",
   assert.deepEqual([server.sent.length, await drafts()], [1, []]);
   const [[, { create }]] = JSON.parse(server.requests.find((body) => body.includes("HOLDFOR")) ?? "").methodCalls;
   assert.deepEqual(Object.values<{ envelope: object }>(create)[0]?.envelope, {
-    mailFrom: { email: ANNA.email, parameters: { HOLDFOR: "12" } },
+    mailFrom: { email: ANNA.email, parameters: { HOLDFOR: "15" } },
     rcptTo: [{ email: ANNA.email }],
   });
   assert.ok(await composition.takeBack());
