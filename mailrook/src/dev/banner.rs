@@ -4,6 +4,9 @@ use std::path::{Path, PathBuf};
 
 use super::{DevArgs, ReadyLine};
 
+/// Services whose ports are shown for each node of a cluster.
+const CLUSTER_SERVICES: [&str; 6] = ["smtp", "submission", "imaps", "pop3s", "http", "https"];
+
 /// Command that runs this program again: its name if the shell finds it by that, else its path.
 pub fn program() -> PathBuf {
     let name = PathBuf::from("mailrook");
@@ -61,6 +64,7 @@ pub fn text(ready: &ReadyLine, program: &Path, arguments: &DevArgs, temporary: b
     }
     text += "\nTry, in another terminal:\n";
     text += &commands(ready, program, &port);
+    text += &webmail(ready);
     text += if temporary {
         "\nCtrl-C stops it and removes everything.\n"
     } else {
@@ -83,13 +87,13 @@ pub fn cluster_text(
         ready.domain
     );
     text += &format!("  {:<8} {:>9}", "", "process");
-    for service in ["smtp", "submission", "imaps", "pop3s", "http"] {
+    for service in CLUSTER_SERVICES {
         text += &format!(" {service:>11}");
     }
     text += "\n";
     for node in &ready.nodes {
         text += &format!("  node{:<4} {:>9}", node.id, node.pid);
-        for service in ["smtp", "submission", "imaps", "pop3s", "http"] {
+        for service in CLUSTER_SERVICES {
             let port = node.ports.get(service).copied().unwrap_or(0);
             text += &format!(" {port:>11}");
         }
@@ -111,6 +115,7 @@ pub fn cluster_text(
     if let (Some(config), Some(last)) = (ready.config.first(), ready.nodes.last()) {
         let config = quoted(&config.display().to_string());
         text += &format!("  {program} --config {config} status --watch\n");
+        text += &webmail(ready);
         text += &format!(
             "\nThen have a node die while mail is sent and read at the others: who is connected there should not notice, and who was\nconnected to it connects to another:\n  kill -9 {}\n",
             last.pid
@@ -134,6 +139,14 @@ fn manners(arguments: &DevArgs) -> String {
         text += "Passwords are taken without TLS, too.\n";
     }
     text
+}
+
+/// Address of the first node's webmail, if it has one.
+fn webmail(ready: &ReadyLine) -> String {
+    let port = ready.nodes.first().and_then(|node| node.ports.get("https"));
+    port.filter(|port| **port != 0).map_or_else(String::new, |port| {
+        format!("\nWebmail: https://localhost:{port}/ (the browser warns, as it does not know this server's CA)\n")
+    })
 }
 
 fn commands(ready: &ReadyLine, program: &Path, port: &dyn Fn(&str) -> Option<u16>) -> String {
@@ -210,7 +223,13 @@ mod tests {
             nodes: vec![NodeInfo {
                 id: 1,
                 pid: 5,
-                ports: [("smtp", 2525), ("imaps", 0), ("http", 8025)].into(),
+                ports: [
+                    ("smtp", 2525),
+                    ("imaps", 0),
+                    ("http", 8025),
+                    ("https", 8443),
+                ]
+                .into(),
             }],
             domain: "example.test".to_owned(),
             ca: "/tmp/with space/ca.pem".into(),
@@ -226,6 +245,10 @@ mod tests {
             &DevArgs::default(),
             true,
         );
+        let of_cluster = cluster_text(&ready, Path::new("mailrook"), &DevArgs::default(), true);
+        for text in [&shown, &of_cluster] {
+            assert!(text.contains("Webmail: https://localhost:8443/"), "{text}");
+        }
         assert!(
             shown.contains("swaks -4 --server localhost:2525")
                 && shown.contains("user1@example.test       p-w")
