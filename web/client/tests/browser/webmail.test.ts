@@ -227,6 +227,8 @@ test("a draft that finds no room comes back when its window is closed", async ()
   await page.keyboard.press("Escape");
   await page.getByText("The server has refused that").waitFor();
   await page.getByRole("heading", { name: "Long and thoughtful" }).waitFor();
+  const [notice, send] = [await page.locator(".notice").boundingBox(), await button("Send").boundingBox()];
+  assert.ok(notice && send && notice.y + notice.height < send.y, "the notice leaves the button free");
   jmap.isFull = false;
   await page.keyboard.press("Escape");
   await page.getByRole("link", { name: "Drafts" }).click();
