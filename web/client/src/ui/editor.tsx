@@ -1,6 +1,6 @@
 /** Editor of a message's text, by Squire. */
 import DOMPurify from "dompurify";
-import { useEffect, useRef } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import Squire from "squire-rte";
 import type { SentText } from "../mail/drafts.ts";
 import { dataUrl } from "../mail/embedded-images.ts";
@@ -48,7 +48,8 @@ export function Editor({ html, signature, hasFocus, onStart, onChange, onImage, 
   const root = useRef<HTMLDivElement>(null);
   const squire = useRef<Squire | null>(null);
 
-  useEffect(() => {
+  // Before it is drawn: letters that are typed without the focus act as keys.
+  useLayoutEffect(() => {
     if (!root.current) return;
     const editor = new Squire(root.current, { sanitizeToDOMFragment: sanitizeToFragment });
     squire.current = editor;

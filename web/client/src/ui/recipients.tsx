@@ -1,6 +1,6 @@
 /** Field for addresses: each becomes a chip, and people already written to are offered. */
 import { useSignal } from "@preact/signals";
-import { useEffect, useRef } from "preact/hooks";
+import { useLayoutEffect, useRef } from "preact/hooks";
 import type { EmailAddress } from "../jmap/types.ts";
 import { displayName, isAddress, parseAddresses, withoutDuplicates } from "../mail/addresses.ts";
 import { matchingAddresses } from "../mail/contacts.ts";
@@ -22,7 +22,8 @@ export function Recipients({ label, name, addresses, contacts, hasFocus = false,
   const typed = useSignal("");
   const chosen = useSignal(0);
   const input = useRef<HTMLInputElement>(null);
-  useEffect(() => {
+  // Before it is drawn: letters that are typed without the focus act as keys.
+  useLayoutEffect(() => {
     if (hasFocus) takeFocus(input.current);
   }, []);
   const offers = matchingAddresses(contacts, typed.value, addresses).slice(0, OFFERS_MAX);

@@ -93,7 +93,6 @@ export const TASKS: Record<string, (place: Place) => Promise<void>> = {
     await open(place, "Question");
     await page.locator(".answers").getByText("Reply").click();
     await page.locator(".editor").waitFor();
-    await page.locator(".composer:focus-within").waitFor();
     await page.keyboard.type("Yes.");
     await send(page);
     await strike();

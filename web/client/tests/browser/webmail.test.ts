@@ -178,6 +178,25 @@ test("an answer is kept as a draft, taken back once, and then sent once", async 
   assert.ok(!email?.keywords.$draft);
 });
 
+test("the window to write in has the focus as soon as it is there, so that no letter acts as a key", async () => {
+  await page.keyboard.press("j");
+  await page.locator(".answers").waitFor();
+  for (const key of ["r", "c"]) {
+    const first = await page.evaluateHandle(() => ({
+      hasFocus: new Promise((resolve) => {
+        new MutationObserver(() => {
+          const composer = document.querySelector(".composer");
+          if (composer) resolve(composer.contains(document.activeElement));
+        }).observe(document.body, { childList: true, subtree: true });
+      }),
+    }));
+    await page.keyboard.press(key);
+    assert.equal(await first.evaluate(({ hasFocus }) => hasFocus), true, key);
+    await page.keyboard.press("Escape");
+    await page.locator(".composer").waitFor({ state: "detached" });
+  }
+});
+
 test("the signature follows the sender", async () => {
   const [own] = jmap.identities;
   assert.ok(own);
