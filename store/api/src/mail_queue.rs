@@ -13,7 +13,7 @@ use mailrook_mailbox::{
 };
 use mailrook_types::{Address, BlobHash, Domain, ReversePath, ShardId, StoreClientId, Timestamp};
 
-use crate::{PreparedMessage, StoreFuture, TransmissionBegin, unexpected_reply};
+use crate::{PreparedMessage, StoreError, StoreFuture, TransmissionBegin, unexpected_reply};
 
 /// Message to be queued.
 #[derive(Clone, Debug)]
@@ -279,6 +279,31 @@ pub trait MailQueue: Send + Sync + 'static {
         asked
             .map(answered!(QueueAnswer::MessagesByLogId(found, next) => (found, next)))
             .boxed()
+    }
+
+    /// Finds all messages with a log ID, in all shards.
+    fn find_by_log_id<'a>(
+        &'a self,
+        log_id: &'a str,
+    ) -> StoreFuture<'a, Vec<(ShardId, QueuedMessageId)>> {
+        let in_shard = move |shard| async move {
+            let (mut found, mut after) = (Vec::new(), None);
+            loop {
+                let (page, next) = self
+                    .messages_by_log_id(shard, log_id.to_owned(), after)
+                    .await?;
+                found.extend(page.into_iter().map(|message| (shard, message)));
+                after = next;
+                if after.is_none() {
+                    return Ok::<_, StoreError>(found);
+                }
+            }
+        };
+        async move {
+            let searches = self.shards().await?.into_iter().map(in_shard);
+            Ok(futures::future::try_join_all(searches).await?.concat())
+        }
+        .boxed()
     }
 
     /// Applies an administrator's action to jobs. Returns the number of jobs that changed.

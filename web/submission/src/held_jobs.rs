@@ -1,6 +1,5 @@
 //! Jobs in the queue of a message that is held back.
 
-use futures::future::try_join_all;
 use mailrook_store_api::{
     MailQueue, StoreError,
     shard::{DeliveryJobAction, DeliveryJobId, DeliveryJobState, QueuedMessageId},
@@ -20,20 +19,13 @@ impl<'q> HeldJobs<'q> {
         account: AccountId,
         log_id: &str,
     ) -> Result<HeldJobs<'q>, StoreError> {
-        let shards = queue.shards().await?;
-        let searches = shards
-            .iter()
-            .map(|shard| find_messages(queue, *shard, log_id));
-        let found = try_join_all(searches).await?;
         let mut messages = Vec::new();
-        for (shard, found) in shards.into_iter().zip(found) {
-            for message in found {
-                let queued = queue.queued_message(shard, message).await?;
-                // Another message may have the same name.
-                let own = queued.filter(|queued| queued.envelope.account == Some(account));
-                let jobs = own.map(|queued| queued.jobs.iter().map(|job| job.id).collect());
-                messages.extend(jobs.map(|jobs| (shard, message, jobs)));
-            }
+        for (shard, message) in queue.find_by_log_id(log_id).await? {
+            let queued = queue.queued_message(shard, message).await?;
+            // Another message may have the same name.
+            let own = queued.filter(|queued| queued.envelope.account == Some(account));
+            let jobs = own.map(|queued| queued.jobs.iter().map(|job| job.id).collect());
+            messages.extend(jobs.map(|jobs| (shard, message, jobs)));
         }
         Ok(HeldJobs { queue, messages })
     }
@@ -61,23 +53,5 @@ impl<'q> HeldJobs<'q> {
             self.queue.change_jobs(*shard, jobs.clone(), action).await?;
         }
         Ok(())
-    }
-}
-
-async fn find_messages(
-    queue: &dyn MailQueue,
-    shard: ShardId,
-    log_id: &str,
-) -> Result<Vec<QueuedMessageId>, StoreError> {
-    let (mut found, mut after) = (Vec::new(), None);
-    loop {
-        let (page, next) = queue
-            .messages_by_log_id(shard, log_id.to_owned(), after)
-            .await?;
-        found.extend(page);
-        after = next;
-        if after.is_none() {
-            return Ok(found);
-        }
     }
 }

@@ -146,25 +146,10 @@ impl RequestHandler {
 
     /// The messages that the log calls so, in all shards.
     async fn find_queued(&self, log_id: &str) -> AdminResult {
-        let mut messages = Vec::new();
-        for shard in self.queue.shards().await? {
-            let mut after = None;
-            loop {
-                let found = self
-                    .queue
-                    .messages_by_log_id(shard, log_id.to_owned(), after)
-                    .await?;
-                let named = found
-                    .0
-                    .into_iter()
-                    .map(|id| QueuedMessageName { shard, id });
-                messages.extend(named);
-                after = found.1;
-                if after.is_none() {
-                    break;
-                }
-            }
-        }
+        let found = self.queue.find_by_log_id(log_id).await?.into_iter();
+        let messages = found
+            .map(|(shard, id)| QueuedMessageName { shard, id })
+            .collect();
         Ok(AdminReply::QueueFound {
             found_messages: messages,
         })
