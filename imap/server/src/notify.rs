@@ -10,14 +10,13 @@ use std::time::Duration;
 use futures::FutureExt;
 use mailrook_imap_proto::writer::ImapResponseWriter;
 use mailrook_store_api::shard::{MailboxStatus, MessageIndexEntry};
-use mailrook_types::{SystemFlags, UidSet};
+use mailrook_types::{SystemFlags, Uid, UidSet};
 
 use self::mailbox_updates::MailboxUpdates;
 pub(crate) use self::notifications::{Notifications, wait_for_changes};
 use crate::{
     account::LoggedInAccount,
     command_result::CommandError,
-    sequence_map::next_uid_after,
     session::{EnabledExtensions, ImapSession, SelectedMailbox},
 };
 
@@ -127,12 +126,7 @@ impl ImapSession {
         };
         let mut writer = ImapResponseWriter::new(self.stream.output(), enabled.uses_utf8());
         selected.send_new_keywords(&mut writer, &updates.status.keywords);
-        // `arrived` may have been read after the counters.
-        let uid_next = updates
-            .status
-            .uid_next
-            .max(next_uid_after(updates.arrived.last()));
-        selected.uid_next = selected.uid_next.max(uid_next);
+        selected.uid_next = selected.uid_next.max(updates.status.uid_next);
         if !updates.arrived.is_empty() {
             selected.sequence_map.add(&updates.arrived);
             writer.exists(selected.sequence_map.len());
@@ -208,6 +202,13 @@ fn send_flags(
 /// notified of a message first; in that case it should count as recent (RFC 3501 §2.3.2).
 pub(crate) fn recent_count(status: &MailboxStatus) -> u32 {
     u32::try_from(status.unseen).unwrap_or(u32::MAX)
+}
+
+/// UIDs of the messages that arrive after `status` was read. They are left to the next report, even
+/// if they are known already: it would take them for changed, and some clients take such a FETCH
+/// response for the answer to their command.
+pub(crate) fn later_uids(status: &MailboxStatus) -> UidSet {
+    UidSet::from_range(status.uid_next..=Uid::MAX)
 }
 
 /// System flags that every mailbox has.

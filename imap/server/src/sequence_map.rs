@@ -404,14 +404,6 @@ fn insert(set: &mut UidSet, start: u32, end: u32) {
     }
 }
 
-/// Lowest UID that a message after these can have.
-pub(crate) fn next_uid_after(last: Option<Uid>) -> Uid {
-    match last {
-        Some(last) => last.next().unwrap_or(Uid::MAX),
-        None => Uid::MIN,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -12,8 +12,7 @@ use mailrook_types::{Flags, MailboxName, ModSeq, Rights, Uid, UidSet};
 use crate::{
     changed_pages::ChangedMessagePages,
     command_result::{CommandError, CommandResult, TaggedResponse},
-    notify::{all_system_flags, recent_count},
-    sequence_map::next_uid_after,
+    notify::{all_system_flags, later_uids, recent_count},
     session::{EnabledExtensions, ImapSession, SelectedMailbox},
     shared_mailboxes::{MailboxTarget, no_such_mailbox, permitted_system_flags},
 };
@@ -57,7 +56,8 @@ pub(crate) async fn run(session: &mut ImapSession, select: &SelectCommand) -> Co
     let rights = target.require_rights(&*store, Rights::READ).await?;
     let maps = &session.context.sequence_maps;
     let sequence_map = maps.read(&*store, account, &status).await?;
-    let sequence_map = sequence_map.ok_or_else(no_such_mailbox)?;
+    let mut sequence_map = sequence_map.ok_or_else(no_such_mailbox)?;
+    sequence_map.remove(&sequence_map.intersection(&later_uids(&status)));
     let selected = SelectedMailbox {
         account,
         id: status.id,
@@ -67,9 +67,7 @@ pub(crate) async fn run(session: &mut ImapSession, select: &SelectCommand) -> Co
         rights,
         guest: target.guest,
         directory: Arc::clone(&session.context.directory),
-        // The counters and the UIDs are read one after the other, so that a message may have
-        // arrived between.
-        uid_next: status.uid_next.max(next_uid_after(sequence_map.last())),
+        uid_next: status.uid_next,
         sequence_map,
         unreported_expunges: UidSet::new(),
         mod_seq_before_expunges: None,

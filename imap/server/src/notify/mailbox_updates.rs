@@ -6,6 +6,7 @@ use mailrook_store_api::{
 };
 use mailrook_types::UidSet;
 
+use super::later_uids;
 use crate::{
     changed_pages::ChangedMessagePages,
     command_result::{CommandError, MAILBOX_GONE},
@@ -51,7 +52,7 @@ impl MailboxUpdates {
                     .ok_or(MAILBOX_GONE)?;
                 let known = view.uids();
                 let arrived = match next {
-                    Some(_) => uids.difference(&known),
+                    Some(_) => uids.difference(&known.union(&later_uids(&changes.status))),
                     None => unknown(view, &changes.changed),
                 };
                 (known.difference(&uids), arrived)

@@ -271,6 +271,68 @@ async fn what_changes_while_changes_are_told_is_told_next() {
     }
 }
 
+/// Makes a new message arrive in INBOX, as a copy of the first.
+async fn copy_first(rig: &Rig) -> AccountOperation {
+    let inbox = MailboxRef::Name(MailboxName::inbox());
+    let store: &dyn Mailstore = &rig.twin;
+    let status = store.status(rig.account, inbox.clone()).await;
+    AccountOperation::Copy {
+        mailbox: status.unwrap().unwrap().id,
+        uids: [Uid::MIN].into_iter().collect(),
+        to: inbox,
+        remove_originals: false,
+    }
+}
+
+/// Checks that the responses end with `messages` messages, and report flags of none: imapflow takes
+/// every FETCH response for an answer to its command.
+fn assert_only_arrivals(lines: &[String], messages: usize, call: i64) {
+    let exists = lines.iter().rfind(|line| line.ends_with(" EXISTS"));
+    assert_eq!(exists, Some(&format!("* {messages} EXISTS")), "call {call}");
+    let flags = lines.iter().find(|line| line.contains(" FETCH "));
+    assert_eq!(flags, None, "call {call}");
+}
+
+#[tokio::test]
+async fn a_message_that_arrives_during_select_is_new_and_not_changed() {
+    let (rig, left, between) = meddled_rig().await;
+    // The later rounds find the UIDs in the cache.
+    for round in 0..10 {
+        rig.add_numbered(1).await;
+        let mut one = rig.logged_in().await;
+        let call = round % 2;
+        *between.lock() = Some(copy_first(&rig).await);
+        left.store(call, Ordering::SeqCst);
+        one.send(b"a1 SELECT INBOX\r\na2 NOOP\r\n").await;
+        let lines = one.lines_until("a2 ").await;
+        assert!(between.lock().is_none(), "call {call}");
+        assert_only_arrivals(&lines, 2 * (round as usize + 1), call);
+    }
+}
+
+#[tokio::test]
+async fn a_message_that_arrives_while_many_are_told_is_new_and_not_changed() {
+    let (rig, left, between) = meddled_rig().await;
+    rig.add_numbered(1).await;
+    let (mut one, mut messages) = (rig.selected().await, 1);
+    for call in 0.. {
+        // More than a page of changes.
+        for _ in 0..20 {
+            rig.add_numbered(1).await;
+        }
+        *between.lock() = Some(copy_first(&rig).await);
+        left.store(call, Ordering::SeqCst);
+        one.send(b"a1 NOOP\r\na2 NOOP\r\n").await;
+        let lines = one.lines_until("a2 ").await;
+        if left.swap(-1, Ordering::SeqCst) >= 0 {
+            assert!(call > 2, "{call}");
+            break;
+        }
+        messages += 21;
+        assert_only_arrivals(&lines, messages, call);
+    }
+}
+
 #[tokio::test]
 async fn what_a_session_far_behind_has_missed_comes_in_pieces() {
     let (rig, _) = flaky_rig().await;
