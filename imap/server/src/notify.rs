@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use mailrook_imap_proto::writer::ImapResponseWriter;
 use mailrook_store_api::shard::{MailboxStatus, MessageIndexEntry};
-use mailrook_types::{SystemFlags, Uid, UidSet};
+use mailrook_types::{ModSeq, SystemFlags, Uid, UidSet};
 
 use self::mailbox_updates::MailboxUpdates;
 pub(crate) use self::notifications::{Notifications, wait_for_changes};
@@ -128,7 +128,7 @@ impl ImapSession {
         selected.send_new_keywords(&mut writer, &updates.status.keywords);
         selected.uid_next = selected.uid_next.max(updates.status.uid_next);
         if !updates.arrived.is_empty() {
-            selected.sequence_map.add(&updates.arrived);
+            selected.announce(&updates.arrived, updates.status.highest_modseq);
             writer.exists(selected.sequence_map.len());
             if !enabled.imap4rev2 {
                 writer.recent(recent_count(&updates.status));
@@ -145,7 +145,7 @@ impl ImapSession {
         let tells_uid = enabled.imap4rev2 || enabled.condstore || notifications.is_some();
         while let Some(changed) = updates.next_page(store).await? {
             for entry in &changed {
-                if updates.arrived.contains(entry.uid) {
+                if updates.arrived.contains(entry.uid) || selected.is_announced(entry) {
                     let is_own = |account: &&mut LoggedInAccount| {
                         account.is_own_append(selected.account, selected.id, entry.modseq)
                     };
@@ -163,8 +163,9 @@ impl ImapSession {
                 }
             }
         }
+        let (announced, _) = selected.announced.take().unwrap_or_default();
         if let Some(notifications) = account.and_then(|account| account.notifications.as_mut()) {
-            notifications.add_new_messages(&updates.arrived.difference(&own_arrived));
+            notifications.add_new_messages(&announced.difference(&own_arrived));
         }
         // Last, so that changes that were not all sent are sent again.
         selected.own_changes = Vec::new();
@@ -219,6 +220,19 @@ pub(crate) fn all_system_flags() -> SystemFlags {
 }
 
 impl SelectedMailbox {
+    /// Adds the new messages of a report of the changes up to `modseq`, which may yet break off.
+    fn announce(&mut self, arrived: &UidSet, modseq: ModSeq) {
+        self.sequence_map.add(arrived);
+        let (announced, _) = self.announced.get_or_insert((UidSet::new(), modseq));
+        *announced = announced.union(arrived);
+    }
+
+    /// True if the entry says only that the message has arrived, which the client was told.
+    fn is_announced(&self, entry: &MessageIndexEntry) -> bool {
+        let announced = self.announced.as_ref();
+        announced.is_some_and(|(uids, until)| entry.modseq <= *until && uids.contains(entry.uid))
+    }
+
     /// True if the watch has signalled a change, or is closed.
     fn is_stale(&mut self) -> bool {
         let Some(watch) = &mut self.watch else {

@@ -103,6 +103,9 @@ pub(crate) struct SelectedMailbox {
     /// True if a MODSEQ beyond `known_mod_seq` was sent, so that earlier changes must still be
     /// reported.
     pub(crate) has_unreported_changes: bool,
+    /// New messages of a report that is not complete, and the MODSEQ up to which they count as
+    /// unchanged.
+    pub(crate) announced: Option<(UidSet, ModSeq)>,
     /// Keywords that were sent to the client.
     pub(crate) known_keywords: Vec<Keyword>,
     /// Saved search result, `$` (RFC 9051 §6.4.4.1). It may contain expunged messages.

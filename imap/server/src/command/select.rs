@@ -74,6 +74,7 @@ pub(crate) async fn run(session: &mut ImapSession, select: &SelectCommand) -> Co
         known_mod_seq: status.highest_modseq,
         own_changes: Vec::new(),
         has_unreported_changes: false,
+        announced: None,
         known_keywords: status.keywords.clone(),
         saved_search: UidSet::new(),
         watch: Some(watch),

@@ -334,6 +334,40 @@ async fn a_message_that_arrives_while_many_are_told_is_new_and_not_changed() {
 }
 
 #[tokio::test]
+async fn new_messages_of_a_report_that_breaks_off_are_told_again_only_if_they_change() {
+    let (rig, left) = flaky_rig().await;
+    let (mut one, mut two) = (rig.selected().await, rig.selected().await);
+    let mut broken = 0;
+    for call in 0.. {
+        // More than a page of changes.
+        for _ in 0..20 {
+            rig.add_numbered(1).await;
+        }
+        let messages = 20 * (call as usize + 1);
+        left.store(call, Ordering::SeqCst);
+        one.send(b"a1 UID FETCH 1000 UID\r\n").await;
+        let first = one.lines_until("a1 ").await;
+        if left.swap(-1, Ordering::SeqCst) >= 0 {
+            break;
+        }
+        let store = format!("C: b2 STORE {messages} +FLAGS.SILENT (\\Flagged)\nS~ b2 OK ...");
+        two.play(&format!("C: b1 NOOP\nS~ b1 OK ...\n{store}"))
+            .await;
+        one.send(b"a2 NOOP\r\n").await;
+        let mut second = one.lines_until("a2 ").await;
+        if first.contains(&format!("* {messages} EXISTS")) {
+            broken += 1;
+            second.pop();
+            let changed = format!("* {messages} FETCH (FLAGS (\\Flagged))");
+            assert_eq!(second, [changed], "call {call}");
+        } else {
+            assert_only_arrivals(&second, messages, call);
+        }
+    }
+    assert!(broken > 0);
+}
+
+#[tokio::test]
 async fn what_a_session_far_behind_has_missed_comes_in_pieces() {
     let (rig, _) = flaky_rig().await;
     let mut one = rig.selected().await;
