@@ -317,6 +317,13 @@ pub trait MailQueue: Send + Sync + 'static {
         done.map(answered!(QueueReply::Changed(changed) => changed))
             .boxed()
     }
+
+    /// Stops jobs that were never due, all or none; false for none. See [`QueueCommand::Recall`].
+    fn recall_jobs(&self, shard: ShardId, jobs: Vec<DeliveryJobId>) -> StoreFuture<'_, bool> {
+        let done = self.queue_command(shard, QueueCommand::Recall(jobs));
+        done.map(answered!(QueueReply::Recalled(is_recalled) => is_recalled))
+            .boxed()
+    }
 }
 
 impl OutgoingMessage {

@@ -38,6 +38,6 @@ pub const UPLOADED_FILES: SharedTableId = SharedTableId(15);
 /// Answers to JMAP requests that clients may not have seen: `web/server`.
 pub const JMAP_ANSWERS: SharedTableId = SharedTableId(16);
 /// Messages that JMAP clients have sent and can still take back: `web/submission`.
-pub const HELD_SUBMISSIONS: SharedTableId = SharedTableId(17);
+pub const HELD_SUBMISSIONS: SharedTableId = SharedTableId::HELD_SUBMISSIONS;
 /// Certificates with their private keys, and orders under way: `web/acme`.
 pub const CERTIFICATES: SharedTableId = SharedTableId(18);

@@ -10,7 +10,7 @@ use futures::{FutureExt, future};
 use mailrook_cluster::{ConsensusGroup, simulation};
 use mailrook_mailbox::{
     BodyChunk, BodySource, CommandRefusal, DeduplicationKey, EnqueueAckConfirmation,
-    EnqueueCommand, JobClaimRequest, JobReportOutcome, LEVEL_IRREGULAR_ADDRESSES,
+    EnqueueCommand, JobClaimRequest, JobReportOutcome, LEVEL_EMAILS, LEVEL_IRREGULAR_ADDRESSES,
     LEVEL_JOINT_REPORTS, LEVEL_LATE_TRANSMISSIONS, LEVEL_QUEUE, LEVEL_QUEUE_LOG_IDS, QueueAnswer,
     QueueCommand, QueueQuery, QueueReply, ShardAnswer, ShardCommand, ShardQuery, ShardReply,
     deduplication_slot,
@@ -36,7 +36,13 @@ impl StoreClient {
         shard: ShardId,
         command: QueueCommand,
     ) -> Result<Result<QueueReply, CommandRefusal>, StoreError> {
-        self.require_queue().await?;
+        match command {
+            QueueCommand::Recall(_) => {
+                self.require_level(LEVEL_EMAILS, "mail is taken back")
+                    .await?
+            }
+            _ => self.require_queue().await?,
+        }
         let command = ShardCommand::Queue(command);
         match self.inner.groups.shard_command(shard, &command).await? {
             ShardReply::Queue(reply) => Ok(reply),

@@ -120,6 +120,10 @@ pub enum QueueCommand {
         /// [`ShardCommand::DeliverTransmission`](crate::ShardCommand::DeliverTransmission).
         begun: Option<Timestamp>,
     },
+    /// Holds and postpones jobs that were never due: all of them, or none if one is gone or has been
+    /// due. At most [`JOBS_CHANGED_MAX`](crate::limits::JOBS_CHANGED_MAX). Answered by
+    /// [`QueueReply::Recalled`]. Since [`LEVEL_EMAILS`](crate::LEVEL_EMAILS).
+    Recall(Vec<DeliveryJobId>),
 }
 
 /// ID of a claim in its shard, and fencing token of its jobs. Never reused.
@@ -331,6 +335,8 @@ pub enum QueueReply {
     Reported(Vec<JobReportOutcome>),
     /// Number of jobs that changed.
     Changed(u32),
+    /// True if the jobs are held, and no runner has had any of them.
+    Recalled(bool),
 }
 
 /// Result of queueing a message.

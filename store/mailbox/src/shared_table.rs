@@ -13,6 +13,8 @@ impl SharedTableId {
     pub const BROWSER_SESSIONS: SharedTableId = SharedTableId(13);
     /// Codes of the second factor that were used or wrong lately.
     pub const SECOND_FACTOR_CODES: SharedTableId = SharedTableId(14);
+    /// Messages that users have sent and can still take back.
+    pub const HELD_SUBMISSIONS: SharedTableId = SharedTableId(17);
 }
 
 /// Changes of table entries in slots of one shard, made atomically and once: repeated, the command
@@ -27,15 +29,21 @@ pub struct SharedTableCommand {
 }
 
 impl SharedTableCommand {
-    /// True if it removes entries, or signs a user in who may then remove mail. An account has few
-    /// entries for that.
+    /// True if it removes entries, takes a queued message back, or signs a user in who may then
+    /// remove mail. An account has few entries for that.
     pub(crate) fn frees_space(&self) -> bool {
         let for_logins = [
             SharedTableId::BROWSER_SESSIONS,
             SharedTableId::SECOND_FACTOR_CODES,
         ];
         let mut ops = self.ops.iter();
-        ops.all(|(table, _, op)| *op == SharedTableOp::Delete || for_logins.contains(table))
+        ops.all(|(table, _, op)| match (*table, op) {
+            (_, SharedTableOp::Delete) => true,
+            (SharedTableId::HELD_SUBMISSIONS, SharedTableOp::CompareAndPut { expected, .. }) => {
+                expected.is_some()
+            }
+            (table, _) => for_logins.contains(&table),
+        })
     }
 }
 

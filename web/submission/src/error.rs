@@ -1,6 +1,6 @@
 //! Errors of submissions in the words of JMAP.
 
-use mailrook_jmap::{SetError, SetErrorType};
+use mailrook_jmap::{Id, SetError, SetErrorType};
 use mailrook_smtp_server::SubmissionRefusal;
 use serde_json::json;
 
@@ -25,4 +25,14 @@ pub(crate) fn refusal_error(refusal: SubmissionRefusal, message_bytes_max: u64) 
             SetError::new(SetErrorType::ServerUnavailable, reply)
         }
     }
+}
+
+/// Error of a refused submission of which the queue has had all or a part (RFC 8620 §5.4).
+pub(crate) fn queued_error(id: &Id, refusal: &SetError) -> SetError {
+    let reason = refusal
+        .description
+        .as_deref()
+        .unwrap_or("no reason is given");
+    let text = format!("it was queued for some or all recipients, and then refused: {reason}");
+    SetError::new(SetErrorType::AlreadyExists, text).with("existingId", json!(id))
 }

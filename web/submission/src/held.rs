@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use mailrook_jmap::Id;
 use mailrook_store_api::{
     MailQueue, SharedTables, StoreError,
-    shard::{DeliveryJobAction, SharedTableOp, SharedTableReply},
+    shard::{SharedTableOp, SharedTableReply},
     table_ids::HELD_SUBMISSIONS,
 };
 use mailrook_types::{AccountId, Timestamp};
@@ -20,15 +20,10 @@ const RETENTION: Duration = Duration::from_secs(86_400);
 /// Held messages that are listed.
 const LISTED_MAX: u32 = 1_000;
 
-/// Time before the release in which a message can no longer be taken back: a runner may have it already.
-const RELEASE_MARGIN: Duration = Duration::from_secs(1);
-
 /// Versions of a held message in the table.
 #[derive(Serialize, Deserialize)]
 enum StoredSubmission {
     V1(HeldSubmission),
-    /// It is being taken back, and had so many jobs before its time.
-    StoppingV1(HeldSubmission, usize),
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -48,7 +43,7 @@ impl StoredSubmission {
     }
 
     fn held(&self) -> &HeldSubmission {
-        let (StoredSubmission::V1(held) | StoredSubmission::StoppingV1(held, _)) = self;
+        let StoredSubmission::V1(held) = self;
         held
     }
 
@@ -61,13 +56,9 @@ impl HeldSubmission {
     pub(crate) fn undo_status(&self) -> &'static str {
         match self.is_canceled {
             true => "canceled",
-            false if self.can_cancel() => "pending",
+            false if Timestamp::now() < self.send_at => "pending",
             false => "final",
         }
-    }
-
-    fn can_cancel(&self) -> bool {
-        Timestamp::now().saturating_add(RELEASE_MARGIN) < self.send_at
     }
 
     pub(crate) fn to_object(&self) -> Value {
@@ -97,7 +88,9 @@ impl HeldSubmissions<'_> {
     }
 
     pub(crate) async fn get(&self, id: &Id) -> Result<Option<HeldSubmission>, StoreError> {
-        Ok(self.read(id).await?.map(|stored| stored.held().clone()))
+        let value = self.tables.get(HELD_SUBMISSIONS, self.key(id)).await?;
+        let stored = value.as_deref().and_then(StoredSubmission::decode);
+        Ok(stored.map(|stored| stored.held().clone()))
     }
 
     /// Records a submission before it is queued. Returns the record of an earlier try if there is one, so that all
@@ -121,73 +114,49 @@ impl HeldSubmissions<'_> {
     }
 
     pub(crate) async fn remove(&self, id: &Id) -> Result<(), StoreError> {
-        self.update(id, SharedTableOp::Delete).await.map(drop)
+        if self.get(id).await?.is_some() {
+            self.update(id, SharedTableOp::Delete).await?;
+        }
+        Ok(())
     }
 
     /// Removes a message from the queue; false if it is too late.
     ///
-    /// A try may break off after any step, and the next one come after the message's time. So the jobs are counted
-    /// first, then stopped, and deleted only when the record says that all of them were.
-    pub(crate) async fn take_back(&self, id: &Id) -> Result<bool, StoreError> {
-        let Some(stored) = self.read(id).await? else {
-            return Ok(false);
-        };
-        let mut held = stored.held().clone();
+    /// The queue decides in one step, and gives a repeated try the same answer as long as it has the jobs. So they are
+    /// deleted only when the record has that answer.
+    pub(crate) async fn take_back(
+        &self,
+        id: &Id,
+        held: HeldSubmission,
+    ) -> Result<bool, StoreError> {
         let jobs = HeldJobs::find(self.queue, self.account, &held.log_id).await?;
         if !held.is_canceled {
-            let count = match stored {
-                StoredSubmission::StoppingV1(_, count) => count,
-                StoredSubmission::V1(_) if held.can_cancel() && jobs.count() > 0 => {
-                    let stopping = StoredSubmission::StoppingV1(held.clone(), jobs.count());
-                    self.replace(id, &stored, &stopping).await?;
-                    jobs.count()
-                }
-                StoredSubmission::V1(_) => return Ok(false),
-            };
-            let stopping = StoredSubmission::StoppingV1(held.clone(), count);
-            held.is_canceled = jobs.stop().await? == count;
-            if !held.is_canceled {
-                // Somebody has it, or is about to: so all get it.
-                jobs.change(DeliveryJobAction::Unhold).await?;
-                // A later try must not take the remaining jobs for all.
-                held.send_at = held.send_at.min(Timestamp::now());
+            if !jobs.recall().await? {
+                // Another try may have deleted them meanwhile.
+                return Ok(self.get(id).await?.is_some_and(|now| now.is_canceled));
             }
-            self.replace(id, &stopping, &StoredSubmission::V1(held.clone()))
-                .await?;
+            self.mark_canceled(id, held).await?;
         }
-        if held.is_canceled {
-            jobs.change(DeliveryJobAction::Delete).await?;
-        }
-        Ok(held.is_canceled)
+        jobs.delete().await?;
+        Ok(true)
+    }
+
+    /// Does nothing if another try has done it: a record changes in no other way.
+    async fn mark_canceled(&self, id: &Id, held: HeldSubmission) -> Result<(), StoreError> {
+        let canceled = StoredSubmission::V1(HeldSubmission {
+            is_canceled: true,
+            ..held.clone()
+        });
+        let put = SharedTableOp::CompareAndPut {
+            expected: Some(mailrook_kv::encode(&StoredSubmission::V1(held))),
+            value: mailrook_kv::encode(&canceled),
+            expires: canceled.expires(),
+        };
+        self.update(id, put).await.map(drop)
     }
 
     fn key(&self, id: &Id) -> Vec<u8> {
         [&self.account.0.to_be_bytes(), id.as_str().as_bytes()].concat()
-    }
-
-    async fn read(&self, id: &Id) -> Result<Option<StoredSubmission>, StoreError> {
-        let value = self.tables.get(HELD_SUBMISSIONS, self.key(id)).await?;
-        Ok(value.as_deref().and_then(StoredSubmission::decode))
-    }
-
-    /// Changes a record, unless another try has done so meanwhile.
-    async fn replace(
-        &self,
-        id: &Id,
-        old: &StoredSubmission,
-        new: &StoredSubmission,
-    ) -> Result<(), StoreError> {
-        let put = SharedTableOp::CompareAndPut {
-            expected: Some(mailrook_kv::encode(old)),
-            value: mailrook_kv::encode(new),
-            expires: new.expires(),
-        };
-        match self.update(id, put).await? {
-            Some(SharedTableReply::Done(_)) => Ok(()),
-            _ => Err(StoreError::Unavailable(
-                "another request is taking the message back".to_owned(),
-            )),
-        }
     }
 
     async fn update(

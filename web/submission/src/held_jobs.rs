@@ -1,15 +1,17 @@
 //! Jobs in the queue of a message that is held back.
 
+use std::collections::BTreeMap;
+
 use mailrook_store_api::{
     MailQueue, StoreError,
-    shard::{DeliveryJobAction, DeliveryJobId, DeliveryJobState, QueuedMessageId},
+    shard::{DeliveryJobAction, DeliveryJobId, limits::JOBS_CHANGED_MAX},
 };
 use mailrook_types::{AccountId, ShardId};
 
-/// Jobs of one submission, by the messages that the queue has made of it.
+/// Jobs of one submission, of all messages that the queue has made of it.
 pub(crate) struct HeldJobs<'q> {
     queue: &'q dyn MailQueue,
-    pub(crate) messages: Vec<(ShardId, QueuedMessageId, Vec<DeliveryJobId>)>,
+    pub(crate) by_shard: BTreeMap<ShardId, Vec<DeliveryJobId>>,
 }
 
 impl<'q> HeldJobs<'q> {
@@ -19,38 +21,35 @@ impl<'q> HeldJobs<'q> {
         account: AccountId,
         log_id: &str,
     ) -> Result<HeldJobs<'q>, StoreError> {
-        let mut messages = Vec::new();
+        let mut by_shard: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (shard, message) in queue.find_by_log_id(log_id).await? {
             let queued = queue.queued_message(shard, message).await?;
             // Another message may have the same name.
-            let own = queued.filter(|queued| queued.envelope.account == Some(account));
-            let jobs = own.map(|queued| queued.jobs.iter().map(|job| job.id).collect());
-            messages.extend(jobs.map(|jobs| (shard, message, jobs)));
+            if let Some(own) = queued.filter(|queued| queued.envelope.account == Some(account)) {
+                let jobs = own.jobs.iter().map(|job| job.id);
+                by_shard.entry(shard).or_default().extend(jobs);
+            }
         }
-        Ok(HeldJobs { queue, messages })
+        Ok(HeldJobs { queue, by_shard })
     }
 
-    pub(crate) fn count(&self) -> usize {
-        self.messages.iter().map(|(_, _, jobs)| jobs.len()).sum()
-    }
-
-    /// Holds the jobs, and returns the number of those that no runner has tried, or has now.
-    pub(crate) async fn stop(&self) -> Result<usize, StoreError> {
-        self.change(DeliveryJobAction::Hold).await?;
-        let mut stopped = 0;
-        for (shard, message, _) in &self.messages {
-            let queued = self.queue.queued_message(*shard, *message).await?;
-            let jobs = queued.iter().flat_map(|queued| &queued.jobs);
-            stopped += jobs
-                .filter(|job| job.state == DeliveryJobState::Held && job.attempts == 0)
-                .count();
+    /// Stops all jobs in one step; false if none is stopped.
+    pub(crate) async fn recall(&self) -> Result<bool, StoreError> {
+        let mut shards = self.by_shard.iter();
+        match (shards.next(), shards.next()) {
+            (Some((shard, jobs)), None) if jobs.len() <= JOBS_CHANGED_MAX => {
+                self.queue.recall_jobs(*shard, jobs.clone()).await
+            }
+            // They are gone, or no one command reaches all: the key of a submission chooses the shard, but its slot may
+            // have moved between two of its messages.
+            _ => Ok(false),
         }
-        Ok(stopped)
     }
 
-    pub(crate) async fn change(&self, action: DeliveryJobAction) -> Result<(), StoreError> {
-        for (shard, _, jobs) in &self.messages {
-            self.queue.change_jobs(*shard, jobs.clone(), action).await?;
+    pub(crate) async fn delete(&self) -> Result<(), StoreError> {
+        for (shard, jobs) in &self.by_shard {
+            let delete = DeliveryJobAction::Delete;
+            self.queue.change_jobs(*shard, jobs.clone(), delete).await?;
         }
         Ok(())
     }

@@ -5,6 +5,7 @@
 //!
 //! *Architecture Invariant:* this crate knows no sockets, and does not decide who may send what.
 
+mod creation;
 mod envelope;
 mod error;
 mod held;
@@ -58,6 +59,7 @@ impl Submitter for SmtpServer {
 }
 
 /// Methods of `Identity`, `EmailSubmission` and `Quota`.
+#[derive(Clone)]
 pub struct SubmissionMethods {
     /// Emails to send, and annotations, which hold the identities.
     pub mailstore: Arc<dyn Mailstore>,

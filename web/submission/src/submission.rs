@@ -3,42 +3,23 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use mailrook_jmap::{
     Arguments, CallContext, ChangesArguments, GetArguments, Id, IdReference, Invocation,
     MethodError, QueryArguments, QueryChangesArguments, SetArguments, SetError, SetErrorType,
     SetResponse, UtcDate,
 };
 use mailrook_jmap_mail::{store_error, store_set_error};
-use mailrook_smtp_server::{DirectSubmission, SubmissionRefusal};
-use mailrook_store_api::{
-    BODY_READ_MAX, StoreError,
-    meta::LoginAccount,
-    shard::{DeduplicationKey, EmailRecord},
-};
-use mailrook_types::{AccountId, MessageId, Timestamp};
+use mailrook_types::AccountId;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::{
     SubmissionMethods,
-    envelope::Envelope,
-    error::refusal_error,
     held::{HeldSubmission, HeldSubmissions},
-    identity::{Identities, digest_state},
+    identity::digest_state,
     object_query::{ObjectCondition, query_response, unchanged_query_response},
     quota::{get_response, unchanged_response},
 };
-
-/// Properties of a submission that a client sends.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct NewSubmission {
-    identity_id: IdReference,
-    email_id: IdReference,
-    #[serde(default)]
-    envelope: Option<Envelope>,
-}
 
 /// Conditions of `EmailSubmission/query`.
 #[derive(Default, Deserialize)]
@@ -172,80 +153,6 @@ impl SubmissionMethods {
         Ok(answers)
     }
 
-    /// Sends an email. Returns the ids of the submission and of the email, and what the client does not know.
-    async fn create(
-        &self,
-        context: &CallContext,
-        creation: &Id,
-        object: Map<String, Value>,
-        user: &LoginAccount,
-        identities: &Identities,
-    ) -> Result<(Id, Id, Map<String, Value>), SetError> {
-        let wrong = |error: serde_json::Error| {
-            let text = error.to_string();
-            let names = ["identityId", "emailId", "envelope"];
-            let named = names.into_iter().filter(|name| text.contains(*name));
-            SetError::invalid_properties(named, text.clone())
-        };
-        let new: NewSubmission = serde_json::from_value(Value::Object(object)).map_err(wrong)?;
-        let unknown = |name: &str| SetError::invalid_properties([name], "there is none of this id");
-        let identity_id = context.resolve(&new.identity_id);
-        let identity = identity_id.and_then(|id| Some((identities.all.get(&id)?, id)));
-        let (identity, identity_id) = identity.ok_or_else(|| unknown("identityId"))?;
-        let email_id = context.resolve(&new.email_id);
-        let email_id = email_id.ok_or_else(|| unknown("emailId"))?;
-        let account = user.record.id;
-        context.budget.spend(0)?;
-        let email = self
-            .email(account, &email_id)
-            .await
-            .map_err(store_set_error)?;
-        let (email, message) = email.ok_or_else(|| unknown("emailId"))?;
-        context.budget.spend(message.len())?;
-
-        let now = Timestamp::now();
-        let envelope = new
-            .envelope
-            .unwrap_or_else(|| Envelope::from_header(&message, &identity.email));
-        let smtp = envelope.to_smtp(now)?;
-        let key = DeduplicationKey(context.creation_key(creation));
-        let id = Id::parse(&format!("S{}", &blake3::Hash::from(key.0).to_hex()[..24]));
-        let id = id.map_err(|_| SetErrorType::InvalidProperties)?;
-        let send_at = smtp.release_at.unwrap_or(now);
-        let properties = json!({
-            "id": id, "identityId": identity_id, "emailId": email_id,
-            "threadId": email.thread.to_string(), "envelope": envelope,
-            "sendAt": UtcDate(send_at), "undoStatus": "final", "deliveryStatus": null,
-            "dsnBlobIds": [], "mdnBlobIds": [],
-        });
-        let mut held = HeldSubmission {
-            properties: properties.to_string(),
-            log_id: DirectSubmission::log_id(&key),
-            send_at,
-            is_canceled: false,
-        };
-        let (records, is_held) = (self.held_submissions(account), smtp.release_at.is_some());
-        if is_held {
-            held = records.add(&id, held).await.map_err(store_set_error)?;
-        }
-        let submission = DirectSubmission {
-            user: Box::new(user.clone()),
-            sender: smtp.sender,
-            recipients: smtp.recipients,
-            message,
-            key,
-            release_at: is_held.then_some(held.send_at),
-        };
-        if let Err(refusal) = self.submitter.submit(submission).await {
-            if is_held && !matches!(refusal, SubmissionRefusal::Unavailable(_)) {
-                records.remove(&id).await.map_err(store_set_error)?;
-            }
-            return Err(refusal_error(refusal, self.message_bytes_max));
-        }
-        let created = held.to_object().as_object().cloned().unwrap_or_default();
-        Ok((id, email_id, created))
-    }
-
     /// Takes a held message back. Returns its id, and the id of the email.
     async fn update(
         &self,
@@ -274,46 +181,14 @@ impl SubmissionMethods {
                 return Err(SetError::invalid_properties(["undoStatus"], text));
             }
         }
-        if !records.take_back(id).await.map_err(store_set_error)? {
+        if !records.take_back(id, held).await.map_err(store_set_error)? {
             let text = "the message is on its way already";
             return Err(SetError::new(SetErrorType::CannotUnsend, text));
         }
         Ok((id.clone(), email))
     }
 
-    /// Reads an email with its text.
-    async fn email(
-        &self,
-        account: AccountId,
-        id: &Id,
-    ) -> Result<Option<(EmailRecord, Bytes)>, StoreError> {
-        let Some(message) = MessageId::parse(id.as_str()) else {
-            return Ok(None);
-        };
-        let found = self.mailstore.emails(account, vec![message], true).await?;
-        let email = found.into_iter().flatten().next();
-        let Some((email, detail)) = email.and_then(|mut email| {
-            let detail = email.detail.take()?;
-            Some((email, detail))
-        }) else {
-            return Ok(None);
-        };
-        let mut text = Vec::with_capacity(detail.body_size as usize);
-        while text.len() < detail.body_size as usize {
-            let start = u32::try_from(text.len()).unwrap_or(u32::MAX);
-            let end = start.saturating_add(BODY_READ_MAX).min(detail.body_size);
-            let read = self.mailstore.read_body(account, detail.hash, start, end);
-            let read = read.await?;
-            if read.is_empty() {
-                let text = "a message ends before its size".to_owned();
-                return Err(StoreError::Internal(text));
-            }
-            text.extend_from_slice(&read);
-        }
-        Ok(Some((email, text.into())))
-    }
-
-    fn held_submissions(&self, account: AccountId) -> HeldSubmissions<'_> {
+    pub(crate) fn held_submissions(&self, account: AccountId) -> HeldSubmissions<'_> {
         HeldSubmissions {
             tables: &*self.tables,
             queue: &*self.queue,

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import type { Browser } from "playwright-core";
 import { sleep } from "../../src/jmap/http.ts";
-import type { Email, Mailbox } from "../../src/jmap/types.ts";
+import type { Email, Identity, Mailbox, SetResponse } from "../../src/jmap/types.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { type Account, Cluster } from "../server/cluster.ts";
 import { listenInFront } from "../server/front.ts";
@@ -157,9 +157,24 @@ test("mail shows that came while the front end had lost its back end", { skip },
   await page.close();
 });
 
-test("with all disks full, one signs in, hears what finds no room, and deletes mail", { skip }, async () => {
+/** Submits a message that waits for an hour, and returns the submission's id. */
+async function submitForLater(account: Account): Promise<string> {
+  await cluster.addMessage(account, "sent", { subject: "Later", from: [{ email: account.user }] });
+  const { ids } = await cluster.call<{ ids: string[] }>(account, "Email/query", { filter: { subject: "Later" } });
+  const { list } = await cluster.call<{ list: Identity[] }>(account, "Identity/get", { ids: null });
+  const mailFrom = { email: account.user, parameters: { HOLDFOR: "3600" } };
+  const envelope = { mailFrom, rcptTo: [{ email: account.user }, { email: "far@example.org" }] };
+  const create = { later: { emailId: ids[0], identityId: list[0]?.id, envelope } };
+  const made = await cluster.call<SetResponse<{ id: string }>>(account, "EmailSubmission/set", { create });
+  return made.created?.later?.id ?? assert.fail(JSON.stringify(made));
+}
+
+test("with all disks full, one signs in, hears what finds no room, deletes mail, and takes mail back", {
+  skip,
+}, async () => {
   const reader = cluster.accounts[2] as Account;
   await cluster.addMessage(reader, "inbox", { subject: "Ballast" });
+  const later = await submitForLater(reader);
   await cluster.fillDisks();
   const page = await browser.newPage({ locale: "en-GB" });
   const button = (name: string) => page.getByRole("button", { name, exact: true }).last();
@@ -183,5 +198,8 @@ test("with all disks full, one signs in, hears what finds no room, and deletes m
   await button("Sign out").click();
   await page.getByLabel("Password", { exact: true }).waitFor();
   assert.ok(!(await mailOf(reader)).some((line) => /Ballast|No room/.test(line)));
+  const update = { [later]: { undoStatus: "canceled" } };
+  const { updated, notUpdated } = await cluster.call<SetResponse<null>>(reader, "EmailSubmission/set", { update });
+  assert.deepEqual([updated, notUpdated], [{ [later]: null }, null]);
   await page.close();
 });

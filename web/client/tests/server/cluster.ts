@@ -193,7 +193,7 @@ export class Cluster {
   }
 
   async call<T>(account: Account, name: string, args: Arguments, address = this.address): Promise<T> {
-    const using = ["urn:ietf:params:jmap:core", "urn:ietf:params:jmap:mail"];
+    const using = ["core", "mail", "submission"].map((part) => `urn:ietf:params:jmap:${part}`);
     const methodCalls = [[name, { accountId: await this.accountId(account, address), ...args }, "c"]];
     const response = await this.ask(account, `${address}jmap/api`, JSON.stringify({ using, methodCalls }));
     const { methodResponses } = response as { methodResponses: Invocation[] };

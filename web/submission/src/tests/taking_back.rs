@@ -1,14 +1,16 @@
 //! Held messages whose submission, or its cancellation, breaks off and is repeated.
 
-use mailrook_store_api::shard::DeliveryJobAction;
+use mailrook_store_api::shard::{DeliveryJobAction, JobClaimRequest};
+use mailrook_types::StoreClientId;
 
 use super::*;
-use crate::{held::HeldSubmissions, held_jobs::HeldJobs};
+use crate::{held::HeldSubmission, held_jobs::HeldJobs};
 
 /// Message for a local and a remote recipient, of which the queue makes two.
 struct Letter<'r> {
     rig: &'r Rig,
     create: Value,
+    request: u8,
     id: String,
 }
 
@@ -27,7 +29,13 @@ impl Letter<'_> {
             .as_str()
             .unwrap()
             .to_owned();
-        Letter { rig, create, id }
+        let request = rig.requests.get();
+        Letter {
+            rig,
+            create,
+            request,
+            id,
+        }
     }
 
     /// Returns the type of the error; null for none.
@@ -47,19 +55,42 @@ impl Letter<'_> {
         self.rig.cluster.set_loses_replies(false);
     }
 
-    async fn jobs(&self) -> HeldJobs<'_> {
-        let Rig {
-            cluster, account, ..
-        } = self.rig;
-        let records = HeldSubmissions {
-            tables: cluster,
-            queue: cluster,
-            account: *account,
-        };
-        let held = records.get(&Id::parse(&self.id).unwrap()).await.unwrap();
-        HeldJobs::find(cluster, *account, &held.unwrap().log_id)
-            .await
-            .unwrap()
+    /// Sends the request of its creation again, and returns the responses.
+    async fn repeat(&self, rig: &Rig) -> Value {
+        let latest = rig.requests.replace(self.request - 1);
+        let answer = rig.call("EmailSubmission/set", self.create.clone()).await;
+        rig.requests.set(latest);
+        answer
+    }
+
+    async fn record(&self) -> (Id, HeldSubmission) {
+        let id = Id::parse(&self.id).unwrap();
+        let records = self.rig.methods.held_submissions(self.rig.account);
+        let held = records.get(&id).await.unwrap().unwrap();
+        (id, held)
+    }
+}
+
+/// Claims the jobs that are due, as a runner does, and returns their number.
+async fn claim(rig: &Rig) -> usize {
+    let request = JobClaimRequest {
+        runner: StoreClientId(1),
+        lease_ms: 1_500,
+        limit: 10,
+        per_destination_max: 10,
+    };
+    let shard = MailQueue::shards(&rig.cluster).await.unwrap()[0];
+    let claimed = rig.cluster.claim_jobs(shard, request).await;
+    claimed.unwrap().jobs.len()
+}
+
+/// Refuses all mail, as when a limit is used up.
+struct UsedUpLimit;
+
+impl Submitter for UsedUpLimit {
+    fn submit(&self, _: DirectSubmission) -> BoxFuture<'_, Result<String, SubmissionRefusal>> {
+        let refusal = SubmissionRefusal::Deferred("451 4.7.1 too much".to_owned());
+        std::future::ready(Err(refusal)).boxed()
     }
 }
 
@@ -77,8 +108,7 @@ async fn queued(rig: &Rig) -> (u64, u64) {
 async fn a_repeated_submission_is_taken_back_whole() {
     let rig = Rig::new().await;
     let letter = Letter::submit(&rig, "3600").await;
-    rig.requests.set(rig.requests.get() - 1);
-    let again = rig.call("EmailSubmission/set", letter.create.clone()).await;
+    let again = letter.repeat(&rig).await;
     assert_eq!(again[0][1]["created"]["s"]["id"], letter.id);
     assert_eq!(queued(&rig).await, (2, 0));
     assert_eq!(letter.cancel().await, Value::Null);
@@ -86,12 +116,50 @@ async fn a_repeated_submission_is_taken_back_whole() {
 }
 
 #[tokio::test]
+async fn a_submission_that_is_repeated_after_it_was_taken_back_does_not_succeed() {
+    let rig = Rig::new().await;
+    let letter = Letter::submit(&rig, "3600").await;
+    assert_eq!(letter.cancel().await, Value::Null);
+    let again = letter.repeat(&rig).await;
+    assert_eq!(again[0][1]["notCreated"]["s"]["existingId"], letter.id);
+    assert_eq!(queued(&rig).await, (0, 0));
+}
+
+#[tokio::test]
+async fn a_refused_repetition_says_that_the_message_is_queued() {
+    let rig = Rig::new().await;
+    let letter = Letter::submit(&rig, "3600").await;
+    let limited = Rig {
+        cluster: rig.cluster.clone(),
+        methods: SubmissionMethods {
+            submitter: Arc::new(UsedUpLimit),
+            ..rig.methods.clone()
+        },
+        account: rig.account,
+        requests: 100.into(),
+    };
+    let again = letter.repeat(&limited).await;
+    let error = &again[0][1]["notCreated"]["s"];
+    assert_eq!(error["type"], "alreadyExists");
+    assert_eq!(error["existingId"], letter.id);
+    assert_eq!(queued(&rig).await, (2, 0));
+
+    let other = limited
+        .call("EmailSubmission/set", letter.create.clone())
+        .await;
+    assert_eq!(other[0][1]["notCreated"]["s"]["type"], "rateLimit");
+    assert_eq!(rig.get("EmailSubmission/get").await.len(), 1);
+    assert_eq!(letter.cancel().await, Value::Null);
+    assert_eq!(queued(&rig).await, (0, 0));
+}
+
+#[tokio::test]
 async fn a_try_that_broke_off_goes_on_even_after_the_time_of_release() {
     let rig = Rig::new().await;
-    let broken = Letter::submit(&rig, "3").await;
+    let broken = Letter::submit(&rig, "60").await;
     broken.cancel_and_break_off().await;
-    let late = Letter::submit(&rig, "1").await;
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    let late = Letter::submit(&rig, "60").await;
+    rig.cluster.advance_log_time(Duration::from_secs(120));
     for _ in 0..2 {
         assert_eq!(broken.cancel().await, Value::Null);
         assert_eq!(late.cancel().await, "cannotUnsend");
@@ -100,19 +168,39 @@ async fn a_try_that_broke_off_goes_on_even_after_the_time_of_release() {
 }
 
 #[tokio::test]
-async fn if_one_recipient_has_got_the_message_meanwhile_all_get_it() {
+async fn a_try_that_is_too_late_and_breaks_off_leaves_nothing_held() {
     let rig = Rig::new().await;
-    let letter = Letter::submit(&rig, "3600").await;
+    let letter = Letter::submit(&rig, "60").await;
+    rig.cluster.advance_log_time(Duration::from_secs(120));
     letter.cancel_and_break_off().await;
-    let jobs = letter.jobs().await;
-    jobs.change(DeliveryJobAction::Hold).await.unwrap();
+    assert_eq!(claim(&rig).await, 2);
+}
+
+#[tokio::test]
+async fn if_one_recipient_has_got_the_message_all_get_it() {
+    let rig = Rig::new().await;
+    let letter = Letter::submit(&rig, "60").await;
+    let (_, held) = letter.record().await;
+    let jobs = HeldJobs::find(&rig.cluster, rig.account, &held.log_id).await;
+    let (shard, jobs) = jobs.unwrap().by_shard.pop_first().unwrap();
+    rig.cluster.advance_log_time(Duration::from_secs(120));
     // A job that is delivered is gone from the queue.
-    let (shard, _, first) = &jobs.messages[0];
-    let queue: &dyn MailQueue = &rig.cluster;
-    let delivered = queue.change_jobs(*shard, first.clone(), DeliveryJobAction::Delete);
+    let delivered = rig
+        .cluster
+        .change_jobs(shard, vec![jobs[0]], DeliveryJobAction::Delete);
     assert_eq!(delivered.await.unwrap(), 1);
     for _ in 0..2 {
         assert_eq!(letter.cancel().await, "cannotUnsend");
         assert_eq!(queued(&rig).await, (1, 0));
     }
+}
+
+#[tokio::test]
+async fn of_two_tries_at_once_the_slower_has_the_same_result() {
+    let rig = Rig::new().await;
+    let letter = Letter::submit(&rig, "3600").await;
+    let (id, before) = letter.record().await;
+    assert_eq!(letter.cancel().await, Value::Null);
+    let records = rig.methods.held_submissions(rig.account);
+    assert!(records.take_back(&id, before).await.unwrap());
 }

@@ -1,9 +1,8 @@
 //! Changes of jobs by an administrator.
 
-use super::open;
+use super::{check_job_count, open};
 use crate::{
-    CommandRefusal, DeliveryJobAction, DeliveryJobId, QueueReply,
-    limits::JOBS_CHANGED_MAX,
+    DeliveryJobAction, DeliveryJobId, QueueReply,
     queue::record::DeliveryJobRecord,
     transaction::{HandlerResult, ShardTransaction},
 };
@@ -13,11 +12,7 @@ pub(super) fn apply(
     jobs: &[DeliveryJobId],
     change: DeliveryJobAction,
 ) -> HandlerResult<QueueReply> {
-    if jobs.len() > JOBS_CHANGED_MAX {
-        return Err(
-            CommandRefusal::Limit(format!("{JOBS_CHANGED_MAX} jobs in one command")).into(),
-        );
-    }
+    check_job_count(jobs.len())?;
     let mut queue = open(tx)?;
     let mut changed = 0;
     for id in jobs {

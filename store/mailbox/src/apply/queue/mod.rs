@@ -6,6 +6,7 @@ mod confirm;
 mod enqueue;
 #[cfg(test)]
 mod model;
+mod recall;
 mod report;
 #[cfg(test)]
 mod testing;
@@ -14,7 +15,7 @@ mod tests;
 
 use crate::{
     CommandRefusal, QueueCommand, QueueReply,
-    limits::CLAIMS_MAX,
+    limits::{CLAIMS_MAX, JOBS_CHANGED_MAX},
     queue::edit::QueueEdit,
     transaction::{HandlerResult, ShardTransaction},
     transmission::TransmissionTime,
@@ -65,6 +66,7 @@ pub(super) fn apply(
         }
         QueueCommand::Change { jobs, change } => change::apply(tx, jobs, *change),
         QueueCommand::ReportJointly { reports, dsn } => report::apply_jointly(tx, reports, dsn),
+        QueueCommand::Recall(jobs) => recall::apply(tx, jobs),
     }
 }
 
@@ -77,7 +79,10 @@ pub(super) fn expiring_entries_max(command: &QueueCommand) -> u32 {
         QueueCommand::Report(reports) => reports.len(),
         QueueCommand::ReportJointly { reports, .. } => reports.len() + 1,
         QueueCommand::Change { jobs, .. } => jobs.len(),
-        QueueCommand::Claim(_) | QueueCommand::Renew { .. } | QueueCommand::Release(_) => 0,
+        QueueCommand::Claim(_)
+        | QueueCommand::Renew { .. }
+        | QueueCommand::Release(_)
+        | QueueCommand::Recall(_) => 0,
     };
     u32::try_from(many)
         .unwrap_or(u32::MAX / 4)
@@ -91,6 +96,15 @@ fn open<'a>(tx: &'a mut ShardTransaction<'_>) -> HandlerResult<QueueEdit<'a>> {
 fn check_claim_count(claims: usize) -> HandlerResult<()> {
     if claims > CLAIMS_MAX {
         return Err(CommandRefusal::Limit(format!("{CLAIMS_MAX} claims in one command")).into());
+    }
+    Ok(())
+}
+
+fn check_job_count(jobs: usize) -> HandlerResult<()> {
+    if jobs > JOBS_CHANGED_MAX {
+        return Err(
+            CommandRefusal::Limit(format!("{JOBS_CHANGED_MAX} jobs in one command")).into(),
+        );
     }
     Ok(())
 }
