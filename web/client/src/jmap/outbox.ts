@@ -29,6 +29,8 @@ export interface StoredEntry {
 interface Waiting {
   entry: StoredEntry;
   isAbandoned: boolean;
+  /** The server may have it, so that it cannot be taken back. */
+  hasLeft?: boolean;
   resolve: (responses: Invocation[]) => void;
   reject: (error: unknown) => void;
 }
@@ -107,7 +109,7 @@ export class Outbox {
 
   /** True if the entry had not left yet. */
   takeBack(id: string): boolean {
-    const found = this.entries.find((waiting) => waiting.entry.id === id && !this.isUnderway(waiting));
+    const found = this.entries.find((waiting) => waiting.entry.id === id && !waiting.hasLeft);
     if (!found) return false;
     this.remove(found);
     found.reject(new TakenBack());
@@ -132,6 +134,8 @@ export class Outbox {
   flush(): void {
     const url = this.connection.session.apiUrl;
     const entries = this.entries.map(({ entry: { id, body } }) => ({ id, body }));
+    // The page may come back from the browser's history.
+    for (const waiting of this.entries) waiting.hasLeft = true;
     // What comes too late goes with the next visit; what arrives twice is carried out once.
     const worker = navigator.serviceWorker?.controller;
     if (worker) {
@@ -143,12 +147,6 @@ export class Outbox {
       fetchOnce(url, { method: "POST", headers, body, keepalive: true }).catch(() => {});
     }
   }
-
-  private isUnderway(waiting: Waiting): boolean {
-    return this.isSending && waiting === this.current;
-  }
-
-  private current: Waiting | null = null;
 
   private store(): void {
     const entries = this.entries.map((waiting) => waiting.entry);
@@ -181,7 +179,7 @@ export class Outbox {
 
   private async sendEntry(waiting: Waiting): Promise<void> {
     this.isSending = true;
-    this.current = waiting;
+    waiting.hasLeft = true;
     try {
       const isSent = waiting.isAbandoned && (await this.isSent(waiting.entry));
       const responses = isSent ? [] : await postCalls(this.connection.session.apiUrl, waiting.entry.body);
@@ -197,7 +195,6 @@ export class Outbox {
       if (error instanceof SignedOut) return;
     } finally {
       this.isSending = false;
-      this.current = null;
     }
     this.sendNext();
   }

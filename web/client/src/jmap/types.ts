@@ -134,6 +134,7 @@ export interface SetError {
   type: string;
   description?: string | null;
   properties?: string[];
+  existingId?: Id;
 }
 
 export interface SetResponse<T> {

@@ -32,6 +32,22 @@ export function createdId(responses: Invocation[], name: string, creationId: str
   throw new MethodError(error?.type ?? "serverFail", error?.description ?? undefined);
 }
 
+/** The server has refused mail that an earlier try had queued, for some or all recipients. */
+export class PerhapsSent extends Error {
+  constructor(
+    readonly id: Id,
+    reason: string,
+  ) {
+    super(reason);
+  }
+}
+
+function submissionId(responses: Invocation[], creationId: string): Id {
+  const error = setResponse(responses, "EmailSubmission/set").notCreated?.[creationId];
+  if (error?.existingId) throw new PerhapsSent(error.existingId, error.description ?? error.type);
+  return createdId(responses, "EmailSubmission/set", creationId);
+}
+
 export class Submission {
   /** Its id, once the server has the mail. */
   readonly accepted: Promise<Id>;
@@ -43,7 +59,7 @@ export class Submission {
   ) {
     const draftId = "draftId" in plan.email ? plan.email.draftId : null;
     const responses = outbox.send((batch) => this.addCalls(batch), 0, this.creationId, draftId);
-    this.accepted = responses.then((all) => createdId(all, "EmailSubmission/set", this.creationId));
+    this.accepted = responses.then((all) => submissionId(all, this.creationId));
   }
 
   private addCalls(batch: Batch): void {
@@ -66,8 +82,10 @@ export class Submission {
   async takeBack(): Promise<boolean> {
     this.outbox.takeBack(this.creationId);
     const id = await this.accepted.catch((error) => {
+      if (error instanceof PerhapsSent) return error.id;
+      if (error instanceof TakenBack || error instanceof MethodError) return null;
       // After any other failure the mail may still go.
-      if (!(error instanceof TakenBack || error instanceof MethodError)) throw error;
+      throw error;
     });
     if (!id) return true;
     const { email } = this.plan;

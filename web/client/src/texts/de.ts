@@ -111,6 +111,7 @@ export const de: Texts = {
   messageSent: "Gesendet",
   takingBack: "Wird zurückgeholt …",
   tooLate: "Zu spät: Die Nachricht ist unterwegs",
+  perhapsSent: "Das Senden wurde unterbrochen: Einige oder alle Empfänger erhalten die Nachricht",
   notSent: "Nicht gesendet: {reason}",
   invalidAddress: "{address} ist keine E-Mail-Adresse.",
   noRecipients: "An wen soll es gehen?",

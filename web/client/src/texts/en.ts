@@ -117,6 +117,7 @@ export const en = {
   messageSent: "Sent",
   takingBack: "Taking it back…",
   tooLate: "Too late: the message is on its way",
+  perhapsSent: "Sending was interrupted: some or all recipients get the message",
   notSent: "Not sent: {reason}",
   invalidAddress: "{address} is not an email address.",
   noRecipients: "Say to whom it goes.",

@@ -1,6 +1,7 @@
 /** What the user is told while mail goes out, and when it is taken back. */
 import type { App } from "../app.ts";
 import { TakenBack } from "../jmap/outbox.ts";
+import { PerhapsSent } from "../mail/submission.ts";
 import { t } from "../texts/index.ts";
 
 export interface Sending {
@@ -40,6 +41,7 @@ export function followSending(app: App, { accepted, takeBack, doneText, onUnsent
     },
     (error) => {
       if (isTakenBack || error instanceof TakenBack) return;
+      if (error instanceof PerhapsSent) return app.notify(t("perhapsSent"), undo);
       onUnsent();
       app.notify(t("notSent", { reason: error instanceof Error ? error.message : String(error) }));
     },

@@ -4,6 +4,7 @@ import { TakenBack } from "../../src/jmap/outbox.ts";
 import type { Email, GetResponse, Identity } from "../../src/jmap/types.ts";
 import { Composition } from "../../src/mail/composition.ts";
 import { attachmentsOf, emptyDraft } from "../../src/mail/drafts.ts";
+import { PerhapsSent, Submission } from "../../src/mail/submission.ts";
 import { TestAccount } from "./account.ts";
 
 const ANNA = { id: "i1", name: "Anna", email: "anna@example.org", textSignature: "" } as Identity;
@@ -80,6 +81,29 @@ test("a message that is taken back at any moment, and sent again, is sent once",
   server.held.clear();
   assert.ok(!(await composition.takeBack()), "its time is over");
   assert.deepEqual([server.sent.length, await drafts()], [1, []]);
+});
+
+test("a message that is refused after the server has queued it is not called unsent", async () => {
+  const account = new TestAccount();
+  const { outbox, connection } = account.connect();
+  const [draftId = ""] = (await connection.call<{ ids: string[] }>("Email/query", {})).ids;
+  const { fetch } = globalThis;
+  let isRefused = false;
+  globalThis.fetch = async (url, init) => {
+    const answer = await (await fetch(url, init)).json();
+    const [, result] = answer.methodResponses.find(([name]: [string]) => name === "EmailSubmission/set");
+    for (const [creation, { id }] of Object.entries<{ id: string }>(isRefused ? {} : result.created)) {
+      Object.assign(result, { created: null, notCreated: { [creation]: { type: "alreadyExists", existingId: id } } });
+      isRefused = true;
+    }
+    return Response.json(answer);
+  };
+  const email = { draftId, onSent: {}, onTakenBack: {} };
+  const submission = new Submission(outbox, { identity: ANNA, recipients: [ANNA], email });
+  await assert.rejects(submission.accepted, PerhapsSent);
+  assert.equal(account.server.sent.length, 1);
+  assert.ok(await submission.takeBack());
+  assert.equal(account.server.sent.length, 0);
 });
 
 test("a draft that is discarded while it is saved can be taken back", async () => {

@@ -108,6 +108,16 @@ test("what waits for its time can be taken back", async () => {
   assert.equal(account.requests.length, 0);
 });
 
+test("what has left with a page that comes back cannot be taken back", async () => {
+  const account = new TestAccount();
+  const { outbox } = account.connect();
+  void outbox.send((batch) => batch.call("Core/echo", {}), 60_000, "mine");
+  globalThis.navigator ??= {} as Navigator;
+  outbox.flush();
+  assert.ok(!outbox.takeBack("mine"));
+  await outbox.finish();
+});
+
 test("events are read however the stream is cut", () => {
   const stream = ': hello\r\n\r\nevent: state\r\ndata: {"a":\r\ndata: 1}\r\n\r\nevent: ping\ndata: {}\n\n';
   for (const size of [1, 2, 3, 7, stream.length]) {

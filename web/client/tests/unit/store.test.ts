@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { NameSet } from "../../src/jmap/types.ts";
 import { removalFrom } from "../../src/mail/changes.ts";
+import { loadContacts } from "../../src/mail/contacts.ts";
 import { MessageList } from "../../src/mail/message-list.ts";
 import { TestAccount } from "./account.ts";
 
@@ -121,4 +122,16 @@ test("a text that is fetched ahead is not asked for again when it is opened", as
   await loads[1];
   assert.ok(store.fullEmail(id));
   assert.equal(account.requests.length, 1);
+});
+
+test("the next user of a page is not offered the recipients of the one before", async () => {
+  const before = new TestAccount().connect();
+  await before.store.refreshMailboxes();
+  assert.ok((await loadContacts(before.store)).length > 0);
+  const next = new TestAccount().connect();
+  await next.store.refreshMailboxes();
+  const filter = { inMailbox: next.store.mailboxByRole("sent")?.id };
+  const { ids } = await next.connection.call<{ ids: string[] }>("Email/query", { filter });
+  await next.connection.call("Email/set", { destroy: ids });
+  assert.deepEqual(await loadContacts(next.store), []);
 });
