@@ -221,8 +221,9 @@ pub const CLAIMS_MAX: usize = 1_000;
 /// 1,000 jobs in one change by an administrator, which takes some ten milliseconds.
 pub const JOBS_CHANGED_MAX: usize = 1_000;
 
-/// 7 days for which a recalled job is not due, so that a repeated recall has the same result.
-pub const RECALL_POSTPONEMENT: Duration = Duration::from_secs(7 * 24 * 3600);
+/// 100 years for which a recalled job is not due: a repeated recall has the same result, and an
+/// administrator who releases all held jobs does not send it.
+pub const RECALL_POSTPONEMENT: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// 10,000 recipients of unconfirmed transmissions with the same key: 160 KB, which move with their
 /// slot in one step, and ten times the most that one transmission can have. Beyond that the oldest

@@ -309,7 +309,8 @@ pub enum DeliveryJobAction {
     Hold,
     /// Resumes a held job.
     Unhold,
-    /// Makes the job due at once, and ends the backoff of its destination.
+    /// Makes the job due at once, and ends the backoff of its destination; but not a job that waits
+    /// for the time that its sender has chosen.
     Retry,
     /// Deletes the job without notifying anybody.
     Delete,

@@ -238,8 +238,12 @@ fn told(changed: &ChangeResult, change: QueueAction) -> String {
     }
     let left = changed.chosen.saturating_sub(accounted);
     if left > 0 && changed.unreached.is_empty() {
+        let why = match change {
+            QueueAction::Retry => "scheduled for later by the sender",
+            _ => "so already",
+        };
         text += &format!(
-            " {} so already, or gone meanwhile.",
+            " {} {why}, or gone meanwhile.",
             counted(left, "was", "were")
         );
     }
@@ -296,6 +300,11 @@ mod tests {
                 "Nothing of that kind is queued.",
             ),
             (changed(1, 1), QueueAction::Retry, "1 job is tried now."),
+            (
+                changed(2, 1),
+                QueueAction::Retry,
+                "1 job is tried now. 1 was scheduled for later by the sender, or gone meanwhile.",
+            ),
             (
                 held,
                 QueueAction::Retry,

@@ -64,6 +64,12 @@ impl DeliveryJobRecord {
         self.recipients.iter().all(|(_, is_done)| *is_done)
     }
 
+    /// True if the job waits for the time that its sender has chosen (RFC 4865), so that no runner
+    /// has had it. The attempt of a runner that died is not counted, but log time never goes back.
+    pub(crate) fn was_never_due(&self, now: i64) -> bool {
+        self.attempts == 0 && self.due_ms > now
+    }
+
     /// True if the job can be claimed when it is due.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.held && self.claim.is_none()

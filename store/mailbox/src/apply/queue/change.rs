@@ -22,6 +22,9 @@ pub(super) fn apply(
             changed += 1;
             continue;
         }
+        if change == DeliveryJobAction::Retry && old.was_never_due(queue.now) {
+            continue;
+        }
         let mut new: DeliveryJobRecord = old.clone();
         match change {
             DeliveryJobAction::Hold => new.held = true,

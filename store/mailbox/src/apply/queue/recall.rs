@@ -17,12 +17,9 @@ pub(super) fn apply(
     check_job_count(jobs.len())?;
     let mut queue = open(tx)?;
     let now = queue.now;
-    // The attempt of a runner that died is not counted, so the time decides as well.
-    let was_never_due =
-        |job: &DeliveryJobRecord| job.due_ms > now && job.attempts == 0 && job.claim.is_none();
     let mut records = BTreeMap::new();
     for id in jobs {
-        match queue.job(*id)?.filter(was_never_due) {
+        match queue.job(*id)?.filter(|job| job.was_never_due(now)) {
             Some(record) => records.insert(*id, record),
             None => return Ok(QueueReply::Recalled(false)),
         };
@@ -31,7 +28,7 @@ pub(super) fn apply(
     for (id, old) in records {
         let new = DeliveryJobRecord {
             held: true,
-            due_ms: old.due_ms.max(postponed_ms),
+            due_ms: postponed_ms,
             ..old.clone()
         };
         queue.change_job(id, &old, &new)?;
@@ -69,9 +66,12 @@ mod tests {
         }
     }
 
-    fn change(world: &mut World, jobs: &[DeliveryJobId], change: DeliveryJobAction) {
+    fn change(world: &mut World, jobs: &[DeliveryJobId], change: DeliveryJobAction) -> u32 {
         let jobs = jobs.to_vec();
-        world.queue(QueueCommand::Change { jobs, change }).unwrap();
+        match world.queue(QueueCommand::Change { jobs, change }) {
+            Ok(QueueReply::Changed(changed)) => changed,
+            other => panic!("not a change's reply: {other:?}"),
+        }
     }
 
     #[test]
@@ -86,14 +86,25 @@ mod tests {
     }
 
     #[test]
-    fn no_job_is_recalled_if_one_is_gone_or_due() {
-        for action in [DeliveryJobAction::Delete, DeliveryJobAction::Retry] {
-            let mut world = World::empty();
-            let jobs = held_back(&mut world);
-            change(&mut world, &jobs[1..], action);
-            assert!(!recall(&mut world, &jobs), "{action:?}");
-            assert_eq!(world.summary().held, 0);
-        }
+    fn no_job_is_recalled_if_one_is_gone() {
+        let mut world = World::empty();
+        let jobs = held_back(&mut world);
+        change(&mut world, &jobs[1..], DeliveryJobAction::Delete);
+        assert!(!recall(&mut world, &jobs));
+        assert_eq!(world.summary().held, 0);
+    }
+
+    #[test]
+    fn an_administrator_sends_nothing_before_its_time_and_nothing_that_is_recalled() {
+        let mut world = World::empty();
+        let jobs = held_back(&mut world);
+        assert_eq!(change(&mut world, &jobs, DeliveryJobAction::Retry), 0);
+        assert!(world.claim(request(A)).jobs.is_empty());
+        assert!(recall(&mut world, &jobs));
+        world.now += 365 * 86_400_000;
+        assert_eq!(change(&mut world, &jobs, DeliveryJobAction::Unhold), 2);
+        assert_eq!(change(&mut world, &jobs, DeliveryJobAction::Retry), 0);
+        assert!(world.claim(request(A)).jobs.is_empty());
     }
 
     #[test]
