@@ -45,6 +45,14 @@ impl SubmissionMethods {
         let key = DeduplicationKey(context.creation_key(creation));
         let id = Id::parse(&format!("S{}", &blake3::Hash::from(key.0).to_hex()[..24]));
         let id = id.map_err(|_| SetErrorType::InvalidProperties)?;
+        let records = self.held_submissions(user.record.id);
+        let earlier = records.get(&id).await.map_err(store_set_error)?;
+        if earlier.is_some_and(|earlier| earlier.is_canceled) {
+            return Err(SetError::new(
+                SetErrorType::ForbiddenToSend,
+                "it was taken back",
+            ));
+        }
         let error = match self
             .send(context, (key, &id), object, user, identities)
             .await
@@ -56,10 +64,10 @@ impl SubmissionMethods {
         // An earlier try may have queued it, and so used up a limit or the disk. Who hears that it was refused sends it
         // again.
         let queued = self.tables.get(TRANSMISSIONS, key.0.to_vec()).await;
-        if queued.map_err(store_set_error)?.is_some() {
+        let unknown = |error| SetError::new(SetErrorType::ServerUnavailable, error);
+        if queued.map_err(unknown)?.is_some() {
             return Err(queued_error(&id, &error));
         }
-        let records = self.held_submissions(user.record.id);
         records.remove(&id).await.map_err(store_set_error)?;
         Err(error)
     }
@@ -116,12 +124,6 @@ impl SubmissionMethods {
         let (records, is_held) = (self.held_submissions(account), smtp.release_at.is_some());
         if is_held {
             held = records.add(id, held).await.map_err(store_set_error)?;
-        }
-        if held.is_canceled {
-            return Err(SetError::new(
-                SetErrorType::ForbiddenToSend,
-                "it was taken back",
-            ));
         }
         let submission = DirectSubmission {
             user: Box::new(user.clone()),

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use mailrook_jmap::{
     Arguments, CallContext, ChangesArguments, GetArguments, Id, IdReference, Invocation,
-    MethodError, QueryArguments, QueryChangesArguments, SetArguments, SetError, SetErrorType,
-    SetResponse, UtcDate,
+    MethodError, MethodErrorType, QueryArguments, QueryChangesArguments, SetArguments, SetError,
+    SetErrorType, SetResponse, UtcDate,
 };
 use mailrook_jmap_mail::{store_error, store_set_error};
 use mailrook_types::AccountId;
@@ -134,7 +134,12 @@ impl SubmissionMethods {
             };
             response.not_destroyed.insert(reference, error);
         }
-        response.new_state = digest_state(&to_objects(&self.held(account).await?));
+        // Any other error would say that nothing was sent (RFC 8620 §3.6.2).
+        let held = self
+            .held(account)
+            .await
+            .map_err(|_| MethodErrorType::ServerPartialFail)?;
+        response.new_state = digest_state(&to_objects(&held));
         let mut answers = vec![Invocation::reply("EmailSubmission/set", &response)];
         let change = email_changes(&succeeded, updates, destroyed);
         if let Some(mut change) = change {

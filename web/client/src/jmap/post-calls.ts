@@ -28,15 +28,22 @@ async function postOnce(url: string, body: string): Promise<Invocation[]> {
   return responses;
 }
 
+/** Creations of a call to submit whose messages are on their way, but that the server has not changed since. */
+function sentUnchanged([sent, ...following]: Invocation[]): Id[] {
+  const created = following.some(hasMissedStore) ? entriesOf(sent?.[1].created) : [];
+  const queuedBefore = entriesOf(sent?.[1].notCreated).filter(([, error]) => error.existingId);
+  return [...created, ...queuedBefore].map(([creation]) => creation);
+}
+
 /** Changes that a call asks for once its messages are sent (RFC 8621 §7.5), as a call of their own. */
 function changesAfterSending([name, args, callId]: Invocation, responses: Invocation[]): Invocation[] {
-  const [sent, ...following] = responses.filter((response) => response[2] === callId);
-  if (name !== "EmailSubmission/set" || !following.some(hasMissedStore)) return [];
-  const created = new Map(entriesOf(sent?.[1].created));
+  if (name !== "EmailSubmission/set") return [];
+  const unchanged = sentUnchanged(responses.filter((response) => response[2] === callId));
   const patches = new Map(entriesOf(args.onSuccessUpdateEmail));
   const update = entriesOf(args.create)
-    .filter(([creation]) => created.has(creation))
-    .map(([creation, { emailId }]) => [emailId, patches.get(`#${creation}`) ?? {}]);
+    .filter(([creation]) => unchanged.includes(creation) && patches.has(`#${creation}`))
+    .map(([creation, { emailId }]) => [emailId, patches.get(`#${creation}`)]);
+  if (update.length === 0) return [];
   return [["Email/set", { accountId: args.accountId, update: Object.fromEntries(update) }, callId]];
 }
 
@@ -48,7 +55,7 @@ export async function postCalls(url: string, body: string): Promise<Invocation[]
     const hasCreated = responses.some(([, result]) => entriesOf(result.created).length > 0);
     return !hasCreated && responses.some(hasMissedStore) ? null : responses;
   });
-  if (responses.some(hasMissedStore)) {
+  if (responses.some((response) => hasMissedStore(response) || response[1].notCreated)) {
     // Mail that was sent and stays among the drafts would be sent again.
     const { using, methodCalls } = JSON.parse(body) as { using: string[]; methodCalls: Invocation[] };
     const rest = methodCalls.flatMap((call) => changesAfterSending(call, responses));

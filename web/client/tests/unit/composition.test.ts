@@ -91,7 +91,7 @@ test("a message that is refused after the server has queued it is not called uns
   let isRefused = false;
   globalThis.fetch = async (url, init) => {
     const answer = await (await fetch(url, init)).json();
-    const [, result] = answer.methodResponses.find(([name]: [string]) => name === "EmailSubmission/set");
+    const [[, result]] = answer.methodResponses;
     for (const [creation, { id }] of Object.entries<{ id: string }>(isRefused ? {} : result.created)) {
       Object.assign(result, { created: null, notCreated: { [creation]: { type: "alreadyExists", existingId: id } } });
       isRefused = true;

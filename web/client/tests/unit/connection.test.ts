@@ -51,21 +51,30 @@ test("calls are sent again until each has reached the store", async () => {
   assert.equal(account.requests.length, 3);
 });
 
-test("mail that was sent leaves the drafts, though the store was away in between", async () => {
-  const account = new TestAccount();
-  const { connection, outbox } = account.connect();
-  const drafts = () => connection.call<{ ids: string[] }>("Email/query", { filter: { hasKeyword: "$draft" } });
-  const [emailId = ""] = (await drafts()).ids;
-  assert.ok(emailId);
-  account.failures.push([
+const SENT_BUT_NOT_MOVED: Record<string, Invocation[]> = {
+  "the store was away in between": [
     ["EmailSubmission/set", { created: { one: {} } }, "c0"],
     ["error", { type: "serverUnavailable" }, "c0"],
-  ]);
-  const args = { create: { one: { emailId } }, onSuccessUpdateEmail: { "#one": { "keywords/$draft": null } } };
-  await outbox.send((batch) => batch.call("EmailSubmission/set", args));
-  assert.equal(account.requests.filter((request) => request.includes("EmailSubmission/set")).length, 1);
-  assert.ok(!(await drafts()).ids.includes(emailId));
-});
+  ],
+  "its repetition was refused": [
+    ["EmailSubmission/set", { notCreated: { one: { type: "alreadyExists", existingId: "S1" } } }, "c0"],
+  ],
+};
+
+for (const [reason, responses] of Object.entries(SENT_BUT_NOT_MOVED)) {
+  test(`mail that was sent leaves the drafts, though ${reason}`, async () => {
+    const account = new TestAccount();
+    const { connection, outbox } = account.connect();
+    const drafts = () => connection.call<{ ids: string[] }>("Email/query", { filter: { hasKeyword: "$draft" } });
+    const [emailId = ""] = (await drafts()).ids;
+    assert.ok(emailId);
+    account.failures.push(responses);
+    const args = { create: { one: { emailId } }, onSuccessUpdateEmail: { "#one": { "keywords/$draft": null } } };
+    await outbox.send((batch) => batch.call("EmailSubmission/set", args));
+    assert.equal(account.requests.filter((request) => request.includes("EmailSubmission/set")).length, 1);
+    assert.ok(!(await drafts()).ids.includes(emailId));
+  });
+}
 
 test("a page whose cookie has become another user's is signed out, and keeps its changes", async () => {
   const account = new TestAccount();

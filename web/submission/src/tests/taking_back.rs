@@ -121,7 +121,7 @@ async fn a_submission_that_is_repeated_after_it_was_taken_back_does_not_succeed(
     let letter = Letter::submit(&rig, "3600").await;
     assert_eq!(letter.cancel().await, Value::Null);
     let again = letter.repeat(&rig).await;
-    assert_eq!(again[0][1]["notCreated"]["s"]["existingId"], letter.id);
+    assert_eq!(again[0][1]["notCreated"]["s"]["type"], "forbiddenToSend");
     assert_eq!(queued(&rig).await, (0, 0));
 }
 
