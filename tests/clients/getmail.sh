@@ -4,6 +4,12 @@ set -eu
 mkdir -p "$WORK/state" "$WORK/new"
 cat > "$WORK/deliver" <<'END'
 #!/bin/sh
+# getmail 6.18 catches SIGCHLD only after the fork, and misses a child that ends before it waits. So this one waits, for
+# ten seconds at most, until getmail sleeps and catches that signal (bit 16 of the mask).
+for _ in $(seq 1000); do
+    [ "$(grep -Ec '^State:.S|^SigCgt:.*[13579bdf]....$' "/proc/$PPID/status")" = 2 ] && break
+    sleep 0.01
+done
 exec cat > "$(mktemp "$1/XXXXXXXXXX")"
 END
 chmod 755 "$WORK/deliver"
