@@ -39,6 +39,7 @@ pub use crate::{
     blob_id::{BlobId, BlobSource},
     blob_methods::{BLOB_CAPABILITY, BlobMethods},
     error::{store_error, store_set_error},
+    stored_body::read_range,
 };
 use crate::{
     error::unknown_account,

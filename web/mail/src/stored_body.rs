@@ -9,7 +9,7 @@ use mailrook_types::{AccountId, BlobHash};
 ///
 /// # Errors
 /// [`StoreError::Internal`] if the body is shorter, or gone since its message was destroyed.
-pub(crate) async fn read_range(
+pub async fn read_range(
     store: &dyn Mailstore,
     account: AccountId,
     hash: BlobHash,

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use mailrook_jmap::{CallContext, Id, IdReference, SetError, SetErrorType, UtcDate};
-use mailrook_jmap_mail::store_set_error;
+use mailrook_jmap_mail::{read_range, store_set_error};
 use mailrook_smtp_server::DirectSubmission;
 use mailrook_store_api::{
-    BODY_READ_MAX, StoreError,
+    StoreError,
     meta::LoginAccount,
     shard::{DeduplicationKey, EmailRecord},
     table_ids::TRANSMISSIONS,
@@ -156,18 +156,7 @@ impl SubmissionMethods {
         }) else {
             return Ok(None);
         };
-        let mut text = Vec::with_capacity(detail.body_size as usize);
-        while text.len() < detail.body_size as usize {
-            let start = u32::try_from(text.len()).unwrap_or(u32::MAX);
-            let end = start.saturating_add(BODY_READ_MAX).min(detail.body_size);
-            let read = self.mailstore.read_body(account, detail.hash, start, end);
-            let read = read.await?;
-            if read.is_empty() {
-                let text = "a message ends before its size".to_owned();
-                return Err(StoreError::Internal(text));
-            }
-            text.extend_from_slice(&read);
-        }
+        let text = read_range(&*self.mailstore, account, detail.hash, 0..detail.body_size).await?;
         Ok(Some((email, text.into())))
     }
 }
