@@ -247,6 +247,19 @@ async fn flag_first(rig: &Rig, flag: SystemFlags) -> AccountOperation {
     }
 }
 
+/// Sends two NOOPs, with the other session's change after the store's call of this number. Returns
+/// their responses; `None` if they make fewer calls.
+async fn noops_with_change(wire: &mut Wire, left: &AtomicI64, call: i64) -> Option<Vec<String>> {
+    left.store(call, Ordering::SeqCst);
+    wire.send(b"a1 NOOP\r\na2 NOOP\r\n").await;
+    let lines = wire.lines_until("a2 ").await;
+    if left.swap(-1, Ordering::SeqCst) >= 0 {
+        assert!(call > 2, "{call}");
+        return None;
+    }
+    Some(lines)
+}
+
 #[tokio::test]
 async fn what_changes_while_changes_are_told_is_told_next() {
     let (rig, left, between) = meddled_rig().await;
@@ -256,13 +269,9 @@ async fn what_changes_while_changes_are_told_is_told_next() {
         two.play("C: b1 STORE 1:* +FLAGS.SILENT (\\Flagged)\nS~ b1 OK ...")
             .await;
         *between.lock() = Some(flag_first(&rig, SystemFlags::ANSWERED).await);
-        left.store(call, Ordering::SeqCst);
-        one.send(b"a1 NOOP\r\na2 NOOP\r\n").await;
-        let lines = one.lines_until("a2 ").await;
-        if left.swap(-1, Ordering::SeqCst) >= 0 {
-            assert!(call > 2, "{call}");
+        let Some(lines) = noops_with_change(&mut one, &left, call).await else {
             break;
-        }
+        };
         let told = "* 1 FETCH (FLAGS (\\Answered \\Flagged))";
         assert!(lines.iter().any(|line| line == told), "call {call}");
         two.play("C: b2 STORE 1:* FLAGS.SILENT ()\nS~ b2 OK ...")
@@ -281,6 +290,13 @@ async fn copy_first(rig: &Rig) -> AccountOperation {
         uids: [Uid::MIN].into_iter().collect(),
         to: inbox,
         remove_originals: false,
+    }
+}
+
+/// Adds 20 messages one by one, which makes more than a page of changes.
+async fn add_in_pages(rig: &Rig) {
+    for _ in 0..20 {
+        rig.add_numbered(1).await;
     }
 }
 
@@ -316,18 +332,11 @@ async fn a_message_that_arrives_while_many_are_told_is_new_and_not_changed() {
     rig.add_numbered(1).await;
     let (mut one, mut messages) = (rig.selected().await, 1);
     for call in 0.. {
-        // More than a page of changes.
-        for _ in 0..20 {
-            rig.add_numbered(1).await;
-        }
+        add_in_pages(&rig).await;
         *between.lock() = Some(copy_first(&rig).await);
-        left.store(call, Ordering::SeqCst);
-        one.send(b"a1 NOOP\r\na2 NOOP\r\n").await;
-        let lines = one.lines_until("a2 ").await;
-        if left.swap(-1, Ordering::SeqCst) >= 0 {
-            assert!(call > 2, "{call}");
+        let Some(lines) = noops_with_change(&mut one, &left, call).await else {
             break;
-        }
+        };
         messages += 21;
         assert_only_arrivals(&lines, messages, call);
     }
@@ -339,10 +348,7 @@ async fn new_messages_of_a_report_that_breaks_off_are_told_again_only_if_they_ch
     let (mut one, mut two) = (rig.selected().await, rig.selected().await);
     let mut broken = 0;
     for call in 0.. {
-        // More than a page of changes.
-        for _ in 0..20 {
-            rig.add_numbered(1).await;
-        }
+        add_in_pages(&rig).await;
         let messages = 20 * (call as usize + 1);
         left.store(call, Ordering::SeqCst);
         one.send(b"a1 UID FETCH 1000 UID\r\n").await;

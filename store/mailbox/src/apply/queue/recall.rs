@@ -42,7 +42,7 @@ mod tests {
     use mailrook_types::Timestamp;
 
     use super::{super::testing::*, *};
-    use crate::{DeliveryJobAction, QueueAnswer, QueueCommand, QueueQuery, testing::World};
+    use crate::{DeliveryJobAction, QueueCommand, testing::World};
 
     const HOLD_MS: i64 = 15_000;
 
@@ -52,11 +52,8 @@ mod tests {
         for job in &mut enqueue.message.jobs {
             job.due = Some(Timestamp(world.now + HOLD_MS));
         }
-        let message = world.enqueue_as(enqueue).unwrap().message.unwrap();
-        match world.ask_queue(QueueQuery::Message(message)) {
-            QueueAnswer::Message(Some(shown)) => shown.jobs.iter().map(|job| job.id).collect(),
-            other => panic!("not the message: {other:?}"),
-        }
+        world.enqueue_as(enqueue).unwrap();
+        listed(world)
     }
 
     fn recall(world: &mut World, jobs: &[DeliveryJobId]) -> bool {

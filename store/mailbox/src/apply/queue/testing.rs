@@ -3,11 +3,11 @@
 use mailrook_types::{Address, Domain, ReversePath, StoreClientId, Timestamp};
 
 use crate::{
-    ClaimedDeliveryJob, ClaimedJobBatch, CommandRefusal, DeduplicationKey, DeliveryJobReport,
-    EnqueueCommand, EnqueueResult, JobClaimId, JobClaimRequest, JobReportOutcome, NewDeliveryJob,
-    NewMessageBody, NewQueuedMessage, QueueAnswer, QueueCommand, QueueQuery, QueueReply,
-    QueueSummary, QueuedEnvelope, QueuedMessageOrigin, QueuedRecipient, ShardAnswer, ShardCommand,
-    ShardQuery, ShardReply, TransportRequirements,
+    ClaimedDeliveryJob, ClaimedJobBatch, CommandRefusal, DeduplicationKey, DeliveryJobId,
+    DeliveryJobReport, EnqueueCommand, EnqueueResult, JobClaimId, JobClaimRequest,
+    JobReportOutcome, NewDeliveryJob, NewMessageBody, NewQueuedMessage, QueueAnswer, QueueCommand,
+    QueueQuery, QueueReply, QueueSummary, QueuedEnvelope, QueuedMessageOrigin, QueuedRecipient,
+    ShardAnswer, ShardCommand, ShardQuery, ShardReply, TransportRequirements,
     testing::{World, body},
 };
 
@@ -104,6 +104,19 @@ pub(crate) fn delivery(claim: JobClaimId, job: &ClaimedDeliveryJob) -> DeliveryJ
         delivered: job.recipients.iter().map(|(place, _)| *place).collect(),
         deferred: Vec::new(),
         ..deferral(claim, job, 0)
+    }
+}
+
+/// IDs of all jobs.
+pub(crate) fn listed(world: &World) -> Vec<DeliveryJobId> {
+    let query = QueueQuery::List {
+        after: None,
+        destination: None,
+        limit: 100,
+    };
+    match world.ask_queue(query) {
+        QueueAnswer::List(jobs, None) => jobs.into_iter().map(|job| job.id).collect(),
+        other => panic!("not a list: {other:?}"),
     }
 }
 

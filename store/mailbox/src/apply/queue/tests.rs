@@ -4,10 +4,10 @@ use mailrook_types::Timestamp;
 
 use super::testing::*;
 use crate::{
-    ClaimedDeliveryJob, CommandRefusal, DeduplicationKey, DeliveryJobAction, DeliveryJobId,
-    DeliveryJobReport, DeliveryJobState, EnqueueAckConfirmation, EnqueueCommand, EnqueueResult,
-    JobClaimRequest, JobReportOutcome, NewDeliveryJob, QueueAnswer, QueueCommand, QueueQuery,
-    QueueReply, QueuedMessageId, ShardAnswer, ShardCommand, ShardQuery, SlotMoveStep,
+    ClaimedDeliveryJob, CommandRefusal, DeduplicationKey, DeliveryJobAction, DeliveryJobReport,
+    DeliveryJobState, EnqueueAckConfirmation, EnqueueCommand, EnqueueResult, JobClaimRequest,
+    JobReportOutcome, NewDeliveryJob, QueueAnswer, QueueCommand, QueueQuery, QueueReply,
+    QueuedMessageId, ShardAnswer, ShardCommand, ShardQuery, SlotMoveStep,
     has_unconfirmed_transmissions,
     key::slot_of_table_key,
     limits::{
@@ -417,18 +417,6 @@ fn a_destination_out_of_reach_is_left_alone() {
     });
     assert_eq!(retry, Ok(QueueReply::Changed(1)));
     assert_eq!(world.claim(request(B)).jobs.len(), 3);
-}
-
-fn listed(world: &World) -> Vec<DeliveryJobId> {
-    let query = QueueQuery::List {
-        after: None,
-        destination: None,
-        limit: 100,
-    };
-    match world.ask_queue(query) {
-        QueueAnswer::List(jobs, None) => jobs.into_iter().map(|job| job.id).collect(),
-        other => panic!("not a list: {other:?}"),
-    }
 }
 
 #[test]
