@@ -205,8 +205,8 @@ pub(crate) fn recent_count(status: &MailboxStatus) -> u32 {
     u32::try_from(status.unseen).unwrap_or(u32::MAX)
 }
 
-/// UIDs of the messages that arrive after `status` was read. They are left to the next report, even
-/// if they are known already: it would take them for changed, and some clients take such a FETCH
+/// UIDs of the messages that arrive after `status` was read. A session must not add them to its map
+/// before the next report: that would send their flags as changed, and some clients take such a FETCH
 /// response for the answer to their command.
 pub(crate) fn later_uids(status: &MailboxStatus) -> UidSet {
     UidSet::from_range(status.uid_next..=Uid::MAX)

@@ -58,7 +58,7 @@ pub(crate) struct DirectDelivery {
     pub(crate) release_at: Option<Timestamp>,
 }
 
-/// Reason why a message was not taken. As after a temporary reply in SMTP, some recipients may get a deferred one.
+/// Reason why a message was not taken. Some recipients may get it all the same if the reason is temporary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SubmissionRefusal {
     /// The user may not send from this address, or not so much.

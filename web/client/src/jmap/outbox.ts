@@ -29,7 +29,7 @@ export interface StoredEntry {
 interface Waiting {
   entry: StoredEntry;
   isAbandoned: boolean;
-  /** The server may have it, so that it cannot be taken back. */
+  /** True once the server may have the entry, which then cannot be taken back. */
   hasLeft?: boolean;
   resolve: (responses: Invocation[]) => void;
   reject: (error: unknown) => void;

@@ -28,8 +28,8 @@ async function postOnce(url: string, body: string): Promise<Invocation[]> {
   return responses;
 }
 
-/** Creations of a call to submit whose messages are on their way, but that the server has not changed since. */
-function sentUnchanged([sent, ...following]: Invocation[]): Id[] {
+/** Creation ids of the submissions that are queued, but whose `onSuccessUpdateEmail` the server has not applied. */
+function queuedWithoutUpdate([sent, ...following]: Invocation[]): Id[] {
   const created = following.some(hasMissedStore) ? entriesOf(sent?.[1].created) : [];
   const queuedBefore = entriesOf(sent?.[1].notCreated).filter(([, error]) => error.existingId);
   return [...created, ...queuedBefore].map(([creation]) => creation);
@@ -38,10 +38,10 @@ function sentUnchanged([sent, ...following]: Invocation[]): Id[] {
 /** Changes that a call asks for once its messages are sent (RFC 8621 §7.5), as a call of their own. */
 function changesAfterSending([name, args, callId]: Invocation, responses: Invocation[]): Invocation[] {
   if (name !== "EmailSubmission/set") return [];
-  const unchanged = sentUnchanged(responses.filter((response) => response[2] === callId));
+  const queued = queuedWithoutUpdate(responses.filter((response) => response[2] === callId));
   const patches = new Map(entriesOf(args.onSuccessUpdateEmail));
   const update = entriesOf(args.create)
-    .filter(([creation]) => unchanged.includes(creation) && patches.has(`#${creation}`))
+    .filter(([creation]) => queued.includes(creation) && patches.has(`#${creation}`))
     .map(([creation, { emailId }]) => [emailId, patches.get(`#${creation}`)]);
   if (update.length === 0) return [];
   return [["Email/set", { accountId: args.accountId, update: Object.fromEntries(update) }, callId]];

@@ -32,7 +32,7 @@ export function createdId(responses: Invocation[], name: string, creationId: str
   throw new MethodError(error?.type ?? "serverFail", error?.description ?? undefined);
 }
 
-/** The server has refused mail that an earlier try had queued, for some or all recipients. */
+/** Error for mail that the server has refused after it had queued it for some or all recipients. */
 export class PerhapsSent extends Error {
   constructor(
     readonly id: Id,
