@@ -57,12 +57,12 @@ pub struct DayTime(pub Duration);
 impl DayTime {
     /// Reads `01:30`.
     pub fn parse(text: &str) -> Result<DayTime, String> {
-        let two = |digits: &str, end: u64| match (digits.len(), digits.parse::<u64>()) {
-            (2, Ok(number)) if number < end => Some(number),
-            _ => None,
-        };
-        let parts = text.split_once(':');
-        let parsed = parts.and_then(|(hour, minute)| Some((two(hour, 24)?, two(minute, 60)?)));
+        let number =
+            |digits: &str, end: u64| digits.parse::<u64>().ok().filter(|number| *number < end);
+        let parts =
+            (text.split_once(':')).filter(|(hour, minute)| hour.len() <= 2 && minute.len() == 2);
+        let parsed =
+            parts.and_then(|(hour, minute)| Some((number(hour, 24)?, number(minute, 60)?)));
         match parsed {
             Some((hour, minute)) => Ok(DayTime(Duration::from_secs(hour * 3_600 + minute * 60))),
             None => Err(format!(
@@ -156,6 +156,15 @@ fn target(value: &TomlValue<'_, '_>) -> Result<String, String> {
             "{text:?} is neither a folder nor \"s3://BUCKET/PREFIX\""
         ));
     }
+    if text
+        .split('/')
+        .next()
+        .is_some_and(|first| first.contains(':'))
+    {
+        return Err(format!(
+            "{text:?} looks like a remote path, which is not supported: mount the share and name its folder, or use \"s3://BUCKET/PREFIX\""
+        ));
+    }
     Ok(value::path(value)?.display().to_string())
 }
 
@@ -231,7 +240,8 @@ mod tests {
                 "belongs on no server",
             ),
             ("recipients = [\"age1abc\"]", "62 characters"),
-            ("at = \"1:30\"", "as in \"01:30\""),
+            ("to = \"backup@nas.example.org:/b\"", "mount the share"),
+            ("at = \"1:3\"", "as in \"01:30\""),
             ("at = \"24:00\"", "as in \"01:30\""),
             ("s3_access_key = \"a\"", "belong together"),
             ("s3_endpoint = \"s3.example.net\"", "https://"),

@@ -3,11 +3,12 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use mailrook_net::is_public_address;
 use mailrook_types::message_memory::{append_memory_min, smtp_memory_min};
 
 use super::{
     ByteSize, Config, ConnectionsConfig, ImapConfig, ListenAddress, NodeRole, SmtpConfig,
-    reader::TableReader,
+    reader::TableReader, relay::has_strangers,
 };
 
 /// Services with TLS from the first byte.
@@ -34,7 +35,50 @@ pub fn warnings(config: &Config) -> Vec<String> {
                     write acme = [\"*:80\"] in [listen], unless another node orders them";
         doubts.push(text.to_owned());
     }
+    doubts.extend(trusted_strangers(config));
     doubts
+}
+
+/// Warnings about settings that exempt strangers from checks.
+fn trusted_strangers(config: &Config) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for address in &config.listen.lmtp {
+        let is_open = match address {
+            ListenAddress::Any(_) => true,
+            ListenAddress::Tcp(tcp) => tcp.ip().is_unspecified() || is_public_address(tcp.ip()),
+            ListenAddress::Unix(_) | ListenAddress::Systemd(_) => false,
+        };
+        if is_open {
+            warnings.push(format!(
+                "listen.lmtp has {address}: anyone who reaches it delivers mail without authentication or spam filtering; use a unix socket or a private address"
+            ));
+        }
+    }
+    for (key, networks, effect) in [
+        (
+            "filter.trusted",
+            &config.filter.trusted,
+            "bypass the spam filter",
+        ),
+        (
+            "login.trusted",
+            &config.login.trusted,
+            "guess passwords without delay",
+        ),
+        (
+            "connections.proxies",
+            &config.connections.proxies,
+            "claim any client address",
+        ),
+    ] {
+        for network in networks.iter().filter(|network| has_strangers(&network.0)) {
+            warnings.push(format!(
+                "{key} has {}, which lets strangers {effect}; list only your own networks",
+                network.0
+            ));
+        }
+    }
+    warnings
 }
 
 /// Each service belongs to a role of the node, and a node without the store needs others that have it.

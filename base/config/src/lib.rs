@@ -189,15 +189,18 @@ impl Config {
             error,
         };
         let path = std::path::absolute(path).map_err(at_fault)?;
-        let mut text = String::new();
+        let mut bytes = Vec::new();
         let file = fs::File::open(&path).map_err(at_fault)?;
-        io::Read::read_to_string(&mut io::Read::take(file, FILE_BYTES_MAX + 1), &mut text)
+        io::Read::read_to_end(&mut io::Read::take(file, FILE_BYTES_MAX + 1), &mut bytes)
             .map_err(at_fault)?;
-        if text.len() as u64 > FILE_BYTES_MAX {
+        if bytes.len() as u64 > FILE_BYTES_MAX {
             let large = format!("it has more than {FILE_BYTES_MAX} bytes: is it the right file?");
             return Err(at_fault(io::Error::new(io::ErrorKind::FileTooLarge, large)));
         }
-        Ok((path, text))
+        match String::from_utf8(bytes) {
+            Ok(text) => Ok((path, text)),
+            Err(error) => Err(ConfigProblems::not_utf8(&path, &error).into()),
+        }
     }
 
     /// Checks a text. `path` is named in messages, and relative paths start in its folder.

@@ -2,7 +2,7 @@
 //! value is of its kind or reported with the expected one. All mistakes are collected, so that one run shows them
 //! all.
 
-use std::{cell::RefCell, fmt, path::Path};
+use std::{cell::RefCell, fmt, path::Path, string::FromUtf8Error};
 
 use toml::de::{DeTable, DeValue};
 
@@ -27,6 +27,25 @@ pub struct ConfigProblems {
     pub file: String,
     /// Mistakes by line; at least one.
     pub problems: Vec<ConfigProblem>,
+}
+
+impl ConfigProblems {
+    /// Names the first line of a file that is in another encoding.
+    pub(super) fn not_utf8(path: &Path, error: &FromUtf8Error) -> ConfigProblems {
+        let bytes = error.as_bytes();
+        let valid = &bytes[..error.utf8_error().valid_up_to()];
+        let message = match bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
+            true => "the file is UTF-16; save it as UTF-8",
+            false => "this line is not UTF-8 (Latin-1, perhaps); save the file as UTF-8",
+        };
+        ConfigProblems {
+            file: path.display().to_string(),
+            problems: vec![ConfigProblem {
+                line: Some(1 + valid.iter().filter(|byte| **byte == b'\n').count()),
+                message: message.to_owned(),
+            }],
+        }
+    }
 }
 
 impl fmt::Display for ConfigProblems {

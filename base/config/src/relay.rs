@@ -114,24 +114,29 @@ fn read_relay(entry: &TableReader<'_, '_>, line: usize) -> RelayConfig {
 
 /// Refuses networks that no site has: everybody in them could send spam through this server (an open relay).
 fn reject_wide_network(network: IpNetwork) -> Result<IpNetwork, String> {
-    let len = network.prefix_len();
-    let is_narrow = match network.base() {
-        IpAddr::V4(v4) => match v4.octets() {
-            // RFC 1918, and this machine.
-            [10 | 127, ..] => len >= 8,
-            [172, 16..32, ..] => len >= 12,
-            _ => len >= 16,
-        },
-        // RFC 4193; others get a /48 (RFC 6177).
-        IpAddr::V6(v6) => len >= if v6.is_unique_local() { 7 } else { 48 },
-    };
-    match is_narrow {
-        true => Ok(network),
-        false => Err(format!(
+    match has_strangers(&network) {
+        false => Ok(network),
+        true => Err(format!(
             "{network} has strangers in it, who could send spam through this server without a login (an open relay); \
              name the networks of your own devices, as in \"192.0.2.16/28\""
         )),
     }
+}
+
+/// True if a network is larger than any that one site has.
+pub(super) fn has_strangers(network: &IpNetwork) -> bool {
+    let prefix_len_min = match network.base() {
+        IpAddr::V4(v4) => match v4.octets() {
+            // RFC 1918, and this machine.
+            [10 | 127, ..] => 8,
+            [172, 16..32, ..] => 12,
+            _ => 16,
+        },
+        // RFC 4193; others get a /48 (RFC 6177).
+        IpAddr::V6(v6) if v6.is_unique_local() => 7,
+        IpAddr::V6(_) => 48,
+    };
+    network.prefix_len() < prefix_len_min
 }
 
 pub(super) fn read_local(section: &TableReader<'_, '_>, data_dir: &Path) -> LocalMailConfig {

@@ -361,8 +361,8 @@ fn mistakes_are_named_with_line_and_remedy() {
             "F:2: smtp.recipients_max: a number from 100 to 10000 is expected, this is a string",
         ),
         (
-            "[smtp]\nbare_newlines = \"normalize\"",
-            "F:2: smtp.bare_newlines: \"normalize\" is none of \"refuse\", \"normalise\"; did you mean \"normalise\"?",
+            "[smtp]\nbare_newlines = \"normalse\"",
+            "F:2: smtp.bare_newlines: \"normalse\" is none of \"refuse\", \"normalise\"; did you mean \"normalise\"?",
         ),
         (
             "[imap]\nidle_timeout = \"5 m\"",
@@ -702,4 +702,66 @@ fn a_name_that_nobody_can_look_up_is_doubted() {
         let config = parse(&LEAST.replace("mail.example.org", name)).unwrap();
         assert_eq!(config.warnings().is_empty(), !is_doubted, "{name}");
     }
+}
+
+#[test]
+fn common_spellings_are_accepted() {
+    for (table, key, common, own) in [
+        ("filter", "dmarc", "honor", "honour"),
+        ("filter", "dmarc", "reject", "refuse"),
+        ("smtp", "bare_newlines", "normalize", "normalise"),
+        ("smtp", "message_size_max", "20M", "20MiB"),
+        ("log", "level", "INFO", "info"),
+        ("log", "level", "Warning", "warn"),
+        ("backup", "at", "1:00", "01:00"),
+        ("backup", "keep", "2w", "14d"),
+    ] {
+        let with = |value| testing::parse(&format!("[{table}]\n{key} = \"{value}\"\n")).unwrap();
+        assert_eq!(with(common), with(own), "{common}");
+    }
+}
+
+#[test]
+fn settings_that_trust_strangers_get_a_warning() {
+    let warnings = |tables: &str| {
+        let text = format!(
+            "hostname = \"m.test\"\n{tables}\n[[tls.certificate]]\nchain = \"a\"\nkey = \"b\"\n"
+        );
+        Config::parse(&text, Path::new(FILE)).unwrap().warnings()
+    };
+    for (table, key, open, closed) in [
+        ("listen", "lmtp", "*:24", "10.0.0.1:24"),
+        ("listen", "lmtp", "0.0.0.0:24", "unix:/run/lmtp"),
+        ("filter", "trusted", "0.0.0.0/0", "10.0.0.0/8"),
+        ("login", "trusted", "::/0", "192.0.2.0/24"),
+        ("connections", "proxies", "0.0.0.0/0", "192.0.2.8"),
+    ] {
+        let with = |value| warnings(&format!("[{table}]\n{key} = [\"{value}\"]"));
+        let found = with(open);
+        assert!(
+            found.len() == 1 && found[0].starts_with(&format!("{table}.{key}")),
+            "{found:?}"
+        );
+        assert_eq!(with(closed), Vec::<String>::new());
+    }
+}
+
+#[test]
+fn another_encoding_is_named_with_its_line() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("mailrook.toml");
+    let load = |bytes: &[u8]| {
+        fs::write(&path, bytes).unwrap();
+        Config::load(&path).map_err(|error| error.to_string())
+    };
+    let error = load(b"hostname = \"m.test\"\n# B\xfcro\n").unwrap_err();
+    assert!(
+        error.contains("mailrook.toml:2: this line is not UTF-8"),
+        "{error}"
+    );
+    assert!(load(b"\xff\xfeh\0").unwrap_err().contains("UTF-16"));
+    assert_eq!(
+        load(format!("\u{feff}{LEAST}").as_bytes()).unwrap(),
+        load(LEAST.as_bytes()).unwrap()
+    );
 }

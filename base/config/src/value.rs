@@ -45,7 +45,24 @@ const SIZE_UNITS: [(&str, u64); 9] = [
     ("B", 1),
 ];
 
-const TIME_UNITS: [(&str, u64); 5] = [
+/// Units that are read but never printed. They are binary, as in Dovecot.
+const SHORT_SIZE_UNITS: [(&str, u64); 4] = [
+    ("T", 1 << 40),
+    ("G", 1 << 30),
+    ("M", 1 << 20),
+    ("K", 1 << 10),
+];
+
+/// Other spellings of the words of [`choice`].
+const SYNONYMS: [(&str, &str); 4] = [
+    ("honor", "honour"),
+    ("normalize", "normalise"),
+    ("reject", "refuse"),
+    ("warning", "warn"),
+];
+
+const TIME_UNITS: [(&str, u64); 6] = [
+    ("w", 604_800_000),
     ("d", 86_400_000),
     ("h", 3_600_000),
     ("ms", 1),
@@ -54,21 +71,27 @@ const TIME_UNITS: [(&str, u64); 5] = [
 ];
 
 impl ByteSize {
-    /// Reads `50MB`, in any case of letters.
+    /// Reads `50MB`, `1.5GiB` or `5G`, in any case of letters.
     pub fn parse(text: &str) -> Result<ByteSize, String> {
         let wrong = || {
             format!("{text:?} is no size; write a number with a unit, as in \"50MB\" or \"64KiB\"")
         };
-        let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-        let (number, unit) = text.split_at(digits);
-        let number: u64 = number.parse().map_err(|_| wrong())?;
-        let unit = unit.trim_start();
-        let known = SIZE_UNITS
-            .iter()
-            .find(|(name, _)| name.eq_ignore_ascii_case(unit));
+        let trimmed = text.trim();
+        let number_len = trimmed.find(|c: char| !c.is_ascii_digit() && c != '.');
+        let (number, unit) = trimmed.split_at(number_len.ok_or_else(wrong)?);
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        // "1.500MB" is 1,500 MB to half of Europe.
+        if fraction.len() > 2 || whole.is_empty() {
+            return Err(wrong());
+        }
+        let hundredths: u128 = format!("{whole}{fraction:0<2}")
+            .parse()
+            .map_err(|_| wrong())?;
+        let mut units = SIZE_UNITS.iter().chain(&SHORT_SIZE_UNITS);
+        let known = units.find(|(name, _)| name.eq_ignore_ascii_case(unit.trim_start()));
         let (_, factor) = known.ok_or_else(wrong)?;
-        number
-            .checked_mul(*factor)
+        (hundredths.checked_mul(u128::from(*factor)))
+            .and_then(|hundredths| u64::try_from(hundredths / 100).ok())
             .map(ByteSize)
             .ok_or_else(|| format!("{text:?} is too large"))
     }
@@ -259,7 +282,9 @@ pub fn string_list<T>(
 /// Reads the roles of a node: at least one, in their order, without duplicates.
 pub fn roles(value: &TomlValue<'_, '_>) -> Result<Vec<NodeRole>, String> {
     let named = string_list(|text| {
-        let found = NodeRole::ALL.into_iter().find(|role| role.name() == text);
+        let found = NodeRole::ALL
+            .into_iter()
+            .find(|role| role.name().eq_ignore_ascii_case(text));
         found.ok_or_else(|| {
             let all = NodeRole::ALL.map(|role| format!("{:?}", role.name()));
             let hint = match nearest_name(text, NodeRole::ALL.into_iter().map(NodeRole::name)) {
@@ -358,7 +383,9 @@ pub fn choice<T: Copy>(
 ) -> impl Fn(&TomlValue<'_, '_>) -> Result<T, String> {
     move |value| {
         let text = string(value)?;
-        if let Some((_, known)) = words.iter().find(|(word, _)| *word == text) {
+        let lower = text.to_ascii_lowercase();
+        let is_meant = |word: &str| word == lower || SYNONYMS.contains(&(lower.as_str(), word));
+        if let Some((_, known)) = words.iter().find(|(word, _)| is_meant(word)) {
             return Ok(*known);
         }
         let all: Vec<String> = words.iter().map(|(word, _)| format!("{word:?}")).collect();
@@ -405,7 +432,26 @@ mod tests {
             assert_eq!(ByteSize::parse(text).unwrap().to_string(), text);
         }
         assert_eq!(ByteSize::parse("50 mb"), Ok(ByteSize(50_000_000)));
-        for text in ["", "MB", "5", "5 parsecs", "-1MB", "99999999999TB", "1.5GB"] {
+        for (text, bytes) in [
+            ("5G", 5 << 30),
+            ("500m", 500 << 20),
+            ("1.5GB", 1_500_000_000),
+            ("0.25 KiB", 256),
+        ] {
+            assert_eq!(ByteSize::parse(text), Ok(ByteSize(bytes)), "{text}");
+        }
+        assert_eq!(TimeSpan::parse("1w"), TimeSpan::parse("7d"));
+        for text in [
+            "",
+            "MB",
+            "5",
+            "5 parsecs",
+            "-1MB",
+            "99999999999TB",
+            "1.500MB",
+            "1,5GB",
+            "1..GB",
+        ] {
             assert!(ByteSize::parse(text).is_err(), "{text}");
         }
         for text in ["30s", "5m", "1h30m", "500ms", "7d", "0s"] {
