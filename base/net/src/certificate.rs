@@ -293,20 +293,28 @@ impl fmt::Debug for CertificatePem {
     }
 }
 
+/// Removes the marks that Windows editors put before each of the files that a bundle was joined from.
+/// The PEM parser would skip the first section behind one.
+pub(crate) fn without_byte_order_marks(pem: &[u8]) -> Vec<u8> {
+    let lines = pem.split_inclusive(|byte| *byte == b'\n');
+    let lines = lines.flat_map(|line| line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line));
+    lines.copied().collect()
+}
+
 /// Reads a certificate with its key.
 fn read_entry(
     pem: &CertificatePem,
     chain_name: String,
     key_name: String,
 ) -> Result<Entry, TlsCertificateError> {
-    let chain: Vec<_> = CertificateDer::pem_slice_iter(&pem.chain)
+    let chain: Vec<_> = CertificateDer::pem_slice_iter(&without_byte_order_marks(&pem.chain))
         .filter_map(Result::ok)
         .collect();
     let leaf = chain
         .first()
         .cloned()
         .ok_or_else(|| TlsCertificateError::NoCertificate(chain_name.clone()))?;
-    let key = PrivateKeyDer::from_pem_slice(&pem.key)
+    let key = PrivateKeyDer::from_pem_slice(&without_byte_order_marks(&pem.key))
         .map_err(|_| TlsCertificateError::NoKey(key_name.clone()))?;
     let unusable = |error| match error {
         rustls::Error::InconsistentKeys(rustls::InconsistentKeys::KeyMismatch) => {
@@ -457,5 +465,17 @@ mod tests {
                 .to_string()
                 .contains("/nowhere/a.pem")
         );
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_ignored() {
+        let plain = certificate_for(&["a.test"]);
+        let marked = |pem: &[u8]| ["\u{feff}".as_bytes(), pem].concat();
+        let pem = CertificatePem {
+            chain: marked(&plain.chain),
+            key: marked(&plain.key),
+        };
+        let expiries = |pem| Certificates::from_pem(&[pem]).unwrap().expiries();
+        assert_eq!(expiries(pem), expiries(plain));
     }
 }

@@ -1,11 +1,13 @@
 //! CAs that are trusted for outgoing connections: those of a file, or of the system.
 
-use std::{path::Path, sync::Arc};
+use std::{fs, path::Path, sync::Arc};
 
 use rustls::{
     RootCertStore,
     pki_types::{CertificateDer, pem::PemObject},
 };
+
+use crate::certificate::without_byte_order_marks;
 
 /// Reads the CAs of a file, or those that the system trusts.
 ///
@@ -38,8 +40,8 @@ pub fn trusted_roots(ca_file: Option<&Path>) -> Result<Arc<RootCertStore>, Strin
 /// The file cannot be read, or holds no certificate that can be trusted.
 pub fn read_ca_file(path: &Path) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
-    let certificates = CertificateDer::pem_file_iter(path).map_err(|error| error.to_string())?;
-    for certificate in certificates {
+    let pem = fs::read(path).map_err(|error| error.to_string())?;
+    for certificate in CertificateDer::pem_slice_iter(&without_byte_order_marks(&pem)) {
         let certificate = certificate.map_err(|error| error.to_string())?;
         roots.add(certificate).map_err(|error| error.to_string())?;
     }
