@@ -241,6 +241,24 @@ pub fn addresses() -> Vec<IpAddr> {
     far.into_iter().filter_map(source_towards).collect()
 }
 
+/// Address of a network interface, for a machine without a default route; IPv4 first.
+pub fn interface_address() -> Option<IpAddr> {
+    let interfaces = nix::ifaddrs::getifaddrs().ok()?;
+    let addresses = interfaces.filter_map(|interface| {
+        let address = interface.address?;
+        match (address.as_sockaddr_in(), address.as_sockaddr_in6()) {
+            (Some(v4), _) => Some(IpAddr::from(Ipv4Addr::from(v4.ip()))),
+            (_, Some(v6)) => Some(IpAddr::from(v6.ip())),
+            _ => None,
+        }
+    });
+    let is_routable = |ip: &IpAddr| match ip {
+        IpAddr::V4(v4) => !v4.is_loopback() && !v4.is_link_local(),
+        IpAddr::V6(v6) => !v6.is_loopback() && !v6.is_unicast_link_local(),
+    };
+    addresses.filter(is_routable).min_by_key(IpAddr::is_ipv6)
+}
+
 /// Address of this machine, as the cluster member at `host:port` sees it.
 pub fn address_towards(member: &str) -> Option<IpAddr> {
     member.to_socket_addrs().ok()?.find_map(source_towards)

@@ -512,7 +512,7 @@ impl Setup<'_> {
                 .addresses()
                 .iter()
                 .find_map(|member| machine::address_towards(member)),
-            None => machine::addresses().into_iter().next(),
+            None => (machine::addresses().into_iter().next()).or_else(machine::interface_address),
         };
         let found = found.ok_or_else(|| {
             let text = "this machine has no address that other nodes could reach; name one, as in --node-address 10.0.0.1";
