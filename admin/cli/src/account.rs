@@ -9,6 +9,8 @@ use serde_json::json;
 use super::{
     CliError, Context, app_password,
     confirm::confirm,
+    dependents::Dependents,
+    new_address,
     output::{bound, human_bytes, table},
     password::{self, NewPassword, PasswordSource},
     unexpected_reply,
@@ -23,7 +25,7 @@ pub enum Command {
     )]
     Add {
         /// Its address
-        #[arg(value_parser = Address::parse)]
+        #[arg(value_parser = new_address::parse)]
         address: Address,
         /// Source of the password
         #[command(flatten)]
@@ -75,7 +77,7 @@ pub enum Command {
         #[arg(value_parser = Address::parse)]
         from: Address,
         /// The new one
-        #[arg(value_parser = Address::parse)]
+        #[arg(value_parser = new_address::parse)]
         to: Address,
     },
     /// Let an account log in again
@@ -102,9 +104,9 @@ pub enum Command {
         address: Address,
         /// As in 5GB; "none" is no bound
         size: String,
-        /// Largest number of messages
+        /// Largest number of messages, or "none"; unchanged if left out
         #[arg(long, value_name = "N")]
-        messages: Option<u64>,
+        messages: Option<String>,
     },
     /// Passwords of an account
     #[command(subcommand)]
@@ -156,16 +158,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         }
         Command::List { domain } => list(domain, context),
         Command::Show { address } => show(address, context),
-        Command::Remove { address, yes } => {
-            if !yes {
-                confirm(&format!("Remove {address} and all its mail?"))?;
-            }
-            change(
-                context,
-                AdminRequest::AccountRemove { address },
-                |account| format!("{} is removed.", account.user),
-            )
-        }
+        Command::Remove { address, yes } => remove(address, yes, context),
         Command::Rename { from, to } => {
             let said = format!("{from} is now {to}.");
             change(context, AdminRequest::AccountRename { from, to }, |_| said)
@@ -190,7 +183,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             address,
             size,
             messages,
-        } => set_quota(context, address, &size, messages),
+        } => set_quota(context, address, &size, messages.as_deref()),
         Command::Password(command) => password::run(command, context),
         Command::AppPassword(command) => app_password::run(command, context),
         Command::SecondFactor(SecondFactorCommand::Off { address }) => {
@@ -206,15 +199,46 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     }
 }
 
+fn remove(address: Address, yes: bool, context: &Context) -> Result<(), CliError> {
+    let dependents = Dependents::fetch(&address, context)?;
+    let effects = dependents.account_removal();
+    if !yes {
+        let separator = if effects.is_empty() { " " } else { "\n" };
+        confirm(&format!(
+            "Remove {address} and all its mail?{effects}{separator}Proceed?"
+        ))?;
+    }
+    let (account, _) = one(context.ask(&AdminRequest::AccountRemove { address })?)?;
+    let result = json!({"account": &account, "dependents": dependents});
+    context
+        .output
+        .print(&result, || format!("{} is removed.{effects}", account.user));
+    Ok(())
+}
+
 fn set_quota(
     context: &Context,
     address: Address,
     size: &str,
-    quota_messages: Option<u64>,
+    messages: Option<&str>,
 ) -> Result<(), CliError> {
     let quota_bytes = match size {
         "none" => None,
         size => Some(ByteSize::parse(size).map_err(CliError::Usage)?.0),
+    };
+    let quota_messages = match messages {
+        Some("none") => None,
+        Some(count) => Some(count.parse().map_err(|_| {
+            CliError::Usage(format!(
+                "--messages takes a number or \"none\", not {count:?}"
+            ))
+        })?),
+        None => {
+            let request = AdminRequest::AccountShow {
+                address: address.clone(),
+            };
+            one(context.ask(&request)?)?.0.quota_messages
+        }
     };
     change(
         context,

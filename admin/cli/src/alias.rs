@@ -3,8 +3,11 @@
 use clap::Subcommand;
 use mailrook_admin_api::{AdminReply, AdminRequest, AliasInfo};
 use mailrook_types::{Address, Domain};
+use serde_json::json;
 
-use super::{CliError, Context, domain, output::table, unexpected_reply};
+use super::{
+    CliError, Context, dependents::Dependents, domain, new_address, output::table, unexpected_reply,
+};
 
 /// Addresses that lead to others.
 #[derive(Debug, Subcommand)]
@@ -15,10 +18,10 @@ pub enum Command {
     )]
     Add {
         /// The address that is no account's
-        #[arg(value_parser = parse_alias)]
+        #[arg(value_parser = parse_new_alias)]
         alias: Address,
         /// Recipients of its mail: accounts, other aliases, addresses elsewhere
-        #[arg(value_parser = Address::parse, required = true)]
+        #[arg(value_parser = new_address::parse, required = true)]
         targets: Vec<Address>,
     },
     /// List the aliases
@@ -53,10 +56,17 @@ fn parse_alias(text: &str) -> Result<Address, String> {
     Address::parse(whole.as_deref().unwrap_or(text)).map_err(|error| error.to_string())
 }
 
+fn parse_new_alias(text: &str) -> Result<Address, String> {
+    match text.starts_with('@') {
+        true => parse_alias(text),
+        false => new_address::parse(text),
+    }
+}
+
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
-    let (request, said) = match command {
-        Command::List { domain } => return list(domain, context),
+    match command {
+        Command::List { domain } => list(domain, context),
         Command::Add { alias, targets } if is_anybody(&alias) => {
             let [target] = targets.as_slice() else {
                 return Err(CliError::Usage(format!(
@@ -65,57 +75,117 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                     targets.len()
                 )));
             };
-            return domain::set_catch_all(context, alias.domain, Some(target.clone()));
+            domain::set_catch_all(context, alias.domain, Some(target.clone()))
         }
-        Command::Remove { alias, targets } if is_anybody(&alias) && !is_there(context, &alias)? => {
-            return match targets.as_slice() {
+        Command::Remove { alias, targets }
+            if is_anybody(&alias) && targets_of(&alias, context)?.is_empty() =>
+        {
+            match targets.as_slice() {
                 [] => domain::set_catch_all(context, alias.domain, None),
                 _ => Err(CliError::Usage(format!(
                     "the mail of all other users of {0} goes to one address: `mailrook domain catch-all {0} --none` refuses it",
                     alias.domain
                 ))),
-            };
+            }
         }
-        Command::Add { alias, targets } => {
-            let said = format!("{alias} leads to {} more.", targets.len());
-            (
-                AdminRequest::AliasAdd {
-                    address: alias,
-                    targets,
-                },
-                said,
-            )
-        }
-        Command::Remove { alias, targets } => {
-            let said = match targets.len() {
-                0 => format!("{alias} is removed."),
-                n => format!("{alias} leads to {n} less."),
-            };
-            (
-                AdminRequest::AliasRemove {
-                    address: alias,
-                    targets,
-                },
-                said,
-            )
-        }
+        Command::Add { alias, targets } => add(&alias, targets, context),
+        Command::Remove { alias, targets } => remove(&alias, targets, context),
+    }
+}
+
+fn add(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(), CliError> {
+    let before = targets_of(alias, context)?;
+    context.ask(&AdminRequest::AliasAdd {
+        address: alias.clone(),
+        targets,
+    })?;
+    let after = targets_of(alias, context)?;
+    let added = missing_from(&before, &after);
+    let change = match added.is_empty() {
+        true => "Nothing changed.".to_owned(),
+        false => format!("Added {}.", joined(&added)),
     };
-    let reply = context.ask(&request)?;
-    context.output.print(&reply, || said);
+    let result = json!({"done": true, "added": added, "targets": after});
+    context.output.print(&result, || {
+        format!("{change}\n{alias} leads to {}.", joined(&after))
+    });
     Ok(())
+}
+
+fn remove(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(), CliError> {
+    let before = targets_of(alias, context)?;
+    let unknown = missing_from(&before, &targets);
+    context.ask(&AdminRequest::AliasRemove {
+        address: alias.clone(),
+        targets,
+    })?;
+    let after = targets_of(alias, context)?;
+    let removed = missing_from(&after, &before);
+    if removed.is_empty() {
+        return Err(CliError::Refused(format!(
+            "nothing changed: {alias} does not lead to {}; it leads to {}",
+            joined(&unknown),
+            joined(&after)
+        )));
+    }
+    if !unknown.is_empty() {
+        context
+            .output
+            .warn(&format!("{alias} did not lead to {}", joined(&unknown)));
+    }
+    let (dependents, text) = match after.is_empty() {
+        true => {
+            let dependents = Dependents::fetch(alias, context)?;
+            let effects = dependents.alias_removal();
+            (
+                dependents,
+                format!(
+                    "{alias} is removed. It led to {}.{effects}",
+                    joined(&removed)
+                ),
+            )
+        }
+        false => (
+            Dependents::default(),
+            format!(
+                "Removed {}.\n{alias} leads to {}.",
+                joined(&removed),
+                joined(&after)
+            ),
+        ),
+    };
+    let result =
+        json!({"done": true, "removed": removed, "targets": after, "dependents": dependents});
+    context.output.print(&result, || text);
+    Ok(())
+}
+
+/// Addresses of `candidates` that `list` lacks, in any letter case.
+fn missing_from(list: &[Address], candidates: &[Address]) -> Vec<Address> {
+    let list: Vec<Address> = list.iter().map(Address::to_lowercase).collect();
+    let is_missing = |address: &&Address| !list.contains(&address.to_lowercase());
+    candidates.iter().filter(is_missing).cloned().collect()
+}
+
+fn joined(addresses: &[Address]) -> String {
+    let texts: Vec<String> = addresses.iter().map(Address::to_string).collect();
+    texts.join(", ")
 }
 
 fn is_anybody(alias: &Address) -> bool {
     alias.local.as_str() == ANYBODY
 }
 
-/// True if a user of that very name was once made an alias.
-fn is_there(context: &Context, alias: &Address) -> Result<bool, CliError> {
-    let aliases = all(Some(alias.domain.clone()), context)?;
-    Ok(aliases.iter().any(|known| known.alias == *alias))
+/// Targets of an alias; empty if it does not exist.
+fn targets_of(alias: &Address, context: &Context) -> Result<Vec<Address>, CliError> {
+    let wanted = alias.to_lowercase();
+    let mut aliases = all(Some(alias.domain.clone()), context)?.into_iter();
+    let found = aliases.find(|known| known.alias.to_lowercase() == wanted);
+    Ok(found.map_or_else(Vec::new, |alias| alias.targets))
 }
 
-fn all(domain: Option<Domain>, context: &Context) -> Result<Vec<AliasInfo>, CliError> {
+/// Fetches the aliases of one domain, or of all.
+pub(super) fn all(domain: Option<Domain>, context: &Context) -> Result<Vec<AliasInfo>, CliError> {
     context.ask_all(|client| async move {
         let mut all: Vec<AliasInfo> = Vec::new();
         loop {
@@ -142,10 +212,7 @@ fn all(domain: Option<Domain>, context: &Context) -> Result<Vec<AliasInfo>, CliE
 
 fn list(domain: Option<Domain>, context: &Context) -> Result<(), CliError> {
     let aliases = all(domain, context)?;
-    let row = |alias: &AliasInfo| {
-        let targets: Vec<_> = alias.targets.iter().map(Address::to_string).collect();
-        vec![alias.alias.to_string(), targets.join(", ")]
-    };
+    let row = |alias: &AliasInfo| vec![alias.alias.to_string(), joined(&alias.targets)];
     let text = || {
         let rows: Vec<_> = aliases.iter().map(row).collect();
         table(&["ALIAS", "TARGETS"], &rows, "There are no aliases.")

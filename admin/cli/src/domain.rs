@@ -123,8 +123,9 @@ fn dns(domain: Domain, context: &Context) -> Result<(), CliError> {
     }
 }
 
-fn list(context: &Context) -> Result<(), CliError> {
-    let domains = context.ask_all(|client| async move {
+/// Fetches all domains.
+pub fn all(context: &Context) -> Result<Vec<DomainInfo>, CliError> {
+    context.ask_all(|client| async move {
         let mut all: Vec<DomainInfo> = Vec::new();
         loop {
             let after = all.last().map(|last| last.domain.clone());
@@ -139,7 +140,11 @@ fn list(context: &Context) -> Result<(), CliError> {
                 other => return Err(unexpected_reply(&other)),
             }
         }
-    })?;
+    })
+}
+
+fn list(context: &Context) -> Result<(), CliError> {
+    let domains = all(context)?;
     let row = |domain: &DomainInfo| {
         let catch_all = domain
             .catch_all

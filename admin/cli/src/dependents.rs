@@ -1,0 +1,150 @@
+//! Aliases and catch-alls that depend on an address, named before and after it is removed.
+
+use mailrook_admin_api::{AliasInfo, DomainInfo};
+use mailrook_types::{Address, Domain};
+use serde::Serialize;
+
+use super::{CliError, Context, alias, domain};
+
+/// Separator of `user+detail`.
+const SUBADDRESS_SEPARATOR: char = '+';
+
+/// Everything that names an address as its target.
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Dependents {
+    /// Aliases that have other targets too.
+    pub aliases: Vec<Address>,
+    /// Aliases that have no other target.
+    pub sole_target_of: Vec<Address>,
+    /// Aliases that lead to one of `sole_target_of`.
+    pub indirect_aliases: Vec<Address>,
+    /// Domains with the address, or one of `sole_target_of`, as their catch-all.
+    pub catch_alls: Vec<Domain>,
+}
+
+impl Dependents {
+    /// Asks the server.
+    pub fn fetch(address: &Address, context: &Context) -> Result<Dependents, CliError> {
+        Ok(Dependents::find(
+            address,
+            &alias::all(None, context)?,
+            &domain::all(context)?,
+        ))
+    }
+
+    fn find(address: &Address, aliases: &[AliasInfo], domains: &[DomainInfo]) -> Dependents {
+        let mut found = Dependents::default();
+        for alias in aliases {
+            match alias
+                .targets
+                .iter()
+                .filter(|target| reaches(target, address))
+                .count()
+            {
+                0 => {}
+                count if count == alias.targets.len() => {
+                    found.sole_target_of.push(alias.alias.clone())
+                }
+                _ => found.aliases.push(alias.alias.clone()),
+            }
+        }
+        let is_emptied = |target: &Address| {
+            found
+                .sole_target_of
+                .iter()
+                .any(|alias| reaches(target, alias))
+        };
+        let indirect_aliases = (aliases.iter())
+            .filter(|alias| alias.targets.iter().any(is_emptied))
+            .map(|alias| alias.alias.clone())
+            .collect();
+        let is_affected = |target: &Address| reaches(target, address) || is_emptied(target);
+        let catch_alls = (domains.iter())
+            .filter(|domain| domain.catch_all.as_ref().is_some_and(is_affected))
+            .map(|domain| domain.domain.clone())
+            .collect();
+        Dependents {
+            indirect_aliases,
+            catch_alls,
+            ..found
+        }
+    }
+
+    /// Effects of removing an account, each on a new line.
+    pub fn account_removal(&self) -> String {
+        [
+            line("Aliases that lose this target", &self.aliases),
+            line(
+                "Aliases that are removed with it, as it is their only target",
+                &self.sole_target_of,
+            ),
+            line(
+                "Aliases that lead to those, and keep a dead target",
+                &self.indirect_aliases,
+            ),
+            line("Domains whose catch-all stops working", &self.catch_alls),
+        ]
+        .concat()
+    }
+
+    /// Effects of removing an alias, each on a new line. The server changes no dependent of an alias.
+    pub fn alias_removal(&self) -> String {
+        [
+            line(
+                "Aliases that still list it, and keep a dead target",
+                &self.aliases,
+            ),
+            line(
+                "Aliases that list nothing else, and now reject all mail",
+                &self.sole_target_of,
+            ),
+            line("Domains whose catch-all stops working", &self.catch_alls),
+        ]
+        .concat()
+    }
+}
+
+/// True if `target` is `address`, or a subaddress of it.
+fn reaches(target: &Address, address: &Address) -> bool {
+    let (target, address) = (target.to_lowercase(), address.to_lowercase());
+    let base = target.local.split_subaddress(SUBADDRESS_SEPARATOR);
+    target.domain == address.domain
+        && (target.local == address.local || base.is_some_and(|(base, _)| base == address.local))
+}
+
+fn line(label: &str, items: &[impl ToString]) -> String {
+    let items: Vec<String> = items.iter().map(ToString::to_string).collect();
+    match items.is_empty() {
+        true => String::new(),
+        false => format!("\n{label}: {}", items.join(", ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn removal_names_aliases_and_catch_alls() {
+        let aliases: Vec<AliasInfo> = from_value(json!([
+            {"alias": "all@a.test", "targets": ["Ann@a.test", "bob@a.test"]},
+            {"alias": "sales@a.test", "targets": ["ann+sales@a.test"]},
+            {"alias": "orders@a.test", "targets": ["sales@a.test"]},
+            {"alias": "other@a.test", "targets": ["ann@b.test", "anna@a.test"]},
+        ]))
+        .unwrap();
+        let domains: Vec<DomainInfo> = from_value(json!([
+            {"domain": "a.test", "catch_all": "ann@a.test", "created": ""},
+            {"domain": "b.test", "catch_all": "bob@a.test", "created": ""},
+        ]))
+        .unwrap();
+        let found = Dependents::find(&Address::parse("ann@a.test").unwrap(), &aliases, &domains);
+        assert_eq!(
+            json!(found),
+            json!({"aliases": ["all@a.test"], "sole_target_of": ["sales@a.test"],
+                   "indirect_aliases": ["orders@a.test"], "catch_alls": ["a.test"]})
+        );
+    }
+}
