@@ -17,6 +17,7 @@ use mailrook_types::{Address, BlobHash, TrainingLabel};
 use super::{
     CliError, Context,
     confirm::confirm,
+    message_files::{self, MessageFiles},
     output::{counted, human_bytes, one_line, table},
     unexpected_reply,
 };
@@ -29,6 +30,9 @@ const CLUES_SHOWN: usize = 20;
 
 /// So much of a word is shown: it is the message's.
 const CLUE_CHARS_MAX: usize = 60;
+
+/// Skipped files that are named: a screenful.
+const SKIPPED_NAMED_MAX: usize = 20;
 
 /// Training data of the junk filter.
 #[derive(Debug, Subcommand)]
@@ -198,13 +202,27 @@ fn learn(
                 Some((user, mailbox)) => {
                     learn_mailbox(&client, &user, mailbox, label, &mut learnt).await?;
                 }
-                None => learn_files(&client, path, &from.user, label, &mut learnt).await?,
+                None => {
+                    let skipped =
+                        learn_files(&client, path, &from.user, label, &mut learnt).await?;
+                    report_skipped(context, &skipped);
+                }
             }
         }
         Ok(learnt)
     })?;
     context.output.print(&learnt, || learnt.text(label));
     Ok(())
+}
+
+fn report_skipped(context: &Context, skipped: &[(PathBuf, &str)]) {
+    for (path, reason) in skipped.iter().take(SKIPPED_NAMED_MAX) {
+        context.output.warn(&format!("skipped {path:?}: {reason}"));
+    }
+    if skipped.len() > SKIPPED_NAMED_MAX {
+        let more = skipped.len() - SKIPPED_NAMED_MAX;
+        context.output.warn(&format!("skipped {more} more"));
+    }
 }
 
 impl TrainingResult {
@@ -252,17 +270,33 @@ async fn learn_mailbox(
     }
 }
 
+/// Trains with the mail below `path`, and returns what it skipped, with the reasons.
 async fn learn_files(
     client: &AdminClient,
     path: &Path,
     user: &Option<Address>,
     label: Option<TrainingLabel>,
     sum: &mut TrainingResult,
-) -> Result<(), CliError> {
+) -> Result<Vec<(PathBuf, &'static str)>, CliError> {
     let mut messages = Vec::new();
-    for file in files(path).map_err(|error| unreadable(path, &error))? {
+    let MessageFiles { files, mut skipped } =
+        MessageFiles::find(path).map_err(|error| unreadable(path, &error))?;
+    for file in files {
         let octets = fs::read(&file).map_err(|error| unreadable(&file, &error))?;
-        for message in each_message(&octets) {
+        let found = match message_files::messages(&octets) {
+            Ok(found) => found,
+            Err(reason) if file == path => {
+                return Err(CliError::Refused(format!(
+                    "cannot read {}: {reason}",
+                    path.display()
+                )));
+            }
+            Err(reason) => {
+                skipped.push((file, reason));
+                continue;
+            }
+        };
+        for message in found {
             messages.push(BayesTrainingMessage {
                 digest: BlobHash(*blake3::hash(message).as_bytes()),
                 tokens: MessageTokens::from_message(message).training_text(),
@@ -272,10 +306,10 @@ async fn learn_files(
             }
         }
     }
-    match messages.is_empty() {
-        true => Ok(()),
-        false => send(client, user, label, messages, sum).await,
+    if !messages.is_empty() {
+        send(client, user, label, messages, sum).await?;
     }
+    Ok(skipped)
 }
 
 async fn send(
@@ -302,53 +336,6 @@ fn count(reply: AdminReply, sum: &mut TrainingResult) -> Result<Option<u32>, Cli
     Ok(next)
 }
 
-/// The file itself, or all files of a folder and those in it, but hidden ones: a Maildir has its messages so, and other things
-/// hidden.
-fn files(path: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut files = Vec::new();
-    let mut open = vec![path.to_owned()];
-    while let Some(path) = open.pop() {
-        if !fs::metadata(&path)?.is_dir() {
-            files.push(path);
-            continue;
-        }
-        for entry in fs::read_dir(&path)? {
-            let entry = entry?;
-            let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
-            // Links could lead in circles.
-            if !is_hidden && !entry.file_type()?.is_symlink() {
-                open.push(entry.path());
-            }
-        }
-    }
-    files.sort_unstable();
-    Ok(files)
-}
-
-/// The messages of an mbox (RFC 4155), which starts with `From `, or the one message that the file is.
-fn each_message(octets: &[u8]) -> impl Iterator<Item = &[u8]> {
-    const START: &[u8] = b"\nFrom ";
-    let is_mbox = octets.starts_with(&START[1..]);
-    let mut rest = octets;
-    std::iter::from_fn(move || {
-        if rest.is_empty() {
-            return None;
-        }
-        if !is_mbox {
-            return Some(std::mem::take(&mut rest));
-        }
-        let line_end = rest.iter().position(|&byte| byte == b'\n');
-        let message = &rest[line_end.map_or(rest.len(), |end| end + 1)..];
-        let is_next = |&at: &usize| {
-            let before = message[..at].strip_suffix(b"\r").unwrap_or(&message[..at]);
-            before.ends_with(b"\n") && message[at..].starts_with(START)
-        };
-        let next = (0..message.len()).find(is_next);
-        rest = next.map_or(&[], |next| &message[next + 1..]);
-        Some(&message[..next.unwrap_or(message.len())])
-    })
-}
-
 fn unreadable(path: &Path, error: &io::Error) -> CliError {
     CliError::Refused(format!("cannot read {}: {error}", path.display()))
 }
@@ -356,16 +343,6 @@ fn unreadable(path: &Path, error: &io::Error) -> CliError {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_mbox_has_several_messages() {
-        let read = |octets| each_message(octets).collect::<Vec<&[u8]>>();
-        assert_eq!(read(b"A: b\n\nFrom c\n"), [b"A: b\n\nFrom c\n"]);
-        let mbox = b"From a\nA: 1\n\nb\n\nFrom c\nA: 2\n\nd\nFrom e\n";
-        assert_eq!(read(mbox), [&b"A: 1\n\nb\n"[..], b"A: 2\n\nd\nFrom e\n"]);
-        assert!(read(b"").is_empty());
-        assert_eq!(read(b"From "), [b""]);
-    }
 
     #[test]
     fn a_message_does_not_write_on_the_terminal() {
