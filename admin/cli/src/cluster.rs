@@ -346,12 +346,12 @@ fn verify(context: &Context) -> Result<(), CliError> {
     };
     let reply = json!({ "equal": equal, "shards": shards });
     context.output.print(&reply, || match equal {
-        true => format!(
-            "All is well: {}.\n\n{}",
-            all_equal(&shards),
-            verify_text(&shards)
+        true => format!("All is well: {}.", all_equal(&shards)),
+        false => format!(
+            "{}\n\nVerification failed: {}.",
+            verify_text(&shards).trim_end(),
+            verify_complaint(&shards)
         ),
-        false => verify_text(&shards),
     });
     if equal {
         Ok(())
@@ -389,9 +389,13 @@ fn verify_complaint(shards: &[ShardVerification]) -> String {
     complaints.collect::<Vec<_>>().join("; ")
 }
 
+/// Lists the replicas of the shards that failed.
 fn verify_text(shards: &[ShardVerification]) -> String {
     let mut rows = Vec::new();
-    for shard in shards {
+    for shard in shards
+        .iter()
+        .filter(|shard| shard.verdict != VerificationVerdict::Equal)
+    {
         for copy in &shard.copies {
             let digest = copy
                 .digest
