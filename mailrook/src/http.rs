@@ -12,7 +12,7 @@ use mailrook_net::ClientConnection;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Services that may be asked about alone.
-const SERVICES: [&str; 8] = [
+const SERVICES: [&str; 10] = [
     "smtp",
     "submission",
     "submissions",
@@ -21,6 +21,8 @@ const SERVICES: [&str; 8] = [
     "imaps",
     "pop3",
     "pop3s",
+    "https",
+    "acme",
 ];
 /// Services that take mail in, which a full disk stops.
 const TAKE_MAIL: [&str; 4] = ["smtp", "submission", "submissions", "lmtp"];
@@ -223,6 +225,8 @@ mod tests {
         };
         for (health, path, expected) in [
             (&Full as &dyn HealthSource, "imaps", (200, "ready")),
+            (&Full, "https", (200, "ready")),
+            (&Full, "acme", (200, "ready")),
             (&Full, "smtp", (503, "not ready: new mail is refused")),
             (
                 &Full,

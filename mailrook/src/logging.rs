@@ -2,6 +2,8 @@
 //! `mailrook_net` puts into its span. Passwords are never logged: the types that hold them print as
 //! `…`.
 
+mod recent_errors;
+
 use std::{
     fmt,
     fs::File,
@@ -21,9 +23,15 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
-/// Handle that changes the level of the running log.
+pub use recent_errors::{CHECKED_ELSEWHERE, LoggedError, RecentErrors};
+
+/// Handle of the running log.
 #[derive(Clone)]
-pub struct LogHandle(reload::Handle<EnvFilter, Registry>);
+pub struct LogHandle {
+    filter: reload::Handle<EnvFilter, Registry>,
+    /// Errors that were logged lately.
+    pub errors: RecentErrors,
+}
 
 /// Environment variable that overrides the level, in `tracing`'s syntax:
 /// `MAILROOK_LOG=debug,mailrook_smtp_server=trace`.
@@ -40,19 +48,26 @@ pub fn start(level: LogLevel, format: LogFormat) -> Result<LogHandle, String> {
     let filter = filter(level).map_err(|error| format!("{VARIABLE}: {error}"))?;
     let (filter, handle) = reload::Layer::new(filter);
     let lines = lines(format, LogDestination::of_standard_error(), io::stderr);
+    let errors = RecentErrors::default();
     let started = tracing_subscriber::registry()
         .with(filter)
         .with(lines)
+        .with(errors.clone())
         .try_init();
     started.map_err(|error| format!("the log cannot be started: {error}"))?;
-    Ok(LogHandle(handle))
+    Ok(LogHandle {
+        filter: handle,
+        errors,
+    })
 }
 
 impl LogHandle {
     /// Changes the level from this moment on.
     pub fn set_level(&self, level: LogLevel) -> Result<(), String> {
         let filter = filter(level).map_err(|error| error.to_string())?;
-        self.0.reload(filter).map_err(|error| error.to_string())
+        self.filter
+            .reload(filter)
+            .map_err(|error| error.to_string())
     }
 }
 

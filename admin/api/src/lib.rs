@@ -48,7 +48,7 @@ pub use cluster::{
 };
 pub use dkim::{DkimKey, DkimKeyKind};
 pub use dns_record::{DnsRecord, quoted, zone_text};
-pub use finding::{Finding, Severity};
+pub use finding::{Finding, Severity, Subsystem};
 pub use moves::{
     AccountMoveInfo, AccountMoveRequest, AccountMoveRequestOutcome, AccountMoveTarget, ShardLoad,
 };

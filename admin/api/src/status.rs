@@ -3,7 +3,7 @@
 use mailrook_types::Domain;
 use serde::{Deserialize, Serialize};
 
-use crate::{BackupStatus, ClusterStatus, LocalClusterView, QueueOverview};
+use crate::{BackupStatus, ClusterStatus, Finding, LocalClusterView, QueueOverview};
 
 /// Status of a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +42,10 @@ pub struct ServerStatus {
     /// Backups; none if they are not configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,
+    /// Problems that do not follow from the other fields: logged errors, unresponsive filters,
+    /// settings that differ between nodes, and the local problems of the other nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reported_problems: Vec<Finding>,
 }
 
 /// Fitness of a server for clients.

@@ -7,18 +7,19 @@ use std::{
 
 use clap::Args;
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, BackupStatus, CertificateInfo, ClusterStatus, Finding, ListenerInfo,
-    LocalClusterView, LocalReplicaStatus, NodeLossImpact, PeerNodeStatus, QueueOverview,
-    RaftGroupStatus, ServerStatus,
+    AdminReply, AdminRequest, BackupStatus, ClusterStatus, Finding, ListenerInfo, LocalClusterView,
+    LocalReplicaStatus, NodeLossImpact, PeerNodeStatus, QueueOverview, RaftGroupStatus,
+    ServerStatus,
 };
 use mailrook_config::TimeSpan;
-use mailrook_doctor::{judge_node, renewed_before};
+use mailrook_doctor::problems;
 use mailrook_types::ShardId;
+use serde::Serialize;
 
 use super::{
     CliError, Context,
     cluster::node_table,
-    output::{human_bytes, one_line, shard_name, table},
+    output::{counted, human_bytes, one_line, shard_name, table},
     queue::{missing, one_line_overview},
     unexpected_reply,
 };
@@ -32,6 +33,17 @@ pub struct StatusArguments {
     /// End with 3 unless mail is taken and served: for whoever looks after containers
     #[arg(long, conflicts_with = "watch")]
     ready: bool,
+    /// Exit with status 1 if there is any problem: for cron and monitoring checks
+    #[arg(long, conflicts_with = "watch")]
+    check: bool,
+}
+
+/// Output of `--json`.
+#[derive(Serialize)]
+struct StatusReport<'a> {
+    #[serde(flatten)]
+    status: &'a ServerStatus,
+    problems: &'a [Finding],
 }
 
 /// Interval at which `--watch` looks.
@@ -47,9 +59,18 @@ pub fn run(arguments: &StatusArguments, context: &Context) -> Result<(), CliErro
     }
     match context.ask(&AdminRequest::Status)? {
         AdminReply::Status(status) => {
-            context.output.print(&status, || text(&status));
+            let problems = problems(&status);
+            let report = StatusReport {
+                status: &status,
+                problems: &problems,
+            };
+            context.output.print(&report, || text(&status));
             if arguments.ready && !status.ready {
                 return Err(CliError::Unreachable("the server is not ready".to_owned()));
+            }
+            if arguments.check && !problems.is_empty() {
+                let count = counted(problems.len() as u64, "problem", "problems");
+                return Err(CliError::Refused(format!("{count} found")));
             }
             Ok(())
         }
@@ -102,10 +123,7 @@ fn text(status: &ServerStatus) -> String {
 
 /// Says whether mail is taken and served, and what has to be done.
 fn headline(status: &ServerStatus) -> String {
-    let found = judge_node(status);
-    let troubles = found.iter().filter(|finding| finding.severity.is_trouble());
-    let mut lines: Vec<String> = troubles.map(trouble).collect();
-    lines.extend(status.certificates.iter().filter_map(certificate_trouble));
+    let mut lines: Vec<String> = problems(status).iter().map(trouble).collect();
     lines.extend(status.cluster.as_ref().and_then(next_loss));
     let host = &status.hostname;
     let refuses = status.refuses.join("; ");
@@ -114,12 +132,10 @@ fn headline(status: &ServerStatus) -> String {
         (true, true, true) if status.draining => {
             return format!("{host}: ready, being drained: new clients go elsewhere.");
         }
-        (true, true, false) if status.draining => {
-            "ready, being drained, and something is to be mended.".to_owned()
-        }
+        (true, true, false) if status.draining => "ready, being drained, with problems:".to_owned(),
         (true, false, _) => format!("ready, but {refuses}."),
         (true, true, true) => return format!("{host}: ready, all is well."),
-        (true, true, false) => "ready, and something is to be mended.".to_owned(),
+        (true, true, false) => "ready, with problems:".to_owned(),
     };
     format!("{host}: {state}\n{}", lines.concat())
 }
@@ -132,24 +148,6 @@ fn trouble(finding: &Finding) -> String {
         text += &format!("    -> {}\n", one_line(advice, FOUND_CHARS_MAX));
     }
     text
-}
-
-fn certificate_trouble(certificate: &CertificateInfo) -> Option<String> {
-    let CertificateInfo { name, expires, .. } = certificate;
-    let lifetime = certificate.lifetime_seconds.unwrap_or(u64::MAX);
-    let renewed_before = renewed_before(Duration::from_secs(lifetime));
-    let said = match u64::try_from(certificate.expires_in_seconds) {
-        Err(_) | Ok(0) => {
-            format!("The certificate {name} has expired at {expires}: clients do not connect.")
-        }
-        Ok(seconds) if seconds <= renewed_before.as_secs() => {
-            format!("The certificate {name} expires at {expires}, and was not renewed.")
-        }
-        Ok(_) => return None,
-    };
-    Some(format!(
-        "  {said}\n    -> See why the renewal does not run; after it, `mailrook reload` has the new one used.\n"
-    ))
 }
 
 /// Says what the loss of one more node would cost, while one is away.
@@ -398,6 +396,7 @@ fn consequence(losing: &NodeLossImpact) -> String {
 
 #[cfg(test)]
 mod tests {
+    use mailrook_admin_api::CertificateInfo;
     use serde_json::json;
 
     use super::*;
@@ -423,7 +422,7 @@ mod tests {
             lifetime_seconds: None,
         }];
         let shown = text(&status);
-        let wanted = "mail.example.org: ready, and something is to be mended.\n  The certificate /etc/a.pem has expired at 2026-01-01T00:00:00Z";
+        let wanted = "mail.example.org: ready, with problems:\n  The certificate /etc/a.pem has expired at 2026-01-01T00:00:00Z";
         assert!(shown.starts_with(wanted), "{shown}");
         status.certificates.clear();
         status.refuses = vec!["new mail is refused, as the disk is full".to_owned()];

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use mailrook_admin_api::{Finding, Severity};
+use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_dns::resolve::LookupError;
 
 /// Findings of one check about one subject.
@@ -29,6 +29,15 @@ impl FindingsBuilder {
     ) {
         let finding = Finding::new(severity, self.check, &self.about, found);
         self.findings.push(finding.with_advice(advice));
+    }
+
+    /// Runs a check, and assigns its findings to a subsystem.
+    pub(super) fn subsystem(&mut self, subsystem: Subsystem, check: impl FnOnce(&mut Self)) {
+        let before = self.findings.len();
+        check(self);
+        for finding in &mut self.findings[before..] {
+            finding.subsystem.get_or_insert(subsystem);
+        }
     }
 
     pub(super) fn good(&mut self, found: impl Into<String>) {

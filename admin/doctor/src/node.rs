@@ -1,12 +1,15 @@
-//! Judges the status that a node tells of itself and its cluster.
+//! Health checks over a server's status. `mailrook status`, `mailrook doctor` and the metric
+//! `mailrook_problems` all show what these find, so that they cannot disagree.
 
 use std::time::Duration;
 
 use mailrook_admin_api::{
-    BackupStatus, ClusterStatus, FailedOrderInfo, Finding, ServerStatus, Severity,
+    BackupStatus, CertificateInfo, ClusterStatus, FailedOrderInfo, Finding, LocalClusterView,
+    ServerStatus, Severity, Subsystem, list_shards,
 };
+use mailrook_types::ShardId;
 
-use super::findings_builder::FindingsBuilder;
+use super::{certificate::renewed_before, findings_builder::FindingsBuilder, queue};
 
 /// Half as much again as must stay free: time to do something.
 const ROOM: (u64, u64) = (3, 2);
@@ -18,64 +21,90 @@ pub const CLOCK_OFF_MS: u64 = 2_000;
 /// The archive of the log is usually less than a minute behind, and longer while it moves to another node.
 const ARCHIVE_LAG_SECONDS: u64 = 300;
 
-/// Looks at what the node tells of itself and of its cluster.
-pub fn judge(status: &ServerStatus) -> Vec<Finding> {
+/// Findings that need an administrator; empty if all is well.
+pub fn problems(status: &ServerStatus) -> Vec<Finding> {
+    let mut findings = judge(status);
+    findings.retain(|finding| finding.severity.is_trouble());
+    findings
+}
+
+/// Checks every subsystem of the node and of its cluster.
+pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
     let mut notes = FindingsBuilder::new("node", &status.hostname);
-    for why in &status.not_ready_because {
-        notes.add(
-            Severity::Broken,
-            format!("The server does not take its work: {why}."),
-            "`mailrook status` shows how the nodes and their copies fare.",
-        );
-    }
-    let number = |name: &str| status.node[name].as_u64();
-    if let (Some(free), Some(reserve)) = (number("disk_free_bytes"), number("disk_reserve_bytes")) {
-        judge_disk(&mut notes, free, reserve);
-    }
-    if let Some(queue) = &status.queue
-        && queue.held > 0
-    {
-        notes.add(
-            Severity::Advice,
-            format!("{} jobs in the queue are held, and stay until they are released.", queue.held),
-            "`mailrook queue list --state held` shows them, `mailrook queue release` sends them on.",
-        );
-    }
-    if let Some(backup) = &status.backup {
-        judge_backup(&mut notes, backup);
-    }
-    for failed in &status.failed_orders {
-        judge_order(&mut notes, failed);
-    }
-    if let Some(unreached) = &status.cluster_unreached {
-        let advice = "See that a majority of the nodes runs and that they reach each other: `mailrook status`.";
-        notes.add(
-            Severity::Broken,
-            format!(
-                "The cluster's directory cannot be reached: {}.",
-                unreached.error
-            ),
-            advice,
-        );
-        for node in unreached.nodes.iter().filter(|node| node.link != "up") {
+    notes.subsystem(Subsystem::Server, |notes| {
+        for why in &status.not_ready_because {
             notes.add(
                 Severity::Broken,
-                format!(
-                    "The node {} cannot be reached: {}.",
-                    node.name,
-                    node.in_words()
-                ),
-                "Start it again, or mend the way to it.",
+                format!("The server does not take its work: {why}."),
+                "`mailrook status` shows the state of the nodes and their replicas.",
             );
         }
+    });
+    let number = |name: &str| status.node[name].as_u64();
+    if let (Some(free), Some(reserve)) = (number("disk_free_bytes"), number("disk_reserve_bytes")) {
+        notes.subsystem(Subsystem::Disk, |notes| judge_disk(notes, free, reserve));
+    }
+    if let Some(unreached) = &status.cluster_unreached {
+        notes.subsystem(Subsystem::Replica, |notes| judge_cut_off(notes, unreached));
     }
     if let Some(cluster) = &status.cluster {
-        judge_cluster(&mut notes, cluster);
+        notes.subsystem(Subsystem::Replica, |notes| judge_cluster(notes, cluster));
+    }
+    if let Some(overview) = &status.queue {
+        notes.subsystem(Subsystem::Queue, |notes| queue::judge(notes, overview));
+    }
+    if let Some(backup) = &status.backup {
+        notes.subsystem(Subsystem::Backup, |notes| judge_backup(notes, backup));
+    }
+    for failed in &status.failed_orders {
+        notes.subsystem(Subsystem::Acme, |notes| judge_order(notes, failed));
+    }
+    for certificate in &status.certificates {
+        notes.subsystem(Subsystem::Certificate, |notes| {
+            judge_expiry(notes, certificate)
+        });
     }
     if status.ready && status.cluster_unreached.is_none() {
         notes.good("The server takes its work.");
     }
-    notes.into_findings()
+    [notes.into_findings(), status.reported_problems.clone()].concat()
+}
+
+fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
+    notes.add(
+        Severity::Broken,
+        format!("This node has no quorum: {}.", view.error),
+        "See that a majority of the nodes runs and that they reach each other: `mailrook status`.",
+    );
+    for node in view.nodes.iter().filter(|node| node.link != "up") {
+        notes.add(
+            Severity::Broken,
+            format!(
+                "The node {} cannot be reached: {}.",
+                node.name,
+                node.in_words()
+            ),
+            "Start it, or check the network between the nodes.",
+        );
+    }
+}
+
+fn judge_expiry(notes: &mut FindingsBuilder, certificate: &CertificateInfo) {
+    let CertificateInfo { name, expires, .. } = certificate;
+    let lifetime = Duration::from_secs(certificate.lifetime_seconds.unwrap_or(u64::MAX));
+    let (severity, found) = match u64::try_from(certificate.expires_in_seconds) {
+        Err(_) | Ok(0) => (
+            Severity::Broken,
+            format!("The certificate {name} has expired at {expires}: clients do not connect."),
+        ),
+        Ok(seconds) if seconds <= renewed_before(lifetime).as_secs() => (
+            Severity::Warning,
+            format!("The certificate {name} expires at {expires}, and was not renewed."),
+        ),
+        Ok(_) => return,
+    };
+    let advice = "Renew it, then run `mailrook reload`.";
+    notes.add(severity, found, advice);
 }
 
 fn judge_disk(notes: &mut FindingsBuilder, free: u64, reserve: u64) {
@@ -137,7 +166,7 @@ fn judge_backup(notes: &mut FindingsBuilder, backup: &BackupStatus) {
     let is_running = backup.run.is_some();
     match backup.last_age_seconds {
         // One that runs is waited for: the first may take a day.
-        None if is_running => {}
+        None if is_running && backup.troubles.is_empty() => {}
         None => notes.add(
             Severity::Warning,
             format!("There is no backup yet{because}."),
@@ -178,6 +207,10 @@ fn judge_backup(notes: &mut FindingsBuilder, backup: &BackupStatus) {
             ));
         }
     }
+    // The first one is part of the finding above.
+    for trouble in backup.troubles.iter().skip(1) {
+        notes.add(Severity::Warning, format!("Backup: {trouble}."), advice);
+    }
 }
 
 /// `5 h`, `3 days`
@@ -201,21 +234,20 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
             );
         }
         if node.disk_full {
-            notes.add(
-                Severity::Warning,
-                format!("The disk of the node {name} is full."),
-                "Make room there.",
-            );
+            let found = format!("The disk of the node {name} is full.");
+            notes.subsystem(Subsystem::Disk, |notes| {
+                notes.add(Severity::Warning, found, "Free space there.");
+            });
         }
         if let Some(ms) = node.clock_ahead_ms
             && ms.unsigned_abs() > CLOCK_OFF_MS
         {
             let off = clock_off(ms);
-            notes.add(
-                Severity::Warning,
-                format!("The clock of the node {name} is {off} the other nodes'."),
-                "Have it keep time by NTP: chrony or systemd-timesyncd. Until it does it goes by the others' clocks, as far as it can.",
-            );
+            let found = format!("The clock of the node {name} is {off} the other nodes'.");
+            let advice = "Synchronise it by NTP (chrony or systemd-timesyncd).";
+            notes.subsystem(Subsystem::Clock, |notes| {
+                notes.add(Severity::Warning, found, advice);
+            });
         }
     }
     if !cluster.under_replicated.is_empty() {
@@ -224,6 +256,28 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
             cluster.few_copies_in_words().join("; ")
         );
         notes.add(Severity::Warning, found, "They are made by themselves once there are nodes for them: `mailrook status` shows how far it is.");
+    }
+    let leaderless = cluster.groups.iter().filter(|group| group.leader.is_none());
+    let leaderless: Vec<ShardId> = leaderless.map(|group| ShardId(group.shard)).collect();
+    if !leaderless.is_empty() {
+        notes.add(
+            Severity::Broken,
+            format!("There is no leader for {}.", list_shards(&leaderless)),
+            "An election takes seconds. If it lasts, start the missing nodes, or see docs/repair.md.",
+        );
+    }
+    for blocked in &cluster.stuck {
+        notes.add(
+            Severity::Warning,
+            format!(
+                "Replicas cannot leave the node {}: {}.",
+                blocked.node, blocked.why
+            ),
+            format!(
+                "Add a node, or run `mailrook node undrain {}`.",
+                blocked.node
+            ),
+        );
     }
     if let Some(possible) = cluster.feature_level_possible {
         notes.add(
@@ -317,6 +371,18 @@ mod tests {
         );
         assert!(
             with("troubles", json!(["a pack is damaged"])).ends_with("wrong: a pack is damaged.")
+        );
+        assert_eq!(
+            with("troubles", json!(["a pack is damaged", "pruning failed"])),
+            "Backup: pruning failed."
+        );
+        let run = json!({"id": "1", "to": "/b", "started": "", "groups_done": 0, "groups": 3, "read_bytes": 0});
+        let mut first = json!({"to": "/b", "every_seconds": 86_400, "run": run});
+        assert_eq!(found(first.clone()), None);
+        first["troubles"] = json!(["access denied"]);
+        assert_eq!(
+            found(first).unwrap(),
+            "There is no backup yet: access denied."
         );
     }
 

@@ -125,5 +125,6 @@ pub(super) fn status() -> ServerStatus {
         cluster: None,
         cluster_unreached: None,
         backup: None,
+        reported_problems: Vec::new(),
     }
 }

@@ -213,7 +213,9 @@ impl RequestHandler {
     }
 
     pub(super) async fn records(&self, domain: &Domain) -> AdminResult {
-        self.known_domain(domain).await?;
+        if !self.host.rewrites_domain(domain) {
+            self.known_domain(domain).await?;
+        }
         let status = self.host.status().await;
         let keys = self.keys(domain).await?;
         let mut records = publish(&keys, &SiteHost::all(status.clone()))?;

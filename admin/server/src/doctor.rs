@@ -37,7 +37,12 @@ impl RequestHandler {
             .map_err(AdminError::Unavailable)?;
         let findings = match domain {
             Some(domain) => match self.registered(&domain).await {
-                Ok(registered) => examine_domain(&examined.site, &domain, Some(&registered)).await,
+                Ok(registered) => {
+                    let mut findings =
+                        examine_domain(&examined.site, &domain, Some(&registered)).await;
+                    findings.extend(self.examine_recipients(&domain).await?);
+                    findings
+                }
                 // The DNS can be asked all the same.
                 Err(AdminError::Unavailable(why)) => {
                     let mut findings = examine_domain(&examined.site, &domain, None).await;
@@ -104,7 +109,8 @@ impl RequestHandler {
         // Every domain here has a postmaster (RFC 5321 §4.5.1).
         let postmaster = Address::parse(&format!("postmaster@{domain}"));
         let postmaster = postmaster.map_err(|error| AdminError::Invalid(error.to_string()))?;
-        let is_ours = self.directory.resolve(&postmaster).await? != RecipientResolution::NotLocal;
+        let is_ours = self.directory.resolve(&postmaster).await? != RecipientResolution::NotLocal
+            || self.host.rewrites_domain(domain);
         let stored = self
             .directory
             .query(MetaQuery::Setting(DomainDkimKeys::setting_name(domain)))

@@ -49,6 +49,14 @@ pub trait ServerHost: Send + Sync + 'static {
     fn public_site(&self) -> Option<PublicSite>;
     /// Its cluster; none of a node that is alone.
     fn cluster(&self) -> Option<Arc<dyn ClusterHost>>;
+    /// True if a `[[rewrite]]` rule accepts recipients of this domain.
+    fn rewrites_domain(&self, _domain: &Domain) -> bool {
+        false
+    }
+    /// True if an `[[outgoing.route]]` names exactly this domain.
+    fn has_route_for(&self, _domain: &Domain) -> bool {
+        false
+    }
     /// Its backups; none once the store is closed.
     fn backups(&self) -> Option<Arc<dyn BackupHost>> {
         None

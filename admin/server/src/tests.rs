@@ -45,6 +45,7 @@ fn status(not_ready_because: Vec<String>) -> ServerStatus {
         cluster: None,
         cluster_unreached: None,
         backup: None,
+        reported_problems: Vec::new(),
     }
 }
 

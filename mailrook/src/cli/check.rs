@@ -3,7 +3,8 @@
 
 use std::{fs::File, path::Path};
 
-use mailrook_config::Config;
+use mailrook_admin_cli::list_domains;
+use mailrook_config::{Config, MailRouteDomain};
 use mailrook_net::CertificateExpiry;
 use mailrook_types::{NodeRole, Timestamp};
 
@@ -19,6 +20,7 @@ const HELP: &str = "see docs/certificates.md";
 /// Checks the files that a start needs. As root, this process changes to the server's user first.
 pub fn check(file: &Path, config: &Config, context: &Context) -> Result<(), CliError> {
     check_files(config).map_err(CliError::Refused)?;
+    warn_of_unused_routes(file, config, context);
     if let Some(user) = served_as(config)? {
         user.assume().map_err(CliError::Refused)?;
         let fails = |why: String| {
@@ -43,6 +45,29 @@ pub fn check(file: &Path, config: &Config, context: &Context) -> Result<(), CliE
         }
     }
     Ok(())
+}
+
+/// Warns of routes for local domains. Only a running server knows those; `doctor` checks it, too.
+fn warn_of_unused_routes(file: &Path, config: &Config, context: &Context) {
+    let routes = config.outgoing.route.iter();
+    let routed: Vec<&str> = routes
+        .filter_map(|route| match &route.domain {
+            MailRouteDomain::Exactly(name) => Some(name.as_str()),
+            MailRouteDomain::Below(_) | MailRouteDomain::All => None,
+        })
+        .collect();
+    if routed.is_empty() {
+        return;
+    }
+    let server = Context::new(file.to_owned(), context.output);
+    for local in list_domains(&server).unwrap_or_default() {
+        if routed.contains(&local.domain.as_str()) {
+            context.output.warn(&format!(
+                "the [[outgoing.route]] for {} is never used: it is a local domain, so mail to addresses without an account is rejected",
+                local.domain
+            ));
+        }
+    }
 }
 
 /// User that a server started by root changes to. Without `user` in the configuration, systemd may

@@ -11,7 +11,10 @@ use tokio::time::sleep;
 use tracing::{error, warn};
 
 use super::running_server::RunningServer;
-use crate::metrics::{MetricKind, MetricsPage};
+use crate::{
+    logging::CHECKED_ELSEWHERE,
+    metrics::{MetricKind, MetricsPage},
+};
 
 /// Interval between checks.
 const EVERY: Duration = Duration::from_secs(86_400);
@@ -34,7 +37,7 @@ pub(super) fn warn_of(expiries: &[CertificateExpiry]) {
         let (name, expires) = (&expiry.name, timestamp(expiry.expires));
         let at = expires.rfc3339();
         if expires <= now {
-            error!(certificate = %name, expired = %at, "the certificate has expired, and clients do not connect: have it renewed, then `mailrook reload`");
+            error!(target: CHECKED_ELSEWHERE, certificate = %name, expired = %at, "the certificate has expired, and clients do not connect: have it renewed, then `mailrook reload`");
         } else if expires <= now.saturating_add(renewed_before(lifetime(expiry))) {
             warn!(certificate = %name, expires = %at, "the certificate expires soon, and was not renewed: see why, then `mailrook reload`");
         }

@@ -1,11 +1,11 @@
 //! Background work: removes expired data, and completes what another node left unfinished.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{convert::Infallible, fmt::Display, sync::Arc, time::Duration};
 
 use mailrook_net::ShutdownSignal;
 use mailrook_store_client::StoreClient;
-use tokio::time::sleep;
-use tracing::{info, warn};
+use tokio::time::{Instant, sleep};
+use tracing::{error, info, warn};
 
 use super::RunningServer;
 
@@ -13,6 +13,33 @@ use super::RunningServer;
 const EVERY: Duration = Duration::from_secs(60);
 /// Pause after a failure: a new leader, or disk space, is usually there within seconds.
 const RETRY: Duration = Duration::from_secs(5);
+
+/// Time after which a task that keeps failing is logged as an error, which `status` reports.
+const FAILING_MAX: Duration = Duration::from_secs(15 * 60);
+
+/// Run of failures of one task.
+#[derive(Default)]
+struct Failures {
+    since: Option<Instant>,
+}
+
+impl Failures {
+    /// Records the result of an attempt, and logs a failure.
+    fn record<T>(&mut self, task: &str, result: Result<T, impl Display>) -> Option<T> {
+        match result {
+            Ok(value) => {
+                self.since = None;
+                return Some(value);
+            }
+            Err(why) if self.since.get_or_insert_with(Instant::now).elapsed() >= FAILING_MAX => {
+                error!(%why, "{task} keeps failing");
+                self.since = None;
+            }
+            Err(why) => warn!(%why, "{task} failed, and will be retried"),
+        }
+        None
+    }
+}
 
 /// Runs the background work until the server stops.
 pub(super) async fn run(
@@ -30,36 +57,36 @@ pub(super) async fn run(
 /// Removes expired data from shards that receive no commands; if disk space is short, also data
 /// that would expire within the hour.
 async fn sweep(running: &RunningServer, client: &StoreClient) -> Infallible {
+    let (mut bodies, mut expiry) = (Failures::default(), Failures::default());
     loop {
         sleep(EVERY).await;
-        let is_full = running.node_status().is_some_and(|node| node.disk_full);
-        if is_full && let Err(why) = client.remove_unused_bodies().await {
-            warn!(%why, "the bodies of removed mail still take room, which is tried again");
+        if running.node_status().is_some_and(|node| node.disk_full) {
+            bodies.record(
+                "freeing the space of deleted mail",
+                client.remove_unused_bodies().await,
+            );
         }
-        if let Err(why) = client.remove_expired().await {
-            warn!(%why, "what has expired is still there, and is tried again");
-        }
+        expiry.record("removing expired data", client.remove_expired().await);
     }
 }
 
 /// Removes the mail of accounts whose removal was interrupted: at once after the start, and again
 /// whenever some may be left.
 async fn remove_mail_of_removed(client: &StoreClient) -> Infallible {
+    let mut failures = Failures::default();
     loop {
-        match client.complete_removals().await {
-            Ok(accounts) => {
-                if accounts > 0 {
-                    info!(accounts, "completed the removal of accounts");
-                }
-                tokio::select! {
-                    () = client.wait_for_incomplete_removal() => {}
-                    () = sleep(EVERY) => {}
-                }
-            }
-            Err(why) => {
-                warn!(%why, "the mail of removed accounts is still there, and is tried again");
-                sleep(RETRY).await;
-            }
+        let result = client.complete_removals().await;
+        let Some(accounts) = failures.record("deleting the mail of removed accounts", result)
+        else {
+            sleep(RETRY).await;
+            continue;
+        };
+        if accounts > 0 {
+            info!(accounts, "completed the removal of accounts");
+        }
+        tokio::select! {
+            () = client.wait_for_incomplete_removal() => {}
+            () = sleep(EVERY) => {}
         }
     }
 }

@@ -19,6 +19,7 @@ mod connection_counts;
 mod early_listeners;
 mod failed_logins;
 mod filter;
+mod health;
 mod housekeeping;
 mod jmap;
 mod leaderless;
@@ -223,7 +224,9 @@ impl Server {
         };
         let backups = BackupService::new(&store, &config);
         let registry = acceptors.door.registry();
-        let (sessions, stories) = sessions_of(&config, &store, registry, tls.as_ref(), &backups);
+        let health = health::HealthService::default();
+        let (sessions, stories) =
+            sessions_of(&config, &store, registry, tls.as_ref(), &backups, &health);
         let running = Arc::new(RunningServer {
             sessions,
             stories,
@@ -241,9 +244,11 @@ impl Server {
             stopping: AtomicBool::new(false),
             client_drain: RwLock::new(client_drain),
             queue: QueueMetrics::new(outgoing.as_ref().map(OutgoingMail::handle)),
+            health_metrics: health::HealthMetrics::default(),
             leaderless: leaderless::LeaderlessGroups::default(),
             close,
         });
+        health.attach(&running);
         let admin = RequestHandler {
             directory,
             mailstore,
@@ -372,6 +377,7 @@ fn sessions_of(
     registry: &Arc<SessionRegistry>,
     tls: Option<&TlsAcceptor>,
     backups: &Arc<BackupService>,
+    health: &health::HealthService,
 ) -> (Arc<ClusterSessions>, Arc<StallLog>) {
     let (node, others) = (config.cluster.name.clone(), store.others.as_ref());
     let neighbours = others.map(|others| Arc::clone(&others.neighbours));
@@ -392,6 +398,7 @@ fn sessions_of(
         let answering = PeerRequestRouter {
             sessions: PeerSessionService(Arc::downgrade(&here)),
             backups: Arc::downgrade(backups),
+            health: health.clone(),
         };
         others.desk.set_peer_service(Arc::new(answering));
     }

@@ -8,17 +8,22 @@ use mailrook_control::PeerService;
 
 use super::{
     backup::{BackupQuestion, BackupService},
+    health::{HealthRequest, HealthService},
     sessions::PeerSessionService,
 };
 
-/// Answers requests about sessions and backups.
+/// Answers requests about sessions, backups and health.
 pub struct PeerRequestRouter {
     pub sessions: PeerSessionService,
     pub backups: Weak<BackupService>,
+    pub health: HealthService,
 }
 
 impl PeerService for PeerRequestRouter {
     fn handle_request(&self, request: Bytes) -> BoxFuture<'static, Result<Vec<u8>, String>> {
+        if serde_json::from_slice::<HealthRequest>(&request).is_ok() {
+            return std::future::ready(self.health.answer()).boxed();
+        }
         // Each kind refuses the other's names. A name that neither knows is refused by the sessions, in the words by which
         // other versions recognise that.
         let Ok(question) = serde_json::from_slice::<BackupQuestion>(&request) else {

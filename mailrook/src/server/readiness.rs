@@ -120,10 +120,12 @@ impl HealthSource for RunningServer {
             let mut page = MetricsPage::default();
             self.add_figures(&mut page);
             let store = self.store.read().clone();
+            let mut health = MetricsPage::default();
             if let Some(store) = store {
-                self.queue.add(&mut page, &store).await;
+                let queue = self.queue.add(&mut page, &store);
+                futures::join!(queue, self.health_metrics.add(&mut health, self));
             }
-            page.into_text()
+            page.into_text() + health.into_text().as_str()
         }
         .boxed()
     }

@@ -15,38 +15,27 @@ use mailrook_acme::CertificateManager;
 use mailrook_admin_api::{ReloadResult, ServerHealth, ServerStatus};
 use mailrook_admin_server::{
     BackupHost, ClientDrain, ClusterHost, ExaminationInput, PublicSite, ServerHost, SessionHost,
-    ShardQueueSummaries,
 };
 use mailrook_cluster::{GroupStatus, NodeStatus, RaftRole};
-use mailrook_config::Config;
+use mailrook_config::{Config, MailRouteDomain, RewriteScope};
 use mailrook_control::{AccountMoveMetrics, PAUSE_BUCKETS_MS};
 use mailrook_doctor::SiteFacts;
 use mailrook_filter::SpamFilter;
 use mailrook_net::{CertificateExpiry, LoginThrottle, ShutdownTrigger, TlsAcceptor};
 use mailrook_sender::DsnGenerator;
 use mailrook_store_client::StoreClient;
-use mailrook_types::{ShardId, Timestamp};
+use mailrook_types::{AddressPattern, Domain, ShardId};
 use murder_proxy::MailAccessProtocol;
 use parking_lot::RwLock;
 use tracing::info;
 
 use super::{
-    accept::SessionAcceptors,
-    acme,
-    backup::BackupService,
-    certificates,
-    cluster::{ClusterAdministration, refused_mail},
-    early_listeners::EarlyListeners,
-    failed_logins, filter,
-    leaderless::LeaderlessGroups,
-    queue_metrics::QueueMetrics,
-    sessions::ClusterSessions,
-    stall_log::StallLog,
-    store::StoreServices,
-    web,
+    accept::SessionAcceptors, acme, backup::BackupService, certificates,
+    cluster::ClusterAdministration, early_listeners::EarlyListeners, failed_logins, filter,
+    health::HealthMetrics, leaderless::LeaderlessGroups, queue_metrics::QueueMetrics,
+    sessions::ClusterSessions, stall_log::StallLog, store::StoreServices, web,
 };
 use crate::{
-    http::HealthSource as _,
     logging::LogHandle,
     metrics::{Histogram, MetricKind, MetricsPage},
     process,
@@ -82,6 +71,8 @@ pub struct RunningServer {
     pub(super) client_drain: RwLock<Option<ClientDrain>>,
     /// Metrics of the outbound queue.
     pub(super) queue: QueueMetrics,
+    /// Metrics of the problems that `status` lists.
+    pub(super) health_metrics: HealthMetrics,
     /// Groups without a leader, with the time of its loss.
     pub(super) leaderless: LeaderlessGroups,
     /// Closes the ports.
@@ -312,35 +303,7 @@ impl ServerHost for RunningServer {
     }
 
     fn status(&self) -> BoxFuture<'_, ServerStatus> {
-        let node = self.node_status();
-        let mut status = (self.shell).status(self.not_ready_because(), node.as_ref());
-        status.draining = self.client_drain.read().is_some();
-        status.certificates = certificates::infos(&self.expiries());
-        status.failed_orders = acme::failed_orders(self.certificate_orders.get());
-        let (cluster, store) = (self.cluster(), self.store.read().clone());
-        let queue = async move {
-            let summaries = ShardQueueSummaries::of_all(&store?.looking).await;
-            Some(mailrook_admin_server::queue_overview(
-                summaries,
-                Timestamp::now(),
-            ))
-        };
-        let cluster = async move { Some(cluster?.status().await) };
-        async move {
-            let mut status = status;
-            let (queue, cluster, backup) = futures::join!(queue, cluster, self.backups.status());
-            (status.queue, status.backup) = (queue, backup);
-            match cluster {
-                Some(Ok(cluster)) => {
-                    status.refuses = refused_mail(&cluster);
-                    status.cluster = Some(cluster);
-                }
-                Some(Err(unreached)) => status.cluster_unreached = Some(unreached),
-                None => status.refuses = self.refuses(),
-            }
-            status
-        }
-        .boxed()
+        self.cluster_wide_status().boxed()
     }
 
     fn health(&self) -> ServerHealth {
@@ -390,6 +353,27 @@ impl ServerHost for RunningServer {
 
     fn public_site(&self) -> Option<PublicSite> {
         web::public_site(&self.config.read())
+    }
+
+    fn rewrites_domain(&self, domain: &Domain) -> bool {
+        let config = self.config.read();
+        config.rewrite.iter().any(|rule| {
+            let covers_domain = match &rule.from {
+                AddressPattern::Domain(from) => from == domain,
+                AddressPattern::Subdomains(parent) => {
+                    domain.as_str().ends_with(&format!(".{parent}"))
+                }
+                AddressPattern::Address(address) => address.domain == *domain,
+            };
+            covers_domain && rule.of.contains(&RewriteScope::Recipients)
+        })
+    }
+
+    fn has_route_for(&self, domain: &Domain) -> bool {
+        let config = self.config.read();
+        config.outgoing.route.iter().any(|route| {
+            matches!(&route.domain, MailRouteDomain::Exactly(name) if name.as_str() == domain.as_str())
+        })
     }
 
     fn cluster(&self) -> Option<Arc<dyn ClusterHost>> {

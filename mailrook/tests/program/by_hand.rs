@@ -81,6 +81,11 @@ impl Node {
         fs::write(&self.config, lines.to_owned() + &text).unwrap();
     }
 
+    /// Path of the configuration.
+    pub fn config(&self) -> &Path {
+        &self.config
+    }
+
     /// Status and body of `/readyz`; `None` if the port is closed.
     pub fn readiness(&self) -> Option<(u16, String)> {
         try_http(self.port("http"), "/readyz")

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests may")]
 
+mod aliases;
 mod app_passwords;
 mod backup_kills;
 mod bucket;
@@ -15,6 +16,7 @@ mod devices;
 mod draining;
 mod fronts;
 mod harness;
+mod health;
 mod load;
 mod mail;
 mod package;

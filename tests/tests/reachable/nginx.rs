@@ -11,6 +11,7 @@ fn clients_are_led_to_nodes_that_work() {
         let folder = folder.to_string_lossy();
         // The machine's own nginx keeps its files.
         balancer.run(&["cp", "-a", "/etc/nginx", &folder])?;
+        balancer.run(&["rm", "-f", &format!("{folder}/sites-enabled/default")])?;
         balancer.write_file("nginx", "nginx/modules-enabled/90-mailrook.conf")?;
         balancer.run(&["mount", "--bind", &folder, "/etc/nginx"])?;
         balancer.run(&["mount", "-t", "tmpfs", "none", "/var/log/nginx"])?;

@@ -21,6 +21,9 @@ pub struct QueueOverview {
     /// Shards whose mail is not counted.
     #[serde(default)]
     pub unreached: Vec<UnreachedShard>,
+    /// Age from which deferred mail counts as a problem; in `status` only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub late_after_ms: Option<u64>,
 }
 
 /// Queued mail for one destination.

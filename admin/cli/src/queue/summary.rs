@@ -109,6 +109,7 @@ mod tests {
             oldest_age_ms: Some(10_800_000),
             destinations: vec![destination],
             unreached: Vec::new(),
+            late_after_ms: None,
         };
         assert_eq!(
             text(&overview),

@@ -25,12 +25,12 @@ use mailrook_store_api::{
     },
 };
 use mailrook_types::{AccountId, ShardId, Timestamp};
-use overview::{add_oldest_failures, with_timeout};
+use overview::{add_oldest_failures, queue_overview, with_timeout};
 use queue_info::{queued_job, queued_message};
 
 use super::request_handler::{AdminError, AdminResult, RequestHandler, unexpected_answer};
 
-pub use overview::{ShardQueueSummaries, queue_overview};
+pub use overview::{ShardQueueSummaries, queue_status};
 
 /// The store takes as many jobs in one change as the API promises.
 const _: () = assert!(CHANGED_MAX <= JOBS_CHANGED_MAX);

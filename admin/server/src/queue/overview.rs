@@ -77,7 +77,7 @@ pub(super) async fn with_timeout<T>(
 }
 
 /// Adds up what the shards say.
-pub fn queue_overview(summaries: ShardQueueSummaries, now: Timestamp) -> QueueOverview {
+pub(super) fn queue_overview(summaries: ShardQueueSummaries, now: Timestamp) -> QueueOverview {
     let ShardQueueSummaries { shards, unreached } = summaries;
     let sum =
         |value: fn(&QueueSummary) -> u64| shards.iter().map(|(_, summary)| value(summary)).sum();
@@ -94,7 +94,26 @@ pub fn queue_overview(summaries: ShardQueueSummaries, now: Timestamp) -> QueueOv
         oldest_age_ms: oldest.map(|oldest| millis(now.saturating_since(oldest))),
         destinations: destinations(&shards, now),
         unreached,
+        late_after_ms: None,
     }
+}
+
+/// Overview for `status`. Once the oldest message is `late_after` old, it also has the last delivery
+/// errors, which tell deferred mail from scheduled mail.
+pub async fn queue_status(queue: &dyn MailQueue, late_after: Duration) -> QueueOverview {
+    let summaries = ShardQueueSummaries::of_all(queue).await;
+    let now = Timestamp::now();
+    let is_late = |since: Timestamp| now.saturating_since(since) >= late_after;
+    let late_shards: Vec<ShardId> = (summaries.shards.iter())
+        .filter(|(_, summary)| summary.jobs > summary.held && summary.oldest.is_some_and(is_late))
+        .map(|(shard, _)| *shard)
+        .collect();
+    let mut overview = queue_overview(summaries, now);
+    overview.late_after_ms = Some(millis(late_after));
+    // `status` must answer even if a shard hangs; what was read until then stays.
+    let failures = add_oldest_failures(&mut overview, queue, &late_shards, now);
+    let _ = timeout(SUMMARY_WITHIN, failures).await;
+    overview
 }
 
 /// Looks what the oldest mail of the first destinations met.

@@ -209,7 +209,11 @@ impl ClusterHost for ClusterAdministration {
     fn status(&self) -> BoxFuture<'_, Result<ClusterStatus, LocalClusterView>> {
         async {
             self.look().await.map_err(|error| {
-                let text = format!("the cluster's directory cannot be reached: {error}");
+                let cause = match error {
+                    StoreError::Unavailable(_) => "no leader of the meta group answers".to_owned(),
+                    error => error.to_string(),
+                };
+                let text = format!("the cluster's directory cannot be reached: {cause}");
                 self.neighbours.look(text, Some(&self.node.status()))
             })
         }

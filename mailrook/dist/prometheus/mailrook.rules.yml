@@ -1,0 +1,82 @@
+# Prometheus alerts for Mailrook. They expect one scrape job per cluster, with a name that starts
+# with "mailrook" and every node as a target. See metrics.md in the manual.
+groups:
+  - name: mailrook
+    rules:
+      - alert: MailrookDown
+        expr: up{job=~"mailrook.*"} == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} does not answer scrapes"
+
+      - alert: MailrookNotReady
+        expr: mailrook_ready == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} neither accepts nor serves mail; `mailrook status` there says why"
+
+      - alert: MailrookNodeUnreachable
+        expr: min by (job, node) (mailrook_cluster_node_up) == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Other nodes cannot reach {{ $labels.node }}"
+
+      - alert: MailrookUnderReplicated
+        expr: max by (job) (mailrook_cluster_under_replicated_shards) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} shards have too few replicas"
+
+      # Everything that `mailrook status` lists. The severity is the metric's.
+      - alert: MailrookProblem
+        expr: max by (job, subsystem, severity) (mailrook_problems) > 0
+        for: 5m
+        annotations:
+          summary: "Problem in the subsystem {{ $labels.subsystem }}; `mailrook status` has the details"
+
+      - alert: MailrookDiskLow
+        expr: mailrook_disk_free_bytes < 5e9
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has less than 5 GB free"
+
+      # Five days more than the default of backup.verify_every.
+      - alert: MailrookBackupNotVerified
+        expr: time() - max by (job) (mailrook_backup_verified_timestamp_seconds) > 35 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "No backup has passed verification for 35 days; run `mailrook backup verify`"
+
+      - alert: MailrookFilterFailingOpen
+        expr: rate(mailrook_filter_failed_open_total[15m]) > 0
+        for: 20m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} accepts mail without all spam checks; check its DNS resolver"
+
+      - alert: MailrookStoreTimeouts
+        expr: sum by (job, instance) (increase(mailrook_sessions_given_up_total[10m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Commands of clients at {{ $labels.instance }} timed out in the store"
+
+      - alert: MailrookBounceFailed
+        expr: increase(mailrook_outgoing_report_faults_total[1d]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} could not generate a bounce; see its log"

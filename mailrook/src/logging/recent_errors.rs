@@ -1,0 +1,114 @@
+//! Errors that were logged lately, so that no failure shows in the log alone.
+
+use std::{
+    collections::HashMap,
+    fmt,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use mailrook_types::Timestamp;
+use parking_lot::Mutex;
+use tracing::{Event, Level, Subscriber, callsite::Identifier, field::Field};
+use tracing_subscriber::{Layer, layer::Context};
+
+/// Time for which an error is reported: a daily check sees it.
+const REPORTED_FOR: Duration = Duration::from_secs(25 * 3_600);
+
+/// Target for errors that a health check reports by itself, and clears as soon as they are fixed.
+pub const CHECKED_ELSEWHERE: &str = "mailrook::health";
+
+/// Log layer that keeps the last error of each call site, which bounds its size.
+#[derive(Clone, Default)]
+pub struct RecentErrors(Arc<Mutex<HashMap<Identifier, LoggedError>>>);
+
+/// Errors of one call site.
+#[derive(Clone, Debug)]
+pub struct LoggedError {
+    /// Message of the last one, without its fields, which may hold users' data.
+    pub message: String,
+    /// Number of occurrences.
+    pub count: u64,
+    /// Time of the last one.
+    pub last: Timestamp,
+    logged: Instant,
+}
+
+impl RecentErrors {
+    /// Lists the errors, newest first.
+    pub fn list(&self) -> Vec<LoggedError> {
+        let mut errors = self.0.lock();
+        errors.retain(|_, error| error.logged.elapsed() < REPORTED_FOR);
+        let mut list: Vec<LoggedError> = errors.values().cloned().collect();
+        list.sort_by_key(|error| std::cmp::Reverse(error.logged));
+        list
+    }
+
+    /// Forgets all errors: an administrator has dealt with them.
+    pub fn clear(&self) {
+        self.0.lock().clear();
+    }
+}
+
+impl<S: Subscriber> Layer<S> for RecentErrors {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let metadata = event.metadata();
+        let target = metadata.target();
+        // Libraries log at this level what their callers handle.
+        let is_ours = target.starts_with("mailrook") || target.starts_with("murder_proxy");
+        if *metadata.level() != Level::ERROR || !is_ours || target == CHECKED_ELSEWHERE {
+            return;
+        }
+        let mut message = String::new();
+        event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
+            if field.name() == "message" {
+                message = format!("{value:?}");
+            }
+        });
+        let last = Timestamp::now();
+        let mut errors = self.0.lock();
+        let before = errors
+            .get(&metadata.callsite())
+            .map_or(0, |error| error.count);
+        let error = LoggedError {
+            message,
+            count: before + 1,
+            last,
+            logged: Instant::now(),
+        };
+        errors.insert(metadata.callsite(), error);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing_subscriber::layer::SubscriberExt;
+
+    use super::*;
+
+    #[test]
+    fn errors_are_counted_by_call_site_without_their_fields() {
+        let errors = RecentErrors::default();
+        tracing::subscriber::with_default(
+            tracing_subscriber::registry().with(errors.clone()),
+            || {
+                for _ in 0..3 {
+                    tracing::error!(user = "alice", "the store is damaged");
+                }
+                tracing::warn!("a client went away");
+                tracing::error!(target: "openraft::core", "an internal state");
+                tracing::error!(target: CHECKED_ELSEWHERE, "the certificate has expired");
+            },
+        );
+        let listed = errors
+            .list()
+            .into_iter()
+            .map(|error| (error.message, error.count));
+        assert_eq!(
+            listed.collect::<Vec<_>>(),
+            [("the store is damaged".to_owned(), 3)]
+        );
+        errors.clear();
+        assert!(errors.list().is_empty());
+    }
+}

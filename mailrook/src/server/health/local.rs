@@ -1,0 +1,70 @@
+//! Status that a node knows without asking another.
+
+use std::time::Duration;
+
+use mailrook_admin_api::{Finding, ServerStatus, Severity, Subsystem};
+use mailrook_cluster::NodeStatus;
+use mailrook_doctor::clock_off;
+use mailrook_types::{Domain, Timestamp};
+
+use crate::{
+    logging::LoggedError,
+    server::{acme, certificates, running_server::RunningServer},
+};
+
+/// Lead of the Raft log's time over the clock that NTP's corrections do not explain.
+const LOG_TIME_LEAD_MAX: Duration = Duration::from_secs(300);
+
+impl RunningServer {
+    /// Status without the parts that other nodes provide.
+    pub(super) fn local_status(&self) -> ServerStatus {
+        let node = self.node_status();
+        let mut status = self.shell.status(self.not_ready_because(), node.as_ref());
+        status.draining = self.client_drain.read().is_some();
+        status.certificates = certificates::infos(&self.expiries());
+        status.failed_orders = acme::failed_orders(self.certificate_orders.get());
+        let host = &status.hostname;
+        let hooks = self
+            .filter
+            .iter()
+            .flat_map(|filter| filter.hooks().statuses());
+        let hung = hooks.filter(|hook| hook.is_circuit_open);
+        let mut problems: Vec<Finding> = hung.map(|hook| hung_filter(host, &hook.hook)).collect();
+        problems.extend(node.and_then(|node| clock_behind_log(host, &node)));
+        let errors = self.log.errors.list();
+        problems.extend(errors.iter().map(|error| logged_error(host, error)));
+        status.reported_problems = problems;
+        status
+    }
+}
+
+fn hung_filter(host: &Domain, name: &str) -> Finding {
+    let found = format!("The filter {name} does not respond.");
+    Finding::new(Severity::Warning, "node", host, found)
+        .with_advice("Restart it. It is used again as soon as it responds.")
+        .in_subsystem(Subsystem::Filter)
+}
+
+/// A node that is alone has no other clock to compare with, but the log's time never goes back.
+fn clock_behind_log(host: &Domain, node: &NodeStatus) -> Option<Finding> {
+    let log_time = Timestamp(node.groups.iter().map(|group| group.log_time_ms).max()?);
+    let now = Timestamp::now();
+    (log_time.saturating_since(now) > LOG_TIME_LEAD_MAX).then(|| {
+        let off = clock_off(now.0.saturating_sub(log_time.0));
+        let found = format!("The clock is {off} the newest entry of the Raft log: it is wrong, or once ran ahead.");
+        Finding::new(Severity::Warning, "node", host, found)
+            .with_advice("Synchronise it by NTP. Until it passes the log's time, scheduled mail leaves early and tokens expire early.")
+            .in_subsystem(Subsystem::Clock)
+    })
+}
+
+fn logged_error(host: &Domain, error: &LoggedError) -> Finding {
+    let (message, last) = (&error.message, error.last.rfc3339());
+    let found = match error.count {
+        1 => format!("An error was logged at {last}: {message}."),
+        count => format!("An error was logged {count} times, last at {last}: {message}."),
+    };
+    Finding::new(Severity::Warning, "node", host, found)
+        .with_advice("That node's log has the details. `mailrook reload` there clears this notice.")
+        .in_subsystem(Subsystem::Log)
+}

@@ -1,0 +1,101 @@
+//! The verdict of `mailrook status` as metrics.
+
+use std::time::Duration;
+
+use mailrook_admin_api::{ClusterStatus, Finding, ServerStatus, Severity, Subsystem};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, timeout},
+};
+
+use crate::{
+    metrics::{MetricKind, MetricsPage},
+    server::running_server::RunningServer,
+};
+
+/// Lifetime of the cached status: however often it is scraped, a node asks the others this seldom.
+const CACHED_FOR: Duration = Duration::from_secs(5);
+
+/// Timeout of gathering the status, well within Prometheus's default scrape timeout of 10 s.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// Cache of the status for scrapes.
+#[derive(Default)]
+pub struct HealthMetrics {
+    last: Mutex<Option<(Instant, ServerStatus)>>,
+}
+
+impl HealthMetrics {
+    /// Adds the problems by subsystem, and the state of the cluster.
+    pub async fn add(&self, page: &mut MetricsPage, running: &RunningServer) {
+        let mut last = self.last.lock().await;
+        let entry = match last.take().filter(|(at, _)| at.elapsed() < CACHED_FOR) {
+            Some(cached) => cached,
+            None => {
+                let status = timeout(STATUS_TIMEOUT, running.cluster_wide_status()).await;
+                (
+                    Instant::now(),
+                    status.unwrap_or_else(|_| timed_out(running)),
+                )
+            }
+        };
+        let (_, status) = last.insert(entry);
+        add_problems(page, &mailrook_doctor::problems(status));
+        if let Some(cluster) = &status.cluster {
+            add_cluster(page, cluster);
+        }
+    }
+}
+
+/// An unknown state must not read as a good one.
+fn timed_out(running: &RunningServer) -> ServerStatus {
+    let mut status = running.local_status();
+    let found = "The status of the cluster timed out.";
+    let problem = Finding::new(Severity::Warning, "node", &status.hostname, found);
+    status
+        .reported_problems
+        .push(problem.in_subsystem(Subsystem::Replica));
+    status
+}
+
+fn add_problems(page: &mut MetricsPage, problems: &[Finding]) {
+    let severities = [
+        ("critical", Severity::Broken),
+        ("warning", Severity::Warning),
+    ];
+    let series = Subsystem::ALL.into_iter().flat_map(|subsystem| {
+        severities.map(|(name, severity)| {
+            let matches = |problem: &&Finding| {
+                problem.severity == severity
+                    && problem.subsystem.unwrap_or(Subsystem::Server) == subsystem
+            };
+            let labels = vec![
+                ("subsystem", subsystem.name().to_owned()),
+                ("severity", name.to_owned()),
+            ];
+            (labels, problems.iter().filter(matches).count())
+        })
+    });
+    page.add(
+        MetricKind::Gauge,
+        "problems",
+        "Problems that `mailrook status` lists on this node.",
+        series,
+    );
+}
+
+fn add_cluster(page: &mut MetricsPage, cluster: &ClusterStatus) {
+    let members = cluster.nodes.iter().filter(|node| node.state != "removed");
+    page.add(
+        MetricKind::Gauge,
+        "cluster_node_up",
+        "1 if this node reaches that member of the cluster.",
+        members.map(|node| (vec![("node", node.name.clone())], u8::from(node.reachable))),
+    );
+    page.one(
+        MetricKind::Gauge,
+        "cluster_under_replicated_shards",
+        "Shards with fewer reachable replicas than they should have.",
+        cluster.under_replicated.len(),
+    );
+}

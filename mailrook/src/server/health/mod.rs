@@ -1,0 +1,56 @@
+//! Gathers the status of this node and of its cluster, for `status`, `doctor` and the metrics.
+//!
+//! Some problems are visible only on the node that has them: a certificate file, a filter, a logged
+//! error. Each node reports those to the one that is asked, so that every node gives the same
+//! verdict.
+
+mod local;
+mod metrics;
+mod peers;
+mod settings;
+
+use std::time::Duration;
+
+use mailrook_admin_api::ServerStatus;
+use mailrook_admin_server::{ServerHost, queue_status};
+
+use super::{cluster::refused_mail, running_server::RunningServer};
+use crate::http::HealthSource;
+
+pub use metrics::HealthMetrics;
+pub use peers::{HealthRequest, HealthService};
+
+/// Age from which deferred mail is a problem where senders get no delay notification: the default of
+/// `outgoing.delay_notice_after`.
+const LATE_AFTER: Duration = Duration::from_secs(4 * 3_600);
+
+impl RunningServer {
+    /// Status of this node and its cluster. Every request to another node has a timeout.
+    pub(super) async fn cluster_wide_status(&self) -> ServerStatus {
+        let mut status = self.local_status();
+        let store = self.store.read().clone();
+        let late_after = match self.config.read().outgoing.delay_notice_after.0 {
+            Duration::ZERO => LATE_AFTER,
+            configured => configured,
+        };
+        let own = peers::HealthReport::of(&status, &self.config.read());
+        let (queue, cluster, backup, reports) = futures::join!(
+            async { Some(queue_status(&store.as_ref()?.looking, late_after).await) },
+            async { Some(self.cluster()?.status().await) },
+            self.backups.status(),
+            peers::fetch_reports(store.as_deref()),
+        );
+        (status.queue, status.backup) = (queue, backup);
+        match cluster {
+            Some(Ok(cluster)) => {
+                status.refuses = refused_mail(&cluster);
+                status.cluster = Some(cluster);
+            }
+            Some(Err(unreached)) => status.cluster_unreached = Some(unreached),
+            None => status.refuses = self.refuses(),
+        }
+        let name = self.config.read().cluster.name.clone();
+        (status.reported_problems).extend(peers::merge(&name, &own, &reports));
+        status
+    }
+}

@@ -1,0 +1,163 @@
+//! Health reports between nodes, as JSON. Fields may only be added.
+
+use std::{
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
+
+use futures::future::join_all;
+use mailrook_admin_api::{Finding, ServerStatus, Severity, Subsystem};
+use mailrook_config::Config;
+use mailrook_control::call_peer;
+use mailrook_transport::LinkState;
+use serde::{Deserialize, Serialize};
+
+use super::settings::{self, SettingDigests};
+use crate::server::{running_server::RunningServer, store::StoreServices};
+
+/// Timeout of a report, which is made from memory.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Request for a node's [`HealthReport`].
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "ask", rename_all = "kebab-case")]
+pub enum HealthRequest {
+    /// The only request.
+    Health,
+}
+
+/// Local health of one node.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct HealthReport {
+    problems: Vec<Finding>,
+    settings: SettingDigests,
+}
+
+impl HealthReport {
+    /// Makes the report from a node's local status.
+    pub fn of(local: &ServerStatus, config: &Config) -> HealthReport {
+        HealthReport {
+            problems: mailrook_doctor::problems(local),
+            settings: settings::digests(config),
+        }
+    }
+}
+
+/// Answers other nodes, once the server runs.
+#[derive(Clone, Default)]
+pub struct HealthService(Arc<OnceLock<Weak<RunningServer>>>);
+
+impl HealthService {
+    /// Starts to answer for this server.
+    pub fn attach(&self, running: &Arc<RunningServer>) {
+        self.0.get_or_init(|| Arc::downgrade(running));
+    }
+
+    /// Encodes this node's report.
+    ///
+    /// # Errors
+    /// The server starts or stops.
+    pub fn answer(&self) -> Result<Vec<u8>, String> {
+        let running = self.0.get().and_then(Weak::upgrade);
+        let running = running.ok_or("this node is starting or stopping")?;
+        let status = running.local_status();
+        let report = HealthReport::of(&status, &running.config.read());
+        serde_json::to_vec(&report).map_err(|error| error.to_string())
+    }
+}
+
+/// Fetches the reports of the other nodes, with their names. Nodes of older versions have none, and
+/// the cluster's status names those that do not answer.
+pub async fn fetch_reports(store: Option<&StoreServices>) -> Vec<(String, HealthReport)> {
+    let Some((network, others)) =
+        store.and_then(|store| Some((&store.network, store.others.as_ref()?)))
+    else {
+        return Vec::new();
+    };
+    let members = others.neighbours.members().into_iter();
+    let reports = members.map(|(node, name)| async move {
+        if network.link_state(node) == LinkState::Silent {
+            return None;
+        }
+        let request = serde_json::to_vec(&HealthRequest::Health).ok()?;
+        let answer = call_peer(network, node, request, REPORT_TIMEOUT)
+            .await
+            .ok()?;
+        Some((name, serde_json::from_slice(&answer).ok()?))
+    });
+    join_all(reports).await.into_iter().flatten().collect()
+}
+
+/// Problems that the other nodes' reports add to this node's own.
+pub fn merge(
+    own_name: &str,
+    own: &HealthReport,
+    others: &[(String, HealthReport)],
+) -> Vec<Finding> {
+    let mut merged = Vec::new();
+    for (name, report) in others {
+        let is_shared =
+            |problem: &Finding| own.problems.iter().any(|own| own.found == problem.found);
+        for problem in report.problems.iter().filter(|problem| !is_shared(problem)) {
+            merged.push(Finding {
+                // Broken there, but the other nodes go on serving.
+                severity: Severity::Warning,
+                found: format!("On {name}: {}", problem.found),
+                ..problem.clone()
+            });
+        }
+        let keys = settings::differences(&own.settings, &report.settings);
+        if !keys.is_empty() {
+            let found = format!(
+                "The configurations of {own_name} and {name} differ in {}: the result depends on the node that a client reaches.",
+                keys.join(", ")
+            );
+            let advice = "Use the same values on all nodes, then run `mailrook reload` on each.";
+            let finding = Finding::new(Severity::Warning, "node", name, found).with_advice(advice);
+            merged.push(finding.in_subsystem(Subsystem::Configuration));
+        }
+    }
+    merged
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    fn report(settings: &str, problems: &[&str]) -> HealthReport {
+        let text = format!(
+            "hostname = \"m.test\"\n{settings}\n[[tls.certificate]]\nchain = \"a\"\nkey = \"b\"\n"
+        );
+        let config = Config::parse(&text, Path::new("/etc/m.toml")).unwrap();
+        let problem = |found: &&str| Finding::new(Severity::Broken, "node", &"m.test", *found);
+        HealthReport {
+            problems: problems.iter().map(problem).collect(),
+            settings: settings::digests(&config),
+        }
+    }
+
+    #[test]
+    fn other_nodes_add_their_problems_and_differing_settings() {
+        let rewrite = "[[rewrite]]\nfrom = \"@old.test\"\nto = \"@new.test\"";
+        let store_only = "roles = [\"store\"]\n[cluster]\nlisten = [\"127.0.0.1:7424\"]";
+        let others = [
+            ("n2", report(rewrite, &["Shared.", "Its own."])),
+            ("n3", report("", &[])),
+            ("n4", report(store_only, &[])),
+        ];
+        let others = others.map(|(name, report)| (name.to_owned(), report));
+        let merged = merge("n1", &report(rewrite, &["Shared."]), &others);
+        let found: Vec<&str> = merged
+            .iter()
+            .map(|problem| problem.found.as_str())
+            .collect();
+        assert_eq!(found.len(), 2, "{found:?}");
+        assert_eq!(found[0], "On n2: Its own.");
+        assert!(
+            found[1].contains("n1 and n3 differ in rewrite:"),
+            "{found:?}"
+        );
+    }
+}

@@ -1,0 +1,311 @@
+//! `status` never says "all is well" over a failure. Each subsystem is broken in turn, on one node of
+//! three; another node must show the problem in `status`, `doctor`, a metric and an alert.
+
+use std::{
+    fs,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use serde_json::{Value, json};
+
+use crate::{
+    by_hand::{Machines, Node, until},
+    harness::{Session, http, outcome},
+};
+
+const RULES: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/dist/prometheus/mailrook.rules.yml"
+);
+const USER: &str = "a@example.test";
+const PASSWORD: &str = "correct horse battery";
+
+/// Nothing listens on port 1, so the DNS and the relay host fail at once, and nothing leaves the machine.
+const SETTINGS: &str = "\
+[dns]
+servers = [\"127.0.0.1:1\"]
+[outgoing]
+delay_notice_after = \"1s\"
+[[outgoing.route]]
+domain = \"*\"
+host = \"127.0.0.1\"
+port = 1
+";
+
+/// A node with any variable keeps its user, so its files have one owner with and without `faketime`.
+const KEEP_USER: (&str, &str) = ("TZ", "UTC");
+
+struct Failure {
+    subsystem: &'static str,
+    /// Words that the problem must contain.
+    says: &'static str,
+    cause: fn(&mut Cluster),
+    repair: fn(&mut Cluster),
+}
+
+struct Cluster {
+    machines: Machines,
+    /// Configuration of the third node while it is healthy.
+    healthy_config: String,
+}
+
+impl Cluster {
+    fn start(settings: impl FnOnce(&Path) -> String) -> Cluster {
+        let mut machines = Machines::new(3);
+        let settings = settings(&machines.data(""));
+        for node in &machines.nodes {
+            node.configure(SETTINGS);
+            node.configure(&settings);
+        }
+        machines.nodes[2].environment = vec![KEEP_USER];
+        machines.start(3);
+        let node = &machines.nodes[0];
+        node.done(&["domain", "add", "example.test"]);
+        let added = node.run_typing(&["account", "add", USER, "--password-stdin"], PASSWORD);
+        assert_eq!(added.0, 0, "{added:?}");
+        let healthy_config = fs::read_to_string(machines.nodes[2].config()).unwrap();
+        Cluster {
+            machines,
+            healthy_config,
+        }
+    }
+
+    /// Node that is asked.
+    fn observer(&self) -> &Node {
+        &self.machines.nodes[0]
+    }
+
+    /// Node that is broken.
+    fn patient(&mut self) -> &mut Node {
+        &mut self.machines.nodes[2]
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.machines.data(name)
+    }
+
+    fn restart_with(&mut self, edit: impl FnOnce(String) -> String) {
+        let config = edit(self.healthy_config.clone());
+        let node = self.patient();
+        node.kill();
+        fs::write(node.config(), config).unwrap();
+        node.serve();
+    }
+
+    fn restart_healthy(&mut self) {
+        self.patient().environment = vec![KEEP_USER];
+        self.restart_with(|config| config);
+    }
+
+    fn submit(&self, recipient: &str) {
+        let (mut smtp, _) = Session::open(self.observer().port("submission"));
+        let login = BASE64_STANDARD.encode(format!("\0{USER}\0{PASSWORD}"));
+        for (command, code) in [
+            ("EHLO client.test".to_owned(), "250"),
+            (format!("AUTH PLAIN {login}"), "235"),
+            (format!("MAIL FROM:<{USER}>"), "250"),
+            (format!("RCPT TO:<{recipient}>"), "250"),
+            ("DATA".to_owned(), "354"),
+            (format!("From: {USER}\r\nSubject: x\r\n\r\nx\r\n."), "250"),
+        ] {
+            let reply = smtp.ask(&command);
+            assert!(reply.starts_with(code), "{command}: {reply}");
+        }
+    }
+
+    fn expect_healthy(&self) {
+        until("all is well", || {
+            let (code, printed, _) = self.observer().run(&["status", "--check"]);
+            let is_well = code == 0 && printed.contains("ready, all is well.");
+            is_well.then_some(()).ok_or(printed)
+        });
+    }
+
+    fn expect_problem(
+        &self,
+        Failure {
+            subsystem, says, ..
+        }: &Failure,
+    ) {
+        let node = self.observer();
+        let lists_it = |findings: &Value| {
+            findings.as_array().into_iter().flatten().any(|finding| {
+                finding["subsystem"] == *subsystem
+                    && finding["found"]
+                        .as_str()
+                        .is_some_and(|found| found.contains(says))
+            })
+        };
+        until(&format!("{subsystem}: status --json"), || {
+            let status = node.json(&["status", "--json"])?;
+            lists_it(&status["problems"])
+                .then_some(())
+                .ok_or(status["problems"].to_string())
+        });
+        let (code, printed, _) = node.run(&["status", "--check"]);
+        assert_eq!(code, 1, "{subsystem}: {printed}");
+        assert!(
+            printed.contains(says) && !printed.contains("all is well"),
+            "{subsystem}: {printed}"
+        );
+
+        let (code, printed, said) = node.run(&["doctor", "--json"]);
+        let diagnosis: Value = serde_json::from_str(&printed).expect(&said);
+        assert!(
+            code == 1 && lists_it(&diagnosis["findings"]),
+            "{subsystem}: {printed}"
+        );
+
+        let series = format!("mailrook_problems{{subsystem=\"{subsystem}\",");
+        let mut metrics = String::new();
+        until(&format!("{subsystem}: the metric"), || {
+            metrics = http(node.port("http"), "/metrics").1;
+            let is_raised = |line: &str| line.starts_with(&series) && !line.ends_with(" 0");
+            metrics
+                .lines()
+                .any(is_raised)
+                .then_some(())
+                .ok_or(metrics.clone())
+        });
+        self.expect_alert(
+            &metrics,
+            &format!("alertname=\"MailrookProblem\", subsystem=\"{subsystem}\""),
+        );
+    }
+
+    /// Has Prometheus evaluate the shipped rules over a quarter of an hour of this scrape.
+    fn expect_alert(&self, metrics: &str, labels: &str) {
+        let samples = metrics.lines().filter(|line| !line.starts_with('#'));
+        let series = samples.map(|line| {
+            let (series, value) = line.rsplit_once(' ').unwrap();
+            json!({"series": series, "values": format!("{value}x15")})
+        });
+        let test = json!({"rule_files": [RULES], "tests": [{
+            "interval": "1m",
+            "input_series": series.collect::<Vec<_>>(),
+            "promql_expr_test": [{
+                "expr": format!("max(ALERTS{{alertstate=\"firing\", {labels}}})"),
+                "eval_time": "15m",
+                "exp_samples": [{"labels": "{}", "value": 1}],
+            }],
+        }]});
+        let file = self.path("alert.yml");
+        fs::write(&file, test.to_string()).unwrap();
+        test_rules(&file);
+    }
+
+    fn break_each(&mut self, failures: &[Failure]) {
+        self.expect_healthy();
+        for failure in failures {
+            (failure.cause)(self);
+            self.expect_problem(failure);
+            (failure.repair)(self);
+            self.expect_healthy();
+        }
+    }
+}
+
+fn test_rules(file: &Path) {
+    let run = Command::new("promtool")
+        .args(["test", "rules"])
+        .arg(file)
+        .output();
+    let (code, printed, said) = outcome(&run.expect("promtool, of Debian's package prometheus"));
+    assert_eq!(code, 0, "{printed}{said}");
+}
+
+fn use_expired_certificate(cluster: &mut Cluster) {
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut parameters = rcgen::CertificateParams::new(["n3.example.test".to_owned()]).unwrap();
+    parameters.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    let pem = parameters.self_signed(&key).unwrap().pem() + key.serialize_pem().as_str();
+    let file = cluster.path("expired.pem");
+    fs::write(&file, pem).unwrap();
+    fs::set_permissions(&file, PermissionsExt::from_mode(0o644)).unwrap();
+    cluster.restart_with(|config| {
+        format!("{config}[[tls.certificate]]\nchain = {file:?}\nkey = {file:?}\n")
+    });
+}
+
+#[test]
+fn the_shipped_alert_rules_pass_their_tests() {
+    test_rules(&Path::new(RULES).with_extension("test.yml"));
+}
+
+#[test]
+fn each_failure_of_a_node_shows_everywhere() {
+    Cluster::start(|_| String::new()).break_each(&[
+        Failure {
+            subsystem: "replica",
+            says: "The node n3 cannot be reached",
+            cause: |cluster| {
+                cluster.patient().kill();
+                let mut metrics = String::new();
+                until("the node is missed", || {
+                    metrics = http(cluster.observer().port("http"), "/metrics").1;
+                    let is_down = metrics.contains("mailrook_cluster_node_up{node=\"n3\"} 0");
+                    is_down.then_some(()).ok_or(metrics.clone())
+                });
+                cluster.expect_alert(&metrics, "alertname=\"MailrookNodeUnreachable\", node=\"n3\"");
+            },
+            repair: Cluster::restart_healthy,
+        },
+        Failure {
+            subsystem: "disk",
+            says: "The disk of the node n3 is full",
+            cause: |cluster| cluster.restart_with(|config| config.replace("\"1MiB\"", "\"100TiB\"")),
+            repair: Cluster::restart_healthy,
+        },
+        Failure {
+            subsystem: "certificate",
+            says: "has expired at 2020-01-01",
+            cause: use_expired_certificate,
+            repair: Cluster::restart_healthy,
+        },
+        Failure {
+            subsystem: "acme",
+            says: "There is no certificate for n3.example.test",
+            cause: |cluster| {
+                cluster.restart_with(|config| {
+                    config.replace("[listen]\n", "[listen]\nacme = [\"127.0.0.1:0\"]\n")
+                        + "[acme]\naccept_terms = true\ndirectory = \"https://127.0.0.1:1/directory\"\n"
+                });
+            },
+            repair: Cluster::restart_healthy,
+        },
+        Failure {
+            subsystem: "clock",
+            says: "The clock of the node n3 is",
+            cause: |cluster| {
+                cluster.patient().environment = vec![
+                    ("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1"),
+                    ("FAKETIME", "+90"),
+                    ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
+                ];
+                cluster.restart_with(|config| config);
+            },
+            repair: Cluster::restart_healthy,
+        },
+        Failure {
+            subsystem: "configuration",
+            says: "n1 and n3 differ in rewrite",
+            cause: |cluster| {
+                let node = cluster.patient();
+                node.configure("[[rewrite]]\nfrom = \"@old.test\"\nto = \"@example.test\"\n");
+                node.done(&["reload"]);
+            },
+            repair: Cluster::restart_healthy,
+        },
+        Failure {
+            subsystem: "queue",
+            says: "Mail to far.test has been deferred",
+            cause: |cluster| cluster.submit("b@far.test"),
+            repair: |cluster| {
+                cluster.observer().done(&["queue", "delete", "--all", "--yes"]);
+            },
+        },
+    ]);
+}
