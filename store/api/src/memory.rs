@@ -26,7 +26,7 @@ use mailrook_mailbox::{
     SharedTableId, SharedTableOp, SharedTableReply,
 };
 use mailrook_meta::{
-    AccountRecord, LEVEL_APP_PASSWORDS, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
+    AccountRecord, LEVEL_REVOCATIONS, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
     MetaStateMachine,
 };
 use mailrook_types::{AccountId, BlobHash, ModSeq, OperationId, ShardId, StoreClientId, Timestamp};
@@ -95,7 +95,7 @@ impl Default for MemoryCluster {
             .meta_command(&MetaCommand::SetShards(vec![ShardId(1)]))
             .expect("an empty directory accepts its first shard");
         let highest = MetaCommand::RaiseFeatureLevel {
-            to: LEVEL_APP_PASSWORDS,
+            to: LEVEL_REVOCATIONS,
         };
         cluster
             .meta_command(&highest)

@@ -1,7 +1,6 @@
 //! Feature levels of this program, which tell nodes of different versions what they may send and write.
 
-use mailrook_mailbox::LEVEL_EMAILS;
-use mailrook_meta::FeatureLevels;
+use mailrook_meta::{FeatureLevels, LEVEL_REVOCATIONS};
 
 /// Feature levels that this program supports, from the lowest cluster level to the highest.
 ///
@@ -19,9 +18,10 @@ use mailrook_meta::FeatureLevels;
 /// | 10 | mailboxes have access lists and annotations; message details have previews and refer to the message that is answered; bodies of removed mail go sooner on a full disk |
 /// | 11 | messages from a backup keep their UIDs; searches for flags read no message, and a list of some mailboxes no others |
 /// | 12 | emails and threads are found by their ids, as JMAP needs it; a message is recognised that a front end delivers after its client has sent it again and confirmed it; accounts have app passwords and a second factor |
+/// | 13 | the directory keeps a revocation log |
 pub const FEATURE_LEVELS: FeatureLevels = FeatureLevels {
     lowest: 1,
-    highest: LEVEL_EMAILS,
+    highest: LEVEL_REVOCATIONS,
 };
 
 /// Level from which a lost node can be removed while placement records still name it.

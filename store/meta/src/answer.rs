@@ -8,6 +8,7 @@ use mailrook_types::{Address, Timestamp};
 use crate::{
     AccountRecord, LoginAccount, MetaAnswer, MetaQuery, NodeRecord, key,
     resolve::{ExpansionError, FallbackRules, expand, resolve},
+    revocations,
     tables::{NodeRow, ReferrerKind, Tables},
 };
 
@@ -106,6 +107,9 @@ pub fn answer_query(
         }
         MetaQuery::SecondFactor(account) => {
             MetaAnswer::SecondFactor(tables.second_factor(*account)?.map(Box::new))
+        }
+        MetaQuery::Revocations { after } => {
+            MetaAnswer::Revocations(revocations::read(tables, *after)?)
         }
     })
 }

@@ -312,6 +312,11 @@ pub enum MetaCommand {
         /// Hash of the code.
         code_hash: [u8; 32],
     },
+    /// Ends all sessions of an account; its passwords stay valid. Needs
+    /// [`LEVEL_REVOCATIONS`](crate::LEVEL_REVOCATIONS), as does the next one.
+    RevokeSessions(AccountId),
+    /// Only adds an account to the revocation log, after one of its browser sessions was deleted from a shard.
+    RecheckSessions(AccountId),
 }
 
 impl MetaCommand {
@@ -384,8 +389,8 @@ pub struct Credential {
     /// SCRAM verifier and password hash in a versioned format of their own, opaque here.
     pub verifier: Vec<u8>,
     /// Value of [`AccountRecord::credentials_version`] when this password was set, or when the account was disabled
-    /// after that. Sessions in a browser end with it. Assigned when the command is applied; the proposer's value is
-    /// ignored.
+    /// or its sessions were revoked after that. Sessions end with it. Assigned when the command is applied; the
+    /// proposer's value is ignored.
     pub version: u64,
     /// Log time at which the password was set. Assigned when the command is applied.
     pub created: Timestamp,

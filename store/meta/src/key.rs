@@ -24,6 +24,7 @@
 //! | account moves | `14` id | `AccountMove` |
 //! | last move of an account | `15` account | `LastAccountMove` |
 //! | second factors | `16` account | `SecondFactor` |
+//! | revocation log | `17` number modulo the ring's size | number, account id |
 //!
 //! Local parts are in lower case here, and only here: records keep the spelling. Lower case can be longer than an
 //! address may be, so a key is never parsed as an address. Neither domains nor local parts contain a NUL. Numbers are
@@ -53,6 +54,7 @@ const CLUSTER: u8 = 19;
 const ACCOUNT_MOVE: u8 = 20;
 const LAST_MOVE: u8 = 21;
 const SECOND_FACTOR: u8 = 22;
+const REVOCATION: u8 = 23;
 
 /// Record of the [`ClusterSettings`](crate::ClusterSettings).
 pub(crate) const SETTINGS: &str = "settings";
@@ -77,6 +79,8 @@ pub(crate) const NEXT_ACCOUNT_MOVE: &str = "account-move";
 pub(crate) const MOVES_PENDING: &str = "account-moves-pending";
 /// Id up to which finished moves were last searched for removal.
 pub(crate) const MOVES_LOOKED_AT: &str = "account-moves-looked-at";
+/// Counter of the revocation log's entries.
+pub(crate) const LAST_REVOCATION: &str = "revocation";
 /// Counter of the directory's changes.
 pub(crate) const REVISION: &str = "revision";
 
@@ -247,6 +251,13 @@ pub(crate) fn last_move(account: AccountId) -> Vec<u8> {
 
 pub(crate) fn second_factor(account: AccountId) -> Vec<u8> {
     tagged(SECOND_FACTOR, &account.0.to_be_bytes())
+}
+
+pub(crate) fn revocation(number: u64) -> Vec<u8> {
+    tagged(
+        REVOCATION,
+        &(number % crate::REVOCATIONS_KEPT).to_be_bytes(),
+    )
 }
 
 /// `referrer` is the folded address of an alias, or the prefix of a domain for its catch-all.

@@ -16,6 +16,7 @@ mod query;
 mod reply;
 mod resolve;
 mod restored_cluster;
+mod revocations;
 mod second_factor;
 mod state_machine;
 mod tables;
@@ -41,6 +42,7 @@ pub use query::{LocalRecipient, LoginAccount, MetaAnswer, MetaQuery, RecipientRe
 pub use reply::{MetaRefusal, MetaReply};
 pub use resolve::{SETTING_ABUSE, SETTING_POSTMASTER};
 pub use restored_cluster::forget_machines;
+pub use revocations::{LEVEL_REVOCATIONS, REVOCATIONS_KEPT, Revocations};
 pub use second_factor::{SecondFactor, TotpKey};
 pub use state_machine::{
     ALIAS_DEPTH_MAX, ALIAS_EXPANSION_MAX, ALIAS_TARGETS_MAX, CA_TRUSTED_MAX, CLIENT_GRANTS_KEPT,

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AccountMove, AccountRecord, AliasRecord, ClusterCaRecord, ClusterSettings, ClusterTrust,
-    DomainRecord, NodeRecord, PendingAccountRemoval, SecondFactor, ShardPlacement, ShardSlotMap,
-    SlotMove,
+    DomainRecord, NodeRecord, PendingAccountRemoval, Revocations, SecondFactor, ShardPlacement,
+    ShardSlotMap, SlotMove,
 };
 
 /// Query to the directory.
@@ -110,6 +110,12 @@ pub enum MetaQuery {
     /// Second factor of an account. Answered by [`MetaAnswer::SecondFactor`]. Needs
     /// [`LEVEL_APP_PASSWORDS`](crate::LEVEL_APP_PASSWORDS).
     SecondFactor(AccountId),
+    /// New entries of the revocation log. Answered by [`MetaAnswer::Revocations`]. Needs
+    /// [`LEVEL_REVOCATIONS`](crate::LEVEL_REVOCATIONS).
+    Revocations {
+        /// [`Revocations::last`] of the previous answer.
+        after: Option<u64>,
+    },
 }
 
 /// Answer to a [`MetaQuery`].
@@ -164,6 +170,8 @@ pub enum MetaAnswer {
     },
     /// The second factor; `None` if it is off.
     SecondFactor(Option<Box<SecondFactor>>),
+    /// End of the revocation log.
+    Revocations(Revocations),
 }
 
 /// Recipients of an address after all aliases are followed.

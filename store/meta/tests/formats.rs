@@ -146,6 +146,9 @@ fn new_variants_come_behind_the_old_ones() {
     assert_eq!(code.encode()[1], 44);
     assert_eq!(MetaQuery::SecondFactor(AccountId(1)).encode()[1], 23);
     assert_eq!(MetaAnswer::SecondFactor(None).encode()[1], 21);
+    assert_eq!(MetaCommand::RevokeSessions(AccountId(1)).encode()[1], 45);
+    assert_eq!(MetaCommand::RecheckSessions(AccountId(1)).encode()[1], 46);
+    assert_eq!(MetaQuery::Revocations { after: None }.encode()[1], 24);
     assert!(
         MetaQuery::SlotMap.encode()[1] > 9,
         "the first release had ten queries"

@@ -113,11 +113,7 @@ impl CommandHandler<'_, '_> {
             record.credentials_version += 1;
             // Sessions in a browser end for good, and do not come back once the account is enabled again.
             if !enabled && self.feature_level()? >= LEVEL_APP_PASSWORDS {
-                // A session knows its password by the version, so no two may have the same.
-                for password in &mut record.credentials {
-                    record.credentials_version += 1;
-                    password.version = record.credentials_version;
-                }
+                super::revocations::renew_password_versions(&mut record);
             }
             self.put_account(&record);
         }

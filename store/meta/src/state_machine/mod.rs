@@ -12,6 +12,7 @@ mod domains;
 mod nodes;
 mod operations;
 mod placement;
+mod revocations;
 mod second_factor;
 mod settings;
 mod slots;
@@ -20,7 +21,8 @@ use mailrook_kv::{ApplyError, ApplyResult, KvError, StateMachine, StateView};
 use mailrook_types::{Address, Domain, Timestamp};
 
 use crate::{
-    AccountRecord, LEVEL_ACCOUNT_MOVES, MetaCommand, MetaRefusal, MetaReply, key,
+    AccountRecord, LEVEL_ACCOUNT_MOVES, LEVEL_REVOCATIONS, MetaCommand, MetaRefusal, MetaReply,
+    key,
     log_entry::decode_log_entry,
     resolve::{ExpansionError, VISITED_MAX},
     tables::{DomainRow, Tables, put},
@@ -124,11 +126,15 @@ type ReplyAndChanges = (MetaReply, Vec<(u64, u64)>);
 impl CommandHandler<'_, '_> {
     fn apply_command(&mut self, command: MetaCommand) -> Result<ReplyAndChanges, KvError> {
         let is_grant = matches!(command, MetaCommand::GrantClient { .. });
+        let may_revoke = revocations::may_revoke(&command);
         let reply = match self.dispatch(command) {
             Ok(reply) => reply,
             Err(HandlerError::Refused(refusal)) => MetaReply::Refused(refusal),
             Err(HandlerError::Failed(error)) => return Err(error),
         };
+        if may_revoke {
+            self.log_revocation(&reply)?;
+        }
         let touched = match &reply {
             MetaReply::Refused(_) => Vec::new(),
             _ if is_grant => Vec::new(),
@@ -237,6 +243,8 @@ impl CommandHandler<'_, '_> {
             MetaCommand::UseRecoveryCode { account, code_hash } => {
                 self.use_recovery_code(account, code_hash)
             }
+            MetaCommand::RevokeSessions(account) => self.revoke_sessions(account),
+            MetaCommand::RecheckSessions(account) => self.recheck_sessions(account),
         }
     }
 
@@ -268,6 +276,14 @@ impl CommandHandler<'_, '_> {
         for name in [key::NEXT_ACCOUNT, key::NEXT_CLIENT] {
             let next = self.tables().counter(name)?.saturating_add(by);
             put(self.view, key::counter(name), &next);
+        }
+        // Readers of the revocation log may have seen lost entries. The gap makes them check all their sessions.
+        if self.feature_level()? >= LEVEL_REVOCATIONS {
+            let last = self
+                .tables()
+                .counter(key::LAST_REVOCATION)?
+                .saturating_add(by);
+            put(self.view, key::counter(key::LAST_REVOCATION), &last);
         }
         // Older programs do not mark moves, and neither does this one below their feature level. The lost entries may
         // have moved accounts.

@@ -218,6 +218,12 @@ impl Tables<'_> {
         self.get(&key::second_factor(account))
     }
 
+    /// Account of an entry of the revocation log, if the ring still has it.
+    pub(crate) fn revocation(&self, number: u64) -> Result<Option<AccountId>, KvError> {
+        let entry: Option<(u64, AccountId)> = self.get(&key::revocation(number))?;
+        Ok(entry.and_then(|(stored, account)| (stored == number).then_some(account)))
+    }
+
     pub(crate) fn alias(&self, address: &Address) -> Result<Option<AliasRecord>, KvError> {
         self.get(&key::alias(address))
     }

@@ -8,6 +8,7 @@ mod model;
 mod nodes;
 mod placement;
 mod restored;
+mod revocations;
 mod rig;
 mod second_factor;
 mod settings;

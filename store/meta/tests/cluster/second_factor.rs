@@ -8,7 +8,7 @@ use mailrook_types::{AccountId, Address, Domain, Timestamp};
 
 use crate::rig::{Group, set_shards};
 
-fn user() -> Address {
+pub(crate) fn user() -> Address {
     Address::parse("u@a.test").unwrap()
 }
 
@@ -22,7 +22,7 @@ fn password(name: &str, scopes: &[CredentialScope]) -> Credential {
     }
 }
 
-fn put(name: &str, scopes: &[CredentialScope]) -> MetaCommand {
+pub(crate) fn put(name: &str, scopes: &[CredentialScope]) -> MetaCommand {
     MetaCommand::PutCredential {
         address: user(),
         credential: password(name, scopes),
@@ -41,7 +41,7 @@ fn set_factor(recovery_codes: Option<Vec<[u8; 32]>>) -> MetaCommand {
 }
 
 /// Directory at a level, with an account whose main password opens everything.
-fn directory(level: u32) -> Group {
+pub(crate) fn directory(level: u32) -> Group {
     let mut group = Group::new();
     let account = NewAccount {
         address: user(),
