@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use axum::{
     Router,
-    extract::{DefaultBodyLimit, Query, State},
-    http::{HeaderMap, StatusCode, header},
+    extract::{DefaultBodyLimit, Query, Request, State},
+    handler::Handler,
+    http::{HeaderMap, Method, StatusCode, header},
     response::{IntoResponse, Response},
-    routing::{get, post},
+    routing::get,
 };
 use mailrook_types::{Address, Domain};
 use serde::Deserialize;
@@ -27,18 +28,15 @@ const TEXT: &str = "text/plain; charset=utf-8";
 
 /// All paths of the site.
 pub fn router(site: Arc<dyn Site>) -> Router {
-    let outlook = post(outlook_settings);
     Router::new()
         .route("/mail/config-v1.1.xml", get(thunderbird_settings))
         .route(
             "/.well-known/autoconfig/mail/config-v1.1.xml",
             get(thunderbird_settings),
         )
-        .route("/autodiscover/autodiscover.xml", outlook.clone())
-        // Outlook's own spelling.
-        .route("/Autodiscover/Autodiscover.xml", outlook)
         .route("/apple.mobileconfig", get(apple_settings))
         .route("/.well-known/mta-sts.txt", get(mta_sts_policy))
+        .fallback(match_ignoring_case)
         .layer(DefaultBodyLimit::max(autodiscover::REQUEST_BYTES_MAX))
         .with_state(site)
         .merge(mailrook_webmail::router())
@@ -116,6 +114,18 @@ async fn thunderbird_settings(
         XML,
         autoconfig::document(&domain, &site.mail_servers()),
     ))
+}
+
+/// Serves Autodiscover, whose path clients spell in any case, as Exchange allows. A route would match only one.
+async fn match_ignoring_case(State(site): SharedSite, request: Request) -> Response {
+    let path = request.uri().path();
+    if !path.eq_ignore_ascii_case("/autodiscover/autodiscover.xml") {
+        StatusCode::NOT_FOUND.into_response()
+    } else if request.method() == Method::POST {
+        outlook_settings.call(request, site).await
+    } else {
+        (StatusCode::METHOD_NOT_ALLOWED, [(header::ALLOW, "POST")]).into_response()
+    }
 }
 
 async fn outlook_settings(State(site): SharedSite, request: String) -> Result<Response, Refusal> {

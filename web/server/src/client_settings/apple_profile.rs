@@ -17,7 +17,8 @@ pub(crate) fn document(address: &Address, servers: &[MailServer]) -> Option<Stri
         MailServerProtocol::Imap | MailServerProtocol::Submission => "EmailTypeIMAP",
     };
     let (user, domain) = (XmlText(address), XmlText(&address.domain));
-    // The same profile keeps its identity, so that installing it again replaces it.
+    // The same profile keeps its identity, so that installing it again replaces it. A device replaces by
+    // `PayloadIdentifier`, so each address needs its own.
     let (profile_id, account_id) = (identity("profile", address), identity("account", address));
     Some(format!(
         r#"<?xml version="1.0" encoding="UTF-8"?>
@@ -26,7 +27,7 @@ pub(crate) fn document(address: &Address, servers: &[MailServer]) -> Option<Stri
 <dict>
   <key>PayloadType</key><string>Configuration</string>
   <key>PayloadVersion</key><integer>1</integer>
-  <key>PayloadIdentifier</key><string>mailrook.{domain}</string>
+  <key>PayloadIdentifier</key><string>mailrook.{domain}.{profile_id}</string>
   <key>PayloadUUID</key><string>{profile_id}</string>
   <key>PayloadDisplayName</key><string>{user}</string>
   <key>PayloadOrganization</key><string>{domain}</string>
@@ -35,7 +36,7 @@ pub(crate) fn document(address: &Address, servers: &[MailServer]) -> Option<Stri
     <dict>
       <key>PayloadType</key><string>com.apple.mail.managed</string>
       <key>PayloadVersion</key><integer>1</integer>
-      <key>PayloadIdentifier</key><string>mailrook.{domain}.mail</string>
+      <key>PayloadIdentifier</key><string>mailrook.{domain}.{profile_id}.mail</string>
       <key>PayloadUUID</key><string>{account_id}</string>
       <key>PayloadDisplayName</key><string>{user}</string>
       <key>EmailAccountDescription</key><string>{user}</string>
@@ -85,6 +86,19 @@ fn identity(part: &str, address: &Address) -> String {
 #[cfg(test)]
 mod tests {
     use super::{super::example_servers, *};
+
+    #[test]
+    fn addresses_of_one_domain_share_no_identifier() {
+        let mut identifiers = std::collections::BTreeSet::new();
+        for address in ["alice@example.org", "bob@example.org"] {
+            let text = document(&Address::parse(address).unwrap(), &example_servers()).unwrap();
+            let lines = text
+                .lines()
+                .filter(|line| line.contains("PayloadIdentifier"));
+            identifiers.extend(lines.map(|line| line.trim().to_owned()));
+        }
+        assert_eq!(identifiers.len(), 4, "{identifiers:?}");
+    }
 
     #[test]
     fn profile_keeps_its_identity() {

@@ -51,7 +51,9 @@ async fn answer(method: &str, host: &str, path: &str, body: &str) -> (u16, Strin
     let request = Request::builder().method(method).uri(path);
     let request = request.header(header::HOST, host);
     let request = request.body(Body::from(body.to_owned())).unwrap();
-    let response = router(Arc::new(ExampleSite)).oneshot(request).await;
+    // Merged as in the program, which must keep the fallback.
+    let site = router(Arc::new(ExampleSite)).merge(Router::new());
+    let response = site.oneshot(request).await;
     let response = response.unwrap();
     let status = response.status().as_u16();
     let body = response.into_body().collect().await.unwrap().to_bytes();
@@ -87,6 +89,7 @@ async fn outlook_and_apple_get_settings_of_the_user() {
     for path in [
         "/autodiscover/autodiscover.xml",
         "/Autodiscover/Autodiscover.xml",
+        "/AutoDiscover/AutoDiscover.xml",
     ] {
         let (status, text) = answer("POST", "autodiscover.example.org", path, request).await;
         assert_eq!(status, 200);
