@@ -2,8 +2,8 @@
 
 use std::{error::Error, future::poll_fn, pin::Pin, sync::Arc, time::Duration};
 
-use axum::Router;
-use futures::FutureExt;
+use axum::{Router, http::header};
+use futures::{FutureExt, TryFutureExt};
 use hyper::{
     Request,
     body::{Body, Incoming},
@@ -48,11 +48,21 @@ pub async fn serve_connection(
     let mut end = registration.end_signal(shutdown);
     let shared = RequestConnection::new(registration, permit, end.clone());
     let site = TowerToHyperService::new(site);
+    let is_tls = stream.is_tls();
     let of_requests = shared.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(address);
         request.extensions_mut().insert(of_requests.clone());
-        site.call(request).boxed()
+        let hsts = crate::hsts::policy(is_tls, request.headers());
+        let response = site.call(request).map_ok(|mut response| {
+            if let Some(policy) = hsts {
+                response
+                    .headers_mut()
+                    .insert(header::STRICT_TRANSPORT_SECURITY, policy);
+            }
+            response
+        });
+        response.boxed()
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())

@@ -21,6 +21,7 @@
 mod auth;
 mod client_settings;
 mod connection;
+mod hsts;
 mod images;
 mod jmap;
 mod mta_sts;
