@@ -153,7 +153,7 @@ impl AppPasswordUses {
 }
 
 /// True if the password is for some protocols alone, as that of a device is.
-pub(crate) fn is_app_password(password: &Credential) -> bool {
+pub fn is_app_password(password: &Credential) -> bool {
     let mut scopes = password.scopes.iter();
     scopes.any(|scope| *scope != CredentialScope::Browser)
 }

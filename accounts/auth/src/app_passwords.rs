@@ -53,6 +53,9 @@ pub enum AccountChangeError {
     /// The request itself is wrong.
     #[error("{0}")]
     Invalid(String),
+    /// The user has to give the password, as the login is too long ago.
+    #[error("this change needs the present password")]
+    PasswordRequired,
     /// The store cannot do it now, or is at fault.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -137,7 +140,7 @@ pub async fn list_app_passwords(
     Ok(passwords.into_iter().zip(uses).map(info).collect())
 }
 
-/// Removes an app password, and returns the account. Its sessions are for the caller to end.
+/// Removes an app password, and returns the account.
 ///
 /// # Errors
 /// The account has no app password of this name.

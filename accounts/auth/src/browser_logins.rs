@@ -3,46 +3,46 @@
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
-use futures::future::BoxFuture;
 use mailrook_net::LoginAttemptFacts;
-use mailrook_sasl::ChannelBindings;
+use mailrook_sasl::{ChannelBindings, password_weakness};
 use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError,
     meta::{CredentialScope, MetaCommand, MetaReply},
     unexpected_reply,
 };
-use mailrook_types::{AccountId, Address};
+use mailrook_types::Timestamp;
 
 use crate::{
     AccountChangeError, AppPasswordInfo, BrowserSession, BrowserSessionId, LoggedInUser,
     LoginContext, LoginDriver, LoginFailure, LoginServices, LoginStep, NewTotpKey, RequestUser,
-    app_passwords,
-    browser_sessions::BrowserSessions,
-    hash_password, log_refused_login, login,
+    RevocationWatcher, app_passwords,
+    browser_sessions::{self, BrowserSessions},
+    directory_reads::account_by_id,
+    hash_password, list_browser_sessions, log_refused_login, login,
+    revocation::{LoginGrant, POLL_INTERVAL, recheck_sessions},
     second_factor::{self, CodeVerdict},
 };
 
-/// Shortest password that users may choose for themselves.
-const PASSWORD_CHARS_MIN: usize = 8;
+/// Time after a login in which the user need not give the password again.
+const LOGIN_FRESH_FOR: Duration = Duration::from_secs(300);
 
 /// Logins at the site, and what users change about their own.
 pub struct BrowserLogins {
     logins: LoginServices,
     directory: Arc<dyn AccountDirectory>,
     tables: Arc<dyn SharedTables>,
-    mail_sessions: Arc<dyn MailSessions>,
+    revocations: Arc<RevocationWatcher>,
     sessions: BrowserSessions,
 }
 
-/// Sessions of mail programs at all nodes.
-pub trait MailSessions: Send + Sync + 'static {
-    /// Ends those of an account that began with the password of this name. Nodes that cannot be reached are logged.
-    fn end_of_password<'a>(
-        &'a self,
-        account: AccountId,
-        address: &'a Address,
-        password: &'a str,
-    ) -> BoxFuture<'a, ()>;
+/// Proof that a change of the logins comes from the user, and not from somebody who found the browser open (OWASP ASVS
+/// 5.0, 7.5.1).
+#[derive(Clone, Copy, Default)]
+pub struct PasswordProof<'a> {
+    /// Present password. It may be missing shortly after the login.
+    pub password: Option<&'a str>,
+    /// Address of the client.
+    pub address: Option<IpAddr>,
 }
 
 /// Filled in login form.
@@ -101,13 +101,13 @@ impl BrowserLogins {
         logins: LoginServices,
         directory: Arc<dyn AccountDirectory>,
         tables: Arc<dyn SharedTables>,
-        mail_sessions: Arc<dyn MailSessions>,
+        revocations: Arc<RevocationWatcher>,
     ) -> Arc<BrowserLogins> {
         Arc::new(BrowserLogins {
             logins,
             directory,
             tables,
-            mail_sessions,
+            revocations,
             sessions: BrowserSessions::new(),
         })
     }
@@ -136,6 +136,19 @@ impl BrowserLogins {
             form.address,
         );
         let cookie = session.await?;
+        // Turning a second factor on ends the sessions that exist. This one may have been stored just after that.
+        if !login::needs_second_factor(password)
+            && let Some(now) = account_by_id(&*self.directory, record.id).await?
+            && now
+                .credentials
+                .iter()
+                .any(|known| known.name == password.name && login::needs_second_factor(known))
+        {
+            if let Some((account, id)) = browser_sessions::session_key(&cookie) {
+                self.sessions.end(&*self.tables, account, id).await?;
+            }
+            return Err(BrowserLoginFailure::CodeRequired);
+        }
         tracing::info!(user = %record.address, "logged in");
         Ok(cookie)
     }
@@ -190,22 +203,12 @@ impl BrowserLogins {
         address: Option<IpAddr>,
     ) -> Result<String, AccountChangeError> {
         let refused = |text: &str| AccountChangeError::Refused(text.to_owned());
-        if new_password.chars().count() < PASSWORD_CHARS_MIN {
-            let text = format!("a password has at least {PASSWORD_CHARS_MIN} characters");
-            return Err(AccountChangeError::Refused(text));
+        if let Some(weakness) = password_weakness(new_password, &user.address) {
+            return Err(AccountChangeError::Refused(weakness.to_string()));
         }
-        let name = user.address.to_string();
-        let context = self.context(CredentialScope::Browser, address);
-        let step =
-            LoginDriver::with_password(name.as_bytes(), present_password.as_bytes(), context);
-        let known = match step.await {
-            LoginStep::Done(known) => known,
-            LoginStep::Failed(LoginFailure::Unavailable) => {
-                let text = LoginFailure::Unavailable.text().to_owned();
-                return Err(StoreError::Unavailable(text).into());
-            }
-            _ => return Err(refused("the present password is wrong")),
-        };
+        let known = self
+            .verify_password(user, present_password, address)
+            .await?;
         let record = &known.account.record;
         let Some(old) = &known.password else {
             return Err(refused("there is no password to change"));
@@ -222,13 +225,91 @@ impl BrowserLogins {
             MetaReply::Refused(refusal) => return Err(refusal.into()),
             other => return Err(unexpected_reply(&other).into()),
         };
-        tracing::info!(user = %record.address, password = old.name, "password changed by its user");
         let mut passwords = changed.credentials.iter();
         let new = passwords.find(|password| password.name == old.name);
         let new = new.ok_or_else(|| refused("the password was removed at the same time"))?;
         let tables = &*self.tables;
         let session = self.sessions.begin(tables, record.id, new, device, address);
         Ok(session.await?)
+    }
+
+    async fn verify_password(
+        &self,
+        user: &RequestUser,
+        password: &str,
+        address: Option<IpAddr>,
+    ) -> Result<Box<LoggedInUser>, AccountChangeError> {
+        let name = user.address.to_string();
+        let context = self.context(CredentialScope::Browser, address);
+        let step = LoginDriver::with_password(name.as_bytes(), password.as_bytes(), context);
+        match Box::pin(step).await {
+            LoginStep::Done(known) if known.account.record.id == user.account => Ok(known),
+            LoginStep::Failed(LoginFailure::Unavailable) => {
+                let text = LoginFailure::Unavailable.text().to_owned();
+                Err(StoreError::Unavailable(text).into())
+            }
+            _ => Err(AccountChangeError::Refused(
+                "the present password is wrong".to_owned(),
+            )),
+        }
+    }
+
+    async fn require_proof(
+        &self,
+        user: &RequestUser,
+        proof: PasswordProof<'_>,
+    ) -> Result<(), AccountChangeError> {
+        // Read again: the session may have ended while the request's body arrived.
+        let Some(logged_in_at) = self.login_time(user).await? else {
+            return Err(AccountChangeError::Refused(
+                "the session has ended: log in again".to_owned(),
+            ));
+        };
+        match proof.password {
+            Some(password) => self
+                .verify_password(user, password, proof.address)
+                .await
+                .map(drop),
+            None if Timestamp::now().saturating_since(logged_in_at) < LOGIN_FRESH_FOR => Ok(()),
+            None => Err(AccountChangeError::PasswordRequired),
+        }
+    }
+
+    /// Start of the user's browser session, as the store has it; `None` if there is none any more.
+    async fn login_time(&self, user: &RequestUser) -> Result<Option<Timestamp>, StoreError> {
+        let Some(id) = user.session else {
+            return Ok(None);
+        };
+        let checked = self
+            .sessions
+            .check(&*self.tables, &*self.directory, (user.account, id));
+        Ok(checked.await?.map(|(_, created)| created))
+    }
+
+    /// Waits until the access of a request is revoked, for requests that stay open.
+    pub async fn wait_for_revocation(self: Arc<BrowserLogins>, user: RequestUser) {
+        // Subscribed before the first check, so that no revocation falls between the two.
+        let mut wake = self.revocations.subscribe(user.account);
+        loop {
+            match self.is_revoked(&user).await {
+                Ok(true) => return,
+                // The watcher keeps a sender while it has receivers.
+                Ok(false) => wake.changed().await.unwrap_or_default(),
+                Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// True if the access of a request was revoked since it was authenticated.
+    ///
+    /// # Errors
+    /// The store cannot be reached.
+    pub async fn is_revoked(&self, user: &RequestUser) -> Result<bool, StoreError> {
+        let Some(grant) = &user.grant else {
+            return Ok(self.login_time(user).await?.is_none());
+        };
+        let record = account_by_id(&*self.directory, user.account).await?;
+        Ok(grant.revocation(record.as_deref()).is_some())
     }
 
     /// User of a request with the cookie of a session.
@@ -289,10 +370,12 @@ impl BrowserLogins {
     /// # Errors
     /// The store cannot be reached.
     pub async fn sessions(&self, user: &RequestUser) -> Result<Vec<BrowserSession>, StoreError> {
-        self.sessions.list(&*self.tables, user.account).await
+        let list = list_browser_sessions(&*self.directory, &*self.tables, Some(user.account));
+        let sessions = list.await?.sessions.into_iter();
+        Ok(sessions.map(|(_, session)| session).collect())
     }
 
-    /// Ends one of the user's sessions in browsers. Front ends may take its cookie for some seconds more.
+    /// Ends one of the user's sessions in browsers.
     ///
     /// # Errors
     /// The store cannot be reached.
@@ -301,8 +384,10 @@ impl BrowserLogins {
         user: &RequestUser,
         session: BrowserSessionId,
     ) -> Result<(), StoreError> {
-        let ended = self.sessions.end(&*self.tables, user.account, session);
-        ended.await
+        self.sessions
+            .end(&*self.tables, user.account, session)
+            .await?;
+        recheck_sessions(&*self.directory, user.account).await
     }
 
     /// Ends all sessions of the user in browsers but the one of this request.
@@ -310,12 +395,13 @@ impl BrowserLogins {
     /// # Errors
     /// The store cannot be reached. Some sessions may have ended.
     pub async fn end_other_sessions(&self, user: &RequestUser) -> Result<(), StoreError> {
-        for session in self.sessions(user).await? {
+        let tables = &*self.tables;
+        for session in browser_sessions::scan(tables, Some(user.account)).await? {
             if Some(session.id) != user.session {
-                self.end_session(user, session.id).await?;
+                self.sessions.end(tables, user.account, session.id).await?;
             }
         }
-        Ok(())
+        recheck_sessions(&*self.directory, user.account).await
     }
 
     /// The user's app passwords.
@@ -335,20 +421,22 @@ impl BrowserLogins {
     /// Makes an app password for the user, to be shown once.
     ///
     /// # Errors
-    /// There is one of this name, or too many.
+    /// The proof fails, or there is one of this name, or too many.
     pub async fn add_app_password(
         &self,
         user: &RequestUser,
         name: &str,
         scopes: &[CredentialScope],
+        proof: PasswordProof<'_>,
     ) -> Result<String, AccountChangeError> {
+        self.require_proof(user, proof).await?;
         let (directory, hashing) = (&*self.directory, &self.logins.hashing);
         let added =
             app_passwords::add_app_password(directory, hashing, &user.address, name, scopes);
         Ok(added.await?.reveal().to_owned())
     }
 
-    /// Removes one of the user's app passwords, and ends the sessions that began with it.
+    /// Removes one of the user's app passwords, which ends its sessions.
     ///
     /// # Errors
     /// There is none of this name.
@@ -359,10 +447,6 @@ impl BrowserLogins {
     ) -> Result<(), AccountChangeError> {
         let removed = app_passwords::remove_app_password(&*self.directory, &user.address, name);
         removed.await?;
-        let ended = self
-            .mail_sessions
-            .end_of_password(user.account, &user.address, name);
-        ended.await;
         Ok(())
     }
 
@@ -388,18 +472,28 @@ impl BrowserLogins {
     }
 
     /// Turns the user's second factor on, and returns the recovery codes, to be shown once. `code` shows that the phone
-    /// has the key.
+    /// has the key. The user's other browser sessions end.
     ///
     /// # Errors
-    /// The code is wrong.
+    /// The proof fails, or the code is wrong.
     pub async fn turn_on_second_factor(
         &self,
         user: &RequestUser,
         key: &str,
         code: &str,
+        proof: PasswordProof<'_>,
     ) -> Result<Vec<String>, AccountChangeError> {
-        let (account, address) = (user.account, &user.address);
-        second_factor::turn_on(&*self.directory, account, address, key, code).await
+        self.require_proof(user, proof).await?;
+        let (directory, tables) = (&*self.directory, &*self.tables);
+        let key = second_factor::confirm_key(directory, tables, user.account, key, code).await?;
+        // First while a failure can still be answered, then for logins in between: once the factor is on, the user
+        // must get the recovery codes.
+        self.end_other_sessions(user).await?;
+        let codes = second_factor::turn_on(directory, &user.address, key).await?;
+        if let Err(error) = self.end_other_sessions(user).await {
+            tracing::warn!(user = %user.address, %error, "a browser that logged in while the second factor was turned on may stay logged in");
+        }
+        Ok(codes)
     }
 
     /// Turns the user's second factor off, for which a code is needed as for a login.
@@ -441,5 +535,6 @@ fn request_user(user: &LoggedInUser) -> RequestUser {
         account: user.account.record.id,
         address: user.account.record.address.clone(),
         session: None,
+        grant: Some(LoginGrant::of(user)),
     }
 }

@@ -7,29 +7,38 @@
 //! A front end trusts what it has checked for [`TRUSTED_FOR`], as a page makes many requests at once.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     net::IpAddr,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError,
-    meta::{AccountRecord, Credential, MetaAnswer, MetaQuery},
+    meta::{AccountRecord, Credential},
     shard::SharedTableOp,
     table_ids::BROWSER_SESSIONS,
-    unexpected_reply,
 };
 use mailrook_types::{AccountId, Address, Timestamp};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::{
+    directory_reads::{READ_AHEAD, account_by_id},
+    revocation::{LoginGrant, recheck_sessions},
+};
 
 /// Time after which an unused session ends.
 pub const SESSION_IDLE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Sessions of one account; the one that was not used for the longest time makes room for a new one.
 pub const SESSIONS_PER_ACCOUNT_MAX: usize = 50;
-/// Time for which a front end trusts a check.
-pub const TRUSTED_FOR: Duration = Duration::from_secs(5);
+/// Time for which a front end trusts a check, from its start: less than
+/// [`REVOCATION_DELAY_MAX`](crate::REVOCATION_DELAY_MAX).
+pub const TRUSTED_FOR: Duration = Duration::from_secs(1);
+/// Rows read for a list of sessions: some 300 KB.
+const LISTED_MAX: u32 = 1_000;
 /// Shortest time between two records of the last use.
 const RECORD_INTERVAL: Duration = Duration::from_secs(3600);
 /// Checks that a front end remembers, about 200 bytes each.
@@ -54,6 +63,18 @@ pub struct BrowserSession {
     pub created: Timestamp,
     /// Last use, give or take an hour.
     pub last_used: Timestamp,
+    /// Account of the user.
+    pub account: AccountId,
+    password_version: u64,
+}
+
+/// Valid browser sessions with the addresses of their users, the last used first.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BrowserSessionList {
+    /// The sessions.
+    pub sessions: Vec<(Address, BrowserSession)>,
+    /// True if there may be more.
+    pub is_truncated: bool,
 }
 
 /// Id of a session. It is no secret.
@@ -69,6 +90,8 @@ pub struct RequestUser {
     pub address: Address,
     /// Session in a browser; `None` if the request has a password or a token.
     pub session: Option<BrowserSessionId>,
+    /// Credentials of a request without a session.
+    pub(crate) grant: Option<LoginGrant>,
 }
 
 /// Sessions of all users.
@@ -163,7 +186,7 @@ impl BrowserSessions {
         tables: &dyn SharedTables,
         account: AccountId,
     ) -> Result<(), StoreError> {
-        let mut sessions = self.list(tables, account).await?;
+        let mut sessions = scan(tables, Some(account)).await?;
         // Latest first; so those that go stand behind those that stay.
         for session in sessions.split_off(sessions.len().min(SESSIONS_PER_ACCOUNT_MAX - 1)) {
             self.end(tables, account, session.id).await?;
@@ -184,8 +207,21 @@ impl BrowserSessions {
         if let Some(user) = self.trusted_user(key) {
             return Ok(Some(user));
         }
+        let checked = self.check(tables, directory, key).await?;
+        Ok(checked.map(|(user, _)| user))
+    }
+
+    /// Reads a session from the store, and returns its user and the time of the login; `None` if it is over.
+    pub(crate) async fn check(
+        &self,
+        tables: &dyn SharedTables,
+        directory: &dyn AccountDirectory,
+        key: SessionKey,
+    ) -> Result<Option<(RequestUser, Timestamp)>, StoreError> {
+        let checked_at = Instant::now();
         let stored = tables.get(BROWSER_SESSIONS, row_key(key)).await?;
         let Some(stored) = stored else {
+            self.trusted.lock().remove(&key);
             return Ok(None);
         };
         let Some(row) = decode(&stored) else {
@@ -193,16 +229,12 @@ impl BrowserSessions {
         };
         let SessionRow::V1 {
             password_version,
+            created,
             last_used,
             ..
-        } = &row;
-        let (password_version, last_used) = (*password_version, *last_used);
-        let record = account(directory, key.0).await?;
-        let is_valid = |record: &AccountRecord| {
-            let mut passwords = record.credentials.iter();
-            record.enabled && passwords.any(|password| password.version == password_version)
-        };
-        let Some(record) = record.filter(|record| is_valid(record)) else {
+        } = row;
+        let record = account_by_id(directory, key.0).await?;
+        let Some(record) = record.filter(|record| allows(record, password_version)) else {
             self.end(tables, key.0, key.1).await?;
             return Ok(None);
         };
@@ -227,9 +259,10 @@ impl BrowserSessions {
             account: record.id,
             address: record.address,
             session: Some(key.1),
+            grant: None,
         };
-        self.trust(key, &user);
-        Ok(Some(user))
+        self.trust(key, &user, checked_at);
+        Ok(Some((user, created)))
     }
 
     fn trusted_user(&self, key: SessionKey) -> Option<RequestUser> {
@@ -238,7 +271,7 @@ impl BrowserSessions {
         (check.checked_at.elapsed() < TRUSTED_FOR).then(|| check.user.clone())
     }
 
-    fn trust(&self, key: SessionKey, user: &RequestUser) {
+    fn trust(&self, key: SessionKey, user: &RequestUser, checked_at: Instant) {
         let mut trusted = self.trusted.lock();
         if trusted.len() >= TRUSTED_MAX {
             trusted.retain(|_, check| check.checked_at.elapsed() < TRUSTED_FOR);
@@ -246,45 +279,10 @@ impl BrowserSessions {
         if trusted.len() < TRUSTED_MAX {
             let check = TrustedCheck {
                 user: user.clone(),
-                checked_at: Instant::now(),
+                checked_at,
             };
             trusted.insert(key, check);
         }
-    }
-
-    /// Sessions of an account, the last used first.
-    pub(crate) async fn list(
-        &self,
-        tables: &dyn SharedTables,
-        account: AccountId,
-    ) -> Result<Vec<BrowserSession>, StoreError> {
-        let prefix = account.0.to_be_bytes();
-        // Logins at the same time may exceed the limit for a moment.
-        let limit = 2 * SESSIONS_PER_ACCOUNT_MAX as u32;
-        let rows = tables.scan(BROWSER_SESSIONS, prefix.to_vec(), limit);
-        let mut sessions: Vec<_> = rows
-            .await?
-            .into_iter()
-            .filter_map(|(key, row)| {
-                let id = key.strip_prefix(&prefix)?.try_into().ok()?;
-                let SessionRow::V1 {
-                    device,
-                    address,
-                    created,
-                    last_used,
-                    ..
-                } = decode(&row)?;
-                Some(BrowserSession {
-                    id: BrowserSessionId(id),
-                    device,
-                    address,
-                    created,
-                    last_used,
-                })
-            })
-            .collect();
-        sessions.sort_by_key(|session| std::cmp::Reverse((session.last_used, session.created)));
-        Ok(sessions)
     }
 
     /// Ends a session. One that is over already stays so.
@@ -294,24 +292,114 @@ impl BrowserSessions {
         account: AccountId,
         id: BrowserSessionId,
     ) -> Result<(), StoreError> {
+        delete(tables, (account, id)).await?;
         self.trusted.lock().remove(&(account, id));
-        let delete = (
-            BROWSER_SESSIONS,
-            row_key((account, id)),
-            SharedTableOp::Delete,
-        );
-        tables.update(vec![delete]).await.map(|_| ())
+        Ok(())
     }
 }
 
-async fn account(
+/// Lists the browser sessions of one account, or of all.
+///
+/// # Errors
+/// The store cannot be reached.
+pub async fn list_browser_sessions(
     directory: &dyn AccountDirectory,
-    id: AccountId,
-) -> Result<Option<Box<AccountRecord>>, StoreError> {
-    match directory.query(MetaQuery::AccountById(id)).await? {
-        MetaAnswer::Account(record) => Ok(record),
-        other => Err(unexpected_reply(&other)),
-    }
+    tables: &dyn SharedTables,
+    account: Option<AccountId>,
+) -> Result<BrowserSessionList, StoreError> {
+    let rows = scan(tables, account).await?;
+    let accounts: BTreeSet<_> = rows.iter().map(|session| session.account).collect();
+    let records: HashMap<_, _> = stream::iter(accounts)
+        .map(|id| async move {
+            account_by_id(directory, id)
+                .await
+                .map(|record| (id, record))
+        })
+        .buffer_unordered(READ_AHEAD)
+        .try_collect()
+        .await?;
+    let is_truncated = rows.len() >= LISTED_MAX as usize;
+    let valid = |session: BrowserSession| {
+        let record = records.get(&session.account)?.as_ref()?;
+        allows(record, session.password_version).then(|| (record.address.clone(), session))
+    };
+    Ok(BrowserSessionList {
+        sessions: rows.into_iter().filter_map(valid).collect(),
+        is_truncated,
+    })
+}
+
+/// Ends a browser session, and its event streams on all nodes.
+///
+/// # Errors
+/// The store cannot be reached.
+pub async fn end_browser_session(
+    directory: &dyn AccountDirectory,
+    tables: &dyn SharedTables,
+    session: &BrowserSession,
+) -> Result<(), StoreError> {
+    delete(tables, (session.account, session.id)).await?;
+    recheck_sessions(directory, session.account).await
+}
+
+/// Stored sessions of one account or of all, valid or not, the last used first.
+pub(crate) async fn scan(
+    tables: &dyn SharedTables,
+    account: Option<AccountId>,
+) -> Result<Vec<BrowserSession>, StoreError> {
+    let prefix = account.map_or_else(Vec::new, |account| account.0.to_be_bytes().to_vec());
+    let rows = tables.scan(BROWSER_SESSIONS, prefix, LISTED_MAX).await?;
+    let session = |(key, row): (Vec<u8>, Vec<u8>)| {
+        let (account, id) = key.split_first_chunk()?;
+        let SessionRow::V1 {
+            password_version,
+            device,
+            address,
+            created,
+            last_used,
+        } = decode(&row)?;
+        Some(BrowserSession {
+            id: BrowserSessionId(id.try_into().ok()?),
+            device,
+            address,
+            created,
+            last_used,
+            account: AccountId(u64::from_be_bytes(*account)),
+            password_version,
+        })
+    };
+    let mut sessions: Vec<_> = rows.into_iter().filter_map(session).collect();
+    sessions.sort_by_key(|session| std::cmp::Reverse((session.last_used, session.created)));
+    Ok(sessions)
+}
+
+async fn delete(tables: &dyn SharedTables, key: SessionKey) -> Result<(), StoreError> {
+    let delete = (BROWSER_SESSIONS, row_key(key), SharedTableOp::Delete);
+    tables.update(vec![delete]).await.map(|_| ())
+}
+
+/// True if the account allows a session that began with this version of a password.
+fn allows(record: &AccountRecord, password_version: u64) -> bool {
+    let mut passwords = record.credentials.iter();
+    record.enabled && passwords.any(|password| password.version == password_version)
+}
+
+/// Moves the login of a session to the start of the epoch.
+#[cfg(test)]
+pub(crate) async fn backdate(tables: &dyn SharedTables, user: &RequestUser) {
+    let key = row_key((user.account, user.session.unwrap()));
+    let stored = tables.get(BROWSER_SESSIONS, key.clone()).await.unwrap();
+    let mut row = decode(&stored.unwrap()).unwrap();
+    let SessionRow::V1 { created, .. } = &mut row;
+    *created = Timestamp(0);
+    let put = SharedTableOp::Put {
+        value: encode(&row),
+        expires: Some(Timestamp::now().saturating_add(SESSION_IDLE_MAX)),
+    };
+    tables
+        .update(vec![(BROWSER_SESSIONS, key, put)])
+        .await
+        .unwrap();
 }
 
 fn encode(row: &SessionRow) -> Vec<u8> {
@@ -327,7 +415,7 @@ fn row_key((account, id): SessionKey) -> Vec<u8> {
     [account.0.to_be_bytes().as_slice(), &id.0].concat()
 }
 
-fn session_key(cookie: &str) -> Option<SessionKey> {
+pub(crate) fn session_key(cookie: &str) -> Option<SessionKey> {
     let (account, secret) = cookie.split_once('.')?;
     let account = u64::from_str_radix(account, 16).ok()?;
     let secret: [u8; SECRET_LEN] = URL_SAFE_NO_PAD.decode(secret).ok()?.try_into().ok()?;

@@ -2,7 +2,6 @@
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
-use futures::future::{BoxFuture, FutureExt};
 use mailrook_net::{BlockingPool, LoginThrottle, LoginThrottleSettings};
 use mailrook_sasl::{
     ChannelBindings, FakeSaltKey, Password, PasswordCache, PasswordSalt, PasswordVerifier,
@@ -12,46 +11,37 @@ use mailrook_store_api::{
     memory::MemoryCluster,
     meta::{Credential, CredentialScope, MetaCommand, MetaReply, NewAccount, TotpKey},
 };
-use mailrook_types::{AccountId, Address, Domain, Timestamp};
-use parking_lot::Mutex;
+use mailrook_types::{Address, Domain, Timestamp};
 
 use crate::{
     AccountChangeError, BrowserLogin, BrowserLoginFailure, BrowserLogins, LoginContext,
-    LoginDriver, LoginFailure, LoginServices, LoginStep, MailSessions, RequestUser,
-    SESSION_IDLE_MAX, SESSIONS_PER_ACCOUNT_MAX, browser_sessions::TRUSTED_FOR, totp,
+    LoginDriver, LoginFailure, LoginServices, LoginStep, PasswordProof, RequestUser,
+    RevocationWatcher, SESSION_IDLE_MAX, SESSIONS_PER_ACCOUNT_MAX,
+    browser_sessions::{TRUSTED_FOR, backdate},
+    totp,
 };
 
 const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 7));
 
-/// Names of the passwords whose sessions were ended.
-#[derive(Default)]
-struct EndedSessions(Mutex<Vec<String>>);
-
-impl MailSessions for EndedSessions {
-    fn end_of_password<'a>(
-        &'a self,
-        _: AccountId,
-        _: &'a Address,
-        password: &'a str,
-    ) -> BoxFuture<'a, ()> {
-        self.0.lock().push(password.to_owned());
-        async {}.boxed()
-    }
-}
+/// Proof by the recent login alone.
+pub(crate) const FRESH: PasswordProof<'static> = PasswordProof {
+    password: None,
+    address: None,
+};
 
 /// Front end of a cluster with the user `u@a.test`.
-struct Front {
-    cluster: MemoryCluster,
-    services: LoginServices,
-    logins: Arc<BrowserLogins>,
-    ended: Arc<EndedSessions>,
+pub(crate) struct Front {
+    pub(crate) cluster: MemoryCluster,
+    pub(crate) services: LoginServices,
+    pub(crate) logins: Arc<BrowserLogins>,
+    pub(crate) revocations: Arc<RevocationWatcher>,
 }
 
-fn user() -> Address {
+pub(crate) fn user() -> Address {
     Address::parse("u@a.test").unwrap()
 }
 
-fn main_password(text: &str) -> Credential {
+pub(crate) fn main_password(text: &str) -> Credential {
     let password = Password::prepare(text.as_bytes()).unwrap();
     Credential {
         name: "main".to_owned(),
@@ -62,13 +52,13 @@ fn main_password(text: &str) -> Credential {
     }
 }
 
-async fn change(cluster: &MemoryCluster, command: MetaCommand) {
+pub(crate) async fn change(cluster: &MemoryCluster, command: MetaCommand) {
     if let MetaReply::Refused(refusal) = cluster.command(command).await.unwrap() {
         panic!("{refusal}");
     }
 }
 
-async fn cluster() -> MemoryCluster {
+pub(crate) async fn cluster() -> MemoryCluster {
     let cluster = MemoryCluster::new();
     change(
         &cluster,
@@ -86,7 +76,7 @@ async fn cluster() -> MemoryCluster {
 }
 
 impl Front {
-    fn new(cluster: &MemoryCluster) -> Front {
+    pub(crate) fn new(cluster: &MemoryCluster) -> Front {
         let cluster = cluster.connect_process();
         let throttle = LoginThrottleSettings {
             failures_without_delay: 1_000,
@@ -102,18 +92,18 @@ impl Front {
             default_domain: None,
             app_password_uses: Arc::default(),
         };
-        let ended = Arc::<EndedSessions>::default();
+        let revocations = Arc::<RevocationWatcher>::default();
         let (directory, tables) = (Arc::new(cluster.clone()), Arc::new(cluster.clone()));
-        let logins = BrowserLogins::new(services.clone(), directory, tables, ended.clone());
+        let logins = BrowserLogins::new(services.clone(), directory, tables, revocations.clone());
         Front {
             cluster,
             services,
             logins,
-            ended,
+            revocations,
         }
     }
 
-    async fn log_in(
+    pub(crate) async fn log_in(
         &self,
         password: &str,
         code: Option<&str>,
@@ -129,7 +119,7 @@ impl Front {
     }
 
     /// User of a new session.
-    async fn user(&self) -> RequestUser {
+    pub(crate) async fn user(&self) -> RequestUser {
         let cookie = self.log_in("secret", None).await.unwrap();
         self.logins.user_of_cookie(&cookie).await.unwrap()
     }
@@ -151,13 +141,13 @@ impl Front {
     }
 
     /// Turns the second factor on, and returns its key and the recovery codes.
-    async fn turn_on_second_factor(&self, user: &RequestUser) -> (TotpKey, Vec<String>) {
+    pub(crate) async fn turn_on_second_factor(&self, user: &RequestUser) -> (TotpKey, Vec<String>) {
         let offered = self.logins.new_totp_key(user).unwrap();
         let key = totp::parse_key(&offered.text).unwrap();
         let code = totp::present_code(&key, Timestamp::now());
         let codes = self
             .logins
-            .turn_on_second_factor(user, &offered.text, &code);
+            .turn_on_second_factor(user, &offered.text, &code, FRESH);
         (key, codes.await.unwrap())
     }
 }
@@ -250,6 +240,9 @@ async fn user_changes_the_password_and_stays() {
     assert_eq!(refusal(wrong), "the present password is wrong");
     let short = change("secret", "short").await;
     assert_eq!(refusal(short), "a password has at least 8 characters");
+    for common in ["password", "12345678"] {
+        assert!(refusal(change("secret", common).await).contains("common"));
+    }
     let cookie = change("secret", "long enough").await.unwrap();
     assert!(front.logins.user_of_cookie(&cookie).await.is_ok());
     let over = Err(BrowserLoginFailure::Credentials);
@@ -266,15 +259,16 @@ async fn unreachable_store_ends_no_session() {
     let cluster = cluster().await;
     let front = Front::new(&cluster);
     let cookie = front.log_in("secret", None).await.unwrap();
+    tokio::time::pause();
     front.cluster.set_reachable(false);
     let unavailable = Err(BrowserLoginFailure::Unavailable);
     assert_eq!(front.logins.user_of_cookie(&cookie).await, unavailable);
     front.cluster.set_reachable(true);
     assert!(front.logins.user_of_cookie(&cookie).await.is_ok());
-    // A front end trusts it for some seconds.
+    // A front end trusts it for a moment.
     front.cluster.set_reachable(false);
     assert!(front.logins.user_of_cookie(&cookie).await.is_ok());
-    assert!(TRUSTED_FOR < Duration::from_secs(10));
+    assert!(TRUSTED_FOR < crate::REVOCATION_DELAY_MAX);
 }
 
 #[tokio::test]
@@ -303,7 +297,12 @@ async fn app_password_opens_its_protocols_until_it_is_removed() {
     let cluster = cluster().await;
     let front = Front::new(&cluster);
     let user = front.user().await;
-    let add = async |name, scopes| front.logins.add_app_password(&user, name, scopes).await;
+    let add = async |name, scopes| {
+        front
+            .logins
+            .add_app_password(&user, name, scopes, FRESH)
+            .await
+    };
     let phone = add("Old phone", &[Imap]).await.unwrap();
     let laptop = add("Laptop", &[]).await.unwrap();
     let twice = refusal(add("Laptop", &[]).await);
@@ -352,7 +351,6 @@ async fn app_password_opens_its_protocols_until_it_is_removed() {
         .remove_app_password(&user, "Old phone")
         .await
         .unwrap();
-    assert_eq!(*front.ended.0.lock(), ["Old phone"]);
     assert_eq!(front.mail_login(Imap, &phone).await, wrong);
     assert_eq!(front.mail_login(Imap, &laptop).await, None);
     let main = refusal(front.logins.remove_app_password(&user, "main").await);
@@ -367,13 +365,13 @@ async fn second_factor_leaves_mail_programs_to_app_passwords() {
     let user = front.user().await;
     let phone = front
         .logins
-        .add_app_password(&user, "Phone", &[])
+        .add_app_password(&user, "Phone", &[], FRESH)
         .await
         .unwrap();
     let key = front.logins.new_totp_key(&user).unwrap();
     let wrong = front
         .logins
-        .turn_on_second_factor(&user, &key.text, "12345");
+        .turn_on_second_factor(&user, &key.text, "12345", FRESH);
     assert!(refusal(wrong.await).starts_with("the code is wrong"));
     assert_eq!(front.logins.recovery_codes_left(&user).await.unwrap(), None);
     let (key, codes) = front.turn_on_second_factor(&user).await;
@@ -404,8 +402,10 @@ async fn second_factor_leaves_mail_programs_to_app_passwords() {
     let wrong = Err(BrowserLoginFailure::Credentials);
     assert_eq!(front.log_in("wrong", Some("123456")).await, wrong);
     // Each code opens once, at whichever front end.
-    let code = totp::present_code(&key, Timestamp::now());
-    assert!(front.log_in("newer", Some(&code)).await.is_ok());
+    let next_step = Timestamp::now().saturating_add(Duration::from_secs(30));
+    let code = totp::present_code(&key, next_step);
+    let cookie = front.log_in("newer", Some(&code)).await.unwrap();
+    let user = front.logins.user_of_cookie(&cookie).await.unwrap();
     let other = Front::new(&cluster);
     assert_eq!(other.log_in("newer", Some(&code)).await, required);
     let recovery = codes[0].replace('-', " ").to_uppercase();
@@ -415,7 +415,9 @@ async fn second_factor_leaves_mail_programs_to_app_passwords() {
     assert_eq!(left, Some(codes.len() - 1));
 
     let key = totp::key_text(&key);
-    let again = front.logins.turn_on_second_factor(&user, &key, &code);
+    let again = front
+        .logins
+        .turn_on_second_factor(&user, &key, &code, FRESH);
     assert!(refusal(again.await).starts_with("the second factor is on already"));
     let off = front.logins.turn_off_second_factor(&user, &code).await;
     assert_eq!(refusal(off), "the code is wrong, or was used already");
@@ -451,4 +453,53 @@ async fn codes_cannot_be_guessed() {
     assert!(matches!(late, Err(BrowserLoginFailure::Wait(_))));
     // The user is not locked out.
     assert!(other.log_in("secret", Some(&codes[0])).await.is_ok());
+}
+
+#[tokio::test]
+async fn code_that_turns_the_second_factor_on_is_used_up() {
+    let front = Front::new(&cluster().await);
+    let user = front.user().await;
+    let offered = front.logins.new_totp_key(&user).unwrap();
+    let code = totp::present_code(&totp::parse_key(&offered.text).unwrap(), Timestamp::now());
+    let turned_on = front
+        .logins
+        .turn_on_second_factor(&user, &offered.text, &code, FRESH);
+    turned_on.await.unwrap();
+    let again = front.log_in("secret", Some(&code)).await;
+    assert_eq!(again, Err(BrowserLoginFailure::CodeRequired));
+}
+
+#[tokio::test]
+async fn old_session_needs_the_password_for_new_credentials() {
+    let front = Front::new(&cluster().await);
+    let user = front.user().await;
+    backdate(&front.cluster, &user).await;
+    let add = async |password| {
+        let proof = PasswordProof {
+            password,
+            address: Some(CLIENT),
+        };
+        front
+            .logins
+            .add_app_password(&user, "Phone", &[], proof)
+            .await
+    };
+    assert!(matches!(
+        add(None).await,
+        Err(AccountChangeError::PasswordRequired)
+    ));
+    let factor = front
+        .logins
+        .turn_on_second_factor(&user, "", "", FRESH)
+        .await;
+    assert!(matches!(factor, Err(AccountChangeError::PasswordRequired)));
+    assert_eq!(
+        refusal(add(Some("wrong")).await),
+        "the present password is wrong"
+    );
+    let app_password = add(Some("secret")).await.unwrap();
+    assert_eq!(
+        refusal(add(Some(&app_password)).await),
+        "the present password is wrong"
+    );
 }

@@ -10,6 +10,8 @@
 //! - by the failures of one connection ([`ConnectionFailedLogins`]). SMTP counts them in its own session, which closes on
 //!   other errors too.
 //!
+//! Access that is revoked after the login is ended by the [`RevocationWatcher`].
+//!
 //! *Architecture Invariant:* this crate knows no protocol. The session decides how a client hears of a
 //! [`LoginFailure`], and learns no more than that itself: not whether there is such a user, nor which part was wrong.
 
@@ -17,11 +19,13 @@ mod app_password_uses;
 mod app_passwords;
 mod browser_logins;
 mod browser_sessions;
+mod directory_reads;
 mod failed_logins;
 mod log_sampler;
 mod login;
 mod login_confirmation;
 mod refused_login_log;
+mod revocation;
 mod second_factor;
 mod stored_passwords;
 mod throttle_delay;
@@ -31,17 +35,19 @@ mod totp;
 #[cfg(test)]
 mod browser_tests;
 #[cfg(test)]
+mod revocation_tests;
+#[cfg(test)]
 mod tests;
 
-pub use app_password_uses::{AppPasswordUse, AppPasswordUses};
+pub use app_password_uses::{AppPasswordUse, AppPasswordUses, is_app_password};
 pub use app_passwords::{
     APP_PASSWORD_REMOVED, APP_PASSWORD_SCOPES, AccountChangeError, AppPasswordInfo,
     add_app_password, list_app_passwords, remove_app_password,
 };
-pub use browser_logins::{BrowserLogin, BrowserLoginFailure, BrowserLogins, MailSessions};
+pub use browser_logins::{BrowserLogin, BrowserLoginFailure, BrowserLogins, PasswordProof};
 pub use browser_sessions::{
-    BrowserSession, BrowserSessionId, RequestUser, SESSION_IDLE_MAX, SESSIONS_PER_ACCOUNT_MAX,
-    TRUSTED_FOR,
+    BrowserSession, BrowserSessionId, BrowserSessionList, RequestUser, SESSION_IDLE_MAX,
+    SESSIONS_PER_ACCOUNT_MAX, TRUSTED_FOR, end_browser_session, list_browser_sessions,
 };
 pub use failed_logins::{ConnectionFailedLogins, FailedLoginAction, FailedLoginLimits};
 pub use login::{
@@ -50,6 +56,7 @@ pub use login::{
 };
 pub use login_confirmation::confirm_login;
 pub use refused_login_log::{LogLineLimiter, log_refused_login};
-pub use second_factor::{NewTotpKey, second_factor, turn_off_second_factor};
+pub use revocation::{REVOCATION_DELAY_MAX, RevocationWatcher, revoke_sessions};
+pub use second_factor::{NewTotpKey, has_second_factor, second_factor, turn_off_second_factor};
 pub use stored_passwords::hash_password;
 pub use throttle_sync::{LoginThrottleSync, THROTTLE_SYNC_INTERVAL};

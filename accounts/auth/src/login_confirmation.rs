@@ -1,9 +1,8 @@
 //! Last step of a login: the session is registered under its account, and then the account is read once more.
 //!
-//! An administrator who disables an account, or changes its password, and then ends the account's sessions, must
-//! reach them all. An exchange that began earlier has read the account earlier, too, and may end later. So the
-//! session is entered in the registry first, and the account read again after that: either the registry shows the
-//! session to the administrator, or the change is seen here.
+//! A revocation must reach all sessions of its account. An exchange that began earlier has read the account earlier,
+//! too, and may end later. So the session is entered in the registry first, and the account read again after that:
+//! either the [`RevocationWatcher`](crate::RevocationWatcher) finds the session, or the change is seen here.
 
 use mailrook_net::SessionRegistration;
 use mailrook_store_api::AccountDirectory;
@@ -28,6 +27,7 @@ pub async fn confirm_login(
             .as_ref()
             .map(|password| password.name.as_str()),
     );
+    registration.set_credentials_version(known.credentials_version);
     let failure = match directory.account_by_address(&known.address).await {
         Ok(Some(now))
             if now.enabled

@@ -19,7 +19,7 @@ use mailrook_store_api::{
 };
 use mailrook_types::{AccountId, Address, Timestamp};
 
-use crate::{AccountChangeError, totp};
+use crate::{AccountChangeError, directory_reads::feature_level, totp};
 
 /// Wrong codes of an account, after which further ones are refused for [`WRONG_CODES_KEPT`]. A code is one of a million,
 /// and three hold at a time: a day of guessing finds one in 1,400 times. Recovery codes are taken all the same.
@@ -68,6 +68,18 @@ pub async fn second_factor(
     }
 }
 
+/// True if the account has a second factor. Unlike [`second_factor`], it can be asked at any feature level.
+///
+/// # Errors
+/// The directory cannot be reached.
+pub async fn has_second_factor(
+    directory: &dyn AccountDirectory,
+    account: AccountId,
+) -> Result<bool, StoreError> {
+    Ok(feature_level(directory).await? >= LEVEL_APP_PASSWORDS
+        && second_factor(directory, account).await?.is_some())
+}
+
 /// Turns the second factor of an account off, as for somebody who has lost the phone and the recovery codes.
 ///
 /// # Errors
@@ -89,17 +101,17 @@ pub(crate) fn new_key(user: &Address) -> Result<NewTotpKey, StoreError> {
     })
 }
 
-/// Turns the second factor on, and returns the recovery codes. `code` shows that the user's phone has the key.
-pub(crate) async fn turn_on(
+/// Checks that the user's phone has the key, by a code that is used up (RFC 6238 §5.2), and returns the key.
+pub(crate) async fn confirm_key(
     directory: &dyn AccountDirectory,
+    tables: &dyn SharedTables,
     account: AccountId,
-    address: &Address,
     key: &str,
     code: &str,
-) -> Result<Vec<String>, AccountChangeError> {
+) -> Result<TotpKey, AccountChangeError> {
     let refused = |text: &str| AccountChangeError::Refused(text.to_owned());
     let key = totp::parse_key(key).ok_or_else(|| refused("the key is not one that was offered"))?;
-    totp::matching_step(&key, &without_blanks(code), Timestamp::now())
+    let step = totp::matching_step(&key, &without_blanks(code), Timestamp::now())
         .ok_or_else(|| refused("the code is wrong: look whether the phone's clock is right"))?;
     require_level(directory).await?;
     if second_factor(directory, account).await?.is_some() {
@@ -108,6 +120,17 @@ pub(crate) async fn turn_on(
             "the second factor is on already: turn it off first",
         ));
     }
+    // The step may be used already, by a key that was turned off since.
+    use_step(tables, account, step).await?;
+    Ok(key)
+}
+
+/// Turns the second factor on, and returns the recovery codes.
+pub(crate) async fn turn_on(
+    directory: &dyn AccountDirectory,
+    address: &Address,
+    key: TotpKey,
+) -> Result<Vec<String>, AccountChangeError> {
     let codes = new_recovery_codes().map_err(no_randomness)?;
     let factor = SecondFactor {
         totp_key: key,
@@ -161,27 +184,37 @@ async fn check_totp(
         SharedTableReply::Done(Some(_)) => return wait,
         other => return Err(unexpected_reply(&other)),
     }
-    let now = Timestamp::now();
-    let Some(step) = totp::matching_step(key, code, now) else {
+    let Some(step) = totp::matching_step(key, code, Timestamp::now()) else {
         return Ok(CodeVerdict::Invalid);
     };
-    let used = [
+    if !use_step(tables, account, step).await? {
+        return Ok(CodeVerdict::Invalid);
+    }
+    update(&wrong_codes, SharedTableOp::Delete).await?;
+    Ok(CodeVerdict::Valid)
+}
+
+/// Marks the code of a time step as used. False if it was used before.
+async fn use_step(
+    tables: &dyn SharedTables,
+    account: AccountId,
+    step: u64,
+) -> Result<bool, StoreError> {
+    let key = [
         b"c".as_slice(),
         &account.0.to_be_bytes(),
         &step.to_be_bytes(),
-    ];
+    ]
+    .concat();
     let take = SharedTableOp::CompareAndPut {
         expected: None,
         value: vec![1],
-        expires: Some(now.saturating_add(USED_CODE_KEPT)),
+        expires: Some(Timestamp::now().saturating_add(USED_CODE_KEPT)),
     };
-    match update(&used.concat(), take).await? {
-        SharedTableReply::Done(_) => {
-            update(&wrong_codes, SharedTableOp::Delete).await?;
-            Ok(CodeVerdict::Valid)
-        }
-        _ => Ok(CodeVerdict::Invalid),
-    }
+    let replies = tables
+        .update(vec![(SECOND_FACTOR_CODES, key, take)])
+        .await?;
+    Ok(matches!(replies.as_slice(), [SharedTableReply::Done(_)]))
 }
 
 async fn use_recovery_code(
@@ -223,10 +256,7 @@ async fn set(
 pub(crate) async fn require_level(
     directory: &dyn AccountDirectory,
 ) -> Result<(), AccountChangeError> {
-    let level = match directory.query(MetaQuery::ClusterSettings).await? {
-        MetaAnswer::ClusterSettings(settings) => settings.feature_level,
-        other => return Err(unexpected_reply(&other).into()),
-    };
+    let level = feature_level(directory).await?;
     if level >= LEVEL_APP_PASSWORDS {
         return Ok(());
     }

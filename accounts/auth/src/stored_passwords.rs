@@ -1,7 +1,7 @@
 //! Stored form of new passwords.
 
 use mailrook_net::BlockingPool;
-use mailrook_sasl::{Password, PasswordSalt, PasswordVerifier};
+use mailrook_sasl::{Password, PasswordSalt, PasswordVerifier, is_password_hash};
 use mailrook_store_api::meta::{AccountRecord, Credential, CredentialScope};
 use mailrook_types::Timestamp;
 
@@ -10,7 +10,7 @@ use crate::AccountChangeError;
 /// Hashes a password that somebody has chosen, for `account` if that exists.
 ///
 /// # Errors
-/// It is no password, or too many are being hashed.
+/// It is no password, or a hash of one, or too many are being hashed.
 pub async fn hash_password(
     hashing: &BlockingPool,
     account: Option<&AccountRecord>,
@@ -18,6 +18,11 @@ pub async fn hash_password(
     scopes: Vec<CredentialScope>,
     password: &str,
 ) -> Result<Credential, AccountChangeError> {
+    if is_password_hash(password) {
+        let text =
+            "this is a password hash, and hashes cannot be imported: give the password itself";
+        return Err(AccountChangeError::Invalid(text.to_owned()));
+    }
     let prepared = Password::prepare(password.as_bytes())
         .map_err(|error| AccountChangeError::Invalid(error.to_string()))?;
     let salt = salt_of(account)?;

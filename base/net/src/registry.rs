@@ -176,6 +176,12 @@ impl SessionRegistration {
         self.record.set_password(name);
     }
 
+    /// Records the version of the account's credentials at the login. From then on a revocation ends the session, so
+    /// user and password are to be set first.
+    pub fn set_credentials_version(&self, version: u64) {
+        self.record.set_credentials_version(version);
+    }
+
     /// Counts the session among its user's. False if the user has too many.
     pub fn count_for_user(&self, account: AccountId) -> bool {
         let Some(limiter) = self.registry.user_limiter.get() else {

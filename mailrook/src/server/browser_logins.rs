@@ -1,26 +1,32 @@
-//! Logins of users at the public site, and the record of the last use of app passwords.
+//! Logins of users at the public site, revocation of open sessions, and the record of the last use of app passwords.
 
 use std::sync::Arc;
 
-use futures::future::{BoxFuture, FutureExt};
-use mailrook_admin_server::{RequestHandler, SessionHost};
-use mailrook_auth::{
-    APP_PASSWORD_REMOVED, AppPasswordUses, BrowserLogins, LoginServices, MailSessions,
-};
-use mailrook_net::{SessionEndMessage, ShutdownSignal};
+use mailrook_admin_server::RequestHandler;
+use mailrook_auth::{AppPasswordUses, BrowserLogins, LoginServices, RevocationWatcher};
+use mailrook_net::{SessionRegistry, ShutdownSignal};
 use mailrook_store_api::SharedTables;
-use mailrook_types::{AccountId, Address};
+use tokio::task::JoinSet;
 
-use super::sessions::ClusterSessions;
-
-/// Logins at the site of this node.
-pub(super) fn new(
+/// Logins at the site of this node. Starts the task that ends revoked sessions of all protocols.
+pub(super) fn start(
     logins: LoginServices,
     admin: &RequestHandler,
-    sessions: Arc<ClusterSessions>,
+    registry: &Arc<SessionRegistry>,
+    shutdown: &ShutdownSignal,
+    tasks: &mut JoinSet<()>,
 ) -> Arc<BrowserLogins> {
     let (directory, tables) = (Arc::clone(&admin.directory), Arc::clone(&admin.tables));
-    BrowserLogins::new(logins, directory, tables, Arc::new(AllSessions(sessions)))
+    let watcher = Arc::<RevocationWatcher>::default();
+    let users = BrowserLogins::new(logins, Arc::clone(&directory), tables, Arc::clone(&watcher));
+    let (registry, mut shutdown) = (Arc::clone(registry), shutdown.clone());
+    tasks.spawn(async move {
+        tokio::select! {
+            () = watcher.run(&*directory, &registry) => {}
+            () = shutdown.wait_for_request() => {}
+        }
+    });
+    users
 }
 
 /// Writes the last use of app passwords until the server stops.
@@ -32,33 +38,5 @@ pub(super) async fn record_uses(
     tokio::select! {
         () = uses.run(tables) => {}
         () = shutdown.wait_for_request() => {}
-    }
-}
-
-struct AllSessions(Arc<ClusterSessions>);
-
-impl MailSessions for AllSessions {
-    fn end_of_password<'a>(
-        &'a self,
-        account: AccountId,
-        address: &'a Address,
-        password: &'a str,
-    ) -> BoxFuture<'a, ()> {
-        async move {
-            let reason = SessionEndMessage::parse(APP_PASSWORD_REMOVED).unwrap_or_default();
-            let (user, password) = (address.clone(), password.to_owned());
-            let ended = self.0.end_of_password(user, account, password, reason);
-            match ended.await {
-                Ok(ended) => {
-                    for node in ended.unreached {
-                        tracing::warn!(user = %address, node = node.node, why = node.why, "sessions of a removed app password may go on at a node that cannot be reached");
-                    }
-                }
-                Err(error) => {
-                    tracing::warn!(user = %address, %error, "sessions of a removed app password may go on");
-                }
-            }
-        }
-        .boxed()
     }
 }

@@ -291,7 +291,8 @@ impl Server {
             tasks.spawn(acme::run(Arc::clone(orders), shutdown.clone()));
         }
         let site = NodeSite::new(Arc::clone(&running), Arc::clone(&admin.directory));
-        let users = browser_logins::new(logins, &admin, Arc::clone(&running.sessions));
+        let registry = running.acceptors.door.registry();
+        let users = browser_logins::start(logins, &admin, registry, &shutdown, &mut tasks);
         let site = mailrook_web::router(site)
             .merge(mailrook_web::auth_router(Arc::clone(&users)))
             .merge(web::image_router(&running, dns.as_ref(), &users)?)

@@ -33,6 +33,7 @@ struct State {
     account: Option<AccountId>,
     /// Name of the password that was used.
     password: Option<Box<str>>,
+    credentials_version: Option<u64>,
     mailbox: Option<Box<str>>,
     /// Current command.
     command: Option<&'static str>,
@@ -69,6 +70,8 @@ pub struct SessionEntry {
     pub account: Option<AccountId>,
     /// Name of the password that the user has logged in with; `None` for a token.
     pub password: Option<String>,
+    /// Version of the account's credentials at the login; `None` where each request is authenticated by itself.
+    pub credentials_version: Option<u64>,
     /// Selected mailbox.
     pub mailbox: Option<String>,
     /// Current command.
@@ -97,6 +100,7 @@ impl SessionRecord {
             user: None,
             account: None,
             password: None,
+            credentials_version: None,
             mailbox: None,
             command: None,
             command_changed_at: Instant::now(),
@@ -145,9 +149,14 @@ impl SessionRecord {
         self.state.lock().password = name.map(Box::from);
     }
 
+    pub(super) fn set_credentials_version(&self, version: u64) {
+        self.state.lock().credentials_version = Some(version);
+    }
+
     pub(super) fn clear_user(&self) {
         let mut state = self.state.lock();
         (state.user, state.account, state.password) = (None, None, None);
+        state.credentials_version = None;
     }
 
     pub(super) fn set_mailbox(&self, mailbox: Option<&str>) {
@@ -232,6 +241,7 @@ impl SessionRecord {
             user: state.user.as_deref().map(str::to_owned),
             account: state.account,
             password: state.password.as_deref().map(str::to_owned),
+            credentials_version: state.credentials_version,
             mailbox: state.mailbox.as_deref().map(str::to_owned),
             command: state.command,
             command_duration: state.command_changed_at.elapsed(),

@@ -39,6 +39,16 @@ function valuesOf(event: SubmitEvent): Record<string, string> {
   return values;
 }
 
+/** The server asks for the password before it changes how the user signs in. */
+function PasswordField() {
+  return (
+    <label>
+      {t("currentPassword")}
+      <input name="password" type="password" autocomplete="current-password" required />
+    </label>
+  );
+}
+
 function Password() {
   const app = useApp();
   async function save(event: SubmitEvent) {
@@ -53,10 +63,7 @@ function Password() {
     <Group title={t("password")}>
       <form class="identity" onSubmit={(event) => void save(event)}>
         <input type="text" autocomplete="username" value={app.connection.session.username} readOnly hidden />
-        <label>
-          {t("currentPassword")}
-          <input name="password" type="password" autocomplete="current-password" required />
-        </label>
+        <PasswordField />
         <label>
           {t("newPassword")}
           <input name="newPassword" type="password" autocomplete="new-password" required minLength={8} />
@@ -112,6 +119,7 @@ function SecondFactorSettings() {
           <img class="qr" alt="" src={`data:image/svg+xml,${encodeURIComponent(renderSVG(offer.value.uri))}`} />
           <code dir="ltr">{offer.value.key}</code>
           <CodeField />
+          <PasswordField />
           <button type="submit" class="primary">
             {t("turnOn")}
           </button>
@@ -170,8 +178,12 @@ function AppPasswords() {
           </li>
         ))}
       </ul>
-      <form class="add" onSubmit={(event) => void add(event)}>
-        <input name="name" required maxLength={60} aria-label={t("deviceName")} placeholder={t("deviceName")} />
+      <form class="identity" onSubmit={(event) => void add(event)}>
+        <label>
+          {t("deviceName")}
+          <input name="name" required maxLength={60} />
+        </label>
+        <PasswordField />
         <button type="submit">{t("add")}</button>
       </form>
     </Group>

@@ -398,6 +398,24 @@ test("screen readers and keyboards find their way in every view, light and dark"
   await serious("signing in");
 });
 
+test("an app password and a second factor are requested with the current password", async () => {
+  await button("Settings").click();
+  await button("Set up").click();
+  for (const [path, submit, field] of [
+    ["app-passwords", "Add", "name"],
+    ["second-factor", "Turn on", "code"],
+  ] as const) {
+    const form = page.locator("form", { has: button(submit) });
+    await form.locator(`[name=${field}]`).fill("123456");
+    await form.getByLabel("Current password").fill("right");
+    const sent = page.waitForRequest((request) => request.method() === "POST" && request.url().endsWith(path));
+    await button(submit).click();
+    assert.equal((await sent).postDataJSON().password, "right");
+  }
+  await page.getByText("nebel-quarz-tulpe-anker").waitFor();
+  await page.getByText("4f7k-92ma").waitFor();
+});
+
 test("a German browser gets German texts, and Arabic mail runs from right to left", async () => {
   jmap.deliver("مرحبا", "صباح الخير");
   const context = await browser.newContext({ locale: "de-DE", storageState: await page.context().storageState() });

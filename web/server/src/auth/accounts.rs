@@ -6,11 +6,13 @@ use axum::{
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
-use mailrook_auth::{AppPasswordInfo, AppPasswordUse, BrowserSession, BrowserSessionId};
+use mailrook_auth::{
+    AppPasswordInfo, AppPasswordUse, BrowserSession, BrowserSessionId, PasswordProof,
+};
 use mailrook_store_api::meta::CredentialScope;
 use serde::{Deserialize, Serialize};
 
-use super::{Logins, refusal::AuthRefusal, user::SessionUser};
+use super::{ClientAddress, Logins, log_change, refusal::AuthRefusal, user::SessionUser};
 
 /// Protocol that an app password opens. Whoever names IMAP or POP3 gets both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,12 +57,14 @@ pub(super) struct NewAppPassword {
     name: String,
     #[serde(default)]
     scopes: Vec<Scope>,
+    password: Option<String>,
 }
 
 #[derive(Deserialize)]
 pub(super) struct NewSecondFactor {
     key: String,
     code: String,
+    password: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -124,12 +128,20 @@ pub(super) async fn sessions(
 pub(super) async fn end_session(
     State(logins): Logins,
     SessionUser(user): SessionUser,
+    ClientAddress(address): ClientAddress,
     Path(id): Path<String>,
 ) -> Result<StatusCode, AuthRefusal> {
     if id == "all" {
         logins.end_other_sessions(&user).await?;
+        log_change(
+            &user,
+            address,
+            "other browser sessions ended by their user",
+            None,
+        );
     } else if let Some(id) = BrowserSessionId::parse(&id) {
         logins.end_session(&user, id).await?;
+        log_change(&user, address, "browser session ended by its user", None);
     }
     Ok(StatusCode::NO_CONTENT)
 }
@@ -151,11 +163,24 @@ pub(super) async fn app_passwords(
 pub(super) async fn add_app_password(
     State(logins): Logins,
     SessionUser(user): SessionUser,
+    ClientAddress(address): ClientAddress,
     Json(new): Json<NewAppPassword>,
 ) -> Result<Response, AuthRefusal> {
     let scopes = new.scopes.into_iter().map(Scope::credential_scope);
     let scopes: Vec<_> = scopes.collect();
-    let password = logins.add_app_password(&user, &new.name, &scopes).await?;
+    let proof = PasswordProof {
+        password: new.password.as_deref(),
+        address,
+    };
+    let password = logins
+        .add_app_password(&user, &new.name, &scopes, proof)
+        .await?;
+    log_change(
+        &user,
+        address,
+        "app password added by its user",
+        Some(&new.name),
+    );
     #[derive(Serialize)]
     struct Added {
         password: String,
@@ -166,9 +191,16 @@ pub(super) async fn add_app_password(
 pub(super) async fn remove_app_password(
     State(logins): Logins,
     SessionUser(user): SessionUser,
+    ClientAddress(address): ClientAddress,
     Path(name): Path<String>,
 ) -> Result<StatusCode, AuthRefusal> {
     logins.remove_app_password(&user, &name).await?;
+    log_change(
+        &user,
+        address,
+        "app password removed by its user",
+        Some(&name),
+    );
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -208,6 +240,7 @@ pub(super) async fn new_totp_key(
 pub(super) async fn turn_on_second_factor(
     State(logins): Logins,
     SessionUser(user): SessionUser,
+    ClientAddress(address): ClientAddress,
     Json(new): Json<NewSecondFactor>,
 ) -> Result<Response, AuthRefusal> {
     #[derive(Serialize)]
@@ -215,16 +248,23 @@ pub(super) async fn turn_on_second_factor(
     struct TurnedOn {
         recovery_codes: Vec<String>,
     }
-    let turned_on = logins.turn_on_second_factor(&user, &new.key, &new.code);
+    let proof = PasswordProof {
+        password: new.password.as_deref(),
+        address,
+    };
+    let turned_on = logins.turn_on_second_factor(&user, &new.key, &new.code, proof);
     let recovery_codes = turned_on.await?;
+    log_change(&user, address, "second factor turned on by its user", None);
     Ok(private(TurnedOn { recovery_codes }))
 }
 
 pub(super) async fn turn_off_second_factor(
     State(logins): Logins,
     SessionUser(user): SessionUser,
+    ClientAddress(address): ClientAddress,
     Json(given): Json<SecondFactorCode>,
 ) -> Result<StatusCode, AuthRefusal> {
     logins.turn_off_second_factor(&user, &given.code).await?;
+    log_change(&user, address, "second factor turned off by its user", None);
     Ok(StatusCode::NO_CONTENT)
 }

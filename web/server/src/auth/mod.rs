@@ -8,15 +8,17 @@
 //! | `GET /auth/sessions` | | `[{"id","device","address","created","lastUsed","current"}]` |
 //! | `DELETE /auth/sessions/ID` | `all` in place of the id: all others | 204 |
 //! | `GET /auth/app-passwords` | | `[{"name","scopes","created","lastUse"}]` |
-//! | `POST /auth/app-passwords` | `{"name","scopes"?}` | `{"password"}`, which is shown once |
+//! | `POST /auth/app-passwords` | `{"name","scopes"?,"password"?}` | `{"password"}`, which is shown once |
 //! | `DELETE /auth/app-passwords/NAME` | | 204 |
 //! | `GET /auth/second-factor` | | `{"enabled","recoveryCodesLeft"}` |
 //! | `POST /auth/second-factor/key` | | `{"key","uri"}`; nothing is stored |
-//! | `POST /auth/second-factor` | `{"key","code"}` | `{"recoveryCodes"}`, which are shown once |
+//! | `POST /auth/second-factor` | `{"key","code","password"?}` | `{"recoveryCodes"}`, which are shown once; the user's other sessions end |
 //! | `DELETE /auth/second-factor` | `{"code"}` | 204 |
 //!
 //! All but the first two need a session, and not a password beside the request. Those that change something need the header `X-Mailrook: 1`, which no form and no other site can send. What
 //! cannot be done is answered by 409 `{"type":"refused","detail"}`, and by 503 while the store cannot be reached.
+//! `"password"?` is the present password. It may be left out for five minutes after the login; later the answer is 403
+//! `{"type":"passwordRequired"}`.
 
 mod accounts;
 mod refusal;
@@ -25,7 +27,7 @@ mod user;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::sync::Arc;
+use std::{net::IpAddr, sync::Arc};
 
 use axum::{
     Json, Router,
@@ -34,7 +36,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{delete, get, post},
 };
-use mailrook_auth::{BrowserLogin, BrowserLogins};
+use mailrook_auth::{BrowserLogin, BrowserLogins, RequestUser};
 use serde::Deserialize;
 
 pub use refusal::AuthRefusal;
@@ -120,7 +122,14 @@ async fn change_password(
     let (present, new) = (&form.password, &form.new_password);
     let changed = logins.change_password(&user, present, new, device(&headers), address);
     let cookie = Box::pin(changed).await?;
+    log_change(&user, address, "password changed by its user", None);
     Ok(with_cookie(&cookie, COOKIE_MAX_AGE_SECONDS))
+}
+
+/// Logs a change that a user has made to the own logins. `name` is that of an app password.
+fn log_change(user: &RequestUser, client: Option<IpAddr>, change: &str, name: Option<&str>) {
+    let client = client.map(tracing::field::display);
+    tracing::info!(user = %user.address, client, name, "{change}");
 }
 
 /// Browser, as it calls itself.

@@ -27,6 +27,8 @@ pub enum AuthRefusal {
     },
     /// The request may come from another site.
     OtherSite,
+    /// The change needs the user's password.
+    PasswordRequired,
     /// The change cannot be made; the text says why.
     Refused(String),
     /// The store cannot be reached.
@@ -66,6 +68,7 @@ impl From<AccountChangeError> for AuthRefusal {
             AccountChangeError::Refused(text) | AccountChangeError::Invalid(text) => {
                 AuthRefusal::Refused(text)
             }
+            AccountChangeError::PasswordRequired => AuthRefusal::PasswordRequired,
             AccountChangeError::Store(error) => error.into(),
             AccountChangeError::Overloaded(_) => AuthRefusal::Unavailable,
         }
@@ -95,6 +98,11 @@ impl IntoResponse for AuthRefusal {
             AuthRefusal::OtherSite => {
                 let text = "this request needs the header X-Mailrook: 1".to_owned();
                 (StatusCode::FORBIDDEN, "otherSite", None, Some(text))
+            }
+            AuthRefusal::PasswordRequired => {
+                let text =
+                    "this change needs the present password in the field \"password\"".to_owned();
+                (StatusCode::FORBIDDEN, "passwordRequired", None, Some(text))
             }
             AuthRefusal::Refused(text) => {
                 (StatusCode::CONFLICT, "refused", None, Some(text.clone()))

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use axum::{body::Body, extract::FromRef, http::Request};
-use futures::{FutureExt, future::BoxFuture};
 use http_body_util::BodyExt;
-use mailrook_auth::{LoginServices, MailSessions};
+use mailrook_auth::LoginServices;
 use mailrook_net::{BlockingPool, LoginThrottle, LoginThrottleSettings};
 use mailrook_sasl::{FakeSaltKey, Password, PasswordCache, PasswordSalt, PasswordVerifier};
 use mailrook_store_api::{
@@ -13,23 +12,10 @@ use mailrook_store_api::{
     memory::MemoryCluster,
     meta::{Credential, MetaCommand, MetaReply, NewAccount},
 };
-use mailrook_types::{AccountId, Address, Domain, Timestamp};
+use mailrook_types::{Address, Domain, Timestamp};
 use tower::ServiceExt;
 
 use super::*;
-
-struct NoMailSessions;
-
-impl MailSessions for NoMailSessions {
-    fn end_of_password<'a>(
-        &'a self,
-        _: AccountId,
-        _: &'a Address,
-        _: &'a str,
-    ) -> BoxFuture<'a, ()> {
-        async {}.boxed()
-    }
-}
 
 /// Logins of the user `u@a.test`, whose password is `secret`.
 pub(crate) async fn logins() -> Arc<BrowserLogins> {
@@ -65,7 +51,7 @@ pub(crate) async fn logins() -> Arc<BrowserLogins> {
         app_password_uses: Arc::default(),
     };
     let (directory, tables) = (Arc::new(cluster.clone()), Arc::new(cluster));
-    BrowserLogins::new(services, directory, tables, Arc::new(NoMailSessions))
+    BrowserLogins::new(services, directory, tables, Arc::default())
 }
 
 /// Site with that user, and a path `/who` that needs a user.
@@ -253,4 +239,24 @@ async fn second_factor_is_offered_and_needs_a_code() {
         "{}",
         refused.body
     );
+}
+
+#[tokio::test]
+async fn wrong_password_adds_no_credential() {
+    let site = site().await;
+    let cookie = log_in(&site).await;
+    let page = [OWN_PAGE, ("cookie", &*cookie)];
+    let form = r#"{"name":"x","key":"","code":"","password":"wrong"}"#;
+    for line in ["POST /auth/app-passwords", "POST /auth/second-factor"] {
+        let refused = ask(&site, line, &page, form).await;
+        assert_eq!(refused.status, 409);
+        assert!(
+            refused.body.contains("password is wrong"),
+            "{}",
+            refused.body
+        );
+    }
+    let form = form.replace("wrong", "secret");
+    let added = ask(&site, "POST /auth/app-passwords", &page, &form).await;
+    assert_eq!(added.status, 200);
 }

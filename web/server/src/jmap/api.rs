@@ -34,7 +34,8 @@ pub(super) async fn api(
     body: Body,
 ) -> Result<Response, Problem> {
     let permit = server.usage.begin(user.account, RequestKind::Api)?;
-    let body = read_body(&headers, body, server.limits.max_size_request).await?;
+    let reading = read_body(&headers, body, server.limits.max_size_request);
+    let body = server.while_authorized(&user, reading).await?;
     let supported = server.capabilities.iter().map(|capability| capability.uri);
     let supported: Vec<&str> = supported.chain([CORE_CAPABILITY]).collect();
     let request = Request::parse(&body, &server.limits, &supported)?;

@@ -11,8 +11,7 @@ use axum::{
     http::{HeaderMap, header},
     response::{IntoResponse, Response},
 };
-use futures::stream;
-use mailrook_auth::{BrowserLoginFailure, BrowserLogins};
+use futures::{StreamExt, stream};
 use mailrook_store_api::{AccountWatch, Mailstore, StoreError};
 use mailrook_types::{AccountId, ModSeq};
 use serde::Deserialize;
@@ -21,13 +20,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{JmapState, JmapUser, Problem, polled_states::PolledStates};
 use crate::{
-    auth::session_cookie,
     request_connection::RequestConnection,
     usage::{RequestKind, UsagePermit},
 };
-
-/// Interval at which a stream without pings looks whether its session has ended.
-const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Data types whose states are the MODSEQ of the account.
 const DATA_TYPES: [&str; 4] = ["Email", "Mailbox", "Thread", EMAIL_DELIVERY];
@@ -109,14 +104,8 @@ pub(super) async fn events(
         let seconds = query.ping.clamp(*PING_SECONDS.start(), *PING_SECONDS.end());
         Duration::from_secs(seconds)
     });
-    let session = user.session.and_then(|_| session_cookie(&headers));
-    let session = session.map(|cookie| StreamSession {
-        logins: Arc::clone(&server.logins),
-        cookie: cookie.to_owned(),
-    });
     let events = EventStream {
         changes,
-        session,
         account: user.account.to_string(),
         types: types.collect(),
         closes,
@@ -137,7 +126,8 @@ pub(super) async fn events(
         // nginx would gather the events.
         (header::HeaderName::from_static("x-accel-buffering"), "no"),
     ];
-    let body = Body::from_stream(stream::unfold(events, EventStream::next));
+    let revoked = Arc::clone(&server.logins).wait_for_revocation(user);
+    let body = Body::from_stream(stream::unfold(events, EventStream::next).take_until(revoked));
     Ok((headers, body).into_response())
 }
 
@@ -203,24 +193,8 @@ impl AccountChanges {
     }
 }
 
-/// Session of the browser that listens.
-struct StreamSession {
-    logins: Arc<BrowserLogins>,
-    cookie: String,
-}
-
-impl StreamSession {
-    /// True once the user has ended it, from here or from elsewhere.
-    async fn has_ended(&self) -> bool {
-        let user = self.logins.user_of_cookie(&self.cookie).await;
-        matches!(user, Err(BrowserLoginFailure::Credentials))
-    }
-}
-
 struct EventStream {
     changes: AccountChanges,
-    /// `None` for clients that sign in with each request.
-    session: Option<StreamSession>,
     account: String,
     types: Vec<&'static str>,
     closes: bool,
@@ -291,13 +265,9 @@ impl EventStream {
                     self.next_poll = Instant::now() + POLL_INTERVAL;
                     self.polls_now = true;
                 }
-                // Without pings, too, a stream ends with its session.
-                () = sleep_until(next_ping), if ping.is_some() || self.session.is_some() => {
-                    if let Some(session) = &self.session && session.has_ended().await {
-                        return None;
-                    }
-                    self.next_ping = Instant::now() + ping.unwrap_or(SESSION_CHECK_INTERVAL);
+                () = sleep_until(next_ping), if ping.is_some() => {
                     if let Some(interval) = ping {
+                        self.next_ping = Instant::now() + interval;
                         break format!("event: ping\ndata: {}\n\n", json!({"interval": interval.as_secs()}));
                     }
                 }

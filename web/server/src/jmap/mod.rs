@@ -134,6 +134,24 @@ impl JmapServer {
         own.into_iter().collect()
     }
 
+    /// Reads a request's body, and checks the user's access again if that was slow. A client could otherwise hold a
+    /// request open, and complete it after a revocation.
+    async fn while_authorized<T>(
+        &self,
+        user: &RequestUser,
+        reading: impl Future<Output = Result<T, Problem>>,
+    ) -> Result<T, Problem> {
+        let start = tokio::time::Instant::now();
+        let body = reading.await?;
+        if start.elapsed() >= mailrook_auth::REVOCATION_DELAY_MAX / 4 {
+            let is_revoked = self.logins.is_revoked(user).await;
+            if is_revoked.map_err(|error| Problem::unavailable(&error))? {
+                return Err(Problem::new(401, "the login is no longer valid"));
+            }
+        }
+        Ok(body)
+    }
+
     fn can_reach(&self, user: &RequestUser, account: &str) -> bool {
         self.accounts(user)
             .iter()

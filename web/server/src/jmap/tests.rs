@@ -11,7 +11,7 @@ use axum::{
 };
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use http_body_util::BodyExt;
-use mailrook_auth::{LoginServices, MailSessions};
+use mailrook_auth::{LoginServices, RevocationWatcher};
 use mailrook_jmap::{
     CallContext, Invocation, MethodError, Methods, SetArguments, SetErrorType, SetResponse,
 };
@@ -40,19 +40,6 @@ use super::*;
 /// `u@a.test` with the password `secret`.
 const LOGIN: (&str, &str) = ("authorization", "Basic dUBhLnRlc3Q6c2VjcmV0");
 const JSON: (&str, &str) = ("content-type", "application/json");
-
-struct NoMailSessions;
-
-impl MailSessions for NoMailSessions {
-    fn end_of_password<'a>(
-        &'a self,
-        _: AccountId,
-        _: &'a Address,
-        _: &'a str,
-    ) -> BoxFuture<'a, ()> {
-        async {}.boxed()
-    }
-}
 
 /// Data type whose objects are only counted.
 #[derive(Default)]
@@ -197,11 +184,14 @@ fn node(cluster: &MemoryCluster, notes: &Arc<Notes>) -> Router {
         ..Limits::default()
     };
     let uploads = UploadedFiles::new(Arc::clone(&process) as _, limits.max_size_upload);
+    let revocations = Arc::<RevocationWatcher>::default();
+    let (watcher, directory) = (Arc::clone(&revocations), Arc::clone(&process));
+    tokio::spawn(async move { watcher.run(&*directory, &SessionRegistry::new()).await });
     let logins = BrowserLogins::new(
         services,
         Arc::clone(&process) as _,
         Arc::clone(&process) as _,
-        Arc::new(NoMailSessions),
+        revocations,
     );
     jmap_router(JmapServices {
         logins,
@@ -502,6 +492,45 @@ async fn changes_are_told_as_they_happen() {
     let second = next_event(&mut events).await.unwrap();
     assert!(second > first, "{second}");
     assert_eq!(next_event(&mut events).await, None, "closes after a state");
+}
+
+#[tokio::test]
+async fn event_stream_ends_with_its_password() {
+    let site = Site::new().await;
+    let mut events = open_events(&site, "Email", "no", &[]).await;
+    site.append().await;
+    assert!(next_event(&mut events).await.is_some());
+    let remove = MetaCommand::RemoveCredential {
+        address: Address::parse("u@a.test").unwrap(),
+        name: "main".to_owned(),
+    };
+    site.cluster.command(remove).await.unwrap();
+    assert_eq!(next_event(&mut events).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_held_open_across_a_revocation_is_refused() {
+    let site = Site::new().await;
+    let (cluster, create) = (site.cluster.clone(), create_note(&site));
+    let late_body = stream::once(async move {
+        let address = Address::parse("u@a.test").unwrap();
+        let disable = MetaCommand::SetEnabled {
+            address,
+            enabled: false,
+        };
+        cluster.command(disable).await.unwrap();
+        tokio::time::sleep(mailrook_auth::REVOCATION_DELAY_MAX).await;
+        Ok::<_, std::io::Error>(create)
+    });
+    let answer = site
+        .ask(
+            "POST /jmap/api",
+            &[LOGIN, JSON],
+            Body::from_stream(late_body),
+        )
+        .await;
+    assert_eq!(answer.status, 401);
+    assert_eq!(site.notes.created.load(Ordering::Relaxed), 0);
 }
 
 #[tokio::test]
