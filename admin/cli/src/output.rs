@@ -7,6 +7,7 @@ use std::{
 
 use mailrook_types::ShardId;
 use serde::Serialize;
+use unicode_width::UnicodeWidthStr;
 
 /// First failure to write to standard output. The process has one, whoever writes to it.
 static FAILURE: OnceLock<io::Error> = OnceLock::new();
@@ -35,7 +36,7 @@ impl Output {
             let line = serde_json::to_string(value).unwrap_or_default();
             self.raw(&format!("{line}\n"));
         } else {
-            let text = text();
+            let text = escaped_lines(&text());
             let end = if text.is_empty() || text.ends_with('\n') {
                 ""
             } else {
@@ -79,7 +80,7 @@ impl Output {
         let line = if self.json {
             serde_json::json!({ "warning": text }).to_string()
         } else {
-            format!("mailrook: warning: {text}")
+            format!("mailrook: warning: {}", escaped_lines(text))
         };
         let _ = writeln!(io::stderr(), "{line}");
     }
@@ -89,7 +90,7 @@ impl Output {
         let line = if self.json {
             serde_json::json!({ "error": text }).to_string()
         } else {
-            format!("mailrook: {text}")
+            format!("mailrook: {}", escaped_lines(text))
         };
         let _ = writeln!(io::stderr(), "{line}");
     }
@@ -103,20 +104,20 @@ pub fn shard_name(shard: ShardId) -> String {
     }
 }
 
-/// A table with aligned columns; numbers to the right. Without rows, the text `empty`.
+/// A table with aligned columns; numbers to the right. Without rows, the text `empty`. Cells may hold a user's
+/// text: control characters are escaped.
 pub fn table(heads: &[&str], rows: &[Vec<String>], empty: &str) -> String {
     if rows.is_empty() {
         return empty.to_owned();
     }
+    let escape_row = |row: &Vec<String>| row.iter().map(|cell| escaped(cell)).collect();
+    let rows: Vec<Vec<String>> = rows.iter().map(escape_row).collect();
     let width = |column: usize| {
         let cells = rows
             .iter()
             .filter_map(|row| row.get(column))
-            .map(|cell| cell.chars().count());
-        cells
-            .chain([heads[column].chars().count()])
-            .max()
-            .unwrap_or(0)
+            .map(|cell| cell.width());
+        cells.chain([heads[column].width()]).max().unwrap_or(0)
     };
     let widths: Vec<usize> = (0..heads.len()).map(width).collect();
     let is_number = |column: usize| {
@@ -131,17 +132,40 @@ pub fn table(heads: &[&str], rows: &[Vec<String>], empty: &str) -> String {
     let line = |cells: &mut dyn Iterator<Item = &str>| {
         let mut text = String::new();
         for (column, cell) in cells.enumerate() {
-            let gap = widths[column].saturating_sub(cell.chars().count());
+            let gap = widths[column].saturating_sub(cell.width());
             let (before, after) = if right[column] { (gap, 0) } else { (0, gap) };
             text += &format!("{}{cell}{}  ", " ".repeat(before), " ".repeat(after));
         }
         format!("{}\n", text.trim_end())
     };
     let mut text = line(&mut heads.iter().copied());
-    for row in rows {
+    for row in &rows {
         text += &line(&mut row.iter().map(String::as_str));
     }
     text
+}
+
+/// Writes characters that move a terminal's cursor or reorder its line as `\u{202e}`.
+pub(crate) fn escaped(text: &str) -> String {
+    escaped_except(text, &[])
+}
+
+/// Escapes a text of several lines, in which any name may be a user's.
+pub(crate) fn escaped_lines(text: &str) -> String {
+    escaped_except(text, &['\n', '\t'])
+}
+
+fn escaped_except(text: &str, kept: &[char]) -> String {
+    let mut safe = String::with_capacity(text.len());
+    for c in text.chars() {
+        // Unicode's Bidi_Control (UAX #9 §2), and the line and paragraph separators.
+        let reorders = matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        match (reorders || c.is_control()) && !kept.contains(&c) {
+            true => safe.extend(c.escape_unicode()),
+            false => safe.push(c),
+        }
+    }
+    safe
 }
 
 /// Bytes for people: `1.5 MB`.
@@ -166,7 +190,7 @@ pub fn human_bytes(bytes: u64) -> String {
 pub fn one_line(text: &str, chars_max: usize) -> String {
     let words = text.split(|c: char| c.is_control() || c.is_whitespace());
     let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
-    let line = words.join(" ");
+    let line = escaped(&words.join(" "));
     match line.char_indices().nth(chars_max) {
         Some((cut, _)) => format!("{}…", line[..cut].trim_end()),
         None => line,
@@ -206,6 +230,21 @@ mod tests {
             "USER       N\nä@b        5\nlong@b  1200\n"
         );
         assert_eq!(table(&["USER"], &[], "nobody"), "nobody");
+    }
+
+    #[test]
+    fn table_escapes_controls_and_aligns_by_display_width() {
+        let row = |name: &str| vec![name.to_owned(), "x".to_owned()];
+        let rows = [row("a\u{202e}\n"), row("受信箱"), row("e\u{301}")];
+        let lines = [
+            "NAME            V",
+            "a\\u{202e}\\u{a}  x",
+            "受信箱          x",
+            "e\u{301}               x",
+        ];
+        assert_eq!(table(&["NAME", "V"], &rows, ""), lines.join("\n") + "\n");
+        assert_eq!(escaped_lines("a\u{202e}\n\tb"), "a\\u{202e}\n\tb");
+        assert_eq!(one_line("a\u{2067}b", 99), "a\\u{2067}b");
     }
 
     #[test]

@@ -164,7 +164,7 @@ fn job_text(job: &QueuedJobInfo) -> String {
 /// Without what a terminal takes for a command.
 fn harmless(text: &str) -> String {
     let keep = |c: &char| !c.is_control() || matches!(c, '\n' | '\t');
-    text.chars().filter(keep).collect()
+    crate::output::escaped_lines(&text.chars().filter(keep).collect::<String>())
 }
 
 async fn header(client: &AdminClient, id: QueuedMessageName) -> Result<String, CliError> {
