@@ -19,6 +19,7 @@ mod cluster;
 mod dkim;
 mod dns_record;
 mod finding;
+mod lockout;
 mod moves;
 mod queue;
 mod reply;
@@ -49,6 +50,7 @@ pub use cluster::{
 pub use dkim::{DkimKey, DkimKeyKind};
 pub use dns_record::{DnsRecord, quoted, zone_text};
 pub use finding::{Finding, Severity, Subsystem};
+pub use lockout::AccountLockout;
 pub use moves::{
     AccountMoveInfo, AccountMoveRequest, AccountMoveRequestOutcome, AccountMoveTarget, ShardLoad,
 };
@@ -66,8 +68,8 @@ pub use restore::{
 };
 pub use secret::Secret;
 pub use session::{
-    SessionDetail, SessionInfo, SessionPage, SessionProtocol, SessionStall, SessionsEnded,
-    UnreachedNode, format_duration_ms,
+    BrowserSessionInfo, SessionDetail, SessionInfo, SessionPage, SessionProtocol, SessionStall,
+    SessionsEnded, UnreachedNode, format_duration_ms,
 };
 pub use shards::list_shards;
 pub use share::{MailboxShare, ShareGrantee};

@@ -45,6 +45,8 @@ pub enum AdminReply {
     Session(Box<SessionDetail>),
     /// Sessions that were told to end.
     Ended(SessionsEnded),
+    /// Result of a lockout.
+    Lockout { lockout: Box<crate::AccountLockout> },
     /// Queued mail.
     QueuePage(QueuePage),
     /// One queued message.

@@ -82,6 +82,8 @@ pub enum AdminRequest {
     AccountRename { from: Address, to: Address },
     /// Lets it log in, or not.
     AccountEnable { address: Address, enabled: bool },
+    /// Locks an intruder out: ends all sessions, leaves `password` as the only credential, and holds queued mail.
+    AccountLockout { address: Address, password: Secret },
     /// Says how much it may hold.
     AccountQuota {
         address: Address,
@@ -365,6 +367,7 @@ impl AdminRequest {
             AdminRequest::AccountRename { .. } => "account-rename",
             AdminRequest::AccountEnable { enabled: false, .. } => "account-disable",
             AdminRequest::AccountEnable { .. } => "account-enable",
+            AdminRequest::AccountLockout { .. } => "account-lockout",
             AdminRequest::AccountQuota { .. } => "account-quota",
             AdminRequest::PasswordAdd { .. } => "password-add",
             AdminRequest::PasswordSet { .. } => "password-set",

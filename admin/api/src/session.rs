@@ -27,6 +27,28 @@ pub struct SessionPage {
     /// Cursor for the next page; none if nothing follows.
     #[serde(default)]
     pub next: Option<String>,
+    /// Browsers that are logged in, which belong to no node. On the first page only.
+    #[serde(default)]
+    pub browsers: Vec<BrowserSessionInfo>,
+    /// Reason why browsers may be missing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub browsers_incomplete: Option<String>,
+}
+
+/// A browser that is logged in, whether or not it is connected.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BrowserSessionInfo {
+    /// `browser-`, the account's number and the session's id.
+    pub id: String,
+    pub user: String,
+    /// Address of the login.
+    pub peer: Option<String>,
+    /// `User-Agent` of the login.
+    pub device: String,
+    /// RFC 3339.
+    pub since: String,
+    /// RFC 3339, give or take an hour.
+    pub last_used: String,
 }
 
 /// A node that did not answer.

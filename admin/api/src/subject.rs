@@ -36,6 +36,7 @@ impl AdminRequest {
             | AdminRequest::AccountShow { address }
             | AdminRequest::AccountRemove { address }
             | AdminRequest::AccountEnable { address, .. }
+            | AdminRequest::AccountLockout { address, .. }
             | AdminRequest::AccountQuota { address, .. }
             | AdminRequest::PasswordList { address }
             | AdminRequest::AppPasswordList { address }

@@ -10,6 +10,7 @@ use super::{
     CliError, Context, app_password,
     confirm::confirm,
     dependents::Dependents,
+    lockout::{self, LockoutArguments},
     new_address,
     output::{bound, human_bytes, table},
     password::{self, NewPassword, PasswordSource},
@@ -87,13 +88,18 @@ pub enum Command {
         #[arg(value_parser = Address::parse)]
         address: Address,
     },
-    /// Let an account no longer log in; its mail is still taken
+    /// End an account's sessions and refuse its logins; its mail is still accepted
     #[command(after_help = "Example:\n  mailrook account disable alice@example.org")]
     Disable {
         /// Its address
         #[arg(value_parser = Address::parse)]
         address: Address,
     },
+    /// Lock an intruder out: new password, no other passwords, second factor or sessions; queued mail is held
+    #[command(
+        after_help = "Example:\n  mailrook account lockout alice@example.org\n\nPrints the new password, which is for the account's owner."
+    )]
+    Lockout(LockoutArguments),
     /// Say how much an account may hold
     #[command(
         after_help = "Examples:\n  mailrook account quota alice@example.org 5GB\n  mailrook account quota alice@example.org 5GB --messages 100000\n  mailrook account quota alice@example.org none"
@@ -146,7 +152,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             let chosen = if no_password {
                 None
             } else {
-                Some(source.obtain(&address)?)
+                Some(source.obtain(&address, context)?)
             };
             let request = AdminRequest::AccountAdd {
                 address,
@@ -177,8 +183,14 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 address,
                 enabled: false,
             },
-            |a| format!("{} cannot log in; its mail is still taken.", a.user),
+            |a| {
+                format!(
+                    "{} cannot log in, and its open sessions end; its mail is still taken.",
+                    a.user
+                )
+            },
         ),
+        Command::Lockout(arguments) => lockout::run(arguments, context),
         Command::Quota {
             address,
             size,

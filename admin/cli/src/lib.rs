@@ -14,6 +14,7 @@ mod dependents;
 mod dkim;
 mod doctor;
 mod domain;
+mod lockout;
 mod mailbox;
 mod message_files;
 mod move_progress;

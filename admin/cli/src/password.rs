@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use mailrook_admin_api::{
     AdminReply, AdminRequest, FIRST_PASSWORD, PasswordInfo, PasswordScope, Secret,
 };
+use mailrook_sasl::password_weakness;
 use mailrook_types::Address;
 use serde_json::json;
 
@@ -38,7 +39,7 @@ pub enum Command {
     },
     /// Replace a password
     #[command(
-        after_help = "Examples:\n  mailrook account password set alice@example.org\n  mailrook account password set alice@example.org phone --generate\n\nSessions that are logged in stay; the next login needs the new password."
+        after_help = "Examples:\n  mailrook account password set alice@example.org\n  mailrook account password set alice@example.org phone --generate\n\nSessions that logged in with the old password end. App passwords stay valid: if the password was stolen, use\n`mailrook account lockout`."
     )]
     Set {
         /// Address of the account
@@ -101,8 +102,8 @@ impl NewPassword {
 }
 
 impl PasswordSource {
-    /// Gets the password.
-    pub fn obtain(&self, address: &Address) -> Result<NewPassword, CliError> {
+    /// Gets the password. A weak one is taken with a warning, as scripts and migrations depend on it.
+    pub fn obtain(&self, address: &Address, context: &Context) -> Result<NewPassword, CliError> {
         let refused =
             |error: io::Error| CliError::Refused(format!("no password was read: {error}"));
         let (text, is_generated) = if self.generate {
@@ -115,6 +116,11 @@ impl PasswordSource {
             let text = "a password is needed: --password-stdin reads it, --generate makes one up, a terminal is asked";
             return Err(CliError::Usage(text.to_owned()));
         };
+        if let Some(weakness) = password_weakness(&text, address) {
+            context
+                .output
+                .warn(&format!("weak password for {address}: {weakness}"));
+        }
         Ok(NewPassword {
             secret: Secret::new(text),
             is_generated,
@@ -154,7 +160,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             scopes,
             source,
         } => {
-            let chosen = source.obtain(&address)?;
+            let chosen = source.obtain(&address, context)?;
             let password = chosen.secret.clone();
             let request = AdminRequest::PasswordAdd {
                 address,
@@ -169,7 +175,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             name,
             source,
         } => {
-            let chosen = source.obtain(&address)?;
+            let chosen = source.obtain(&address, context)?;
             let password = chosen.secret.clone();
             let request = AdminRequest::PasswordSet {
                 address,
@@ -221,8 +227,17 @@ fn set(
         ));
     };
     let generated = chosen.generated();
+    let replaces = matches!(request, AdminRequest::PasswordSet { .. });
+    if replaces && account.passwords > 1 {
+        context
+            .output
+            .warn(&other_passwords_warning(context, &account.user, name));
+    }
     let text = || {
-        let said = format!("{} can log in with the password {name:?}.", account.user);
+        let mut said = format!("{} can log in with the password {name:?}.", account.user);
+        if replaces {
+            said += " Sessions of the old one end.";
+        }
         generated.as_ref().map_or(said.clone(), |password| {
             format!("{said}\nPassword: {password}")
         })
@@ -231,6 +246,30 @@ fn set(
         .output
         .print(&json!({"account": account, "password": generated}), text);
     Ok(())
+}
+
+/// Names the passwords that outlive the change of one: a thief may have added them.
+fn other_passwords_warning(context: &Context, address: &Address, changed: &str) -> String {
+    let request = AdminRequest::PasswordList {
+        address: address.clone(),
+    };
+    let names = match context.ask(&request) {
+        Ok(AdminReply::Passwords { passwords }) => {
+            let names = passwords.iter().map(|password| &password.name);
+            quoted_names(names.filter(|name| *name != changed))
+        }
+        // The change is made, and must not be reported as failed.
+        _ => "see `mailrook account password list`".to_owned(),
+    };
+    format!(
+        "other passwords and app passwords stay valid: {names}. If the password was stolen, run `mailrook account lockout {address}`"
+    )
+}
+
+/// `"Old phone", "Laptop"`, with control characters escaped.
+pub(super) fn quoted_names<'a>(names: impl Iterator<Item = &'a String>) -> String {
+    let names: Vec<_> = names.map(|name| format!("{name:?}")).collect();
+    names.join(", ")
 }
 
 fn list(address: Address, context: &Context) -> Result<(), CliError> {

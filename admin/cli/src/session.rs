@@ -2,21 +2,21 @@
 
 use clap::Subcommand;
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, SessionDetail, SessionInfo, SessionPage, SessionProtocol,
-    SessionStall, SessionsEnded, UnreachedNode, format_duration_ms,
+    AdminReply, AdminRequest, BrowserSessionInfo, SessionDetail, SessionInfo, SessionPage,
+    SessionProtocol, SessionStall, SessionsEnded, UnreachedNode, format_duration_ms,
 };
 use mailrook_types::{Address, Domain, ShardId};
 
 use super::{
     CliError, Context,
-    output::{human_bytes, shard_name, table},
+    output::{escaped, human_bytes, shard_name, table},
     unexpected_reply,
 };
 
 /// Sessions of mail clients and of those who send mail.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List who is connected, node by node, the oldest first
+    /// List who is connected, node by node, the oldest first; then the browsers that are logged in
     #[command(
         after_help = "Examples:\n  mailrook session list\n  mailrook session list --user alice@example.org\n  mailrook session list --node mail1 --protocol imap --json\n\nBehind the node's name the id is the one in its log. A node that does not answer is named on standard error."
     )]
@@ -42,9 +42,9 @@ pub enum Command {
         /// Session ID
         id: String,
     },
-    /// End a session, or all of a user's: each is told why, and may log in again
+    /// End a session, or all of a user's, also in browsers: each is told why, and may log in again
     #[command(
-        after_help = "Examples:\n  mailrook session kill mail1-5kx0c2m9rt\n  mailrook session kill --user alice@example.org --reason \"your password was changed\"\n\nA command under way is finished first; after five seconds the connection is dropped. To keep somebody out, say\n`mailrook account disable` before. If a node is not reached, at which sessions may go on, the command ends with 3."
+        after_help = "Examples:\n  mailrook session kill mail1-5kx0c2m9rt\n  mailrook session kill --user alice@example.org --reason \"your password was changed\"\n\nA command under way is finished first; after five seconds (with --user, one) the connection is dropped. To keep somebody\nout, use `mailrook account disable` or `mailrook account lockout`.\nIf a node is not reached, at which sessions may go on, the command ends with 3."
     )]
     Kill {
         /// Session ID
@@ -92,6 +92,8 @@ fn list(
                 AdminReply::Sessions(page) => {
                     all.sessions.extend(page.sessions);
                     all.unreached.extend(page.unreached);
+                    all.browsers.extend(page.browsers);
+                    all.browsers_incomplete = all.browsers_incomplete.or(page.browsers_incomplete);
                     all.next = page.next;
                     if all.next.is_none() {
                         return Ok(all);
@@ -106,8 +108,19 @@ fn list(
         let heads = [
             "ID", "USER", "SERVICE", "CLIENT", "TLS", "SINCE", "DOES", "SHARD", "LEADER", "RESUMED",
         ];
-        table(&heads, &rows, "Nobody is connected.")
+        let connections = table(&heads, &rows, "Nobody is connected.");
+        if all.browsers.is_empty() {
+            return connections;
+        }
+        let rows: Vec<_> = all.browsers.iter().map(browser_row).collect();
+        let heads = ["ID", "USER", "CLIENT", "SINCE", "LAST USE", "BROWSER"];
+        format!("{}\n\n{}", connections.trim_end(), table(&heads, &rows, ""))
     });
+    if let Some(why) = &all.browsers_incomplete {
+        context
+            .output
+            .warn(&format!("browser sessions are missing: {why}"));
+    }
     if let Some(text) = missing(&all.unreached, "not heard of:") {
         context.output.warn(&text);
     }
@@ -127,6 +140,17 @@ fn row(session: &SessionInfo) -> Vec<String> {
         shard.unwrap_or("-".to_owned()),
         session.leader.clone().unwrap_or("-".to_owned()),
         session.resumed.to_string(),
+    ]
+}
+
+fn browser_row(session: &BrowserSessionInfo) -> Vec<String> {
+    vec![
+        session.id.clone(),
+        session.user.clone(),
+        session.peer.clone().unwrap_or("-".to_owned()),
+        session.since.clone(),
+        session.last_used.clone(),
+        session.device.clone(),
     ]
 }
 
@@ -168,7 +192,7 @@ fn text(detail: &SessionDetail) -> String {
         ("Client", session.peer.clone()),
         ("TLS", if session.tls { "yes" } else { "no" }.to_owned()),
         ("Since", session.since.clone()),
-        ("Does", session.doing()),
+        ("Does", escaped(&session.doing())),
         ("Shard", shard),
         (
             "Traffic",

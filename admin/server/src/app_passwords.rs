@@ -1,7 +1,9 @@
 //! Requests about app passwords and second factors.
 
-use mailrook_admin_api::{AdminReply, AdminRequest, AppPasswordInfo, AppPasswordUse, Secret};
-use mailrook_auth::{APP_PASSWORD_REMOVED, AccountChangeError};
+use mailrook_admin_api::{
+    AdminReply, AdminRequest, AppPasswordInfo, AppPasswordUse, Secret, SessionsEnded,
+};
+use mailrook_auth::{APP_PASSWORD_REMOVED, AccountChangeError, is_app_password};
 use mailrook_net::SessionEndMessage;
 
 use super::request_handler::{AdminError, AdminResult, DONE, RequestHandler, meta_scope, scope};
@@ -11,6 +13,7 @@ impl From<AccountChangeError> for AdminError {
         match error {
             AccountChangeError::Refused(text) => AdminError::Refused(text),
             AccountChangeError::Invalid(text) => AdminError::Invalid(text),
+            error @ AccountChangeError::PasswordRequired => AdminError::Refused(error.to_string()),
             AccountChangeError::Store(error) => error.into(),
             AccountChangeError::Overloaded(error) => error.into(),
         }
@@ -42,13 +45,28 @@ impl RequestHandler {
                 })
             }
             AdminRequest::AppPasswordRemove { address, name } => {
-                let removed = mailrook_auth::remove_app_password(directory, &address, &name);
-                let record = removed.await?;
+                let record = self.known_account(&address).await?;
                 let reason = SessionEndMessage::parse(APP_PASSWORD_REMOVED)
                     .map_err(|error| AdminError::Internal(error.to_string()))?;
-                let ended = self.host.sessions();
-                let ended = ended.end_of_password(record.address, record.id, name, reason);
-                ended.await.map(AdminReply::Ended)
+                let sessions = self.host.sessions();
+                let end_sessions = || {
+                    let (user, name) = (record.address.clone(), name.clone());
+                    sessions.end_of_password(user, record.id, name, reason.clone())
+                };
+                // The removal ends the sessions by itself. Telling the nodes first lets the reply name them.
+                let mut passwords = record.credentials.iter();
+                let mut ended =
+                    match passwords.any(|known| known.name == name && is_app_password(known)) {
+                        true => end_sessions().await?,
+                        false => SessionsEnded::default(),
+                    };
+                mailrook_auth::remove_app_password(directory, &address, &name).await?;
+                // A client may have logged in again at once, on a node of an older version, which follows no revocation log.
+                let late = end_sessions().await?;
+                ended.ended += late.ended;
+                ended.ids.extend(late.ids);
+                ended.unreached = late.unreached;
+                Ok(AdminReply::Ended(ended))
             }
             AdminRequest::SecondFactorOff { address } => {
                 mailrook_auth::turn_off_second_factor(directory, &address).await?;

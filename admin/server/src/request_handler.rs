@@ -284,6 +284,9 @@ impl RequestHandler {
                 self.change(MetaCommand::SetEnabled { address, enabled })
                     .await
             }
+            AdminRequest::AccountLockout { address, password } => {
+                self.lock_out(&address, &password).await
+            }
             AdminRequest::AccountQuota {
                 address,
                 quota_bytes,
@@ -518,7 +521,7 @@ pub(super) fn unexpected_answer(answer: &dyn std::fmt::Debug) -> AdminError {
     ))
 }
 
-fn account_info(record: &AccountRecord) -> AccountInfo {
+pub(super) fn account_info(record: &AccountRecord) -> AccountInfo {
     AccountInfo {
         user: record.address.clone(),
         id: record.id.to_string(),

@@ -12,7 +12,10 @@ use mailrook_store_api::meta::RecipientResolution;
 use mailrook_types::{AccountId, Address, Domain};
 use serde::{Deserialize, Serialize};
 
-use super::request_handler::{AdminError, AdminResult, RequestHandler};
+use super::{
+    browser_sessions::account_of_browser_id,
+    request_handler::{AdminError, AdminResult, RequestHandler},
+};
 
 /// Sessions in one reply: 400 KB.
 pub const SESSION_PAGE: usize = 1_000;
@@ -119,7 +122,7 @@ impl RequestHandler {
                 after,
             } => {
                 let account = match &user {
-                    Some(user) => self.account_if_known(user).await,
+                    Some(user) => self.account_if_known(user).await.unwrap_or_default(),
                     None => None,
                 };
                 let filter = SessionFilter {
@@ -128,10 +131,25 @@ impl RequestHandler {
                     domain,
                     protocol,
                 };
-                sessions
-                    .list(filter, node, after)
-                    .await
-                    .map(AdminReply::Sessions)
+                let has_browsers = node.is_none() && protocol.is_none() && after.is_none();
+                let browsers = async {
+                    match has_browsers {
+                        true => self.list_browsers(&filter).await,
+                        false => Default::default(),
+                    }
+                };
+                let (page, (browsers, browsers_incomplete)) =
+                    tokio::join!(sessions.list(filter.clone(), node, after), browsers);
+                Ok(AdminReply::Sessions(SessionPage {
+                    browsers,
+                    browsers_incomplete,
+                    ..page?
+                }))
+            }
+            AdminRequest::SessionShow { id } if account_of_browser_id(&id).is_some() => {
+                let text =
+                    "a browser session has no more details than `mailrook session list` shows";
+                Err(AdminError::Refused(text.to_owned()))
             }
             AdminRequest::SessionShow { id } => {
                 let shown = sessions.show(id).await?;
@@ -151,28 +169,63 @@ impl RequestHandler {
                         .map_err(|error| AdminError::Invalid(error.to_string()))?,
                     None => SessionEndMessage::default(),
                 };
-                let account = match &whom {
-                    SessionTarget::User(user) => self.account_if_known(user).await,
-                    SessionTarget::Session(_) => None,
+                let ended = match whom {
+                    SessionTarget::User(user) => self.end_sessions_of(user, reason).await,
+                    SessionTarget::Session(id) => match account_of_browser_id(&id) {
+                        Some(account) => self.end_browser(account, id).await,
+                        None => sessions.end(SessionTarget::Session(id), None, reason).await,
+                    },
                 };
-                let ended = sessions.end(whom, account, reason).await;
                 ended.map(AdminReply::Ended)
             }
             other => Err(AdminError::Internal(format!("nobody handles {other:?}"))),
         }
     }
 
-    /// The account that `user` names. None, too, while nobody answers for the directory: who is connected is shown all the same, and who is
-    /// to go goes, by the name that they logged in with.
-    async fn account_if_known(&self, user: &Address) -> Option<AccountId> {
+    /// Ends all sessions of a user. The nodes are told first, so that clients get the reason and the reply names them.
+    /// The revocation then reaches browsers, and the nodes that did not answer.
+    pub(super) async fn end_sessions_of(
+        &self,
+        user: Address,
+        reason: SessionEndMessage,
+    ) -> Result<SessionsEnded, AdminError> {
+        let account = self.account_if_known(&user).await;
+        let (sessions, known) = (self.host.sessions(), account.clone().unwrap_or_default());
+        let mut ended = sessions
+            .end(SessionTarget::User(user), known, reason)
+            .await?;
+        let browsers = match account {
+            Ok(Some(account)) => self
+                .revoke_sessions(account)
+                .await
+                .map_err(|error| error.to_string()),
+            Ok(None) => Ok(Vec::new()),
+            Err(why) => Err(why),
+        };
+        match browsers {
+            Ok(ids) => {
+                ended.ended += ids.len() as u64;
+                ended.ids.extend(ids);
+            }
+            Err(why) => ended.unreached.push(UnreachedNode {
+                node: "the webmail".to_owned(),
+                why,
+            }),
+        }
+        Ok(ended)
+    }
+
+    /// The account that `user` names, or the reason why the directory does not say. Connections are then listed and ended
+    /// by the name that they logged in with.
+    async fn account_if_known(&self, user: &Address) -> Result<Option<AccountId>, String> {
         let meant = tokio::time::timeout(DIRECTORY_WITHIN, self.account_meant(user)).await;
         let error = match meant {
-            Ok(Ok(account)) => return account,
+            Ok(Ok(account)) => return Ok(account),
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("the directory did not answer within {DIRECTORY_WITHIN:?}"),
         };
         tracing::warn!(error, "sessions are looked for by the user's name");
-        None
+        Err(error)
     }
 
     /// The account that `user` names, by its own address or by an alias that leads to it alone. None if there is none (any more): sessions

@@ -2,6 +2,7 @@
 
 mod app_passwords;
 mod dkim;
+mod lockout;
 
 use std::{os::unix::fs::PermissionsExt, sync::Arc, time::Duration};
 
@@ -154,6 +155,7 @@ impl SessionHost for OneSession {
             next: Some(session.id.clone()),
             sessions: Vec::from_iter((wanted && is_there).then_some(session)),
             unreached: unreached(),
+            ..SessionPage::default()
         };
         async { Ok(page) }.boxed()
     }

@@ -47,6 +47,7 @@ fn takes_what_the_manual_shows() {
         "mailrook account remove a@example.org --yes",
         "mailrook account rename a@example.org b@example.org",
         "mailrook account disable a@example.org",
+        "mailrook account lockout a@example.org --yes",
         "mailrook account quota a@example.org none",
         "mailrook account password add a@example.org phone --scope imap --scope pop3 --generate",
         "mailrook account password add a@example.org phone --scope imap,smtp --generate",

@@ -5,6 +5,7 @@
 mod aliases;
 mod app_passwords;
 mod backup_kills;
+mod browser_logins;
 mod bucket;
 mod by_hand;
 mod certificates;

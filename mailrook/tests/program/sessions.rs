@@ -1,8 +1,9 @@
 //! Sessions of a cluster, as each of its nodes lists them: while a node dies, and when an
 //! administrator ends sessions.
 
+use base64::{Engine, engine::general_purpose::STANDARD};
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{
     cluster::leader_of,
@@ -98,5 +99,54 @@ fn sessions_are_seen_survive_and_end_wherever_they_are() {
     let ended: Value = serde_json::from_str(&printed).unwrap();
     assert_eq!((&ended["ended"], &ended["ids"][0]), (&1.into(), &id.into()));
     assert_eq!(imap.line().trim_end(), "* BYE go away");
+    assert_eq!(dev.end(Signal::TERM), Some(0));
+}
+
+#[test]
+fn revoked_access_ends_on_another_node() {
+    let dev = Dev::start(&["--plaintext", "--nodes", "3"], &[]);
+    let (first, second) = (&dev.info["accounts"][0], &dev.info["accounts"][1]);
+    let text = |account: &Value, field: &str| account[field].as_str().unwrap().to_owned();
+    let (user, password) = (text(first, "user"), text(first, "password"));
+    let (mut imap, mut bystander) = (logged_in(&dev, 1, first), logged_in(&dev, 1, second));
+    let (mut smtp, _) = Session::open(dev.port_of(2, "submission"));
+    smtp.ask("EHLO client.test");
+    let plain = STANDARD.encode(format!("\0{user}\0{password}"));
+    assert!(smtp.ask(&format!("AUTH PLAIN {plain}")).starts_with("235"));
+
+    ask(&dev, 0, &["account", "disable", &user]);
+    assert_eq!(imap.line().trim_end(), "* BYE your account was disabled");
+    assert!(smtp.line().starts_with("421"));
+    assert!(bystander.tagged("b", "NOOP").contains("b OK"));
+
+    ask(&dev, 0, &["account", "enable", &user]);
+    let (mut pop3, _) = Session::open(dev.port_of(2, "pop3"));
+    for command in [format!("USER {user}"), format!("PASS {password}")] {
+        pop3.send(&command);
+        assert!(pop3.line().starts_with("+OK"));
+    }
+    ask(
+        &dev,
+        0,
+        &[
+            "account",
+            "app-password",
+            "add",
+            &user,
+            "--name",
+            "Backdoor",
+        ],
+    );
+    let (code, _, warned) = dev.admin(&["account", "password", "set", &user, "--generate"]);
+    assert!(code == 0 && warned.contains("\"Backdoor\""), "{warned}");
+    assert!(pop3.line().starts_with("-ERR"));
+
+    let done = ask(&dev, 0, &["account", "lockout", &user]);
+    assert_eq!(done["lockout"]["removed_passwords"][0], "Backdoor");
+    logged_in(
+        &dev,
+        2,
+        &json!({"user": user, "password": done["password"]}),
+    );
     assert_eq!(dev.end(Signal::TERM), Some(0));
 }

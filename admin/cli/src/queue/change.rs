@@ -56,6 +56,13 @@ pub(super) fn run(
     let changed =
         context.ask_all(|client| async move { carry_out(&client, chosen, change).await })?;
     context.output.print(&changed, || told(&changed, change));
+    if change == QueueAction::Hold
+        && let Some(user) = which.filter.asked().user
+    {
+        context.output.warn(&format!(
+            "mail that {user} sends from now on is not held; `mailrook account disable` or `mailrook account lockout` stops it"
+        ));
+    }
     let undone = missing(
         &changed.unreached,
         "there may be more, in shards that were not reached:",

@@ -37,7 +37,7 @@ pub enum Command {
     Retry(SelectionArguments),
     /// Keep mail back until it is released; it is not given up meanwhile
     #[command(
-        after_help = "Examples:\n  mailrook queue hold 3-1f4a.1\n  mailrook queue hold --user alice@example.org\n\nConcerns what is queued now, not what comes later. What is just being sent is sent."
+        after_help = "Examples:\n  mailrook queue hold 3-1f4a.1\n  mailrook queue hold --user alice@example.org\n\nConcerns what is queued now, not what comes later: `mailrook account disable` stops that.\nWhat is just being sent is sent."
     )]
     Hold(SelectionArguments),
     /// Send on what was held

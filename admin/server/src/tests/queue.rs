@@ -19,7 +19,7 @@ use super::*;
 use crate::ShardQueueSummaries;
 
 /// A message of `sender` for these, received so many seconds ago.
-async fn enqueue(
+pub(super) async fn enqueue(
     queue: &dyn MailQueue,
     sender: &str,
     to: &[&str],

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use mailrook_admin_api::{SessionDetail, SessionInfo, SessionStall};
 use mailrook_admin_server::{SESSION_PAGE, SessionFilter, SessionTarget};
+use mailrook_auth::REVOKED_SESSION_TIMEOUT;
 use mailrook_net::{
     SessionEndMessage, SessionEntry, SessionId, SessionRegistry, StalledCommand, TicketKeys,
 };
@@ -113,7 +114,7 @@ impl LocalSessions {
                     password.is_none_or(|name| entry.password.as_deref() == Some(name))
                 };
                 self.registry
-                    .end_sessions(reason, |entry| takes(&filter, entry) && of_password(entry))
+                    .end_sessions_within(REVOKED_SESSION_TIMEOUT, reason, |entry| takes(&filter, entry) && of_password(entry))
             }
         };
         for entry in &ended {

@@ -1,0 +1,120 @@
+//! `mailrook account lockout`
+
+use clap::Args;
+use mailrook_admin_api::{AccountLockout, AdminReply, AdminRequest};
+use mailrook_types::Address;
+use serde_json::json;
+
+use super::{
+    CliError, Context, confirm,
+    output::{counted, table},
+    password::{PasswordSource, quoted_names},
+    session::undone,
+    unexpected_reply,
+};
+
+/// Arguments of the command.
+#[derive(Debug, Args)]
+pub struct LockoutArguments {
+    /// Address of the account
+    #[arg(value_parser = Address::parse)]
+    address: Address,
+    /// Read the new password from standard input; otherwise one is generated and printed
+    #[arg(long)]
+    password_stdin: bool,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+}
+
+/// Runs the command.
+pub fn run(arguments: LockoutArguments, context: &Context) -> Result<(), CliError> {
+    let LockoutArguments {
+        address,
+        password_stdin,
+        yes,
+    } = arguments;
+    if confirm::can_ask(yes) {
+        confirm::ask(&format!(
+            "Replace the password of {address}, and remove its other passwords and its second factor?"
+        ))?;
+    }
+    let source = PasswordSource {
+        password_stdin,
+        generate: !password_stdin,
+    };
+    let chosen = source.obtain(&address, context)?;
+    let password = chosen.secret.clone();
+    let lockout = match context.ask(&AdminRequest::AccountLockout { address, password })? {
+        AdminReply::Lockout { lockout } => lockout,
+        other => return Err(unexpected_reply(&other)),
+    };
+    let generated = chosen.generated().filter(|_| lockout.account.passwords > 0);
+    let value = json!({"lockout": lockout, "password": generated});
+    context
+        .output
+        .print(&value, || report(&lockout, generated.as_deref()));
+    let mut failures = lockout.failures;
+    failures.extend(undone(&lockout.sessions));
+    match failures.is_empty() {
+        true => Ok(()),
+        false => Err(CliError::Unreachable(failures.join("\n"))),
+    }
+}
+
+fn report(lockout: &AccountLockout, generated: Option<&str>) -> String {
+    let user = &lockout.account.user;
+    let mut lines = vec![format!(
+        "Ended {}.",
+        counted(lockout.sessions.ended, "session", "sessions")
+    )];
+    lines.push(match lockout.account.passwords {
+        0 => "The account has no password: revoke its tokens at the identity provider.".to_owned(),
+        _ => "Replaced the password.".to_owned(),
+    });
+    if !lockout.removed_passwords.is_empty() {
+        let names = quoted_names(lockout.removed_passwords.iter());
+        lines.push(format!("Removed the other passwords: {names}."));
+    }
+    if lockout.second_factor_removed {
+        lines.push("Turned the second factor off.".to_owned());
+    }
+    if lockout.held_jobs > 0 {
+        lines.push(format!(
+            "Held {}; review with `mailrook queue list --user {user}`, then release or delete.",
+            counted(lockout.held_jobs, "queued job", "queued jobs")
+        ));
+    }
+    if lockout.sending_jobs > 0 {
+        let jobs = counted(lockout.sending_jobs, "job was", "jobs were");
+        lines.push(format!("{jobs} being sent, and may arrive."));
+    }
+    if !lockout.shares.is_empty() {
+        let shares = lockout.shares.iter();
+        let rows: Vec<_> = shares
+            .map(|share| {
+                vec![
+                    share.mailbox.clone(),
+                    share.with.to_string(),
+                    share.rights.clone(),
+                ]
+            })
+            .collect();
+        lines.push(
+            "These shares stay; `mailrook mailbox unshare` removes any that the intruder added:"
+                .to_owned(),
+        );
+        lines.push(
+            table(&["MAILBOX", "WITH", "RIGHTS"], &rows, "")
+                .trim_end()
+                .to_owned(),
+        );
+    }
+    if !lockout.account.enabled {
+        lines.push(format!(
+            "The account is disabled until `mailrook account enable {user}`."
+        ));
+    }
+    lines.extend(generated.map(|password| format!("Password: {password}")));
+    lines.join("\n")
+}

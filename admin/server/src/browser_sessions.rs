@@ -1,0 +1,133 @@
+//! Browser sessions in `session list` and `session kill`. They are in the store and not at a node, and these commands
+//! must also work while the store does not answer; so each step has a timeout.
+
+use std::time::Duration;
+
+use mailrook_admin_api::{BrowserSessionInfo, SessionsEnded};
+use mailrook_auth::{
+    BrowserSession, BrowserSessionList, end_browser_session, list_browser_sessions, revoke_sessions,
+};
+use mailrook_store_api::StoreError;
+use mailrook_types::{AccountId, Address};
+
+use crate::{AdminError, RequestHandler, SessionFilter};
+
+/// Time for a step: enough for a fail-over.
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Account of a browser session's id; `None` for other ids, which have no dot after their node's name.
+pub(super) fn account_of_browser_id(id: &str) -> Option<AccountId> {
+    let (account, _) = id.strip_prefix("browser-")?.split_once('.')?;
+    u64::from_str_radix(account, 16).ok().map(AccountId)
+}
+
+fn browser_id(session: &BrowserSession) -> String {
+    format!("browser-{:x}.{}", session.account.0, session.id)
+}
+
+async fn with_timeout<T>(
+    step: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, AdminError> {
+    match tokio::time::timeout(STORE_TIMEOUT, step).await {
+        Ok(result) => Ok(result?),
+        Err(_) => Err(AdminError::Unavailable(format!(
+            "the store did not answer within {STORE_TIMEOUT:?}"
+        ))),
+    }
+}
+
+impl RequestHandler {
+    /// Browser sessions that the filter selects, and the reason why some may be missing.
+    pub(super) async fn list_browsers(
+        &self,
+        filter: &SessionFilter,
+    ) -> (Vec<BrowserSessionInfo>, Option<String>) {
+        let list = match self.browser_sessions(filter.account).await {
+            Ok(list) => list,
+            Err(error) => return (Vec::new(), Some(error.to_string())),
+        };
+        let info = |(user, session): (Address, BrowserSession)| {
+            let user = user.to_string();
+            let is_selected = filter.takes("https", Some(&user), Some(session.account));
+            is_selected.then(|| BrowserSessionInfo {
+                id: browser_id(&session),
+                user,
+                peer: session.address.map(|address| address.to_string()),
+                device: session.device,
+                since: session.created.rfc3339(),
+                last_used: session.last_used.rfc3339(),
+            })
+        };
+        let truncated = list
+            .is_truncated
+            .then(|| "there are too many for one list; name a user".to_owned());
+        (
+            list.sessions.into_iter().filter_map(info).collect(),
+            truncated,
+        )
+    }
+
+    pub(super) async fn end_browser(
+        &self,
+        account: AccountId,
+        id: String,
+    ) -> Result<SessionsEnded, AdminError> {
+        let sessions = self.browser_sessions(Some(account)).await?.sessions;
+        let Some((_, session)) = sessions
+            .iter()
+            .find(|(_, session)| browser_id(session) == id)
+        else {
+            return Err(AdminError::Refused(
+                "there is no such session (any more)".to_owned(),
+            ));
+        };
+        with_timeout(end_browser_session(
+            &*self.directory,
+            &*self.tables,
+            session,
+        ))
+        .await?;
+        Ok(SessionsEnded {
+            ended: 1,
+            ids: vec![id],
+            unreached: Vec::new(),
+        })
+    }
+
+    /// Revokes all sessions of an account in the store, and returns the ids of those in browsers.
+    pub(super) async fn revoke_sessions(
+        &self,
+        account: AccountId,
+    ) -> Result<Vec<String>, AdminError> {
+        let (directory, tables) = (&*self.directory, &*self.tables);
+        // The revocation does not need the list, so it goes ahead even if a shard is down.
+        let list = self.browser_sessions(Some(account)).await;
+        let is_revoked = with_timeout(revoke_sessions(directory, account)).await?;
+        let sessions = match list {
+            Ok(list) => list.sessions,
+            Err(_) if is_revoked => Vec::new(),
+            Err(error) => return Err(error),
+        };
+        if !is_revoked {
+            for (_, session) in &sessions {
+                with_timeout(end_browser_session(directory, tables, session)).await?;
+            }
+        }
+        Ok(sessions
+            .iter()
+            .map(|(_, session)| browser_id(session))
+            .collect())
+    }
+
+    async fn browser_sessions(
+        &self,
+        account: Option<AccountId>,
+    ) -> Result<BrowserSessionList, AdminError> {
+        with_timeout(list_browser_sessions(
+            &*self.directory,
+            &*self.tables,
+            account,
+        ))
+        .await
+    }
+}

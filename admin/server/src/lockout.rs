@@ -1,0 +1,179 @@
+//! Locking an intruder out of an account.
+//!
+//! The account is disabled while its credentials are replaced, so that the intruder cannot add one behind the sweep. An
+//! interrupted lockout therefore leaves the account disabled, and never open to the intruder.
+
+use mailrook_admin_api::{
+    AccountLockout, AdminReply, AdminRequest, CHANGED_MAX, DeliveryState, FIRST_PASSWORD,
+    QueueAction, QueueFilter, Secret, UnreachedShard,
+};
+use mailrook_auth::{
+    REVOCATION_DELAY_MAX, has_second_factor, hash_password, turn_off_second_factor,
+};
+use mailrook_net::SessionEndMessage;
+use mailrook_store_api::meta::{Credential, MetaCommand};
+use mailrook_types::Address;
+
+use crate::request_handler::{
+    AdminError, AdminResult, RequestHandler, account_info, unexpected_answer,
+};
+
+impl RequestHandler {
+    pub(super) async fn lock_out(&self, address: &Address, password: &Secret) -> AdminResult {
+        let record = self.known_account(address).await?;
+        let address = &record.address;
+        // With a new salt, as no other password stays.
+        let hashed = hash_password(
+            &self.hashing,
+            None,
+            FIRST_PASSWORD,
+            Vec::new(),
+            password.reveal(),
+        );
+        let credential = hashed.await?;
+        let sessions = self
+            .end_sessions_of(address.clone(), SessionEndMessage::default())
+            .await?;
+        self.set_enabled(address, false).await?;
+        let mut lockout = AccountLockout {
+            account: account_info(&record),
+            removed_passwords: Vec::new(),
+            second_factor_removed: false,
+            sessions,
+            held_jobs: 0,
+            sending_jobs: 0,
+            shares: Vec::new(),
+            failures: Vec::new(),
+        };
+        // Requests under way end meanwhile, and sessions that logged in again at once.
+        tokio::time::sleep(REVOCATION_DELAY_MAX).await;
+        // Nodes of an older version follow no revocation log, and have to be told.
+        let late = self
+            .end_sessions_of(address.clone(), SessionEndMessage::default())
+            .await?;
+        lockout.sessions.unreached = late.unreached;
+        if let Err(error) = self
+            .replace_credentials(address, credential, &mut lockout)
+            .await
+        {
+            return Err(AdminError::Unavailable(format!(
+                "{address} is disabled, but its credentials are not all replaced; repeat the command: {error}"
+            )));
+        }
+        // From here on the caller must learn the result, as the new password is in force.
+        if record.enabled
+            && let Err(error) = self.set_enabled(address, true).await
+        {
+            lockout
+                .failures
+                .push(format!("the account may still be disabled: {error}"));
+        } else {
+            lockout.account.enabled = record.enabled;
+        }
+        if let Err(error) = self.hold_queued_mail(address, &mut lockout).await {
+            lockout
+                .failures
+                .push(format!("queued mail may not be held: {error}"));
+        }
+        match self.shares(address, None).await {
+            Ok(AdminReply::Shares { shares }) => lockout.shares = shares,
+            Ok(other) => return Err(unexpected_answer(&other)),
+            Err(error) => lockout
+                .failures
+                .push(format!("shared mailboxes are not listed: {error}")),
+        }
+        let lockout = Box::new(lockout);
+        Ok(AdminReply::Lockout { lockout })
+    }
+
+    async fn set_enabled(&self, address: &Address, enabled: bool) -> AdminResult {
+        let address = address.clone();
+        self.change(MetaCommand::SetEnabled { address, enabled })
+            .await
+    }
+
+    async fn replace_credentials(
+        &self,
+        address: &Address,
+        credential: Credential,
+        lockout: &mut AccountLockout,
+    ) -> Result<(), AdminError> {
+        let record = self.known_account(address).await?;
+        if has_second_factor(&*self.directory, record.id).await? {
+            turn_off_second_factor(&*self.directory, address).await?;
+            lockout.second_factor_removed = true;
+        }
+        for name in record.credentials.iter().map(|known| &known.name) {
+            if name != FIRST_PASSWORD {
+                let command = MetaCommand::RemoveCredential {
+                    address: address.clone(),
+                    name: name.clone(),
+                };
+                self.change(command).await?;
+                lockout.removed_passwords.push(name.clone());
+            }
+        }
+        // An account that logs in by tokens alone stays without a password.
+        if !record.credentials.is_empty() {
+            let address = address.clone();
+            self.change(MetaCommand::PutCredential {
+                address,
+                credential,
+            })
+            .await?;
+        }
+        lockout.account = account_info(&*self.known_account(address).await?);
+        Ok(())
+    }
+
+    async fn hold_queued_mail(
+        &self,
+        address: &Address,
+        lockout: &mut AccountLockout,
+    ) -> Result<(), AdminError> {
+        let filter = QueueFilter {
+            user: Some(address.clone()),
+            ..QueueFilter::default()
+        };
+        let mut unreached: Vec<UnreachedShard> = Vec::new();
+        let mut after = None;
+        loop {
+            let filter = filter.clone();
+            let page = match self
+                .handle_queue(AdminRequest::QueueList { filter, after })
+                .await?
+            {
+                AdminReply::QueuePage(page) => page,
+                other => return Err(unexpected_answer(&other)),
+            };
+            unreached.extend(page.unreached);
+            for jobs in page.queued.chunks(CHANGED_MAX) {
+                let count = |state| jobs.iter().filter(|job| job.state == state).count() as u64;
+                let request = AdminRequest::QueueChange {
+                    jobs: jobs.iter().map(|job| job.id).collect(),
+                    change: QueueAction::Hold,
+                };
+                match self.handle_queue(request).await? {
+                    AdminReply::QueueChanged {
+                        changed_jobs,
+                        unreached: missed,
+                        ..
+                    } => {
+                        lockout.held_jobs += changed_jobs + count(DeliveryState::Held);
+                        lockout.sending_jobs += count(DeliveryState::Sending);
+                        unreached.extend(missed);
+                    }
+                    other => return Err(unexpected_answer(&other)),
+                }
+            }
+            after = page.next;
+            if after.is_none() {
+                break;
+            }
+        }
+        match unreached.pop() {
+            Some(shard) => Err(AdminError::Unavailable(shard.why)),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Browser sessions, password hashes, and the lockout of an intruder.
+
+use mailrook_auth::{BrowserLogin, BrowserLogins, LoginServices};
+use mailrook_net::{LoginThrottle, LoginThrottleSettings};
+use mailrook_sasl::{FakeSaltKey, PasswordCache};
+use mailrook_store_api::meta::{MetaCommand, SecondFactor, TotpKey};
+use mailrook_types::Timestamp;
+
+use super::{queue::enqueue, *};
+
+const USER: &str = "one@example.test";
+
+async fn server_with_user() -> Server {
+    let server = start();
+    server
+        .ask(json!({"command": "domain-add", "domain": "example.test"}))
+        .await;
+    server
+        .ask(json!({"command": "account-add", "address": USER, "password": "stolen"}))
+        .await;
+    server
+}
+
+/// Front end that has cached nothing.
+fn site(server: &Server) -> Arc<BrowserLogins> {
+    let services = LoginServices {
+        cache: Arc::new(PasswordCache::new(10, Duration::from_secs(60)).unwrap()),
+        fake_salts: FakeSaltKey::new([7; 32]),
+        throttle: Arc::new(LoginThrottle::new(LoginThrottleSettings::default())),
+        hashing: BlockingPool::new(1, 10),
+        tokens: None,
+        default_domain: None,
+        app_password_uses: Arc::default(),
+    };
+    let twin = Arc::new(server.twin.clone());
+    BrowserLogins::new(services, Arc::clone(&twin) as _, twin, Arc::default())
+}
+
+async fn log_in(server: &Server, password: &str) -> Option<String> {
+    let form = BrowserLogin {
+        username: USER,
+        password,
+        code: None,
+        device: "Firefox",
+        address: None,
+    };
+    site(server).log_in(form).await.ok()
+}
+
+async fn is_valid(server: &Server, cookie: &str) -> bool {
+    site(server).user_of_cookie(cookie).await.is_ok()
+}
+
+#[tokio::test]
+async fn browser_sessions_are_listed_and_killed() {
+    let server = server_with_user().await;
+    let browsers = async |mut request: Value| {
+        request["command"] = "session-list".into();
+        server.ask(request).await["browsers"]
+            .as_array()
+            .unwrap()
+            .clone()
+    };
+    let first = log_in(&server, "stolen").await.unwrap();
+    let listed = browsers(json!({})).await;
+    assert_eq!(
+        (&listed[0]["user"], &listed[0]["device"]),
+        (&json!(USER), &json!("Firefox"))
+    );
+    assert!(
+        browsers(json!({"user": "two@example.test"}))
+            .await
+            .is_empty()
+    );
+    assert!(browsers(json!({"protocol": "imap"})).await.is_empty());
+
+    let second = log_in(&server, "stolen").await.unwrap();
+    let kill = json!({"command": "session-kill", "id": listed[0]["id"]});
+    assert_eq!(server.ask(kill.clone()).await["ended"], 1);
+    assert!(server.ask(kill).await["refused"].is_string());
+    assert!(!is_valid(&server, &first).await && is_valid(&server, &second).await);
+
+    let ended = server
+        .ask(json!({"command": "session-kill", "user": USER}))
+        .await;
+    assert_eq!(ended["ended"], 2, "the connection and the browser");
+    assert!(browsers(json!({"user": USER})).await.is_empty());
+    assert!(!is_valid(&server, &second).await);
+    assert!(log_in(&server, "stolen").await.is_some());
+}
+
+#[tokio::test]
+async fn session_kill_reports_browsers_that_it_cannot_end() {
+    let server = server_with_user().await;
+    server.twin.set_reachable(false);
+    let ended = server
+        .ask(json!({"command": "session-kill", "user": USER}))
+        .await;
+    assert_eq!(ended["unreached"][1]["node"], "the webmail", "{ended}");
+    let list = server.ask(json!({"command": "session-list"})).await;
+    assert!(list["browsers_incomplete"].is_string(), "{list}");
+}
+
+#[tokio::test]
+async fn hash_never_becomes_the_password() {
+    let server = server_with_user().await;
+    for request in [
+        json!({"command": "account-add", "address": "two@example.test", "password": "{SSHA}c2FsdGVk"}),
+        json!({"command": "password-set", "address": USER, "name": "main", "password": "{SHA512-CRYPT}$6$a$b"}),
+    ] {
+        let refused = server.ask(request).await["refused"].to_string();
+        assert!(refused.contains("password hash"), "{refused}");
+    }
+}
+
+#[tokio::test]
+async fn lockout_leaves_the_intruder_nothing() {
+    let server = server_with_user().await;
+    let cookie = log_in(&server, "stolen").await.unwrap();
+    let added = server
+        .ask(json!({"command": "app-password-add", "address": USER, "name": "Backdoor"}))
+        .await;
+    let factor = SecondFactor {
+        totp_key: TotpKey::new([7; 20]),
+        recovery_codes: Vec::new(),
+        created: Timestamp(0),
+    };
+    let set_factor = MetaCommand::SetSecondFactor {
+        address: Address::parse(USER).unwrap(),
+        factor: Some(factor),
+    };
+    server.twin.command(set_factor).await.unwrap();
+    enqueue(&server.twin, USER, &["a@far.test"], 0, b"spam").await;
+    enqueue(&server.twin, "two@example.test", &["b@far.test"], 0, b"ham").await;
+
+    let request = json!({"command": "account-lockout", "address": USER, "password": "brand new"});
+    let reply = server.ask(request).await;
+    let lockout = &reply["lockout"];
+    assert_eq!(lockout["failures"], json!([]), "{reply}");
+    assert_eq!(lockout["removed_passwords"], json!(["Backdoor"]));
+    assert_eq!(lockout["second_factor_removed"], true);
+    assert_eq!(lockout["sessions"]["ended"], 2);
+    assert_eq!(lockout["account"]["enabled"], true);
+    assert_eq!(lockout["held_jobs"], 1);
+    let held = server
+        .ask(json!({"command": "queue-list", "filter": {"state": "held"}}))
+        .await;
+    assert_eq!(held["queued"].as_array().unwrap().len(), 1);
+
+    assert!(!is_valid(&server, &cookie).await);
+    assert_eq!(log_in(&server, "stolen").await, None);
+    let app_password = added["app_password"].as_str().unwrap();
+    assert!(
+        site(&server)
+            .user_of_password(USER, app_password, None)
+            .await
+            .is_err()
+    );
+    assert!(log_in(&server, "brand new").await.is_some());
+}
