@@ -1,5 +1,7 @@
 //! Backups: where they go, and how they fare.
 
+use std::path::PathBuf;
+
 use serde::{Deserialize, Serialize};
 
 use crate::Secret;
@@ -30,6 +32,15 @@ pub struct S3Access {
     pub access_key: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_key: Option<Secret>,
+    /// True to log in with the role of the EC2 instance.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub instance_role: bool,
+    /// True to put the bucket into the host name instead of the path.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub virtual_hosted: bool,
+    /// File with the CAs of the store's certificate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_file: Option<PathBuf>,
 }
 
 /// State of a snapshot that is being made, or was.

@@ -48,6 +48,18 @@ pub struct BackupConfig {
     /// File with the secret that belongs to the access key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub s3_secret_key_file: Option<PathBuf>,
+    /// True to log in with the role of the EC2 instance.
+    pub s3_instance_role: bool,
+    /// True to put the bucket into the host name instead of the path.
+    pub s3_virtual_hosted: bool,
+    /// File with the CAs of the store's certificate; by default the system's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub s3_ca_file: Option<PathBuf>,
+}
+
+impl BackupConfig {
+    /// Region of a bucket for which none is set.
+    pub const DEFAULT_S3_REGION: &str = "us-east-1";
 }
 
 /// Time of day in UTC.
@@ -104,9 +116,16 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> BackupConfig {
         verify_every: section.get_or("verify_every", days(30), value::span("0s", "3650d")),
         rate_max: section.get_or("rate_max", ByteSize(0), value::size("0B", "1TB")),
         s3_endpoint: section.get("s3_endpoint", value::parsed_string(endpoint)),
-        s3_region: section.get_or("s3_region", "us-east-1".to_owned(), value::single_line),
+        s3_region: section.get_or(
+            "s3_region",
+            BackupConfig::DEFAULT_S3_REGION.to_owned(),
+            value::single_line,
+        ),
         s3_access_key: section.get("s3_access_key", value::single_line),
         s3_secret_key_file: section.get("s3_secret_key_file", value::path),
+        s3_instance_role: section.get_or("s3_instance_role", false, value::boolean),
+        s3_virtual_hosted: section.get_or("s3_virtual_hosted", false, value::boolean),
+        s3_ca_file: section.get("s3_ca_file", value::path),
     };
     section.report_unknown_keys();
     check(&backup, section);
@@ -126,6 +145,12 @@ fn check(backup: &BackupConfig, section: &TableReader<'_, '_>) {
         report(
             "s3_endpoint",
             "backup.s3_endpoint goes with to = \"s3://BUCKET/PREFIX\", and backup.to is a folder; remove one of them",
+        );
+    }
+    if backup.s3_instance_role && has("s3_access_key") {
+        report(
+            "s3_instance_role",
+            "backup.s3_instance_role and s3_access_key are two ways to log in; remove one of them",
         );
     }
     if has("s3_access_key") != has("s3_secret_key_file") {
@@ -244,6 +269,10 @@ mod tests {
             ("at = \"1:3\"", "as in \"01:30\""),
             ("at = \"24:00\"", "as in \"01:30\""),
             ("s3_access_key = \"a\"", "belong together"),
+            (
+                "s3_instance_role = true\ns3_access_key = \"a\"",
+                "two ways to log in",
+            ),
             ("s3_endpoint = \"s3.example.net\"", "https://"),
         ] {
             let error = parse(text).unwrap_err();

@@ -10,8 +10,10 @@ use std::{
 
 use chrono::{DateTime, SecondsFormat};
 use clap::{Args, Subcommand};
+use mailrook_admin_api::S3Access;
 use mailrook_admin_cli::{self as admin_cli, CliError, Context, human_bytes, table};
 use mailrook_backup::{BackupCatalog, BackupTarget, Identity, SnapshotSummary, VerifyDepth};
+use mailrook_config::BackupConfig;
 use mailrook_types::Timestamp;
 use serde_json::json;
 use zeroize::Zeroizing;
@@ -135,10 +137,8 @@ pub(super) fn target(from: Option<&str>, context: &Context) -> Result<BackupTarg
     let (to, s3) = match from {
         Some(from) => {
             // The configuration may say how to reach a store. Without one there are the usual variables.
-            let access = context
-                .config()
-                .ok()
-                .map(|config| backup_access(&config.backup));
+            let access = context.config().ok();
+            let access = access.map(|config| access_to(from, &config.backup));
             let access = access.transpose().map_err(CliError::Refused)?;
             let from = match from.contains("://") {
                 true => from.to_owned(),
@@ -161,6 +161,18 @@ pub(super) fn target(from: Option<&str>, context: &Context) -> Result<BackupTarg
         }
     };
     backup_target(&to, &s3).map_err(CliError::Usage)
+}
+
+/// Access to a place that is named. The default region is for the configured place: elsewhere `AWS_REGION` outranks it, as
+/// for `backup create --to`.
+fn access_to(place: &str, config: &BackupConfig) -> Result<S3Access, String> {
+    let mut access = backup_access(config)?;
+    let is_configured = (config.to.as_ref())
+        .is_some_and(|to| to.trim_end_matches('/') == place.trim_end_matches('/'));
+    if !is_configured && config.s3_region == BackupConfig::DEFAULT_S3_REGION {
+        access.region = None;
+    }
+    Ok(access)
 }
 
 fn list(arguments: &RepositoryArguments, context: &Context) -> Result<(), CliError> {

@@ -15,7 +15,7 @@ const MESSAGE_SIZE_MAX: &str = "smtp.message_size_max";
 
 /// Settings that a running server can change. A test compares them with the example's "(restart)"
 /// remarks.
-const LIVE: [&str; 28] = [
+const LIVE: [&str; 31] = [
     "tls.certificate",
     MESSAGE_SIZE_MAX,
     "smtp.recipients_max",
@@ -44,6 +44,9 @@ const LIVE: [&str; 28] = [
     "backup.s3_region",
     "backup.s3_access_key",
     "backup.s3_secret_key_file",
+    "backup.s3_instance_role",
+    "backup.s3_virtual_hosted",
+    "backup.s3_ca_file",
 ];
 
 /// Settings that are read only when the data directory is new: no restart applies them.
@@ -228,8 +231,11 @@ mod tests {
              [web]\nmail_host = \"mail.test\"\nmta_sts = \"off\"\n[login]\ntrusted = []\n[log]\nlevel = \"debug\"\n\
              [backup]\nto = \"s3://b\"\nrecipients = [\"age1qqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqq\"]\n\
              every = \"1h\"\nat = \"02:00\"\nkeep = \"1d\"\nkeep_daily = 2\nkeep_weekly = 3\nkeep_monthly = 4\nverify_every = \"1d\"\n\
-             rate_max = \"1MB\"\ns3_endpoint = \"http://[::1]:1\"\ns3_region = \"r\"\ns3_access_key = \"a\"\ns3_secret_key_file = \"f\"\n",
+             rate_max = \"1MB\"\ns3_endpoint = \"http://[::1]:1\"\ns3_region = \"r\"\ns3_access_key = \"a\"\ns3_secret_key_file = \"f\"\n\
+             s3_virtual_hosted = true\ns3_ca_file = \"c\"\n",
         );
+        // A file cannot have it beside an access key.
+        new.backup.s3_instance_role = true;
         new.hostname = mailrook_types::Domain::parse("other.test").unwrap();
         new.tls.certificate.clear();
         let (mut live, mut restart) = differences(&old, &new);

@@ -23,6 +23,8 @@ use crate::{
 
 /// Name of the file.
 pub(crate) const FORMAT_FILE: &str = "format";
+/// Copy of the file, without which no backup can be read.
+pub(crate) const FORMAT_COPY_FILE: &str = "format-copy";
 /// Version of the repository's format.
 const VERSION: u32 = 1;
 const TITLE: &str = "Mailrook backups, format ";
@@ -156,6 +158,13 @@ impl Format {
         signed::verified(&format.verifier, format.repository, FORMAT_FILE, &signed)
             .ok_or_else(damaged)?;
         Ok(format)
+    }
+
+    /// Fingerprints of the keys for everything that `identity` does not open.
+    pub(crate) fn other_keys(&self, identity: &Identity) -> Vec<&str> {
+        let others =
+            (self.keys.iter()).filter(|line| age::decrypt(identity, &line.sealed).is_err());
+        others.map(|line| &*line.fingerprints).collect()
     }
 
     /// Names that objects have for whoever holds `identity`: one set for each key that was in use.

@@ -36,6 +36,10 @@ pub struct BucketTarget {
     pub credentials: Option<(String, Zeroizing<String>)>,
     /// File with the CAs of the store's certificate; without it, those of the system.
     pub ca_file: Option<PathBuf>,
+    /// True to put the bucket into the host name instead of the path.
+    pub virtual_hosted: bool,
+    /// URL of the instance metadata service, to log in with the machine's role where `credentials` are not given.
+    pub metadata_endpoint: Option<String>,
     /// A request that fails is repeated for this long.
     pub retry_for: Duration,
 }
@@ -81,6 +85,8 @@ impl FromStr for BackupTarget {
                 region: None,
                 credentials: None,
                 ca_file: None,
+                virtual_hosted: false,
+                metadata_endpoint: None,
                 retry_for: RETRY_FOR,
             }));
         }

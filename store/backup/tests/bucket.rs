@@ -114,8 +114,8 @@ fn a_real_store_keeps_backups() {
     );
 }
 
-/// A server that answers each request with what `answer` makes of its number.
-fn failing_store(answer: fn(usize) -> &'static str) -> (String, Arc<AtomicUsize>) {
+/// A server that answers each request with what `answer` makes of its number and its head, in lower case.
+fn failing_store(answer: fn(usize, &str) -> &'static str) -> (String, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     let requests = Arc::new(AtomicUsize::new(0));
@@ -129,22 +129,23 @@ fn failing_store(answer: fn(usize) -> &'static str) -> (String, Arc<AtomicUsize>
     (endpoint, requests)
 }
 
-fn serve(mut stream: TcpStream, answer: fn(usize) -> &'static str, requests: &AtomicUsize) {
+fn serve(mut stream: TcpStream, answer: fn(usize, &str) -> &'static str, requests: &AtomicUsize) {
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     loop {
         let mut length = 0;
-        let mut line = String::new();
+        let (mut line, mut head) = (String::new(), String::new());
         while line != "\r\n" {
             line.clear();
             if reader.read_line(&mut line).unwrap_or(0) == 0 {
                 return;
             }
+            head += &line.to_ascii_lowercase();
             if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length:") {
                 length = value.trim().parse().unwrap();
             }
         }
         reader.read_exact(&mut vec![0; length]).unwrap();
-        let answer = answer(requests.fetch_add(1, Ordering::SeqCst));
+        let answer = answer(requests.fetch_add(1, Ordering::SeqCst), &head);
         if stream.write_all(answer.as_bytes()).is_err() || answer == BROKEN {
             return;
         }
@@ -164,23 +165,74 @@ fn failures_are_repeated_within_a_bound_and_explained() {
         let site = site(bucket(endpoint, "key", "secret"));
         site.open().err().unwrap()
     };
-    let (endpoint, requests) = failing_store(|_| SKEWED);
+    let (endpoint, requests) = failing_store(|_, _| SKEWED);
     let error = open(&endpoint).to_string();
     assert!(error.contains("clock is off"), "{error}");
     assert_eq!(requests.load(Ordering::SeqCst), 1);
 
-    let (endpoint, requests) = failing_store(|_| BUSY);
+    let (endpoint, requests) = failing_store(|_, _| BUSY);
     let error = open(&endpoint);
     assert!(matches!(error, BackupError::Unreachable { .. }), "{error}");
     assert!((2..50).contains(&requests.load(Ordering::SeqCst)));
 
     // A store that comes to itself again is none that failed.
-    let (endpoint, requests) = failing_store(|at| match at {
+    let (endpoint, requests) = failing_store(|at, _| match at {
         0 => BUSY,
         1 => BROKEN,
         _ => MISSING,
     });
     let error = open(&endpoint);
     assert!(matches!(error, BackupError::NoRepository { .. }), "{error}");
-    assert_eq!(requests.load(Ordering::SeqCst), 3);
+    // The third finds no file "format", and the fourth no copy of it.
+    assert_eq!(requests.load(Ordering::SeqCst), 4);
+
+    let (endpoint, _) =
+        failing_store(|_, _| response("403 Forbidden", "<Code>InvalidObjectState</Code>"));
+    let error = open(&endpoint).to_string();
+    assert!(error.contains("Glacier"), "{error}");
+}
+
+fn response(status: &str, body: &str) -> &'static str {
+    let length = body.len();
+    format!("HTTP/1.1 {status}\r\netag: \"1\"\r\ncontent-length: {length}\r\n\r\n{body}").leak()
+}
+
+/// Answers as an empty bucket that takes an upload if `accepts`.
+fn empty_bucket(head: &str, accepts: bool) -> &'static str {
+    match head.split(' ').next() {
+        Some("put") if accepts => response("200 OK", ""),
+        Some("put") => response("400 Bad Request", "<Code>InvalidRequest</Code>"),
+        _ if head.contains("list-type=2") => {
+            response("200 OK", "<ListBucketResult></ListBucketResult>")
+        }
+        _ => MISSING,
+    }
+}
+
+#[test]
+fn uploads_have_a_checksum_unless_the_store_rejects_it() {
+    const CHECKSUM: &str = "\nx-amz-checksum-sha256:";
+    let (with_object_lock, _) =
+        failing_store(|_, head| empty_bucket(head, head.contains(CHECKSUM)));
+    site(bucket(&with_object_lock, "key", "secret")).create();
+    let (old, _) = failing_store(|_, head| empty_bucket(head, !head.contains(CHECKSUM)));
+    site(bucket(&old, "key", "secret")).create();
+}
+
+/// One mock is both the metadata service and the store.
+#[test]
+fn the_instance_role_is_the_login() {
+    let (endpoint, _) = failing_store(|_, head| match head.split(' ').nth(1).unwrap() {
+        "/latest/api/token" => response("200 OK", "token"),
+        "/latest/meta-data/iam/security-credentials/" => response("200 OK", "mail"),
+        "/latest/meta-data/iam/security-credentials/mail" => response(
+            "200 OK",
+            r#"{"AccessKeyId":"of-role","SecretAccessKey":"s","Token":"t","Expiration":"2999-01-01T00:00:00Z"}"#,
+        ),
+        _ => empty_bucket(head, head.contains("credential=of-role/")),
+    });
+    let mut target = bucket(&endpoint, "", "");
+    target.credentials = None;
+    target.metadata_endpoint = Some(endpoint);
+    site(target).create();
 }

@@ -1,6 +1,6 @@
 //! Place of a backup with all that a node needs to write there.
 
-use std::{fs, path::Path};
+use std::{env, fs, path::Path};
 
 use mailrook_admin_api::{BackupDestination, S3Access, Secret};
 use mailrook_backup::{BackupError, BackupTarget, BackupWriter, Recipient, RepositorySecrets};
@@ -11,6 +11,9 @@ use zeroize::Zeroizing;
 
 /// Longest secret of an access key.
 const SECRET_BYTES_MAX: usize = 1024;
+
+/// Address of EC2's instance metadata service, unless `AWS_EC2_METADATA_SERVICE_ENDPOINT` names another.
+const METADATA_ENDPOINT: &str = "http://169.254.169.254";
 
 /// Place of a backup, for whom it is, and what the cluster's nodes write it with. Nodes send it to one another, so that
 /// all write as the one says that has the work in hand.
@@ -82,6 +85,9 @@ impl BackupOrder {
                 } else {
                     known.secret_key
                 },
+                instance_role: !has_login && (s3.instance_role || known.instance_role),
+                virtual_hosted: s3.virtual_hosted || known.virtual_hosted,
+                ca_file: s3.ca_file.or(known.ca_file),
             },
             recipients: recipients(match given.is_empty() {
                 true => &config.recipients,
@@ -139,6 +145,12 @@ pub fn target(to: &str, s3: &S3Access) -> Result<BackupTarget, String> {
     if let BackupTarget::Bucket(bucket) = &mut target {
         bucket.endpoint.clone_from(&s3.endpoint);
         bucket.region.clone_from(&s3.region);
+        bucket.ca_file.clone_from(&s3.ca_file);
+        bucket.virtual_hosted = s3.virtual_hosted;
+        bucket.metadata_endpoint = s3.instance_role.then(|| {
+            env::var("AWS_EC2_METADATA_SERVICE_ENDPOINT")
+                .unwrap_or_else(|_| METADATA_ENDPOINT.to_owned())
+        });
         let login = s3.access_key.as_ref().zip(s3.secret_key.as_ref());
         bucket.credentials =
             login.map(|(key, secret)| (key.clone(), Zeroizing::new(secret.reveal().to_owned())));
@@ -146,7 +158,8 @@ pub fn target(to: &str, s3: &S3Access) -> Result<BackupTarget, String> {
     Ok(target)
 }
 
-fn recipients(texts: &[String]) -> Result<Vec<Recipient>, String> {
+/// Parses public keys.
+pub fn recipients(texts: &[String]) -> Result<Vec<Recipient>, String> {
     let parse = |text: &String| text.parse::<Recipient>();
     let parsed: Result<Vec<Recipient>, _> = texts.iter().map(parse).collect();
     parsed.map_err(|error| error.to_string())
@@ -160,6 +173,9 @@ pub fn configured_access(config: &BackupConfig) -> Result<S3Access, String> {
         region: Some(config.s3_region.clone()),
         access_key: config.s3_access_key.clone(),
         secret_key: secret.transpose()?,
+        instance_role: config.s3_instance_role,
+        virtual_hosted: config.s3_virtual_hosted,
+        ca_file: config.s3_ca_file.clone(),
     })
 }
 

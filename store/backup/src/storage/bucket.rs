@@ -1,20 +1,25 @@
 //! A part of an S3 bucket as storage.
 //!
-//! The crate `object_store` signs, lists in pages, and repeats what fails. It gets the keys in each
-//! case: without any, it would ask the cloud's metadata service for some.
+//! The crate `object_store` signs, lists in pages, and repeats what fails. Without keys it would ask the cloud's metadata
+//! service for some, so it gets none only if the target says so.
 
-use std::{env, error::Error as _, ops::Range};
+use std::{
+    env,
+    error::Error as _,
+    ops::Range,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::{
     BackoffConfig, Error, ObjectMeta, ObjectStore, ObjectStoreExt, RetryConfig,
-    aws::{AmazonS3, AmazonS3Builder},
+    aws::{AmazonS3, AmazonS3Builder, Checksum},
     path::Path,
 };
 use tokio::runtime::Runtime;
 
-use super::{FOLDERS, Storage, StoredFile, http::BucketConnector};
+use super::{FOLDERS, Storage, StoredFile, http::BucketConnector, is_hidden};
 use crate::{BackupError, BackupTarget, BucketTarget};
 
 /// Requests are made on the threads that ask for them; these only wait for the network.
@@ -22,7 +27,11 @@ const NETWORK_THREADS: usize = 2;
 
 /// Files in a bucket.
 pub(super) struct BucketStorage {
+    /// Sends a checksum with each upload, which a bucket with object lock requires.
     store: AmazonS3,
+    /// Sends none, for stores that reject the header.
+    without_checksum: AmazonS3,
+    rejects_checksum: AtomicBool,
     target: String,
     prefix: String,
     /// Taken when this is dropped: where it is dropped, nobody may wait.
@@ -36,20 +45,6 @@ impl BucketStorage {
             target: name.clone(),
             reason,
         };
-        let set = |name| env::var(name).ok().filter(|value| !value.is_empty());
-        let mut token = None;
-        let credentials = target.credentials.clone().or_else(|| {
-            token = set("AWS_SESSION_TOKEN");
-            let key = set("AWS_ACCESS_KEY_ID")?;
-            Some((key, set("AWS_SECRET_ACCESS_KEY")?.into()))
-        });
-        let Some((key, secret)) = credentials else {
-            return Err(wrong(
-                "it needs an access key and its secret: set them in the configuration, or in \
-                 AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
-                    .to_owned(),
-            ));
-        };
         let retry = RetryConfig {
             backoff: BackoffConfig::default(),
             max_retries: usize::MAX,
@@ -58,13 +53,16 @@ impl BucketStorage {
         let connector = BucketConnector::new(target.ca_file.as_deref()).map_err(&wrong)?;
         let mut store = AmazonS3Builder::new()
             .with_bucket_name(&target.bucket)
-            .with_access_key_id(key)
-            .with_secret_access_key(secret.as_str())
+            .with_virtual_hosted_style_request(target.virtual_hosted)
             .with_retry(retry)
             .with_http_connector(connector);
-        if let Some(token) = token {
-            store = store.with_token(token);
-        }
+        store = with_login(store, target).ok_or_else(|| {
+            wrong(
+                "it needs an access key and its secret: set them in the configuration, or in \
+                 AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. On EC2, set backup.s3_instance_role"
+                    .to_owned(),
+            )
+        })?;
         let region = target.region.clone().or_else(|| set("AWS_REGION"));
         if let Some(region) = region.or_else(|| set("AWS_DEFAULT_REGION")) {
             store = store.with_region(region);
@@ -80,15 +78,19 @@ impl BucketStorage {
                      {endpoint:?}"
                 )));
             }
-            store = store.with_endpoint(endpoint.trim_end_matches('/'));
+            store = store.with_endpoint(bucket_endpoint(&endpoint, target));
         }
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(NETWORK_THREADS)
             .thread_name("backup-network")
             .enable_all()
             .build();
+        let build =
+            |store: AmazonS3Builder| store.build().map_err(|error| wrong(error.to_string()));
         Ok(BucketStorage {
-            store: store.build().map_err(|error| wrong(error.to_string()))?,
+            store: build(store.clone().with_checksum_algorithm(Checksum::SHA256))?,
+            without_checksum: build(store)?,
+            rejects_checksum: AtomicBool::new(false),
             prefix: target.prefix.clone(),
             runtime: Some(runtime.map_err(|error| wrong(error.to_string()))?),
             target: name,
@@ -139,6 +141,12 @@ impl BucketStorage {
         ]) {
             return refused("the access key or its secret is wrong");
         }
+        if says(&["InvalidObjectState"]) {
+            return refused(&format!(
+                "{name} is in an archive storage class, as Glacier, and cannot be read: restore the objects in the \
+                 store first, and remove the lifecycle rule that moves them"
+            ));
+        }
         if says(&["NoSuchBucket"]) {
             return refused("there is no such bucket: make it first");
         }
@@ -182,6 +190,47 @@ impl BucketStorage {
     }
 }
 
+/// Endpoint as `object_store` takes it: it appends the bucket to the path itself, but puts none into a given host name.
+fn bucket_endpoint(endpoint: &str, target: &BucketTarget) -> String {
+    let endpoint = endpoint.trim_end_matches('/');
+    match target.virtual_hosted {
+        true => endpoint.replacen("://", &format!("://{}.", target.bucket), 1),
+        false => endpoint.to_owned(),
+    }
+}
+
+/// Value of an environment variable, unless it is empty.
+fn set(name: &str) -> Option<String> {
+    env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Adds the target's keys, else its role, else the keys in the environment. `None` if there is none of these.
+fn with_login(store: AmazonS3Builder, target: &BucketTarget) -> Option<AmazonS3Builder> {
+    if let Some((key, secret)) = &target.credentials {
+        return Some(
+            store
+                .with_access_key_id(key)
+                .with_secret_access_key(secret.as_str()),
+        );
+    }
+    if let Some(endpoint) = &target.metadata_endpoint {
+        return Some(store.with_metadata_endpoint(endpoint.trim_end_matches('/')));
+    }
+    let store = store
+        .with_access_key_id(set("AWS_ACCESS_KEY_ID")?)
+        .with_secret_access_key(set("AWS_SECRET_ACCESS_KEY")?);
+    Some(match set("AWS_SESSION_TOKEN") {
+        Some(token) => store.with_token(token),
+        None => store,
+    })
+}
+
+/// True for the statuses with which stores reject a header that they do not know.
+fn may_be_about_checksum(error: &Error) -> bool {
+    let text = error.to_string();
+    text.contains("400 Bad Request") || text.contains("501 Not Implemented")
+}
+
 impl Drop for BucketStorage {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
@@ -216,8 +265,18 @@ impl Storage for BucketStorage {
 
     fn write(&self, name: &str, content: Bytes) -> Result<(), BackupError> {
         let path = self.path(name);
-        self.wait(name, self.store.put(&path, content.into()))?;
-        Ok(())
+        let put = async {
+            if !self.rejects_checksum.load(Ordering::Relaxed) {
+                match self.store.put(&path, content.clone().into()).await {
+                    Err(error) if may_be_about_checksum(&error) => {}
+                    put => return put,
+                }
+            }
+            let put = self.without_checksum.put(&path, content.into()).await;
+            self.rejects_checksum.store(put.is_ok(), Ordering::Relaxed);
+            put
+        };
+        self.wait(name, put).map(drop)
     }
 
     fn list(&self, folder: &str, after: &str) -> Result<Vec<StoredFile>, BackupError> {
@@ -257,7 +316,7 @@ impl Storage for BucketStorage {
         let names = files.chain(&found.common_prefixes);
         let other = names
             .filter_map(Path::filename)
-            .find(|name| !FOLDERS.contains(name));
+            .find(|name| !FOLDERS.contains(name) && !is_hidden(name));
         match other {
             None => Ok(()),
             Some(other) => Err(BackupError::Foreign {
@@ -270,5 +329,24 @@ impl Storage for BucketStorage {
     fn remove_unfinished(&self) -> Result<(), BackupError> {
         // An object is there once its one request has ended.
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_virtual_hosted_bucket_is_in_the_host_name() {
+        let Ok(BackupTarget::Bucket(mut target)) = "s3://mail/one".parse() else {
+            panic!("it is a bucket");
+        };
+        let endpoint = "https://s3.example.net/";
+        assert_eq!(bucket_endpoint(endpoint, &target), "https://s3.example.net");
+        target.virtual_hosted = true;
+        assert_eq!(
+            bucket_endpoint(endpoint, &target),
+            "https://mail.s3.example.net"
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! A folder as storage.
 //!
-//! Only a new repository makes folders. Where a disk was unmounted, the folders are missing, and
-//! writing fails instead of filling the disk below.
+//! A missing folder is an empty one, as some tools copy no empty folders, but only beside the file `format`. Where a disk
+//! was unmounted that is missing, too, and writing fails instead of filling the disk below.
 
 use std::{
     fs::{self, File},
@@ -13,13 +13,19 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{FOLDERS, Storage, StoredFile};
-use crate::{BackupError, format::FORMAT_FILE};
+use super::{FOLDERS, Storage, StoredFile, is_hidden};
+use crate::{
+    BackupError,
+    format::{FORMAT_COPY_FILE, FORMAT_FILE},
+};
 
 /// Names of files that are being written begin with this.
 const UNFINISHED: &str = ".unfinished-";
 /// No single file takes longer to write.
 const UNFINISHED_FOR: Duration = Duration::from_secs(24 * 3600);
+
+/// `EIO`, the error of an unreadable sector.
+const IO_ERROR: i32 = 5;
 
 /// Files in folders below `root`.
 pub(super) struct FolderStorage {
@@ -29,6 +35,36 @@ pub(super) struct FolderStorage {
 impl FolderStorage {
     pub(super) fn new(root: PathBuf) -> FolderStorage {
         FolderStorage { root }
+    }
+
+    fn has_repository(&self) -> bool {
+        [FORMAT_FILE, FORMAT_COPY_FILE]
+            .iter()
+            .any(|name| self.root.join(name).exists())
+    }
+
+    /// Entries of a folder; none if the repository lacks it.
+    fn entries(
+        &self,
+        folder: &Path,
+    ) -> io::Result<impl Iterator<Item = io::Result<fs::DirEntry>> + use<>> {
+        let entries = match fs::read_dir(folder) {
+            Err(error) if error.kind() == ErrorKind::NotFound && self.has_repository() => None,
+            entries => Some(entries?),
+        };
+        Ok(entries.into_iter().flatten())
+    }
+
+    /// Explains a failed read. An unreadable file is a damaged one, and no reason to give up on the others.
+    fn explain_read(&self, name: &str, error: io::Error) -> BackupError {
+        if error.raw_os_error() != Some(IO_ERROR) {
+            return self.explain(name, error);
+        }
+        BackupError::Damaged {
+            target: self.root.display().to_string(),
+            name: name.to_owned(),
+            reason: error.to_string(),
+        }
     }
 
     /// Says what to do about `error`.
@@ -48,9 +84,7 @@ impl FolderStorage {
                 ),
                 target,
             },
-            ErrorKind::NotFound if !self.root.join(FORMAT_FILE).exists() => {
-                BackupError::NoRepository { target }
-            }
+            ErrorKind::NotFound if !self.has_repository() => BackupError::NoRepository { target },
             ErrorKind::NotFound => BackupError::Missing {
                 target,
                 name: name.to_owned(),
@@ -70,13 +104,14 @@ impl FolderStorage {
     fn write_whole(&self, name: &str, content: &[u8]) -> io::Result<()> {
         let path = self.root.join(name);
         let folder = path.parent().unwrap_or(&self.root);
-        // A group's first log entries make its folder, in a folder that must be there.
-        if name.starts_with("logs/") && !folder.exists() {
-            fs::create_dir(folder).or_else(|error| match error.kind() {
-                ErrorKind::AlreadyExists => Ok(()),
-                _ => Err(error),
-            })?;
-            File::open(self.root.join("logs"))?.sync_all()?;
+        if !folder.exists() && self.has_repository() {
+            fs::create_dir_all(folder)?;
+            File::open(folder.parent().unwrap_or(&self.root))?.sync_all()?;
+            File::open(&self.root)?.sync_all()?;
+        }
+        // A file beside `format` has no folder whose absence would tell of an unmounted disk.
+        if name != FORMAT_FILE && !name.contains('/') && !self.has_repository() {
+            return Err(ErrorKind::NotFound.into());
         }
         // Several nodes may write here, and in containers even their process ids are the same.
         let mut number = [0; 16];
@@ -100,7 +135,7 @@ impl Storage for FolderStorage {
     fn read(&self, name: &str) -> Result<Option<Vec<u8>>, BackupError> {
         match fs::read(self.root.join(name)) {
             Ok(content) => Ok(Some(content)),
-            Err(error) => match self.explain(name, error) {
+            Err(error) => match self.explain_read(name, error) {
                 BackupError::Missing { .. } => Ok(None),
                 BackupError::NoRepository { .. } if name == FORMAT_FILE => Ok(None),
                 error => Err(error),
@@ -121,7 +156,7 @@ impl Storage for FolderStorage {
                 Err(ErrorKind::UnexpectedEof.into())
             }
         };
-        read().map_err(|error| self.explain(name, error))
+        read().map_err(|error| self.explain_read(name, error))
     }
 
     fn write(&self, name: &str, content: Bytes) -> Result<(), BackupError> {
@@ -132,18 +167,7 @@ impl Storage for FolderStorage {
     fn list(&self, folder: &str, after: &str) -> Result<Vec<StoredFile>, BackupError> {
         let list = || {
             let mut files = Vec::new();
-            let entries = match fs::read_dir(self.root.join(folder)) {
-                // A group without archived entries has no folder.
-                Err(error)
-                    if error.kind() == ErrorKind::NotFound
-                        && folder.starts_with("logs/")
-                        && self.root.join("logs").exists() =>
-                {
-                    return Ok(files);
-                }
-                entries => entries?,
-            };
-            for entry in entries {
+            for entry in self.entries(&self.root.join(folder))? {
                 let entry = entry?;
                 let Ok(name) = entry.file_name().into_string() else {
                     continue;
@@ -171,7 +195,7 @@ impl Storage for FolderStorage {
     fn list_folders(&self, folder: &str) -> Result<Vec<String>, BackupError> {
         let list = || -> io::Result<Vec<String>> {
             let mut names = Vec::new();
-            for entry in fs::read_dir(self.root.join(folder))? {
+            for entry in self.entries(&self.root.join(folder))? {
                 let entry = entry?;
                 if entry.file_type()?.is_dir() {
                     names.extend(entry.file_name().into_string());
@@ -209,10 +233,10 @@ impl Storage for FolderStorage {
         let prepare = || {
             for entry in fs::read_dir(&self.root)? {
                 let name = entry?.file_name();
-                // The file system's own folder; ours, from an attempt that was interrupted.
-                let known = name.to_str().is_some_and(|name| {
-                    name == "lost+found" || name.starts_with(UNFINISHED) || FOLDERS.contains(&name)
-                });
+                // The file system's own folders; ours, from an attempt that was interrupted.
+                let known = name
+                    .to_str()
+                    .is_some_and(|name| is_hidden(name) || FOLDERS.contains(&name));
                 if !known {
                     return Ok(Some(name));
                 }
@@ -239,14 +263,16 @@ impl Storage for FolderStorage {
         let mut folders: Vec<PathBuf> = FOLDERS.iter().map(|name| self.root.join(name)).collect();
         let clean = |folders: &mut Vec<PathBuf>| -> io::Result<()> {
             while let Some(folder) = folders.pop() {
-                for entry in fs::read_dir(folder)? {
+                for entry in self.entries(&folder)? {
                     let entry = entry?;
                     let about = match entry.metadata() {
                         Err(error) if error.kind() == ErrorKind::NotFound => continue,
                         about => about?,
                     };
                     if about.is_dir() {
-                        folders.push(entry.path());
+                        if !entry.file_name().to_str().is_some_and(is_hidden) {
+                            folders.push(entry.path());
+                        }
                     } else if entry
                         .file_name()
                         .as_encoded_bytes()

@@ -51,6 +51,11 @@ pub(crate) trait Storage: Send + Sync {
 /// Folders of a repository. Each log is in a folder of its own below `logs`.
 pub(crate) const FOLDERS: [&str; 6] = ["packs", "indexes", "snapshots", "uses", "removed", "logs"];
 
+/// True for names that file systems and file servers keep for themselves, as `.snapshot`, `@eaDir` and `#recycle`.
+fn is_hidden(name: &str) -> bool {
+    name.starts_with(['.', '@', '#']) || name == "lost+found"
+}
+
 /// Opens the storage at `target`.
 pub(crate) fn open(target: &BackupTarget) -> Result<Arc<dyn Storage>, BackupError> {
     match target {
