@@ -5,6 +5,8 @@
 //! the last entry. Two nodes may write the same entries twice. After a recovery that lost entries,
 //! numbers are given again, with a higher term: those are the ones that count.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -86,12 +88,38 @@ mailrook_kv::wire_format!(LogBegin, "begin of the logs");
 /// File with the [`LogEnd`].
 pub(crate) const LOG_END_FILE: &str = "log-end";
 
-/// Time, in milliseconds since 1970, up to which the logs of all groups are archived. Without it, a group that was not
-/// archived would look like one in which nothing happened.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct LogEnd(pub(crate) i64);
+/// Point up to which the logs of all groups are archived. Without it, a group that was not archived, or whose newest files
+/// are lost, would look like one in which nothing happened.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LogEnd {
+    /// Milliseconds since 1970.
+    pub(crate) time_ms: i64,
+    /// Last archived entry of each group; empty in version 1.
+    pub(crate) last_entries: BTreeMap<u32, u64>,
+}
 
-mailrook_kv::wire_format!(LogEnd, "end of the logs");
+/// Stored versions of a [`LogEnd`]. A program that knows only the first treats the second as absent.
+#[derive(Serialize, Deserialize)]
+enum StoredLogEnd {
+    V1(i64),
+    V2(LogEnd),
+}
+
+impl LogEnd {
+    pub(crate) fn encode(self) -> Vec<u8> {
+        mailrook_kv::encode(&StoredLogEnd::V2(self))
+    }
+
+    pub(crate) fn decode(file: &[u8]) -> Option<LogEnd> {
+        Some(match mailrook_kv::decode(file).ok()? {
+            StoredLogEnd::V1(time_ms) => LogEnd {
+                time_ms,
+                last_entries: BTreeMap::new(),
+            },
+            StoredLogEnd::V2(end) => end,
+        })
+    }
+}
 
 /// Folder of a group's entries.
 pub(crate) fn folder(group: u32) -> String {
@@ -157,6 +185,8 @@ pub(crate) struct GroupLog {
     files: Vec<(LogFile, u64)>,
     /// For each file, the highest entry in it or in one before.
     reached: Vec<u64>,
+    /// Last entry that is recorded as archived, whether or not a file has it.
+    pub(crate) expected_last: Option<u64>,
 }
 
 impl GroupLog {
@@ -173,6 +203,7 @@ impl GroupLog {
         GroupLog {
             reached: reached.collect(),
             files,
+            expected_last: None,
         }
     }
 
@@ -233,29 +264,17 @@ impl GroupLog {
         self.files.iter().find(later).map(|(file, _)| file.first)
     }
 
-    /// Entries that are in no file, between the first and the last of `positions`, which are those of snapshots.
-    pub(crate) fn gaps(&self, positions: impl Iterator<Item = GroupPosition>) -> Vec<(u64, u64)> {
-        let mut positions: Vec<GroupPosition> = positions.collect();
-        positions.sort_unstable_by_key(|position| (position.term, position.index));
-        let mut gaps = Vec::new();
-        for pair in positions.windows(2) {
-            let (mut position, end) = (pair[0], pair[1]);
-            while position.index < end.index {
-                match self.next_part(position) {
-                    Some(part) => position = part.end(),
-                    // Before the oldest entry that is kept there is no log, and after a gap all is well
-                    // again with the next snapshot.
-                    None => {
-                        let begin = self.files.first().map(|(file, _)| file.first);
-                        if begin.is_some_and(|first| first <= position.index) {
-                            gaps.push((position.index + 1, end.index));
-                        }
-                        break;
-                    }
-                }
-            }
+    /// First and last entry of the first gap after `position`, up to entry `last`.
+    pub(crate) fn gap(&self, mut position: GroupPosition, last: u64) -> Option<(u64, u64)> {
+        while position.index < last {
+            let Some(part) = self.next_part(position) else {
+                let resumes = self.first_after_gap(position);
+                let end = resumes.map_or(last, |first| last.min(first - 1));
+                return Some((position.index + 1, end));
+            };
+            position = part.end();
         }
-        gaps
+        None
     }
 }
 
@@ -318,14 +337,20 @@ mod tests {
     }
 
     #[test]
-    fn gaps_are_between_snapshots_that_the_log_reaches() {
+    fn log_end_of_version_1_is_read() {
+        let file = mailrook_kv::encode(&mailrook_kv::Versioned::V1(7_i64));
+        let end = LogEnd::decode(&file).unwrap();
+        assert_eq!((end.time_ms, end.last_entries.len()), (7, 0));
+    }
+
+    #[test]
+    fn gaps_are_found_before_between_and_after_files() {
         let files = [file(100, 200, 5), file(231, 300, 5)];
-        let snapshots = [at(50, 5), at(150, 5), at(250, 5), at(310, 5)];
-        assert_eq!(
-            log(&files).gaps(snapshots.into_iter()),
-            [(201, 250), (301, 310)]
-        );
-        assert_eq!(log(&files[..1]).gaps(snapshots[1..2].iter().copied()), []);
+        let gap = |after, last| log(&files).gap(at(after, 5), last);
+        assert_eq!(gap(50, 150), Some((51, 99)));
+        assert_eq!(gap(150, 250), Some((201, 230)));
+        assert_eq!(gap(250, 310), Some((301, 310)));
+        assert_eq!(gap(99, 200), None);
         assert_eq!(log(&files).first_after_gap(at(200, 5)), Some(231));
     }
 

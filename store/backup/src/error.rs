@@ -15,7 +15,7 @@ pub enum BackupError {
     /// There is no repository at the target.
     #[error(
         "{target} holds no backups: its file \"format\" is missing. If it is a disk or a share, \
-         mount it; if it is new, make the first backup with `mailrook backup create --to {target}`"
+         mount it; to start a new repository there, run `mailrook backup create --to {target} --init`"
     )]
     NoRepository {
         /// The target.
@@ -51,6 +51,21 @@ pub enum BackupError {
         /// The target.
         target: String,
         /// Fingerprints of the keys that would do.
+        wanted: String,
+        /// Fingerprint of the key that was given.
+        found: String,
+    },
+    /// A part of the repository was written after, or before, a change of keys.
+    #[error(
+        "{name} in {target} is encrypted for the key with the fingerprint {wanted}, and this one has \
+         {found}: use that key, or a file with both"
+    )]
+    OtherKey {
+        /// The target.
+        target: String,
+        /// Name of the file in it.
+        name: String,
+        /// Fingerprints of the repository's other keys.
         wanted: String,
         /// Fingerprint of the key that was given.
         found: String,
@@ -118,8 +133,8 @@ pub enum BackupError {
         /// Moments that can be restored instead.
         nearest: NearestMoments,
     },
-    /// The backup took longer than what it shares with older ones is kept for.
-    #[error("the backup took too long, and parts of it may be gone: run it again")]
+    /// A pack of the backup was removed, or found damaged, while the backup ran.
+    #[error("parts of the backup were removed or found damaged while it ran: run it again")]
     TooSlow,
     /// Records came in the wrong order: a mistake in this program.
     #[error("a record of group {group} came out of order: this is a mistake in Mailrook")]
@@ -130,4 +145,14 @@ pub enum BackupError {
     /// The store that is backed up failed.
     #[error(transparent)]
     Store(#[from] KvError),
+}
+
+impl BackupError {
+    /// True if a file of the repository is missing or damaged, as opposed to out of reach.
+    pub(crate) fn is_damage(&self) -> bool {
+        matches!(
+            self,
+            BackupError::Missing { .. } | BackupError::Damaged { .. }
+        )
+    }
 }

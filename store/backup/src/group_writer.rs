@@ -10,6 +10,7 @@ use mailrook_kv::{KeySpace, KvError};
 
 use crate::{
     BackupError, GroupManifest, GroupPosition, GroupSummary,
+    known::KnownPack,
     pack::{PackBuilder, PackId, PackIndex},
     records::{self, RecordTree, RunStore},
     secrets::ObjectId,
@@ -44,6 +45,7 @@ impl GroupWriter {
                 unstored: HashSet::new(),
                 own: HashSet::new(),
                 uses: HashMap::new(),
+                reused: HashMap::new(),
                 under_way: 0,
                 done,
                 stored,
@@ -129,11 +131,17 @@ impl GroupWriter {
         self.objects.finish()?;
         let ObjectSink {
             group,
-            uses,
+            mut uses,
+            reused,
             bytes,
             new_bytes,
             ..
         } = self.objects;
+        uses.extend(
+            reused
+                .into_values()
+                .map(|(pack, bytes)| (pack.id, pack.weight(bytes))),
+        );
         let mut packs: Vec<(PackId, u32)> = uses.into_iter().collect();
         packs.sort_unstable();
         Ok(GroupManifest {
@@ -171,8 +179,10 @@ struct ObjectSink {
     unstored: HashSet<ObjectId>,
     /// Packs that were filled here. All of their objects are needed, and counted once they are stored.
     own: HashSet<PackId>,
-    /// Number of objects that are needed from each pack.
+    /// Number of objects in each of these that is stored.
     uses: HashMap<PackId, u32>,
+    /// Other packs, with the bytes that are needed from each.
+    reused: HashMap<PackId, (KnownPack, u64)>,
     /// Packs whose upload has not ended.
     under_way: usize,
     done: Sender<Result<(PackId, PackIndex), BackupError>>,
@@ -184,9 +194,9 @@ struct ObjectSink {
 impl ObjectSink {
     /// Notes that an object is needed. Returns false if it has to be stored.
     fn is_stored(&mut self, id: ObjectId) -> bool {
-        if let Some(pack) = self.writer.known.read().find_lasting(id) {
-            if !self.own.contains(&pack) {
-                *self.uses.entry(pack).or_default() += 1;
+        if let Some((pack, len)) = self.writer.known.read().find_lasting(id) {
+            if !self.own.contains(&pack.id) {
+                self.reused.entry(pack.id).or_insert((*pack, 0)).1 += u64::from(len);
             }
             return true;
         }

@@ -1,4 +1,4 @@
-//! Objects that the repository has, in memory: 20 bytes for each, as there may be ten million.
+//! Objects that the repository has, in memory: 24 bytes for each, as there may be ten million.
 
 use std::collections::{HashMap, HashSet};
 
@@ -18,8 +18,16 @@ const SMALL_PART: u64 = 4;
 pub(crate) struct KnownObjects {
     packs: Vec<KnownPack>,
     numbers: HashMap<PackId, u32>,
-    sorted: Vec<(ObjectId, u32)>,
-    recent: HashMap<ObjectId, u32>,
+    sorted: Vec<(ObjectId, Location)>,
+    recent: HashMap<ObjectId, Location>,
+}
+
+/// One stored copy of an object.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Location {
+    /// Index into [`KnownObjects::packs`].
+    pack: u32,
+    len: u32,
 }
 
 /// Pack whose objects are known.
@@ -30,8 +38,21 @@ pub(crate) struct KnownPack {
     pub(crate) objects: u32,
     /// Length of all objects together.
     pub(crate) bytes: u64,
+    /// Length that its file should have.
+    pub(crate) file_len: u64,
+    /// True if its file is missing, has another length, or failed verification.
+    pub(crate) is_damaged: bool,
     /// False if new backups shall not rely on it, since it is to be removed.
     pub(crate) lasting: bool,
+}
+
+impl KnownPack {
+    /// Expresses `bytes` of the pack as a number of objects of its mean size, the unit of a snapshot's list of packs.
+    pub(crate) fn weight(&self, bytes: u64) -> u32 {
+        let weight = (bytes.min(self.bytes) * u64::from(self.objects) + self.bytes / 2)
+            .checked_div(self.bytes);
+        weight.map_or(self.objects, |weight| weight as u32)
+    }
 }
 
 impl KnownObjects {
@@ -46,12 +67,18 @@ impl KnownObjects {
             id,
             objects: u32::try_from(index.len()).unwrap_or(u32::MAX),
             bytes: index.plain_len,
+            file_len: index.file_len(),
+            is_damaged: false,
             lasting: true,
         });
         // An object that was written anew is in two packs, and stays findable in both.
         let mut earlier = Vec::new();
-        for (id, _) in index.objects() {
-            if let Some(other) = self.recent.insert(id, number) {
+        for (id, place) in index.objects() {
+            let location = Location {
+                pack: number,
+                len: (place.end - place.start) as u32,
+            };
+            if let Some(other) = self.recent.insert(id, location) {
                 earlier.push((id, other));
             }
         }
@@ -85,15 +112,22 @@ impl KnownObjects {
             }
         }
         self.sorted
-            .retain_mut(|(_, number)| match numbers[*number as usize] {
+            .retain_mut(|(_, location)| match numbers[location.pack as usize] {
                 Some(new) => {
-                    *number = new;
+                    location.pack = new;
                     true
                 }
                 None => false,
             });
         self.numbers = kept.iter().map(|pack| pack.id).zip(0..).collect();
         self.packs = kept;
+    }
+
+    /// Sets which packs are damaged.
+    pub(crate) fn set_damaged(&mut self, is_damaged: impl Fn(&KnownPack) -> bool) {
+        for pack in &mut self.packs {
+            pack.is_damaged = is_damaged(pack);
+        }
     }
 
     /// Chooses the packs that new backups rely on: not those in `marked`, which are to be removed, and
@@ -123,22 +157,27 @@ impl KnownObjects {
         self.numbers.contains_key(&id)
     }
 
-    /// A pack that has the object and will last.
-    pub(crate) fn find_lasting(&self, id: ObjectId) -> Option<PackId> {
-        self.find(id).find(|pack| pack.lasting).map(|pack| pack.id)
+    /// An intact pack that has the object and will last, and the object's length.
+    pub(crate) fn find_lasting(&self, id: ObjectId) -> Option<(&KnownPack, u32)> {
+        self.copies(id)
+            .find(|(pack, _)| pack.lasting && !pack.is_damaged)
     }
 
     /// Every pack that has the object.
     pub(crate) fn find(&self, id: ObjectId) -> impl Iterator<Item = &KnownPack> {
+        self.copies(id).map(|(pack, _)| pack)
+    }
+
+    fn copies(&self, id: ObjectId) -> impl Iterator<Item = (&KnownPack, u32)> {
         let begin = self.sorted.partition_point(|(other, _)| *other < id);
         let sorted = self.sorted[begin..]
             .iter()
             .take_while(move |(other, _)| *other == id);
-        let numbers = self
+        let locations = self
             .recent
             .get(&id)
             .into_iter()
-            .chain(sorted.map(|(_, number)| number));
-        numbers.map(|number| &self.packs[*number as usize])
+            .chain(sorted.map(|(_, location)| location));
+        locations.map(|location| (&self.packs[location.pack as usize], location.len))
     }
 }

@@ -16,13 +16,18 @@ extern crate self as mailrook_backup;
 mod age;
 mod archive;
 mod catalog;
+mod damage;
+#[cfg(test)]
+mod damage_tests;
 mod error;
 mod format;
 mod group_writer;
+mod health;
 mod index_cache;
 #[cfg(test)]
 mod interruption_tests;
 mod known;
+mod latest;
 mod moments;
 mod object_reader;
 mod pack;
@@ -51,6 +56,7 @@ pub use archive::ArchivedEntry;
 pub use catalog::BackupCatalog;
 pub use error::BackupError;
 pub use group_writer::GroupWriter;
+pub use health::BackupHealth;
 pub use moments::NearestMoments;
 pub use prune::Pruned;
 pub use reader::{BackupReader, GroupReader};

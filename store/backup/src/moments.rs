@@ -62,6 +62,7 @@ pub(crate) fn missing_after(
         .map(|(of, _)| of.index);
     let last = later
         .chain(log.first_after_gap(position).map(|first| first - 1))
+        .chain(log.expected_last.filter(|last| *last > position.index))
         .min()?;
     // The log up to a snapshot's own time belongs to it. If that is idle time, no entry says so.
     let reached = positions()
@@ -167,7 +168,9 @@ mod tests {
             read.map(|_| count)
         };
         assert_eq!(site.reader().complete_until_ms().unwrap(), DAY_MS);
-        writer.record_all_archived(DAY_MS + MINUTE_MS).unwrap();
+        writer
+            .record_all_archived(DAY_MS + MINUTE_MS, [].into())
+            .unwrap();
         assert_eq!(
             site.reader().complete_until_ms().unwrap(),
             DAY_MS + MINUTE_MS

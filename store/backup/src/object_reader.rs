@@ -7,7 +7,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::{
     BackupError, Identity,
     age::{self, PayloadKey},
-    known::KnownObjects,
+    known::{KnownObjects, KnownPack},
     pack::PackId,
     parallel,
     rate::RateLimit,
@@ -94,7 +94,17 @@ impl ObjectReader {
             else {
                 return Ok(());
             };
-            let content = self.read_pack(first.pack, first.begin..end)?;
+            let content = match self.read_pack(first.pack, first.begin..end) {
+                // The damage may be between the objects, or a later backup has stored them again.
+                Err(error) if error.is_damage() => {
+                    for place in *places {
+                        let object = self.read_any_copy(ids[place.at])?;
+                        objects.lock()[place.at] = object;
+                    }
+                    return Ok(());
+                }
+                content => content?,
+            };
             let mut objects = objects.lock();
             for place in *places {
                 let range =
@@ -108,17 +118,35 @@ impl ObjectReader {
 
     /// The pack that has an object, and its place there.
     fn locate(&self, id: ObjectId) -> Result<(PackId, Range<u64>), BackupError> {
-        let packs: Vec<PackId> = self.known.read().find(id).map(|pack| pack.id).collect();
-        let mut failure = None;
+        self.try_copies(id, |pack, place| Ok((pack, place)))
+    }
+
+    fn read_any_copy(&self, id: ObjectId) -> Result<Vec<u8>, BackupError> {
+        self.try_copies(id, |pack, place| self.read_pack(pack, place))
+    }
+
+    /// Calls `attempt` for each copy of an object until it succeeds, with packs that are known to be damaged last.
+    fn try_copies<T>(
+        &self,
+        id: ObjectId,
+        attempt: impl Fn(PackId, Range<u64>) -> Result<T, BackupError>,
+    ) -> Result<T, BackupError> {
+        let mut packs: Vec<KnownPack> = self.known.read().find(id).copied().collect();
+        packs.sort_by_key(|pack| pack.is_damaged);
+        let mut failure: Option<BackupError> = None;
         for pack in packs {
-            match self.open_pack(pack) {
-                Ok(open) => {
-                    let found = open.objects.binary_search_by_key(&id, |(id, _)| *id);
-                    if let Ok(found) = found {
-                        return Ok((pack, open.objects[found].1.clone()));
-                    }
+            let result = self.open_pack(pack.id).and_then(|open| {
+                let found = open.objects.binary_search_by_key(&id, |(id, _)| *id);
+                let found = found.map_err(|_| self.damaged(id))?;
+                attempt(pack.id, open.objects[found].1.clone())
+            });
+            match result {
+                Ok(found) => return Ok(found),
+                // An object is not lost while a copy is merely out of reach.
+                Err(error) if failure.as_ref().is_none_or(BackupError::is_damage) => {
+                    failure = Some(error);
                 }
-                Err(error) => failure = Some(error),
+                Err(_) => {}
             }
         }
         Err(failure.unwrap_or_else(|| self.damaged(id)))
@@ -129,8 +157,11 @@ impl ObjectReader {
             return Ok(open.clone());
         }
         let index = self.repository.read_index(pack)?;
-        let (header_len, key) = age::open_header(&self.identity, &index.header)
-            .map_err(|error| self.repository.damaged(&pack.file(), error.to_string()))?;
+        let (header_len, key) =
+            age::open_header(&self.identity, &index.header).map_err(|error| {
+                self.repository
+                    .undecryptable(&pack.file(), &self.identity, error)
+            })?;
         let mut objects: Vec<_> = index.objects().collect();
         objects.sort_unstable_by_key(|(id, _)| *id);
         let open = Arc::new(OpenPack {

@@ -80,6 +80,11 @@ impl PackIndex {
         self.objects.len() / ENTRY_BYTES
     }
 
+    /// Length of the pack's file.
+    pub(crate) fn file_len(&self) -> u64 {
+        age::sealed_len(self.plain_len) + self.header.len() as u64
+    }
+
     /// Objects, each with its place in the decrypted pack.
     pub(crate) fn objects(&self) -> impl Iterator<Item = (ObjectId, Range<u64>)> {
         let mut begin = 0;

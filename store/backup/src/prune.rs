@@ -8,8 +8,10 @@ use std::collections::HashSet;
 use bytes::Bytes;
 
 use crate::{
-    BackupError, BackupWriter, GroupPosition, Retention, SnapshotSummary,
+    BackupError, BackupWriter, GroupPosition, Retention, SnapshotId, SnapshotSummary,
     archive::{self, GroupLog, LOG_BEGIN_FILE, LogBegin},
+    damage::{DamageMark, DamageMarks},
+    latest::unless_damaged,
     pack::PackId,
     removal::{self, Marks, REMOVAL_AFTER_MS},
     snapshot::PackUses,
@@ -37,7 +39,8 @@ pub struct Pruned {
 impl BackupWriter {
     /// Removes snapshots that `keep` does not ask for, and then what only they needed.
     ///
-    /// Backups may be written at the same time. Space gets free a day later, as they may need it.
+    /// Backups may be written at the same time. Space gets free a day later, as they may need it, or at once if the disk is
+    /// full.
     pub fn prune(&self, keep: &Retention, now_ms: i64) -> Result<Pruned, BackupError> {
         self.shared.repository.storage.remove_unfinished()?;
         Pruning::new(&self.shared, false).run(keep, now_ms)
@@ -77,36 +80,136 @@ impl Pruning<'_> {
         // Marks come first: a snapshot that is committed after this look relies on no pack that was
         // marked for long.
         let marks = removal::marks(repository)?;
+        let damage = DamageMarks::read(repository)?;
         let (snapshots, damaged) = self.writer.snapshots()?;
-        if let Some(error) = damaged.into_iter().next() {
-            // Nobody can say what it needs.
-            return Err(error);
-        }
+        self.remove_unreadable(damaged, &damage, &snapshots)?;
         // A server whose clock is far ahead would take all backups for old ones.
         let now_ms = now_ms.min(marks.now_ms.saturating_add(REMOVAL_AFTER_MS));
         let kept = keep.choose(&snapshots, now_ms);
-        let (kept_snapshots, expired): (Vec<_>, Vec<_>) = snapshots
-            .into_iter()
+        let (mut kept_snapshots, mut expired): (Vec<_>, Vec<_>) = snapshots
+            .iter()
+            .cloned()
             .partition(|snapshot| kept.snapshots.contains(&snapshot.id));
-        let mut needed = HashSet::new();
-        for snapshot in &kept_snapshots {
-            let uses = repository.pack_uses(snapshot)?;
-            needed.extend(uses.packs.iter().map(|(pack, _)| *pack));
-        }
+        let mut needed = self.needed_packs(&kept_snapshots)?;
+        // The snapshot after a damaged pack holds the copies that older snapshots are read from.
+        let is_needed = |mark: &&DamageMark| mark.pack().is_some_and(|pack| needed.contains(&pack));
+        let repairs = damage.0.iter().filter(is_needed).filter_map(|mark| {
+            let repair = snapshots
+                .iter()
+                .find(|one| one.time_ms > mark.snapshot_ms)?;
+            Some(&repair.id)
+        });
+        let repairs: HashSet<&SnapshotId> = repairs.collect();
+        let repairs: Vec<_> = expired
+            .extract_if(.., |one| repairs.contains(&one.id))
+            .collect();
+        needed.extend(self.needed_packs(&repairs)?);
+        kept_snapshots.extend(repairs);
         self.pruned.kept = kept_snapshots.len() as u64;
-        for snapshot in expired {
+        let log_from = kept_snapshots
+            .iter()
+            .find(|snapshot| kept.log_from.as_ref() == Some(&snapshot.id));
+        // Whoever looks for missing snapshots and gaps must know first that these are none.
+        let is_full = removal::is_full(self.write_log_begin(log_from))? || marks.is_full;
+        for snapshot in &expired {
             self.remove(&snapshot.id.file())?;
             self.pruned.snapshots += 1;
         }
         self.prune_lists(&marks, &kept_snapshots)?;
-        self.prune_packs(&marks, &needed)?;
-        let log_from = kept_snapshots
-            .iter()
-            .find(|snapshot| kept.log_from.as_ref() == Some(&snapshot.id));
         if let Some(log_from) = log_from {
             self.prune_logs(&kept_snapshots, log_from)?;
         }
+        if is_full && !self.is_dry {
+            self.remove_packs_now(&needed, &kept_snapshots)?;
+            self.write_log_begin(log_from)?;
+        }
+        self.prune_packs(&marks, &needed)?;
         Ok(self.pruned)
+    }
+
+    /// Removes damaged snapshot files that a verification has reported and a later backup has replaced. Fails for others:
+    /// they may be readable again, and their packs are unknown.
+    fn remove_unreadable(
+        &self,
+        damaged: Vec<(SnapshotId, BackupError)>,
+        damage: &DamageMarks,
+        snapshots: &[SnapshotSummary],
+    ) -> Result<(), BackupError> {
+        let marked = damage.by_file();
+        let newest_ms = snapshots.last().map_or(i64::MIN, |newest| newest.time_ms);
+        for (id, error) in damaged {
+            match marked.get(id.file().as_str()) {
+                Some(marked_ms) if *marked_ms < newest_ms => self.remove(&id.file())?,
+                _ => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Packs that these snapshots need. One whose list is lost may need any pack that was written before it.
+    fn needed_packs(&self, snapshots: &[SnapshotSummary]) -> Result<HashSet<PackId>, BackupError> {
+        let repository = &self.writer.repository;
+        let mut needed = HashSet::new();
+        for snapshot in snapshots {
+            match repository.pack_uses(snapshot) {
+                Ok(uses) => needed.extend(uses.packs.iter().map(|(pack, _)| *pack)),
+                Err(error) if error.is_damage() => {
+                    let files = repository.storage.list("snapshots", "")?;
+                    let name = snapshot.id.to_string();
+                    let file = files.iter().find(|file| file.name == name).ok_or(error)?;
+                    // A day more, as a copy of the repository has the times of its copying.
+                    let until_ms = file.modified_ms + REMOVAL_AFTER_MS;
+                    let packs = repository.storage.list("packs", "")?;
+                    let older = packs.iter().filter(|pack| pack.modified_ms <= until_ms);
+                    needed.extend(older.filter_map(|pack| PackId::parse(&pack.name)));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(needed)
+    }
+
+    /// Moves `log-begin` forward. A longer retention does not bring back what was pruned.
+    fn write_log_begin(&self, from: Option<&SnapshotSummary>) -> Result<(), BackupError> {
+        let Some(from) = from.filter(|_| !self.is_dry) else {
+            return Ok(());
+        };
+        let before_ms = unless_damaged(self.writer.repository.log_begin_ms())?;
+        let begin = LogBegin(before_ms.map_or(from.time_ms, |ms| ms.max(from.time_ms)));
+        self.writer.write_signed(LOG_BEGIN_FILE, begin.encode())
+    }
+
+    /// Removes all but the `needed` packs without the day's wait, for a full disk.
+    ///
+    /// They are marked as damaged first, and then the snapshots are listed again. A commit looks for such marks after it has
+    /// written its snapshot. So either it withdraws the snapshot, or the snapshot is seen here and keeps its packs.
+    fn remove_packs_now(
+        &mut self,
+        needed: &HashSet<PackId>,
+        kept: &[SnapshotSummary],
+    ) -> Result<(), BackupError> {
+        let repository = &self.writer.repository;
+        let mark = |pack: &PackId| DamageMark {
+            file: pack.file(),
+            snapshot_ms: 0,
+        };
+        let mut packs = repository.file_lengths("packs")?;
+        packs.retain(|pack, _| !needed.contains(pack));
+        packs
+            .keys()
+            .try_for_each(|pack| mark(pack).write(repository))?;
+        let (mut new, _) = self.writer.snapshots()?;
+        new.retain(|snapshot| kept.iter().all(|known| known.id != snapshot.id));
+        let needed = self.needed_packs(&new)?;
+        for (pack, bytes) in &packs {
+            if !needed.contains(pack) {
+                self.remove(&pack.index_file())?;
+                self.remove(&pack.file())?;
+                self.pruned.bytes += bytes;
+            }
+            mark(pack).remove(repository)?;
+        }
+        Ok(())
     }
 
     /// Removes lists of packs that belong to no snapshot.
@@ -129,6 +232,7 @@ impl Pruning<'_> {
     /// Marks packs that nobody needs, and removes those that were marked for long.
     fn prune_packs(&mut self, marks: &Marks, needed: &HashSet<PackId>) -> Result<(), BackupError> {
         let storage = &self.writer.repository.storage;
+        let indexed = self.writer.repository.file_lengths("indexes")?;
         let mut left = HashSet::new();
         for file in storage.list("packs", "")? {
             let Some(pack) = PackId::parse(&file.name) else {
@@ -154,6 +258,10 @@ impl Pruning<'_> {
             }
             left.insert(pack);
         }
+        let is_orphan = |pack: &&PackId| !left.contains(*pack) && !needed.contains(*pack);
+        for pack in indexed.keys().filter(is_orphan) {
+            self.remove(&pack.index_file())?;
+        }
         // Marks whose pack is gone: the removal was interrupted before its last step.
         for pack in marks.age_ms.keys().filter(|pack| !left.contains(pack)) {
             self.remove(&pack.removal_file())?;
@@ -169,11 +277,6 @@ impl Pruning<'_> {
         kept: &[SnapshotSummary],
         from: &SnapshotSummary,
     ) -> Result<(), BackupError> {
-        if !self.is_dry {
-            // Whoever looks for gaps must know first that these are none.
-            let begin = LogBegin(from.time_ms).encode();
-            self.writer.write_signed(LOG_BEGIN_FILE, begin)?;
-        }
         let repository = &self.writer.repository;
         let folders = repository.storage.list_folders("logs")?;
         for group in folders.iter().filter_map(|name| name.parse::<u32>().ok()) {

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use crate::{
     ArchivedEntry, BackupError, BackupTarget, GroupPosition, GroupSummary, Identity, SnapshotId,
     SnapshotSummary, age,
-    archive::{self, GroupLog, LOG_END_FILE, LogEnd, LogPart},
+    archive::{self, GroupLog, LogPart},
     group_writer::space_number,
     index_cache::IndexCache,
     moments::{self, MissingEntries},
@@ -115,9 +115,8 @@ impl BackupReader {
     /// Time up to which the backup is known to have all of every group, in milliseconds since 1970.
     pub fn complete_until_ms(&self) -> Result<i64, BackupError> {
         // If it is damaged, less is known, and nothing is lost. The check of the repository tells of it.
-        let end = self.repository().read_signed(LOG_END_FILE).ok();
-        let end = end.and_then(|end| LogEnd::decode(&end).ok());
-        let archived_ms = end.map_or(i64::MIN, |end| end.0);
+        let end = self.repository().log_end().ok().flatten();
+        let archived_ms = end.map_or(i64::MIN, |end| end.time_ms);
         let snapshots = self.snapshots()?;
         let moments = snapshots.iter().map(SnapshotSummary::first_moment_ms);
         Ok(moments.fold(archived_ms, i64::max))
@@ -127,7 +126,8 @@ impl BackupReader {
     pub fn private_facts(&self, snapshot: &SnapshotSummary) -> Result<Vec<u8>, BackupError> {
         age::decrypt(&self.objects.identity, &snapshot.private).map_err(|error| {
             let file = snapshot.id.file();
-            self.objects.repository.damaged(&file, error.to_string())
+            self.repository()
+                .undecryptable(&file, &self.objects.identity, error)
         })
     }
 
@@ -164,7 +164,8 @@ impl BackupReader {
     ) -> Result<GroupPosition, BackupError> {
         // Listed before the log, which then has all that they tell of.
         let snapshots = self.snapshots()?;
-        let log = self.repository().log(group)?;
+        let last_entries = self.repository().last_entries(snapshots.last())?;
+        let log = self.repository().expected_log(group, &last_entries)?;
         let lacks_entries = |part: &LogPart| {
             let reason = "it lacks entries that its name promises";
             self.repository().damaged(&log_file(group, part), reason)
@@ -214,8 +215,9 @@ impl BackupReader {
         let from = self.snapshot_before(until_ms)?;
         let groups = snapshots.iter().flat_map(|snapshot| &snapshot.groups);
         let groups: BTreeSet<u32> = groups.map(|group| group.group).collect();
+        let last_entries = self.repository().last_entries(snapshots.last())?;
         let logs = groups.into_iter().map(|group| {
-            let log = self.repository().log(group)?;
+            let log = self.repository().expected_log(group, &last_entries)?;
             Ok((group, log))
         });
         let logs: Vec<(u32, GroupLog)> = logs.collect::<Result<_, BackupError>>()?;
@@ -250,7 +252,7 @@ impl BackupReader {
             let name = log_file(group, &parts[*number]);
             let sealed = repository.read_signed(&name)?;
             let entries = age::decrypt(&self.objects.identity, &sealed)
-                .map_err(|error| repository.damaged(&name, error.to_string()))?;
+                .map_err(|error| repository.undecryptable(&name, &self.objects.identity, error))?;
             let entries = archive::decode(&entries)
                 .ok_or_else(|| repository.damaged(&name, "its entries cannot be read"))?;
             read.lock()[*number] = entries;

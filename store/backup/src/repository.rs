@@ -8,9 +8,11 @@ use std::{
 use parking_lot::RwLock;
 
 use crate::{
-    BackupError, BackupTarget, SnapshotId, SnapshotSummary,
+    BackupError, BackupTarget, Identity, SnapshotId, SnapshotSummary,
+    age::AgeError,
     archive::{self, GroupLog},
-    format::{FORMAT_FILE, Format},
+    damage::DamageMarks,
+    format::{FORMAT_COPY_FILE, FORMAT_FILE, Format},
     index_cache::IndexCache,
     known::KnownObjects,
     pack::{PackId, PackIndex},
@@ -22,10 +24,15 @@ use crate::{
 /// Indexes that are read at a time: each is small, and a bucket takes its time for each request.
 const INDEX_READERS: usize = 16;
 
+/// Snapshots that can be read, the oldest first, and the damaged ones.
+pub(crate) type SnapshotListing = (Vec<SnapshotSummary>, Vec<(SnapshotId, BackupError)>);
+
 /// Open repository.
 pub(crate) struct Repository {
     pub(crate) storage: Arc<dyn Storage>,
     pub(crate) format: Format,
+    /// The file `format` as it was found. If it is damaged or missing, `format` comes from its copy.
+    pub(crate) format_file: Option<Vec<u8>>,
     /// Name of the target, for errors.
     target: String,
     /// Copies of the indexes, if this machine keeps any.
@@ -39,15 +46,24 @@ impl Repository {
         target: &BackupTarget,
     ) -> Result<Repository, BackupError> {
         let target = target.to_string();
-        match storage.read(FORMAT_FILE)? {
-            Some(format) => Ok(Repository {
-                format: Format::parse(&target, &format)?,
-                storage,
-                target,
-                cache: OnceLock::new(),
+        let parse = |file: &Option<Vec<u8>>| match file {
+            Some(file) => Format::parse(&target, file),
+            None => Err(BackupError::NoRepository {
+                target: target.clone(),
             }),
-            None => Err(BackupError::NoRepository { target }),
-        }
+        };
+        let format_file = storage.read(FORMAT_FILE)?;
+        let format = parse(&format_file).or_else(|error| {
+            let copy = storage.read(FORMAT_COPY_FILE).ok().flatten();
+            parse(&copy).map_err(|_| error)
+        })?;
+        Ok(Repository {
+            storage,
+            format,
+            format_file,
+            target,
+            cache: OnceLock::new(),
+        })
     }
 
     /// Makes a repository of `format` in `storage`, which has none.
@@ -57,11 +73,20 @@ impl Repository {
         format: Format,
         text: String,
     ) -> Result<Repository, BackupError> {
-        storage.prepare()?;
-        storage.write(FORMAT_FILE, text.into())?;
+        let (prepared, snapshots) = (storage.prepare(), storage.list("snapshots", ""));
+        // Their signatures cover the id in the lost file, and would never verify again.
+        if snapshots.as_ref().is_ok_and(|files| !files.is_empty()) {
+            return Err(BackupError::Foreign {
+                target: target.to_string(),
+                reason: "it has backups, but their file \"format\" is missing. Put that back, or name an empty place".to_owned(),
+            });
+        }
+        prepared.and(snapshots)?;
+        storage.write(FORMAT_FILE, text.clone().into())?;
         Ok(Repository {
             storage,
             format,
+            format_file: Some(text.into()),
             target: target.to_string(),
             cache: OnceLock::new(),
         })
@@ -117,14 +142,16 @@ impl Repository {
         PackIndex::decode(&content).map_err(|error| self.damaged(&name, error.to_string()))
     }
 
-    /// Packs that are stored whole: those with an index.
+    /// Packs that have both their files.
     pub(crate) fn stored_packs(&self) -> Result<HashSet<PackId>, BackupError> {
-        Ok(self.index_lengths()?.into_keys().collect())
+        let indexed = self.file_lengths("indexes")?.into_keys();
+        let packs = self.file_lengths("packs")?;
+        Ok(indexed.filter(|pack| packs.contains_key(pack)).collect())
     }
 
-    /// Packs that are stored whole, with the lengths of their indexes.
-    fn index_lengths(&self) -> Result<HashMap<PackId, u64>, BackupError> {
-        let files = self.storage.list("indexes", "")?;
+    /// Lengths of the files in `packs` or in `indexes`. A pack is written before its index, so list the indexes first.
+    pub(crate) fn file_lengths(&self, folder: &str) -> Result<HashMap<PackId, u64>, BackupError> {
+        let files = self.storage.list(folder, "")?;
         let named = files
             .iter()
             .filter_map(|file| Some((PackId::parse(&file.name)?, file.bytes)));
@@ -133,7 +160,9 @@ impl Repository {
 
     /// Brings `known` up to date. Indexes that cannot be trusted are left out.
     pub(crate) fn refresh(&self, known: &RwLock<KnownObjects>) -> Result<(), BackupError> {
-        let lengths = self.index_lengths()?;
+        let lengths = self.file_lengths("indexes")?;
+        let pack_lengths = self.file_lengths("packs")?;
+        let damaged = DamageMarks::read(self)?.packs();
         let stored: HashSet<PackId> = lengths.keys().copied().collect();
         let missing: Vec<PackId> = {
             let mut known = known.write();
@@ -155,7 +184,14 @@ impl Repository {
                 Err(error) => return Err(error),
             }
             Ok(())
-        })
+        })?;
+        known.write().set_damaged(|pack| {
+            // One that is not listed was uploaded meanwhile.
+            let is_cut =
+                stored.contains(&pack.id) && pack_lengths.get(&pack.id) != Some(&pack.file_len);
+            is_cut || damaged.contains(&pack.id)
+        });
+        Ok(())
     }
 
     /// Reads a snapshot's file.
@@ -176,7 +212,7 @@ impl Repository {
     pub(crate) fn snapshots(
         &self,
         read: &HashMap<SnapshotId, SnapshotSummary>,
-    ) -> Result<(Vec<SnapshotSummary>, Vec<BackupError>), BackupError> {
+    ) -> Result<SnapshotListing, BackupError> {
         let (mut snapshots, mut damaged) = (Vec::new(), Vec::new());
         for file in self.storage.list("snapshots", "")? {
             let Ok(id) = file.name.parse::<SnapshotId>() else {
@@ -192,7 +228,7 @@ impl Repository {
                 Err(BackupError::NoSnapshot(_)) => {}
                 Err(error @ BackupError::Damaged { .. }) => {
                     tracing::warn!(%error, "a backup is left out");
-                    damaged.push(error);
+                    damaged.push((id, error));
                 }
                 Err(error) => return Err(error),
             }
@@ -214,6 +250,25 @@ impl Repository {
         let whole = blake3::hash(&file) == snapshot.uses;
         let uses = PackUses::decode(&file).ok().filter(|_| whole);
         uses.ok_or_else(|| self.damaged(&name, "it is not the one that its backup names"))
+    }
+
+    /// Explains why `identity` does not decrypt a file.
+    pub(crate) fn undecryptable(
+        &self,
+        name: &str,
+        identity: &Identity,
+        error: AgeError,
+    ) -> BackupError {
+        let wanted = self.format.other_keys(identity);
+        if error != AgeError::WrongKey || wanted.is_empty() {
+            return self.damaged(name, error.to_string());
+        }
+        BackupError::OtherKey {
+            target: self.target.clone(),
+            name: name.to_owned(),
+            wanted: wanted.join(" or "),
+            found: identity.fingerprints().join(", "),
+        }
     }
 
     pub(crate) fn missing(&self, name: &str) -> BackupError {

@@ -27,7 +27,7 @@ pub struct GroupPosition {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupManifest {
     pub(crate) summary: GroupSummary,
-    /// Packs that hold its objects, each with how many.
+    /// Packs that hold its objects, each with the used bytes in objects of the pack's mean size.
     pub(crate) packs: Vec<(PackId, u32)>,
 }
 
@@ -193,7 +193,7 @@ impl SnapshotFile {
 pub(crate) struct PackUses {
     /// Time of the snapshot. No other has the same file, so that none is removed with another's.
     time_ms: i64,
-    /// Each pack, with the number of its objects that are in use.
+    /// Each pack, with the used bytes in objects of the pack's mean size.
     pub(crate) packs: Vec<(PackId, u32)>,
 }
 

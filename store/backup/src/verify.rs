@@ -1,25 +1,35 @@
-//! A check of everything in a repository that needs no secret key: signatures, digests, gaps.
+//! A check of everything in a repository that needs no secret key: signatures, digests, missing files, gaps.
+//!
+//! Damage is recorded in the repository, so that the next backup stores the data again. It is a problem until that backup
+//! exists. After that it is a known loss of the older backups, which nothing can mend.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::atomic::{AtomicU64, Ordering},
 };
 
 use parking_lot::Mutex;
 
 use crate::{
-    BackupError, BackupReader, BackupWriter, SnapshotId, age,
-    archive::{self, LOG_BEGIN_FILE, LOG_END_FILE, LogBegin},
+    BackupError, BackupReader, BackupWriter, SnapshotSummary,
+    archive::{self, GroupLog, LOG_BEGIN_FILE, LOG_END_FILE},
+    damage::{DamageMark, DamageMarks},
+    format::{FORMAT_COPY_FILE, FORMAT_FILE, Format},
+    latest::LATEST_FILE,
+    moments::position_in,
     pack::PackId,
     parallel,
     rate::RateLimit,
     repository::Repository,
+    snapshot::PackUses,
 };
 
 /// Packs that are read at a time, each of some tens of MB.
 const READERS: usize = 4;
 /// Files of a log that are read at a time. Most are small.
 const LOG_READERS: usize = 16;
+/// The moment at the end of the backup.
+const PRESENT_MS: i64 = i64::MAX;
 
 /// Parts of a repository to check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,16 +49,22 @@ pub struct Verified {
     pub packs: u64,
     /// Bytes that were read and compared.
     pub bytes: u64,
-    /// Everything that is wrong, each in a sentence. Empty is good.
+    /// Damage that no backup has repaired yet, each in a sentence. Empty is good.
     pub problems: Vec<String>,
-    /// Times between snapshots that cannot be restored, each in a sentence. They are problems only
-    /// where the log is archived all the time.
+    /// Damage that was found before the newest backup was made, and concerns only older ones.
+    pub losses: Vec<String>,
+    /// Times between snapshots that cannot be restored because the log was not archived here.
     pub gaps: Vec<String>,
+    /// Latest moment whose restore needs a file named in `problems`, in milliseconds since 1970; `i64::MAX` is the end of
+    /// the backup.
+    pub damaged_moment_ms: Option<i64>,
+    /// Reason why the problems could not be recorded for the next backup.
+    pub unrecorded: Option<String>,
 }
 
 impl BackupWriter {
-    /// Checks the repository, no faster than the writer's rate limit says. `progress` hears the number of bytes that were
-    /// read, and of all.
+    /// Checks the repository, no faster than the writer's rate limit says, and records damage for the next backup.
+    /// `progress` hears the number of bytes that were read, and of all.
     pub fn verify(
         &self,
         depth: VerifyDepth,
@@ -69,148 +85,305 @@ impl BackupReader {
     }
 }
 
-/// Fails only if the target does: what is missing or damaged is told in the answer.
+/// Fails only if the target does: missing and damaged files are in the result.
 pub(crate) fn verify(
     repository: &Repository,
     depth: VerifyDepth,
     rate: &RateLimit,
     progress: &(dyn Fn(u64, u64) + Sync),
 ) -> Result<Verified, BackupError> {
-    let mut verified = Verified::default();
-    let mut needed = BTreeSet::new();
-    let mut groups = BTreeSet::new();
-    let mut positions = Vec::new();
-    let log_begin_ms = match repository.read_signed(LOG_BEGIN_FILE) {
-        // Nothing was pruned yet.
-        Err(BackupError::Missing { .. }) => i64::MIN,
-        begin => {
-            let begin = verified.note(begin)?;
-            let begin = begin.and_then(|begin| LogBegin::decode(&begin).ok());
-            begin.map_or(i64::MIN, |begin| begin.0)
-        }
+    let marks = DamageMarks::read(repository)?;
+    let mut check = Verification {
+        repository,
+        depth,
+        rate,
+        snapshots: Vec::new(),
+        findings: Mutex::default(),
+        verified: Verified::default(),
     };
-    match repository.read_signed(LOG_END_FILE) {
-        // The place has no archive.
-        Err(BackupError::Missing { .. }) => {}
-        end => drop(verified.note(end)?),
-    }
-    for file in repository.storage.list("snapshots", "")? {
-        let Ok(id) = file.name.parse::<SnapshotId>() else {
-            continue;
-        };
-        verified.snapshots += 1;
-        let read = repository
-            .snapshot(&id)
-            .and_then(|snapshot| Ok((repository.pack_uses(&snapshot)?, snapshot)));
-        let Some((uses, snapshot)) = verified.note(read)? else {
-            continue;
-        };
-        needed.extend(uses.packs.iter().map(|(pack, _)| *pack));
-        for group in snapshot.groups {
-            groups.insert(group.group);
-            if snapshot.time_ms >= log_begin_ms {
-                positions.push((group.group, group.position));
-            }
+    check.format()?;
+    // Listings come first and together: a prune may run during the hours of reading.
+    let log_begin_ms = check.list_snapshots()?;
+    let logs = check.list_logs(log_begin_ms)?;
+    let needed = check.needed_packs()?;
+    let unchecked = check.packs(&needed, progress)?;
+    if depth == VerifyDepth::Contents {
+        for (group, log) in &logs {
+            check.log_files(*group, log)?;
         }
     }
-    verified.packs = needed.len() as u64;
-    let stored = repository.storage.list("packs", "")?;
-    let total = stored
-        .iter()
-        .filter(|file| PackId::parse(&file.name).is_some_and(|pack| needed.contains(&pack)))
-        .map(|file| file.bytes)
-        .sum();
-    let lengths = stored
-        .iter()
-        .filter_map(|file| Some((PackId::parse(&file.name)?, file.bytes)))
-        .collect::<HashMap<_, _>>();
-
-    let needed: Vec<PackId> = needed.into_iter().collect();
-    let bytes = AtomicU64::new(0);
-    let problems = Mutex::new(Vec::new());
-    parallel::for_each(READERS, &needed, |pack| {
-        if depth == VerifyDepth::Contents {
-            let bytes = lengths.get(pack).copied().unwrap_or(0);
-            rate.take(usize::try_from(bytes).unwrap_or(usize::MAX));
-        }
-        match verify_pack(repository, *pack, lengths.get(pack).copied(), depth) {
-            Ok(read) => progress(bytes.fetch_add(read, Ordering::Relaxed) + read, total),
-            Err(error) if is_finding(&error) => problems.lock().push(error.to_string()),
-            Err(error) => return Err(error),
-        }
-        Ok(())
-    })?;
-    verified.bytes = bytes.into_inner();
-    verified.problems.extend(problems.into_inner());
-
-    for group in groups {
-        let folder = archive::folder(group);
-        let log = repository.log(group)?;
-        if depth == VerifyDepth::Contents {
-            let problems = Mutex::new(Vec::new());
-            parallel::for_each(LOG_READERS, log.files(), |(file, bytes)| {
-                rate.take(usize::try_from(*bytes).unwrap_or(usize::MAX));
-                match repository.read_signed(&format!("{folder}/{}", file.name())) {
-                    Err(error) if is_finding(&error) => problems.lock().push(error.to_string()),
-                    read => drop(read?),
-                }
-                Ok(())
-            })?;
-            verified.problems.extend(problems.into_inner());
-        }
-        let positions = positions.iter().filter(|(of, _)| *of == group);
-        for (first, last) in log.gaps(positions.map(|(_, position)| *position)) {
-            verified.gaps.push(format!(
-                "entries {first} to {last} of group {group} are not in the log: the time between \
-                 the backups around them cannot be restored"
-            ));
-        }
-    }
-    Ok(verified)
+    Ok(check.finish(&marks, &unchecked))
 }
 
-impl Verified {
-    /// Takes a finding down, and passes on what prevents the check itself.
-    fn note<T>(&mut self, read: Result<T, BackupError>) -> Result<Option<T>, BackupError> {
+/// Describes log entries that are in no file.
+pub(crate) fn gap_text(group: u32, (first, last): (u64, u64)) -> String {
+    format!("entries {first} to {last} of the log of group {group} are missing")
+}
+
+/// One damaged or missing file.
+struct Finding {
+    text: String,
+    /// Latest moment whose restore needs the file; `None` if it holds no mail.
+    moment_ms: Option<i64>,
+}
+
+/// One run.
+struct Verification<'a> {
+    repository: &'a Repository,
+    depth: VerifyDepth,
+    rate: &'a RateLimit,
+    /// Snapshots that can be read, the oldest first.
+    snapshots: Vec<SnapshotSummary>,
+    /// By the name that the file has in a [`DamageMark`].
+    findings: Mutex<BTreeMap<String, Finding>>,
+    verified: Verified,
+}
+
+impl Verification<'_> {
+    fn found(&self, file: &str, moment_ms: Option<i64>, text: String) {
+        let mut findings = self.findings.lock();
+        let finding = Finding { text, moment_ms };
+        findings.entry(file.to_owned()).or_insert(finding);
+    }
+
+    fn found_missing(&self, file: &str) {
+        self.found(file, None, self.repository.missing(file).to_string());
+    }
+
+    /// Takes damage down as a finding, and passes on errors that prevent the check itself.
+    fn note<T>(
+        &self,
+        file: &str,
+        moment_ms: Option<i64>,
+        read: Result<T, BackupError>,
+    ) -> Result<Option<T>, BackupError> {
         match read {
             Ok(read) => Ok(Some(read)),
-            Err(error) if is_finding(&error) => {
-                self.problems.push(error.to_string());
+            Err(error) if error.is_damage() => {
+                self.found(file, moment_ms, error.to_string());
                 Ok(None)
             }
             Err(error) => Err(error),
         }
     }
-}
 
-/// True for errors that tell of the repository, and not of the way to it.
-fn is_finding(error: &BackupError) -> bool {
-    matches!(
-        error,
-        BackupError::Missing { .. } | BackupError::Damaged { .. } | BackupError::NoSnapshot(_)
-    )
-}
+    /// Compares the file `format` with its copy, which older repositories lack.
+    fn format(&self) -> Result<(), BackupError> {
+        let repository = self.repository;
+        let Some(file) = repository.storage.read(FORMAT_FILE)? else {
+            self.found_missing(FORMAT_FILE);
+            return Ok(());
+        };
+        let copy = repository.storage.read(FORMAT_COPY_FILE)?;
+        let (name, reason) = if Format::parse(repository.target(), &file).is_err() {
+            (FORMAT_FILE, "a line or the signature is not right")
+        } else if copy.is_some_and(|copy| copy != file) {
+            (FORMAT_COPY_FILE, "it differs from the file \"format\"")
+        } else {
+            return Ok(());
+        };
+        self.found(name, None, repository.damaged(name, reason).to_string());
+        Ok(())
+    }
 
-/// Returns the number of bytes that were read.
-fn verify_pack(
-    repository: &Repository,
-    pack: PackId,
-    stored_len: Option<u64>,
-    depth: VerifyDepth,
-) -> Result<u64, BackupError> {
-    let name = pack.file();
-    let index = repository.read_index(pack)?;
-    let expected = age::sealed_len(index.plain_len) + index.header.len() as u64;
-    if stored_len.ok_or_else(|| repository.missing(&name))? != expected {
-        return Err(repository.damaged(&name, "its length is not right"));
+    /// Reads the snapshots, and finds those that are missing. Returns the time from which nothing was pruned.
+    fn list_snapshots(&mut self) -> Result<i64, BackupError> {
+        let repository = self.repository;
+        let latest = self.note(LATEST_FILE, None, repository.latest())?.flatten();
+        let (snapshots, damaged) = repository.snapshots(&HashMap::new())?;
+        self.verified.snapshots = (snapshots.len() + damaged.len()) as u64;
+        for (id, error) in &damaged {
+            self.found(&id.file(), None, error.to_string());
+        }
+        let begin_ms = match self.note(LOG_BEGIN_FILE, None, repository.log_begin_ms())? {
+            Some(begin_ms) => begin_ms.unwrap_or(i64::MIN),
+            None => i64::MAX,
+        };
+        let ids: BTreeSet<_> = snapshots.iter().map(|snapshot| &snapshot.id).collect();
+        // A prune keeps the snapshot of `log-begin` and all later ones.
+        let unpruned = snapshots.iter().filter(|one| one.time_ms > begin_ms);
+        let previous = unpruned.filter_map(|snapshot| snapshot.previous.as_ref());
+        let latest = latest.filter(|latest| latest.time_ms >= begin_ms);
+        for id in previous.chain(latest.as_ref().map(|latest| &latest.id)) {
+            if !ids.contains(id) {
+                self.found_missing(&id.file());
+            }
+        }
+        self.snapshots = snapshots;
+        Ok(begin_ms)
     }
-    if depth == VerifyDepth::Lists {
-        return Ok(0);
+
+    /// Lists the logs, and finds gaps in them.
+    fn list_logs(&mut self, begin_ms: i64) -> Result<Vec<(u32, GroupLog)>, BackupError> {
+        let repository = self.repository;
+        let end = self
+            .note(LOG_END_FILE, None, repository.log_end())?
+            .flatten();
+        let archived_until_ms = end.as_ref().map(|end| end.time_ms);
+        let lacks_positions = end.is_some_and(|end| end.last_entries.is_empty());
+        let Some(newest) = self.snapshots.last() else {
+            return Ok(Vec::new());
+        };
+        let last_entries = repository.last_entries(Some(newest))?;
+        let groups = self.snapshots.iter().flat_map(|snapshot| &snapshot.groups);
+        let groups = groups.map(|group| group.group);
+        let groups: BTreeSet<u32> = groups.chain(last_entries.keys().copied()).collect();
+        let (mut logs, mut gaps) = (Vec::new(), Vec::new());
+        for group in groups {
+            let log = repository.log(group)?;
+            let found_gap = |gap: (u64, u64), moment_ms, text| {
+                let name = format!("{}/{}", archive::folder(group), gap.0);
+                self.found(&name, moment_ms, text);
+            };
+            let has_group = |one: &&SnapshotSummary| one.groups.iter().any(|of| of.group == group);
+            let kept = self.snapshots.iter().filter(|one| one.time_ms >= begin_ms);
+            let kept: Vec<&SnapshotSummary> = kept.filter(has_group).collect();
+            for pair in kept.windows(2) {
+                let (from, to) = (position_in(pair[0], group), position_in(pair[1], group));
+                let Some(gap) = log.gap(from, to.index) else {
+                    continue;
+                };
+                let text = format!(
+                    "{}: not every moment between the backups {} and {} can be restored",
+                    gap_text(group, gap),
+                    pair[0].id,
+                    pair[1].id
+                );
+                match archived_until_ms.is_some_and(|until_ms| until_ms >= pair[0].time_ms) {
+                    true => found_gap(gap, Some(pair[1].first_moment_ms() - 1), text),
+                    false => gaps.push(text),
+                }
+            }
+            let listed = log.files().last().filter(|_| lacks_positions);
+            let listed = listed.filter(|_| has_group(&newest));
+            let listed = listed.map(|(file, _)| file.last.index);
+            let last = last_entries.get(&group).copied().max(listed);
+            if let Some(gap) = last.and_then(|last| log.gap(position_in(newest, group), last)) {
+                let text = format!(
+                    "{}: the latest changes cannot be restored",
+                    gap_text(group, gap)
+                );
+                found_gap(gap, Some(PRESENT_MS), text);
+            }
+            logs.push((group, log));
+        }
+        self.verified.gaps = gaps;
+        Ok(logs)
     }
-    let content = repository.storage.read(&name)?;
-    let content = content.ok_or_else(|| repository.missing(&name))?;
-    if blake3::hash(&content) != index.digest {
-        return Err(repository.damaged(&name, "its digest is not right"));
+
+    /// Packs that snapshots need, each with the latest moment that does.
+    fn needed_packs(&self) -> Result<BTreeMap<PackId, i64>, BackupError> {
+        let mut needed = BTreeMap::new();
+        for (at, snapshot) in self.snapshots.iter().enumerate() {
+            let moment_ms = match at + 1 == self.snapshots.len() {
+                true => PRESENT_MS,
+                false => snapshot.first_moment_ms(),
+            };
+            let uses = self.repository.pack_uses(snapshot);
+            let uses = self.note(&PackUses::file(&snapshot.uses), None, uses)?;
+            let packs = uses.into_iter().flat_map(|uses| uses.packs);
+            needed.extend(packs.map(|(pack, _)| (pack, moment_ms)));
+        }
+        Ok(needed)
     }
-    Ok(content.len() as u64)
+
+    /// Checks the needed packs. Returns the other stored ones.
+    fn packs(
+        &mut self,
+        needed: &BTreeMap<PackId, i64>,
+        progress: &(dyn Fn(u64, u64) + Sync),
+    ) -> Result<BTreeSet<PackId>, BackupError> {
+        let lengths = self.repository.file_lengths("packs")?;
+        let total = needed.keys().filter_map(|pack| lengths.get(pack)).sum();
+        let bytes = AtomicU64::new(0);
+        let packs: Vec<(&PackId, &i64)> = needed.iter().collect();
+        parallel::for_each(READERS, &packs, |&(pack, moment_ms)| {
+            let read = self.pack(*pack, lengths.get(pack).copied());
+            if let Some(read) = self.note(&pack.file(), Some(*moment_ms), read)? {
+                progress(bytes.fetch_add(read, Ordering::Relaxed) + read, total);
+            }
+            Ok(())
+        })?;
+        self.verified.packs = needed.len() as u64;
+        self.verified.bytes = bytes.into_inner();
+        let stored = lengths.into_keys();
+        Ok(stored.filter(|pack| !needed.contains_key(pack)).collect())
+    }
+
+    /// Returns the number of bytes that were read.
+    fn pack(&self, pack: PackId, stored_len: Option<u64>) -> Result<u64, BackupError> {
+        let (repository, name) = (self.repository, pack.file());
+        let index = repository.read_index(pack)?;
+        let stored_len = stored_len.ok_or_else(|| repository.missing(&name))?;
+        if stored_len != index.file_len() {
+            return Err(repository.damaged(&name, "its length is not right"));
+        }
+        if self.depth == VerifyDepth::Lists {
+            return Ok(0);
+        }
+        self.rate
+            .take(usize::try_from(stored_len).unwrap_or(usize::MAX));
+        let content = repository.storage.read(&name)?;
+        let content = content.ok_or_else(|| repository.missing(&name))?;
+        if blake3::hash(&content) != index.digest {
+            return Err(repository.damaged(&name, "its digest is not right"));
+        }
+        Ok(stored_len)
+    }
+
+    fn log_files(&self, group: u32, log: &GroupLog) -> Result<(), BackupError> {
+        let newest = self.snapshots.last().map(|one| position_in(one, group));
+        parallel::for_each(LOG_READERS, log.files(), |(file, bytes)| {
+            self.rate
+                .take(usize::try_from(*bytes).unwrap_or(usize::MAX));
+            let name = format!("{}/{}", archive::folder(group), file.name());
+            let moment_ms = match newest.is_some_and(|newest| newest.index >= file.last.index) {
+                true => file.last.time_ms,
+                false => PRESENT_MS,
+            };
+            match self.repository.read_signed(&name) {
+                // Pruned since it was listed.
+                Err(BackupError::Missing { .. }) if moment_ms != PRESENT_MS => Ok(()),
+                read => self.note(&name, Some(moment_ms), read).map(drop),
+            }
+        })
+    }
+
+    /// Sorts the findings into problems and known losses, and brings the marks up to date.
+    fn finish(self, marks: &DamageMarks, unchecked: &BTreeSet<PackId>) -> Verified {
+        let (repository, mut verified) = (self.repository, self.verified);
+        let findings = self.findings.into_inner();
+        let newest_ms = self.snapshots.last().map_or(0, |newest| newest.time_ms);
+        let marked = marks.by_file();
+        let mut new_marks = Vec::new();
+        for (file, finding) in &findings {
+            let marked_ms = marked.get(file.as_str()).copied();
+            let is_replaced = marked_ms.is_some_and(|marked_ms| marked_ms < newest_ms);
+            if is_replaced && finding.moment_ms != Some(PRESENT_MS) {
+                verified.losses.push(finding.text.clone());
+                continue;
+            }
+            verified.problems.push(finding.text.clone());
+            verified.damaged_moment_ms = verified.damaged_moment_ms.max(finding.moment_ms);
+            if marked_ms != Some(newest_ms) {
+                new_marks.push(DamageMark {
+                    file: file.clone(),
+                    snapshot_ms: newest_ms,
+                });
+            }
+        }
+        let written = parallel::for_each(LOG_READERS, &new_marks, |mark| mark.write(repository));
+        verified.unrecorded = written.err().map(|error| error.to_string());
+        if self.depth == VerifyDepth::Contents {
+            // The file is whole again, or gone. A pack that was not read keeps its mark, or a backup could come to need it.
+            let mut obsolete = marks.0.iter().filter(|mark| {
+                !findings.contains_key(&mark.file)
+                    && mark.pack().is_none_or(|pack| !unchecked.contains(&pack))
+            });
+            if let Err(error) = obsolete.try_for_each(|mark| mark.remove(repository)) {
+                tracing::debug!(%error, "obsolete damage marks stay until the next verification");
+            }
+        }
+        verified
+    }
 }

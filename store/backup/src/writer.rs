@@ -1,7 +1,7 @@
 //! The servers' side of a repository: it writes and prunes, and reads no mail.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     path::Path,
     sync::Arc,
     time::{Duration, Instant},
@@ -14,13 +14,14 @@ use crate::{
     ArchivedEntry, BackupError, BackupTarget, GroupManifest, GroupPosition, GroupWriter, Recipient,
     RepositoryId, RepositorySecrets, SnapshotFacts, SnapshotId, SnapshotSummary, age, archive,
     archive::{LOG_END_FILE, LogEnd, LogFile},
-    format::{FORMAT_FILE, Format},
+    format::{FORMAT_COPY_FILE, FORMAT_FILE, Format},
     index_cache::IndexCache,
     known::KnownObjects,
+    latest::{LATEST_FILE, LatestSnapshot},
     pack::PackBuffers,
     rate::RateLimit,
     removal,
-    repository::Repository,
+    repository::{Repository, SnapshotListing},
     secrets::{ObjectNames, Signer},
     signed,
     snapshot::{PackUses, SnapshotFile},
@@ -111,9 +112,14 @@ impl BackupWriter {
             });
         }
         let names = secrets.object_names(recipients);
-        if repository.format.add_keys(recipients, &names) {
-            let text = repository.format.to_text(secrets);
-            repository.storage.write(FORMAT_FILE, text.into())?;
+        repository.format.add_keys(recipients, &names);
+        let text = repository.format.to_text(secrets);
+        if repository.format_file.as_deref() != Some(text.as_bytes()) {
+            repository.storage.write(FORMAT_FILE, text.clone().into())?;
+        }
+        // A full disk must stay open to a prune.
+        if let Err(error) = copy_format(&repository, text) {
+            tracing::warn!(%error, "cannot update the copy of the backup's file \"format\"");
         }
         let shared = Arc::new(WriterState {
             repository,
@@ -136,6 +142,14 @@ impl BackupWriter {
     /// Number of the repository.
     pub fn repository(&self) -> RepositoryId {
         self.shared.repository.format.repository
+    }
+
+    /// True if the target still holds the repository that was opened. A replaced disk holds another, or none.
+    pub fn is_current(&self) -> Result<bool, BackupError> {
+        let repository = &self.shared.repository;
+        let file = repository.storage.read(FORMAT_FILE)?;
+        let format = file.and_then(|file| Format::parse(repository.target(), &file).ok());
+        Ok(format.is_some_and(|format| format.repository == self.repository()))
     }
 
     /// Limits what backups read and write, on average; none is without limit.
@@ -184,10 +198,17 @@ impl BackupWriter {
         Ok(())
     }
 
-    /// Records that the logs of all groups are archived up to this time, in milliseconds since 1970.
-    pub fn record_all_archived(&self, time_ms: i64) -> Result<(), BackupError> {
-        self.shared
-            .write_signed(LOG_END_FILE, LogEnd(time_ms).encode())
+    /// Records that the logs of all groups are archived up to this time, in milliseconds since 1970, and up to these entries.
+    pub fn record_all_archived(
+        &self,
+        time_ms: i64,
+        last_entries: BTreeMap<u32, u64>,
+    ) -> Result<(), BackupError> {
+        let end = LogEnd {
+            time_ms,
+            last_entries,
+        };
+        self.shared.write_signed(LOG_END_FILE, end.encode())
     }
 
     /// Position of the last archived entry of a group.
@@ -220,6 +241,11 @@ impl BackupWriter {
         let shared = &self.shared;
         let uses = PackUses::merge(facts.time_ms, &groups);
         removal::check_lasting(&shared.repository, &uses)?;
+        let mut last_entries = BTreeMap::new();
+        for group in groups.iter().map(GroupManifest::summary) {
+            let end = shared.repository.log(group.group)?.end(group.position);
+            last_entries.insert(group.group, end.index);
+        }
         let uses_file = uses.encode();
         let digest = *blake3::hash(&uses_file).as_bytes();
         shared.write_signed(&PackUses::file(&digest), uses_file)?;
@@ -234,17 +260,30 @@ impl BackupWriter {
         let (id, file) = snapshot.to_file();
         shared.write_signed(&id.file(), file)?;
         // Between the first check and now this process may have slept for days.
-        let stored = shared.repository.stored_packs()?;
+        let stored = removal::usable_packs(&shared.repository)?;
         if uses.packs.iter().any(|(pack, _)| !stored.contains(pack)) {
             shared.repository.storage.remove(&id.file())?;
             return Err(BackupError::TooSlow);
         }
-        Ok(id)
+        let latest = LatestSnapshot {
+            id,
+            time_ms: snapshot.time_ms,
+            last_entries,
+        };
+        shared.write_signed(LATEST_FILE, latest.encode())?;
+        Ok(latest.id)
     }
 
     /// Snapshots, the oldest first.
     pub fn snapshots(&self) -> Result<Vec<SnapshotSummary>, BackupError> {
         Ok(self.shared.snapshots()?.0)
+    }
+}
+
+fn copy_format(repository: &Repository, text: String) -> Result<(), BackupError> {
+    match repository.storage.read(FORMAT_COPY_FILE)? {
+        Some(copy) if copy == text.as_bytes() => Ok(()),
+        _ => repository.storage.write(FORMAT_COPY_FILE, text.into()),
     }
 }
 
@@ -280,9 +319,7 @@ impl WriterState {
     }
 
     /// Snapshots, the oldest first, and what is wrong with others.
-    pub(crate) fn snapshots(
-        &self,
-    ) -> Result<(Vec<SnapshotSummary>, Vec<BackupError>), BackupError> {
+    pub(crate) fn snapshots(&self) -> Result<SnapshotListing, BackupError> {
         let mut read = self.snapshots.lock();
         let (snapshots, damaged) = self.repository.snapshots(&read)?;
         *read = snapshots

@@ -6,7 +6,7 @@ mod support;
 
 use std::{env, fs, path::PathBuf, process::Command};
 
-use mailrook_backup::{BackupError, BackupTarget, VerifyDepth};
+use mailrook_backup::{BackupError, BackupTarget, Retention, VerifyDepth};
 use support::{DAY_MS, Site, State};
 
 const DISK: &str = "MAILROOK_SMALL_DISK";
@@ -68,4 +68,28 @@ fn fill() {
     );
     assert!(State::read(&site.reader(), &first, 1) == before);
     assert!(State::read(&site.reader(), &second, 1) == state);
+
+    // With no byte left, a prune frees space at once.
+    let last = State::random(5, 10);
+    let third = site.back_up(&site.open().unwrap(), &[(1, &last)], 4 * DAY_MS);
+    fs::write(folder.with_file_name("ballast"), vec![1; 24 << 20]).unwrap_err();
+    let keep = Retention {
+        all_days: 0,
+        daily: 0,
+        weekly: 0,
+        monthly: 0,
+    };
+    let pruned = site.open().unwrap().prune(&keep, 4 * DAY_MS).unwrap();
+    assert!(
+        pruned.snapshots == 2 && pruned.bytes > 3 << 20,
+        "{pruned:?}"
+    );
+    assert!(State::read(&site.reader(), &third, 1) == last);
+    let verified = writer.verify(VerifyDepth::Contents, &|_, _| ()).unwrap();
+    assert_eq!(verified.problems, [""; 0]);
+    site.back_up(
+        &site.open().unwrap(),
+        &[(1, &State::random(6, 500))],
+        5 * DAY_MS,
+    );
 }

@@ -217,7 +217,15 @@ impl State {
     }
 
     pub fn read(reader: &BackupReader, snapshot: &SnapshotId, group: u32) -> State {
-        let group = reader.group(snapshot, group).unwrap();
+        State::try_read(reader, snapshot, group).unwrap()
+    }
+
+    pub fn try_read(
+        reader: &BackupReader,
+        snapshot: &SnapshotId,
+        group: u32,
+    ) -> Result<State, BackupError> {
+        let group = reader.group(snapshot, group)?;
         let mut state = State::default();
         let end = [0xff; 40];
         let all = &[][..]..&end[..];
@@ -229,21 +237,21 @@ impl State {
                 records.insert(key.to_vec(), value.to_vec());
                 ControlFlow::Continue(())
             };
-            group.records(*space, all.clone(), &mut visit).unwrap();
+            group.records(*space, all.clone(), &mut visit)?;
         }
         let mut keys = Vec::new();
         let mut visit = |key: &[u8], _: &[u8]| {
             keys.push(key.to_vec());
             ControlFlow::Continue(())
         };
-        group.records(KeySpace::Body, all, &mut visit).unwrap();
+        group.records(KeySpace::Body, all, &mut visit)?;
         for some in keys.chunks(500) {
             let some: Vec<&[u8]> = some.iter().map(Vec::as_slice).collect();
-            let values = group.large_values(&some).unwrap();
+            let values = group.large_values(&some)?;
             for (key, value) in some.iter().zip(values) {
                 state.values.insert(key.to_vec(), value);
             }
         }
-        state
+        Ok(state)
     }
 }

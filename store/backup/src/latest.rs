@@ -1,0 +1,92 @@
+//! Records of what the repository should hold at its newest end. A file that is missing there leaves no other trace.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    BackupError, SnapshotId, SnapshotSummary,
+    archive::{GroupLog, LOG_BEGIN_FILE, LOG_END_FILE, LogBegin, LogEnd},
+    repository::Repository,
+};
+
+/// File with the [`LatestSnapshot`].
+pub(crate) const LATEST_FILE: &str = "latest";
+
+/// The snapshot that was committed last.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct LatestSnapshot {
+    pub(crate) id: SnapshotId,
+    pub(crate) time_ms: i64,
+    /// Last log entry of each group that was archived at the commit.
+    pub(crate) last_entries: BTreeMap<u32, u64>,
+}
+
+mailrook_kv::wire_format!(LatestSnapshot, "latest snapshot");
+
+impl Repository {
+    pub(crate) fn latest(&self) -> Result<Option<LatestSnapshot>, BackupError> {
+        self.read_optional(LATEST_FILE, |file| LatestSnapshot::decode(file).ok())
+    }
+
+    pub(crate) fn log_end(&self) -> Result<Option<LogEnd>, BackupError> {
+        self.read_optional(LOG_END_FILE, LogEnd::decode)
+    }
+
+    pub(crate) fn log_begin_ms(&self) -> Result<Option<i64>, BackupError> {
+        self.read_optional(LOG_BEGIN_FILE, |file| Some(LogBegin::decode(file).ok()?.0))
+    }
+
+    fn read_optional<T>(
+        &self,
+        name: &str,
+        decode: impl Fn(&[u8]) -> Option<T>,
+    ) -> Result<Option<T>, BackupError> {
+        match self.read_signed(name) {
+            Err(BackupError::Missing { .. }) => Ok(None),
+            file => decode(&file?)
+                .map(Some)
+                .ok_or_else(|| self.damaged(name, "it cannot be decoded")),
+        }
+    }
+
+    /// Last entry that the log of each group should have. Read this before the logs are listed: they only grow.
+    pub(crate) fn last_entries(
+        &self,
+        newest: Option<&SnapshotSummary>,
+    ) -> Result<BTreeMap<u32, u64>, BackupError> {
+        let Some(newest) = newest else {
+            return Ok(BTreeMap::new());
+        };
+        let latest = unless_damaged(self.latest())?.filter(|latest| latest.id == newest.id);
+        let mut entries = latest.map(|latest| latest.last_entries).unwrap_or_default();
+        // An older record may name a removed group, or entries that a recovery has undone.
+        let end = unless_damaged(self.log_end())?.filter(|end| end.time_ms >= newest.time_ms);
+        for (group, index) in end.into_iter().flat_map(|end| end.last_entries) {
+            let last = entries.entry(group).or_default();
+            *last = index.max(*last);
+        }
+        Ok(entries)
+    }
+
+    /// Lists a group's log, which should reach as far as [`Repository::last_entries`] says.
+    pub(crate) fn expected_log(
+        &self,
+        group: u32,
+        last_entries: &BTreeMap<u32, u64>,
+    ) -> Result<GroupLog, BackupError> {
+        let mut log = self.log(group)?;
+        log.expected_last = last_entries.get(&group).copied();
+        Ok(log)
+    }
+}
+
+/// Treats a damaged record as absent. It holds no mail, and verification reports it.
+pub(crate) fn unless_damaged<T>(
+    read: Result<Option<T>, BackupError>,
+) -> Result<Option<T>, BackupError> {
+    match read {
+        Err(BackupError::Damaged { .. }) => Ok(None),
+        read => read,
+    }
+}
