@@ -324,6 +324,9 @@ pub enum AdminRequest {
     BackupCreate {
         #[serde(default)]
         destination: Option<BackupDestination>,
+        /// True to create a repository in a place that has lost its own.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        init: bool,
     },
     /// Shows how a snapshot fares that was begun.
     BackupRun { id: String },

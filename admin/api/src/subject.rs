@@ -104,7 +104,7 @@ impl AdminRequest {
             AdminRequest::QueueChange { jobs, change } => {
                 Some(format!("{change:?}: {}", some(jobs)))
             }
-            AdminRequest::BackupCreate { destination }
+            AdminRequest::BackupCreate { destination, .. }
             | AdminRequest::BackupPrune { destination, .. } => destination
                 .as_ref()
                 .map(|destination| destination.to.clone()),

@@ -61,6 +61,9 @@ pub struct CreateArguments {
     /// Public key of who can read it, or the file that `mailrook backup key` has made; may be repeated
     #[arg(long, value_name = "KEY|FILE", requires = "to")]
     recipient: Vec<String>,
+    /// Start a new repository where one has been before, as on a replaced disk
+    #[arg(long)]
+    init: bool,
 }
 
 /// Runs a command about backups.
@@ -120,6 +123,7 @@ fn create(arguments: CreateArguments, context: &Context) -> Result<(), CliError>
     });
     let request = AdminRequest::BackupCreate {
         destination: destination.transpose()?,
+        init: arguments.init,
     };
     let shows = !context.output.is_json();
     let run = context.ask_all(|client| async move {
@@ -238,6 +242,7 @@ fn s3_access() -> S3Access {
         region: variable(&["AWS_REGION", "AWS_DEFAULT_REGION"]),
         access_key: variable(&["AWS_ACCESS_KEY_ID"]),
         secret_key: variable(&["AWS_SECRET_ACCESS_KEY"]).map(Secret::new),
+        ..S3Access::default()
     }
 }
 

@@ -7,10 +7,11 @@ use super::request_handler::{AdminError, AdminResult, RequestHandler};
 
 /// Backups of the process that the requests are about.
 pub trait BackupHost: Send + Sync + 'static {
-    /// Begins a snapshot, to the configured place or another one.
+    /// Begins a snapshot, to the configured place or another one. With `init`, a place that has lost its repository gets a new one.
     fn create(
         &self,
         destination: Option<BackupDestination>,
+        init: bool,
     ) -> BoxFuture<'_, Result<BackupRun, AdminError>>;
     /// Removes snapshots that are older than configured, or says what that would free.
     fn prune(
@@ -27,7 +28,9 @@ impl RequestHandler {
         let missing = || AdminError::Unavailable("the store is closed".to_owned());
         let backups = self.host.backups().ok_or_else(missing)?;
         let backup_run = match request {
-            AdminRequest::BackupCreate { destination } => backups.create(destination).await?,
+            AdminRequest::BackupCreate { destination, init } => {
+                backups.create(destination, init).await?
+            }
             AdminRequest::BackupRun { id } => backups.run(id).await?,
             AdminRequest::BackupPrune {
                 destination,

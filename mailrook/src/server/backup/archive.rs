@@ -1,8 +1,13 @@
 //! The logs of all groups on their way into the archive, so that any moment between two snapshots can be restored.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use futures::future::join_all;
+use mailrook_backup::RepositoryId;
 use mailrook_types::{ShardId, Timestamp};
 use tokio::task::spawn_blocking;
 use tracing::warn;
@@ -18,11 +23,18 @@ use super::{
 /// Logs that are archived at a time.
 const AT_ONCE: usize = 8;
 
+/// Interval at which an idle archive records that it is still complete. A bucket with versioning keeps each record.
+const IDLE_RECORD_EVERY: Duration = Duration::from_secs(15 * 60);
+
 /// State of the archive, on the node that has it in hand.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveState {
+    /// Repository that all of this is about.
+    repository: Option<RepositoryId>,
     /// Last archived entry of each group.
     archived: BTreeMap<ShardId, u64>,
+    /// The same, as last recorded in the repository, and the time of that.
+    recorded: Option<(BTreeMap<ShardId, u64>, Instant)>,
     /// Moment up to which all is archived.
     pub until: Option<Timestamp>,
     /// Groups whose log has a gap, with its first and last entry. The next snapshot closes it.
@@ -41,10 +53,9 @@ impl ArchiveState {
     ) {
         let begun = Timestamp::now();
         let round = async {
+            self.follow_repository(workers, order).await?;
             self.archive_all(workers, replicas, order).await?;
-            let (worker, order) = (Arc::clone(&workers.own), order.clone());
-            let recorded = spawn_blocking(move || worker.record_all_archived(&order, begun));
-            recorded.await.map_err(|error| error.to_string())?
+            self.record_end(workers, order, begun).await
         };
         self.trouble = match round.await {
             Ok(()) => {
@@ -53,6 +64,51 @@ impl ArchiveState {
             }
             Err(trouble) => Some(trouble),
         };
+    }
+
+    /// Starts over if the place holds another repository than before, as after a change of disks.
+    async fn follow_repository(
+        &mut self,
+        workers: &BackupWorkers,
+        order: &BackupOrder,
+    ) -> Result<(), String> {
+        let (worker, order) = (Arc::clone(&workers.own), order.clone());
+        let found = spawn_blocking(move || worker.repository(&order));
+        let repository = Some(found.await.map_err(|error| error.to_string())??);
+        if self.repository != repository {
+            *self = ArchiveState {
+                repository,
+                ..ArchiveState::default()
+            };
+        }
+        Ok(())
+    }
+
+    fn is_record_due(&self) -> bool {
+        let recorded = self.recorded.as_ref();
+        recorded.is_none_or(|(entries, at)| {
+            *entries != self.archived || at.elapsed() >= IDLE_RECORD_EVERY
+        })
+    }
+
+    async fn record_end(
+        &mut self,
+        workers: &BackupWorkers,
+        order: &BackupOrder,
+        until: Timestamp,
+    ) -> Result<(), String> {
+        if !self.is_record_due() {
+            return Ok(());
+        }
+        let (worker, order, entries) = (
+            Arc::clone(&workers.own),
+            order.clone(),
+            self.archived.clone(),
+        );
+        let recorded = spawn_blocking(move || worker.record_all_archived(&order, until, &entries));
+        recorded.await.map_err(|error| error.to_string())??;
+        self.recorded = Some((self.archived.clone(), Instant::now()));
+        Ok(())
     }
 
     async fn archive_all(
@@ -69,6 +125,11 @@ impl ArchiveState {
                 Ok(group) => groups.push(group),
                 Err(cause) => failure = failure.and(Err(cause)),
             }
+        }
+        if failure.is_ok() {
+            // The log of a removed group is pruned, and must not be expected.
+            self.archived
+                .retain(|shard, _| groups.iter().any(|group| group.shard == *shard));
         }
         let archived = &self.archived;
         let behind = groups.iter().filter(|group| {
@@ -122,4 +183,25 @@ async fn archive_group(
         }
     }
     Err(cause)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_idle_archive_does_not_rewrite_its_end() {
+        let mut state = ArchiveState::default();
+        assert!(state.is_record_due());
+        state.recorded = Some((state.archived.clone(), Instant::now()));
+        assert!(!state.is_record_due());
+        state.note(
+            ShardId(1),
+            &ArchivedLog {
+                index: 1,
+                gap: None,
+            },
+        );
+        assert!(state.is_record_due());
+    }
 }

@@ -8,6 +8,7 @@ mod access;
 mod archive;
 mod figures;
 mod group_reader;
+mod maintenance;
 mod order;
 mod peers;
 mod progress;
@@ -35,12 +36,12 @@ use mailrook_config::{BackupConfig, Config};
 use mailrook_net::ShutdownSignal;
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::oneshot;
 use tracing::{info, warn};
 
 use self::{
     access::{BackupWorkers, unexpected},
     archive::ArchiveState,
+    maintenance::MaintenanceState,
     order::BackupOrder,
     peers::{BackupAnswer, ask},
     records::{BackupRecords, RepositoryRecord, SharedRecords, SnapshotRecord},
@@ -63,9 +64,6 @@ const ARCHIVE_EVERY: Duration = Duration::from_secs(15);
 /// Interval at which nodes that have no backup in hand read the shared records, for their metrics.
 const RECORDS_EVERY: Duration = Duration::from_secs(60);
 
-/// Pause after a proof that failed.
-const PROOF_RETRY: Duration = Duration::from_secs(24 * 3_600);
-
 /// Snapshots that are remembered after their end.
 const RUNS_MAX: usize = 16;
 
@@ -86,15 +84,9 @@ pub struct BackupService {
     records: Mutex<BackupRecords>,
     /// Failure of the last scheduled snapshot, and how many there were in a row.
     failure: Mutex<Option<SnapshotFailure>>,
-    proof: Mutex<ProofState>,
-}
-
-/// State of the reading that proves that all backups are whole.
-#[derive(Clone, Debug, Default)]
-struct ProofState {
-    is_running: bool,
-    /// Problems that it found, and the time.
-    problems: Option<(String, Instant)>,
+    maintenance: Mutex<MaintenanceState>,
+    /// Held while a repository is created: two at once would get different ids.
+    creating: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone, Debug)]
@@ -135,7 +127,8 @@ impl BackupService {
             archive: Mutex::default(),
             records: Mutex::default(),
             failure: Mutex::default(),
-            proof: Mutex::default(),
+            maintenance: Mutex::default(),
+            creating: tokio::sync::Mutex::default(),
         })
     }
 
@@ -148,6 +141,7 @@ impl BackupService {
                 self.workers.own.release_logs(&to);
             }
             *self.archive.lock() = None;
+            self.maintenance.lock().forget();
         }
         *self.failure.lock() = None;
     }
@@ -180,12 +174,19 @@ impl BackupService {
             if has_in_hand || records_at.is_none_or(|at| at.elapsed() >= RECORDS_EVERY) {
                 match self.shared().records().await {
                     Ok(records) => *self.records.lock() = records,
+                    Err(cause) if has_in_hand => {
+                        self.note_trouble(cause);
+                        continue;
+                    }
                     Err(_) => continue,
                 }
                 records_at = Some(Instant::now());
             }
             if !has_in_hand {
+                // The leader finds out for itself, and nothing here would clear these.
                 *self.archive.lock() = None;
+                *self.failure.lock() = None;
+                self.maintenance.lock().forget();
                 archived_at = None;
                 continue;
             }
@@ -200,10 +201,9 @@ impl BackupService {
                 archived_at = Some(Instant::now());
                 self.archive_logs(&order).await;
             }
-            if self.is_proof_due(&config, &order) {
-                self.begin_proof(order.clone());
-            }
+            self.begin_maintenance(&config, &order);
             if self.is_snapshot_due(&config, &order) {
+                self.maintenance.lock().note_snapshot_begun();
                 self.begin(order, true);
             }
         }
@@ -220,17 +220,28 @@ impl BackupService {
         let order = BackupOrder::configured(config, &secrets)?;
         let order = order.ok_or("backup.to is not set")?;
         if !self.records.lock().repositories.contains_key(&order.to) {
-            self.make_repository(&order).await?;
+            self.make_repository(&order, false).await?;
         }
         Ok(order)
     }
 
     /// Makes the repository, or opens the one that is there, and remembers it: from then on, an empty folder in its place is a
-    /// disk that is not mounted.
-    async fn make_repository(&self, order: &BackupOrder) -> Result<(), String> {
+    /// disk that is not mounted, unless `init` says otherwise.
+    async fn make_repository(&self, order: &BackupOrder, init: bool) -> Result<(), String> {
+        let _creating = self.creating.lock().await;
+        let is_known = self
+            .shared()
+            .records()
+            .await?
+            .repositories
+            .contains_key(&order.to);
         let made = order.clone();
         let repository = tokio::task::spawn_blocking(move || {
-            Ok::<_, String>(made.create()?.repository().to_string())
+            let writer = match is_known && !init {
+                true => made.open()?,
+                false => made.create()?,
+            };
+            Ok::<_, String>(writer.repository().to_string())
         });
         let repository = repository.await.map_err(|error| error.to_string())??;
         let record = RepositoryRecord {
@@ -271,74 +282,20 @@ impl BackupService {
         if self.runs.lock().iter().any(is_running) {
             return false;
         }
-        if let Some(failure) = &*self.failure.lock()
-            && failure.at.elapsed() < schedule::retry_pause(config, failure.count)
-        {
-            return false;
+        if let Some(failure) = &*self.failure.lock() {
+            return failure.at.elapsed() >= schedule::retry_pause(config, failure.count);
         }
-        let last = self.records.lock().last.clone();
-        let last = last.filter(|last| last.to == order.to);
+        let records = self.records.lock().clone();
+        let is_changed = records
+            .unapplied_change(&order.to, &order.recipients)
+            .is_some();
+        let last_ms = records.last.map(|last| last.time_ms);
         let has_gap =
             (self.archive.lock().as_ref()).is_some_and(|archive| !archive.gaps.is_empty());
-        has_gap || schedule::is_due(config, last.map(|last| last.time_ms), Timestamp::now().0)
-    }
-
-    /// True if the backups were not read for long, or never.
-    fn is_proof_due(&self, config: &BackupConfig, order: &BackupOrder) -> bool {
-        let records = self.records.lock();
-        let has_some = records
-            .last
-            .as_ref()
-            .is_some_and(|last| last.to == order.to);
-        let every = config.verify_every.0;
-        if every.is_zero() || !has_some {
-            return false;
-        }
-        let proof = self.proof.lock();
-        if proof.is_running
-            || proof
-                .problems
-                .as_ref()
-                .is_some_and(|(_, at)| at.elapsed() < PROOF_RETRY)
-        {
-            return false;
-        }
-        let age = records.verified_ms.map(|ms| Timestamp::now().0 - ms);
-        age.is_none_or(|age| u128::try_from(age).is_ok_and(|age| age >= every.as_millis()))
-    }
-
-    fn begin_proof(&self, order: BackupOrder) {
-        let Some(service) = self.own.upgrade() else {
-            return;
-        };
-        self.proof.lock().is_running = true;
-        tokio::spawn(async move {
-            let (ended, end) = oneshot::channel();
-            let thread = std::thread::Builder::new().name("backup-proof".to_owned());
-            // A closed channel means that the server has stopped.
-            let spawned = thread.spawn(move || drop(ended.send(upkeep::verify(&order))));
-            let verified = match spawned {
-                Ok(_) => end
-                    .await
-                    .unwrap_or_else(|_| Err("it ended without a result".to_owned())),
-                Err(error) => Err(error.to_string()),
-            };
-            let verified = match verified {
-                Ok(()) => {
-                    info!("all backups were read again, and are whole");
-                    let now = Some(Timestamp::now().0);
-                    let update = |records: &mut BackupRecords| records.verified_ms = now;
-                    service.shared().update(update).await
-                }
-                failed => failed,
-            };
-            let mut proof = service.proof.lock();
-            proof.is_running = false;
-            proof.problems = verified.err().map(|problems| {
-                warn!(problems, "the backups are not whole, or could not be read");
-                (problems, Instant::now())
-            });
-        });
+        is_changed
+            || has_gap
+            || self.maintenance.lock().is_repair_due()
+            || schedule::is_due(config, last_ms, Timestamp::now().0)
     }
 
     /// Begins a snapshot, unless one is being made in that place.
@@ -377,7 +334,10 @@ impl BackupService {
             Ok(made) if is_configured => self.record_snapshot(made).await,
             made => made,
         };
-        if !is_configured {
+        if is_configured {
+            // Also after a failure, which may be a full disk. Its own failure goes into the records.
+            let _ = self.prune(None, false).await;
+        } else {
             self.workers.own.release_logs(&order.to);
         }
         let mut failure = self.failure.lock();
@@ -418,33 +378,26 @@ impl BackupService {
         }
         let last = made.clone();
         self.shared()
-            .update(|records| records.last = Some(last))
+            .update(|records| records.set_last(last))
             .await?;
-        self.records.lock().last = Some(made.clone());
-        let config = self.config.read().clone();
-        let secrets = self.shared().secrets().await?;
-        if let Some(order) = BackupOrder::configured(&config, &secrets)? {
-            let pruned = tokio::task::spawn_blocking(move || upkeep::prune(&order, &config, false));
-            let pruned = pruned.await.map_err(|error| error.to_string());
-            if let Err(error) = pruned.flatten() {
-                warn!(
-                    error,
-                    "old backups are still there, which is tried again after the next one"
-                );
-            }
-        }
+        self.records.lock().set_last(made.clone());
+        self.maintenance.lock().note_snapshot_made();
         Ok(made)
     }
 
     /// Begins a snapshot for an administrator.
-    async fn create(&self, destination: Option<BackupDestination>) -> Result<BackupRun, String> {
+    async fn create(
+        &self,
+        destination: Option<BackupDestination>,
+        init: bool,
+    ) -> Result<BackupRun, String> {
         let config = self.config.read().clone();
         let destination = match destination {
             Some(destination) if Some(&destination.to) != config.to.as_ref() => destination,
-            _ => return self.create_configured(&config).await,
+            _ => return self.create_configured(&config, init).await,
         };
         let order = self.order_to(destination, &config).await?;
-        self.make_repository(&order).await?;
+        self.make_repository(&order, init).await?;
         Ok(self.begin(order, false).to_info())
     }
 
@@ -502,22 +455,37 @@ impl BackupService {
                 )?
             }
         };
+        let is_recorded = !is_dry && config.to.as_ref() == Some(&order.to);
         let pruned = tokio::task::spawn_blocking(move || upkeep::prune(&order, &config, is_dry));
-        pruned.await.map_err(|error| error.to_string())?
+        let pruned = pruned.await.map_err(|error| error.to_string()).flatten();
+        if is_recorded {
+            self.record_prune(pruned.as_ref().err().cloned()).await;
+        }
+        pruned
     }
 
     /// Begins a snapshot in the configured place, on the node that has backups in hand.
-    async fn create_configured(&self, config: &BackupConfig) -> Result<BackupRun, String> {
+    async fn create_configured(
+        &self,
+        config: &BackupConfig,
+        init: bool,
+    ) -> Result<BackupRun, String> {
         if self.leads_meta_group() {
             let secrets = self.shared().secrets().await?;
             let order = BackupOrder::configured(config, &secrets)?.ok_or(
                 "the configuration has no [backup] to: name a place, as in --to /mnt/backup",
             )?;
-            self.make_repository(&order).await?;
+            self.make_repository(&order, init).await?;
             return Ok(self.begin(order, true).to_info());
         }
         let leader = self.meta_leader().await?;
-        match ask(&self.workers.network, leader, &BackupQuestion::Start).await? {
+        match ask(
+            &self.workers.network,
+            leader,
+            &BackupQuestion::Start { init },
+        )
+        .await?
+        {
             BackupAnswer::Run(Some(run)) => Ok(*run),
             other => Err(unexpected(&other)),
         }
@@ -607,6 +575,9 @@ impl BackupService {
     /// Status from what this node knows.
     fn own_status(&self, to: String) -> BackupStatus {
         let records = self.records.lock().clone();
+        // Keys that cannot be parsed are a trouble of the archive.
+        let recipients = order::recipients(&self.config.read().recipients).ok();
+        let change = recipients.and_then(|recipients| records.unapplied_change(&to, &recipients));
         let last = records.last.filter(|last| last.to == to);
         let archive = self.archive.lock().clone().unwrap_or_default();
         let now = Timestamp::now();
@@ -617,10 +588,23 @@ impl BackupService {
             )
         };
         let failure = self.failure.lock().clone();
-        let troubles = failure.map(|failure| failure.cause).into_iter();
-        let troubles = troubles.chain(archive.trouble);
-        let problems = self.proof.lock().problems.clone();
-        let troubles = troubles.chain(problems.map(|(problems, _)| problems));
+        let all = (failure.map(|failure| failure.cause).into_iter())
+            .chain(archive.trouble)
+            .chain(self.maintenance.lock().troubles())
+            .chain(
+                records
+                    .prune_failure
+                    .map(|cause| format!("old backups cannot be removed: {cause}")),
+            )
+            .chain(change)
+            .chain(archive.gaps.into_iter().map(gap));
+        // A place that is away fails everything in the same words.
+        let mut troubles = Vec::new();
+        for trouble in all {
+            if !troubles.contains(&trouble) {
+                troubles.push(trouble);
+            }
+        }
         let runs = self.runs.lock();
         let run = runs
             .iter()
@@ -635,7 +619,7 @@ impl BackupService {
             verified: records.verified_ms.map(|ms| Timestamp(ms).rfc3339()),
             run: run.map(|run| run.to_info()),
             every_seconds: self.config.read().every.0.as_secs(),
-            troubles: troubles.chain(archive.gaps.into_iter().map(gap)).collect(),
+            troubles,
             to,
         }
     }
@@ -665,14 +649,14 @@ impl BackupService {
                 self.workers.own.end_run(&run);
                 BackupAnswer::Done
             }
-            BackupQuestion::Start => {
+            BackupQuestion::Start { init } => {
                 if !self.leads_meta_group() {
                     return Err(
                         "another node has just come to lead the cluster: say it again".to_owned(),
                     );
                 }
                 let config = self.config.read().clone();
-                BackupAnswer::Run(Some(Box::new(self.create_configured(&config).await?)))
+                BackupAnswer::Run(Some(Box::new(self.create_configured(&config, init).await?)))
             }
             BackupQuestion::Run { id } => BackupAnswer::Run(self.own_run(&id).map(Box::new)),
             BackupQuestion::Status => {
@@ -701,9 +685,10 @@ impl BackupHost for BackupService {
     fn create(
         &self,
         destination: Option<BackupDestination>,
+        init: bool,
     ) -> BoxFuture<'_, Result<BackupRun, AdminError>> {
-        async {
-            let created = BackupService::create(self, destination).await;
+        async move {
+            let created = BackupService::create(self, destination, init).await;
             created.map_err(AdminError::Refused)
         }
         .boxed()

@@ -44,7 +44,11 @@ pub enum BackupQuestion {
     End { run: String },
     /// Begins a snapshot at the configured place.
     #[serde(rename = "backup-start")]
-    Start,
+    Start {
+        /// True to create a repository if the place has lost its own.
+        #[serde(default)]
+        init: bool,
+    },
     /// Shows a snapshot that was begun there.
     #[serde(rename = "backup-run")]
     Run { id: String },

@@ -43,6 +43,12 @@ pub struct SnapshotRecord {
     pub time_ms: i64,
     pub bytes: u64,
     pub new_bytes: u64,
+    /// Id of its repository; `None` in the records of older programs.
+    #[serde(default)]
+    pub repository: Option<String>,
+    /// Keys that open it; empty in the records of older programs.
+    #[serde(default)]
+    pub recipients: Vec<Recipient>,
 }
 
 /// Repositories and the last results of the work on them.
@@ -57,6 +63,43 @@ pub struct BackupRecords {
     /// Last time that the repository was found whole, in milliseconds since 1970.
     #[serde(default)]
     pub verified_ms: Option<i64>,
+    /// Reason why the last prune of the configured place failed.
+    #[serde(default)]
+    pub prune_failure: Option<String>,
+}
+
+impl BackupRecords {
+    /// Records a snapshot at the configured place. Results for another repository no longer apply.
+    pub fn set_last(&mut self, made: SnapshotRecord) {
+        let is_elsewhere = |last: &SnapshotRecord| {
+            last.to != made.to || (last.repository.is_some() && last.repository != made.repository)
+        };
+        if self.last.as_ref().is_some_and(is_elsewhere) {
+            self.verified_ms = None;
+            self.prune_failure = None;
+        }
+        self.last = Some(made);
+    }
+
+    /// Describes a change of place or keys since the last snapshot. Until the next one the present cannot be restored.
+    pub fn unapplied_change(&self, to: &str, recipients: &[Recipient]) -> Option<String> {
+        let last = self.last.as_ref()?;
+        if last.to != to {
+            return Some(format!(
+                "backup.to has changed, and {to} has no snapshot yet"
+            ));
+        }
+        let before = match last.recipients.is_empty() {
+            true => &self.repositories.get(to)?.recipients,
+            false => &last.recipients,
+        };
+        let is_same = before.iter().all(|key| recipients.contains(key))
+            && recipients.iter().all(|key| before.contains(key));
+        (!is_same).then(|| {
+            "backup.recipients has changed, and there is no snapshot for the new keys yet"
+                .to_owned()
+        })
+    }
 }
 
 /// Access to the shared facts.
@@ -150,6 +193,41 @@ mod tests {
     use mailrook_store_api::memory::MemoryCluster;
 
     use super::*;
+
+    #[test]
+    fn a_change_of_place_or_key_needs_a_snapshot() {
+        let key = || vec![mailrook_backup::Identity::generate().unwrap().recipient()];
+        let (old, new) = (key(), key());
+        let made = |repository: &str| SnapshotRecord {
+            id: "id".to_owned(),
+            to: "/a".to_owned(),
+            time_ms: 1,
+            bytes: 1,
+            new_bytes: 1,
+            repository: Some(repository.to_owned()),
+            recipients: old.clone(),
+        };
+        let mut records = BackupRecords::default();
+        records.set_last(made("one"));
+        assert_eq!(records.unapplied_change("/a", &old), None);
+        assert!(
+            records
+                .unapplied_change("/b", &old)
+                .unwrap()
+                .contains("backup.to")
+        );
+        assert!(
+            records
+                .unapplied_change("/a", &new)
+                .unwrap()
+                .contains("backup.recipients")
+        );
+        records.verified_ms = Some(1);
+        records.set_last(made("one"));
+        assert_eq!(records.verified_ms, Some(1));
+        records.set_last(made("two"));
+        assert_eq!(records.verified_ms, None);
+    }
 
     #[tokio::test]
     async fn a_restored_cluster_begins_anew() {

@@ -199,15 +199,17 @@ impl SnapshotMaker<'_> {
             let id = writer
                 .commit(manifests, facts)
                 .map_err(|error| error.to_string())?;
-            Ok::<_, String>((id, order.to))
+            Ok::<_, String>((id, writer.repository()))
         });
-        let (id, to) = committed.await.map_err(|error| error.to_string())??;
+        let (id, repository) = committed.await.map_err(|error| error.to_string())??;
         Ok(SnapshotRecord {
             id: id.to_string(),
-            to,
+            to: self.order.to.clone(),
             time_ms: moment.0,
             bytes,
             new_bytes,
+            repository: Some(repository.to_string()),
+            recipients: self.order.recipients.clone(),
         })
     }
 

@@ -4,9 +4,9 @@ use mailrook_admin_api::BackupPruned;
 use mailrook_backup::{Retention, VerifyDepth};
 use mailrook_config::BackupConfig;
 use mailrook_types::Timestamp;
-use tracing::info;
+use tracing::{info, warn};
 
-use super::{order::BackupOrder, worker::lower_priority};
+use super::{order::BackupOrder, records::SnapshotRecord, worker::lower_priority};
 
 /// Problems that are told one by one.
 const PROBLEMS_MAX: usize = 5;
@@ -56,18 +56,41 @@ pub fn verify(order: &BackupOrder) -> Result<(), String> {
     lower_priority();
     let verified = order.open()?.verify(VerifyDepth::Contents, &|_, _| {});
     let verified = verified.map_err(|error| error.to_string())?;
-    // The log is archived in this place, and should be whole.
-    let problems = [verified.problems, verified.gaps].concat();
-    match problems.len() {
-        0 => Ok(()),
-        count => {
-            let first = problems.iter().take(PROBLEMS_MAX);
-            let first: Vec<&str> = first.map(String::as_str).collect();
-            Err(format!(
-                "{count} problems in {}: {}. `mailrook backup verify` shows all",
-                order.to,
-                first.join("; ")
-            ))
-        }
+    if let Some(losses) = summary(order, &verified.losses) {
+        warn!(losses, "older backups are incomplete");
     }
+    let mut problems = verified.problems;
+    if let Some(cause) = verified.unrecorded {
+        problems.insert(
+            0,
+            format!("the damage cannot be recorded for repair: {cause}"),
+        );
+    }
+    summary(order, &problems).map_or(Ok(()), Err)
+}
+
+/// Looks for damage that a new snapshot would repair, `last` being the last one that was made. Blocks.
+///
+/// # Errors
+/// The place cannot be read.
+pub fn check(order: &BackupOrder, last: &SnapshotRecord) -> Result<Option<String>, String> {
+    let mut health = order.open()?.health().map_err(|error| error.to_string())?;
+    if !health.snapshots.iter().any(|id| id.to_string() == last.id) {
+        let lost = format!("the last backup, {}, is missing or damaged", last.id);
+        health.problems.insert(0, lost);
+    }
+    Ok(summary(order, &health.problems))
+}
+
+fn summary(order: &BackupOrder, problems: &[String]) -> Option<String> {
+    let count = match problems.len() {
+        0 => return None,
+        1 => "1 problem".to_owned(),
+        count => format!("{count} problems"),
+    };
+    let first = problems[..problems.len().min(PROBLEMS_MAX)].join("; ");
+    Some(format!(
+        "{count} in {}: {first}. `mailrook backup verify` shows all",
+        order.to
+    ))
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use mailrook_backup::{ArchivedEntry, BackupWriter, GroupManifest};
+use mailrook_backup::{ArchivedEntry, BackupWriter, GroupManifest, RepositoryId};
 use mailrook_cluster::{CommittedEntries, CommittedEntry, Node};
 use mailrook_types::{ShardId, Timestamp};
 use parking_lot::Mutex;
@@ -289,13 +289,29 @@ impl BackupWorker {
         }
     }
 
-    /// Tells those who restore that all logs are archived up to this time. Blocks.
+    /// Tells those who restore that all logs are archived up to this time and these entries. Blocks.
     ///
     /// # Errors
     /// The problem.
-    pub fn record_all_archived(&self, order: &BackupOrder, until: Timestamp) -> Result<(), String> {
-        let recorded = self.archive(order)?.record_all_archived(until.0);
+    pub fn record_all_archived(
+        &self,
+        order: &BackupOrder,
+        until: Timestamp,
+        last_entries: &BTreeMap<ShardId, u64>,
+    ) -> Result<(), String> {
+        let last_entries = last_entries.iter().map(|(shard, index)| (shard.0, *index));
+        let recorded = self
+            .archive(order)?
+            .record_all_archived(until.0, last_entries.collect());
         recorded.map_err(|error| error.to_string())
+    }
+
+    /// Id of the repository that is in the order's place now. Blocks.
+    ///
+    /// # Errors
+    /// The place cannot be reached, or has none.
+    pub fn repository(&self, order: &BackupOrder) -> Result<RepositoryId, String> {
+        Ok(self.archive(order)?.repository())
     }
 
     /// Entry after which the archive of a group goes on.
@@ -395,17 +411,18 @@ impl BackupWorker {
         }
     }
 
-    /// Repository of the archive, which stays open.
+    /// Repository of the archive, which stays open while the place holds it. Files signed for another would be unreadable.
     fn archive(&self, order: &BackupOrder) -> Result<Arc<BackupWriter>, String> {
-        let mut archive = self.archive.lock();
-        match &*archive {
-            Some((of, writer)) if of == order => Ok(Arc::clone(writer)),
-            _ => {
-                let writer = Arc::new(order.open()?);
-                *archive = Some((order.clone(), Arc::clone(&writer)));
-                Ok(writer)
-            }
+        let open = self.archive.lock().clone();
+        if let Some((of, writer)) = open
+            && of == *order
+            && writer.is_current().map_err(|error| error.to_string())?
+        {
+            return Ok(writer);
         }
+        let writer = Arc::new(order.open()?);
+        *self.archive.lock() = Some((order.clone(), Arc::clone(&writer)));
+        Ok(writer)
     }
 }
 

@@ -1,0 +1,245 @@
+//! Background work on the configured place: a frequent check of the newest backup, the verification of all, and retries of a
+//! failed prune. Each failure is a trouble in the status until the same work succeeds.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use mailrook_config::BackupConfig;
+use mailrook_types::Timestamp;
+use tokio::sync::oneshot;
+use tracing::{info, warn};
+
+use super::{
+    ARCHIVE_EVERY, BackupService,
+    order::BackupOrder,
+    records::{BackupRecords, SnapshotRecord},
+    upkeep,
+};
+
+/// Least interval between checks of a bucket, where each listing costs money.
+const BUCKET_CHECK_EVERY: Duration = Duration::from_secs(10 * 60);
+
+/// The pause after a check is this many times its duration, so that a large repository is not listed all the time.
+const CHECK_PAUSE_FACTOR: u32 = 100;
+
+/// Upper bound of that pause.
+const CHECK_PAUSE_MAX: Duration = Duration::from_secs(3_600);
+
+/// Least interval between snapshots that are made for repair, in case the place keeps losing files.
+const REPAIR_EVERY: Duration = Duration::from_secs(10 * 60);
+
+/// Pause after a prune that failed.
+const PRUNE_RETRY: Duration = Duration::from_secs(10 * 60);
+
+/// Pause after a verification that failed, unless a snapshot is made before.
+const VERIFY_RETRY: Duration = Duration::from_secs(24 * 3_600);
+
+/// State of the background work, on the node that runs backups.
+#[derive(Debug, Default)]
+pub struct MaintenanceState {
+    check: Task,
+    verify: Task,
+    prune: Task,
+    /// True if the last check found damage, as opposed to failing itself.
+    needs_repair: bool,
+    repaired_at: Option<Instant>,
+}
+
+#[derive(Debug, Default)]
+struct Task {
+    is_running: bool,
+    not_before: Option<Instant>,
+    trouble: Option<String>,
+}
+
+impl Task {
+    /// Marks the task as running, if it may run now.
+    fn try_begin(&mut self) -> bool {
+        let may = !self.is_running && self.not_before.is_none_or(|at| at <= Instant::now());
+        self.is_running |= may;
+        may
+    }
+
+    fn end(&mut self, trouble: Option<String>, pause: Duration) {
+        *self = Task {
+            is_running: false,
+            not_before: Some(Instant::now() + pause),
+            trouble,
+        };
+    }
+}
+
+impl MaintenanceState {
+    /// Troubles for the status. That of a prune is in the shared records.
+    pub fn troubles(&self) -> Vec<String> {
+        let troubles = [&self.check.trouble, &self.verify.trouble];
+        troubles.into_iter().flatten().cloned().collect()
+    }
+
+    /// True if a snapshot should be made now to repair damage.
+    pub fn is_repair_due(&self) -> bool {
+        self.needs_repair
+            && self
+                .repaired_at
+                .is_none_or(|at| at.elapsed() >= REPAIR_EVERY)
+    }
+
+    /// Counts a scheduled snapshot as the repair, if one is needed.
+    pub fn note_snapshot_begun(&mut self) {
+        if self.needs_repair {
+            self.repaired_at = Some(Instant::now());
+        }
+    }
+
+    /// Has the check and a failed verification run again, to see whether the new snapshot has repaired all.
+    pub fn note_snapshot_made(&mut self) {
+        self.needs_repair = false;
+        self.check.not_before = None;
+        self.verify.not_before = None;
+    }
+
+    /// Drops all results, which are about another place or another node's business now.
+    pub fn forget(&mut self) {
+        self.note_snapshot_made();
+        self.check.trouble = None;
+        self.verify.trouble = None;
+    }
+}
+
+impl BackupService {
+    /// Begins the work that is due.
+    pub(super) fn begin_maintenance(&self, config: &BackupConfig, order: &BackupOrder) {
+        let records = self.records.lock().clone();
+        let last = records.last.filter(|last| last.to == order.to);
+        let (Some(service), Some(last)) = (self.own.upgrade(), last) else {
+            return;
+        };
+        let mut state = self.maintenance.lock();
+        if state.check.try_begin() {
+            tokio::spawn(Arc::clone(&service).check(order.clone(), last));
+        }
+        let every = config.verify_every.0;
+        let is_old = |ms| Timestamp::now().saturating_since(Timestamp(ms)) >= every;
+        if every.is_zero() {
+            state.verify.trouble = None;
+        } else if records.verified_ms.is_none_or(is_old) && state.verify.try_begin() {
+            tokio::spawn(Arc::clone(&service).verify(order.clone()));
+        }
+        if records.prune_failure.is_some() && state.prune.try_begin() {
+            tokio::spawn(async move {
+                // Its result goes into the records.
+                let _ = service.prune(None, false).await;
+                service.maintenance.lock().prune.end(None, PRUNE_RETRY);
+            });
+        }
+    }
+
+    /// Records the result of a prune for all nodes.
+    pub(super) async fn record_prune(&self, failure: Option<String>) {
+        if let Some(cause) = &failure {
+            warn!(cause, "old backups cannot be removed; will retry");
+        }
+        self.maintenance.lock().prune.not_before = Some(Instant::now() + PRUNE_RETRY);
+        let update = |records: &mut BackupRecords| records.prune_failure.clone_from(&failure);
+        if let Err(error) = self.shared().update(update).await {
+            warn!(error, "the result of the prune cannot be recorded");
+        }
+        self.records.lock().prune_failure = failure;
+    }
+
+    async fn check(self: Arc<Self>, order: BackupOrder, last: SnapshotRecord) {
+        let (begun, id) = (Instant::now(), last.id.clone());
+        let least = match order.to.starts_with("s3://") {
+            true => BUCKET_CHECK_EVERY,
+            false => ARCHIVE_EVERY,
+        };
+        let checked = tokio::task::spawn_blocking(move || upkeep::check(&order, &last));
+        let checked = checked.await.map_err(|error| error.to_string()).flatten();
+        let is_outdated = (self.records.lock().last.as_ref()).is_none_or(|last| last.id != id);
+        let mut state = self.maintenance.lock();
+        if is_outdated {
+            state.check.is_running = false;
+            return;
+        }
+        state.needs_repair = matches!(checked, Ok(Some(_)));
+        match checked {
+            Ok(damage) => {
+                if let Some(problems) = &damage
+                    && state.check.trouble != damage
+                {
+                    warn!(problems, "the backup is damaged; a new snapshot repairs it");
+                }
+                let pause = (begun.elapsed() * CHECK_PAUSE_FACTOR).clamp(least, CHECK_PAUSE_MAX);
+                state.check.end(damage, pause);
+            }
+            Err(cause) => state.check.end(Some(cause), ARCHIVE_EVERY),
+        }
+    }
+
+    async fn verify(self: Arc<Self>, order: BackupOrder) {
+        let last_id = || {
+            self.records
+                .lock()
+                .last
+                .as_ref()
+                .map(|last| last.id.clone())
+        };
+        let before = last_id();
+        let (ended, end) = oneshot::channel();
+        // A thread of its own, because its priority cannot be raised again.
+        let thread = std::thread::Builder::new().name("backup-proof".to_owned());
+        // A closed channel means that the server has stopped.
+        let spawned = thread.spawn(move || drop(ended.send(upkeep::verify(&order))));
+        let mut verified = match spawned {
+            Ok(_) => end
+                .await
+                .unwrap_or_else(|_| Err("it ended without a result".to_owned())),
+            Err(error) => Err(error.to_string()),
+        };
+        if verified.is_ok() {
+            info!("all backups were verified");
+            let now = Some(Timestamp::now().0);
+            let update = |records: &mut BackupRecords| records.verified_ms = now;
+            verified = self.shared().update(update).await;
+        }
+        let has_new_snapshot = last_id() != before;
+        let mut state = self.maintenance.lock();
+        match verified {
+            // The pause lets the schedule read the records again.
+            Ok(()) => state.verify.end(None, ARCHIVE_EVERY),
+            Err(problems) => {
+                warn!(problems, "the backups are not whole, or could not be read");
+                let pause = if has_new_snapshot {
+                    ARCHIVE_EVERY
+                } else {
+                    VERIFY_RETRY
+                };
+                state.verify.end(Some(problems), pause);
+                // The check finds the recorded damage, and has it repaired.
+                state.check.not_before = None;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repair_is_verified_at_once_and_not_repeated_at_once() {
+        let mut state = MaintenanceState::default();
+        assert!(state.verify.try_begin() && !state.verify.try_begin());
+        state.verify.end(Some("damaged".to_owned()), VERIFY_RETRY);
+        state.needs_repair = true;
+        assert!(state.is_repair_due() && !state.verify.try_begin());
+        state.note_snapshot_begun();
+        state.note_snapshot_made();
+        assert_eq!(state.troubles(), ["damaged"]);
+        assert!(state.verify.try_begin());
+        state.needs_repair = true;
+        assert!(!state.is_repair_due());
+    }
+}
