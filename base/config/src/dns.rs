@@ -6,7 +6,10 @@ use std::{
     path::PathBuf,
 };
 
-use mailrook_dns::resolve::{NameServers, ResolverSettings, Validation};
+use mailrook_dns::{
+    DnsName,
+    resolve::{NameServers, ResolverSettings, Validation},
+};
 use serde::{Serialize, Serializer};
 
 use super::{reader::TableReader, value};
@@ -24,6 +27,8 @@ pub struct DnsConfig {
     /// File with keys to trust in place of the root's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trust_anchor: Option<PathBuf>,
+    /// Zones that are not validated, with all names below them.
+    pub insecure_zones: Vec<DnsName>,
 }
 
 /// DNS server, over UDP and TCP.
@@ -56,6 +61,7 @@ impl DnsConfig {
         ResolverSettings {
             servers,
             trust_anchor: self.trust_anchor.clone(),
+            insecure_zones: self.insecure_zones.clone(),
             ..ResolverSettings::default()
         }
     }
@@ -114,6 +120,7 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> DnsConfig {
         ),
         dnssec: section.get_or("dnssec", DnssecMode::Auto, value::choice(modes)),
         trust_anchor: section.get("trust_anchor", value::path),
+        insecure_zones: section.get_or("insecure_zones", Vec::new(), value::string_list(zone)),
     };
     section.report_unknown_keys();
     if dns.dnssec == DnssecMode::Off && dns.trust_anchor.is_some() {
@@ -121,4 +128,29 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> DnsConfig {
         section.reader.report(section.line_of("trust_anchor"), text);
     }
     dns
+}
+
+fn zone(text: &str) -> Result<DnsName, String> {
+    DnsName::parse(text).map_err(|_| {
+        format!("{text:?} is not a zone name; write it as in \"corp.lan\", which includes all names below it")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::{assert_shown_whole, parse};
+
+    #[test]
+    fn insecure_zones_reach_the_resolver() {
+        let config = parse("[dns]\ninsecure_zones = [\"Corp.lan.\"]").unwrap();
+        assert_shown_whole(&config);
+        assert_eq!(
+            config.dns.resolver_settings().insecure_zones[0].as_str(),
+            "corp.lan"
+        );
+        for wrong in [".", "*.corp.lan"] {
+            let error = parse(&format!("[dns]\ninsecure_zones = [\"{wrong}\"]")).unwrap_err();
+            assert!(error.contains("is not a zone name"), "{error}");
+        }
+    }
 }

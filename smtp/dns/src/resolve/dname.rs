@@ -40,7 +40,7 @@ pub(super) fn has_secure_dname(name: &Name, message: &Message) -> bool {
     dname.is_some_and(|record| record.proof.is_secure())
 }
 
-/// Adds the CNAME that a validated DNAME implies for `name` (RFC 6672 §2.2), with the DNAME's DNSSEC status.
+/// Adds the CNAME that a validated DNAME implies for `name` (RFC 6672 §2.2).
 ///
 /// # Errors
 /// Fails if the target would not be a valid name.
@@ -60,8 +60,7 @@ pub(super) fn add_alias(name: &Name, message: &mut Message) -> Result<(), NoAlia
     let below = usize::from(name.num_labels().saturating_sub(dname.name.num_labels()));
     let own = Name::from_labels(name.iter().take(below)).map_err(|_| NoAlias)?;
     let to = own.append_domain(&target).map_err(|_| NoAlias)?;
-    let mut alias = Record::from_rdata(name.clone(), dname.ttl, RData::CNAME(CNAME(to)));
-    alias.proof = dname.proof;
+    let alias = Record::from_rdata(name.clone(), dname.ttl, RData::CNAME(CNAME(to)));
     message.answers.push(alias);
     Ok(())
 }

@@ -1,6 +1,8 @@
 //! DNS lookups: the [`Resolve`] trait, query types and answers.
 
 mod cache;
+mod configured_host;
+mod delegation;
 mod dname;
 #[cfg(any(test, feature = "test-server"))]
 mod fake;
@@ -13,6 +15,7 @@ mod server;
 mod server_list;
 mod special_use;
 mod upstream;
+mod validator;
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -31,7 +34,7 @@ pub use fake::FakeResolver;
 pub use probing::DnssecProbingResolver;
 pub use resolver::{NameServers, Resolver, ResolverError, ResolverSettings};
 #[cfg(any(test, feature = "test-server"))]
-pub(crate) use {records::to_hickory_name, upstream::Upstream};
+pub(crate) use {records::to_hickory_name, upstream::Upstream, validator::Anchors};
 
 use crate::{DnsName, dane::TlsaRecord};
 
@@ -198,6 +201,26 @@ pub type LookupResult = Result<Arc<DnsAnswer>, LookupError>;
 pub trait Resolve: Send + Sync {
     /// Looks up the records of a type, following aliases.
     fn lookup<'a>(&'a self, name: &'a DnsName, kind: QueryType) -> BoxFuture<'a, LookupResult>;
+
+    /// Looks up a host that the configuration names. It may be in the hosts file, below a domain of the search list, or
+    /// in an internal zone.
+    fn lookup_configured_host<'a>(&'a self, name: &'a DnsName) -> BoxFuture<'a, AddressLookups> {
+        Box::pin(lookup_addresses(self, name))
+    }
+}
+
+/// Results of a host's A and AAAA lookups, in this order.
+pub type AddressLookups = [LookupResult; 2];
+
+pub(crate) async fn lookup_addresses(
+    resolver: &(impl Resolve + ?Sized),
+    name: &DnsName,
+) -> AddressLookups {
+    let (v4, v6) = tokio::join!(
+        resolver.lookup(name, QueryType::A),
+        resolver.lookup(name, QueryType::Aaaa)
+    );
+    [v4, v6]
 }
 
 impl DnsAnswer {

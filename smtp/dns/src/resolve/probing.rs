@@ -10,8 +10,8 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::{
-    LookupError, LookupResult, QueryType, Resolve, Resolver, ResolverError, ResolverSettings,
-    upstream::Upstream,
+    AddressLookups, LookupError, LookupResult, QueryType, Resolve, Resolver, ResolverError,
+    ResolverSettings, upstream::Upstream,
 };
 use crate::DnsName;
 
@@ -154,6 +154,20 @@ impl Resolve for DnssecProbingResolver {
                 self.warn_if_signatures_missing().await;
             }
             lookup
+        })
+    }
+
+    fn lookup_configured_host<'a>(&'a self, name: &'a DnsName) -> BoxFuture<'a, AddressLookups> {
+        Box::pin(async move {
+            let lookups = self
+                .choose_resolver()
+                .await
+                .lookup_configured_host(name)
+                .await;
+            if lookups.contains(&Err(LookupError::Bogus)) {
+                self.warn_if_signatures_missing().await;
+            }
+            lookups
         })
     }
 }

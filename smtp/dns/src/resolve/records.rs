@@ -1,11 +1,8 @@
 //! Converts hickory's records and names.
 
-use hickory_proto::{
-    dnssec::Proof,
-    rr::{Name, RData, RecordType, rdata::tlsa},
-};
+use hickory_proto::rr::{Name, RData, RecordType, rdata::tlsa};
 
-use super::{DnssecStatus, MxRecord, QueryType, RecordData, SrvRecord};
+use super::{MxRecord, QueryType, RecordData, SrvRecord};
 use crate::{
     DnsName,
     dane::{TlsaMatchingType, TlsaRecord, TlsaSelector, TlsaUsage},
@@ -31,16 +28,6 @@ pub(crate) fn to_hickory_name(name: &DnsName) -> Option<Name> {
     let mut name = Name::from_labels(labels).ok()?;
     name.set_fqdn(true);
     Some(name)
-}
-
-/// Lowest DNSSEC status among records; `Indeterminate` if there are none.
-pub(super) fn lowest_status(proofs: impl Iterator<Item = Proof>) -> DnssecStatus {
-    let each = proofs.map(|proof| match proof {
-        Proof::Secure => DnssecStatus::Secure,
-        Proof::Insecure => DnssecStatus::Insecure,
-        Proof::Bogus | Proof::Indeterminate => DnssecStatus::Indeterminate,
-    });
-    each.min().unwrap_or(DnssecStatus::Indeterminate)
 }
 
 pub(super) fn to_dns_name(name: &Name) -> Option<DnsName> {

@@ -1,6 +1,7 @@
 //! Resolver with DNSSEC validation and a cache bounded in bytes.
 
 use std::{
+    collections::HashSet,
     net::SocketAddr,
     path::PathBuf,
     sync::{
@@ -11,35 +12,30 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use hickory_net::{
-    DnsError, NetError,
-    dnssec::DnssecDnsHandle,
-    xfer::{DnsHandle, FirstAnswer},
-};
+use hickory_net::xfer::{DnsHandle, FirstAnswer};
 use hickory_proto::{
-    dnssec::{Proof, TrustAnchors},
-    op::{DnsRequestOptions, Message, Query, ResponseCode},
+    op::{DnsRequest, DnsRequestOptions, Message, Query, ResponseCode},
     rr::{Name, RData, Record, RecordType},
 };
+use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::time::timeout;
 
 use super::{
-    DnsAnswer, DnssecStatus, LookupError, LookupResult, QueryType, Resolve,
+    AddressLookups, DnsAnswer, DnssecStatus, LookupError, LookupResult, QueryType, Resolve,
     cache::AnswerCache,
-    dname::{NoAlias, add_alias, has_secure_dname},
-    records::{lowest_status, record_type, to_dns_name, to_hickory_name, to_record_data},
-    response::{has_denial, is_wildcard_expansion, proves_wildcard_expansion},
+    configured_host,
+    dname::{NoAlias, add_alias},
+    records::{record_type, to_dns_name, to_hickory_name, to_record_data},
+    server_list::RESOLV_CONF,
     special_use::special_use_answer,
-    upstream::{TrackedLookup, Upstream, track_lookup},
+    upstream::{Upstream, to_lookup_error},
+    validator::{Anchors, Validator},
 };
 use crate::DnsName;
 
 /// Aliases followed per lookup.
 const ALIASES_MAX: usize = 8;
-
-/// Signatures whose validation result is cached.
-const VALIDATION_CACHE_MAX: usize = 16_384;
 
 /// Records read from one answer. A response over TCP could hold thousands.
 const RECORDS_MAX: usize = 256;
@@ -64,6 +60,12 @@ pub struct ResolverSettings {
     pub validate: bool,
     /// File of DNSKEY records that replaces the built-in root keys.
     pub trust_anchor: Option<PathBuf>,
+    /// Zones that count as unsigned, with all names below them (RFC 7646).
+    pub insecure_zones: Vec<DnsName>,
+    /// File in the format of hosts(5), for hosts that the configuration names.
+    pub hosts_file: PathBuf,
+    /// File in the format of resolv.conf(5) with the search list for these hosts.
+    pub search_file: PathBuf,
     /// Timeout of one query to one server.
     pub attempt_timeout: Duration,
     /// Times that the query is repeated within that timeout.
@@ -80,6 +82,9 @@ impl Default for ResolverSettings {
             servers: NameServers::System,
             validate: true,
             trust_anchor: None,
+            insecure_zones: Vec::new(),
+            hosts_file: "/etc/hosts".into(),
+            search_file: RESOLV_CONF.into(),
             attempt_timeout: Duration::from_secs(3),
             retries: 2,
             timeout: Duration::from_secs(20),
@@ -103,7 +108,12 @@ pub enum ResolverError {
 
 /// Resolver that queries name servers.
 pub struct Resolver {
-    validator: Option<DnssecDnsHandle<Upstream>>,
+    validator: Option<Validator>,
+    insecure_zones: Vec<Name>,
+    hosts_file: PathBuf,
+    search_file: PathBuf,
+    /// Configured hosts that have had a secure answer.
+    signed_hosts: Mutex<HashSet<DnsName>>,
     upstream: Upstream,
     cache: AnswerCache,
     /// Generation of the server list that filled the cache.
@@ -111,10 +121,10 @@ pub struct Resolver {
     timeout: Duration,
 }
 
-/// Response after validation, with the highest status that its records can have.
+/// Response after validation, with the status of its records.
 struct ValidatedResponse {
     message: Message,
-    security_max: DnssecStatus,
+    security: DnssecStatus,
 }
 
 /// Chain of aliases that has been followed so far.
@@ -146,14 +156,11 @@ impl Resolver {
         settings: &ResolverSettings,
     ) -> Result<Resolver, ResolverError> {
         let anchors = match &settings.trust_anchor {
-            Some(path) => {
-                let read = TrustAnchors::from_file(path);
-                read.map_err(|error| ResolverError::TrustAnchor {
-                    path: path.clone(),
-                    error: error.to_string(),
-                })?
-            }
-            None => TrustAnchors::default(),
+            Some(path) => Anchors::from_file(path).map_err(|error| ResolverError::TrustAnchor {
+                path: path.clone(),
+                error,
+            })?,
+            None => Anchors::default(),
         };
         Ok(Resolver::with_anchors(upstream, settings, anchors))
     }
@@ -162,14 +169,15 @@ impl Resolver {
     pub(crate) fn with_anchors(
         upstream: Upstream,
         settings: &ResolverSettings,
-        anchors: TrustAnchors,
+        anchors: Anchors,
     ) -> Resolver {
-        let validator = settings.validate.then(|| {
-            DnssecDnsHandle::with_trust_anchor(upstream.clone(), Arc::new(anchors))
-                .validation_cache_size(VALIDATION_CACHE_MAX)
-        });
+        let insecure_zones = settings.insecure_zones.iter().filter_map(to_hickory_name);
         Resolver {
-            validator,
+            validator: (settings.validate).then(|| Validator::new(upstream.clone(), anchors)),
+            insecure_zones: insecure_zones.collect(),
+            hosts_file: settings.hosts_file.clone(),
+            search_file: settings.search_file.clone(),
+            signed_hosts: Mutex::default(),
             generation: AtomicU64::new(upstream.generation()),
             upstream,
             cache: AnswerCache::new(settings.cache_bytes_max),
@@ -189,16 +197,28 @@ impl Resolver {
 
     /// Looks up without reading the cache.
     pub(super) async fn lookup_uncached(&self, name: &DnsName, kind: QueryType) -> LookupResult {
-        let resolved = timeout(self.timeout, self.lookup_following_aliases(name, kind)).await;
+        let lookup = self.lookup_following_aliases(name, kind, self.validator.as_ref());
+        let resolved = timeout(self.timeout, lookup).await;
         let (lookup, negative) = resolved.unwrap_or((Err(LookupError::Timeout), None));
         self.cache.put(name, kind, &lookup, negative);
         lookup
+    }
+
+    /// Looks up without validation, and without the cache, which is for validated answers.
+    pub(super) async fn lookup_unvalidated(&self, name: &DnsName, kind: QueryType) -> LookupResult {
+        let resolved = timeout(
+            self.timeout,
+            self.lookup_following_aliases(name, kind, None),
+        )
+        .await;
+        resolved.map_or(Err(LookupError::Timeout), |(lookup, _)| lookup)
     }
 
     async fn lookup_following_aliases(
         &self,
         name: &DnsName,
         kind: QueryType,
+        validator: Option<&Validator>,
     ) -> (LookupResult, Option<Duration>) {
         let Some(end) = to_hickory_name(name) else {
             let security = DnssecStatus::Indeterminate;
@@ -219,7 +239,10 @@ impl Resolver {
             if let Some(special) = known.and_then(|name| special_use_answer(&name, kind)) {
                 return (special, None);
             }
-            let response = match self.fetch_response(&chain.end, record_type(kind)).await {
+            let response = match self
+                .fetch_response(&chain.end, record_type(kind), validator)
+                .await
+            {
                 Ok(response) => response,
                 Err(error) => return (Err(error), None),
             };
@@ -238,39 +261,34 @@ impl Resolver {
         &self,
         name: &Name,
         kind: RecordType,
+        validator: Option<&Validator>,
     ) -> Result<ValidatedResponse, LookupError> {
         let query = Query::query(name.clone(), kind);
+        let is_exempt = self.insecure_zones.iter().any(|zone| zone.zone_of(name));
+        let (mut message, security) = match validator {
+            _ if is_exempt => (
+                self.query_upstream(query, true).await?,
+                DnssecStatus::Insecure,
+            ),
+            Some(validator) => validator.query(query).await?,
+            None => (
+                self.query_upstream(query, false).await?,
+                DnssecStatus::Indeterminate,
+            ),
+        };
+        add_alias(name, &mut message).map_err(|NoAlias| LookupError::Bogus)?;
+        Ok(ValidatedResponse { message, security })
+    }
+
+    async fn query_upstream(&self, query: Query, is_exempt: bool) -> Result<Message, LookupError> {
         let mut options = DnsRequestOptions::default();
-        options.edns_set_dnssec_ok = self.validator.is_some();
-        let Some(validator) = &self.validator else {
-            let answer = self.upstream.lookup(query, options).first_answer().await;
-            return Ok(ValidatedResponse {
-                message: answer.map_err(to_lookup_error)?.into_message(),
-                security_max: DnssecStatus::Indeterminate,
-            });
-        };
-        let lookup = validator.lookup(query, options).first_answer();
-        let TrackedLookup {
-            result,
-            failure: unanswered,
-            cached_chain: known,
-        } = track_lookup(lookup).await;
-        let judged = match result {
-            Ok(answer) => check_validation(name, answer.into_message(), Proof::Secure),
-            Err(NetError::Dns(DnsError::Nsec {
-                response, proof, ..
-            })) => check_validation(name, response.into_message(), proof),
-            Err(error) => Err(to_lookup_error(error)),
-        };
-        judged.map_err(|error| match (error, unanswered) {
-            // A missing key or delegation proves nothing: the answer is not known to be forged (RFC 4035 §4.3).
-            (LookupError::Bogus, Some(unanswered)) => to_lookup_error(unanswered),
-            (LookupError::Bogus, None) => {
-                self.upstream.invalidate_chain(&known);
-                LookupError::Bogus
-            }
-            (error, _) => error,
-        })
+        // With this bit the response is reduced to the queried name: an alias may lead out of the exempt zone.
+        options.edns_set_dnssec_ok = is_exempt;
+        let mut request = DnsRequest::from_query(query, options);
+        // RFC 4035 §3.2.2: a validating server is to hand over a broken zone's answers, too.
+        request.metadata.checking_disabled = is_exempt;
+        let response = self.upstream.send(request).first_answer().await;
+        Ok(response.map_err(to_lookup_error)?.into_message())
     }
 }
 
@@ -284,52 +302,22 @@ impl Resolve for Resolver {
             self.lookup_uncached(name, kind).await
         })
     }
-}
 
-/// Interprets the validator's result. `proof` is the status of a negative answer.
-fn check_validation(
-    name: &Name,
-    mut message: Message,
-    proof: Proof,
-) -> Result<ValidatedResponse, LookupError> {
-    let is_proven = match proof {
-        // The validator accepts a missing proof if all other records of the section are from unsigned zones.
-        Proof::Secure => !is_wildcard_expansion(name, &message) || has_denial(&message),
-        Proof::Insecure => true,
-        Proof::Bogus | Proof::Indeterminate => {
-            proves_wildcard_expansion(name, &message) || has_secure_dname(name, &message)
-        }
-    };
-    let is_forged = |record: &Record| record.proof == Proof::Bogus;
-    if !is_proven || message.answers.iter().any(is_forged) {
-        return Err(LookupError::Bogus);
-    }
-    add_alias(name, &mut message).map_err(|NoAlias| LookupError::Bogus)?;
-    Ok(ValidatedResponse {
-        message,
-        security_max: match proof {
-            Proof::Insecure => DnssecStatus::Insecure,
-            _ => DnssecStatus::Secure,
-        },
-    })
-}
-
-/// Converts hickory's error.
-fn to_lookup_error(error: NetError) -> LookupError {
-    match error {
-        NetError::Dns(DnsError::Nsec { .. } | DnsError::DnssecBogus) => LookupError::Bogus,
-        NetError::Timeout => LookupError::Timeout,
-        other => {
-            let why: String = other.to_string().chars().take(200).collect();
-            LookupError::Unavailable(why.into())
-        }
+    fn lookup_configured_host<'a>(&'a self, name: &'a DnsName) -> BoxFuture<'a, AddressLookups> {
+        Box::pin(configured_host::lookup(
+            self,
+            name,
+            &self.hosts_file,
+            &self.search_file,
+            &self.signed_hosts,
+        ))
     }
 }
 
 impl AliasChain {
     fn follow(mut self, kind: QueryType, response: &ValidatedResponse) -> ChainStep {
         let message = &response.message;
-        self.security = self.security.min(response.security_max);
+        self.security = self.security.min(response.security);
         let wanted = record_type(kind);
         let mut is_alias = false;
         for _ in 0..ALIASES_MAX {
@@ -366,12 +354,7 @@ impl AliasChain {
         match found.is_empty() {
             true if is_alias && is_name && soa.is_none() => ChainStep::Follow(self),
             true => {
-                // Signatures have no status of their own.
-                let proofs = message.authorities.iter();
-                let proofs = proofs.filter(|record| record.record_type() != RecordType::RRSIG);
-                let security = self
-                    .security
-                    .min(lowest_status(proofs.map(|record| record.proof)));
+                let security = self.security;
                 let error = match is_name {
                     true => LookupError::NoData { security },
                     false => LookupError::NxDomain { security },
@@ -389,7 +372,6 @@ impl AliasChain {
     }
 
     fn include_record(&mut self, record: &Record) {
-        self.security = self.security.min(lowest_status([record.proof].into_iter()));
         self.ttl = self.ttl.min(record.ttl);
     }
 

@@ -17,27 +17,15 @@ pub(super) fn prepare_for_validation(
     query: &Query,
     response: DnsResponse,
 ) -> Result<DnsResponse, NetError> {
-    // NS responses are only read to find zone cuts, and prove nothing.
-    if query.query_type() == RecordType::NS {
-        return Ok(response);
-    }
     let mut message = response.into_message();
     message.additionals.clear();
     if reduce_to_dname(query, &mut message) {
         return Ok(DnsResponse::from_message(message)?);
     }
-    let alias = alias_signer(query, &message);
-    // NXDOMAIN for the target of an alias is unproven: the validator looks for a proof about the alias alone. Further
-    // aliases derived from a DNAME are unsigned.
-    let is_dname = |record: &Record| record.record_type() == RecordType::DNAME;
-    let is_about_end = message.response_code == ResponseCode::NXDomain
-        || message.authorities.iter().any(is_proof)
-        || message.answers.iter().any(is_dname);
-    if let (Some(signer), true) = (alias, is_about_end) {
-        // The target of the alias is looked up separately.
-        keep_alias(query, &mut message, signer.as_ref());
-    } else {
-        keep_own_proofs(query, &mut message);
+    match alias_signer(query, &message) {
+        // The target of the alias is looked up separately: it may be in a zone of another status.
+        Some(signer) => keep_alias(query, &mut message, signer.as_ref()),
+        None => keep_own_records(query, &mut message),
     }
     Ok(DnsResponse::from_message(message)?)
 }
@@ -73,23 +61,14 @@ fn keep_alias(query: &Query, message: &mut Message, wildcard_signer: Option<&Nam
         .retain(|record| covered_type(record) != RecordType::SOA);
 }
 
-fn keep_own_proofs(query: &Query, message: &mut Message) {
-    keep_denials(message, |signer| signer.zone_of(query.name()));
-    message.authorities.retain(|record| {
-        covered_type(record) != RecordType::SOA || record.name.zone_of(query.name())
-    });
-    // RFC 4035 §3.1.4.1: the parent zone answers for a delegation's DS. An SOA from the child zone proves nothing; what
-    // counts is whether the parent zone is signed.
-    if query.query_type() == RecordType::DS && !query.name().is_root() {
-        let is_own = |record: &Record| record.name == *query.name();
-        let authorities = &mut message.authorities;
-        authorities.retain(|record| !(is_own(record) && is_signature_of(record, RecordType::SOA)));
-        for record in authorities {
-            if is_own(record) && record.record_type() == RecordType::SOA {
-                record.name = query.name().base_name();
-            }
-        }
-    }
+fn keep_own_records(query: &Query, message: &mut Message) {
+    let (name, kind) = (query.name(), query.query_type());
+    (message.answers).retain(|record| record.name == *name && covered_type(record) == kind);
+    // RFC 4035 §3.1.4.1: only the parent zone answers for a delegation's DS.
+    let is_authority = |zone: &Name| zone.zone_of(name) && (kind != RecordType::DS || zone != name);
+    keep_denials(message, is_authority);
+    (message.authorities)
+        .retain(|record| covered_type(record) != RecordType::SOA || is_authority(&record.name));
 }
 
 /// Drops all records but SOA, and NSEC and NSEC3 with a signer for whom `is_trusted` is true.
@@ -114,22 +93,11 @@ fn keep_denials(message: &mut Message, is_trusted: impl Fn(&Name) -> bool) {
     });
 }
 
-fn is_proof(record: &Record) -> bool {
-    matches!(
-        covered_type(record),
-        RecordType::SOA | RecordType::NSEC | RecordType::NSEC3
-    )
-}
-
 pub(super) fn rrsig(record: &Record) -> Option<&RRSIG> {
     match &record.data {
         RData::DNSSEC(DNSSECRData::RRSIG(signature)) => Some(signature),
         _ => None,
     }
-}
-
-fn is_signature_of(record: &Record, kind: RecordType) -> bool {
-    rrsig(record).is_some_and(|signature| signature.input().type_covered == kind)
 }
 
 /// Type of a record; for a signature, the type that it covers.

@@ -16,7 +16,7 @@ use super::{
 };
 
 /// Path of the system's resolver configuration (resolv.conf(5)).
-const RESOLV_CONF: &str = "/etc/resolv.conf";
+pub(super) const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// DNS port (RFC 1035 §4.2).
 const PORT: u16 = 53;
@@ -133,7 +133,7 @@ fn read_servers(file: &Path) -> Vec<SocketAddr> {
     }
 }
 
-/// Parses `nameserver ADDRESS`. The search list and options are for short names, which mail does not use.
+/// Parses `nameserver ADDRESS`.
 fn parse_nameserver(line: &str) -> Option<SocketAddr> {
     let mut words = line.split_whitespace();
     let address = words.next().filter(|word| *word == "nameserver");

@@ -18,15 +18,19 @@ use futures::{
 };
 use hickory_net::{DnsError, NetError, xfer::DnsHandle};
 use hickory_proto::{
-    op::{DnsRequest, DnsResponse, Message, OpCode, Query, ResponseCode},
+    op::{DnsRequest, DnsResponse, Query, ResponseCode},
     rr::RecordType,
 };
 use moka::{Expiry, sync::Cache};
 use parking_lot::Mutex;
 
 use super::{
-    resolver::ResolverSettings, response::prepare_for_validation, runtime::Runtime,
-    server::QueryTimeouts, server_list::ServerList,
+    LookupError,
+    resolver::ResolverSettings,
+    response::prepare_for_validation,
+    runtime::Runtime,
+    server::{NameServer, QueryTimeouts},
+    server_list::ServerList,
 };
 
 /// Longest time for which keys, delegations and their absence are cached.
@@ -45,8 +49,8 @@ const CHAIN_BYTES_MAX: u64 = 4 << 20;
 /// Size that an entry is counted with beyond its message.
 const CHAIN_ENTRY_BYTES: usize = 1_024;
 
-/// Queries per lookup, with its proofs. Few need a hundred. Each unsigned level below a signed zone doubles them, and
-/// cached answers take no time, so that no timeout would stop the lookup.
+/// Queries per lookup, with its proofs. Few need a hundred. Cached answers take no time, so that no timeout would stop
+/// a loop of signatures.
 const QUERIES_MAX: usize = 1_000;
 
 type AnswerFuture = BoxFuture<'static, Result<DnsResponse, NetError>>;
@@ -166,6 +170,11 @@ impl Upstream {
         let Some(query) = request.queries.first().cloned() else {
             return Err("a request without a question".into());
         };
+        // Hickory looks for the zone cut of an unsigned name by NS queries, which many load balancers fail, and whose
+        // answers anyone can forge. The `validator` module finds it by DS queries instead.
+        if query.query_type() == RecordType::NS {
+            return Err("NS records are not queried".into());
+        }
         let count = PROGRESS.try_with(|progress| {
             let questions = &progress.query_count;
             questions.replace(questions.get() + 1)
@@ -177,27 +186,15 @@ impl Upstream {
         }
         let is_signed = request.edns.as_ref();
         let is_signed = is_signed.is_some_and(|edns| edns.flags().dnssec_ok);
-        let is_chain = is_signed
-            && matches!(
-                query.query_type(),
-                RecordType::DNSKEY | RecordType::DS | RecordType::NS
-            );
+        let is_chain =
+            is_signed && matches!(query.query_type(), RecordType::DNSKEY | RecordType::DS);
         if is_chain && let Some(cached) = self.0.chain_cache.get(&query) {
             // Outside of a tracked lookup there is nothing to record.
             let _ = PROGRESS.try_with(|progress| progress.cached_chain.borrow_mut().insert(query));
             return Ok(DnsResponse::clone(&cached.answer));
         }
         let answer = self.query_deduplicated(&query, is_signed, request).await;
-        let mut answer = match answer {
-            // Only the validator queries NS records, to find zone cuts. Without an answer the parent zone decides: its
-            // unsigned names are bogus, or need no signature.
-            Err(NetError::Dns(DnsError::ResponseCode(_)))
-                if query.query_type() == RecordType::NS =>
-            {
-                no_records(&query)?
-            }
-            answer => answer.inspect_err(record_failure)?,
-        };
+        let mut answer = answer.inspect_err(record_failure)?;
         if is_signed {
             answer = prepare_for_validation(&query, answer)?;
         }
@@ -249,7 +246,7 @@ impl Upstream {
             servers.iter().partition(|server| server.is_backing_off());
         let mut failure = NetError::NoConnections;
         for server in awake.into_iter().chain(resting) {
-            let error = match server.query(&request).await {
+            let error = match query_with_edns_fallback(server, &request).await {
                 Ok(answer) => match response_error(&request, &answer) {
                     None => return Ok(answer),
                     Some(error) => error,
@@ -338,10 +335,35 @@ fn response_error(request: &DnsRequest, response: &DnsResponse) -> Option<NetErr
     is_referral.then(|| DnsError::ResponseCode(ResponseCode::Refused).into())
 }
 
-fn no_records(query: &Query) -> Result<DnsResponse, NetError> {
-    let mut message = Message::response(0, OpCode::Query);
-    message.add_query(query.clone());
-    Ok(DnsResponse::from_message(message)?)
+/// Repeats the query without EDNS if the server does not implement it (RFC 6891 §6.2.2, §7). This is not remembered, so
+/// that a forged error spoils one lookup at most.
+async fn query_with_edns_fallback(
+    server: &NameServer,
+    request: &DnsRequest,
+) -> Result<DnsResponse, NetError> {
+    let response = server.query(request).await?;
+    let is_rejected = matches!(
+        response.response_code,
+        ResponseCode::FormErr | ResponseCode::NotImp
+    );
+    if !is_rejected || request.edns.is_none() {
+        return Ok(response);
+    }
+    let mut plain = request.clone();
+    plain.edns = None;
+    server.query(&plain).await
+}
+
+/// Converts hickory's error.
+pub(super) fn to_lookup_error(error: NetError) -> LookupError {
+    match error {
+        NetError::Dns(DnsError::Nsec { .. } | DnsError::DnssecBogus) => LookupError::Bogus,
+        NetError::Timeout => LookupError::Timeout,
+        other => {
+            let why: String = other.to_string().chars().take(200).collect();
+            LookupError::Unavailable(why.into())
+        }
+    }
 }
 
 fn ttl(answer: &DnsResponse) -> Duration {

@@ -12,7 +12,9 @@ use thiserror::Error;
 use super::{MailRoute, MailRouteTarget, table::SMTP_PORT};
 use crate::{
     DnsName,
-    resolve::{DnssecStatus, LookupError, MxRecord, QueryType, Resolve},
+    resolve::{
+        AddressLookups, DnssecStatus, LookupError, MxRecord, QueryType, Resolve, lookup_addresses,
+    },
 };
 
 /// Hosts tried per destination. Large sites have a handful.
@@ -283,7 +285,10 @@ impl DestinationFinder<'_> {
         is_from_dns: bool,
     ) -> Result<Vec<MailHost>, MailRouteError> {
         let found = join_all(list.into_iter().map(|mx| async move {
-            let addresses = self.resolve_addresses(&mx.exchange).await;
+            let addresses = self.host_addresses(match is_from_dns {
+                true => lookup_addresses(self.resolver, &mx.exchange).await,
+                false => self.resolver.lookup_configured_host(&mx.exchange).await,
+            });
             MailHost {
                 name: Some(mx.exchange),
                 preference: mx.preference,
@@ -320,11 +325,7 @@ impl DestinationFinder<'_> {
         }
     }
 
-    async fn resolve_addresses(&self, name: &DnsName) -> Result<HostAddresses, LookupError> {
-        let (v4, v6) = tokio::join!(
-            self.resolver.lookup(name, QueryType::A),
-            self.resolver.lookup(name, QueryType::Aaaa)
-        );
+    fn host_addresses(&self, [v4, v6]: AddressLookups) -> Result<HostAddresses, LookupError> {
         let mut found: Option<HostAddresses> = None;
         let mut families = [Vec::new(), Vec::new()];
         // One family is enough to send. The error of the other one is reported if neither has an address.

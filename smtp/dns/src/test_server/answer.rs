@@ -57,7 +57,18 @@ pub(super) fn answer(
     reply.add_query(question.clone());
     reply.metadata.recursion_desired = query.recursion_desired;
     reply.metadata.recursion_available = true;
+    if question.query_type() == RecordType::DS
+        && let Some(records) = zone.ds_responses.get(&to_dns_name(question.name())?)
+    {
+        let is_answer = |record: &Record| record.name == *question.name();
+        (reply.answers, reply.authorities) = records.iter().cloned().partition(is_answer);
+        return Some(reply);
+    }
     match error {
+        Some(SimulatedDnsFault::NoEdns) if query.edns.is_some() => {
+            reply.metadata.response_code = ResponseCode::FormErr;
+            return Some(reply);
+        }
         Some(SimulatedDnsFault::ServFail) => reply.metadata.response_code = ResponseCode::ServFail,
         Some(SimulatedDnsFault::Refused) => reply.metadata.response_code = ResponseCode::Refused,
         Some(SimulatedDnsFault::DenialFromUnsignedZone) => {

@@ -15,7 +15,7 @@ use std::{
     sync::Arc,
 };
 
-use hickory_proto::{dnssec::TrustAnchors, op::Message};
+use hickory_proto::{dnssec::TrustAnchors, op::Message, rr::Record};
 use parking_lot::Mutex;
 use root_signer::RootSigner;
 use tokio::{
@@ -26,7 +26,7 @@ use tokio::{
 
 use crate::{
     DnsName,
-    resolve::{NameServers, QueryType, RecordData, Resolver, ResolverSettings, Upstream},
+    resolve::{Anchors, NameServers, QueryType, RecordData, Resolver, ResolverSettings, Upstream},
 };
 
 /// Simulated fault of queries for a name.
@@ -40,6 +40,8 @@ pub enum SimulatedDnsFault {
     ServFail,
     /// REFUSED.
     Refused,
+    /// FORMERR to queries with EDNS.
+    NoEdns,
     /// Truncated over UDP, complete over TCP.
     Truncated,
     /// The response has the ID of another query.
@@ -74,6 +76,8 @@ struct Zone {
     /// Targets of DNAME records.
     dname_targets: BTreeMap<DnsName, DnsName>,
     faults: HashMap<DnsName, SimulatedDnsFault>,
+    /// Records that replace the response to a DS query.
+    ds_responses: HashMap<DnsName, Vec<Record>>,
     /// Fault of all other queries.
     default_fault: Option<SimulatedDnsFault>,
     drops_signatures: bool,
@@ -260,6 +264,8 @@ impl TestDnsServer {
             servers: NameServers::Addresses(vec![self.address]),
             attempt_timeout: std::time::Duration::from_millis(500),
             retries: 1,
+            hosts_file: "/dev/null".into(),
+            search_file: "/dev/null".into(),
             timeout: std::time::Duration::from_secs(5),
             ..ResolverSettings::default()
         }
@@ -272,8 +278,12 @@ impl TestDnsServer {
 
     /// Resolver with other settings that trusts this server's key.
     pub fn resolver_with(&self, settings: &ResolverSettings) -> Resolver {
-        let mut anchors = TrustAnchors::empty();
-        anchors.insert(self.shared.signer.public_key());
+        let mut keys = TrustAnchors::empty();
+        keys.insert(self.shared.signer.public_key());
+        let anchors = Anchors {
+            keys,
+            zones: Vec::new(),
+        };
         Resolver::with_anchors(Upstream::new(settings), settings, anchors)
     }
 }

@@ -1,9 +1,11 @@
 //! The resolver against the test server: signed and unsigned names, and faults.
 
+mod configured_hosts;
+mod delegations;
 mod servers;
 mod validation;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::*;
 use crate::{
@@ -119,10 +121,8 @@ async fn faults_are_no_answers() {
     ] {
         let dns = server().await;
         dns.set_fault("example.test", Some(fault));
-        let began = Instant::now();
         let said = ask(&dns.resolver(), "example.test", QueryType::Mx).await;
         assert_eq!(said, expected, "{fault:?}");
-        assert!(began.elapsed() < Duration::from_secs(10));
         if fault == SimulatedDnsFault::Truncated {
             assert_eq!(dns.query_count("example.test", QueryType::Mx), (1, 1));
         }

@@ -4,6 +4,7 @@ use mailrook_dns::{
     DnsName,
     dane::{DaneStatus, look_up_dane_status},
     mta_sts::{MtaStsLookupResult, mta_sts_status},
+    resolve::LookupError,
     route::{
         MailDestination, MailHost, MailRouteError, MailRouteTarget, MailRouteTls, find_destination,
     },
@@ -139,6 +140,9 @@ fn unreachable_destination(domain: &Domain, error: &MailRouteError) -> Unreachab
 /// Error for a configured route without hosts. It is temporary: the operator can repair it, and the mail need not be
 /// returned.
 fn broken_route(domain: &Domain, error: &MailRouteError) -> UnreachableDestination {
+    if *error == MailRouteError::LookupFailed(LookupError::Bogus) {
+        tracing::warn!(%domain, "mail is deferred: the route's host fails DNSSEC validation; add an internal zone to dns.insecure_zones");
+    }
     if !error.is_permanent() {
         return unreachable_destination(domain, error);
     }

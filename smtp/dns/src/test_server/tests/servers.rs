@@ -67,12 +67,11 @@ async fn a_silent_server_is_waited_for_once() {
         ask(&resolver, "second.test", QueryType::A).await,
         "1 Secure"
     );
-    let began = Instant::now();
     assert_eq!(
         ask(&resolver, "example.test", QueryType::Mx).await,
         "1 Secure"
     );
-    assert!(began.elapsed() < Duration::from_millis(400));
+    assert_eq!(first.query_count("example.test", QueryType::Mx), (0, 0));
 }
 
 /// Otherwise all queries would go to the second server, which may not know the site's internal names.
@@ -135,12 +134,11 @@ async fn where_udp_is_blocked_tcp_is_used() {
         ask(&resolver, "example.test", QueryType::Mx).await,
         "1 Secure"
     );
-    let began = Instant::now();
     assert_eq!(
         ask(&resolver, "plain.test", QueryType::Mx).await,
         "1 Insecure"
     );
-    assert!(began.elapsed() < Duration::from_millis(200));
+    assert_eq!(dns.query_count("plain.test", QueryType::Mx), (0, 1));
 }
 
 #[tokio::test]
@@ -179,4 +177,27 @@ async fn what_is_asked_at_the_same_time_is_asked_once() {
     let said = futures::future::join_all(asking).await;
     assert!(said.iter().all(|said| said == "1 Secure"));
     assert_eq!(dns.query_count("example.test", QueryType::Mx), (1, 0));
+}
+
+/// RFC 6891 §6.2.2
+#[tokio::test]
+async fn a_server_without_edns_is_queried_without_it() {
+    let dns = server().await;
+    dns.set_default_fault(Some(SimulatedDnsFault::NoEdns));
+    let plain = dns.resolver_with(&ResolverSettings {
+        validate: false,
+        ..dns.settings()
+    });
+    let resolver = DnssecProbingResolver::from_resolvers(dns.resolver(), plain);
+    let name = DnsName::parse("example.test").unwrap();
+    let answer = resolver.lookup(&name, QueryType::Mx).await.unwrap();
+    assert_eq!(
+        (answer.records.len(), answer.security),
+        (1, DnssecStatus::Indeterminate)
+    );
+    // Required validation is not given up.
+    assert_eq!(
+        ask(&dns.resolver(), "example.test", QueryType::Mx).await,
+        "bogus"
+    );
 }

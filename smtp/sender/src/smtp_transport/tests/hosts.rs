@@ -1,5 +1,7 @@
 //! Selection of hosts: their order, and cases in which no other one may be tried.
 
+use mailrook_dns::test_server::SimulatedDnsFault;
+
 use super::*;
 
 fn says(says: &[(&'static str, &'static str)]) -> Manners {
@@ -90,6 +92,18 @@ async fn a_route_that_leads_nowhere_sends_no_mail_back() {
             "{sent}"
         );
     }
+}
+
+#[tokio::test]
+async fn a_smart_host_in_an_internal_zone_gets_the_mail() {
+    let mut world = World::new().await;
+    world.host(1, Manners::default()).await;
+    let name = "relay.corp.lan";
+    world.dns.add_records("relay.corp.lan A 127.0.0.1");
+    world.dns.set_fault(name, Some(SimulatedDnsFault::Bogus));
+    let host = MailRouteTarget::Host(DnsName::parse(name).unwrap());
+    world.settings.routes.default.as_mut().unwrap().route.target = host;
+    assert_eq!(world.send("x\r\n").await, "delivered by relay.corp.lan");
 }
 
 #[tokio::test]

@@ -1,0 +1,94 @@
+//! Hosts of the operator's routes.
+
+use super::*;
+use crate::route::{MailRoute, MailRouteError};
+
+#[tokio::test]
+async fn a_relay_host_is_found_as_other_programs_find_it() {
+    let dns = server().await;
+    dns.add_records(
+        "relay.corp.lan A 10.0.0.1
+         alias.corp.lan CNAME relay.corp.lan
+         inner.example.test A 192.168.0.2
+         forged.example.test A 192.0.2.66
+         mixed.example.test A 10.0.0.3
+         mixed.example.test AAAA 2001:db8::66
+         listed.example.test A 192.0.2.7
+         denied.test.plain.test A 192.0.2.66",
+    );
+    for name in [
+        "relay.corp.lan",
+        "alias.corp.lan",
+        "inner.example.test",
+        "forged.example.test",
+        "mixed.example.test",
+        "denied.test",
+    ] {
+        dns.set_fault(name, Some(SimulatedDnsFault::Bogus));
+    }
+    let file = std::env::temp_dir().join(format!("mailrook-hosts-{}", dns.address().port()));
+    // Each parser skips the other's lines.
+    let text = "search old.test\nsearch corp.lan plain.test # example.test\n\
+                192.0.2.8 first.test Listed.example.test # nothing.test\n";
+    std::fs::write(&file, text).unwrap();
+    let resolver = dns.resolver_with(&ResolverSettings {
+        hosts_file: file.clone(),
+        search_file: file.clone(),
+        ..dns.settings()
+    });
+    let settings = MailRouteSettings::default();
+    let bogus = || Err(MailRouteError::LookupFailed(LookupError::Bogus));
+    for (host, expected) in [
+        ("relay.corp.lan", Ok(("10.0.0.1", false))),
+        ("alias.corp.lan", Ok(("10.0.0.1", false))),
+        ("inner.example.test", Ok(("192.168.0.2", false))),
+        ("listed.example.test", Ok(("192.0.2.8", false))),
+        ("relay", Ok(("10.0.0.1", false))),
+        ("mx", Ok(("192.0.2.2", false))),
+        ("mx.example.test", Ok(("2001:db8::1", true))),
+        ("nothing.test", Err(MailRouteError::NoHost)),
+        ("forged.example.test", bogus()),
+        ("mixed.example.test", bogus()),
+        // A forged denial must not lead on to the search list.
+        ("denied.test", bogus()),
+    ] {
+        let route = MailRoute::host(DnsName::parse(host).unwrap());
+        let found = match find_destination(&resolver, "far.test", Some(&route), &settings).await {
+            Ok(found) => {
+                let first = &found.hosts[0];
+                let has_dane = look_up_dane_status(&resolver, first, found.security).await
+                    != DaneStatus::NotApplicable;
+                Ok((first.addresses.as_ref().unwrap().addresses[0], has_dane))
+            }
+            Err(error) => Err(error),
+        };
+        let expected = expected.map(|(ip, has_dane)| (ip.parse().unwrap(), has_dane));
+        assert_eq!(found, expected, "{host}");
+    }
+    // Hosts that other domains name get none of this.
+    let found = find_destination(&resolver, "listed.example.test", None, &settings).await;
+    let addresses = found.unwrap().hosts.remove(0).addresses.unwrap().addresses;
+    assert_eq!(addresses, [Ipv4Addr::new(192, 0, 2, 7)]);
+    dns.add_records("far.test MX 10 inner.example.test");
+    let found = find_destination(&resolver, "far.test", None, &settings).await;
+    assert_eq!(found, Err(MailRouteError::LookupFailed(LookupError::Bogus)));
+    std::fs::remove_file(&file).unwrap();
+}
+
+#[tokio::test]
+async fn a_signed_relay_host_is_not_taken_for_an_internal_one() {
+    let dns = server().await;
+    dns.add_records("relay.example.test A 10.0.0.1");
+    let resolver = dns.resolver_with(&ResolverSettings {
+        cache_bytes_max: 0,
+        ..dns.settings()
+    });
+    let host = DnsName::parse("relay.example.test").unwrap();
+    let [v4, _] = resolver.lookup_configured_host(&host).await;
+    assert_eq!(v4.unwrap().security, DnssecStatus::Secure);
+    dns.remove(host.as_str())
+        .add_records("relay.example.test A 10.0.0.66")
+        .set_fault(host.as_str(), Some(SimulatedDnsFault::Bogus));
+    let [v4, _] = resolver.lookup_configured_host(&host).await;
+    assert_eq!(v4, Err(LookupError::Bogus));
+}
