@@ -4,7 +4,8 @@
 #![allow(clippy::unwrap_used, reason = "tests may")]
 
 use std::{
-    net::{SocketAddr, TcpListener, TcpStream, UdpSocket},
+    collections::BTreeMap,
+    net::{SocketAddr, TcpStream, UdpSocket},
     path::PathBuf,
     process::{Child, Command, Stdio},
     sync::Arc,
@@ -13,6 +14,7 @@ use std::{
 };
 
 use rustls::{RootCertStore, pki_types::CertificateDer};
+use socket2::{Domain, Socket, Type};
 use tempfile::TempDir;
 
 /// A running authority. It ends with this value.
@@ -28,6 +30,7 @@ pub struct TestAuthority {
     /// The same by handshakes.
     pub tls: SocketAddr,
     _processes: [Process; 2],
+    _ports: [Socket; 5],
     _folder: TempDir,
 }
 
@@ -46,10 +49,19 @@ impl TestAuthority {
     /// # Panics
     /// Pebble is not installed, or does not start.
     pub fn start(life: Duration) -> TestAuthority {
+        TestAuthority::start_with_binding(life, None)
+    }
+
+    /// Starts one that requires this external account: its key ID, and its key in Base64.
+    pub(crate) fn start_with_binding(
+        life: Duration,
+        binding: Option<(&str, &str)>,
+    ) -> TestAuthority {
         let folder = tempfile::tempdir().unwrap();
         let roots = own_certificate(&folder);
-        let [port, management, http, tls] = free_ports();
-        let dns = free_dns_port();
+        let ports = [(); 5].map(|()| reserve_port());
+        let number = |socket: &Socket| socket.local_addr().unwrap().as_socket().unwrap().port();
+        let [port, management, http, tls, dns] = ports.each_ref().map(number);
         let path = |name: &str| folder.path().join(name).display().to_string();
         let config = serde_json::json!({ "pebble": {
             "listenAddress": format!("127.0.0.1:{port}"),
@@ -59,7 +71,8 @@ impl TestAuthority {
             "httpPort": http,
             "tlsPort": tls,
             "ocspResponderURL": "",
-            "externalAccountBindingRequired": false,
+            "externalAccountBindingRequired": binding.is_some(),
+            "externalAccountMACKeys": binding.into_iter().collect::<BTreeMap<_, _>>(),
             "certificateValidityPeriod": life.as_secs(),
         }});
         std::fs::write(path("config.json"), config.to_string()).unwrap();
@@ -80,7 +93,7 @@ impl TestAuthority {
                 .env("PEBBLE_WFE_NONCEREJECT", "0")
                 .env("PEBBLE_AUTHZREUSE", "0"),
         );
-        wait_for(management);
+        wait_for_dns(dns);
         wait_for(port);
         let loopback = |port| SocketAddr::from(([127, 0, 0, 1], port));
         TestAuthority {
@@ -90,6 +103,7 @@ impl TestAuthority {
             http: loopback(http),
             tls: loopback(tls),
             _processes: [names, pebble],
+            _ports: ports,
             _folder: folder,
         }
     }
@@ -113,20 +127,35 @@ fn wait_for(port: u16) {
     panic!("nothing listens at port {port}");
 }
 
-/// Ports that are soon taken again.
-fn free_ports() -> [u16; 4] {
-    let held = [(); 4].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    held.map(|listener| listener.local_addr().unwrap().port())
+/// Waits for an answer over UDP: Pebble fails an order whose name it cannot look up.
+fn wait_for_dns(port: u16) {
+    // Query for the A record of `test.` (RFC 1035 §4.1).
+    const QUERY: &[u8] = b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x04test\0\0\x01\0\x01";
+    let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+    socket
+        .set_read_timeout(Some(Duration::from_millis(50)))
+        .unwrap();
+    for _ in 0..600 {
+        socket.send_to(QUERY, ("127.0.0.1", port)).unwrap();
+        if socket.recv(&mut [0; 512]).is_ok() {
+            return;
+        }
+    }
+    panic!("no DNS server answers at port {port}");
 }
 
-/// A port that is free for both TCP and UDP.
-fn free_dns_port() -> u16 {
-    let mut found = (0..100).filter_map(|_| {
-        let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
-        let address = udp.local_addr().unwrap();
-        TcpListener::bind(address).is_ok().then(|| address.port())
+/// Reserves a port for as long as the socket lives. It is bound without SO_REUSEADDR, so that no other test has it, and
+/// gets the option afterwards, so that a server can listen there. It is below the ephemeral ports (from 32768 on Linux),
+/// so that no client takes its UDP twin.
+fn reserve_port() -> Socket {
+    let mut reserved = (0..1_000).filter_map(|_| {
+        let address = SocketAddr::from(([127, 0, 0, 1], rand::random_range(30_000..32_768)));
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        socket.bind(&address.into()).ok()?;
+        socket.set_reuse_address(true).unwrap();
+        Some(socket)
     });
-    found.next().unwrap()
+    reserved.next().unwrap()
 }
 
 /// Makes the certificate of the authority's own server.
