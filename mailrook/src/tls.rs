@@ -9,7 +9,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use mailrook_config::Config;
+use mailrook_acme::ExternalAccount;
+use mailrook_config::{AcmeConfig, Config};
 use mailrook_net::{
     CertificatePem, Certificates, SELF_MADE_ISSUER, TlsAcceptor, TlsCertificateError,
     TlsHandshakeLimits,
@@ -32,6 +33,19 @@ pub fn load(config: &Config) -> Result<Certificates, TlsCertificateError> {
         return Certificates::from_named_pem("self-signed", &certificate);
     }
     Certificates::from_files(&config.certificate_files())
+}
+
+/// Reads the credentials for external account binding, if `[acme]` has any.
+pub fn external_account(acme: &AcmeConfig) -> Result<Option<ExternalAccount>, String> {
+    let (Some(key_id), Some(path)) = (&acme.eab_key_id, &acme.eab_key_file) else {
+        return Ok(None);
+    };
+    let file = path.display();
+    let key = fs::read_to_string(path).map_err(|error| format!("cannot read {file}: {error}"))?;
+    let account = ExternalAccount::new(key_id, &key);
+    account
+        .map(Some)
+        .ok_or_else(|| format!("{file}: expected the CA's HMAC key in Base64, and nothing else"))
 }
 
 fn self_signed(host: &Domain) -> Result<CertificatePem, rcgen::Error> {

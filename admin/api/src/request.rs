@@ -343,6 +343,13 @@ pub enum AdminRequest {
     Status,
     /// Says if clients may be sent to the server, as far as it knows without asking anybody. Programs ask it every second.
     Health,
+    /// Renews the ACME certificate with this name now, or all of the node.
+    CertificateRenew {
+        #[serde(default)]
+        name: Option<Domain>,
+        #[serde(default)]
+        new_key: bool,
+    },
     /// Reads certificates and settings again.
     Reload,
     /// Stops the server gracefully.
@@ -429,6 +436,7 @@ impl AdminRequest {
             AdminRequest::Restore { .. } => "restore",
             AdminRequest::Status => "status",
             AdminRequest::Health => "health",
+            AdminRequest::CertificateRenew { .. } => "certificate-renew",
             AdminRequest::Reload => "reload",
             AdminRequest::Stop => "stop",
         }

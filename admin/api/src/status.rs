@@ -27,7 +27,7 @@ pub struct ServerStatus {
     /// Those that clients are shown; none while the store is being opened.
     #[serde(default)]
     pub certificates: Vec<CertificateInfo>,
-    /// Certificates that the authority did not give lately.
+    /// Failed orders, and all other problems of `[acme]`. Empty if there is none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_orders: Vec<FailedOrderInfo>,
     /// Mail under way to other systems; none while the store is being opened.
@@ -87,6 +87,9 @@ pub struct FailedOrderInfo {
     /// Expiration of the old one, if there is any. RFC 3339.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
+    /// Remedy of a problem that is not a failed order. Then `attempts` is 0, and `next_attempt` is empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advice: Option<String>,
 }
 
 /// A service that listens.

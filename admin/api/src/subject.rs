@@ -108,6 +108,7 @@ impl AdminRequest {
             | AdminRequest::BackupPrune { destination, .. } => destination
                 .as_ref()
                 .map(|destination| destination.to.clone()),
+            AdminRequest::CertificateRenew { name, .. } => name.as_ref().map(ToString::to_string),
             AdminRequest::BackupRun { id } => Some(id.clone()),
             AdminRequest::Doctor { domain, .. } => domain.as_ref().map(ToString::to_string),
             AdminRequest::DomainList { .. }

@@ -140,6 +140,11 @@ fn judge_order(notes: &mut FindingsBuilder, failed: &FailedOrderInfo) {
         next_attempt,
         ..
     } = failed;
+    if let Some(advice) = &failed.advice {
+        let text = format!("Certificate {certificate}: {reason}.");
+        notes.add(Severity::Warning, text, advice.clone());
+        return;
+    }
     let (severity, state) = match &failed.expires {
         Some(expires) => (
             Severity::Warning,

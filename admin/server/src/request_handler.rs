@@ -43,6 +43,18 @@ pub trait ServerHost: Send + Sync + 'static {
     fn sessions(&self) -> Arc<dyn SessionHost>;
     /// Reads certificates and settings again; says what changed and what needs a restart.
     fn reload(&self) -> Result<ReloadResult, String>;
+    /// Requests the renewal of ACME certificates, and returns a note for the administrator.
+    fn renew_certificates(
+        &self,
+        _name: Option<Domain>,
+        _new_key: bool,
+    ) -> BoxFuture<'_, Result<String, AdminError>> {
+        Box::pin(async {
+            Err(AdminError::Refused(
+                "this server orders no certificates".to_owned(),
+            ))
+        })
+    }
     /// Asks it to stop.
     fn stop(&self);
     /// Public site of the cluster, if this node serves it.
@@ -225,6 +237,10 @@ impl RequestHandler {
             | AdminRequest::QueueChange { .. }
             | AdminRequest::QueueSummary => self.handle_queue(request).await,
             AdminRequest::Doctor { domain, try_out } => self.diagnose(domain, try_out).await,
+            AdminRequest::CertificateRenew { name, new_key } => {
+                let note = self.host.renew_certificates(name, new_key).await?;
+                Ok(AdminReply::Noted { done: true, note })
+            }
             AdminRequest::Reload => match self.host.reload() {
                 Ok(reloaded) => Ok(AdminReply::Reloaded(reloaded)),
                 Err(why) => Err(AdminError::Refused(why)),

@@ -28,6 +28,17 @@ pub struct AcmeConfig {
     /// Names of this server; by default the host name and `web.mail_host`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub names: Option<Vec<Domain>>,
+    /// Key ID for external account binding; set together with the next field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eab_key_id: Option<String>,
+    /// File with the HMAC key of that binding, in Base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eab_key_file: Option<PathBuf>,
+    /// Certificate profile of the CA.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub profile: Option<String>,
+    /// Keeps the private key across renewals.
+    pub reuse_key: bool,
 }
 
 /// Reads the table, if it is there and complete, and reports mistakes.
@@ -43,6 +54,10 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> Option<AcmeConfig> {
         ),
         ca_file: section.get("ca_file", value::path),
         names: section.get("names", value::string_list(dns_name)),
+        eab_key_id: section.get("eab_key_id", value::single_line),
+        eab_key_file: section.get("eab_key_file", value::path),
+        profile: section.get("profile", value::single_line),
+        reuse_key: section.get_or("reuse_key", true, value::boolean),
     };
     section.report_unknown_keys();
     if !section.exists() {
@@ -52,6 +67,15 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> Option<AcmeConfig> {
         let text = "acme.accept_terms: certificates are ordered only if you accept the authority's terms of service \
                     (Let's Encrypt's are at https://letsencrypt.org/repository); write accept_terms = true";
         section.reader.report(section.line_of("accept_terms"), text);
+    }
+    if config.eab_key_id.is_some() != config.eab_key_file.is_some() {
+        let given = if config.eab_key_id.is_some() {
+            "eab_key_id"
+        } else {
+            "eab_key_file"
+        };
+        let text = "acme.eab_key_id and acme.eab_key_file are expected together; the CA provides both values";
+        section.reader.report(section.line_of(given), text);
     }
     Some(config)
 }
@@ -95,7 +119,7 @@ mod tests {
         assert_eq!(parse("").unwrap().acme, None);
         let config = parse(
             "[acme]\naccept_terms = true\ndirectory = \"https://ca.test:14000/dir\"\nca_file = \"/ca.pem\"\n\
-             names = [\"imap.b.test\"]",
+             names = [\"imap.b.test\"]\neab_key_id = \"k\"\neab_key_file = \"/k\"\nprofile = \"p\"\nreuse_key = false",
         );
         assert_shown_whole(&config.unwrap());
     }
@@ -113,6 +137,8 @@ mod tests {
             "email = \"a@[192.0.2.1]\"",
             "directory = \"http://ca.test/dir\"",
             "directory = \"https://\"",
+            "eab_key_id = \"k\"",
+            "eab_key_file = \"/k\"",
             "names = [\"mail\"]",
             "names = [\"192.0.2.1\"]",
         ] {

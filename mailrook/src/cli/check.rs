@@ -86,6 +86,9 @@ fn check_files(config: &Config) -> Result<(), String> {
     if !config.tls.certificate.is_empty() {
         tls::load(config).map_err(|error| error.to_string())?;
     }
+    if let Some(acme) = &config.acme {
+        tls::external_account(acme)?;
+    }
     if !config.has_role(NodeRole::Front) {
         return Ok(());
     }

@@ -9,17 +9,18 @@ use std::{
 use axum::Router;
 use futures::future::{BoxFuture, FutureExt, join_all};
 use mailrook_acme::{
-    AcmeSettings, AcmeTiming, CertificateHost, CertificateManager, ChallengeKind, SharedState,
-    StateError, StateFuture, WantedCertificate,
+    AcmeSettings, AcmeTiming, CertificateHost, CertificateManager, ChallengeKind, RenewalOutcome,
+    SharedState, StateError, StateFuture, WantedCertificate,
 };
 use mailrook_admin_api::FailedOrderInfo;
+use mailrook_admin_server::AdminError;
 use mailrook_config::{AcmeConfig, Config};
 use mailrook_dns::{
     DnsName, Resolve,
     resolve::{QueryType, open_resolver},
 };
-use mailrook_doctor::OrderedName;
-use mailrook_net::{Certificates, ShutdownSignal, TlsAcceptor};
+use mailrook_doctor::{OrderedName, renewed_before};
+use mailrook_net::{CertificateExpiry, Certificates, ShutdownSignal, TlsAcceptor};
 use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError,
     meta::{MetaAnswer, MetaQuery},
@@ -91,6 +92,9 @@ fn settings(config: &Config, acme: &AcmeConfig) -> Result<AcmeSettings, String> 
         contact: acme.email.as_ref().map(ToString::to_string),
         roots: mailrook_net::trusted_roots(acme.ca_file.as_deref())?,
         challenges: http.into_iter().chain(handshake).collect(),
+        external_account: crate::tls::external_account(acme)?,
+        profile: acme.profile.clone(),
+        reuse_key: acme.reuse_key,
         timing: AcmeTiming::default(),
     })
 }
@@ -354,9 +358,50 @@ impl ChallengeAnswers for PortAnswers {
     }
 }
 
-/// Orders that failed, for administrators.
-pub(super) fn failed_orders(manager: Option<&Arc<CertificateManager>>) -> Vec<FailedOrderInfo> {
-    let states = manager.map_or(Vec::new(), |manager| manager.states());
+/// Requests renewals for `mailrook certificate renew`.
+pub(super) async fn renew(
+    manager: Option<&Arc<CertificateManager>>,
+    name: Option<Domain>,
+    new_key: bool,
+) -> Result<String, AdminError> {
+    let Some(manager) = manager else {
+        let text = "this node orders no certificates: it was started without [acme]";
+        return Err(AdminError::Refused(text.to_owned()));
+    };
+    let outcome = manager.renew(name.as_ref(), new_key).await;
+    let RenewalOutcome { requested, refused } =
+        outcome.map_err(|error| AdminError::Unavailable(error.to_string()))?;
+    let requested = (!requested.is_empty()).then(|| requested.join(", "));
+    if !refused.is_empty() {
+        let refused = refused
+            .iter()
+            .map(|(id, reason)| format!("cannot renew {id}: {reason}"));
+        let requested = requested.map(|names| format!("renewal requested for {names}"));
+        return Err(AdminError::Refused(
+            refused.chain(requested).collect::<Vec<_>>().join("; "),
+        ));
+    }
+    let Some(names) = requested else {
+        let what = name.map_or(String::new(), |name| format!(" for {name}"));
+        return Err(AdminError::Refused(format!(
+            "this node orders no certificate{what}: see acme.names, and remove any [[tls.certificate]] with the same name"
+        )));
+    };
+    Ok(format!(
+        "Renewal requested for {names}. `mailrook status` shows the new expiry date, or the failure."
+    ))
+}
+
+/// Failed orders and all other problems of `[acme]`, for administrators.
+pub(super) fn failed_orders(running: &RunningServer) -> Vec<FailedOrderInfo> {
+    let Some(manager) = running.certificate_orders.get() else {
+        return Vec::new();
+    };
+    let problems = manager.problems().into_iter();
+    let problems = problems.map(|one| problem(one.id, one.reason, one.advice));
+    let expiries = running.expiries();
+    let files = stale_files(&running.config.read(), &expiries, Timestamp::now());
+    let states = manager.states();
     let failed = states.into_iter().filter_map(|state| {
         let failure = state.failure?;
         Some(FailedOrderInfo {
@@ -365,9 +410,41 @@ pub(super) fn failed_orders(manager: Option<&Arc<CertificateManager>>) -> Vec<Fa
             attempts: failure.attempts,
             next_attempt: failure.next_attempt.rfc3339(),
             expires: state.expires.map(Timestamp::rfc3339),
+            advice: None,
         })
     });
-    failed.collect()
+    failed.chain(problems).chain(files).collect()
+}
+
+/// Certificate files that nobody renews, such as one left by certbot. They take precedence over ordered certificates.
+fn stale_files(
+    config: &Config,
+    expiries: &[CertificateExpiry],
+    now: Timestamp,
+) -> Vec<FailedOrderInfo> {
+    let files = config.certificate_files();
+    let is_stale = |expiry: &&CertificateExpiry| {
+        let margin = renewed_before(expiry.expires.saturating_sub(expiry.valid_from));
+        expiry.expires <= now.since_epoch() + margin
+            && (files.iter()).any(|file| file.chain.display().to_string() == expiry.name)
+    };
+    let report = |expiry: &CertificateExpiry| {
+        let reason = "this file was not renewed, and [acme] does not renew files".to_owned();
+        let advice = "Remove its [[tls.certificate]] from the configuration and run `mailrook reload`, so that [acme] takes over.";
+        problem(expiry.name.clone(), reason, advice)
+    };
+    expiries.iter().filter(is_stale).map(report).collect()
+}
+
+fn problem(certificate: String, reason: String, advice: &str) -> FailedOrderInfo {
+    FailedOrderInfo {
+        certificate,
+        reason,
+        attempts: 0,
+        next_attempt: String::new(),
+        expires: None,
+        advice: Some(advice.to_owned()),
+    }
 }
 
 /// Adds how often each certificate could not be had.
@@ -410,6 +487,31 @@ mod tests {
         assert_eq!(names(web), ["mx1.b.test", "mail.b.test"]);
         let own = "names = [\"imap.b.test\", \"imap.b.test\"]\n";
         assert_eq!(names(&format!("{own}{web}")), ["imap.b.test"]);
+    }
+
+    #[test]
+    fn a_file_left_by_certbot_is_reported_with_its_remedy() {
+        let text = "hostname = \"m.test\"\n[acme]\naccept_terms = true\n[[tls.certificate]]\nchain = \"/c\"\nkey = \"/k\"";
+        let config = Config::parse(text, Path::new("/etc/x.toml")).unwrap();
+        let expiries = ["/c", "ordered.test"].map(|name| CertificateExpiry {
+            name: name.to_owned(),
+            valid_from: Duration::ZERO,
+            expires: Duration::from_secs(90 * 86_400),
+        });
+        let on_day = |day: i64| stale_files(&config, &expiries, Timestamp::from_secs(day * 86_400));
+        assert_eq!(on_day(60), []);
+        for day in [89, 91] {
+            let [stale] = &on_day(day)[..] else {
+                panic!("one problem on day {day}");
+            };
+            assert!(
+                stale
+                    .advice
+                    .as_ref()
+                    .unwrap()
+                    .contains("Remove its [[tls.certificate]]")
+            );
+        }
     }
 
     #[tokio::test]

@@ -14,7 +14,7 @@ use futures::future::{BoxFuture, FutureExt};
 use mailrook_acme::CertificateManager;
 use mailrook_admin_api::{ReloadResult, ServerHealth, ServerStatus};
 use mailrook_admin_server::{
-    BackupHost, ClientDrain, ClusterHost, ExaminationInput, PublicSite, ServerHost, SessionHost,
+    AdminError, BackupHost, ClientDrain, ClusterHost, ExaminationInput, PublicSite, ServerHost, SessionHost,
 };
 use mailrook_cluster::{GroupStatus, NodeStatus, RaftRole};
 use mailrook_config::{Config, MailRouteDomain, RewriteScope};
@@ -332,6 +332,14 @@ impl ServerHost for RunningServer {
             })
         }
         .boxed()
+    }
+
+    fn renew_certificates(
+        &self,
+        name: Option<Domain>,
+        new_key: bool,
+    ) -> BoxFuture<'_, Result<String, AdminError>> {
+        acme::renew(self.certificate_orders.get(), name, new_key).boxed()
     }
 
     fn sessions(&self) -> Arc<dyn SessionHost> {

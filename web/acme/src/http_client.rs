@@ -39,6 +39,28 @@ impl AuthorityClient {
         at.duration_since(SystemTime::now()).ok()
     }
 
+    /// Fetches a public resource: its body, and its `Retry-After`.
+    pub(crate) async fn get(&self, url: &str) -> Result<(Bytes, Option<Duration>), String> {
+        let request = Request::get(url).body(BodyWrapper::default());
+        let response = self
+            .request(request.map_err(|error| error.to_string())?)
+            .await;
+        let mut response = response.map_err(|error| error.to_string())?;
+        if !response.parts.status.is_success() {
+            return Err(format!("{url}: {}", response.parts.status));
+        }
+        let retry_at = retry_after(&response.parts.headers);
+        let body = response
+            .body
+            .into_bytes()
+            .await
+            .map_err(|error| error.to_string())?;
+        Ok((
+            body,
+            retry_at.and_then(|at| at.duration_since(SystemTime::now()).ok()),
+        ))
+    }
+
     async fn send(&self, request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse, String> {
         let (parts, body) = request.into_parts();
         let uri = parts.uri;

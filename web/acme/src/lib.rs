@@ -7,6 +7,7 @@
 //!
 //! - `schedule`: when a certificate is renewed, and how long to wait after a failure.
 //! - `order`: one order, from any state on.
+//! - `renewal_info`: the CA's advice on the time of a renewal.
 //! - `http_client`: requests to the authority.
 //!
 //! *Architecture Invariant:* this crate knows no store and opens no port. The process provides both.
@@ -17,16 +18,17 @@ mod lease;
 mod manager;
 mod order;
 mod record;
+mod renewal_info;
 mod schedule;
 mod state;
 #[cfg(any(test, feature = "test-authority"))]
 mod test_authority;
 
 pub use manager::{
-    AcmeSettings, AcmeTiming, CertificateHost, CertificateManager, CertificateState, OrderFailure,
-    WantedCertificate,
+    AcmeSettings, AcmeTiming, CertificateHost, CertificateManager, CertificateProblem,
+    CertificateState, OrderFailure, RenewalOutcome, WantedCertificate,
 };
-pub use order::ChallengeKind;
+pub use order::{ChallengeKind, ExternalAccount};
 pub use state::{SharedState, StateError, StateFuture};
 #[cfg(any(test, feature = "test-authority"))]
 pub use test_authority::TestAuthority;

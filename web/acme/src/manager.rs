@@ -1,5 +1,8 @@
 //! Keeps a node's certificates valid.
 
+mod early_renewal;
+mod problems;
+
 use std::{
     collections::{BTreeMap, HashMap},
     sync::Arc,
@@ -14,13 +17,17 @@ use rustls::RootCertStore;
 use tokio::sync::{Notify, Semaphore};
 use tracing::{debug, info, warn};
 
+use early_renewal::RenewalInfoQuery;
+pub use early_renewal::RenewalOutcome;
+pub use problems::CertificateProblem;
+
 use crate::{
-    ChallengeKind, SharedState, StateError, answer,
+    ChallengeKind, ExternalAccount, SharedState, StateError, answer,
     lease::Lease,
     order::{OrderError, OrderRequest},
     record::{
         self, CERTIFICATE, CertificateRecord, FailureRecord, ISSUED, IssuedFacts, IssuedRecord,
-        ORDER, PAUSE, REVISION,
+        ORDER, REVISION, RenewalRequest,
     },
     schedule,
 };
@@ -32,6 +39,8 @@ const FULL_READ_INTERVAL: Duration = Duration::from_secs(600);
 const LOOKUP_PAUSE: (Duration, Duration) = (Duration::from_secs(300), Duration::from_secs(21_600));
 /// Answers that strangers may have looked up at a time.
 const LOOKUPS_MAX: usize = 16;
+/// Attempts to change a record that other nodes change as well.
+const CHANGE_ATTEMPTS: usize = 8;
 
 /// Settings of the site's certificates.
 #[derive(Clone)]
@@ -44,6 +53,12 @@ pub struct AcmeSettings {
     pub roots: Arc<RootCertStore>,
     /// Ways by which names can be checked here. The next is tried after a failure; without any, only other nodes order.
     pub challenges: Vec<ChallengeKind>,
+    /// Credentials that some CAs require for a new account.
+    pub external_account: Option<ExternalAccount>,
+    /// Certificate profile of the CA; `None` for its default.
+    pub profile: Option<String>,
+    /// Keeps the private key across renewals, so that TLSA records stay valid.
+    pub reuse_key: bool,
     /// Intervals.
     pub timing: AcmeTiming,
 }
@@ -59,6 +74,8 @@ pub struct AcmeTiming {
     pub retry: Duration,
     /// Longest pause after a failure.
     pub retry_max: Duration,
+    /// Default interval of ARI queries, and the least age at which a certificate is renewed on their advice.
+    pub renewal_info: Duration,
 }
 
 impl Default for AcmeTiming {
@@ -68,6 +85,7 @@ impl Default for AcmeTiming {
             lease: Duration::from_secs(60),
             retry: Duration::from_secs(300),
             retry_max: Duration::from_secs(43_200),
+            renewal_info: Duration::from_secs(21_600),
         }
     }
 }
@@ -125,6 +143,9 @@ pub struct CertificateManager {
     known: Mutex<KnownRecords>,
     /// Next lookups of names that do not lead here, with the pause before them.
     lookups: Mutex<HashMap<Domain, (Instant, Duration)>>,
+    /// ARI queries by certificate. Locked after `known`.
+    renewal_queries: Mutex<HashMap<String, RenewalInfoQuery>>,
+    started: Instant,
     wake: Notify,
     strangers: Semaphore,
 }
@@ -137,6 +158,10 @@ struct KnownRecords {
     records: BTreeMap<String, CertificateRecord>,
     /// Certificates by ID, with their digests.
     issued: BTreeMap<String, (String, Certificates)>,
+    /// Certificates that this node wants, by ID.
+    wanted: BTreeMap<String, WantedCertificate>,
+    /// Start of a series of failed passes, and the last error.
+    state_error: Option<(Instant, StateError)>,
 }
 
 impl CertificateManager {
@@ -152,6 +177,8 @@ impl CertificateManager {
             host,
             known: Mutex::default(),
             lookups: Mutex::default(),
+            renewal_queries: Mutex::default(),
+            started: Instant::now(),
             wake: Notify::new(),
             strangers: Semaphore::new(LOOKUPS_MAX),
         })
@@ -160,8 +187,14 @@ impl CertificateManager {
     /// Works until it is dropped.
     pub async fn run(&self) {
         loop {
-            if let Err(error) = self.work().await {
+            let error = self.work().await.err();
+            if let Some(error) = &error {
                 debug!(%error, "the shared certificates cannot be read now");
+            }
+            {
+                let last = &mut self.known.lock().state_error;
+                let since = last.as_ref().map_or_else(Instant::now, |(since, _)| *since);
+                *last = error.map(|error| (since, error));
             }
             tokio::select! {
                 () = tokio::time::sleep(self.settings.timing.poll) => {}
@@ -170,8 +203,10 @@ impl CertificateManager {
         }
     }
 
-    /// Tries at once what failed before.
+    /// Tries at once what failed before, unless the CA has asked to wait.
     pub async fn retry_now(&self) -> Result<(), StateError> {
+        self.refresh().await?;
+        (self.renewal_queries.lock()).retain(|_, query| query.failure.is_none());
         self.lookups.lock().clear();
         let failed: Vec<String> = {
             let known = self.known.lock();
@@ -180,12 +215,8 @@ impl CertificateManager {
             failed.map(|(id, _)| id.clone()).collect()
         };
         for id in failed {
-            self.change_record(&id, |record| {
-                if let Some(failure) = &mut record.failure {
-                    failure.next_attempt = 0;
-                }
-            })
-            .await?;
+            self.change_record(&id, CertificateRecord::clear_backoff)
+                .await?;
         }
         self.wake.notify_one();
         Ok(())
@@ -195,15 +226,21 @@ impl CertificateManager {
     pub fn states(&self) -> Vec<CertificateState> {
         let known = self.known.lock();
         let now = Timestamp::now();
+        let directory = &self.settings.directory;
+        // A failure that this node still has to overcome is shown however late the next attempt is.
+        let is_pending = |id: &String, record: &CertificateRecord| {
+            (known.wanted.get(id))
+                .is_some_and(|wanted| schedule::needs_order(record, &wanted.names, directory, now))
+        };
         let state = |(id, record): (&String, &CertificateRecord)| CertificateState {
             id: id.clone(),
             expires: (record.issued.as_ref()).map(|issued| Timestamp::from_secs(issued.expires)),
-            failure: (record.failure.as_ref())
-                .filter(|failure| failure.is_current(now))
+            failure: (record.failure_at(directory).or(record.failure.as_ref()))
+                .filter(|failure| failure.is_current(now) || is_pending(id, record))
                 .map(|failure| OrderFailure {
                     attempts: failure.attempts,
                     reason: failure.reason.clone(),
-                    next_attempt: Timestamp::from_secs(failure.next_attempt),
+                    next_attempt: Timestamp::from_secs(failure.retry_at()).max(now),
                 }),
         };
         known.records.iter().map(state).collect()
@@ -267,12 +304,11 @@ impl CertificateManager {
                 all.append(certificate.clone());
             }
         }
-        {
-            let mut known = self.known.lock();
-            (known.records, known.issued) = (records, issued);
-            known.read = has_all.then(Instant::now);
-            known.revision = revision;
-        }
+        let mut known = self.known.lock();
+        (known.records, known.issued) = (records, issued);
+        known.read = has_all.then(Instant::now);
+        known.revision = revision;
+        // Under the lock: of two concurrent calls, the one that leaves its revision also leaves its certificates.
         self.host.install(all);
         Ok(())
     }
@@ -299,19 +335,28 @@ impl CertificateManager {
     }
 
     /// Looks for certificates that are due, and orders them unless another node does.
-    async fn work(&self) -> Result<(), StateError> {
+    pub(crate) async fn work(&self) -> Result<(), StateError> {
         self.refresh().await?;
+        let mut wanted = self.host.wanted().await;
+        wanted.retain(|wanted| !wanted.names.is_empty());
+        let by_id = wanted.iter().map(|one| (one.id.to_string(), one.clone()));
+        self.known.lock().wanted = by_id.collect();
         if self.settings.challenges.is_empty() {
             return Ok(());
         }
+        self.order_due(&wanted).await?;
+        self.follow_renewal_info(&wanted).await
+    }
+
+    async fn order_due(&self, wanted: &[WantedCertificate]) -> Result<(), StateError> {
         let mut due = Vec::new();
-        for wanted in self.host.wanted().await {
-            let names = self.due_names(&wanted).await;
+        for wanted in wanted {
+            let names = self.due_names(wanted).await;
             if !names.is_empty() {
-                due.push((wanted.id, names));
+                due.push((wanted.id.clone(), names));
             }
         }
-        if due.is_empty() || self.state.get(PAUSE).await?.is_some() {
+        if due.is_empty() {
             return Ok(());
         }
         let timing = self.settings.timing;
@@ -322,13 +367,14 @@ impl CertificateManager {
         if ordered.is_some() {
             lease.release().await;
         }
-        self.refresh().await
+        self.refresh().await?;
+        ordered.unwrap_or(Ok(()))
     }
 
     /// Names to order for a certificate; none if it is not due.
     async fn due_names(&self, wanted: &WantedCertificate) -> Vec<Domain> {
         let record = self.known.lock().records.get(wanted.id.as_str()).cloned();
-        if wanted.names.is_empty() || !self.is_due(record.as_ref(), &wanted.names) {
+        if !self.is_due(record.as_ref(), &wanted.names) {
             return Vec::new();
         }
         if !wanted.only_if_led_here {
@@ -343,63 +389,72 @@ impl CertificateManager {
         // A name may lead here later, also beside others that do already.
         let pause = next.map_or(LOOKUP_PAUSE.0, |(_, pause)| (pause * 2).min(LOOKUP_PAUSE.1));
         (self.lookups.lock()).insert(wanted.id.clone(), (now + pause, pause));
-        if names.is_empty()
-            && record
-                .as_ref()
-                .is_some_and(|record| record.failure.is_some())
-        {
+        if !names.is_empty() && self.is_due(record.as_ref(), &names) {
+            return names;
+        }
+        if record.is_some_and(|record| record.failure.is_some()) {
             // Nobody tries any longer. If this fails, the next lookup repeats it.
             let forget = |record: &mut CertificateRecord| record.failure = None;
             let _ = self.change_record(wanted.id.as_str(), forget).await;
         }
-        match !names.is_empty() && self.is_due(record.as_ref(), &names) {
-            true => names,
-            false => Vec::new(),
-        }
+        Vec::new()
     }
 
     fn is_due(&self, record: Option<&CertificateRecord>, names: &[Domain]) -> bool {
         schedule::is_due(record, names, &self.settings.directory, Timestamp::now())
     }
 
-    async fn order_all(&self, due: &[(Domain, Vec<Domain>)]) {
+    /// Orders each certificate, whatever becomes of the others.
+    async fn order_all(&self, due: &[(Domain, Vec<Domain>)]) -> Result<(), StateError> {
+        let mut result = Ok(());
         for (id, names) in due {
             match self.order(id.as_str(), names).await {
                 // In use before the next one is ordered, which may take minutes.
-                Ok(true) => drop(self.refresh().await),
-                Ok(false) => return,
+                Ok(()) => drop(self.refresh().await),
                 Err(error) => {
                     warn!(certificate = %id, %error, "cannot keep the state of an order");
-                    return;
+                    result = Err(error);
                 }
             }
         }
+        result
     }
 
-    /// Orders a certificate, and keeps the result. Returns false if the authority wants a pause.
-    async fn order(&self, id: &str, names: &[Domain]) -> Result<bool, StateError> {
+    /// Orders a certificate, and keeps the result.
+    async fn order(&self, id: &str, names: &[Domain]) -> Result<(), StateError> {
         let key = format!("{CERTIFICATE}{id}");
         let record = record::read::<CertificateRecord>(&*self.state, &key).await?;
         // Another node may have ordered it a moment ago.
         if !self.is_due(record.as_ref(), names) {
-            return Ok(true);
+            return Ok(());
         }
-        let attempts = (record.as_ref()).and_then(|record| record.failure.as_ref());
-        let attempts = attempts.map_or(0, |failure| failure.attempts);
+        let record = record.unwrap_or_default();
         let settings = &self.settings;
+        let directory = &settings.directory;
+        let names = &schedule::names_to_order(&record, names, Timestamp::now());
+        let attempts = (record.failure_at(directory)).map_or(0, |failure| failure.attempts);
         let kinds = &settings.challenges;
+        let needs_new_key = (record.request.as_ref()).is_some_and(|request| request.new_key);
         let request = OrderRequest {
             state: &*self.state,
-            directory: &settings.directory,
+            directory,
             contact: settings.contact.as_deref(),
             roots: &settings.roots,
             id,
             names,
             challenge: kinds[attempts as usize % kinds.len()],
+            external_account: settings.external_account.as_ref(),
+            profile: settings.profile.as_deref(),
+            reuse_key: settings.reuse_key && !needs_new_key,
+            is_same_ca: (record.issued.as_ref())
+                .is_some_and(|issued| issued.directory == *directory),
         };
         info!(certificate = id, ?names, "ordering a certificate");
         match request.carry_out().await {
-            Ok(issued) => self.keep_issued(id, names, &issued).await.map(|()| true),
+            Ok(issued) => {
+                self.keep_issued(id, names, &issued, record.request.as_ref())
+                    .await
+            }
             Err(error) => self.keep_failure(id, attempts + 1, error).await,
         }
     }
@@ -409,6 +464,7 @@ impl CertificateManager {
         id: &str,
         names: &[Domain],
         issued: &IssuedRecord,
+        fulfilled: Option<&RenewalRequest>,
     ) -> Result<(), StateError> {
         let certificate = Certificates::from_named_pem(id, &issued.to_pem());
         let certificate = certificate.map_err(|error| StateError(error.to_string()))?;
@@ -427,21 +483,26 @@ impl CertificateManager {
         };
         let record = CertificateRecord {
             issued: Some(facts),
-            failure: None,
+            ..CertificateRecord::default()
         };
         let lifetime = Some(record.lifetime(Timestamp::now()));
         record::write(&*self.state, &format!("{ISSUED}{id}"), issued, lifetime).await?;
-        record::write(
-            &*self.state,
-            &format!("{CERTIFICATE}{id}"),
-            &record,
-            lifetime,
-        )
+        self.change_record(id, |stored| {
+            let request = stored
+                .request
+                .take()
+                .filter(|request| Some(request) != fulfilled);
+            *stored = CertificateRecord {
+                request,
+                ..record.clone()
+            };
+        })
         .await?;
         self.state.put(&format!("{ORDER}{id}"), None, None).await?;
         let expires = Timestamp::from_secs(seconds(expires)).rfc3339();
         info!(certificate = id, expires, "have a new certificate");
-        self.announce().await
+        self.renewal_queries.lock().remove(id);
+        Ok(())
     }
 
     async fn keep_failure(
@@ -449,7 +510,7 @@ impl CertificateManager {
         id: &str,
         attempts: u32,
         error: OrderError,
-    ) -> Result<bool, StateError> {
+    ) -> Result<(), StateError> {
         let OrderError { reason, pause } = error;
         let timing = self.settings.timing;
         let wait = schedule::pause(attempts, timing.retry, timing.retry_max, rand::random());
@@ -462,34 +523,39 @@ impl CertificateManager {
             next_attempt = next_attempt.rfc3339(),
             "cannot get a certificate; the old one stays in use"
         );
-        if let Some(pause) = pause {
-            let reason = Some(reason.clone().into_bytes());
-            self.state.put(PAUSE, reason, Some(pause)).await?;
-        }
-        self.change_record(id, |record| {
-            record.failure = Some(FailureRecord {
-                attempts,
-                reason,
-                at: now.as_secs(),
-                next_attempt: next_attempt.as_secs(),
-            });
-        })
-        .await?;
-        Ok(pause.is_none())
+        let failure = FailureRecord {
+            attempts,
+            reason,
+            at: now.as_secs(),
+            next_attempt: next_attempt.as_secs(),
+            not_before: pause.map_or(0, |pause| now.saturating_add(pause).as_secs()),
+            directory: Some(self.settings.directory.clone()),
+        };
+        self.change_record(id, |record| record.add_failure(failure.clone()))
+            .await
     }
 
+    /// Changes a record by compare-and-swap, since nodes without the lease write to it, too.
     async fn change_record(
         &self,
         id: &str,
-        change: impl FnOnce(&mut CertificateRecord),
+        change: impl Fn(&mut CertificateRecord),
     ) -> Result<(), StateError> {
         let key = format!("{CERTIFICATE}{id}");
-        let mut record: CertificateRecord =
-            record::read(&*self.state, &key).await?.unwrap_or_default();
-        change(&mut record);
-        let lifetime = Some(record.lifetime(Timestamp::now()));
-        record::write(&*self.state, &key, &record, lifetime).await?;
-        self.announce().await
+        for _ in 0..CHANGE_ATTEMPTS {
+            let old = self.state.get(&key).await?;
+            let record = old.as_ref().and_then(|value| record::decode(&key, value));
+            let mut record: CertificateRecord = record.unwrap_or_default();
+            change(&mut record);
+            let new = serde_json::to_vec(&record).map_err(|error| StateError(error.to_string()))?;
+            let lifetime = record.lifetime(Timestamp::now());
+            if self.state.replace(&key, old, new, lifetime).await? {
+                return self.announce().await;
+            }
+        }
+        Err(StateError(format!(
+            "other nodes keep changing the record of {id}"
+        )))
     }
 
     /// Has all nodes read the records again.

@@ -2,19 +2,26 @@
 
 use std::{sync::Arc, time::Duration};
 
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use instant_acme::{
-    Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Error, Identifier, NewAccount,
-    NewOrder, Order, OrderStatus, RetryPolicy,
+    Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType, Error,
+    ExternalAccountKey, Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use mailrook_net::{CertificatePem, Certificates};
 use mailrook_types::Domain;
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
-use rustls::RootCertStore;
+use rustls::{
+    RootCertStore,
+    pki_types::{CertificateDer, pem::PemObject},
+};
 
 use crate::{
     SharedState, StateError,
     http_client::AuthorityClient,
-    record::{self, AccountRecord, HTTP_ANSWER, IssuedRecord, ORDER, OrderRecord, TLS_ANSWER},
+    record::{
+        self, AccountRecord, HTTP_ANSWER, ISSUED, IssuedRecord, ORDER, OrderRecord, TLS_ANSWER,
+    },
+    renewal_info,
 };
 
 /// Time for the authority to check all names, and then to make the certificate.
@@ -25,7 +32,14 @@ const ANSWER_LIFETIME: Duration = Duration::from_secs(3_600);
 const ORDER_LIFETIME: Duration = Duration::from_secs(86_400);
 /// Pause after a refusal for exceeded limits that does not say when to come again.
 const RATE_LIMIT_PAUSE: Duration = Duration::from_secs(3_600);
+/// Longest `Retry-After` that is obeyed. The record of a failure is kept for a week.
+const PAUSE_MAX: Duration = Duration::from_secs(6 * 86_400);
 
+const BINDING_REQUIRED: &str = "urn:ietf:params:acme:error:externalAccountRequired";
+const BAD_KEY: [&str; 2] = [
+    "urn:ietf:params:acme:error:badCSR",
+    "urn:ietf:params:acme:error:badPublicKey",
+];
 const RATE_LIMITED: &str = "urn:ietf:params:acme:error:rateLimited";
 const NO_ACCOUNT: &str = "urn:ietf:params:acme:error:accountDoesNotExist";
 
@@ -38,11 +52,34 @@ pub enum ChallengeKind {
     TlsAlpn,
 }
 
+/// Credentials for external account binding (RFC 8555 §7.3.4).
+#[derive(Clone)]
+pub struct ExternalAccount(Arc<ExternalAccountKey>);
+
+impl ExternalAccount {
+    /// Takes the HMAC key in Base64 of either alphabet; `None` if it is not.
+    pub fn new(key_id: &str, key: &str) -> Option<ExternalAccount> {
+        let key = key
+            .trim()
+            .trim_end_matches('=')
+            .replace('+', "-")
+            .replace('/', "_");
+        let key = URL_SAFE_NO_PAD
+            .decode(key)
+            .ok()
+            .filter(|key| !key.is_empty())?;
+        Some(ExternalAccount(Arc::new(ExternalAccountKey::new(
+            key_id.to_owned(),
+            &key,
+        ))))
+    }
+}
+
 /// Reason why there is no certificate.
 #[derive(Debug)]
 pub(crate) struct OrderError {
     pub reason: String,
-    /// Time before which the authority takes no further order, whatever its names.
+    /// Time before which the authority takes no further order for these names.
     pub pause: Option<Duration>,
 }
 
@@ -70,6 +107,12 @@ pub(crate) struct OrderRequest<'a> {
     pub id: &'a str,
     pub names: &'a [Domain],
     pub challenge: ChallengeKind,
+    pub external_account: Option<&'a ExternalAccount>,
+    pub profile: Option<&'a str>,
+    /// Keeps the private key of the current certificate.
+    pub reuse_key: bool,
+    /// True if the current certificate is from the same CA.
+    pub is_same_ca: bool,
 }
 
 /// Connection of an order to its authority.
@@ -151,7 +194,8 @@ impl OrderClient<'_> {
                 terms_of_service_agreed: true,
                 only_return_existing: false,
             };
-            let made = builder.create(&new, directory.to_owned(), None).await;
+            let binding = self.request.external_account.map(|account| &*account.0);
+            let made = builder.create(&new, directory.to_owned(), binding).await;
             let (account, credentials) = match made {
                 Ok(made) => made,
                 Err(error) => return Err(self.explain(error).await),
@@ -204,7 +248,17 @@ impl OrderClient<'_> {
         } = *self.request;
         let names: Vec<String> = names.iter().map(ToString::to_string).collect();
         let begun = record::read::<OrderRecord>(state, order_key).await?;
-        let is_same = |order: &OrderRecord| order.directory == directory && order.names == names;
+        let current = format!("{ISSUED}{}", self.request.id);
+        let current = record::read::<IssuedRecord>(state, &current).await?;
+        let (old_key, reuse_key) = (
+            current.as_ref().map(|issued| &issued.key),
+            self.request.reuse_key,
+        );
+        let is_same = |order: &OrderRecord| {
+            order.directory == directory
+                && order.names == names
+                && (reuse_key || old_key != Some(&order.key))
+        };
         if let Some(begun) = begun.filter(is_same) {
             match account.order(begun.url).await {
                 Ok(mut order) => {
@@ -218,19 +272,64 @@ impl OrderClient<'_> {
             }
         }
         let identifiers: Vec<Identifier> = names.iter().cloned().map(Identifier::Dns).collect();
-        let order = match account.new_order(&NewOrder::new(&identifiers)).await {
-            Ok(order) => order,
-            Err(error) => return Err(self.explain(error).await),
+        let replaces = (current.as_ref())
+            .filter(|_| self.request.is_same_ca)
+            .and_then(|issued| CertificateDer::from_pem_slice(issued.chain.as_bytes()).ok())
+            .and_then(|leaf| renewal_info::identifier(&leaf));
+        let order = self.new_order(account, &identifiers, replaces).await?;
+        let key = match old_key.filter(|key| reuse_key && KeyPair::from_pem(key).is_ok()) {
+            Some(key) => key.clone(),
+            None => KeyPair::generate()
+                .map_err(|error| OrderError::new(error.to_string()))?
+                .serialize_pem(),
         };
-        let key = KeyPair::generate().map_err(|error| OrderError::new(error.to_string()))?;
         let begun = OrderRecord {
             directory: directory.to_owned(),
             url: order.url().to_owned(),
             names,
-            key: key.serialize_pem(),
+            key,
         };
         record::write(state, order_key, &begun, Some(ORDER_LIFETIME)).await?;
         Ok((order, begun.key))
+    }
+
+    async fn new_order(
+        &self,
+        account: &Account,
+        identifiers: &[Identifier],
+        replaces: Option<CertificateIdentifier<'static>>,
+    ) -> Result<Order, OrderError> {
+        let profile = self.request.profile;
+        if let Some(profile) = profile {
+            let mut offered: Vec<&str> = account.profiles().map(|offered| offered.name).collect();
+            offered.sort_unstable();
+            if !offered.contains(&profile) {
+                return Err(OrderError::new(format!(
+                    "the CA has no profile {profile:?}; it offers {offered:?}"
+                )));
+            }
+        }
+        let new = || match profile {
+            Some(profile) => NewOrder::new(identifiers).profile(profile),
+            None => NewOrder::new(identifiers),
+        };
+        // RFC 9773 §5: a replacement may be exempt from rate limits. The CA may lack ARI, or know the certificate as
+        // replaced by an order that failed: then a plain order follows.
+        if let Some(replaces) = replaces {
+            match account.new_order(&new().replaces(replaces)).await {
+                Ok(order) => return Ok(order),
+                Err(error) => {
+                    let error = self.explain(error).await;
+                    if error.pause.is_some() {
+                        return Err(error);
+                    }
+                }
+            }
+        }
+        match account.new_order(&new()).await {
+            Ok(order) => Ok(order),
+            Err(error) => Err(self.explain(error).await),
+        }
     }
 
     /// Publishes an answer for each name that is not checked yet, and has the authority ask for it.
@@ -302,13 +401,23 @@ impl OrderClient<'_> {
             let _ = self.request.state.put(&key, None, None).await;
         }
         let is_limited = kind == Some(RATE_LIMITED);
+        let needs_binding = kind == Some(BINDING_REQUIRED);
+        // A CA refuses a key that was reported as compromised, at every renewal.
+        let needs_new_key =
+            self.request.reuse_key && kind.is_some_and(|kind| BAD_KEY.contains(&kind));
+        let pause = (self.http.retry_after()).or(is_limited.then_some(RATE_LIMIT_PAUSE));
         OrderError {
             reason: match error {
+                _ if needs_binding => "the CA requires external account binding: set acme.eab_key_id and acme.eab_key_file".to_owned(),
+                Error::Api(problem) if needs_new_key => format!(
+                    "{}; `mailrook certificate renew --new-key` replaces the key",
+                    problem_text(&problem)
+                ),
                 Error::Api(problem) => problem_text(&problem),
                 Error::Timeout(_) => "the authority does not come to an end in time".to_owned(),
                 error => error.to_string(),
             },
-            pause: (self.http.retry_after()).or(is_limited.then_some(RATE_LIMIT_PAUSE)),
+            pause: pause.map(|pause| pause.min(PAUSE_MAX)),
         }
     }
 }

@@ -4,7 +4,6 @@
 //! |---|---|---|
 //! | `revision` | changes with every certificate | |
 //! | `lease` | the node that orders | |
-//! | `pause` | reason why the authority takes no orders for a while | |
 //! | `account/` and a hash of the directory's URL | [`AccountRecord`] | yes |
 //! | `certificate/ID` | [`CertificateRecord`] | |
 //! | `issued/ID` | [`IssuedRecord`] | yes |
@@ -25,7 +24,6 @@ use crate::{SharedState, StateError};
 
 pub(crate) const REVISION: &str = "revision";
 pub(crate) const LEASE: &str = "lease";
-pub(crate) const PAUSE: &str = "pause";
 pub(crate) const CERTIFICATE: &str = "certificate/";
 pub(crate) const ISSUED: &str = "issued/";
 pub(crate) const ORDER: &str = "order/";
@@ -47,6 +45,22 @@ pub(crate) struct CertificateRecord {
     pub issued: Option<IssuedFacts>,
     /// Failed attempts since then.
     pub failure: Option<FailureRecord>,
+    /// Earlier failures at other CAs. Each CA has its own backoff, as nodes may be configured differently.
+    #[serde(default)]
+    pub failures_elsewhere: Vec<FailureRecord>,
+    /// Pending request of an administrator.
+    #[serde(default)]
+    pub request: Option<RenewalRequest>,
+}
+
+/// Request to renew a certificate ahead of schedule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RenewalRequest {
+    /// Random, to tell a request that arrives during an order from the one that started it.
+    pub id: u32,
+    /// CA of the node that took the request.
+    pub directory: String,
+    pub new_key: bool,
 }
 
 /// Facts about a certificate, without its key.
@@ -70,6 +84,12 @@ pub(crate) struct FailureRecord {
     /// Times in seconds since 1970.
     pub at: i64,
     pub next_attempt: i64,
+    /// End of the CA's `Retry-After`, which a reload does not shorten.
+    #[serde(default)]
+    pub not_before: i64,
+    /// CA that failed. Older versions did not record it; their failures count for every CA.
+    #[serde(default)]
+    pub directory: Option<String>,
 }
 
 /// Certificate with its key.
@@ -96,6 +116,15 @@ impl IssuedRecord {
 }
 
 impl FailureRecord {
+    /// Earliest time of the next attempt.
+    pub(crate) fn retry_at(&self) -> i64 {
+        self.next_attempt.max(self.not_before)
+    }
+
+    fn is_at(&self, directory: &str) -> bool {
+        self.directory.as_ref().is_none_or(|own| own == directory)
+    }
+
     /// True if somebody still tries: a certificate that no node wants any more stays as it is.
     pub(crate) fn is_current(&self, now: Timestamp) -> bool {
         const LATE: i64 = 3_600;
@@ -104,6 +133,32 @@ impl FailureRecord {
 }
 
 impl CertificateRecord {
+    /// Latest failure at a CA.
+    pub(crate) fn failure_at(&self, directory: &str) -> Option<&FailureRecord> {
+        let mut all = self.failure.iter().chain(&self.failures_elsewhere);
+        all.find(|failure| failure.is_at(directory))
+    }
+
+    /// Records the latest failure.
+    pub(crate) fn add_failure(&mut self, failure: FailureRecord) {
+        let (directory, now) = (failure.directory.clone().unwrap_or_default(), failure.at);
+        self.failures_elsewhere
+            .extend(self.failure.replace(failure));
+        (self.failures_elsewhere).retain(|old| !old.is_at(&directory) && now < old.retry_at());
+    }
+
+    /// Allows another attempt at once, unless the CA has asked to wait.
+    pub(crate) fn clear_backoff(&mut self) {
+        for failure in self.failure.iter_mut().chain(&mut self.failures_elsewhere) {
+            failure.next_attempt = 0;
+        }
+    }
+
+    /// Pending request to renew at a CA.
+    pub(crate) fn request_at(&self, directory: &str) -> Option<&RenewalRequest> {
+        (self.request.as_ref()).filter(|request| request.directory == directory)
+    }
+
     /// Time that the record is kept for: a month after the certificate, or a week after the last attempt.
     pub(crate) fn lifetime(&self, now: Timestamp) -> Duration {
         const AFTER_EXPIRY: Duration = Duration::from_secs(30 * 86_400);
@@ -148,4 +203,26 @@ pub(crate) async fn write<T: Serialize>(
 ) -> Result<(), StateError> {
     let value = serde_json::to_vec(record).map_err(|error| StateError(error.to_string()))?;
     state.put(key, Some(value), lifetime).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_certificate_records_stay_readable() {
+        let read = |json: &str| decode::<CertificateRecord>(CERTIFICATE, json.as_bytes()).unwrap();
+        let old = read(
+            r#"{"issued":null,"failure":{"attempts":2,"reason":"r","at":1,"next_attempt":5}}"#,
+        );
+        assert_eq!(old.failure_at("https://a").unwrap().retry_at(), 5);
+
+        let new = read(
+            r#"{"issued":null,"failure":null,"request":{"id":7,"directory":"https://a","new_key":true},
+                "failures_elsewhere":[{"attempts":1,"reason":"r","at":1,"next_attempt":5,"not_before":9,"directory":"https://b"}]}"#,
+        );
+        assert!(new.request_at("https://a").unwrap().new_key);
+        assert!(new.failure_at("https://a").is_none());
+        assert_eq!(new.failure_at("https://b").unwrap().retry_at(), 9);
+    }
 }

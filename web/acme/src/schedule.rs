@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mailrook_types::{Domain, Timestamp};
 
-use crate::record::CertificateRecord;
+use crate::record::{CertificateRecord, IssuedFacts};
 
 /// Part of a certificate's life over which renewals are spread, so that those of one day do not all come due at once.
 const SPREAD: f64 = 1.0 / 24.0;
@@ -32,20 +32,74 @@ pub(crate) fn is_due(
     let Some(record) = record else {
         return true;
     };
-    if (record.failure.as_ref()).is_some_and(|failure| now.as_secs() < failure.next_attempt) {
-        return false;
-    }
+    let is_waiting =
+        (record.failure_at(directory)).is_some_and(|failure| now.as_secs() < failure.retry_at());
+    !is_waiting && needs_order(record, names, directory, now)
+}
+
+/// True if a node with this CA has to order, once earlier failures permit it.
+///
+/// Another CA is no reason: nodes that disagree would order in turns, without end.
+pub(crate) fn needs_order(
+    record: &CertificateRecord,
+    names: &[Domain],
+    directory: &str,
+    now: Timestamp,
+) -> bool {
     let Some(issued) = &record.issued else {
         return true;
     };
     let has = |name: &Domain| issued.names.iter().any(|known| known == name.as_str());
-    issued.directory != directory || now.as_secs() >= issued.renewal || !names.iter().all(has)
+    let is_needed = now.as_secs() >= issued.renewal
+        || !names.iter().all(has)
+        || record.request_at(directory).is_some()
+        || is_staging(&issued.directory) && !is_staging(directory);
+    is_needed && !is_protected(record, directory, now)
+}
+
+/// True if an order at this CA would replace a trusted certificate by a test certificate.
+pub(crate) fn is_protected(record: &CertificateRecord, directory: &str, now: Timestamp) -> bool {
+    let is_trusted =
+        |issued: &IssuedFacts| !is_staging(&issued.directory) && now.as_secs() < issued.expires;
+    is_staging(directory) && record.issued.as_ref().is_some_and(is_trusted)
+}
+
+/// True for the test environments of Let's Encrypt and Google Trust Services.
+pub(crate) fn is_staging(directory: &str) -> bool {
+    let url = directory.to_ascii_lowercase();
+    let host = url.trim_start_matches("https://").split(['/', ':']).next();
+    host.is_some_and(|host| {
+        host.starts_with("acme-staging") && host.ends_with(".letsencrypt.org")
+            || host.ends_with(".test-api.pki.goog")
+    })
+}
+
+/// Names to order. Before its regular renewal a certificate only gains names, or else nodes that want different ones
+/// would order in turns. After a failure the other names are dropped: they may be its cause.
+pub(crate) fn names_to_order(
+    record: &CertificateRecord,
+    names: &[Domain],
+    now: Timestamp,
+) -> Vec<Domain> {
+    let mut all = names.to_vec();
+    if let Some(issued) = &record.issued
+        && now.as_secs() < issued.renewal
+        && record.failure.is_none()
+    {
+        let old = issued
+            .names
+            .iter()
+            .filter_map(|name| Domain::parse(name).ok());
+        all.extend(old.filter(|name| !names.contains(name)));
+    }
+    all
 }
 
 /// True if a certificate is renewed in time, or somebody tries to. One that no node wants any more goes out of use
 /// before it expires.
 pub(crate) fn is_kept_up(record: &CertificateRecord, now: Timestamp) -> bool {
-    let is_tried = (record.failure.as_ref()).is_some_and(|failure| failure.is_current(now));
+    let is_tried = (record.failure.as_ref())
+        .is_some_and(|failure| failure.is_current(now) || now.as_secs() < failure.not_before);
     let is_valid = (record.issued.as_ref())
         .is_some_and(|issued| now.as_secs() < issued.renewal.midpoint(issued.expires));
     is_tried || is_valid
@@ -54,7 +108,7 @@ pub(crate) fn is_kept_up(record: &CertificateRecord, now: Timestamp) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{FailureRecord, IssuedFacts};
+    use crate::record::FailureRecord;
 
     #[test]
     fn renewals_leave_a_third_of_the_life() {
@@ -94,11 +148,11 @@ mod tests {
                 expires: 2_000,
                 renewal: 1_001,
             }),
-            failure: None,
+            ..CertificateRecord::default()
         };
         assert!(!is_due(Some(&record), &names, ca, now));
         assert!(!is_due(Some(&record), &names[1..], ca, now));
-        assert!(is_due(Some(&record), &names, "https://other.test", now));
+        assert!(!is_due(Some(&record), &names, "https://other.test", now));
         assert!(is_due(Some(&record), &[name("c.test")], ca, now));
         let later = Timestamp::from_secs(1_001);
         assert!(is_kept_up(&record, later));
@@ -109,6 +163,8 @@ mod tests {
             reason: String::new(),
             at: 1_001,
             next_attempt: 1_100,
+            not_before: 0,
+            directory: None,
         });
         assert!(!is_due(Some(&record), &names, ca, later));
         assert!(is_due(
@@ -117,5 +173,72 @@ mod tests {
             ca,
             Timestamp::from_secs(1_100)
         ));
+    }
+
+    const PRODUCTION: &str = "https://acme-v02.api.letsencrypt.org/directory";
+    const STAGING: &str = "https://acme-staging-v02.api.letsencrypt.org/directory";
+
+    /// Certificate for `a.test` with its renewal at 1,000 and its expiry at 2,000.
+    fn issued_by(directory: &str) -> CertificateRecord {
+        let json = serde_json::json!({"failure": null, "issued": {
+            "directory": directory, "names": ["a.test"], "digest": "", "expires": 2_000, "renewal": 1_000,
+        }});
+        serde_json::from_value(json).unwrap()
+    }
+
+    #[test]
+    fn staging_replaces_no_trusted_certificate_and_is_replaced_at_once() {
+        for (issuer, own, name, now, expected) in [
+            (PRODUCTION, STAGING, "a.test", 0, false),
+            (PRODUCTION, STAGING, "b.test", 0, false),
+            (PRODUCTION, STAGING, "a.test", 1_999, false),
+            (PRODUCTION, STAGING, "a.test", 2_000, true),
+            (STAGING, PRODUCTION, "a.test", 0, true),
+            (STAGING, STAGING, "a.test", 0, false),
+            (STAGING, STAGING, "a.test", 1_000, true),
+        ] {
+            let (names, at) = ([Domain::parse(name).unwrap()], Timestamp::from_secs(now));
+            assert_eq!(
+                is_due(Some(&issued_by(issuer)), &names, own, at),
+                expected,
+                "{issuer} {own} {name} {now}"
+            );
+        }
+    }
+
+    #[test]
+    fn nodes_that_want_different_names_agree_after_one_order() {
+        let [a, b] = ["a.test", "b.test"].map(|name| Domain::parse(name).unwrap());
+        let (record, wanted) = (issued_by(PRODUCTION), [b.clone()]);
+        assert_eq!(
+            names_to_order(&record, &wanted, Timestamp::from_secs(0)),
+            [b, a]
+        );
+        assert_eq!(
+            names_to_order(&record, &wanted, Timestamp::from_secs(1_000)),
+            wanted
+        );
+    }
+
+    #[test]
+    fn each_ca_has_its_own_backoff() {
+        let mut record = CertificateRecord::default();
+        let due = |record: &CertificateRecord| {
+            [PRODUCTION, STAGING].map(|ca| is_due(Some(record), &[], ca, Timestamp::from_secs(10)))
+        };
+        let failure = |directory: &str, not_before| FailureRecord {
+            attempts: 1,
+            reason: String::new(),
+            at: 0,
+            next_attempt: 100,
+            not_before,
+            directory: Some(directory.to_owned()),
+        };
+        record.add_failure(failure(PRODUCTION, 100));
+        assert_eq!(due(&record), [false, true]);
+        record.add_failure(failure(STAGING, 0));
+        assert_eq!(due(&record), [false, false]);
+        record.clear_backoff();
+        assert_eq!(due(&record), [false, true]);
     }
 }

@@ -22,7 +22,7 @@ impl RunningServer {
         let mut status = self.shell.status(self.not_ready_because(), node.as_ref());
         status.draining = self.client_drain.read().is_some();
         status.certificates = certificates::infos(&self.expiries());
-        status.failed_orders = acme::failed_orders(self.certificate_orders.get());
+        status.failed_orders = acme::failed_orders(self);
         let host = &status.hostname;
         let hooks = self
             .filter

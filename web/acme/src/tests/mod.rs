@@ -1,6 +1,8 @@
 //! Orders at Pebble, the test server of Let's Encrypt: Debian's package `pebble`.
 
+mod mock_ca;
 mod node;
+mod renewals;
 mod shared_entries;
 
 use std::time::Duration;
@@ -19,6 +21,7 @@ fn timing() -> AcmeTiming {
         lease: Duration::from_secs(1),
         retry: Duration::from_secs(600),
         retry_max: Duration::from_secs(600),
+        ..AcmeTiming::default()
     }
 }
 

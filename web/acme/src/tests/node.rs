@@ -70,6 +70,17 @@ impl Node {
         kind: ChallengeKind,
         names: &[&str],
     ) -> Node {
+        Node::with_settings(authority, entries, kind, names, |_| {})
+    }
+
+    /// The same with changed settings.
+    pub fn with_settings(
+        authority: &TestAuthority,
+        entries: &SharedEntries,
+        kind: ChallengeKind,
+        names: &[&str],
+        change: impl FnOnce(&mut AcmeSettings),
+    ) -> Node {
         let certificates = Certificates::from_pem(&[self_made()]).unwrap();
         let tls = TlsAcceptor::new(certificates, TlsHandshakeLimits::default()).unwrap();
         let names = names.iter().map(|name| Domain::parse(name).unwrap());
@@ -82,13 +93,17 @@ impl Node {
             tls: tls.clone(),
             wanted: wanted.collect(),
         };
-        let settings = AcmeSettings {
+        let mut settings = AcmeSettings {
             directory: authority.directory.clone(),
             contact: Some("postmaster@example.org".to_owned()),
             roots: Arc::clone(&authority.roots),
             challenges: vec![kind],
+            external_account: None,
+            profile: None,
+            reuse_key: true,
             timing: timing(),
         };
+        change(&mut settings);
         let manager = CertificateManager::new(settings, Arc::new(entries.clone()), Arc::new(host));
         tls.answer_challenges(Arc::clone(&manager) as _);
         Node { manager, tls }

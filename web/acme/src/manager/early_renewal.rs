@@ -1,0 +1,193 @@
+//! Renewals ahead of schedule: on an administrator's request, or on the CA's advice.
+
+use std::time::{Duration, Instant};
+
+use mailrook_types::{Domain, Timestamp};
+use tracing::{info, warn};
+
+use super::{CertificateManager, WantedCertificate, seconds};
+use crate::{
+    StateError,
+    http_client::AuthorityClient,
+    record::{CertificateRecord, RenewalRequest},
+    renewal_info, schedule,
+};
+
+/// Bounds of the time between two ARI queries that a CA can ask for (RFC 9773 §4.3.2).
+const QUERY_INTERVAL: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(86_400));
+/// ARI queries per pass, so that a site with many domains still orders in time.
+const QUERIES_PER_PASS: usize = 16;
+
+/// Result of a request to renew certificates.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RenewalOutcome {
+    /// Certificates that are now due.
+    pub requested: Vec<String>,
+    /// The others, each with its reason.
+    pub refused: Vec<(String, String)>,
+}
+
+/// State of a certificate's ARI queries at this node.
+#[derive(Clone)]
+pub(super) struct RenewalInfoQuery {
+    next: Instant,
+    /// Number of failures in a row, and the last error.
+    pub failure: Option<(u32, String)>,
+}
+
+impl CertificateManager {
+    /// Makes one of this node's certificates due at once, or all of them. They are ordered from this node's CA.
+    ///
+    /// # Errors
+    /// The shared entries cannot be reached.
+    pub async fn renew(
+        &self,
+        name: Option<&Domain>,
+        new_key: bool,
+    ) -> Result<RenewalOutcome, StateError> {
+        self.refresh().await?;
+        let mut outcome = RenewalOutcome::default();
+        let (directory, now) = (&self.settings.directory, Timestamp::now());
+        for wanted in self.host.wanted().await {
+            let id = wanted.id.as_str();
+            let record = self.known.lock().records.get(id).cloned();
+            let is_selected = match name {
+                Some(name) => wanted.names.contains(name),
+                None => !wanted.names.is_empty(),
+            };
+            if !is_selected || wanted.only_if_led_here && record.is_none() {
+                continue;
+            }
+            if let Some(reason) = refusal(&record.unwrap_or_default(), directory, now) {
+                outcome.refused.push((id.to_owned(), reason));
+                continue;
+            }
+            self.change_record(id, |record| {
+                // A key that is still to be replaced may have leaked.
+                let is_pending = (record.request.as_ref()).is_some_and(|earlier| earlier.new_key);
+                record.request = Some(RenewalRequest {
+                    id: rand::random(),
+                    directory: directory.clone(),
+                    new_key: new_key || is_pending,
+                });
+                record.clear_backoff();
+            })
+            .await?;
+            self.lookups.lock().remove(&wanted.id);
+            outcome.requested.push(id.to_owned());
+        }
+        self.wake.notify_one();
+        Ok(outcome)
+    }
+
+    /// Brings renewals forward where the CA advises it, as it does before it revokes a certificate.
+    pub(super) async fn follow_renewal_info(
+        &self,
+        wanted: &[WantedCertificate],
+    ) -> Result<(), StateError> {
+        let now = Instant::now();
+        let due: Vec<&str> = {
+            let (known, queries) = (self.known.lock(), self.renewal_queries.lock());
+            let ids = wanted.iter().map(|wanted| wanted.id.as_str());
+            ids.filter(|id| known.issued.contains_key(*id))
+                .filter(|id| queries.get(*id).is_none_or(|query| query.next <= now))
+                .take(QUERIES_PER_PASS)
+                .collect()
+        };
+        for id in due {
+            let result = self.query_renewal_info(id).await?;
+            let interval = self.settings.timing.renewal_info;
+            let mut queries = self.renewal_queries.lock();
+            let query = match &result {
+                Ok(retry_after) => RenewalInfoQuery {
+                    next: now
+                        + retry_after.map_or(interval, |after| {
+                            after.clamp(QUERY_INTERVAL.0, QUERY_INTERVAL.1)
+                        }),
+                    failure: None,
+                },
+                Err(error) => {
+                    warn!(certificate = id, error, "cannot get renewal information");
+                    let earlier = queries.get(id).and_then(|query| query.failure.as_ref());
+                    RenewalInfoQuery {
+                        next: now + interval,
+                        failure: Some((earlier.map_or(1, |(count, _)| count + 1), error.clone())),
+                    }
+                }
+            };
+            queries.insert(id.to_owned(), query);
+            if result.is_err() {
+                // The CA may be down, and each query would wait for its timeout.
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the CA's `Retry-After`, or the error of the query.
+    async fn query_renewal_info(
+        &self,
+        id: &str,
+    ) -> Result<Result<Option<Duration>, String>, StateError> {
+        let settings = &self.settings;
+        let current = {
+            let known = self.known.lock();
+            let facts = known
+                .records
+                .get(id)
+                .and_then(|record| record.issued.clone());
+            facts.zip(known.issued.get(id).cloned())
+        };
+        let Some((facts, (digest, certificate))) = current else {
+            return Ok(Ok(None));
+        };
+        // RFC 9773 §4.3: no queries for expired certificates.
+        let is_eligible =
+            facts.directory == settings.directory && Timestamp::now().as_secs() < facts.expires;
+        let leaf = certificate.chain(None).first().filter(|_| is_eligible);
+        let Some(identifier) = leaf.and_then(|leaf| renewal_info::identifier(leaf)) else {
+            return Ok(Ok(None));
+        };
+        let fetched = match AuthorityClient::new(&settings.roots) {
+            Ok(http) => renewal_info::fetch(&http, &settings.directory, &identifier).await,
+            Err(error) => Err(error.to_string()),
+        };
+        let (window, retry_after) = match fetched {
+            Ok(Some(info)) => info,
+            Ok(None) => return Ok(Ok(None)),
+            Err(error) => return Ok(Err(error)),
+        };
+        // A CA that calls each new certificate overdue must not cause a loop of orders.
+        let valid_from = certificate.expiries().first().map(|one| one.valid_from);
+        let earliest = seconds(valid_from.unwrap_or_default() + settings.timing.renewal_info);
+        let advised = rand::random_range(window.start..=window.end).max(earliest);
+        if window.end.max(earliest) < facts.renewal {
+            let at = Timestamp::from_secs(advised).rfc3339();
+            info!(certificate = id, at, "the CA advises an earlier renewal");
+            self.change_record(id, |record| {
+                if let Some(facts) = record
+                    .issued
+                    .as_mut()
+                    .filter(|facts| facts.digest == digest)
+                {
+                    facts.renewal = facts.renewal.min(advised);
+                }
+            })
+            .await?;
+            self.wake.notify_one();
+        }
+        Ok(Ok(retry_after))
+    }
+}
+
+/// Reason why a certificate cannot be ordered now.
+fn refusal(record: &CertificateRecord, directory: &str, now: Timestamp) -> Option<String> {
+    if schedule::is_protected(record, directory, now) {
+        return Some("a staging certificate would replace a trusted one".to_owned());
+    }
+    let failure = record.failure_at(directory)?;
+    (now.as_secs() < failure.not_before).then(|| {
+        let until = Timestamp::from_secs(failure.not_before).rfc3339();
+        format!("the CA refuses orders until {until}: {}", failure.reason)
+    })
+}

@@ -1,0 +1,145 @@
+//! ACME Renewal Information (ARI, RFC 9773): the CA's advice on when to renew a certificate.
+
+use std::time::Duration;
+
+use chrono::DateTime;
+use instant_acme::CertificateIdentifier;
+use rustls::pki_types::Der;
+use serde::Deserialize;
+
+use crate::http_client::AuthorityClient;
+
+/// Suggested renewal window, in seconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RenewalWindow {
+    pub start: i64,
+    pub end: i64,
+}
+
+/// Queries the window of a certificate, with the time until the next query. `None` if the CA has no ARI.
+pub(crate) async fn fetch(
+    http: &AuthorityClient,
+    directory: &str,
+    certificate: &CertificateIdentifier<'_>,
+) -> Result<Option<(RenewalWindow, Option<Duration>)>, String> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Directory {
+        renewal_info: Option<String>,
+    }
+    let (body, _) = http.get(directory).await?;
+    let directory: Directory =
+        serde_json::from_slice(&body).map_err(|_| "invalid ACME directory")?;
+    let Some(base) = directory.renewal_info else {
+        return Ok(None);
+    };
+    let url = format!("{}/{certificate}", base.trim_end_matches('/'));
+    let (body, retry_after) = http.get(&url).await?;
+    let window = parse_window(&body).ok_or("invalid renewal window")?;
+    Ok(Some((window, retry_after)))
+}
+
+/// RFC 9773 §4.2: a window that does not end after its start is invalid.
+fn parse_window(body: &[u8]) -> Option<RenewalWindow> {
+    let info: serde_json::Value = serde_json::from_slice(body).ok()?;
+    let time =
+        |key: &str| DateTime::parse_from_rfc3339(info["suggestedWindow"][key].as_str()?).ok();
+    let (start, end) = (time("start")?, time("end")?);
+    (start < end).then(|| RenewalWindow {
+        start: start.timestamp(),
+        end: end.timestamp(),
+    })
+}
+
+/// Identifier of a DER certificate: its authority key identifier and serial number (RFC 9773 §4.1).
+pub(crate) fn identifier(certificate: &[u8]) -> Option<CertificateIdentifier<'static>> {
+    const INTEGER: u8 = 0x02;
+    const OCTET_STRING: u8 = 0x04;
+    const OID: u8 = 0x06;
+    const SEQUENCE: u8 = 0x30;
+    // Context tags of RFC 5280 §4.1 and §4.2.1.1.
+    const EXTENSIONS: u8 = 0xa3;
+    const KEY_IDENTIFIER: u8 = 0x80;
+    /// 2.5.29.35
+    const AUTHORITY_KEY_IDENTIFIER: &[u8] = &[0x55, 0x1d, 0x23];
+
+    let to_be_signed = find(find(certificate, SEQUENCE)?, SEQUENCE)?;
+    let serial = find(to_be_signed, INTEGER)?;
+    let extensions = find(find(to_be_signed, EXTENSIONS)?, SEQUENCE)?;
+    let (_, extension) = der_values(extensions)
+        .find(|(_, extension)| find(extension, OID) == Some(AUTHORITY_KEY_IDENTIFIER))?;
+    let key = find(
+        find(find(extension, OCTET_STRING)?, SEQUENCE)?,
+        KEY_IDENTIFIER,
+    )?;
+    Some(CertificateIdentifier::new(Der::from_slice(key), Der::from_slice(serial)).into_owned())
+}
+
+fn find(bytes: &[u8], tag: u8) -> Option<&[u8]> {
+    der_values(bytes).find_map(|(found, content)| (found == tag).then_some(content))
+}
+
+/// Tags and contents of consecutive DER values, up to the first invalid one.
+fn der_values(mut bytes: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+    std::iter::from_fn(move || {
+        let (&[tag, first], rest) = bytes.split_first_chunk::<2>()?;
+        let (length, rest) = match first {
+            0..=0x7f => (usize::from(first), rest),
+            0x81..=0x83 => {
+                let (octets, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
+                let length =
+                    (octets.iter()).fold(0, |length, octet| length << 8 | usize::from(*octet));
+                (length, rest)
+            }
+            _ => return None,
+        };
+        let (content, rest) = rest.split_at_checked(length)?;
+        bytes = rest;
+        Some((tag, content))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, KeyIdMethod, KeyPair};
+
+    use super::*;
+
+    /// The values are those of the example in RFC 9773 §4.1.
+    #[test]
+    fn identifier_has_the_key_and_the_serial_with_its_sign_octet() {
+        let mut parameters = CertificateParams::new(["example.com".to_owned()]).unwrap();
+        parameters.serial_number = Some(vec![0x87, 0x65, 0x43, 0x21].into());
+        parameters.use_authority_key_identifier_extension = true;
+        let key = hex::decode("69885b6b87464041e1b37b847ba0ae2cde01c8d4").unwrap();
+        parameters.key_identifier_method = KeyIdMethod::PreSpecified(key);
+        let certificate = parameters
+            .self_signed(&KeyPair::generate().unwrap())
+            .unwrap();
+        let der: &[u8] = certificate.der();
+        assert_eq!(
+            identifier(der).unwrap().to_string(),
+            "aYhba4dGQEHhs3uEe6CuLN4ByNQ.AIdlQyE"
+        );
+        assert!((0..der.len()).all(|length| identifier(&der[..length]).is_none()));
+    }
+
+    #[test]
+    fn window_ends_after_its_start() {
+        let window = |start: &str, end: &str| {
+            let info = serde_json::json!({"suggestedWindow": {"start": start, "end": end}});
+            parse_window(info.to_string().as_bytes())
+        };
+        let (early, late) = ("1970-01-01T00:01:00Z", "1970-01-01T01:02:00.5+01:00");
+        assert_eq!(
+            window(early, late),
+            Some(RenewalWindow {
+                start: 60,
+                end: 120
+            })
+        );
+        assert_eq!(window(late, early), None);
+        assert_eq!(window(early, "soon"), None);
+        assert_eq!(parse_window(b"[]"), None);
+    }
+}
