@@ -8,6 +8,7 @@ mod alias;
 mod app_password;
 mod backup;
 mod bayes;
+mod certificate;
 mod cluster;
 mod confirm;
 mod dependents;
@@ -56,6 +57,9 @@ pub enum ServerCommand {
     /// Keys that sign a domain's mail (DKIM)
     #[command(subcommand)]
     Dkim(dkim::Command),
+    /// Certificates ordered by ACME
+    #[command(subcommand)]
+    Certificate(certificate::Command),
     /// Accounts and their passwords
     #[command(subcommand)]
     Account(account::Command),
@@ -110,6 +114,7 @@ pub fn run(command: ServerCommand, context: &Context) -> Result<(), CliError> {
     match command {
         ServerCommand::Domain(command) => domain::run(command, context),
         ServerCommand::Dkim(command) => dkim::run(command, context),
+        ServerCommand::Certificate(command) => certificate::run(command, context),
         ServerCommand::Account(command) => account::run(command, context),
         ServerCommand::Alias(command) => alias::run(command, context),
         ServerCommand::Mailbox(command) => mailbox::run(command, context),

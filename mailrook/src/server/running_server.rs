@@ -14,7 +14,8 @@ use futures::future::{BoxFuture, FutureExt};
 use mailrook_acme::CertificateManager;
 use mailrook_admin_api::{ReloadResult, ServerHealth, ServerStatus};
 use mailrook_admin_server::{
-    AdminError, BackupHost, ClientDrain, ClusterHost, ExaminationInput, PublicSite, ServerHost, SessionHost,
+    AdminError, BackupHost, ClientDrain, ClusterHost, ExaminationInput, PublicSite, ServerHost,
+    SessionHost,
 };
 use mailrook_cluster::{GroupStatus, NodeStatus, RaftRole};
 use mailrook_config::{Config, MailRouteDomain, RewriteScope};

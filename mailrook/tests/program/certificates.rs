@@ -30,10 +30,26 @@ fn status(config: &Path) -> Value {
 
 /// Issuer of the certificate that a client sees who asks for this name.
 fn issuer(port: u16, name: &str) -> String {
+    x509_field(port, name, "-issuer")
+}
+
+fn x509_field(port: u16, name: &str, option: &str) -> String {
     let mut command = Command::new("sh");
-    let script = "openssl s_client -connect 127.0.0.1:$1 -servername $2 </dev/null 2>/dev/null | openssl x509 -noout -issuer";
-    let shown = command.args(["-c", script, "sh", &port.to_string(), name]);
+    let script = "openssl s_client -connect 127.0.0.1:$1 -servername $2 </dev/null 2>/dev/null | openssl x509 -noout $3";
+    let shown = command.args(["-c", script, "sh", &port.to_string(), name, option]);
     outcome(&shown.output().unwrap()).1
+}
+
+/// Writes an expired certificate, and returns its table for the configuration.
+fn expired_certificate(folder: &Path, name: &str) -> String {
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut parameters = rcgen::CertificateParams::new([name.to_owned()]).unwrap();
+    parameters.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    let pem = parameters.self_signed(&key).unwrap().pem() + key.serialize_pem().as_str();
+    let file = folder.join("expired.pem");
+    fs::write(&file, pem).unwrap();
+    fs::set_permissions(&file, PermissionsExt::from_mode(0o644)).unwrap();
+    format!("[[tls.certificate]]\nchain = {file:?}\nkey = {file:?}\n")
 }
 
 #[test]
@@ -60,12 +76,23 @@ fn a_server_gets_its_certificate_by_itself() {
         authority.directory, authority.http,
     );
     let config = folder.path().join("m.toml");
-    fs::write(&config, text).unwrap();
+    let left_by_certbot = expired_certificate(folder.path(), "mail.example.test");
+    fs::write(&config, format!("{text}{left_by_certbot}")).unwrap();
     let start = || {
         let mut command = mailrook(&["serve", "--config"]);
         Server(command.arg(&config).stderr(Stdio::null()).spawn().unwrap())
     };
     let server = start();
+    let begun = Instant::now();
+    let advice = || status(&config)["failed_orders"].to_string();
+    while !advice().contains("Remove its [[tls.certificate]]") {
+        assert!(begun.elapsed() < Duration::from_secs(60), "{}", advice());
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    fs::write(&config, text).unwrap();
+    let reloaded = mailrook(&["reload", "--config"]).arg(&config).output();
+    assert!(reloaded.unwrap().status.success());
+
     let begun = Instant::now();
     let names = ["mail.example.test", "imap.example.test"];
     let is_trusted = |name: &&str| issuer(imaps, name).contains("Pebble");
@@ -88,6 +115,25 @@ fn a_server_gets_its_certificate_by_itself() {
         .collect();
     shown.sort_unstable();
     assert_eq!(shown, ["imap.example.test", "mail.example.test"]);
+
+    let renew = |name: &str| {
+        let mut command = mailrook(&["certificate", "renew", name, "--config"]);
+        command.arg(&config).output().unwrap().status.success()
+    };
+    let serial = || x509_field(imaps, names[0], "-serial");
+    let old = serial();
+    assert!(!renew("other.example.test"));
+    assert!(renew(names[0]));
+    let begun = Instant::now();
+    while serial() == old {
+        assert!(
+            begun.elapsed() < Duration::from_secs(60),
+            "{:#}",
+            status(&config)
+        );
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    assert_eq!(status(&config)["failed_orders"], Value::Null);
 
     // It is there from the first handshake after a restart, also without the authority.
     drop(server);

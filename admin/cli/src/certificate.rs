@@ -1,0 +1,34 @@
+//! `mailrook certificate …`
+
+use clap::Subcommand;
+use mailrook_admin_api::{AdminReply, AdminRequest};
+use mailrook_types::Domain;
+
+use super::{CliError, Context, unexpected_reply};
+
+/// Certificates of `[acme]`.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Renew certificates now, at this node's CA
+    #[command(
+        after_help = "Examples:\n  mailrook certificate renew\n  mailrook certificate renew mail.example.org --new-key\n\nThe order runs in the background; `mailrook status` shows the new expiry date, or the failure."
+    )]
+    Renew {
+        /// Name in the certificate; by default all certificates of this node
+        #[arg(value_parser = Domain::parse)]
+        name: Option<Domain>,
+        /// Replace the private key, which invalidates TLSA records for it
+        #[arg(long)]
+        new_key: bool,
+    },
+}
+
+pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
+    let Command::Renew { name, new_key } = command;
+    let reply = context.ask(&AdminRequest::CertificateRenew { name, new_key })?;
+    let AdminReply::Noted { note, .. } = &reply else {
+        return Err(unexpected_reply(&reply));
+    };
+    context.output.print(&reply, || note.clone());
+    Ok(())
+}
