@@ -174,7 +174,15 @@ impl BackupReader {
         let (mut parts, mut at_once) = (&parts[..], 1);
         while !parts.is_empty() {
             let (now, later) = parts.split_at(count_at_once(parts, at_once));
-            for (part, entries) in now.iter().zip(self.read_parts(group, now)?) {
+            let read = match self.read_parts(group, now) {
+                // The files before a damaged one are still visited.
+                Err(BackupError::Damaged { .. } | BackupError::Missing { .. }) if now.len() > 1 => {
+                    at_once = now.len() / 2;
+                    continue;
+                }
+                read => read?,
+            };
+            for (part, entries) in now.iter().zip(read) {
                 for entry in entries {
                     if entry.index <= position.index || entry.index > part.last {
                         continue;
@@ -237,6 +245,28 @@ impl BackupReader {
             }
         }
         Ok(())
+    }
+
+    /// Returns the position from which a log continues after [`BackupReader::entries`] failed at `position`: the end
+    /// of the damaged file, or of the gap. `None` if no file follows.
+    pub fn skip_damage(
+        &self,
+        group: u32,
+        position: GroupPosition,
+    ) -> Result<Option<GroupPosition>, BackupError> {
+        let log = self.repository().log(group)?;
+        Ok(match log.next_part(position) {
+            Some(damaged) => Some(damaged.end()),
+            None => log.first_after_gap(position).map(|first| GroupPosition {
+                index: first - 1,
+                ..position
+            }),
+        })
+    }
+
+    /// Errors of the snapshot files that [`BackupReader::snapshots`] skips.
+    pub fn damaged_snapshots(&self) -> Result<Vec<BackupError>, BackupError> {
+        Ok(self.repository().snapshots(&self.snapshots.lock())?.1)
     }
 
     /// Reads files of a group's log together.
