@@ -51,6 +51,13 @@ pub enum RestoreStep {
     },
     /// Removes a mailbox that was not finished, or that the account did not have.
     Discard { mailbox: String },
+    /// Records that the account replaces a removed one. It has a new id, and only this links the two.
+    MarkRestored {
+        /// Id and creation time of the removed account.
+        origin: String,
+    },
+    /// Looks up the account that replaced a removed one. The user of the request need not exist.
+    FindRestored { origin: String },
 }
 
 /// Password of a restored account.
@@ -83,6 +90,8 @@ pub enum RestoreReply {
     Added { uids: String },
     /// The step was taken.
     Done,
+    /// Id of the account that replaced a removed one, if it was ever restored.
+    RestoredAs { id: Option<String> },
 }
 
 /// Message that an account has, as far as it tells whether another one is the same.

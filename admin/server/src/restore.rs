@@ -11,7 +11,10 @@ use mailrook_admin_api::{
 };
 use mailrook_store_api::{
     PreparedMessage, RestoreRequest, RestoredMessage, StoreError,
-    meta::{AccountRecord, Credential, MetaCommand, MetaReply, NewAccount, SecondFactor, TotpKey},
+    meta::{
+        AccountRecord, Credential, MetaAnswer, MetaCommand, MetaQuery, MetaReply, NewAccount,
+        SecondFactor, TotpKey,
+    },
     shard::{
         AccountOperation, AccountOperationReply, AppendBatch, BodySource, CommandRefusal,
         LEVEL_RESTORE, MailboxRef, NewMailbox, NewMessage, RestoredNumbers,
@@ -44,6 +47,11 @@ fn refused(refusal: CommandRefusal) -> AdminError {
     })
 }
 
+/// Name of the directory setting that holds the id of the account restored from `origin`.
+fn origin_setting(origin: &str) -> String {
+    format!("restored-{origin}")
+}
+
 fn mailbox_name(text: &str) -> Result<MailboxName, AdminError> {
     let name = MailboxName::parse(text);
     name.map_err(|error| AdminError::Invalid(format!("{text:?} is no mailbox name: {error}")))
@@ -69,8 +77,25 @@ impl RequestHandler {
                 .restore_account(new, enabled, passwords, second_factor)
                 .await;
         }
+        if let RestoreStep::FindRestored { origin } = &step {
+            let query = MetaQuery::Setting(origin_setting(origin));
+            return match self.directory.query(query).await? {
+                MetaAnswer::Setting(id) => restored(RestoreReply::RestoredAs {
+                    id: id.map(|id| String::from_utf8_lossy(&id).into_owned()),
+                }),
+                other => Err(unexpected_answer(&other)),
+            };
+        }
         let account = self.known_account(user).await?;
         match step {
+            RestoreStep::MarkRestored { origin } => {
+                self.change(MetaCommand::PutSetting {
+                    name: origin_setting(&origin),
+                    value: Some(account.id.to_string().into_bytes()),
+                })
+                .await?;
+                restored(RestoreReply::Done)
+            }
             RestoreStep::List { mailbox, after } => {
                 let name = mailbox_name(&mailbox)?;
                 let messages = self.stored_messages(&account, name, after).await?;
@@ -144,7 +169,7 @@ impl RequestHandler {
                     .map_err(refused)?;
                 restored(RestoreReply::Done)
             }
-            other @ RestoreStep::Account { .. } => {
+            other @ (RestoreStep::Account { .. } | RestoreStep::FindRestored { .. }) => {
                 Err(AdminError::Internal(format!("nobody handles {other:?}")))
             }
         }
@@ -171,6 +196,11 @@ impl RequestHandler {
     ) -> AdminResult {
         let address = new.address.clone();
         let mut commands = vec![MetaCommand::AddAccount(new)];
+        if !enabled {
+            // Before the passwords, so that no login ever succeeds.
+            let address = address.clone();
+            commands.push(MetaCommand::SetEnabled { address, enabled });
+        }
         for password in passwords {
             let verifier = STANDARD.decode(password.verifier.reveal());
             let invalid = |_| AdminError::Invalid("a verifier is no Base64".to_owned());
@@ -190,9 +220,6 @@ impl RequestHandler {
             let address = address.clone();
             let factor = Some(stored_second_factor(&factor)?);
             commands.push(MetaCommand::SetSecondFactor { address, factor });
-        }
-        if !enabled {
-            commands.push(MetaCommand::SetEnabled { address, enabled });
         }
         for command in commands {
             match self.directory.command(command).await? {

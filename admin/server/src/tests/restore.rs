@@ -187,3 +187,36 @@ async fn a_removed_account_has_its_passwords_again() {
     assert_eq!(shown["account"]["enabled"], false);
     assert_eq!(shown["account"]["quota_bytes"], 9);
 }
+
+#[tokio::test]
+async fn restored_account_is_disabled_and_found_by_its_origin() {
+    let server = start().await;
+    let domain = mailrook_types::Domain::parse("example.test").unwrap();
+    let add = AdminRequest::DomainAdd {
+        domain,
+        without_keys: true,
+    };
+    server.client.call(&add).await.unwrap();
+    let origin = || "a5-1000".to_owned();
+    let found = step(&server, RestoreStep::FindRestored { origin: origin() }).await;
+    assert_eq!(found, RestoreReply::RestoredAs { id: None });
+
+    let account = RestoreStep::Account {
+        enabled: false,
+        quota_bytes: None,
+        quota_messages: None,
+        passwords: Vec::new(),
+        second_factor: None,
+    };
+    step(&server, account).await;
+    step(&server, RestoreStep::MarkRestored { origin: origin() }).await;
+    let address = Address::parse(USER).unwrap();
+    let show = AdminRequest::AccountShow { address };
+    let Ok(AdminReply::Account { account, .. }) = server.client.call(&show).await else {
+        panic!("no account");
+    };
+    assert!(!account.enabled);
+    let found = step(&server, RestoreStep::FindRestored { origin: origin() }).await;
+    let id = Some(account.id);
+    assert_eq!(found, RestoreReply::RestoredAs { id });
+}
