@@ -1,8 +1,8 @@
 //! Moments as people write them: `2026-12-22 14:00`, `yesterday 14:00`, `2 hours ago`.
 
 use chrono::{
-    DateTime, Datelike, Days, LocalResult, NaiveDate, NaiveDateTime, NaiveTime, TimeDelta,
-    TimeZone, Weekday,
+    DateTime, Datelike, Days, FixedOffset, LocalResult, Months, NaiveDate, NaiveDateTime,
+    NaiveTime, SecondsFormat, TimeDelta, TimeZone, Weekday,
 };
 use mailrook_types::Timestamp;
 
@@ -15,7 +15,8 @@ pub(super) fn parse_moment<Z: TimeZone>(
     now: &DateTime<Z>,
 ) -> Result<Timestamp, String> {
     let words = text.trim().to_lowercase();
-    let moment = match parse_exact(text.trim()).or_else(|| parse_ago(&words, now)) {
+    let absolute = parse_exact(text.trim()).or_else(|| parse_zoned(&words, now));
+    let moment = match absolute.or_else(|| parse_ago(&words, now)) {
         Some(moment) => moment,
         None => {
             let local = parse_local(&words, &now.naive_local());
@@ -44,32 +45,63 @@ fn parse_exact(text: &str) -> Option<i64> {
     Some(moment.timestamp_millis())
 }
 
-/// `now`, `2 hours ago`, `an hour ago`.
+/// Any local form, followed by `UTC`, `GMT`, `Z` or an offset such as `+01:00`.
+fn parse_zoned<Z: TimeZone>(text: &str, now: &DateTime<Z>) -> Option<i64> {
+    let utc = ["utc", "gmt", "z"].iter().find_map(|name| text.strip_suffix(name));
+    let (local, zone) = match utc {
+        Some(local) => (local, FixedOffset::east_opt(0)?),
+        None => {
+            let (local, offset) = text.split_at(text.rfind(['+', '-'])?);
+            // The end of a date is no offset.
+            let is_offset = offset.len() <= "+00:00".len() && local.contains(':');
+            (local, offset.parse().ok().filter(|_| is_offset)?)
+        }
+    };
+    let local = parse_local(local.trim_end(), &now.with_timezone(&zone).naive_local())?;
+    Some(zone.from_local_datetime(&local).single()?.timestamp_millis())
+}
+
+/// Formats a moment as an exact value for `--at`.
+pub(super) fn argument(moment: Timestamp) -> String {
+    let time = DateTime::from_timestamp_millis(moment.0).unwrap_or_default();
+    time.to_rfc3339_opts(SecondsFormat::AutoSi, true)
+}
+
+/// `now`, `2 hours ago`, `an hour ago`, `1h ago`.
 fn parse_ago<Z: TimeZone>(text: &str, now: &DateTime<Z>) -> Option<i64> {
     if text == "now" {
         return Some(now.timestamp_millis());
     }
-    let mut words = text.strip_suffix(" ago")?.split_whitespace();
-    let count = match words.next()? {
-        "a" | "an" | "one" => 1,
-        digits => digits.parse::<u32>().ok()?,
+    let span = text.strip_suffix(" ago")?;
+    let (count, unit) = match span.split_once(' ') {
+        Some(("a" | "an" | "one", unit)) => (1, unit),
+        _ => {
+            let (digits, unit) = span.split_at(span.find(|c: char| !c.is_ascii_digit())?);
+            (digits.parse::<u32>().ok()?, unit)
+        }
     };
-    let unit = match words.next()?.trim_end_matches('s') {
-        "second" | "sec" => TimeDelta::seconds(1),
-        "minute" | "min" => TimeDelta::minutes(1),
-        "hour" => TimeDelta::hours(1),
-        "day" => TimeDelta::days(1),
-        "week" => TimeDelta::weeks(1),
+    let months_ago = |months: u32| {
+        let moment = now.fixed_offset().checked_sub_months(Months::new(months))?;
+        Some(moment.timestamp_millis())
+    };
+    let unit = match unit.trim() {
+        "s" | "sec" | "secs" | "second" | "seconds" => TimeDelta::seconds(1),
+        "m" | "min" | "mins" | "minute" | "minutes" => TimeDelta::minutes(1),
+        "h" | "hr" | "hrs" | "hour" | "hours" => TimeDelta::hours(1),
+        "d" | "day" | "days" => TimeDelta::days(1),
+        "w" | "week" | "weeks" => TimeDelta::weeks(1),
+        "month" | "months" => return months_ago(count),
+        "y" | "year" | "years" => return months_ago(count.checked_mul(12)?),
         _ => return None,
     };
     let past = unit.checked_mul(i32::try_from(count).ok()?)?;
-    let moment = now.clone().checked_sub_signed(past)?;
-    words.next().is_none().then_some(moment.timestamp_millis())
+    Some(now.clone().checked_sub_signed(past)?.timestamp_millis())
 }
 
 /// A day, a clock time, or both.
 fn parse_local(text: &str, now: &NaiveDateTime) -> Option<NaiveDateTime> {
     let text = text.strip_prefix("last ").unwrap_or(text);
+    let text = text.replace(" at ", " ").replace(" am", "am").replace(" pm", "pm");
     let words: Vec<&str> = match text.split_once('t') {
         // As in `2026-12-22T14:00`.
         Some((date, clock)) if date.ends_with(|c: char| c.is_ascii_digit()) => vec![date, clock],
@@ -87,9 +119,15 @@ fn parse_local(text: &str, now: &NaiveDateTime) -> Option<NaiveDateTime> {
 }
 
 fn parse_clock(text: &str) -> Option<NaiveTime> {
-    ["%H:%M", "%H:%M:%S"]
+    let text = match text {
+        "noon" => "12:00".to_owned(),
+        // chrono requires the minutes.
+        hour if !hour.contains(':') => hour.replace("am", ":00am").replace("pm", ":00pm"),
+        clock => clock.to_owned(),
+    };
+    ["%H:%M", "%H:%M:%S", "%I:%M%p"]
         .iter()
-        .find_map(|form| NaiveTime::parse_from_str(text, form).ok())
+        .find_map(|form| NaiveTime::parse_from_str(&text, form).ok())
 }
 
 /// The last day with that name or date; a weekday is never today.
@@ -135,6 +173,17 @@ mod tests {
             ("2 hours ago", "2026-12-24T09:30:00Z"),
             ("an hour ago", "2026-12-24T10:30:00Z"),
             ("3 days ago", "2026-12-21T11:30:00Z"),
+            ("2026-12-22 14:00 UTC", "2026-12-22T14:00:00Z"),
+            ("2026-12-22T14:00Z", "2026-12-22T14:00:00Z"),
+            ("2026-12-22 14:00 +0300", "2026-12-22T11:00:00Z"),
+            ("2026-12-22T14:00-05:00", "2026-12-22T19:00:00Z"),
+            ("yesterday 2pm", "2026-12-23T13:00:00Z"),
+            ("yesterday at 12:30 AM", "2026-12-22T23:30:00Z"),
+            ("tuesday noon", "2026-12-22T11:00:00Z"),
+            ("1h ago", "2026-12-24T10:30:00Z"),
+            ("90s ago", "2026-12-24T11:28:30Z"),
+            ("1 month ago", "2026-11-24T11:30:00Z"),
+            ("a year ago", "2025-12-24T11:30:00Z"),
         ] {
             let moment = parse_moment(text, &now()).map(|moment| moment.rfc3339());
             assert_eq!(moment.as_deref(), Ok(expected), "{text}");
@@ -151,6 +200,8 @@ mod tests {
             "2026-13-01",
             "tuesday tuesday",
             "25:00",
+            "13pm",
+            "2026-12-22 14:00 CET",
             "99999999999 hours ago",
         ] {
             let error = parse_moment(text, &now()).unwrap_err();
