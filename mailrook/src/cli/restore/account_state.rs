@@ -5,24 +5,36 @@ use std::{
     ops::ControlFlow,
 };
 
-use mailrook_admin_cli::CliError;
+use mailrook_admin_cli::{CliError, one_line};
 use mailrook_kv::{KvError, ReadView, StateMachine, WriteOverlay};
 use mailrook_mime::decode_header;
 use mailrook_store_api::{
     ParsedMessageDetail, StoreError, copy_body_range,
-    meta::{AccountRecord, MetaAnswer, MetaQuery, MetaStateMachine, answer_query},
+    meta::{
+        AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaStateMachine, answer_query,
+        decode_log_command,
+    },
     shard::{
-        AccountReplay, BodyChunk, BodySource, MailboxInfo, MailboxList, MessageDetail,
-        MessageIndexEntry, NewMessage, NewMessageBody, ShardAnswer, ShardCommand, ShardQuery,
-        ShardStateMachine, begin_partial_replay, body_chunk_keys, check_account_digests,
-        execute_query, single_chunk_key,
+        BodyChunk, BodySource, MailboxInfo, MailboxList, MessageDetail, MessageIndexEntry,
+        NewMessage, NewMessageBody, ShardAnswer, ShardQuery, account_keys, body_chunk_keys,
+        check_account_digests, execute_query, single_chunk_key,
     },
 };
 use mailrook_types::{
-    AccountId, Address, BlobHash, HeaderAddress, MailboxId, ShardId, Uid, UidSet,
+    AccountId, Address, BlobHash, HeaderAddress, MailboxId, ShardId, Timestamp, Uid, UidSet,
 };
 
-use super::{shard_view::BackupView, source::GroupSource};
+use super::{
+    account_replay::{ReplayOutcome, replay_account},
+    batch::BATCH_MESSAGES,
+    log_replay::{LogGap, visit_until_gap},
+    losses::Losses,
+    shard_view::{BackupView, LoadedRecords},
+    source::{GroupSource, newest_readable},
+};
+
+/// Longest sender and subject in a report.
+const TEXT_CHARS_MAX: usize = 60;
 
 /// Messages on one page of a query.
 const PAGE: u32 = 1_000;
@@ -34,27 +46,105 @@ const READ_AHEAD_BYTES: u64 = 64 << 20;
 /// Directory of the backed up cluster at the moment.
 pub(super) struct DirectoryState<'a> {
     view: &'a dyn ReadView,
+    /// Damage in the log, at which the directory ends early.
+    gap: Option<LogGap>,
+    /// Accounts that were removed after the snapshot, in order.
+    removals: Vec<(Address, Timestamp)>,
 }
 
-impl DirectoryState<'_> {
-    /// Builds the directory, and passes it to `read`.
+impl<'a> DirectoryState<'a> {
+    /// Reads a directory that is restored already.
+    pub(super) fn of_view(view: &'a dyn ReadView) -> DirectoryState<'a> {
+        DirectoryState {
+            view,
+            gap: None,
+            removals: Vec::new(),
+        }
+    }
+
+    /// Builds the directory, and passes it to `read`. Fails on any damage.
     pub(super) fn with<T>(
         source: &dyn GroupSource,
         read: impl FnOnce(&DirectoryState<'_>) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
-        let base = BackupView::of_directory(source)?;
+        let records = LoadedRecords::load(source, ShardId::META, &[])?;
+        DirectoryState::build(source, records, |directory| match &directory.gap {
+            Some(gap) => Err(CliError::Refused(gap.cause.clone())),
+            None => read(directory),
+        })
+    }
+
+    /// Builds as much of the directory as is intact. [`DirectoryState::report`] tells what is not.
+    pub(super) fn salvage<T>(
+        source: &dyn GroupSource,
+        read: impl FnOnce(&DirectoryState<'_>) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        let (records, older) = newest_readable(source, |source| {
+            LoadedRecords::load(source, ShardId::META, &[])
+        })?;
+        DirectoryState::build(older.as_deref().unwrap_or(source), records, read)
+    }
+
+    fn build<T>(
+        source: &dyn GroupSource,
+        records: LoadedRecords,
+        read: impl FnOnce(&DirectoryState<'_>) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        let base = BackupView::new(source, records);
         let mut view = WriteOverlay::new(&base as &dyn ReadView);
         let position = source.position(ShardId::META)?;
-        let mut time_ms = position.time_ms;
-        source.visit_entries(ShardId::META, position, &mut |entry| {
+        let (mut time_ms, mut removals) = (position.time_ms, Vec::new());
+        let gap = visit_until_gap(source, ShardId::META, position, &mut |entry| {
             if !entry.command.is_empty() {
                 time_ms = time_ms.max(entry.time_ms);
                 let applied = MetaStateMachine.apply(&mut view, time_ms, &entry.command);
                 applied.map_err(|error| base.explain(error))?;
+                if let Ok(MetaCommand::RemoveAccount(address)) = decode_log_command(&entry.command)
+                {
+                    removals.push((address.to_lowercase(), Timestamp(time_ms)));
+                }
             }
             Ok(ControlFlow::Continue(()))
         })?;
-        read(&DirectoryState { view: &view })
+        read(&DirectoryState {
+            view: &view,
+            gap,
+            removals,
+        })
+    }
+
+    /// True if no part of the directory is intact.
+    pub(super) fn is_lost(&self) -> bool {
+        self.gap.as_ref().is_some_and(LogGap::is_at_start)
+    }
+
+    /// Adds what the directory lacks to `losses`. Fails if it is lost entirely.
+    pub(super) fn report(&self, losses: &mut Losses) -> Result<(), CliError> {
+        self.gap
+            .as_ref()
+            .map_or(Ok(()), |gap| gap.report_for_directory(losses))
+    }
+
+    /// Error for an address without an account, with the time of its removal if that is known.
+    pub(super) fn no_account(&self, address: &Address, moment: &str) -> CliError {
+        let wanted = address.to_lowercase();
+        let removal = self
+            .removals
+            .iter()
+            .rfind(|(removed, _)| *removed == wanted);
+        let advice = match (removal, &self.gap) {
+            (Some((_, time)), _) => format!(
+                "it was removed at {}; add --at {}",
+                time.rfc3339(),
+                super::moment::argument(Timestamp(time.0 - 1))
+            ),
+            (None, Some(gap)) => format!("the list of accounts is incomplete: {}", gap.cause),
+            (None, None) => {
+                "`mailrook backup browse` lists the accounts, and --at selects another time"
+                    .to_owned()
+            }
+        };
+        CliError::Refused(format!("there was no account {address} {moment}: {advice}"))
     }
 
     /// All accounts.
@@ -95,7 +185,21 @@ fn unexpected(answer: &dyn std::fmt::Debug) -> CliError {
     CliError::Refused(format!("the backup's answer does not fit: {answer:?}"))
 }
 
+/// Mailbox as it was, with all of its messages or a selection.
+#[derive(Clone)]
+pub(super) struct PastMailbox {
+    pub(super) info: MailboxInfo,
+    pub(super) subscribed: bool,
+    /// Ascending by UID.
+    pub(super) messages: Vec<PastMessage>,
+}
+
+/// Callback for a message and its stored form, which is `None` if the body is lost.
+pub(super) type StoredMessageVisitor<'a> =
+    &'a mut dyn FnMut(&PastMessage, Option<NewMessage>) -> Result<ControlFlow<()>, CliError>;
+
 /// Message as it was.
+#[derive(Clone)]
 pub(super) struct PastMessage {
     pub(super) entry: MessageIndexEntry,
     pub(super) detail: MessageDetail,
@@ -115,6 +219,19 @@ impl PastMessage {
         let from = parsed.envelope.from.first().map(address_text);
         let subject = parsed.envelope.subject.map(|text| decode_header(&text));
         (from.unwrap_or_default(), subject.unwrap_or_default())
+    }
+
+    /// Line for the report on a message whose body is lost.
+    pub(super) fn loss_text(&self, mailbox: &MailboxInfo) -> String {
+        let (from, subject) = self.sender_and_subject();
+        format!(
+            "message in {}, UID {}, received {}, from {:?}, subject {:?}",
+            mailbox.name,
+            self.entry.uid,
+            self.entry.internal_date.rfc3339(),
+            one_line(&from, TEXT_CHARS_MAX),
+            one_line(&subject, TEXT_CHARS_MAX)
+        )
     }
 
     /// True if each of these words, in lower case, is in an address or in the subject.
@@ -150,62 +267,82 @@ fn address_text(address: &HeaderAddress) -> String {
 /// Account of the backed up cluster at the moment.
 pub(super) struct AccountState<'a> {
     view: &'a dyn ReadView,
-    base: &'a BackupView<'a>,
+    /// Backup below the view, if it is read from one.
+    base: Option<&'a BackupView<'a>>,
     account: AccountId,
+    pub(super) replay: ReplayOutcome,
 }
 
-impl AccountState<'_> {
-    /// Builds the account's state, and passes it to `read`.
+impl<'a> AccountState<'a> {
+    /// Reads an account in a shard's state.
+    pub(super) fn of_view(view: &'a dyn ReadView, account: AccountId) -> AccountState<'a> {
+        AccountState {
+            view,
+            base: None,
+            account,
+            replay: ReplayOutcome::default(),
+        }
+    }
+
+    /// Builds the account's state, and passes it to `read`. Fails on damage in its records or its log.
     pub(super) fn with<T>(
         source: &dyn GroupSource,
         record: &AccountRecord,
         read: impl FnOnce(&AccountState<'_>) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
-        let shard = record.shard;
-        let position = source.position(shard)?;
-        let decode = |bytes: &[u8]| {
-            let command = ShardCommand::decode(bytes);
-            command.map_err(|error| CliError::Refused(error.to_string()))
-        };
-        let mut replay = AccountReplay::new(record.id);
-        let (mut concerned, mut last_index) = (false, position.index);
-        source.visit_entries(shard, position, &mut |entry| {
-            last_index = entry.index;
-            if !entry.command.is_empty() {
-                concerned |= replay.note(&decode(&entry.command)?);
+        let records = LoadedRecords::load(source, record.shard, &account_keys(record.id))?;
+        let place = (record.shard, record.id);
+        AccountState::build(source, records, place, None, |state| {
+            match state.replay.problems.first() {
+                Some(problem) => Err(CliError::Refused(format!("{}: {problem}", record.address))),
+                None => read(state),
             }
-            Ok(ControlFlow::Continue(()))
-        })?;
-        let base = BackupView::of_account(source, shard, record.id)?;
+        })
+    }
+
+    /// Builds as much of an account as is intact; [`ReplayOutcome::problems`] has the rest. With `deleted_since`, it
+    /// also collects the messages that were deleted from then on.
+    pub(super) fn salvage<T>(
+        source: &dyn GroupSource,
+        (shard, account): (ShardId, AccountId),
+        deleted_since: Option<Timestamp>,
+        read: impl FnOnce(&AccountState<'_>) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        let prefix = account_keys(account);
+        let (records, older) =
+            newest_readable(source, |source| LoadedRecords::load(source, shard, &prefix))?;
+        let source = older.as_deref().unwrap_or(source);
+        AccountState::build(source, records, (shard, account), deleted_since, read)
+    }
+
+    fn build<T>(
+        source: &dyn GroupSource,
+        records: LoadedRecords,
+        (shard, account): (ShardId, AccountId),
+        deleted_since: Option<Timestamp>,
+        read: impl FnOnce(&AccountState<'_>) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        let base = BackupView::new(source, records);
         let mut view = WriteOverlay::new(&base as &dyn ReadView);
-        begin_partial_replay(&mut view).map_err(|error| base.explain(error))?;
-        if concerned {
-            let mut time_ms = position.time_ms;
-            source.visit_entries(shard, position, &mut |entry| {
-                time_ms = time_ms.max(entry.time_ms);
-                if !entry.command.is_empty()
-                    && let Some(command) = replay.select(&decode(&entry.command)?, &entry.command)
-                {
-                    let applied = ShardStateMachine.apply(&mut view, time_ms, &command);
-                    applied.map_err(|error| base.explain(error))?;
-                }
-                // The archive may have grown since the first pass.
-                Ok(match entry.index < last_index {
-                    true => ControlFlow::Continue(()),
-                    false => ControlFlow::Break(()),
-                })
-            })?;
-        }
+        let replay = replay_account(source, &base, &mut view, (shard, account), deleted_since)?;
         read(&AccountState {
             view: &view,
-            base: &base,
-            account: record.id,
+            base: Some(&base),
+            account,
+            replay,
         })
+    }
+
+    fn explain(&self, error: KvError) -> CliError {
+        match self.base {
+            Some(base) => base.explain(error),
+            None => CliError::Refused(error.to_string()),
+        }
     }
 
     fn ask(&self, query: &ShardQuery) -> Result<ShardAnswer, CliError> {
         let answer: Result<ShardAnswer, KvError> = execute_query(self.view, 0, query);
-        match answer.map_err(|error| self.base.explain(error))? {
+        match answer.map_err(|error| self.explain(error))? {
             ShardAnswer::AccountNotHere => Err(CliError::Refused(
                 "the account was just moving to another shard: choose a time some seconds earlier or later".to_owned(),
             )),
@@ -216,7 +353,7 @@ impl AccountState<'_> {
     /// Differences between the account's records and the digests that its shard kept of them.
     pub(super) fn check(&self) -> Result<Vec<String>, CliError> {
         let checked = check_account_digests(self.view, self.account);
-        checked.map_err(|error| self.base.explain(error))
+        checked.map_err(|error| self.explain(error))
     }
 
     /// All mailboxes. An account that was never used has none.
@@ -229,14 +366,44 @@ impl AccountState<'_> {
         }
     }
 
+    /// All mailboxes with their messages.
+    pub(super) fn contents(&self) -> Result<Vec<PastMailbox>, CliError> {
+        let list = self.mailboxes()?;
+        let read = |info: MailboxInfo| {
+            Ok(PastMailbox {
+                subscribed: list.subscriptions.contains(&info.name),
+                messages: self.messages(&info)?,
+                info,
+            })
+        };
+        list.mailboxes.into_iter().map(read).collect()
+    }
+
+    /// UIDs in a mailbox.
+    pub(super) fn uids(&self, mailbox: MailboxId) -> Result<UidSet, CliError> {
+        let account = self.account;
+        match self.ask(&ShardQuery::Uids { account, mailbox })? {
+            ShardAnswer::Uids(uids) => Ok(uids),
+            other => Err(unexpected(&other)),
+        }
+    }
+
     /// Messages of a mailbox, ascending by UID.
     pub(super) fn messages(&self, mailbox: &MailboxInfo) -> Result<Vec<PastMessage>, CliError> {
+        self.messages_in(mailbox, UidSet::from_range(Uid::MIN..=Uid::MAX))
+    }
+
+    /// Messages of a mailbox with these UIDs, ascending.
+    pub(super) fn messages_in(
+        &self,
+        mailbox: &MailboxInfo,
+        mut wanted: UidSet,
+    ) -> Result<Vec<PastMessage>, CliError> {
         let mut messages = Vec::new();
-        let mut first = Some(Uid::MIN);
-        while let Some(from) = first {
-            let uids = UidSet::from_range(from..=Uid::MAX);
-            let entries = self.index(mailbox.status.id, uids)?;
-            first = entries.last().and_then(|last| last.uid.next());
+        while !wanted.is_empty() {
+            let entries = self.index(mailbox.status.id, wanted.clone())?;
+            let end = entries.last().map_or(Uid::MAX, |last| last.uid);
+            wanted = wanted.difference(&UidSet::from_range(Uid::MIN..=end));
             let mut uids: UidSet = entries.iter().map(|entry| entry.uid).collect();
             let mut entries = entries.into_iter();
             while !uids.is_empty() {
@@ -294,41 +461,55 @@ impl AccountState<'_> {
         let few = messages.filter(|message| message.body_bytes() <= READ_AHEAD_BYTES);
         // Ascending, as the records of bodies are.
         let hashes: BTreeSet<BlobHash> = few.map(|message| message.detail.hash).collect();
-        self.base.forget_bodies();
-        let found = (self.base).read_ahead(hashes.iter().map(single_chunk_key).collect())?;
+        let Some(base) = self.base else {
+            return Ok(count);
+        };
+        base.forget_bodies();
+        let found = base.read_ahead(hashes.iter().map(single_chunk_key).collect())?;
         let mut keys = Vec::new();
         for (hash, _) in hashes.iter().zip(found).filter(|(_, is_found)| !is_found) {
             let chunks = body_chunk_keys(self.view, hash);
-            keys.extend(chunks.map_err(|error| self.base.explain(error))?);
+            keys.extend(chunks.map_err(|error| self.explain(error))?);
         }
-        self.base.read_ahead(keys)?;
+        base.read_ahead(keys)?;
         Ok(count)
     }
 
-    /// Messages of a mailbox as a command brings them, with bodies as the backup has them.
-    pub(super) fn stored_messages(
+    /// Visits messages of a mailbox as a command carries them, with bodies as the backup has them.
+    pub(super) fn visit_stored(
         &self,
         mailbox: MailboxId,
-        messages: &[&PastMessage],
-    ) -> Result<Vec<NewMessage>, CliError> {
-        let mut signatures = self.signatures(mailbox, messages)?;
-        let to_new = |message: &&PastMessage| {
-            let PastMessage { entry, detail } = message;
-            Ok(NewMessage {
-                body: NewMessageBody {
-                    hash: detail.hash,
-                    size: detail.body_size,
-                    crlf_growth: entry.crlf_growth,
-                    source: BodySource::Inline(self.body_chunks(message)?),
-                    detail: detail.detail.clone(),
-                    signature: signatures.remove(&entry.uid).unwrap_or_default(),
-                },
-                prefix: detail.prefix.clone(),
-                internal_date: entry.internal_date,
-                flags: entry.flags.clone(),
-            })
-        };
-        messages.iter().map(to_new).collect()
+        mut messages: &[&PastMessage],
+        visit: StoredMessageVisitor<'_>,
+    ) -> Result<(), CliError> {
+        while !messages.is_empty() {
+            let (now, later) = messages.split_at(self.read_ahead(messages)?);
+            for some in now.chunks(BATCH_MESSAGES) {
+                let mut signatures = self.signatures(mailbox, some)?;
+                for message in some {
+                    let PastMessage { entry, detail } = message;
+                    let stored = self.body_chunks(message)?.map(|chunks| NewMessage {
+                        body: NewMessageBody {
+                            hash: detail.hash,
+                            size: detail.body_size,
+                            crlf_growth: entry.crlf_growth,
+                            source: BodySource::Inline(chunks),
+                            detail: detail.detail.clone(),
+                            // The server derives a missing one.
+                            signature: signatures.remove(&entry.uid).unwrap_or_default(),
+                        },
+                        prefix: detail.prefix.clone(),
+                        internal_date: entry.internal_date,
+                        flags: entry.flags.clone(),
+                    });
+                    if visit(message, stored)?.is_break() {
+                        return Ok(());
+                    }
+                }
+            }
+            messages = later;
+        }
+        Ok(())
     }
 
     fn signatures(
@@ -347,6 +528,8 @@ impl AccountState<'_> {
             };
             let found = match self.ask(&query)? {
                 ShardAnswer::Signatures(found) => found,
+                // The messages were deleted with their mailbox.
+                ShardAnswer::NoSuchMailbox | ShardAnswer::NoSuchAccount => break,
                 other => return Err(unexpected(&other)),
             };
             let Some((last, _)) = found.last() else {
@@ -360,23 +543,27 @@ impl AccountState<'_> {
 
     /// A message's body, without the header fields of this copy.
     pub(super) fn body(&self, message: &PastMessage) -> Result<Vec<u8>, CliError> {
-        let chunks = self.body_chunks(message)?;
+        let chunks = self.body_chunks(message)?.ok_or_else(|| {
+            CliError::Refused(format!(
+                "the backup lacks the body of a message ({}): `mailrook backup verify` tells what else is missing",
+                message.detail.hash
+            ))
+        })?;
         let body = copy_body_range(chunks, 0, 0, message.detail.body_size);
         body.map_err(|error: StoreError| CliError::Refused(error.to_string()))
     }
 
-    fn body_chunks(&self, message: &PastMessage) -> Result<Vec<BodyChunk>, CliError> {
-        let hash: BlobHash = message.detail.hash;
+    /// Chunks of a body; `None` if one of them is missing or damaged.
+    fn body_chunks(&self, message: &PastMessage) -> Result<Option<Vec<BodyChunk>>, CliError> {
         let query = ShardQuery::Chunks {
-            hash,
+            hash: message.detail.hash,
             first: 0,
             count: message.detail.body_size.div_ceil(BodyChunk::RAW_LEN as u32),
         };
-        match self.ask(&query)? {
-            ShardAnswer::Chunks(chunks) => Ok(chunks),
-            _ => Err(CliError::Refused(format!(
-                "the backup lacks the body of a message ({hash}): `mailrook backup verify` tells what else is missing"
-            ))),
+        match execute_query(self.view, 0, &query) {
+            Ok(ShardAnswer::Chunks(chunks)) => Ok(Some(chunks)),
+            Ok(_) | Err(KvError::Damaged(_)) => Ok(None),
+            Err(error) => Err(self.explain(error)),
         }
     }
 }

@@ -2,13 +2,14 @@
 
 use clap::Args;
 use mailrook_admin_cli::{CliError, Context, human_bytes, table};
-use mailrook_store_api::shard::MailboxInfo;
+use mailrook_store_api::{meta::AccountRecord, shard::MailboxInfo};
 use mailrook_types::Address;
 use serde_json::json;
 
 use super::{
     SourceArguments,
     account_state::{AccountState, DirectoryState, PastMessage},
+    losses::Losses,
     repository::RepositorySource,
 };
 
@@ -30,20 +31,46 @@ pub struct BrowseArguments {
 /// Lists accounts, mailboxes or messages.
 pub fn run(arguments: &BrowseArguments, context: &Context) -> Result<(), CliError> {
     let source = arguments.source.open(context)?;
-    let Some(address) = &arguments.account else {
-        return list_accounts(&source, context);
-    };
-    let record = DirectoryState::with(&source, |directory| directory.account(address))?;
-    let record = record.ok_or_else(|| {
-        CliError::Refused(format!(
-            "there was no account {address} {}: `mailrook backup browse` without one lists all",
-            source.moment_text()
-        ))
-    })?;
-    source.warn_if_short(context);
-    AccountState::with(&source, &record, |state| {
+    let mut losses = Losses::default();
+    let result = DirectoryState::salvage(&source, |directory| {
+        directory.report(&mut losses)?;
+        source.warn_if_short(context);
+        let Some(address) = &arguments.account else {
+            return list_accounts(directory, context);
+        };
+        let record = directory.account(address)?;
+        let record = record.ok_or_else(|| directory.no_account(address, &source.moment_text()))?;
+        list_account(
+            &source,
+            &record,
+            arguments.mailbox.as_deref(),
+            &mut losses,
+            context,
+        )
+    });
+    source.warn_of_damage(context);
+    result?;
+    match losses.is_empty() {
+        true => Ok(()),
+        false => Err(CliError::Refused(format!(
+            "the list is incomplete, as a restore would be:{}",
+            losses.text().trim_end()
+        ))),
+    }
+}
+
+fn list_account(
+    source: &RepositorySource,
+    record: &AccountRecord,
+    mailbox: Option<&str>,
+    losses: &mut Losses,
+    context: &Context,
+) -> Result<(), CliError> {
+    let address = &record.address;
+    AccountState::salvage(source, (record.shard, record.id), None, |state| {
+        losses.add_all(address, &state.replay.problems);
         let mailboxes = state.mailboxes()?.mailboxes;
-        let Some(name) = &arguments.mailbox else {
+        let Some(name) = mailbox else {
             list_mailboxes(&mailboxes, context);
             return Ok(());
         };
@@ -61,8 +88,8 @@ pub fn run(arguments: &BrowseArguments, context: &Context) -> Result<(), CliErro
     })
 }
 
-fn list_accounts(source: &RepositorySource, context: &Context) -> Result<(), CliError> {
-    let accounts = DirectoryState::with(source, |directory| directory.accounts())?;
+fn list_accounts(directory: &DirectoryState<'_>, context: &Context) -> Result<(), CliError> {
+    let accounts = directory.accounts()?;
     let addresses: Vec<String> = accounts.iter().map(|of| of.address.to_string()).collect();
     context.output.print(&json!({ "accounts": addresses }), || {
         let rows: Vec<_> = addresses.iter().map(|of| vec![of.clone()]).collect();

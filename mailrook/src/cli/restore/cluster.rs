@@ -1,11 +1,13 @@
 //! `mailrook restore cluster`: all mail and settings of a cluster on a new machine.
 
+use std::{fs, path::Path};
+
 use clap::Args;
 use mailrook_admin_cli::{CliError, Context, human_bytes, table};
 use mailrook_cluster::{DataDirImport, FileSystemFreeSpace, FreeSpaceSource, Node, import_folder};
 use mailrook_config::Config;
 use mailrook_control::NodeCredentialFiles;
-use mailrook_types::NodeRole;
+use mailrook_types::{NodeRole, Timestamp};
 use serde_json::json;
 
 use super::{
@@ -23,6 +25,9 @@ use crate::{
 /// Held mail that is shown; `mailrook queue list` has all of it.
 const HELD_SHOWN: usize = 50;
 
+/// File in the import folder that says that the import has met damage. It holds the time.
+const DAMAGE_MARKER: &str = "import-damaged";
+
 /// Arguments of `mailrook restore cluster`.
 #[derive(Debug, Args)]
 pub struct ClusterArguments {
@@ -38,15 +43,17 @@ pub(super) fn run(arguments: &ClusterArguments, context: &Context) -> Result<(),
     // Read as the user who calls: the server's user need not see the key.
     let target = arguments.source.target(context)?;
     let identity = arguments.source.identity()?;
+    let moment = arguments.source.moment(context)?;
     let config = context.config()?;
     if !arguments.dry_run {
         prepare_data_dir(&config)?;
     }
     check_new(&config)?;
-    let source = RepositorySource::open(&target, &identity, arguments.source.moment()?)?;
-    source.check_moment()?;
+    let source = RepositorySource::open(&target, &identity, moment)?;
     check_space(&config, &source)?;
     if arguments.dry_run {
+        source.warn_of_damage(context);
+        source.check_moment()?;
         let bytes = source.bytes();
         let shards = source.shards().len() - 1;
         let reply = json!({ "dry_run": true, "shards": shards, "bytes": bytes });
@@ -60,7 +67,9 @@ pub(super) fn run(arguments: &ClusterArguments, context: &Context) -> Result<(),
         });
         return Ok(());
     }
-    restore(&config, &source, context)
+    let result = restore(&config, &source, context);
+    source.warn_of_damage(context);
+    result
 }
 
 fn refused(error: impl std::fmt::Display) -> CliError {
@@ -103,10 +112,15 @@ fn check_space(config: &Config, source: &RepositorySource) -> Result<(), CliErro
 
 fn restore(config: &Config, source: &RepositorySource, context: &Context) -> Result<(), CliError> {
     let store = store_dir(config);
-    let import = DataDirImport::open(&import_folder(&store), &source.shards(), &source.plan())
-        .map_err(refused)?;
+    let folder = import_folder(&store);
+    let marker = folder.join(DAMAGE_MARKER);
+    // The marker changes the plan, so that an interrupted import of a damaged backup starts over.
+    let plan = source.plan() + &fs::read_to_string(&marker).unwrap_or_default();
+    let import = DataDirImport::open(&folder, &source.shards(), &plan).map_err(refused)?;
     let progress = Progress::new(context);
-    import_cluster(&import, source, &|text| progress.show(text))?;
+    let losses = import_cluster(&import, source, &|text| progress.show(text), &|| {
+        mark_damaged(&marker)
+    })?;
     drop(progress);
     source.warn_if_short(context);
     let (held, held_count) = held_jobs(&import, HELD_SHOWN)?;
@@ -117,20 +131,36 @@ fn restore(config: &Config, source: &RepositorySource, context: &Context) -> Res
             .map_err(refused)?;
     }
     import.finish(&store).map_err(refused)?;
+    // It usually does not exist, and the server ignores it.
+    let _ = fs::remove_file(store.join(DAMAGE_MARKER));
     let jobs: Vec<_> = held.iter().map(held_json).collect();
-    let reply = json!({ "restored": true, "held_jobs": held_count, "held": jobs });
+    let reply = json!({
+        "restored": true,
+        "moment": source.moment().rfc3339(),
+        "held_jobs": held_count,
+        "held": jobs,
+        "not_restored": losses,
+    });
     context.output.print(&reply, || {
         format!(
-            "The cluster is restored as it was {}. Start it: mailrook serve\n{}{}",
+            "The cluster is restored as it was {}{}. Start it: mailrook serve\n{}{}{}",
             source.moment_text(),
+            if losses.is_empty() { "" } else { ", except for the losses below" },
             match config.cluster.listen.is_empty() {
                 true => "",
                 false => "Then let other machines join: mailrook node token. Those of the old cluster are refused.\n",
             },
-            held_text(&held, held_count)
+            held_text(&held, held_count),
+            losses.text()
         )
     });
-    Ok(())
+    losses.check()
+}
+
+fn mark_damaged(marker: &Path) -> Result<(), CliError> {
+    let written = fs::write(marker, format!(" {}", Timestamp::now().0));
+    let synced = written.and_then(|()| fs::File::open(marker)?.sync_all());
+    synced.map_err(|error| refused(format!("cannot write {}: {error}", marker.display())))
 }
 
 fn held_json(held: &HeldJob) -> serde_json::Value {

@@ -7,16 +7,25 @@
 //! directory stops before the first step that it takes for done in a shard ([`ShardsReached`]), and is not. A directory
 //! that is behind its shards is what the controller knows how to mend: it looks in the shards for moves that a
 //! recovered directory lacks. The opposite could not be mended: an account would be looked for where it never arrived.
+//!
+//! Damage in the backup costs only what depends on it. Damaged records are taken from an older snapshot and the log
+//! after it, or else the shard is rebuilt ([`super::shard_rebuild`]). For bodies see [`super::lost_bodies`], and for
+//! the log [`super::log_replay`].
 
-use std::ops::ControlFlow;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::ControlFlow,
+};
 
 use mailrook_admin_cli::CliError;
-use mailrook_cluster::{DataDirImport, GroupImport, ImportStage, ImportedEntry};
-use mailrook_kv::{ApplyError, KeySpace, KvError, KvWriteBatch, ReadView, StateMachine};
+use mailrook_cluster::{DataDirImport, GroupImport, ImportPosition, ImportStage, ImportedEntry};
+use mailrook_kv::{
+    ApplyError, KeySpace, KvError, KvWriteBatch, ReadView, ScanDirection, StateMachine, StateView,
+};
 use mailrook_store_api::{
     meta::{
-        MetaAnswer, MetaCommand, MetaQuery, MetaStateMachine, answer_query, decode_log_command,
-        forget_machines,
+        AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaStateMachine, answer_query,
+        decode_log_command, forget_machines,
     },
     shard::{
         AccountMoveStage, DeliveryJobAction, DeliveryJobId, DeliveryJobInfo, QueueAnswer,
@@ -24,9 +33,19 @@ use mailrook_store_api::{
         SharedTableId, execute_query, limits::JOBS_LISTED_MAX, visit_chunk_keys,
     },
 };
-use mailrook_types::ShardId;
+use mailrook_types::{ShardId, Timestamp};
 
-use super::source::GroupSource;
+use super::{
+    account_state::DirectoryState,
+    log_replay::{LogGap, visit_additions, visit_until_gap},
+    losses::Losses,
+    lost_bodies::{LostChunks, PLACEHOLDER},
+    shard_rebuild::rebuild_shard,
+    source::{GroupSource, ReadError, newest_readable},
+};
+
+/// Range of all keys.
+const ALL_KEYS: (&[u8], &[u8]) = (&[], &[0xff; 64]);
 
 /// Bytes that are written to the tables at a time.
 const WRITE_BYTES: usize = 8 << 20;
@@ -46,43 +65,163 @@ pub(super) struct HeldJob {
 /// Callback that shows how far the import is.
 pub(super) type Progress<'a> = &'a dyn Fn(&str);
 
-/// Brings all groups to the source's moment, and makes them ready to be started.
+/// Callback for damage in the backup, called before anything that depends on the damage is stored.
+pub(super) type DamageHook<'a> = &'a dyn Fn() -> Result<(), CliError>;
+
+/// Damage that the import of a shard has met.
+#[derive(Default)]
+struct ShardDamage {
+    /// True if the group is still empty, and has to be rebuilt.
+    needs_rebuild: bool,
+    chunks: LostChunks,
+    gap: Option<LogGap>,
+}
+
+/// Brings all groups to the source's moment, and makes them ready to be started. Returns what is lost.
+///
+/// An import must not be resumed once `on_damage` was called: the losses are known only to the run that met them.
 pub(super) fn import_cluster(
     import: &DataDirImport,
     source: &dyn GroupSource,
     progress: Progress<'_>,
-) -> Result<(), CliError> {
+    on_damage: DamageHook<'_>,
+) -> Result<Losses, CliError> {
     let shards = || {
         import
             .groups()
             .filter(|group| group.shard() != ShardId::META)
     };
+    let mut damage = BTreeMap::new();
     for group in shards() {
-        progress(&format!("shard {}: reading the backup", group.shard()));
-        fill(group, source)?;
-        progress(&format!("shard {}: what came after it", group.shard()));
-        replay(group, source, &ShardStateMachine, None)?;
+        damage.insert(
+            group.shard(),
+            import_shard(group, source, progress, on_damage)?,
+        );
     }
     let meta = import
         .group(ShardId::META)
         .ok_or_else(|| refused("the backup has no directory"))?;
     progress("the directory");
-    fill(meta, source)?;
-    let reached = ShardsReached { import };
-    replay(meta, source, &MetaStateMachine, Some(&reached))?;
+    let mut losses = import_directory(import, meta, source, &damage, on_damage)?;
+    let accounts = meta.read(|view| DirectoryState::of_view(view).accounts());
+    let accounts = accounts.map_err(write_error)??;
     for group in shards() {
-        progress(&format!("shard {}: holding outgoing mail", group.shard()));
-        seal_shard(group)?;
+        let shard = group.shard();
+        let accounts: Vec<&AccountRecord> =
+            accounts.iter().filter(|of| of.shard == shard).collect();
+        let damage = damage.remove(&shard).unwrap_or_default();
+        if damage.needs_rebuild {
+            rebuild_shard(group, source, &accounts, &mut losses, progress)?;
+        }
+        if let Some(gap) = &damage.gap {
+            let time = Timestamp(gap.position.time_ms).rfc3339();
+            let loss =
+                format!("mail queued, and shares, sessions and filter data changed after {time}");
+            losses.add(format!("shard {shard}"), loss);
+            for record in &accounts {
+                losses.add(&record.address, gap.account_text());
+            }
+        }
+        progress(&format!("shard {shard}: holding outgoing mail"));
+        seal_shard(group, |view, time_ms| {
+            damage
+                .chunks
+                .remove_messages(view, time_ms, &accounts, &mut losses)
+        })?;
     }
-    seal_directory(meta)
+    seal_directory(meta)?;
+    Ok(losses)
 }
 
-fn refused(error: impl std::fmt::Display) -> CliError {
+fn import_shard(
+    group: &GroupImport,
+    source: &dyn GroupSource,
+    progress: Progress<'_>,
+    on_damage: DamageHook<'_>,
+) -> Result<ShardDamage, CliError> {
+    let shard = group.shard();
+    let mut damage = ShardDamage::default();
+    if group.stage() == ImportStage::Records {
+        progress(&format!("shard {shard}: reading the backup"));
+        let newest = source.position(shard)?;
+        let (position, _) = newest_readable(source, |source| {
+            // Without the log up to the newest snapshot, an older one would roll back accounts that are intact.
+            if !log_reaches(source, shard, newest)? {
+                return Ok(None);
+            }
+            fill_records(group, source).map(Some)
+        })?;
+        let Some(position) = position else {
+            on_damage()?;
+            damage.needs_rebuild = true;
+            return Ok(damage);
+        };
+        damage.chunks = fill_bodies(group, source)?;
+        if !damage.chunks.0.is_empty() {
+            on_damage()?;
+        }
+        group.finish_records(position).map_err(write_error)?;
+    }
+    progress(&format!("shard {shard}: what came after it"));
+    damage.gap = replay(group, source, &ShardStateMachine, None)?;
+    if let Some(gap) = &damage.gap {
+        on_damage()?;
+        replay_additions(group, source, gap)?;
+    }
+    Ok(damage)
+}
+
+fn import_directory(
+    import: &DataDirImport,
+    meta: &GroupImport,
+    source: &dyn GroupSource,
+    damage: &BTreeMap<ShardId, ShardDamage>,
+    on_damage: DamageHook<'_>,
+) -> Result<Losses, CliError> {
+    if meta.stage() == ImportStage::Records {
+        let (position, _) = newest_readable(source, |source| fill_records(meta, source))?;
+        meta.finish_records(position).map_err(write_error)?;
+    }
+    let rebuilt = damage.iter().filter(|(_, damage)| damage.needs_rebuild);
+    let reached = ShardsReached {
+        import,
+        rebuilt: rebuilt.map(|(shard, _)| *shard).collect(),
+        has_gaps: damage.values().any(|damage| damage.gap.is_some()),
+    };
+    let mut losses = Losses::default();
+    if let Some(gap) = replay(meta, source, &MetaStateMachine, Some(&reached))? {
+        on_damage()?;
+        gap.report_for_directory(&mut losses)?;
+    }
+    Ok(losses)
+}
+
+/// True if the log is intact from the source's snapshot up to `end`.
+fn log_reaches(
+    source: &dyn GroupSource,
+    shard: ShardId,
+    end: ImportPosition,
+) -> Result<bool, CliError> {
+    let start = source.position(shard)?;
+    let mut reached = start.index >= end.index;
+    if !reached {
+        visit_until_gap(source, shard, start, &mut |entry| {
+            reached = entry.index >= end.index;
+            Ok(match reached {
+                true => ControlFlow::Break(()),
+                false => ControlFlow::Continue(()),
+            })
+        })?;
+    }
+    Ok(reached)
+}
+
+pub(super) fn refused(error: impl std::fmt::Display) -> CliError {
     CliError::Refused(error.to_string())
 }
 
 /// Errors of the new tables, with a word on what to do about a full disk.
-fn write_error(error: KvError) -> CliError {
+pub(super) fn write_error(error: KvError) -> CliError {
     refused(match error {
         KvError::Full(cause) => format!(
             "there is not enough space for the restored mail ({cause}): make room, or name a larger data_dir, and say this again; it goes on where it stopped"
@@ -91,18 +230,16 @@ fn write_error(error: KvError) -> CliError {
     })
 }
 
-/// Writes the records and bodies of a group's snapshot.
-fn fill(group: &GroupImport, source: &dyn GroupSource) -> Result<(), CliError> {
-    if group.stage() != ImportStage::Records {
-        return Ok(());
-    }
+/// Writes the records of a group's snapshot, and returns their position. After damage, the group is empty again.
+fn fill_records(
+    group: &GroupImport,
+    source: &dyn GroupSource,
+) -> Result<ImportPosition, ReadError> {
     let shard = group.shard();
-    let position = source.position(shard)?;
     for space in [KeySpace::Index, KeySpace::Detail] {
         let mut batch = KvWriteBatch::default();
         let mut failed = None;
-        let all: (&[u8], &[u8]) = (&[], &[0xff; 64]);
-        source.visit_records(shard, space, all, &mut |key, value| {
+        let read = source.visit_records(shard, space, ALL_KEYS, &mut |key, value| {
             batch.put(space, key.to_vec(), value.to_vec());
             if batch.value_bytes() < WRITE_BYTES {
                 return ControlFlow::Continue(());
@@ -114,17 +251,48 @@ fn fill(group: &GroupImport, source: &dyn GroupSource) -> Result<(), CliError> {
                     ControlFlow::Break(())
                 }
             }
-        })?;
+        });
+        if let Err(ReadError::Damaged(_)) = read {
+            clear_records(group).map_err(write_error)?;
+        }
+        read?;
         let written = failed.map_or_else(|| group.write(batch), Err);
         written.map_err(write_error)?;
     }
-    if shard != ShardId::META {
-        fill_bodies(group, source)?;
-    }
-    group.finish_records(position).map_err(write_error)
+    Ok(source.position(shard)?)
 }
 
-fn fill_bodies(group: &GroupImport, source: &dyn GroupSource) -> Result<(), CliError> {
+fn clear_records(group: &GroupImport) -> Result<(), KvError> {
+    for space in [KeySpace::Index, KeySpace::Detail] {
+        let mut next = Some(Vec::new());
+        while let Some(start) = next.take() {
+            let (mut batch, mut bytes) = (KvWriteBatch::default(), 0);
+            group.read(|view| {
+                view.scan(
+                    space,
+                    &start,
+                    ALL_KEYS.1,
+                    ScanDirection::Forward,
+                    &mut |key, _| {
+                        bytes += key.len();
+                        if bytes > WRITE_BYTES {
+                            next = Some(key.to_vec());
+                            return ControlFlow::Break(());
+                        }
+                        batch.delete(space, key.to_vec());
+                        ControlFlow::Continue(())
+                    },
+                )
+            })??;
+            group.write(batch)?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes the bodies that the group's records name, and a placeholder for each chunk that is lost.
+fn fill_bodies(group: &GroupImport, source: &dyn GroupSource) -> Result<LostChunks, CliError> {
+    let mut lost = LostChunks::default();
     let mut keys: Vec<Vec<u8>> = Vec::new();
     let listed = group.read(|view| {
         visit_chunk_keys(view, &mut |key| {
@@ -136,55 +304,117 @@ fn fill_bodies(group: &GroupImport, source: &dyn GroupSource) -> Result<(), CliE
     for some in keys.chunks(BODIES_AT_ONCE) {
         let mut batch = KvWriteBatch::default();
         for (key, value) in some.iter().zip(source.bodies(group.shard(), some)?) {
-            let value = value.ok_or_else(|| refused("the backup lacks a part of a message"))?;
+            let value = value.unwrap_or_else(|| {
+                lost.0.insert(key.clone());
+                PLACEHOLDER.to_vec()
+            });
             batch.put(KeySpace::Body, key.clone(), value);
         }
         group.write(batch).map_err(write_error)?;
     }
-    Ok(())
+    Ok(lost)
 }
 
-/// Applies the commands after the snapshot. Those of the directory stop before a step that `shards` have not taken.
+/// Applies the commands after the snapshot, up to the first gap. Those of the directory stop before a step that `shards` have not taken.
 fn replay(
     group: &GroupImport,
     source: &dyn GroupSource,
     machine: &dyn StateMachine,
     shards: Option<&ShardsReached<'_>>,
-) -> Result<(), CliError> {
+) -> Result<Option<LogGap>, CliError> {
     let ImportStage::Replay(position) = group.stage() else {
-        return Ok(());
+        return Ok(None);
     };
-    let mut entries: Vec<ImportedEntry> = Vec::new();
-    let mut bytes = 0;
-    let apply = |entries: &mut Vec<ImportedEntry>| {
-        let applied = group.replay(machine, entries);
-        entries.clear();
-        applied.map_err(refused)
-    };
-    source.visit_entries(group.shard(), position, &mut |entry| {
+    let mut pending = PendingEntries::new(group, machine);
+    let mut stopped = false;
+    let gap = visit_until_gap(source, group.shard(), position, &mut |entry| {
         if let Some(shards) = shards
             && let Some(command) = ShardsReached::command_to_check(&entry)?
         {
             // It is judged by what precedes it.
-            apply(&mut entries)?;
+            pending.apply()?;
             if !shards.have_followed(group, &command).map_err(refused)? {
+                stopped = shards.has_gaps;
                 return Ok(ControlFlow::Break(()));
             }
         }
-        bytes += entry.command.len();
-        entries.push(entry);
-        if entries.len() >= COMMANDS_AT_ONCE || bytes >= WRITE_BYTES {
-            apply(&mut entries)?;
-            bytes = 0;
-        }
+        pending.push(entry)?;
         Ok(ControlFlow::Continue(()))
     })?;
-    apply(&mut entries)
+    pending.apply()?;
+    Ok(match group.stage() {
+        ImportStage::Replay(position) if stopped => Some(LogGap {
+            position,
+            cause: "a move between shards follows, which is missing in a shard's log".to_owned(),
+        }),
+        _ => gap,
+    })
+}
+
+/// Applies the commands after a gap that add mail, numbered as if there were no gap.
+fn replay_additions(
+    group: &GroupImport,
+    source: &dyn GroupSource,
+    gap: &LogGap,
+) -> Result<(), CliError> {
+    let mut pending = PendingEntries::new(group, &ShardStateMachine);
+    let mut index = gap.position.index + 1;
+    // Clients know the next UIDs as those of other messages.
+    pending.push(ImportedEntry {
+        index,
+        term: gap.position.term,
+        time_ms: gap.position.time_ms,
+        command: ShardCommand::SkipNumbers.encode().into(),
+    })?;
+    visit_additions(source, group.shard(), gap, &mut |entry| {
+        index += 1;
+        pending.push(ImportedEntry { index, ..entry })?;
+        Ok(ControlFlow::Continue(()))
+    })?;
+    pending.apply()
+}
+
+/// Entries that are applied to a group together.
+struct PendingEntries<'a> {
+    group: &'a GroupImport,
+    machine: &'a dyn StateMachine,
+    entries: Vec<ImportedEntry>,
+    bytes: usize,
+}
+
+impl<'a> PendingEntries<'a> {
+    fn new(group: &'a GroupImport, machine: &'a dyn StateMachine) -> PendingEntries<'a> {
+        PendingEntries {
+            group,
+            machine,
+            entries: Vec::new(),
+            bytes: 0,
+        }
+    }
+
+    fn push(&mut self, entry: ImportedEntry) -> Result<(), CliError> {
+        self.bytes += entry.command.len();
+        self.entries.push(entry);
+        if self.entries.len() >= COMMANDS_AT_ONCE || self.bytes >= WRITE_BYTES {
+            self.apply()?;
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self) -> Result<(), CliError> {
+        self.bytes = 0;
+        let entries = std::mem::take(&mut self.entries);
+        self.group.replay(self.machine, &entries).map_err(refused)
+    }
 }
 
 /// Restored shards, with which the directory's steps are compared.
 struct ShardsReached<'a> {
     import: &'a DataDirImport,
+    /// Shards that are rebuilt after the directory, and so follow it.
+    rebuilt: BTreeSet<ShardId>,
+    /// True if a shard may be far behind the directory, so that a stop has to be reported.
+    has_gaps: bool,
 }
 
 impl ShardsReached<'_> {
@@ -211,6 +441,9 @@ impl ShardsReached<'_> {
                 let MetaAnswer::SlotMove(Some(pending)) = answer else {
                     return Ok(true);
                 };
+                if self.rebuilt.contains(&pending.to) {
+                    return Ok(true);
+                }
                 let query = ShardQuery::TableScanSlots {
                     table: SharedTableId(0),
                     prefix: Vec::new(),
@@ -237,6 +470,9 @@ impl ShardsReached<'_> {
                 };
                 let is_end = matches!(command, MetaCommand::EndMove { .. });
                 let shard = if is_end { pending.from } else { pending.to };
+                if self.rebuilt.contains(&shard) {
+                    return Ok(true);
+                }
                 let account = pending.account;
                 let answer = self.ask(shard, &ShardQuery::AccountMoveProgress { account })?;
                 let Some(ShardAnswer::AccountMoveProgress(Some(progress))) = answer else {
@@ -269,11 +505,15 @@ fn ask_directory(meta: &GroupImport, query: &MetaQuery) -> Result<MetaAnswer, Kv
 }
 
 /// Makes a shard ready: numbers that were given after the moment are not given again, and no mail leaves twice.
-fn seal_shard(group: &GroupImport) -> Result<(), CliError> {
+fn seal_shard(
+    group: &GroupImport,
+    repair: impl FnOnce(&mut StateView<'_>, i64) -> Result<(), CliError>,
+) -> Result<(), CliError> {
     if group.stage() == ImportStage::Sealed {
         return Ok(());
     }
     let sealed = group.seal(|view, time_ms| {
+        repair(view, time_ms).map_err(|error| KvError::Engine(error.to_string()))?;
         ShardStateMachine.apply(view, time_ms, &ShardCommand::SkipNumbers.encode())?;
         let mut after = None;
         loop {
@@ -296,7 +536,7 @@ fn seal_shard(group: &GroupImport) -> Result<(), CliError> {
 }
 
 /// Page of a shard's queue, and where the next one starts.
-fn list_jobs(
+pub(super) fn list_jobs(
     view: &dyn ReadView,
     time_ms: i64,
     after: Option<DeliveryJobId>,

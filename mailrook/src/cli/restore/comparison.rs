@@ -1,11 +1,11 @@
 //! Messages that an account had and lacks.
 //!
-//! A message is the same if its id and its bytes are: it keeps the id wherever the user moves it, so one that was
-//! filed elsewhere since is not missing. What was moved to the trash is, because that is how most programs delete. A
-//! message that was restored before has a new id, and is known by its bytes in the same mailbox; so a restore that was
-//! interrupted, or is said again, adds nothing twice.
+//! Messages are the same if their bytes are, and each copy that the account has now stands for one copy that it had.
+//! Copies are first matched within their mailbox. Only a copy that is left over can mean that a message was moved, so
+//! a deleted folder of copies is missing although INBOX has the same messages. A message in the trash is missing,
+//! because that is how most clients delete. Ids only tell equal messages apart: a restored message has a new one.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, hash::Hash};
 
 /// Message in a mailbox, as far as it tells whether another one is the same.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -19,10 +19,14 @@ pub(super) struct MessageMark {
 /// Messages that an account has.
 #[derive(Default)]
 pub(super) struct PresentMessages {
-    /// Copies by id and digest: the mailbox, and whether it is the trash.
-    by_mark: HashMap<MessageMark, Vec<(String, bool)>>,
+    /// Mailboxes, each with true if it is the trash.
+    mailboxes: HashMap<String, bool>,
+    /// Number of copies by mailbox, id and digest.
+    by_mark: HashMap<(String, MessageMark), usize>,
     /// Number of copies by mailbox and digest.
     by_digest: HashMap<(String, String), usize>,
+    /// Number of copies outside the trash, by digest.
+    filed: HashMap<String, usize>,
 }
 
 /// Result of a comparison.
@@ -35,105 +39,135 @@ pub(super) enum Presence {
 }
 
 impl PresentMessages {
-    /// Adds a message of the account.
-    pub(super) fn add(&mut self, mailbox: &str, is_trash: bool, mark: MessageMark) {
-        let copies = (mailbox.to_owned(), mark.digest.clone());
-        *self.by_digest.entry(copies).or_default() += 1;
-        let places = self.by_mark.entry(mark).or_default();
-        places.push((mailbox.to_owned(), is_trash));
+    /// Adds a mailbox of the account.
+    pub(super) fn add(&mut self, mailbox: &str, is_trash: bool, marks: Vec<MessageMark>) {
+        self.mailboxes.insert(mailbox.to_owned(), is_trash);
+        for mark in marks {
+            if !is_trash {
+                *self.filed.entry(mark.digest.clone()).or_default() += 1;
+            }
+            *self
+                .by_digest
+                .entry((mailbox.to_owned(), mark.digest.clone()))
+                .or_default() += 1;
+            *self.by_mark.entry((mailbox.to_owned(), mark)).or_default() += 1;
+        }
     }
 
-    /// Looks for the messages that a mailbox had. `same_account` is false if the account was removed since and added
-    /// again: then its ids say nothing.
-    pub(super) fn compare(
-        &mut self,
-        mailbox: &str,
-        had: &[MessageMark],
-        same_account: bool,
-    ) -> Vec<Presence> {
-        let mut found: Vec<Presence> = had
-            .iter()
-            .map(|mark| match self.by_mark.get(mark) {
-                Some(places) if same_account => {
-                    let is_here = places.iter().any(|(place, _)| place == mailbox);
-                    let is_filed = places.iter().any(|(_, is_trash)| !is_trash);
-                    match (is_here, is_filed) {
-                        (true, _) => Presence::Here,
-                        (false, true) => Presence::Moved,
-                        (false, false) => Presence::Missing,
+    /// Looks for the messages of all mailboxes that the account had. The result has the shape of `had`.
+    pub(super) fn compare(mut self, had: &[(String, Vec<MessageMark>)]) -> Vec<Vec<Presence>> {
+        let missing =
+            |(_, marks): &(String, Vec<MessageMark>)| vec![Presence::Missing; marks.len()];
+        let mut found: Vec<Vec<Presence>> = had.iter().map(missing).collect();
+        let mut pass = |result, matches: &mut dyn FnMut(&str, &MessageMark) -> bool| {
+            for ((mailbox, marks), found) in had.iter().zip(&mut found) {
+                for (mark, presence) in marks.iter().zip(found) {
+                    if *presence == Presence::Missing && matches(mailbox, mark) {
+                        *presence = result;
                     }
                 }
-                _ => Presence::Missing,
-            })
-            .collect();
-        // Each copy here stands for one of then.
-        let copies = |mark: &MessageMark| (mailbox.to_owned(), mark.digest.clone());
-        for (mark, presence) in had.iter().zip(&found) {
-            if *presence == Presence::Here {
-                self.take(&copies(mark));
             }
-        }
-        for (mark, presence) in had.iter().zip(&mut found) {
-            if *presence == Presence::Missing && self.take(&copies(mark)) {
-                *presence = Presence::Here;
-            }
-        }
+        };
+        pass(Presence::Here, &mut |mailbox, mark| {
+            take(&mut self.by_mark, &(mailbox.to_owned(), mark.clone()))
+                && self.take_from(mailbox, mark)
+        });
+        pass(Presence::Here, &mut |mailbox, mark| {
+            self.take_from(mailbox, mark)
+        });
+        // Of two copies, the one in a deleted mailbox is less likely to be the one that was moved.
+        pass(Presence::Moved, &mut |mailbox, mark| {
+            self.mailboxes.contains_key(mailbox) && take(&mut self.filed, &mark.digest)
+        });
+        pass(Presence::Moved, &mut |_, mark| {
+            take(&mut self.filed, &mark.digest)
+        });
         found
     }
 
-    fn take(&mut self, copies: &(String, String)) -> bool {
-        match self.by_digest.get_mut(copies) {
-            Some(count) if *count > 0 => {
-                *count -= 1;
-                true
-            }
-            _ => false,
+    /// Uses up a copy in a mailbox, if one is left.
+    fn take_from(&mut self, mailbox: &str, mark: &MessageMark) -> bool {
+        let is_here = take(
+            &mut self.by_digest,
+            &(mailbox.to_owned(), mark.digest.clone()),
+        );
+        if is_here && self.mailboxes.get(mailbox) == Some(&false) {
+            take(&mut self.filed, &mark.digest);
         }
+        is_here
+    }
+}
+
+fn take<K: Eq + Hash>(counts: &mut HashMap<K, usize>, key: &K) -> bool {
+    match counts.get_mut(key) {
+        Some(count) if *count > 0 => {
+            *count -= 1;
+            true
+        }
+        _ => false,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{MessageMark, Presence, PresentMessages};
+    use super::{
+        MessageMark,
+        Presence::{self, Here, Missing, Moved},
+        PresentMessages,
+    };
 
-    fn mark(id: &str, digest: &str) -> MessageMark {
-        MessageMark {
-            id: id.to_owned(),
-            digest: digest.to_owned(),
+    /// Compares mailboxes whose messages are written as `id:digest`.
+    fn compare(had: &[(&str, &str)], has: &[(&str, &str)]) -> Vec<Vec<Presence>> {
+        let marks = |text: &str| -> Vec<MessageMark> {
+            let pairs = text
+                .split_whitespace()
+                .map(|mark| mark.split_once(':').unwrap());
+            let mark = |(id, digest): (&str, &str)| MessageMark {
+                id: id.to_owned(),
+                digest: digest.to_owned(),
+            };
+            pairs.map(mark).collect()
+        };
+        let mut present = PresentMessages::default();
+        for (name, text) in has {
+            present.add(name, *name == "Trash", marks(text));
         }
+        let had: Vec<_> = had
+            .iter()
+            .map(|(name, text)| (name.to_string(), marks(text)))
+            .collect();
+        present.compare(&had)
     }
 
     #[test]
     fn what_was_filed_elsewhere_is_not_missing() {
-        let had = ["m1", "m2", "m3", "m4", "m5"].map(|id| mark(id, id));
-        let present = || {
-            let mut present = PresentMessages::default();
-            present.add("INBOX", false, mark("m1", "m1"));
-            present.add("Work", false, mark("m2", "m2"));
-            present.add("Trash", true, mark("m3", "m3"));
-            // Restored before, or another message with a reused id.
-            present.add("INBOX", false, mark("m9", "m4"));
-            present.add("INBOX", false, mark("m5", "other"));
-            present
-        };
-        use Presence::{Here, Missing, Moved};
-        let found = present().compare("INBOX", &had, true);
-        assert_eq!(found, [Here, Moved, Missing, Here, Missing]);
-        let found = present().compare("INBOX", &had, false);
-        assert_eq!(found, [Here, Missing, Missing, Here, Missing]);
-        let found = present().compare("Trash", &had[2..3], true);
-        assert_eq!(found, [Here], "it was there before, too");
+        // Message 4 was restored before, and id 5 was reused.
+        let has = [
+            ("INBOX", "1:a 9:d 5:other"),
+            ("Work", "2:b"),
+            ("Trash", "3:c"),
+        ];
+        let found = compare(&[("INBOX", "1:a 2:b 3:c 4:d 5:e")], &has);
+        assert_eq!(found, [[Here, Moved, Missing, Here, Missing]]);
+        assert_eq!(compare(&[("Trash", "3:c")], &has), [[Here]]);
     }
 
     #[test]
     fn equal_messages_are_counted() {
-        let mut present = PresentMessages::default();
-        present.add("INBOX", false, mark("m2", "same"));
-        let had = [mark("m1", "same"), mark("m2", "same"), mark("m3", "same")];
-        use Presence::{Here, Missing};
-        assert_eq!(
-            present.compare("INBOX", &had, true),
-            [Missing, Here, Missing]
-        );
+        let found = compare(&[("INBOX", "1:a 2:a 3:a")], &[("INBOX", "2:a")]);
+        assert_eq!(found, [[Missing, Here, Missing]]);
+    }
+
+    #[test]
+    fn deleted_folder_of_copies_is_missing() {
+        let had = [("Alpha", "1:a 2:b"), ("INBOX", "1:a 2:b")];
+        let found = compare(&had, &[("INBOX", "1:a"), ("Archive", "2:b")]);
+        assert_eq!(found, [[Missing, Missing], [Here, Moved]]);
+    }
+
+    #[test]
+    fn restored_and_then_filed_message_is_not_restored_again() {
+        let found = compare(&[("INBOX", "1:a")], &[("INBOX", ""), ("Work", "9:a")]);
+        assert_eq!(found, [[Moved]]);
     }
 }

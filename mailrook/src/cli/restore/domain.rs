@@ -1,15 +1,23 @@
 //! `mailrook restore domain`: a domain with its accounts and aliases back into a running cluster.
 
+use std::collections::HashMap;
+
 use clap::Args;
-use mailrook_admin_api::{AdminReply, AdminRequest};
+use mailrook_admin_api::AdminRequest;
 use mailrook_admin_cli::{CliError, Context};
-use mailrook_store_api::meta::{AccountRecord, MetaAnswer, MetaQuery};
+use mailrook_store_api::meta::AccountRecord;
 use mailrook_types::{Address, Domain};
+use serde_json::json;
 
 use super::{
     SourceArguments,
-    account::{restore_whole_account, unexpected},
+    account::AccountRestore,
+    account_report::AccountReport,
     account_state::DirectoryState,
+    live_directory::LiveDirectory,
+    losses::Losses,
+    routes::{Route, RouteSource, by_account, past_domains, past_routes},
+    selection::Selection,
 };
 
 /// Arguments of `mailrook restore domain`.
@@ -25,151 +33,155 @@ pub struct DomainArguments {
     dry_run: bool,
 }
 
-/// Restores all accounts and aliases of a domain.
-pub(super) fn run(arguments: DomainArguments, context: &Context) -> Result<(), CliError> {
+/// Restores all accounts and aliases of a domain. One that fails does not stop the others.
+pub(super) fn run(arguments: &DomainArguments, context: &Context) -> Result<(), CliError> {
     let source = arguments.source.open(context)?;
     let domain = &arguments.domain;
-    let past = DirectoryState::with(&source, |directory| past_domain(directory, domain))?;
-    let past = past.ok_or_else(|| {
-        CliError::Refused(format!(
-            "{domain} was not one of the domains {}: --at names another time",
-            source.moment_text()
-        ))
-    })?;
-    source.warn_if_short(context);
-    let has_catch_all = !arguments.dry_run && add_domain(domain, context)?;
-    for record in &past.accounts {
-        restore_whole_account(&source, record, arguments.dry_run, context)?;
+    let result = DirectoryState::salvage(&source, |directory| {
+        let mut losses = Losses::default();
+        directory.report(&mut losses)?;
+        if !past_domains(directory)?
+            .iter()
+            .any(|record| record.domain == *domain)
+        {
+            return Err(CliError::Refused(format!(
+                "{domain} was not one of the domains {}: --at names another time",
+                source.moment_text()
+            )));
+        }
+        let restore = AccountRestore {
+            source: &source,
+            directory,
+            live: &LiveDirectory::load(context)?,
+            selection: &Selection::default(),
+            into_folder: None,
+            dry_run: arguments.dry_run,
+            context,
+        };
+        let result = restore_domain(&restore, domain, &mut losses);
+        source.warn_if_short(context);
+        if !losses.is_empty() {
+            let reply = json!({ "domain": domain, "not_restored": losses });
+            context.output.print(&reply, || losses.text());
+        }
+        result.and_then(|()| losses.check())
+    });
+    source.warn_of_damage(context);
+    result
+}
+
+fn restore_domain(
+    restore: &AccountRestore<'_>,
+    domain: &Domain,
+    losses: &mut Losses,
+) -> Result<(), CliError> {
+    let (live, context) = (restore.live, restore.context);
+    if !restore.dry_run && !live.has_domain(domain) {
+        let add = AdminRequest::DomainAdd {
+            domain: domain.clone(),
+            without_keys: false,
+        };
+        context.ask(&add)?;
+        context.output.warn(&format!(
+            "{domain} was added anew, and may have other DKIM keys: publish what `mailrook domain dns {domain}` prints"
+        ));
     }
-    if arguments.dry_run {
+    // Aliases that are gone come back whole, after the accounts. Others only get removed accounts back as targets.
+    let is_gone = |route: &Route| match &route.from {
+        RouteSource::Alias(alias) => alias.domain == *domain && live.alias(alias).is_none(),
+        RouteSource::CatchAll(of) => of == domain && live.catch_all(of).is_none(),
+    };
+    let (gone, others): (Vec<Route>, Vec<Route>) = past_routes(restore.directory)?
+        .into_iter()
+        .partition(is_gone);
+    let others = by_account(&others);
+    // Present address of each account; `None` if it has none.
+    let mut addresses: HashMap<Address, Option<Address>> = HashMap::new();
+    let accounts = restore.directory.accounts()?;
+    for record in accounts
+        .iter()
+        .filter(|record| record.address.domain == *domain)
+    {
+        let key = record.address.to_lowercase();
+        let routes = others.get(&key).map(Vec::as_slice).unwrap_or_default();
+        let address = addresses.entry(key).or_default();
+        match restore_account(restore, record, routes, address) {
+            Ok(report) => {
+                losses.add_all(&record.address, &report.losses);
+                report.print(restore.source, &Losses::default(), context);
+            }
+            Err(CliError::Refused(why)) => losses.add(&record.address, why),
+            Err(error) => return Err(error),
+        }
+    }
+    let mut routes = Vec::new();
+    for mut route in gone {
+        let account = route
+            .accounts()
+            .into_iter()
+            .find_map(|key| addresses.get_key_value(&key));
+        match account {
+            // The address may be somebody else's now.
+            Some((past, None)) => {
+                losses.add(past, route.to_string());
+                continue;
+            }
+            Some((past, Some(present))) if *past != present.to_lowercase() => {
+                route.target = present.clone()
+            }
+            _ => {}
+        }
+        routes.push(route);
+    }
+    restore_routes(restore, routes, domain, losses)
+}
+
+/// Restores one account, and sets `address` once it has one in the running cluster.
+fn restore_account(
+    restore: &AccountRestore<'_>,
+    record: &AccountRecord,
+    routes: &[Route],
+    address: &mut Option<Address>,
+) -> Result<AccountReport, CliError> {
+    let destination = restore.live.locate(record, restore.context)?;
+    address.clone_from(&destination);
+    let mut report = restore.run(record, destination.as_ref())?;
+    *address = Some(report.address.clone());
+    restore.restore_routes(routes, record, destination.as_ref(), &mut report)?;
+    Ok(report)
+}
+
+/// Adds routes in as many rounds as make progress: an alias that leads to another must come after it.
+fn restore_routes(
+    restore: &AccountRestore<'_>,
+    mut routes: Vec<Route>,
+    domain: &Domain,
+    losses: &mut Losses,
+) -> Result<(), CliError> {
+    let output = restore.context.output;
+    let print = |verb: &str, route: &Route| {
+        if !output.is_json() {
+            output.raw(&format!("{verb}: {route}.\n"));
+        }
+    };
+    if restore.dry_run {
+        routes.iter().for_each(|route| print("Missing", route));
         return Ok(());
     }
-    past.restore_aliases(domain, context)?;
-    if !has_catch_all && past.catch_all.is_some() {
-        let (domain, target) = (domain.clone(), past.catch_all);
-        context.ask(&AdminRequest::DomainCatchAll { domain, target })?;
-    }
-    Ok(())
-}
-
-/// Adds a domain if it is gone. Returns true if it has a catch-all now.
-fn add_domain(domain: &Domain, context: &Context) -> Result<bool, CliError> {
-    let mut after = None;
     loop {
-        let AdminReply::Domains { domains } = context.ask(&AdminRequest::DomainList { after })?
-        else {
-            return Err(unexpected());
-        };
-        if let Some(known) = domains.iter().find(|known| known.domain == *domain) {
-            return Ok(known.catch_all.is_some());
-        }
-        match domains.last() {
-            Some(last) => after = Some(last.domain.clone()),
-            None => break,
-        }
-    }
-    let add = AdminRequest::DomainAdd {
-        domain: domain.clone(),
-        without_keys: false,
-    };
-    context.ask(&add)?;
-    context.output.warn(&format!(
-        "{domain} was added anew, and may have other DKIM keys: publish what `mailrook domain dns {domain}` prints"
-    ));
-    Ok(false)
-}
-
-/// Domain as it was.
-struct PastDomain {
-    accounts: Vec<AccountRecord>,
-    aliases: Vec<(Address, Vec<Address>)>,
-    catch_all: Option<Address>,
-}
-
-fn past_domain(
-    directory: &DirectoryState<'_>,
-    domain: &Domain,
-) -> Result<Option<PastDomain>, CliError> {
-    let mut known = None;
-    let mut after = None;
-    while let MetaAnswer::Domains(page) = directory.ask(&MetaQuery::Domains {
-        after,
-        limit: 1_000,
-    })? {
-        known = known.or(page.iter().find(|record| record.domain == *domain).cloned());
-        match page.last() {
-            Some(last) => after = Some(last.domain.clone()),
-            None => break,
-        }
-    }
-    let Some(known) = known else {
-        return Ok(None);
-    };
-    let mut past = PastDomain {
-        accounts: Vec::new(),
-        aliases: Vec::new(),
-        catch_all: known.catch_all,
-    };
-    let of_domain = Some(domain.clone());
-    loop {
-        let query = MetaQuery::Accounts {
-            domain: of_domain.clone(),
-            after: past
-                .accounts
-                .last()
-                .map(|record: &AccountRecord| record.address.clone()),
-            limit: 1_000,
-        };
-        match directory.ask(&query)? {
-            MetaAnswer::Accounts(page) if !page.is_empty() => past.accounts.extend(page),
-            _ => break,
-        }
-    }
-    loop {
-        let query = MetaQuery::Aliases {
-            domain: of_domain.clone(),
-            after: past.aliases.last().map(|(address, _)| address.clone()),
-            limit: 1_000,
-        };
-        match directory.ask(&query)? {
-            MetaAnswer::Aliases(page) if !page.is_empty() => {
-                let pairs = page.into_iter().map(|alias| (alias.address, alias.targets));
-                past.aliases.extend(pairs);
-            }
-            _ => return Ok(Some(past)),
-        }
-    }
-}
-
-impl PastDomain {
-    /// Adds aliases that are gone. They may lead to restored accounts. Those that are there keep the targets that they have now.
-    fn restore_aliases(&self, domain: &Domain, context: &Context) -> Result<(), CliError> {
-        let mut present: Vec<Address> = Vec::new();
-        loop {
-            let list = AdminRequest::AliasList {
-                domain: Some(domain.clone()),
-                after: present.last().cloned(),
-            };
-            let AdminReply::Aliases { aliases } = context.ask(&list)? else {
-                return Err(unexpected());
-            };
-            if aliases.is_empty() {
-                break;
-            }
-            present.extend(aliases.into_iter().map(|info| info.alias));
-        }
-        let gone = |(address, _): &&(Address, Vec<Address>)| !present.contains(address);
-        for (address, targets) in self.aliases.iter().filter(gone) {
-            let add = AdminRequest::AliasAdd {
-                address: address.clone(),
-                targets: targets.clone(),
-            };
-            if let Err(CliError::Refused(why)) = context.ask(&add) {
-                context
-                    .output
-                    .warn(&format!("the alias {address} is not restored: {why}"));
+        let (count, mut refusals) = (routes.len(), Vec::new());
+        for route in std::mem::take(&mut routes) {
+            match route.add(restore.context)? {
+                Ok(()) => print("Restored", &route),
+                Err(refusal) => {
+                    refusals.push(refusal);
+                    routes.push(route);
+                }
             }
         }
-        Ok(())
+        if routes.len() == count {
+            losses.add_all(domain, &refusals);
+            return Ok(());
+        }
     }
 }

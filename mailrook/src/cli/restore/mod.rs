@@ -3,17 +3,31 @@
 //! These commands read the backup themselves, with the secret key that no server has.
 
 mod account;
+mod account_replay;
+mod account_report;
 mod account_state;
 mod batch;
 pub mod browse;
 mod cluster;
 mod cluster_import;
 mod comparison;
+mod deletions;
 mod domain;
+mod live_account;
+mod live_directory;
+mod log_replay;
+mod losses;
+mod lost_bodies;
+mod mail_transfer;
+mod mbox;
 mod moment;
+mod offline_commands;
 mod progress;
 pub mod proof;
 mod repository;
+mod routes;
+mod selection;
+mod shard_rebuild;
 mod shard_view;
 mod source;
 #[cfg(test)]
@@ -27,7 +41,7 @@ use std::{
 
 use clap::{Args, Subcommand};
 use mailrook_admin_cli::{CliError, Context};
-use mailrook_backup::{BackupTarget, Identity};
+use mailrook_backup::{BackupCatalog, BackupTarget, Identity, SnapshotId};
 use mailrook_types::Timestamp;
 use zeroize::Zeroizing;
 
@@ -41,7 +55,7 @@ const KEY_FILE_BYTES_MAX: u64 = 64 << 10;
 pub enum RestoreCommand {
     /// Bring mail back into an account: what is there stays, what is missing comes back
     #[command(
-        after_help = "Examples:\n  mailrook restore account alice@example.org --key backup.key --at \"yesterday 14:00\" --dry-run\n  mailrook restore account alice@example.org --key backup.key --at \"yesterday 14:00\"\n  mailrook restore account alice@example.org --key backup.key --folder Archive --search invoice\n\nAn account that was removed comes back with its mail, passwords and quota. Messages that were moved to another mailbox since\nare not missing; those in the trash are. Say it again after an interruption: nothing comes back twice."
+        after_help = "Examples:\n  mailrook restore account alice@example.org --key backup.key --at \"yesterday 14:00\" --dry-run\n  mailrook restore account alice@example.org --key backup.key --at \"yesterday 14:00\"\n  mailrook restore account alice@example.org --key backup.key --folder Archive --search invoice\n  mailrook restore account alice@example.org --key backup.key --deleted-since \"3 days ago\"\n  mailrook restore account alice@example.org --key backup.key --into bob@example.org --into-folder Alice\n\nA removed account comes back with its mail, passwords, quota and aliases. Messages that were moved to another mailbox since\nare not missing; those in the trash are. Say it again after an interruption: nothing comes back twice."
     )]
     Account(account::AccountArguments),
     /// Bring a domain's accounts, aliases and mail back
@@ -54,6 +68,11 @@ pub enum RestoreCommand {
         after_help = "Examples:\n  mailrook restore cluster --from /mnt/backup --key backup.key\n  mailrook restore cluster --from s3://mail-backup/example.org --key backup.key --at \"2026-12-22 14:00\"\n  mailrook serve\n\nThe data directory must be new. Mail, UIDs, passwords, DKIM keys and settings are as they were. Outgoing mail that may have\nbeen sent since is held and listed. The nodes of the old cluster are refused; new ones join as usual.\nSay it again after an interruption: it goes on."
     )]
     Cluster(cluster::ClusterArguments),
+    /// Export mail from a backup as mbox files
+    #[command(
+        after_help = "Examples:\n  mailrook restore mbox alice@example.org --to export --key backup.key\n  mailrook restore mbox --to export --from /mnt/backup --key backup.key\n\nNeeds no server, and overwrites no file."
+    )]
+    Mbox(mbox::MboxArguments),
 }
 
 /// Backup to read, and the time that is meant.
@@ -70,7 +89,7 @@ pub struct SourceArguments {
         hide_env_values = true
     )]
     key: Option<PathBuf>,
-    /// Time to go back to, as in "yesterday 14:00"; by default the end of the backup
+    /// Time to go back to, as in "yesterday 14:00", or the name of a backup; by default the end of the backup
     #[arg(long, value_name = "TIME")]
     pub(super) at: Option<String>,
 }
@@ -78,9 +97,10 @@ pub struct SourceArguments {
 /// Runs a command that restores.
 pub fn run(command: RestoreCommand, context: &Context) -> Result<(), CliError> {
     match command {
-        RestoreCommand::Account(arguments) => account::run_account(arguments, context),
-        RestoreCommand::Domain(arguments) => domain::run(arguments, context),
+        RestoreCommand::Account(arguments) => account::run_account(&arguments, context),
+        RestoreCommand::Domain(arguments) => domain::run(&arguments, context),
         RestoreCommand::Cluster(arguments) => cluster::run(&arguments, context),
+        RestoreCommand::Mbox(arguments) => mbox::run(&arguments, context),
     }
 }
 
@@ -88,17 +108,29 @@ impl SourceArguments {
     /// Opens the backup.
     fn open(&self, context: &Context) -> Result<RepositorySource, CliError> {
         let (target, identity) = (self.target(context)?, self.identity()?);
-        RepositorySource::open_beside_server(&target, &identity, self.moment()?, context)
+        RepositorySource::open_beside_server(&target, &identity, self.moment(context)?, context)
     }
 
     /// Time to go back to, by the machine's zone.
-    fn moment(&self) -> Result<Option<Timestamp>, CliError> {
-        let parse = |text: &String| moment::parse_moment(text, &chrono::Local::now());
-        self.at
-            .as_ref()
-            .map(parse)
-            .transpose()
-            .map_err(CliError::Usage)
+    fn moment(&self, context: &Context) -> Result<Option<Timestamp>, CliError> {
+        let at = self.at.as_ref();
+        at.map(|text| self.parse_time(text, context)).transpose()
+    }
+
+    /// Parses a time, or looks up that of a backup by its name.
+    fn parse_time(&self, text: &str, context: &Context) -> Result<Timestamp, CliError> {
+        let Ok(id) = text.trim().parse::<SnapshotId>() else {
+            return moment::parse_moment(text, &chrono::Local::now()).map_err(CliError::Usage);
+        };
+        let snapshots =
+            BackupCatalog::open(&self.target(context)?).and_then(|catalog| catalog.snapshots());
+        let snapshots = snapshots.map_err(|error| CliError::Refused(error.to_string()))?;
+        match snapshots.iter().find(|snapshot| snapshot.id == id) {
+            Some(snapshot) => Ok(Timestamp(snapshot.first_moment_ms())),
+            None => Err(CliError::Refused(format!(
+                "there is no backup {id}: `mailrook backup list` shows them"
+            ))),
+        }
     }
 
     fn target(&self, context: &Context) -> Result<BackupTarget, CliError> {

@@ -47,7 +47,9 @@ fn parse_exact(text: &str) -> Option<i64> {
 
 /// Any local form, followed by `UTC`, `GMT`, `Z` or an offset such as `+01:00`.
 fn parse_zoned<Z: TimeZone>(text: &str, now: &DateTime<Z>) -> Option<i64> {
-    let utc = ["utc", "gmt", "z"].iter().find_map(|name| text.strip_suffix(name));
+    let utc = ["utc", "gmt", "z"]
+        .iter()
+        .find_map(|name| text.strip_suffix(name));
     let (local, zone) = match utc {
         Some(local) => (local, FixedOffset::east_opt(0)?),
         None => {
@@ -58,7 +60,11 @@ fn parse_zoned<Z: TimeZone>(text: &str, now: &DateTime<Z>) -> Option<i64> {
         }
     };
     let local = parse_local(local.trim_end(), &now.with_timezone(&zone).naive_local())?;
-    Some(zone.from_local_datetime(&local).single()?.timestamp_millis())
+    Some(
+        zone.from_local_datetime(&local)
+            .single()?
+            .timestamp_millis(),
+    )
 }
 
 /// Formats a moment as an exact value for `--at`.
@@ -101,7 +107,10 @@ fn parse_ago<Z: TimeZone>(text: &str, now: &DateTime<Z>) -> Option<i64> {
 /// A day, a clock time, or both.
 fn parse_local(text: &str, now: &NaiveDateTime) -> Option<NaiveDateTime> {
     let text = text.strip_prefix("last ").unwrap_or(text);
-    let text = text.replace(" at ", " ").replace(" am", "am").replace(" pm", "pm");
+    let text = text
+        .replace(" at ", " ")
+        .replace(" am", "am")
+        .replace(" pm", "pm");
     let words: Vec<&str> = match text.split_once('t') {
         // As in `2026-12-22T14:00`.
         Some((date, clock)) if date.ends_with(|c: char| c.is_ascii_digit()) => vec![date, clock],

@@ -1,29 +1,45 @@
 //! [`GroupSource`] of a backup repository.
 
-use std::{cell::Cell, collections::BTreeMap, ops::ControlFlow, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, BTreeSet},
+    ops::ControlFlow,
+    rc::Rc,
+    time::Duration,
+};
 
+use chrono::NaiveDateTime;
 use mailrook_admin_cli::{CliError, Context};
 use mailrook_backup::{
-    ArchivedEntry, BackupReader, BackupTarget, GroupPosition, GroupReader, Identity, SnapshotId,
+    ArchivedEntry, BackupError, BackupReader, BackupTarget, GroupPosition, GroupReader, Identity,
+    SnapshotId, SnapshotSummary,
 };
 use mailrook_cluster::{ImportPosition, ImportedEntry};
 use mailrook_kv::KeySpace;
 use mailrook_types::{ShardId, Timestamp};
 
-use super::source::{EntryVisitor, GroupSource, RecordVisitor};
+use super::source::{EntryVisitor, GroupSource, ReadError, RecordVisitor};
 use crate::server::backup_cache_dir;
 
 /// Time by which some groups may be archived further than others, because a round of the archive is under way.
 const ROUND_MAX: Duration = Duration::from_secs(60);
 
+/// Damaged files that are named in warnings; `mailrook backup verify` lists all.
+const DAMAGE_SHOWN: usize = 20;
+
 /// Backup, read up to one moment.
 pub(super) struct RepositorySource {
-    reader: BackupReader,
+    reader: Rc<BackupReader>,
+    /// Errors of the damaged files met so far, also through older snapshots.
+    damage: Rc<RefCell<BTreeSet<String>>>,
+    /// Error of a newer snapshot that is damaged, and whose changes the archived log lacks.
+    lost_snapshot: Option<String>,
     /// Groups of the snapshot; `None` for one that was made after it, of which the log has everything.
     groups: BTreeMap<ShardId, Option<GroupReader>>,
     /// Last moment that counts; `None` for all that there is.
     until: Option<Timestamp>,
-    snapshot: SnapshotId,
+    /// `None` if all groups start from the beginning of their logs.
+    snapshot: Option<SnapshotId>,
     /// Log's time of the last entry that was read, or of the snapshot.
     reached_ms: Cell<i64>,
     /// Moment up to which the backup had all of every group when it was opened.
@@ -40,6 +56,24 @@ fn to_import(position: GroupPosition) -> ImportPosition {
         term: position.term,
         time_ms: position.time_ms,
     }
+}
+
+fn to_group(position: ImportPosition) -> GroupPosition {
+    GroupPosition {
+        index: position.index,
+        term: position.term,
+        time_ms: position.time_ms,
+    }
+}
+
+/// Time in the name of a damaged snapshot's file, truncated to seconds.
+fn snapshot_time_ms(error: &BackupError) -> Option<i64> {
+    let BackupError::Damaged { name, .. } = error else {
+        return None;
+    };
+    let (time, _) = name.strip_prefix("snapshots/")?.split_once('Z')?;
+    let time = NaiveDateTime::parse_from_str(time, "%Y%m%dT%H%M%S").ok()?;
+    Some(time.and_utc().timestamp_millis())
 }
 
 impl RepositorySource {
@@ -75,33 +109,97 @@ impl RepositorySource {
         until: Option<Timestamp>,
     ) -> Result<RepositorySource, CliError> {
         let until_ms = until.map_or(i64::MAX, |until| until.0);
-        let snapshot = reader.snapshot_before(until_ms).map_err(refused)?;
-        let mut groups = BTreeMap::new();
-        for summary in &snapshot.groups {
-            let group = reader.group(&snapshot.id, summary.group).map_err(refused)?;
-            groups.insert(ShardId(summary.group), Some(group));
-        }
+        let snapshot = reader.snapshot_before(until_ms);
+        let damaged = reader.damaged_snapshots().map_err(refused)?;
+        let snapshot = snapshot.map_err(|error| match damaged.first() {
+            Some(damage) => refused(format!("{damage}; {error}")),
+            None => refused(error),
+        })?;
         let mut source = RepositorySource {
             complete_until: Timestamp(reader.complete_until_ms().map_err(refused)?),
-            reader,
-            groups,
+            reader: Rc::new(reader),
+            damage: Rc::new(RefCell::new(
+                damaged.iter().map(ToString::to_string).collect(),
+            )),
+            lost_snapshot: None,
+            groups: BTreeMap::new(),
             until,
-            snapshot: snapshot.id,
+            snapshot: None,
             reached_ms: Cell::new(snapshot.time_ms),
         };
+        source.start_from(&snapshot)?;
         source.find_new_groups()?;
+        let unarchived = source.complete_until.0.saturating_sub(999)..=until_ms;
+        let is_lost = |error: &&BackupError| {
+            snapshot_time_ms(error).is_some_and(|time_ms| unarchived.contains(&time_ms))
+        };
+        source.lost_snapshot = damaged.iter().find(is_lost).map(ToString::to_string);
         Ok(source)
+    }
+
+    fn start_from(&mut self, snapshot: &SnapshotSummary) -> Result<(), CliError> {
+        for summary in &snapshot.groups {
+            let group = self.reader.group(&snapshot.id, summary.group);
+            self.groups
+                .insert(ShardId(summary.group), Some(group.map_err(refused)?));
+        }
+        self.snapshot = Some(snapshot.id.clone());
+        Ok(())
+    }
+
+    /// The same groups and moment, reached from another snapshot, or from none.
+    fn rebased(&self, snapshot: Option<&SnapshotSummary>) -> Result<RepositorySource, CliError> {
+        let mut source = RepositorySource {
+            reader: Rc::clone(&self.reader),
+            damage: Rc::clone(&self.damage),
+            lost_snapshot: self.lost_snapshot.clone(),
+            groups: self.groups.keys().map(|shard| (*shard, None)).collect(),
+            until: self.until,
+            snapshot: None,
+            reached_ms: self.reached_ms.clone(),
+            complete_until: self.complete_until,
+        };
+        if let Some(snapshot) = snapshot {
+            source.start_from(snapshot)?;
+        }
+        Ok(source)
+    }
+
+    /// The same moment, reached from a snapshot before `since`, so that the log has all changes after that time.
+    pub(super) fn rewound(
+        &self,
+        since: Timestamp,
+        context: &Context,
+    ) -> Result<RepositorySource, CliError> {
+        if self.until.is_some_and(|until| until < since) {
+            return Err(CliError::Usage(
+                "--deleted-since must be earlier than --at".to_owned(),
+            ));
+        }
+        let snapshots = self.reader.snapshots().map_err(refused)?;
+        let before = snapshots.iter().rfind(|of| of.first_moment_ms() <= since.0);
+        if let (None, Some(oldest)) = (before, snapshots.first()) {
+            context.output.warn(&format!(
+                "the backup starts at {}: earlier deletions are not included",
+                Timestamp(oldest.first_moment_ms()).rfc3339()
+            ));
+        }
+        self.rebased(before.or(snapshots.first()))
     }
 
     /// Finds groups that were made after the snapshot: shards have consecutive numbers.
     fn find_new_groups(&mut self) -> Result<(), CliError> {
         while let Some((last, _)) = self.groups.last_key_value() {
-            let next = ShardId(last.0 + 1);
+            let (next, start) = (ShardId(last.0 + 1), ImportPosition::default());
             let mut is_there = false;
-            self.visit_entries(next, ImportPosition::default(), &mut |_| {
+            let read = self.visit_entries(next, start, &mut |_| {
                 is_there = true;
                 Ok(ControlFlow::Break(()))
-            })?;
+            });
+            match read {
+                Err(ReadError::Damaged(_)) => is_there = self.skip_damage(next, start)?.is_some(),
+                read => read?,
+            }
             if !is_there {
                 break;
             }
@@ -112,9 +210,63 @@ impl RepositorySource {
 
     /// The moment for people, as in `at 2026-12-22T13:00:00Z`.
     pub(super) fn moment_text(&self) -> String {
+        let time = self.moment().rfc3339();
         match self.until {
-            Some(until) => format!("at {}", until.rfc3339()),
-            None => "at the end of the backup".to_owned(),
+            Some(_) => format!("at {time}"),
+            None => format!("at the end of the backup ({time})"),
+        }
+    }
+
+    /// The requested moment, or else the latest one that was read.
+    pub(super) fn moment(&self) -> Timestamp {
+        let end = Timestamp(self.reached_ms.get()).max(self.complete_until);
+        self.until.unwrap_or(end)
+    }
+
+    /// Names the damaged files that were met, also if nothing was lost through them.
+    pub(super) fn warn_of_damage(&self, context: &Context) {
+        let damage = self.damage.borrow();
+        for error in damage.iter().take(DAMAGE_SHOWN) {
+            context.output.warn(error);
+        }
+        if damage.len() > DAMAGE_SHOWN {
+            context
+                .output
+                .warn("more files are damaged: `mailrook backup verify` lists all");
+        }
+    }
+
+    /// Separates damage, which is recorded, from failures that a retry may cure.
+    fn classify(&self, error: BackupError) -> ReadError {
+        let text = error.to_string();
+        match error {
+            BackupError::Damaged { .. } | BackupError::Missing { .. } => {
+                self.damage.borrow_mut().insert(text.clone());
+                ReadError::Damaged(text)
+            }
+            BackupError::LogGap { .. } => ReadError::Damaged(text),
+            _ => ReadError::Failed(CliError::Unreachable(text)),
+        }
+    }
+
+    /// Reads bodies together, and bisects the keys to isolate those that are damaged.
+    fn readable_bodies(
+        &self,
+        group: &GroupReader,
+        keys: &[&[u8]],
+    ) -> Result<Vec<Option<Vec<u8>>>, CliError> {
+        match group
+            .stored_values(keys)
+            .map_err(|error| self.classify(error))
+        {
+            Err(ReadError::Damaged(_)) if keys.len() > 1 => {
+                let (first, second) = keys.split_at(keys.len() / 2);
+                let mut bodies = self.readable_bodies(group, first)?;
+                bodies.extend(self.readable_bodies(group, second)?);
+                Ok(bodies)
+            }
+            Err(ReadError::Damaged(_)) => Ok(vec![None; keys.len()]),
+            read => Ok(read?),
         }
     }
 
@@ -149,7 +301,8 @@ impl RepositorySource {
 
     /// Text that is the same only for the same backup and moment.
     pub(super) fn plan(&self) -> String {
-        format!("{} {:?}", self.snapshot, self.until)
+        let snapshot = self.snapshot.as_ref().map(ToString::to_string);
+        format!("{} {:?}", snapshot.unwrap_or_default(), self.until)
     }
 
     /// Bytes of records and bodies in the backup, as far as its groups know.
@@ -182,9 +335,11 @@ impl GroupSource for RepositorySource {
         space: KeySpace,
         (start, end): (&[u8], &[u8]),
         visit: RecordVisitor<'_>,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), ReadError> {
         match self.group(shard)? {
-            Some(group) => group.records(space, start..end, visit).map_err(refused),
+            Some(group) => group
+                .records(space, start..end, visit)
+                .map_err(|error| self.classify(error)),
             None => Ok(()),
         }
     }
@@ -194,7 +349,7 @@ impl GroupSource for RepositorySource {
             return Ok(vec![None; keys.len()]);
         };
         let all: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
-        group.stored_values(&all).map_err(refused)
+        self.readable_bodies(group, &all)
     }
 
     fn visit_entries(
@@ -202,14 +357,10 @@ impl GroupSource for RepositorySource {
         shard: ShardId,
         position: ImportPosition,
         visit: EntryVisitor<'_>,
-    ) -> Result<(), CliError> {
-        let from = GroupPosition {
-            index: position.index,
-            term: position.term,
-            time_ms: position.time_ms,
-        };
+    ) -> Result<(), ReadError> {
+        let from = to_group(position);
         let until_ms = self.until.map_or(i64::MAX, |until| until.0);
-        let mut failed = None;
+        let (mut failed, mut is_stopped) = (None, false);
         let mut visit = |entry: ArchivedEntry| {
             self.reached_ms
                 .set(self.reached_ms.get().max(entry.time_ms));
@@ -219,15 +370,42 @@ impl GroupSource for RepositorySource {
                 time_ms: entry.time_ms,
                 command: entry.command,
             };
-            Ok(visit(entry).unwrap_or_else(|error| {
+            let flow = visit(entry).unwrap_or_else(|error| {
                 failed = Some(error);
                 ControlFlow::Break(())
-            }))
+            });
+            is_stopped = flow.is_break();
+            Ok(flow)
         };
         let read = self.reader.entries(shard.0, from, until_ms, &mut visit);
-        match failed {
-            Some(error) => Err(error),
-            None => read.map(drop).map_err(refused),
+        if let Some(error) = failed {
+            return Err(error.into());
         }
+        read.map_err(|error| self.classify(error))?;
+        match &self.lost_snapshot {
+            Some(cause) if !is_stopped => Err(ReadError::Damaged(cause.clone())),
+            _ => Ok(()),
+        }
+    }
+
+    fn skip_damage(
+        &self,
+        shard: ShardId,
+        position: ImportPosition,
+    ) -> Result<Option<ImportPosition>, CliError> {
+        let next = self.reader.skip_damage(shard.0, to_group(position));
+        Ok(next.map_err(|error| self.classify(error))?.map(to_import))
+    }
+
+    fn older(&self) -> Result<Option<Box<dyn GroupSource>>, CliError> {
+        let Some(id) = &self.snapshot else {
+            return Ok(None);
+        };
+        let snapshots = self
+            .reader
+            .snapshots()
+            .map_err(|error| self.classify(error))?;
+        let mut older = snapshots.iter().rev().skip_while(|of| of.id != *id);
+        Ok(Some(Box::new(self.rebased(older.nth(1))?)))
     }
 }

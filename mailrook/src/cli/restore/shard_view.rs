@@ -8,67 +8,87 @@ use std::{
 
 use mailrook_admin_cli::CliError;
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, prefix_end};
-use mailrook_store_api::shard::{account_keys, is_cleanup_key};
-use mailrook_types::{AccountId, ShardId};
+use mailrook_store_api::shard::is_cleanup_key;
+use mailrook_types::ShardId;
 
-use super::source::{GroupSource, RecordVisitor};
+use super::source::{GroupSource, ReadError, RecordVisitor};
 
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Group in a backup. What begins with one prefix is held in memory; all else is read when it is asked for.
-pub(super) struct BackupView<'a> {
-    source: &'a dyn GroupSource,
+/// Records of a group whose keys start with one prefix.
+pub(super) struct LoadedRecords {
     shard: ShardId,
     prefix: Vec<u8>,
     index: Records,
     detail: Records,
-    /// Bodies that were read ahead, each for one reader.
-    bodies: RefCell<HashMap<Vec<u8>, Vec<u8>>>,
-    /// Reason of the last failed read, in the words for the administrator.
-    failure: RefCell<Option<CliError>>,
 }
 
-impl<'a> BackupView<'a> {
-    /// View of a shard for one account.
-    pub(super) fn of_account(
-        source: &'a dyn GroupSource,
+impl LoadedRecords {
+    /// Reads them. An empty prefix stands for all of the group.
+    pub(super) fn load(
+        source: &dyn GroupSource,
         shard: ShardId,
-        account: AccountId,
-    ) -> Result<BackupView<'a>, CliError> {
-        BackupView::load(source, shard, account_keys(account))
-    }
-
-    /// View of the directory, which is small enough to be read as a whole.
-    pub(super) fn of_directory(source: &'a dyn GroupSource) -> Result<BackupView<'a>, CliError> {
-        BackupView::load(source, ShardId::META, Vec::new())
-    }
-
-    fn load(
-        source: &'a dyn GroupSource,
-        shard: ShardId,
-        prefix: Vec<u8>,
-    ) -> Result<BackupView<'a>, CliError> {
+        prefix: &[u8],
+    ) -> Result<LoadedRecords, ReadError> {
         let load = |space| {
             let mut records = Records::new();
             let end = match prefix.is_empty() {
                 true => vec![0xff; 64],
-                false => prefix_end(&prefix),
+                false => prefix_end(prefix),
             };
-            let visited = source.visit_records(shard, space, (&prefix, &end), &mut |key, value| {
+            let visited = source.visit_records(shard, space, (prefix, &end), &mut |key, value| {
                 records.insert(key.to_vec(), value.to_vec());
                 ControlFlow::Continue(())
             });
             visited.map(|()| records)
         };
-        Ok(BackupView {
+        Ok(LoadedRecords {
+            shard,
+            prefix: prefix.to_vec(),
             index: load(KeySpace::Index)?,
             detail: load(KeySpace::Detail)?,
+        })
+    }
+}
+
+/// Group in a backup. Some records are held in memory; all others are read on demand, and count as absent if they
+/// are damaged.
+pub(super) struct BackupView<'a> {
+    source: &'a dyn GroupSource,
+    shard: ShardId,
+    loaded: LoadedRecords,
+    /// Bodies that were read ahead, each for one reader.
+    bodies: RefCell<HashMap<Vec<u8>, Vec<u8>>>,
+    /// Reason of the last failed read, in the words for the administrator.
+    failure: RefCell<Option<CliError>>,
+    /// Error of the last record that counted as absent.
+    damage: RefCell<Option<String>>,
+}
+
+impl<'a> BackupView<'a> {
+    pub(super) fn new(source: &'a dyn GroupSource, loaded: LoadedRecords) -> BackupView<'a> {
+        BackupView {
             source,
-            shard,
-            prefix,
+            shard: loaded.shard,
+            loaded,
             bodies: RefCell::default(),
             failure: RefCell::new(None),
-        })
+            damage: RefCell::new(None),
+        }
+    }
+
+    /// Returns the error if a damaged record has counted as absent since the last call.
+    pub(super) fn take_damage(&self) -> Option<String> {
+        self.damage.take()
+    }
+
+    fn tolerate_damage(&self, read: Result<(), ReadError>) -> Result<(), KvError> {
+        match read {
+            Ok(()) => {}
+            Err(ReadError::Damaged(cause)) => *self.damage.borrow_mut() = Some(cause),
+            Err(ReadError::Failed(error)) => return Err(self.failed(error)),
+        }
+        Ok(())
     }
 
     /// Forgets bodies that were read ahead, and nobody asked for.
@@ -102,11 +122,11 @@ impl<'a> BackupView<'a> {
     /// Records in memory, if all of the range is there.
     fn held(&self, space: KeySpace, start: &[u8]) -> Option<&Records> {
         let records = match space {
-            KeySpace::Index => &self.index,
-            KeySpace::Detail => &self.detail,
+            KeySpace::Index => &self.loaded.index,
+            KeySpace::Detail => &self.loaded.detail,
             KeySpace::Body => return None,
         };
-        start.starts_with(&self.prefix).then_some(records)
+        start.starts_with(&self.loaded.prefix).then_some(records)
     }
 }
 
@@ -135,7 +155,7 @@ impl ReadView for BackupView<'_> {
         let read = self
             .source
             .visit_records(self.shard, space, (key, &end), &mut visit);
-        read.map_err(|error| self.failed(error))?;
+        self.tolerate_damage(read)?;
         Ok(found)
     }
 
@@ -189,6 +209,6 @@ impl ReadView for BackupView<'_> {
                 read
             }
         };
-        read.map_err(|error| self.failed(error))
+        self.tolerate_damage(read)
     }
 }

@@ -37,7 +37,7 @@ use super::{
     account_state::{AccountState, DirectoryState},
     cluster_import::{held_jobs, import_cluster},
     repository::RepositorySource,
-    source::{EntryVisitor, GroupSource, RecordVisitor},
+    source::{EntryVisitor, GroupSource, ReadError, RecordVisitor},
 };
 
 /// Group that records its log.
@@ -208,7 +208,7 @@ impl GroupSource for TestCluster {
         space: KeySpace,
         (start, end): (&[u8], &[u8]),
         visit: RecordVisitor<'_>,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), ReadError> {
         let (records, _) = &self.groups[&shard].backup;
         records
             .scan(space, start, end, ScanDirection::Forward, visit)
@@ -227,7 +227,7 @@ impl GroupSource for TestCluster {
         shard: ShardId,
         position: ImportPosition,
         visit: EntryVisitor<'_>,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), ReadError> {
         let log = self.groups[&shard].log.iter();
         let later = log.filter(|entry| entry.index > position.index);
         for entry in later.take_while(|entry| entry.time_ms <= self.until_ms) {
@@ -317,11 +317,11 @@ fn a_cluster_is_as_it_was_at_any_moment() {
 
     let open = || DataDirImport::open(&import_folder(&store), &cluster.shards(), "").unwrap();
     let import = open();
-    import_cluster(&import, &cluster, &|_| {}).unwrap();
+    import_cluster(&import, &cluster, &|_| {}, &|| Ok(())).unwrap();
     // Said again, as after an interruption, it has nothing left to do.
     drop(import);
     let import = open();
-    import_cluster(&import, &cluster, &|_| {}).unwrap();
+    import_cluster(&import, &cluster, &|_| {}, &|| Ok(())).unwrap();
     assert!(
         import
             .groups()
@@ -395,7 +395,7 @@ fn an_account_is_never_where_it_did_not_arrive() {
     assert!(matches!(moved, MetaReply::AccountMove(_)), "{moved:?}");
 
     let import = DataDirImport::open(&import_folder(&store), &cluster.shards(), "").unwrap();
-    import_cluster(&import, &cluster, &|_| {}).unwrap();
+    import_cluster(&import, &cluster, &|_| {}, &|| Ok(())).unwrap();
     let meta = import.group(ShardId::META).unwrap();
     let query = MetaQuery::AccountById(a.id);
     let answer = meta.read(|view| answer_query(view, 0, &query)).unwrap();
@@ -416,7 +416,7 @@ fn gaps_in_a_backup_are_errors() {
     last.index += 1;
     let folder = import_folder(&dir.path().join("store"));
     let import = DataDirImport::open(&folder, &cluster.shards(), "").unwrap();
-    let error = import_cluster(&import, &cluster, &|_| {}).unwrap_err();
+    let error = import_cluster(&import, &cluster, &|_| {}, &|| Ok(())).unwrap_err();
     assert!(error.to_string().contains("gap"), "{error}");
 }
 
@@ -481,7 +481,7 @@ fn a_repository_gives_back_what_the_servers_wrote() {
     let store = dir.path().join("store");
     let folder = import_folder(&store);
     let import = DataDirImport::open(&folder, &source.shards(), &source.plan()).unwrap();
-    import_cluster(&import, &source, &|_| {}).unwrap();
+    import_cluster(&import, &source, &|_| {}, &|| Ok(())).unwrap();
     import.finish(&store).unwrap();
 
     let error = open(Some(Timestamp(1))).err().unwrap().to_string();

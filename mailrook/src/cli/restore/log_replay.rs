@@ -1,0 +1,134 @@
+//! Replay of a log that may have gaps.
+//!
+//! Commands name messages by UID, and a lost command shifts all later UIDs, so that a later EXPUNGE would hit other
+//! messages. After a gap, a shard therefore applies only the commands that add mail: deleted messages may return,
+//! and none is lost. The directory stops at a gap, as shifted account ids would give mail to the wrong owner.
+
+use std::ops::ControlFlow;
+
+use mailrook_admin_cli::CliError;
+use mailrook_cluster::{ImportPosition, ImportedEntry};
+use mailrook_store_api::shard::{AccountAdminOperation, AccountOperation, ShardCommand};
+use mailrook_types::{ShardId, Timestamp};
+
+use super::{
+    losses::Losses,
+    source::{EntryVisitor, GroupSource, ReadError},
+};
+
+/// First place in a log with missing or damaged entries.
+pub(super) struct LogGap {
+    /// Last entry before it.
+    pub(super) position: ImportPosition,
+    pub(super) cause: String,
+}
+
+impl LogGap {
+    /// True if nothing before the gap is intact either.
+    pub(super) fn is_at_start(&self) -> bool {
+        self.position.index == 0
+    }
+
+    /// Effect on an account of the shard.
+    pub(super) fn account_text(&self) -> String {
+        match self.is_at_start() {
+            true => "its records are damaged in every snapshot; only mail in the archived log is restored".to_owned(),
+            false => format!(
+                "mail that arrived after {} may be missing, and later deletions, moves and flag changes are not applied: {}",
+                Timestamp(self.position.time_ms).rfc3339(),
+                self.cause
+            ),
+        }
+    }
+
+    /// Adds the effect on the directory to `losses`. Fails if none of the directory is left.
+    pub(super) fn report_for_directory(&self, losses: &mut Losses) -> Result<(), CliError> {
+        if self.is_at_start() {
+            return Err(CliError::Refused(
+                "the list of accounts is damaged in every snapshot, so no mail can be matched to an address. `mailrook restore mbox --to DIR` exports all mail by account id".to_owned(),
+            ));
+        }
+        let loss = format!(
+            "accounts, passwords, aliases and settings added or changed after {}: {}",
+            Timestamp(self.position.time_ms).rfc3339(),
+            self.cause
+        );
+        losses.add(Losses::DIRECTORY, loss);
+        Ok(())
+    }
+}
+
+/// Visits the entries after `start`, and returns the gap if one ends them.
+pub(super) fn visit_until_gap(
+    source: &dyn GroupSource,
+    shard: ShardId,
+    start: ImportPosition,
+    visit: EntryVisitor<'_>,
+) -> Result<Option<LogGap>, CliError> {
+    let mut position = start;
+    let read = source.visit_entries(shard, start, &mut |entry| {
+        position = ImportPosition {
+            index: entry.index,
+            term: entry.term,
+            time_ms: position.time_ms.max(entry.time_ms),
+        };
+        visit(entry)
+    });
+    match read {
+        Ok(()) => Ok(None),
+        Err(ReadError::Damaged(cause)) => Ok(Some(LogGap { position, cause })),
+        Err(ReadError::Failed(error)) => Err(error),
+    }
+}
+
+/// Visits the intact entries after a gap that add mail, across further gaps.
+pub(super) fn visit_additions(
+    source: &dyn GroupSource,
+    shard: ShardId,
+    gap: &LogGap,
+    visit: EntryVisitor<'_>,
+) -> Result<(), CliError> {
+    let mut position = gap.position;
+    while let Some(start) = source.skip_damage(shard, position)? {
+        let next_gap = visit_until_gap(source, shard, start, &mut |entry| match decode(&entry)?
+            .as_ref()
+            .is_some_and(is_addition)
+        {
+            true => visit(entry),
+            false => Ok(ControlFlow::Continue(())),
+        })?;
+        match next_gap {
+            Some(gap) => position = gap.position,
+            None => break,
+        }
+    }
+    Ok(())
+}
+
+/// Command of a shard's entry, if it has one.
+pub(super) fn decode(entry: &ImportedEntry) -> Result<Option<ShardCommand>, CliError> {
+    let command = (!entry.command.is_empty()).then(|| ShardCommand::decode(&entry.command));
+    command
+        .transpose()
+        .map_err(|error| CliError::Refused(error.to_string()))
+}
+
+/// True for commands that store mail or prepare for it, and that name no UID to change.
+pub(super) fn is_addition(command: &ShardCommand) -> bool {
+    match command {
+        ShardCommand::Deliver(_)
+        | ShardCommand::DeliverTransmission { .. }
+        | ShardCommand::Upload(_)
+        | ShardCommand::Confirm(_) => true,
+        ShardCommand::Account(command) => matches!(
+            command.operation,
+            AccountOperation::Account(
+                AccountAdminOperation::Create { .. } | AccountAdminOperation::SetQuota(_)
+            ) | AccountOperation::CreateMailbox(_)
+                | AccountOperation::Append(_)
+                | AccountOperation::AppendUploaded { .. }
+                | AccountOperation::RestoreMessages { .. }
+        ),
+        _ => false,
+    }
+}

@@ -1,0 +1,62 @@
+//! Report of everything that a restore could not bring back.
+
+use std::{collections::BTreeMap, fmt::Display};
+
+use mailrook_admin_cli::CliError;
+use serde::Serialize;
+
+/// Losses by their owner: an account, a shard, or the directory.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Losses(BTreeMap<String, Vec<String>>);
+
+impl Losses {
+    /// Owner of accounts, passwords, aliases and settings.
+    pub(super) const DIRECTORY: &str = "directory";
+
+    pub(super) fn add(&mut self, owner: impl Display, loss: impl Into<String>) {
+        self.0
+            .entry(owner.to_string())
+            .or_default()
+            .push(loss.into());
+    }
+
+    pub(super) fn add_all(&mut self, owner: impl Display, losses: &[String]) {
+        for loss in losses {
+            self.add(&owner, loss);
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Section for the end of a report; empty if nothing is lost.
+    pub(super) fn text(&self) -> String {
+        if self.is_empty() {
+            return String::new();
+        }
+        let mut text = "\nNOT RESTORED:\n".to_owned();
+        for (owner, losses) in &self.0 {
+            text += &format!("  {owner}\n");
+            for loss in losses {
+                text += &format!("    {loss}\n");
+            }
+        }
+        text
+    }
+
+    /// Fails if anything is lost, which sets the exit status.
+    pub(super) fn check(&self) -> Result<(), CliError> {
+        let mut owners = self.0.keys();
+        let Some(first) = owners.next() else {
+            return Ok(());
+        };
+        let more = match owners.len() {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        Err(CliError::Refused(format!(
+            "the restore is incomplete for {first}{more}: see the report. Everything else is restored"
+        )))
+    }
+}
