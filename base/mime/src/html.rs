@@ -2,9 +2,9 @@
 //!
 //! This is no browser's parser. It need not be exact, as the markup itself is searched, too.
 
-use std::{collections::HashMap, sync::LazyLock};
-
 use memchr::{memchr, memchr2, memmem};
+
+use crate::character_reference::decode_character_reference;
 
 /// Elements that do not end a word.
 const INLINE_ELEMENTS: [&str; 19] = [
@@ -21,9 +21,6 @@ const HIDDEN_ELEMENTS_FOR_READERS: [&str; 3] = ["script", "style", "title"];
 /// Longest tag whose quotes are respected; a longer one ends at its first `>`. A tag with an inline picture may have
 /// a megabyte, but no `>` in its quotes.
 const QUOTED_TAG_BYTES_MAX: usize = 8 << 10;
-
-/// Longest character reference without `&`: the longest known name, or `#x10ffff`, and its `;`.
-const REFERENCE_BYTES_MAX: usize = 9;
 
 /// Line of rendered text.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -190,91 +187,6 @@ fn find_tag_end(tag: &str) -> Option<usize> {
     Some(first + 1)
 }
 
-/// Decodes `&…;`, and returns the rest.
-fn decode_character_reference(markup: &str) -> Option<(char, &str)> {
-    let inner = &markup.as_bytes()[1..];
-    let end = memchr(b';', &inner[..inner.len().min(REFERENCE_BYTES_MAX)])?;
-    let name = &markup[1..=end];
-    let character = match name.strip_prefix('#') {
-        Some(number) => {
-            let hex = number.strip_prefix(['x', 'X']);
-            let code = hex.map_or_else(|| number.parse(), |hex| u32::from_str_radix(hex, 16));
-            char::from_u32(code.ok()?)?
-        }
-        None => *NAMED_ENTITIES.get(name)?,
-    };
-    Some((character, &markup[end + 2..]))
-}
-
-/// Names of U+00A0 to U+00FF (HTML 4.01 §24.2.1).
-const LATIN_1_ENTITIES: &str = "nbsp iexcl cent pound curren yen brvbar sect uml copy ordf laquo not shy reg macr deg plusmn sup2 sup3 acute micro \
-para middot cedil sup1 ordm raquo frac14 frac12 frac34 iquest Agrave Aacute Acirc Atilde Auml Aring AElig Ccedil \
-Egrave Eacute Ecirc Euml Igrave Iacute Icirc Iuml ETH Ntilde Ograve Oacute Ocirc Otilde Ouml times Oslash Ugrave \
-Uacute Ucirc Uuml Yacute THORN szlig agrave aacute acirc atilde auml aring aelig ccedil egrave eacute ecirc euml \
-igrave iacute icirc iuml eth ntilde ograve oacute ocirc otilde ouml divide oslash ugrave uacute ucirc uuml yacute \
-thorn yuml";
-
-/// Names of U+03B1 to U+03C9 (HTML 4.01 §24.3.1); with a capital, those of the capital letters.
-const GREEK_ENTITIES: &str = "alpha beta gamma delta epsilon zeta eta theta iota kappa lambda mu nu xi omicron pi rho sigmaf sigma tau upsilon phi \
-chi psi omega";
-
-/// Other names that occur in running text.
-const OTHER_ENTITIES: [(&str, char); 34] = [
-    ("amp", '&'),
-    ("lt", '<'),
-    ("gt", '>'),
-    ("quot", '"'),
-    ("apos", '\''),
-    ("euro", '€'),
-    ("OElig", 'Œ'),
-    ("oelig", 'œ'),
-    ("Scaron", 'Š'),
-    ("scaron", 'š'),
-    ("Yuml", 'Ÿ'),
-    ("fnof", 'ƒ'),
-    ("circ", 'ˆ'),
-    ("tilde", '˜'),
-    ("ensp", '\u{2002}'),
-    ("emsp", '\u{2003}'),
-    ("thinsp", '\u{2009}'),
-    ("zwnj", '\u{200c}'),
-    ("zwj", '\u{200d}'),
-    ("lrm", '\u{200e}'),
-    ("rlm", '\u{200f}'),
-    ("ndash", '–'),
-    ("mdash", '—'),
-    ("lsquo", '‘'),
-    ("rsquo", '’'),
-    ("sbquo", '‚'),
-    ("ldquo", '“'),
-    ("rdquo", '”'),
-    ("bdquo", '„'),
-    ("bull", '•'),
-    ("hellip", '…'),
-    ("lsaquo", '‹'),
-    ("rsaquo", '›'),
-    ("trade", '™'),
-];
-
-static NAMED_ENTITIES: LazyLock<HashMap<String, char>> = LazyLock::new(|| {
-    let latin = ('\u{a0}'..='\u{ff}').zip(LATIN_1_ENTITIES.split(' '));
-    let greek = ('α'..='ω').zip(GREEK_ENTITIES.split(' '));
-    let capitals = greek.clone().filter(|(_, name)| *name != "sigmaf");
-    let capitals = capitals.filter_map(|(letter, name)| {
-        let (first, rest) = name.split_at(1);
-        let letter = letter.to_uppercase().next()?;
-        Some((first.to_ascii_uppercase() + rest, letter))
-    });
-    let named = |(character, name): (char, &str)| (name.to_owned(), character);
-    let others = OTHER_ENTITIES.map(|(name, character)| (name.to_owned(), character));
-    latin
-        .chain(greek)
-        .map(named)
-        .chain(capitals)
-        .chain(others)
-        .collect()
-});
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -293,6 +205,7 @@ mod tests {
             ),
             ("<p>one</p><p>two<br>three", "one two three"),
             ("&Uuml; &#220; &#xDC; &omega;&Omega; &euro;", "Ü Ü Ü ωΩ €"),
+            ("Dvo&rcaron;&aacute;k &rarr; &hearts;", "Dvořák → ♥"),
             ("<a title=\"x > y\" href='z'>b</a>c", "bc"),
             (
                 "a<!-- b --><!-->c<STYLE>d { e }</Style>f<script>g</script",

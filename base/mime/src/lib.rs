@@ -19,6 +19,7 @@
 mod address;
 mod base_subject;
 mod case;
+mod character_reference;
 mod charset;
 mod date;
 mod encode;
@@ -45,6 +46,7 @@ mod transfer;
 pub use address::parse_address_list;
 pub use base_subject::{BaseSubject, extract_base_subject};
 pub use case::fold_case;
+pub use character_reference::decode_character_reference;
 pub use charset::decode_charset;
 pub use date::{SentDate, parse_date};
 pub use encode::{

@@ -14,7 +14,7 @@
 //! Stored form: a byte of version, a byte for the size of each bitmap (0: no text at all; n: 2^n bytes), the bitmaps.
 //! A bitmap has the smallest power of two of bytes in which at most one bit in [`SPARSE_SHARE`] is set. Hashes are
 //! fixed: the same text gives the same signature on every node. Messages keep the signature that they were stored
-//! with: `version1` reads the older ones.
+//! with: `version1` and `NgramHashes::without_entities` read the older ones.
 
 mod version1;
 
@@ -22,17 +22,21 @@ use std::ops::ControlFlow;
 
 use mailrook_types::BodyPart;
 use serde::{Deserialize, Serialize};
+use unicode_normalization::UnicodeNormalization;
 
 use self::version1::Version1Ngrams;
 use crate::{
     limits::{HEADER_BYTES_MAX, SEARCH_NGRAMS_MAX, SIGNATURE_TEXT_BYTES_MAX},
-    search_folding::fold_into,
+    search_folding::{fold_for_search, fold_into},
     text::{TextSink, read_bodies, read_headers, total_header_bytes},
 };
 
 /// Version, stored first; a signature of an unknown version excludes nothing. It changes with the hash, the folding
 /// and the selection of searched text.
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
+
+/// Version of signatures for which only some HTML entities were decoded.
+const VERSION_2: u8 = 2;
 
 /// Version of signatures for which only cases were folded.
 const VERSION_1: u8 = 1;
@@ -80,6 +84,7 @@ pub struct SearchSignature(Box<[u8]>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SearchNgrams {
     ngrams: NgramHashes,
+    version2_body: NgramHashes,
     version1: Version1Ngrams,
 }
 
@@ -94,12 +99,27 @@ impl SearchNgrams {
         grams.add(folded);
         SearchNgrams {
             ngrams: grams,
+            version2_body: NgramHashes::without_entities(needle),
             version1: Version1Ngrams::new(needle),
         }
     }
 }
 
 impl NgramHashes {
+    /// Grams of the pieces of a search text that no HTML entity can have spelled: ASCII letters and digits, and CJK.
+    ///
+    /// Version 2 left most entities undecoded. A word with a ligature or an invisible entity in it (`of&filig;ce`)
+    /// is still not found in those messages: the price would be to read all of them for every search.
+    fn without_entities(needle: &str) -> Self {
+        let has_entity = |c: char| !c.is_ascii_alphanumeric() && c < '\u{2e80}';
+        let mut grams = NgramHashes::default();
+        // Composed, since an entity stands for a letter together with its accent.
+        for piece in needle.nfc().collect::<String>().split(has_entity) {
+            grams.add(&fold_for_search(piece));
+        }
+        grams
+    }
+
     /// Adds the grams of a folded text.
     fn add(&mut self, text: &[u8]) {
         let number = |bytes: &[u8]| {
@@ -166,14 +186,19 @@ impl SearchSignature {
         let Some((version, header, body)) = bitmaps(bytes) else {
             return true;
         };
-        let may_hold = |bitmap: &[u8]| match version {
-            VERSION => needle.ngrams.are_all_in(bitmap),
-            _ => needle.version1.may_be_contained_in(bitmap),
+        let in_header = || match version {
+            VERSION_1 => needle.version1.may_be_contained_in(header),
+            _ => needle.ngrams.are_all_in(header),
+        };
+        let in_body = || match version {
+            VERSION_1 => needle.version1.may_be_contained_in(body),
+            VERSION_2 => needle.version2_body.are_all_in(body),
+            _ => needle.ngrams.are_all_in(body),
         };
         match scope {
-            SearchScope::Header => may_hold(header),
-            SearchScope::Body => may_hold(body),
-            SearchScope::Text => may_hold(header) || may_hold(body),
+            SearchScope::Header => in_header(),
+            SearchScope::Body => in_body(),
+            SearchScope::Text => in_header() || in_body(),
         }
     }
 }
@@ -187,7 +212,7 @@ fn bitmaps(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
         _ => None,
     };
     let (header, body) = rest.split_at_checked(length(header_size)?)?;
-    let is_known = matches!(version, VERSION | VERSION_1);
+    let is_known = matches!(version, VERSION | VERSION_2 | VERSION_1);
     (is_known && body.len() == length(body_size)?).then_some((version, header, body))
 }
 

@@ -157,6 +157,32 @@ fn a_signature_of_another_version_excludes_nothing() {
 }
 
 #[test]
+fn html_entities_are_found_decoded() {
+    let raw = b"Content-Type: text/html\r\n\r\nDvo&rcaron;&aacute;k &rarr; of&filig;ce";
+    for needle in ["Dvořák", "k → o", "office"] {
+        assert_eq!(found(raw, needle), [false, true, true], "{needle}");
+    }
+}
+
+#[test]
+fn older_signatures_allow_for_undecoded_entities() {
+    // As plain text, the entities stay undecoded, as they did in HTML before version 3.
+    let derived = parse_message(b"Subject: music\r\n\r\nDvo&rcaron;ak &rarr; Praha");
+    for version in [1, 2] {
+        let bytes = [&[version], &derived.signature.as_bytes()[1..]].concat();
+        let may_contain = |scope, needle| {
+            SearchSignature::bytes_may_contain(&bytes, scope, TextMatcher::new(needle).ngrams())
+        };
+        for needle in ["Dvořak", "Dvor\u{30c}ak", "→ Praha"] {
+            assert!(may_contain(SearchScope::Body, needle));
+            assert!(may_contain(SearchScope::Text, needle));
+        }
+        assert!(may_contain(SearchScope::Header, "music"));
+        assert!(!may_contain(SearchScope::Text, "Bedřich Smetana"));
+    }
+}
+
+#[test]
 fn a_long_text_is_never_excluded() {
     let raw = [
         &b"Subject: x\r\n\r\n"[..],

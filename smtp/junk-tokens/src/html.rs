@@ -6,7 +6,11 @@
 //! Junk tries to show the filter less than the reader. So tags, comments and raw text end where they do in a browser
 //! (HTML §13.2.5), and hidden text is kept: what hides it here may not hide it elsewhere.
 
-use super::word::is_invisible;
+use std::fmt::Write as _;
+
+use mailrook_mime::decode_character_reference;
+
+use super::word::{is_invisible, lowercase};
 
 /// Text and traits of an HTML document.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -276,60 +280,50 @@ fn each_attribute<'a>(mut rest: &'a str, mut take: impl FnMut(&'a str, &'a str))
     }
 }
 
-/// Entity names of U+00A0 to U+00FF in order (HTML 4.01 §24.2.1), in lower case; the small letters come last.
-const LATIN_1: &str = "nbsp iexcl cent pound curren yen brvbar sect uml copy ordf laquo not shy reg macr deg plusmn sup2 sup3 acute micro \
-para middot cedil sup1 ordm raquo frac14 frac12 frac34 iquest agrave aacute acirc atilde auml aring aelig ccedil \
-egrave eacute ecirc euml igrave iacute icirc iuml eth ntilde ograve oacute ocirc otilde ouml times oslash ugrave \
-uacute ucirc uuml yacute thorn szlig agrave aacute acirc atilde auml aring aelig ccedil egrave eacute ecirc euml \
-igrave iacute icirc iuml eth ntilde ograve oacute ocirc otilde ouml divide oslash ugrave uacute ucirc uuml yacute \
-thorn yuml";
-
-/// Longest known entity name with its `;`.
-const REFERENCE_BYTES_MAX: usize = 10;
+/// Lowercases a document. Entity names are case-sensitive, so those with capitals become numeric references first.
+pub(super) fn lowercase_markup(markup: &str) -> String {
+    lowercase(&replace_references(markup, |reference, character, out| {
+        if reference.bytes().any(|byte| byte.is_ascii_uppercase()) {
+            let lower = character.to_lowercase().next().unwrap_or(character);
+            // Writing to a string cannot fail.
+            let _ = write!(out, "&#{};", u32::from(lower));
+        } else {
+            out.push_str(reference);
+        }
+    }))
+}
 
 /// Replaces entities by their characters.
 fn unescape(text: &str) -> String {
+    replace_references(text, |reference, character, out| {
+        out.push(match reference {
+            // Trained models have these words with an ASCII apostrophe.
+            "&rsquo;" | "&lsquo;" => '\'',
+            _ => character,
+        });
+    })
+}
+
+/// Copies `text`, but lets `replace` write each character reference.
+fn replace_references(text: &str, replace: impl Fn(&str, char, &mut String)) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(start) = memchr::memchr(b'&', rest.as_bytes()) {
         out.push_str(&rest[..start]);
-        rest = &rest[start + 1..];
-        let within = &rest.as_bytes()[..rest.len().min(REFERENCE_BYTES_MAX)];
-        let named = memchr::memchr(b';', within).and_then(|end| Some((named(&rest[..end])?, end)));
-        match named {
-            Some((character, end)) => {
-                out.push(character);
-                rest = &rest[end + 1..];
+        rest = &rest[start..];
+        match decode_character_reference(rest) {
+            Some((character, after)) => {
+                replace(&rest[..rest.len() - after.len()], character, &mut out);
+                rest = after;
             }
-            None => out.push('&'),
+            None => {
+                out.push('&');
+                rest = &rest[1..];
+            }
         }
     }
     out.push_str(rest);
     out
-}
-
-fn named(name: &str) -> Option<char> {
-    if let Some(number) = name.strip_prefix('#') {
-        let code = match number.strip_prefix('x') {
-            Some(hex) => u32::from_str_radix(hex, 16),
-            None => number.parse(),
-        };
-        return char::from_u32(code.ok()?);
-    }
-    Some(match name {
-        "amp" => '&',
-        "lt" => '<',
-        "gt" => '>',
-        "quot" => '"',
-        "apos" | "rsquo" | "lsquo" => '\'',
-        "zwnj" | "zwj" => '\u{200c}',
-        "euro" => '€',
-        _ => {
-            let known = (0xa0..=0xff_u8).zip(LATIN_1.split(' '));
-            let (code, _) = known.filter(|(_, known)| *known == name).last()?;
-            char::from(code)
-        }
-    })
 }
 
 #[cfg(test)]
@@ -352,6 +346,15 @@ mod tests {
             "x y"
         );
         assert_eq!(text("a<a title=\"x > y\" href='z'>b</a>c"), "abc");
+    }
+
+    #[test]
+    fn all_entities_are_decoded_in_any_case() {
+        let markup = "<P>DVO&Rcaron;&Aacute;K &rarr; V&ZeroWidthSpace;IA &LT;b&GT; it&rsquo;s";
+        assert_eq!(
+            text(&lowercase_markup(markup)),
+            "dvořák → v\u{200b}ia <b> it's"
+        );
     }
 
     #[test]

@@ -244,7 +244,11 @@ impl TokenCollector {
             // Very long text, perhaps to hide what follows it.
             self.add("text", "(cut)");
         }
-        let (mut text, mut hidden) = (word::lowercase(&text), String::new());
+        let mut text = match is_html {
+            true => html::lowercase_markup(&text),
+            false => word::lowercase(&text),
+        };
+        let mut hidden = String::new();
         if is_html {
             let page = html::read_html(&text);
             for mark in page.traits {

@@ -184,6 +184,16 @@ fn text_is_found_through_charsets_and_encodings() {
     assert_eq!(search("TEXT", "nowhere at all"), Vec::<u32>::new());
 }
 
+#[test]
+fn html_entities_are_decoded_for_search() {
+    let fixture = fixture();
+    let mut imap = fixture.client().unwrap();
+    let message = b"Content-Type: text/html\r\n\r\nDvo&rcaron;&aacute;k &lbrack;1&rbrack;\r\n";
+    imap.append("INBOX", "", message).unwrap();
+    imap.ok("SELECT INBOX").unwrap();
+    assert_eq!(literal_search(&mut imap, "BODY", "Dvořák [1]"), [1]);
+}
+
 fn literal_search(imap: &mut Imap, key: &str, word: &str) -> Vec<u32> {
     imap.ok(&format!(
         "SEARCH CHARSET UTF-8 {key} {{{}+}}\r\n{word}",
