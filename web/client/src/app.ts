@@ -16,6 +16,7 @@ import type {
 } from "./jmap/types.ts";
 import { type EmailChange, type EmailChanges, patchOf, removalFrom } from "./mail/changes.ts";
 import type { Composition } from "./mail/composition.ts";
+import { loadRows } from "./mail/list-rows.ts";
 import { MessageList } from "./mail/message-list.ts";
 import { parseSearch } from "./mail/search.ts";
 import { settings } from "./mail/settings.ts";
@@ -36,6 +37,8 @@ export class App {
   readonly route = signal<Route>(routeOf(location.hash));
   readonly notice = signal<Notice | null>(null);
   readonly selection = signal<ReadonlySet<Id>>(new Set());
+  /** Set while the rows of a selection are loaded. Commands have no targets until then. */
+  readonly selecting = signal<AbortController | null>(null);
   readonly composition = signal<Composition | null>(null);
   readonly unreadOnly = signal(false);
   readonly identities = signal<Identity[]>([]);
@@ -119,7 +122,13 @@ export class App {
     const ends = [
       effect(() => {
         this.listKey.value;
+        this.lastToggled = null;
         this.selection.value = new Set();
+      }),
+      effect(() => {
+        this.selection.value;
+        this.selecting.peek()?.abort();
+        this.selecting.value = null;
       }),
       effect(() => {
         if (isSignedOut.value) this.onSignedOut();
@@ -217,6 +226,7 @@ export class App {
 
   /** Emails that a command is for: the selected rows', or the open conversation's. */
   get targets(): EmailSummary[] {
+    if (this.selecting.peek()) return [];
     const list = this.list.peek();
     const selected = [...this.selection.peek()].flatMap((id) => list?.rowEmails(id) ?? []);
     if (selected.length > 0) return selected;
@@ -469,12 +479,24 @@ export class App {
 
   /** Selects the rows from the one that was last selected to this. */
   selectUpTo(id: Id): void {
+    void this.selectRows([this.lastToggled ?? id, id]);
+  }
+
+  /** Adds the rows between two rows to the selection, loaded or not; all rows if `ends` is null. */
+  async selectRows(ends: Id[] | null): Promise<void> {
     const list = this.list.peek();
-    const ends = [this.lastToggled ?? id, id].map((end) => list?.rowOf(end) ?? -1);
-    // The other end may have left the list.
-    const first = Math.min(...ends.filter((row) => row >= 0));
-    const ids = Array.from({ length: Math.max(...ends) - first + 1 }, (_, row) => list?.idAt(first + row) ?? []).flat();
-    this.selection.value = new Set([...this.selection.peek(), ...ids]);
+    if (!list) return;
+    const abort = new AbortController();
+    this.selecting.peek()?.abort();
+    this.selecting.value = abort;
+    try {
+      const ids = list.loadedRange(ends) ?? (await loadRows(this.store, list.query, ends, abort.signal));
+      if (!abort.signal.aborted) this.selection.value = new Set([...this.selection.peek(), ...ids]);
+    } catch (error) {
+      if (abort.signal.aborted) return;
+      this.selecting.value = null;
+      this.reportFailure(error);
+    }
   }
 
   /** Opens the window to write in; the one before is kept as a draft. */

@@ -65,6 +65,7 @@ export interface BodyPart {
   charset: string | null;
   disposition: string | null;
   cid: string | null;
+  subParts?: BodyPart[] | null;
 }
 
 export interface BodyValue {
@@ -81,6 +82,8 @@ export interface Email extends EmailSummary {
   bcc: EmailAddress[] | null;
   replyTo: EmailAddress[] | null;
   sentAt: string | null;
+  /** Absent in mail that an older version has kept for offline use. */
+  bodyStructure?: BodyPart;
   textBody: BodyPart[];
   htmlBody: BodyPart[];
   attachments: BodyPart[];
@@ -128,6 +131,7 @@ export interface QueryResponse {
   position: number;
   ids: Id[];
   total?: number;
+  limit?: number;
 }
 
 export interface SetError {

@@ -4,7 +4,7 @@ import { type Batch, MethodError } from "../jmap/connection.ts";
 import { newId, TakenBack } from "../jmap/outbox.ts";
 import type { Email, GetResponse, Id, Identity } from "../jmap/types.ts";
 import { patchOf } from "./changes.ts";
-import { type Attachment, type Draft, emailOf, type SentText } from "./drafts.ts";
+import { type Attachment, type Draft, emailOf, type Picture, type SentText } from "./drafts.ts";
 import type { MailStore } from "./store.ts";
 import { createdId, Submission } from "./submission.ts";
 
@@ -15,6 +15,7 @@ const DISCARD_DELAY_MS = 10_000;
 
 export interface FileUpload {
   id: string;
+  cid: string | null;
   name: string;
   size: number;
   share: number;
@@ -25,12 +26,17 @@ export type SaveState = "clean" | "changed" | "saving" | "saved";
 
 export class FileTooLarge extends Error {}
 
+function fileOf({ name, data }: Picture): File {
+  const bytes = Uint8Array.from(atob(data.slice(data.indexOf(",") + 1)), (character) => character.charCodeAt(0));
+  return new File([bytes], name, { type: data.slice("data:".length, data.indexOf(";")) });
+}
+
 export class Composition {
   readonly draft: Signal<Draft>;
   readonly uploads = signal<FileUpload[]>([]);
   readonly saveState = signal<SaveState>("clean");
   /** Kept by the editor. */
-  sentText: SentText = { html: "", text: "" };
+  sentText: SentText = { html: "", text: "", pictures: [] };
   private timer: ReturnType<typeof setTimeout> | undefined;
   private saving: Promise<void> = Promise.resolve();
   private submission: Submission | null = null;
@@ -63,6 +69,17 @@ export class Composition {
     return this.identities.find((identity) => identity.id === this.current.identityId) ?? this.identities[0];
   }
 
+  /** The files, and the pictures that are still in the text. Nothing else is saved or sent. */
+  get shownAttachments(): Attachment[] {
+    const { pictures } = this.sentText;
+    return this.current.attachments.filter(({ cid }) => !cid || pictures.some((picture) => picture.cid === cid));
+  }
+
+  private missingPicture(): Picture | undefined {
+    const known = [...this.current.attachments, ...this.uploads.value];
+    return this.sentText.pictures.find((picture) => !known.some(({ cid }) => cid === picture.cid));
+  }
+
   change(change: Partial<Draft>): void {
     this.draft.value = { ...this.current, ...change };
     this.saveState.value = "changed";
@@ -85,7 +102,13 @@ export class Composition {
     let attachments: Attachment[];
     try {
       const mailbox = await this.store.roleMailbox("drafts");
-      attachments = this.current.attachments;
+      // A picture is back by undo, was pasted from another message, or its upload has failed.
+      for (let picture = this.missingPicture(); picture; picture = this.missingPicture()) {
+        await this.attach(fileOf(picture), picture.cid);
+      }
+      this.saveState.value = "saving";
+      attachments = this.shownAttachments;
+      this.draft.value = { ...this.current, attachments };
       const email = emailOf(this.current, this.sentText, this.identity, mailbox.id);
       const responses = await this.store.outbox.send((batch) =>
         batch.call("Email/set", { create: { [creationId]: email } }),
@@ -131,9 +154,10 @@ export class Composition {
 
   /** Uploads a file; with a `cid`, it is shown in the text. */
   async attach(file: File, cid: string | null = null): Promise<void> {
-    if (file.size > this.store.connection.limits.maxSizeUpload) throw new FileTooLarge();
+    if (file.size > this.store.connection.limits.maxSizeUpload) throw new FileTooLarge("tooLarge");
     const upload: FileUpload = {
       id: newId(),
+      cid,
       name: file.name,
       size: file.size,
       share: 0,

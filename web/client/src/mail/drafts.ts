@@ -7,14 +7,24 @@ export interface Attachment {
   name: string;
   type: string;
   size: number;
+  charset?: string;
   /** Set if the text shows it. */
   cid: string | null;
+}
+
+/** Image in the editor that is sent as a part of its own. */
+export interface Picture {
+  cid: string;
+  name: string;
+  /** A `data:` URL in base64. */
+  data: string;
 }
 
 /** The text as it is sent, in both forms. */
 export interface SentText {
   html: string;
   text: string;
+  pictures: Picture[];
 }
 
 export interface Draft {
@@ -30,15 +40,6 @@ export interface Draft {
   references: string[] | null;
   /** The email that this answers or forwards, and the keyword that says so. */
   origin: { id: Id; keyword: "$answered" | "$forwarded" } | null;
-}
-
-/** Text of a message in one of its two forms; empty if it has none in that form. */
-export function bodyText(email: Email, type: "text/plain" | "text/html"): string {
-  const parts = type === "text/html" ? email.htmlBody : email.textBody;
-  const texts = parts
-    .filter((part) => part.type === type)
-    .map((part) => email.bodyValues[part.partId ?? ""]?.value ?? "");
-  return texts.join("\n");
 }
 
 export function emptyDraft(identity: Identity | undefined): Draft {
@@ -61,9 +62,16 @@ export function escapeHtml(text: string): string {
   return text.replace(/[&<>"]/g, (character) => entities[character] ?? character);
 }
 
+/** One line, with the white space that HTML would collapse. */
+function lineToHtml(line: string): string {
+  return escapeHtml(line)
+    .replace(/^ | (?=[ \t]|$)|(?<=\t) /g, "&nbsp;")
+    .replace(/\t+/g, '<span style="white-space:pre">$&</span>');
+}
+
 export function textToHtml(text: string): string {
   const lines = text.replace(/\r\n?/g, "\n").split("\n");
-  return lines.map((line) => `<div>${escapeHtml(line) || "<br>"}</div>`).join("");
+  return lines.map((line) => `<div>${lineToHtml(line) || "<br>"}</div>`).join("");
 }
 
 export function signatureHtml(identity: Identity | undefined): string {
@@ -88,6 +96,7 @@ export function prefixedSubject(prefix: string, subject: string | null): string 
 export interface Quotation {
   introduction: string;
   html: string;
+  attachments: Attachment[];
 }
 
 function quoted({ introduction, html }: Quotation): string {
@@ -109,16 +118,21 @@ export function replyTo(email: Email, toAll: boolean, identities: Identity[], qu
     cc: toAll ? withoutDuplicates(withoutOwn, to) : [],
     subject: prefixedSubject("Re", email.subject),
     html: `${draft.html}<div><br></div>${quoted(quotation)}`,
+    attachments: quotation.attachments,
     inReplyTo: email.messageId,
     references: [...(email.references ?? []), ...(email.messageId ?? [])],
     origin: { id: email.id, keyword: "$answered" },
   };
 }
 
-export function attachmentsOf(parts: BodyPart[]): Attachment[] {
-  return parts.flatMap(({ blobId, name, type, size, disposition, cid }) =>
-    blobId ? [{ blobId, name: name ?? "", type, size, cid: disposition === "inline" ? cid : null }] : [],
-  );
+export function newCid(): string {
+  return `${crypto.randomUUID()}@mailrook`;
+}
+
+export function attachmentOf({ blobId, name, type, size, charset }: BodyPart, cid: string | null): Attachment {
+  // JMAP reports us-ascii also for a text that names no charset (RFC 8621 §4.1.4).
+  const hasCharset = charset && charset.toLowerCase() !== "us-ascii";
+  return { blobId: blobId ?? "", name: name ?? "", type, size, cid, ...(hasCharset && { charset }) };
 }
 
 export function forward(email: Email, identities: Identity[], quotation: Quotation): Draft {
@@ -127,14 +141,14 @@ export function forward(email: Email, identities: Identity[], quotation: Quotati
     ...draft,
     subject: prefixedSubject("Fwd", email.subject),
     html: `${draft.html}<div><br></div><div>${quotation.introduction}</div><div><br></div>${quotation.html}`,
-    attachments: attachmentsOf(email.attachments),
+    attachments: quotation.attachments,
     references: [...(email.references ?? []), ...(email.messageId ?? [])],
     origin: { id: email.id, keyword: "$forwarded" },
   };
 }
 
 /** A saved draft, to be written on. */
-export function continued(email: Email, html: string, identities: Identity[]): Draft {
+export function continued(email: Email, html: string, attachments: Attachment[], identities: Identity[]): Draft {
   const sender = email.from?.[0];
   const identity = identities.find((own) => sender && isSameAddress(own, sender)) ?? identities[0];
   return {
@@ -144,10 +158,23 @@ export function continued(email: Email, html: string, identities: Identity[]): D
     bcc: email.bcc ?? [],
     subject: email.subject ?? "",
     html,
-    attachments: attachmentsOf(email.attachments),
+    attachments,
     inReplyTo: email.inReplyTo,
     references: email.references,
   };
+}
+
+/** Date with the offset of the writer's time zone (RFC 8620 §1.4). */
+export function localDate(date: Date): string {
+  const minutes = -date.getTimezoneOffset();
+  const local = new Date(date.getTime() + minutes * 60_000).toISOString().slice(0, 19);
+  const offset = new Date(Math.abs(minutes) * 60_000).toISOString().slice(11, 16);
+  return `${local}${minutes < 0 ? "-" : "+"}${offset}`;
+}
+
+/** Text in canonical form (RFC 2046 §4.1.1). Once it is in base64, nothing converts its line ends. */
+export function withCrlf(text: string): string {
+  return text.replace(/\r?\n/g, "\r\n");
 }
 
 /** The Email object that creates a draft (RFC 8621 §4.6). */
@@ -162,14 +189,16 @@ export function emailOf(draft: Draft, sent: SentText, identity: Identity | undef
     cc: orNull(draft.cc),
     bcc: orNull(draft.bcc),
     subject: draft.subject,
+    sentAt: localDate(new Date()),
     inReplyTo: draft.inReplyTo,
     references: draft.references?.length ? draft.references : null,
     textBody: [{ partId: "text", type: "text/plain" }],
     htmlBody: [{ partId: "html", type: "text/html" }],
-    bodyValues: { text: { value: sent.text }, html: { value: sent.html } },
-    attachments: draft.attachments.map(({ blobId, name, type, cid }) => ({
+    bodyValues: { text: { value: withCrlf(sent.text) }, html: { value: withCrlf(sent.html) } },
+    attachments: draft.attachments.map(({ blobId, name, type, charset, cid }) => ({
       blobId,
       type,
+      charset,
       name: name || null,
       cid,
       disposition: cid ? "inline" : "attachment",

@@ -1,10 +1,14 @@
-/** Images that a message's text shows by their `cid:`, as `data:` addresses: the frame may load nothing. */
+/** Images of a message itself, as `data:` addresses: the frame may load nothing. */
 import type { Connection } from "../jmap/connection.ts";
 import type { BodyPart, Email } from "../jmap/types.ts";
-import type { EmbeddedImages } from "./sanitized-html.ts";
+import { bodyParts, htmlTexts, type PartImages, partKey, partsByCid } from "./message-parts.ts";
+import { decodeCid, type EmbeddedImages } from "./sanitized-html.ts";
 
 /** Formats that can only be pictures. SVG can be more. */
 export const RASTER = /^image\/(png|jpe?g|gif|webp|avif)$/i;
+
+/** Bytes that are downloaded to show one message. Images beyond are listed. */
+const BYTES_MAX = 30_000_000;
 
 export async function dataUrl(blob: Blob, type: string): Promise<string> {
   const reader = new FileReader();
@@ -14,11 +18,43 @@ export async function dataUrl(blob: Blob, type: string): Promise<string> {
   return String(reader.result);
 }
 
-export async function loadEmbeddedImages(connection: Connection, email: Email, html: string): Promise<EmbeddedImages> {
-  const parts = email.attachments.filter(({ cid, type }) => cid && RASTER.test(type) && html.includes("cid:"));
-  const load = async ({ blobId, cid, type }: BodyPart): Promise<[string, string]> => {
-    const blob = await connection.download(blobId ?? "", "image", type);
-    return [cid ?? "", await dataUrl(blob, type)];
-  };
-  return new Map(await Promise.all(parts.map(load)));
+/** Content-IDs that the HTML mentions. Only the sanitized document knows which of them it shows. */
+export function mentionedCids(email: Email): string[] {
+  const matches = htmlTexts(email).flatMap((html) => [...html.matchAll(/cid:([^\s"'<>]+)/gi)]);
+  return matches.map(([, cid = ""]) => decodeCid(cid.replaceAll("&amp;", "&")));
+}
+
+function isDisplayable(data: string): Promise<boolean> {
+  return new Promise((resolve) => {
+    const image = new Image();
+    image.onload = () => resolve(true);
+    image.onerror = () => resolve(false);
+    image.src = data;
+  });
+}
+
+async function loadImage(connection: Connection, part: BodyPart): Promise<[string, string][]> {
+  // Senders mislabel images. Under any raster type, browsers detect the format by content, and never as SVG.
+  const type = RASTER.test(part.type) ? part.type : "image/png";
+  const data = await dataUrl(await connection.download(part.blobId ?? "", "image", type), type);
+  return (await isDisplayable(data)) ? [[partKey(part), data]] : [];
+}
+
+/** Loads the images of the body and those that its HTML mentions. One that fails is left out, and so gets listed. */
+export async function loadImages(connection: Connection, email: Email): Promise<PartImages> {
+  const byCid = partsByCid(email);
+  const mentioned = mentionedCids(email).flatMap((cid) => byCid.get(cid) ?? []);
+  const wanted = [...mentioned, ...bodyParts(email).filter(({ type }) => type.startsWith("image/"))];
+  let bytes = 0;
+  const loads = [...new Map(wanted.map((part) => [partKey(part), part])).values()].map((part) => {
+    if (bytes + part.size > BYTES_MAX) return [];
+    bytes += part.size;
+    return loadImage(connection, part).catch(() => []);
+  });
+  return new Map((await Promise.all(loads)).flat());
+}
+
+export function imagesByCid(email: Email, images: PartImages): EmbeddedImages {
+  const entries = [...partsByCid(email)].map(([cid, part]) => [cid, images.get(partKey(part)) ?? ""] as const);
+  return new Map(entries.filter(([, data]) => data));
 }

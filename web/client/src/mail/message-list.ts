@@ -6,7 +6,9 @@ import { type MailStore, SUMMARY_PROPERTIES } from "./store.ts";
 const PAGE_ROWS = 40;
 
 /** Properties of a conversation's other emails, for its row. */
-const MEMBER_PROPERTIES = ["id", "threadId", "mailboxIds", "keywords", "from", "to", "subject", "receivedAt"];
+export const MEMBER_PROPERTIES = ["id", "threadId", "mailboxIds", "keywords", "from", "to", "subject", "receivedAt"];
+
+export const SORT = [{ property: "receivedAt", isAscending: false }];
 
 export interface ListQuery {
   mailboxId: Id | null;
@@ -50,6 +52,19 @@ export class MessageList {
   /** The rows that were read since the last change. */
   get loadedIds(): Id[] {
     return this.ids.filter((id, row): id is Id => !!id && this.freshPages.has(Math.floor(row / PAGE_ROWS)));
+  }
+
+  /** Ids of the rows between two rows, or of all if `ends` is null. Null unless all are loaded with their threads. */
+  loadedRange(ends: Id[] | null): Id[] | null {
+    const rows = ends?.map((end) => this.rowOf(end)) ?? [0, (this.size ?? Number.POSITIVE_INFINITY) - 1];
+    const [first, last] = [Math.min(...rows), Math.max(...rows)];
+    const loaded = new Set(this.loadedIds);
+    const isWhole = (id: Id | undefined): id is Id =>
+      !!id &&
+      loaded.has(id) &&
+      (!this.query.isByThread || this.store.threadEmails(this.store.email(id)?.threadId ?? "").length > 0);
+    const ids = this.ids.slice(first, last + 1).filter(isWhole);
+    return first >= 0 && ids.length === last - first + 1 ? ids : null;
   }
 
   idAt(row: number): Id | undefined {
@@ -159,7 +174,7 @@ export class MessageList {
     const batch = this.store.connection.batch(5);
     const query = batch.call<QueryResponse>("Email/query", {
       filter,
-      sort: [{ property: "receivedAt", isAscending: false }],
+      sort: SORT,
       collapseThreads: isByThread,
       position: page * PAGE_ROWS,
       limit: isSearch ? PAGE_ROWS + 1 : PAGE_ROWS,

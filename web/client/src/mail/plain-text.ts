@@ -13,7 +13,7 @@ function kindOf(line: string): TextBlock["kind"] {
   return line.startsWith(">") ? "quote" : "text";
 }
 
-export function textBlocks(text: string): TextBlock[] {
+export function textBlocks(text: string, mayFold = true): TextBlock[] {
   const body = text.replace(/\r\n?/g, "\n").trimEnd();
   const signatureAt = body.search(/^-- $/m);
   const signature = signatureAt >= 0 && !/^>/m.test(body.slice(signatureAt)) ? body.slice(signatureAt) : "";
@@ -27,7 +27,7 @@ export function textBlocks(text: string): TextBlock[] {
   }
   const result = blocks.flatMap((block, index): TextBlock[] => {
     // Only what ends the message is folded: an answer between quotes needs them.
-    const isFolded = block.kind === "quote" && index === blocks.length - 1 && index > 0;
+    const isFolded = mayFold && block.kind === "quote" && index === blocks.length - 1 && index > 0;
     const isLong = block.lines.length >= FOLDED_LINES_MIN;
     return [{ kind: block.kind, text: block.lines.join("\n"), isFolded: isFolded && isLong }];
   });

@@ -31,6 +31,10 @@ const REMOTE = /^\s*(https?:)?\/\//i;
 /** Functions of CSS that take an address. Only `url()` takes a single one, which may be `data:`. */
 const ADDRESS_IN_STYLE = /(?:url\((?![ \t\n]*['"]?data:)|image\(|image-set\(|src\()([^)]*)\)?/gi;
 
+/** Lengths relative to the viewport's height. The frame is as high as its content, so they get a fixed one. */
+const VIEWPORT_LENGTH = /(?<=[\s:(,])(-?[\d.]{1,8})[sld]?v(?:h|b|min|max)\b/gi;
+const VIEWPORT_HEIGHT_PX = 600;
+
 /** Characters of images in the elements of one message, which may all name the same large one. */
 const PLACED_CHARS_MAX = 60_000_000;
 const COLOURS = /(^|[\s;{"])(background|background-color|color)\s*:|bgcolor=/i;
@@ -68,7 +72,7 @@ function wantImage(remote: RemoteImages, written: string, place: ImagePlace): bo
   return true;
 }
 
-function decodeCid(text: string): string {
+export function decodeCid(text: string): string {
   try {
     return decodeURIComponent(text);
   } catch {
@@ -84,11 +88,13 @@ function prepareImages(body: HTMLElement, embedded: EmbeddedImages, remote: Remo
       placedChars += data.length;
       if (data && placedChars <= PLACED_CHARS_MAX) image.setAttribute("src", data);
     };
-    image.removeAttribute("srcset");
-    image.removeAttribute("src");
-    if (source.toLowerCase().startsWith("cid:")) place(embedded.get(decodeCid(source.slice(4))));
-    else if (source.toLowerCase().startsWith("data:image/")) place(source);
-    else wantImage(remote, source, place);
+    for (const name of ["srcset", "src", "data-cid", "data-remote-src"]) image.removeAttribute(name);
+    // The editor restores `src` from these two attributes when the message is forwarded.
+    if (source.toLowerCase().startsWith("cid:")) {
+      image.dataset.cid = decodeCid(source.slice(4));
+      place(embedded.get(image.dataset.cid));
+    } else if (source.toLowerCase().startsWith("data:image/")) place(source);
+    else if (wantImage(remote, source, place)) image.dataset.remoteSrc = source;
   }
 }
 
@@ -109,10 +115,12 @@ function prepareStyles(body: HTMLElement, remote: RemoteImages): void {
     style.includes("\\")
       ? ""
       : style.replace(/@import[^;]*;?|@font-face[^}]*\}?/gi, " ").replace(ADDRESS_IN_STYLE, propertyFor);
-  for (const sheet of body.querySelectorAll("style")) sheet.textContent = withoutAddresses(sheet.textContent ?? "");
+  const prepare = (style: string) =>
+    withoutAddresses(style).replace(VIEWPORT_LENGTH, (_, share) => `${(share * VIEWPORT_HEIGHT_PX) / 100}px`);
+  for (const sheet of body.querySelectorAll("style")) sheet.textContent = prepare(sheet.textContent ?? "");
   for (const part of [body, ...body.querySelectorAll<HTMLElement>("[style], [background]")]) {
     const [style, background] = [part.getAttribute("style"), part.getAttribute("background")];
-    if (style) part.setAttribute("style", withoutAddresses(style));
+    if (style) part.setAttribute("style", prepare(style));
     if (background) part.style.backgroundImage ||= propertyFor("", background);
     part.removeAttribute("background");
   }
@@ -144,51 +152,23 @@ export function sanitizeHtml(html: string, options: SanitizeOptions = {}): Sanit
   return { body, remoteImages, hasOwnColours };
 }
 
-const TRAILING_QUOTES = "blockquote[type=cite], .gmail_quote, .yahoo_quoted, #divRplyFwdMsg ~ *, .protonmail_quote";
-
-/** Folds the quoted conversation at the end of an answer. */
-export function foldQuotes(body: HTMLElement, label: string): void {
-  const quote = body.querySelector(TRAILING_QUOTES);
-  if (!quote) return;
-  const range = document.createRange();
-  range.setStart(body, 0);
-  range.setEndBefore(quote);
-  // A forwarded message is all that there is to read; an answer between quotes needs them.
-  const before = range.toString().trim();
-  range.selectNodeContents(body);
-  range.setStartAfter(quote);
-  const after = range.toString().trim();
-  if (before === "" || after.length > 400 || /^-+ ?(Forwarded|Weitergeleitete)/.test(quote.textContent?.trim() ?? ""))
-    return;
-  const details = document.createElement("details");
-  const summary = document.createElement("summary");
-  summary.textContent = "•••";
-  summary.title = label;
-  summary.setAttribute("aria-label", label);
-  quote.replaceWith(details);
-  details.append(summary, quote);
+/** True if the element's own attributes hide it. */
+export function isHidden(element: HTMLElement): boolean {
+  return element.hasAttribute("hidden") || element.style.display === "none";
 }
 
-/** Text of a message's HTML, for the plain version of what is written here. */
-export function htmlToText(root: Node): string {
-  const lines = blockText(root).replace(/\n{3,}/g, "\n\n");
-  return `${lines.trim()}\n`;
+function hiddenElements(root: ParentNode): HTMLElement[] {
+  return [...root.querySelectorAll<HTMLElement>("[hidden], [style]")].filter(isHidden);
 }
 
-const BLOCKS = /^(address|article|blockquote|div|dl|figure|h\d|hr|li|ol|p|pre|section|table|tr|ul)$/i;
+export function removeHidden(root: ParentNode): void {
+  for (const element of hiddenElements(root)) element.remove();
+}
 
-function blockText(node: Node): string {
-  if (node.nodeType === Node.TEXT_NODE) return (node.textContent ?? "").replace(/[\s\u200b]+/g, " ");
-  if (!(node instanceof HTMLElement) && !(node instanceof DocumentFragment)) return "";
-  const name = node instanceof HTMLElement ? node.tagName.toLowerCase() : "";
-  if (name === "br") return "\n";
-  if (name === "style" || name === "script") return "";
-  const text = [...node.childNodes].map(blockText).join("");
-  if (name === "a" && node instanceof HTMLAnchorElement && node.href && !text.includes(node.host)) {
-    return `${text} <${node.getAttribute("href")}>`;
-  }
-  if (name === "li") return `\n• ${text.trim()}\n`;
-  if (name === "blockquote") return `\n${text.trim().replace(/^/gm, "> ").replace(/^> >/gm, ">>")}\n`;
-  if (name === "p") return `\n${text.trim()}\n\n`;
-  return BLOCKS.test(name) ? `\n${text.replace(/^\n+|\n+$/g, "")}\n` : text;
+/** Content-IDs of the images that a sanitized body shows. */
+export function shownCids(body: HTMLElement): string[] {
+  const hidden = hiddenElements(body);
+  const images = [...body.querySelectorAll<HTMLElement>("img[src][data-cid]")];
+  const shown = images.filter((image) => !hidden.some((element) => element.contains(image)));
+  return shown.map((image) => image.dataset.cid ?? "");
 }

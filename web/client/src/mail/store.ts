@@ -1,6 +1,6 @@
 /** Emails, threads and mailboxes that the client knows, with the user's latest changes already in them. */
 import { type Signal, signal } from "@preact/signals";
-import { type Arguments, type Batch, type Connection, MethodError } from "../jmap/connection.ts";
+import { type Arguments, type Batch, type Connection, type Invocation, MethodError } from "../jmap/connection.ts";
 import { newId, type Outbox } from "../jmap/outbox.ts";
 import { type EntryStorage, readStored, writeStored } from "../jmap/storage.ts";
 import type {
@@ -40,6 +40,7 @@ const FULL_PROPERTIES = [
   "bcc",
   "replyTo",
   "sentAt",
+  "bodyStructure",
   "textBody",
   "htmlBody",
   "attachments",
@@ -49,7 +50,7 @@ const FULL_PROPERTIES = [
 /** Without the counts of threads, for which a server looks at every email. */
 const MAILBOX_PROPERTIES = ["id", "name", "parentId", "role", "sortOrder", "totalEmails", "unreadEmails"];
 
-const BODY_PROPERTIES = ["partId", "blobId", "size", "name", "type", "charset", "disposition", "cid"];
+const BODY_PROPERTIES = ["partId", "blobId", "size", "name", "type", "charset", "disposition", "cid", "subParts"];
 
 /** Longer texts are cut; the whole message can be downloaded. */
 const BODY_BYTES_MAX = 1_000_000;
@@ -68,7 +69,7 @@ export interface StoreContent {
 }
 
 /** Cuts a list to a server's limit for one call. */
-function inParts<T>(items: T[], size: number): T[][] {
+export function inParts<T>(items: T[], size: number): T[][] {
   return Array.from({ length: Math.ceil(items.length / size) }, (_, part) =>
     items.slice(part * size, (part + 1) * size),
   );
@@ -275,8 +276,13 @@ export class MailStore {
     this.pending.add(changes);
     this.showChanges(changes);
     try {
-      const build = (batch: Batch) => calls.map((args) => batch.call("Email/set", args));
-      const errors = (await this.outbox.send(build, delayMs, outboxId)).flatMap(([name, result]) => {
+      const responses: Invocation[] = [];
+      // One request after the other, so that canceling the first cancels all.
+      for (const [index, part] of inParts(calls, this.connection.limits.maxCallsInRequest).entries()) {
+        const build = (batch: Batch) => part.map((args) => batch.call("Email/set", args));
+        responses.push(...(await (index === 0 ? this.outbox.send(build, delayMs, outboxId) : this.outbox.send(build))));
+      }
+      const errors = responses.flatMap(([name, result]) => {
         const { notUpdated, notDestroyed } = result as Partial<SetResponse<Email>>;
         return name === "error" ? [result as unknown as SetError] : Object.values({ ...notUpdated, ...notDestroyed });
       });

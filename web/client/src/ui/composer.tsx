@@ -113,7 +113,10 @@ export function Composer({ composition }: { composition: Composition }) {
     const current = composition.draft.peek();
     warning.value = obstacleOf(current);
     if (warning.value || composition.uploads.peek().length > 0) return;
-    if (!mayGoWithout.value && isAttachmentForgotten(current, composition.sentText.text)) {
+    if (
+      !mayGoWithout.value &&
+      isAttachmentForgotten({ ...current, attachments: composition.shownAttachments }, composition.sentText.text)
+    ) {
       warning.value = t("attachmentForgotten");
       mayGoWithout.value = true;
       return;

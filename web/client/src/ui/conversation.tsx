@@ -1,7 +1,7 @@
 /** A conversation on one page: read messages as a line each, the others open. */
 import { useSignal } from "@preact/signals";
 import { useLayoutEffect, useRef } from "preact/hooks";
-import type { BodyPart, Email, EmailAddress, EmailSummary, Id } from "../jmap/types.ts";
+import type { Email, EmailAddress, EmailSummary, Id } from "../jmap/types.ts";
 import { displayName, formatAddress } from "../mail/addresses.ts";
 import { formatSize, longDate, mediumDate, shortDate, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
@@ -11,32 +11,6 @@ import { Icon, IconButton, type IconName } from "./icons.tsx";
 import { calendarPart, InvitationCard } from "./invitation-card.tsx";
 import { MessageBody } from "./message-body.tsx";
 import { MoveMenu } from "./move-menu.tsx";
-
-function Attachments({ parts }: { parts: BodyPart[] }) {
-  const app = useApp();
-  const listed = parts.filter((part) => part.blobId && !(part.disposition === "inline" && part.cid));
-  if (listed.length === 0) return null;
-  return (
-    <ul class="attachments" aria-label={t("attachments")}>
-      {listed.map((part) => {
-        const name = part.name || t("unnamed");
-        return (
-          <li key={part.blobId}>
-            <button
-              type="button"
-              title={t("download", { name })}
-              onClick={() => saveFile(app, part.blobId ?? "", name).catch((error) => app.reportFailure(error))}
-            >
-              <Icon name="file" />
-              <span dir="auto">{name}</span>
-              <small>{formatSize(part.size)}</small>
-            </button>
-          </li>
-        );
-      })}
-    </ul>
-  );
-}
 
 function Addresses({ label, addresses }: { label: string; addresses: EmailAddress[] | null }) {
   if (!addresses?.length) return null;
@@ -106,7 +80,6 @@ function OpenMessage({ email, onFold }: { email: Email; onFold: () => void }) {
       {hasDetails.value && <Details email={email} />}
       {invitation && <InvitationCard email={email} part={invitation} />}
       <MessageBody email={email} />
-      <Attachments parts={email.attachments} />
     </article>
   );
 }

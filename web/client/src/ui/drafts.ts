@@ -8,7 +8,9 @@ export function startWriting(app: App) {
 }
 
 export function writeFrom(app: App, kind: "reply" | "replyAll" | "forward" | "continue", email: Email) {
-  void needLateParts().then(({ answer }) => answer(app, kind, email));
+  needLateParts()
+    .then(({ answer }) => answer(app, kind, email))
+    .catch((error) => app.reportFailure(error));
 }
 
 /** A draft is opened to be written on. */

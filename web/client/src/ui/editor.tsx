@@ -2,25 +2,39 @@
 import DOMPurify from "dompurify";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import Squire from "squire-rte";
-import type { SentText } from "../mail/drafts.ts";
+import { newCid, type Picture, type SentText } from "../mail/drafts.ts";
 import { dataUrl } from "../mail/embedded-images.ts";
-import { htmlToText } from "../mail/sanitized-html.ts";
+import { htmlToText, preservesSpace } from "../mail/html-to-text.ts";
+import { removeHidden } from "../mail/sanitized-html.ts";
 import { t } from "../texts/index.ts";
 import { IconButton } from "./icons.tsx";
 
-/** HTML as it is sent: pictures by the name of their attachment. */
-function sentHtml(root: HTMLElement): string {
-  const copy = root.cloneNode(true) as HTMLElement;
-  for (const image of copy.querySelectorAll<HTMLImageElement>("img[data-cid]")) {
-    if (image.dataset.cid) image.src = `cid:${image.dataset.cid}`;
-    delete image.dataset.cid;
-  }
+/** The text as it is sent: pictures by their Content-ID, images from the web by their URL. */
+function sentText(root: HTMLElement): SentText {
+  // A document without a window loads no images.
+  const copy = document.implementation.createHTMLDocument().importNode(root, true);
+  copy.querySelector(".squire-image-resize-container")?.remove();
   copy.querySelector(":scope > [data-signature]")?.removeAttribute("data-signature");
-  return copy.innerHTML;
+  const pictures: Picture[] = [];
+  for (const image of copy.querySelectorAll("img")) {
+    const { cid, remoteSrc } = image.dataset;
+    const data = image.getAttribute("src") ?? "";
+    if (cid && /^data:[\w/+.-]+;base64,/.test(data)) {
+      pictures.push({ cid, name: image.alt, data });
+      image.setAttribute("src", `cid:${encodeURI(cid)}`);
+    } else if (remoteSrc && !data) image.setAttribute("src", remoteSrc);
+    delete image.dataset.cid;
+    delete image.dataset.remoteSrc;
+  }
+  return { html: copy.innerHTML.replaceAll("\u200b", ""), text: htmlToText(copy), pictures };
 }
 
-function sentText(root: HTMLElement): SentText {
-  return { html: sentHtml(root), text: htmlToText(root) };
+/** Squire trims text outside `<pre>`, whatever its style. Zero-width spaces shield it, and are never sent. */
+function shieldSpace(parent: Node, isPreserved: boolean): void {
+  for (const node of parent.childNodes) {
+    if (node instanceof HTMLElement) shieldSpace(node, preservesSpace(node, isPreserved));
+    else if (node instanceof Text && isPreserved) node.data = node.data.replace(/^(?=[ \t])|(?<=[ \t])$/g, "\u200b");
+  }
 }
 
 function sanitizeToFragment(html: string): DocumentFragment {
@@ -30,7 +44,10 @@ function sanitizeToFragment(html: string): DocumentFragment {
     FORBID_ATTR: ["class", "id"],
     RETURN_DOM_FRAGMENT: true,
   });
-  return fragment ? document.importNode(fragment, true) : document.createDocumentFragment();
+  const imported = fragment ? document.importNode(fragment, true) : document.createDocumentFragment();
+  removeHidden(imported);
+  shieldSpace(imported, false);
+  return imported;
 }
 
 interface EditorProps {
@@ -68,7 +85,10 @@ export function Editor({ html, signature, hasFocus, onStart, onChange, onImage, 
     editor.addEventListener("input", read);
     editor.addEventListener("pasteImage", (event) => {
       const { clipboardData } = (event as CustomEvent<{ clipboardData: DataTransfer }>).detail;
-      for (const file of clipboardData.files) void insertImage(file);
+      const files = [...clipboardData.files];
+      const isImage = (file: File) => file.type.startsWith("image/");
+      for (const file of files.filter(isImage)) void insertImage(file);
+      onFiles(files.filter((file) => !isImage(file)));
     });
     return () => editor.destroy();
   }, []);
@@ -84,7 +104,7 @@ export function Editor({ html, signature, hasFocus, onStart, onChange, onImage, 
   }, [signature]);
 
   async function insertImage(file: File) {
-    const cid = `${crypto.randomUUID()}@mailrook`;
+    const cid = newCid();
     squire.current?.insertImage(await dataUrl(file, file.type), { "data-cid": cid, alt: file.name });
     onImage(file, cid);
   }

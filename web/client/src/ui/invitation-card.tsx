@@ -3,6 +3,7 @@ import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import type { BodyPart, Email, Identity } from "../jmap/types.ts";
 import { displayName, isSameAddress } from "../mail/addresses.ts";
+import { localDate } from "../mail/drafts.ts";
 import { type Invitation, invitationReply, type Participation, parseInvitation } from "../mail/invitation.ts";
 import { Submission } from "../mail/submission.ts";
 import { formatPeriod, t } from "../texts/index.ts";
@@ -35,6 +36,7 @@ function answerEmail(invitation: Invitation, identity: Identity, participation: 
     from: [{ name: identity.name || null, email: identity.email }],
     to: [invitation.organizer],
     subject,
+    sentAt: localDate(new Date()),
     bodyStructure: {
       type: "multipart/alternative",
       subParts: [
@@ -43,7 +45,7 @@ function answerEmail(invitation: Invitation, identity: Identity, participation: 
       ],
     },
     bodyValues: {
-      text: { value: `${subject}\n` },
+      text: { value: `${subject}\r\n` },
       calendar: { value: invitationReply(invitation, identity, participation) },
     },
   };

@@ -1,29 +1,38 @@
-/** Text of a message: HTML in its own frame, plain text here. */
+/** Content of a message, part by part: HTML in its own frame, plain text and photos here, then the files. */
 import { useSignal } from "@preact/signals";
 import { useEffect, useMemo } from "preact/hooks";
 import type { Email } from "../jmap/types.ts";
-import { bodyText } from "../mail/drafts.ts";
-import { loadEmbeddedImages } from "../mail/embedded-images.ts";
+import { imagesByCid, loadImages, mentionedCids } from "../mail/embedded-images.ts";
+import { layOut, type PartImages, partKey, type Segment } from "../mail/message-parts.ts";
 import { type TextBlock, textBlocks, textSpans } from "../mail/plain-text.ts";
+import { isReplySubject } from "../mail/quote-folding.ts";
 import { loadRemoteImages } from "../mail/remote-images.ts";
-import type { EmbeddedImages, RemoteImages } from "../mail/sanitized-html.ts";
+import { type RemoteImages, type SanitizedHtml, shownCids } from "../mail/sanitized-html.ts";
 import { t } from "../texts/index.ts";
+import { Attachments } from "./attachments.tsx";
 import { useApp } from "./context.ts";
 import { MessageFrame } from "./message-frame.tsx";
 
-/** Images that the text shows by their `cid:`, as the frame may load nothing. */
-function useEmbeddedImages(email: Email, html: string): EmbeddedImages {
+const NO_IMAGES: Map<string, string> = new Map();
+
+/** The message's own images; null while they load. */
+function useImages(email: Email): PartImages | null {
   const app = useApp();
-  const images = useSignal<EmbeddedImages>(new Map());
+  const images = useSignal<PartImages | null>(null);
   useEffect(() => {
-    if (!html.includes("cid:")) return;
-    loadEmbeddedImages(app.connection, email, html)
-      .then((loaded) => {
-        images.value = loaded;
-      })
-      .catch(() => {});
+    void loadImages(app.connection, email).then((loaded) => {
+      images.value = loaded;
+    });
   }, [email.id]);
   return images.value;
+}
+
+function mergeRemoteImages(results: Iterable<SanitizedHtml>): RemoteImages {
+  const merged: RemoteImages = new Map();
+  for (const { remoteImages } of results) {
+    for (const [address, places] of remoteImages) merged.set(address, [...(merged.get(address) ?? []), ...places]);
+  }
+  return merged;
 }
 
 /** Line above a message with images of other sites: offers to show them, and tells if some cannot be had. */
@@ -89,31 +98,57 @@ function Block({ block }: { block: TextBlock }) {
   );
 }
 
-export function MessageBody({ email }: { email: Email }) {
-  const html = bodyText(email, "text/html");
-  const text = bodyText(email, "text/plain");
-  const blocks = useMemo(() => (html ? [] : textBlocks(text)), [html, text]);
-  const images = useEmbeddedImages(email, html);
-  const remoteImages = useSignal<RemoteImages>(new Map());
-  const isTruncated = Object.values(email.bodyValues).some((value) => value.isTruncated);
+function PlainText({ text, mayFold }: { text: string; mayFold: boolean }) {
+  const blocks = useMemo(() => textBlocks(text, mayFold), [text, mayFold]);
   return (
-    <div class="message-body">
-      {remoteImages.value.size > 0 && <RemoteImagesLine images={remoteImages.value} />}
-      {html ? (
-        <MessageFrame
-          email={email}
-          html={html}
-          images={images}
-          onSanitized={(result) => (remoteImages.value = result.remoteImages)}
-        />
-      ) : (
-        <div class="plain-text">
-          {blocks.map((block, index) => (
-            <Block key={index} block={block} />
-          ))}
-        </div>
-      )}
-      {isTruncated && <p class="muted">{t("truncated")}</p>}
+    <div class="plain-text">
+      {blocks.map((block, index) => (
+        <Block key={index} block={block} />
+      ))}
     </div>
+  );
+}
+
+export function MessageBody({ email }: { email: Email }) {
+  const images = useImages(email);
+  const frames = useSignal<ReadonlyMap<string, SanitizedHtml>>(new Map());
+  const embedded = useMemo(() => {
+    const byCid = imagesByCid(email, images ?? NO_IMAGES);
+    // Another map would fill the frames again.
+    return byCid.size > 0 ? byCid : NO_IMAGES;
+  }, [images]);
+  const { segments, files } = useMemo(() => {
+    const cids = images ? [...frames.value.values()].flatMap(({ body }) => shownCids(body)) : mentionedCids(email);
+    return layOut(email, images ?? NO_IMAGES, cids);
+  }, [images, frames.value]);
+  const remoteImages = useMemo(() => mergeRemoteImages(frames.value.values()), [frames.value]);
+  const isTruncated = Object.values(email.bodyValues).some((value) => value.isTruncated);
+  const mayFold = isReplySubject(email.subject);
+  const show = (segment: Segment) => {
+    const key = partKey(segment.part);
+    if (segment.kind === "image") {
+      return <img key={key} class="message-image" src={segment.data} alt={segment.part.name || t("unnamed")} />;
+    }
+    if (segment.kind === "text") return <PlainText key={key} text={segment.text} mayFold={mayFold} />;
+    return (
+      <MessageFrame
+        key={key}
+        email={email}
+        html={segment.text}
+        images={embedded}
+        mayFold={mayFold}
+        onSanitized={(result) => (frames.value = new Map(frames.peek()).set(key, result))}
+      />
+    );
+  };
+  return (
+    <>
+      <div class="message-body">
+        {remoteImages.size > 0 && <RemoteImagesLine images={remoteImages} />}
+        {segments.map(show)}
+        {isTruncated && <p class="muted">{t("truncated")}</p>}
+      </div>
+      <Attachments parts={files} />
+    </>
   );
 }

@@ -1,7 +1,8 @@
 /** HTML of a message in a document of its own, whose policy lets nothing run and nothing load. */
 import { useLayoutEffect, useRef } from "preact/hooks";
 import type { Email } from "../jmap/types.ts";
-import { type EmbeddedImages, foldQuotes, type SanitizedHtml, sanitizeHtml } from "../mail/sanitized-html.ts";
+import { foldQuotes } from "../mail/quote-folding.ts";
+import { type EmbeddedImages, type SanitizedHtml, sanitizeHtml } from "../mail/sanitized-html.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { addFrame, documentOf } from "./empty-frames.ts";
@@ -18,14 +19,47 @@ function fitToWidth(body: HTMLElement): void {
   if (scrollWidth > clientWidth + 4) body.style.zoom = String(Math.max(SCALE_MIN, clientWidth / wanted));
 }
 
+/** Text width that fits on A4 and on Letter with the browser's margins. */
+const PRINT_WIDTH_PX = 680;
+
+/** Overrides templates that fill the window: here the window follows the content. */
+const CONTENT_HEIGHT = { height: "auto", "min-height": "0", "max-height": "none" };
+
+/** Measures in a frame without height, so that the result cannot depend on the previous one. */
+function fitToContent(frame: HTMLIFrameElement, place: HTMLElement, body: HTMLElement): void {
+  const root = body.ownerDocument.documentElement;
+  // Keeps the scroll position meanwhile.
+  place.style.minHeight = `${frame.offsetHeight}px`;
+  frame.style.height = "0";
+  fitToWidth(body);
+  // A margin below, as a scroll bar would otherwise come and go.
+  frame.style.height = `${Math.ceil(Math.max(root.getBoundingClientRect().height, root.scrollHeight)) + 2}px`;
+  place.style.minHeight = "";
+}
+
+/** The page is laid out for paper after the last script has run, so the frame gets a width that is known before. */
+function listenForPrint(frame: HTMLIFrameElement, body: HTMLElement, measure: () => void, signal: AbortSignal): void {
+  let folds: HTMLDetailsElement[] = [];
+  const prepare = (isPrinting: boolean) => {
+    if (isPrinting) folds = [...body.querySelectorAll<HTMLDetailsElement>("details:not([open])")];
+    for (const fold of folds) fold.open = isPrinting;
+    frame.style.width = isPrinting ? `${PRINT_WIDTH_PX}px` : "";
+    body.ownerDocument.documentElement.dataset.theme = isPrinting ? "light" : document.documentElement.dataset.theme;
+    measure();
+  };
+  addEventListener("beforeprint", () => prepare(true), { signal });
+  addEventListener("afterprint", () => prepare(false), { signal });
+}
+
 interface MessageFrameProps {
   email: Email;
   html: string;
   images: EmbeddedImages;
+  mayFold: boolean;
   onSanitized: (result: SanitizedHtml) => void;
 }
 
-export function MessageFrame({ email, html, images, onSanitized }: MessageFrameProps) {
+export function MessageFrame({ email, html, images, mayFold, onSanitized }: MessageFrameProps) {
   const app = useApp();
   const place = useRef<HTMLDivElement>(null);
   const placed = useRef<HTMLIFrameElement | null>(null);
@@ -35,17 +69,17 @@ export function MessageFrame({ email, html, images, onSanitized }: MessageFrameP
     if (!page) return;
     const view = page.defaultView as (Window & typeof globalThis) | null;
     const result = sanitizeHtml(html, { embedded: images, view: view ?? window });
-    foldQuotes(result.body, t("showQuote"));
+    if (mayFold) foldQuotes(result.body, t("showQuote"));
     const body = page.adoptNode(result.body);
     body.dir ||= "auto";
     page.documentElement.className = result.hasOwnColours ? "paper" : "plain";
     page.documentElement.dataset.theme = document.documentElement.dataset.theme;
     page.body.replaceWith(body);
-    const measure = () => {
-      fitToWidth(body);
-      // A margin below, as a scroll bar would otherwise come and go.
-      frame.style.height = `${Math.ceil(page.documentElement.getBoundingClientRect().height) + 2}px`;
-    };
+    for (const [name, value] of Object.entries(CONTENT_HEIGHT)) {
+      for (const element of [page.documentElement, body]) element.style.setProperty(name, value, "important");
+    }
+    const measure = () => place.current && fitToContent(frame, place.current, body);
+    listenForPrint(frame, body, measure, signal);
     measure();
     const observer = new ResizeObserver(measure);
     observer.observe(body);

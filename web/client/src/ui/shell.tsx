@@ -44,6 +44,16 @@ function NoticeLine() {
   );
 }
 
+function SelectingBar() {
+  const app = useApp();
+  return (
+    <div class="toolbar selection-bar">
+      <IconButton icon="close" label={t("clearSelection")} onClick={() => (app.selection.value = new Set())} />
+      <span role="status">{t("selecting")}</span>
+    </div>
+  );
+}
+
 function SelectionBar() {
   const app = useApp();
   const emails = app.targets;
@@ -83,7 +93,9 @@ function ListPane({ onMenu }: { onMenu: () => void }) {
         <IconButton icon="menu" label={t("menu")} class="open-menu" onClick={onMenu} />
         <SearchBox />
       </div>
-      {app.selection.value.size > 0 ? (
+      {app.selecting.value ? (
+        <SelectingBar />
+      ) : app.selection.value.size > 0 ? (
         <SelectionBar />
       ) : (
         <div class="list-title">

@@ -84,9 +84,10 @@ test("keys lead through a conversation, and select all rows", async () => {
   await page.keyboard.press("n");
   assert.equal(await focused.textContent(), await page.locator(".message").nth(1).textContent());
   await page.keyboard.type("u*a");
-  await page.getByText("40 selected").waitFor();
+  const selected = page.getByText(`${await page.locator(".row").first().getAttribute("aria-setsize")} selected`);
+  await selected.waitFor();
   await page.keyboard.type("*n");
-  await page.getByText("40 selected").waitFor({ state: "detached" });
+  await selected.waitFor({ state: "detached" });
 });
 
 test("new mail shows by itself, and in the count of the tab", async () => {

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { TakenBack } from "../../src/jmap/outbox.ts";
 import type { Email, GetResponse, Identity } from "../../src/jmap/types.ts";
 import { Composition } from "../../src/mail/composition.ts";
-import { attachmentsOf, emptyDraft } from "../../src/mail/drafts.ts";
+import { attachmentOf, emptyDraft } from "../../src/mail/drafts.ts";
 import { PerhapsSent, Submission } from "../../src/mail/submission.ts";
 import { TestAccount } from "./account.ts";
 
@@ -51,10 +51,16 @@ test("a draft that is written on keeps its files, however often it is saved", as
     return { blobId, name, size: name.length, type: "image/png", cid };
   };
   const attachments = [file("a.png", null), file("b.png", "b@x"), file("c.png", null)];
-  await save(new Composition(store, [ANNA], { ...emptyDraft(ANNA), attachments }), "one");
+  const first = new Composition(store, [ANNA], { ...emptyDraft(ANNA), attachments });
+  first.sentText = { html: "", text: "", pictures: [{ cid: "b@x", name: "b.png", data: "" }] };
+  await save(first, "one");
   const [draft] = await drafts();
-  const continued = { ...emptyDraft(ANNA), attachments: attachmentsOf(draft?.attachments ?? []) };
+  const continued = {
+    ...emptyDraft(ANNA),
+    attachments: (draft?.attachments ?? []).map((part) => attachmentOf(part, part.cid)),
+  };
   const composition = new Composition(store, [ANNA], continued, draft?.id);
+  composition.sentText = first.sentText;
   for (const subject of ["two", "three", "four"]) await save(composition, subject);
   const [saved, ...more] = await drafts();
   assert.deepEqual([saved?.subject, more], ["four", []]);

@@ -135,3 +135,19 @@ test("the next user of a page is not offered the recipients of the one before", 
   await next.connection.call("Email/set", { destroy: ids });
   assert.deepEqual(await loadContacts(next.store), []);
 });
+
+test("a change of more emails than one request takes is cut into several", async () => {
+  const { store, list, account } = await openInbox();
+  Object.assign(store.connection.limits, { maxObjectsInSet: 4, maxCallsInRequest: 5 });
+  const changed = new Promise<void>((resolve) => {
+    store.onChanged = async () => resolve();
+  });
+  store.change(new Map(list.loadedIds.map((id) => [id, { keywords: { $flagged: true } }])));
+  await changed;
+  const requests = account.requests.filter((request) => request.includes("Email/set"));
+  assert.deepEqual(
+    requests.map((request) => JSON.parse(request).methodCalls.length),
+    [5, 5],
+  );
+  assert.ok(list.loadedIds.every((id) => account.server.email(id)?.keywords.$flagged));
+});

@@ -13,7 +13,7 @@ import { inventedMail } from "../server/mail.ts";
 const person = (email: string, name: string | null = null): EmailAddress => ({ name, email });
 const ANNA = { id: "i1", ...person("anna@example.org", "Anna"), textSignature: "Anna <3" } as Identity;
 const WORK = { id: "i2", ...person("winter@work.example", "A. Winter"), textSignature: "" } as Identity;
-const QUOTATION = { introduction: "Ben wrote:", html: "<p>Hi</p>" };
+const QUOTATION = { introduction: "Ben wrote:", html: "<p>Hi</p>", attachments: [] };
 
 function received(parts: Partial<Email>): Email {
   return { id: "M1", from: [person("ben@example.org")], messageId: ["m@x"], references: ["r@x"], ...parts } as Email;

@@ -1,0 +1,53 @@
+/** Content of a message as the editor takes it: for a reply, a forward, or a draft that is continued. */
+import type { Connection } from "../jmap/connection.ts";
+import type { BodyPart, Email, GetResponse } from "../jmap/types.ts";
+import { type Attachment, attachmentOf, escapeHtml, newCid, textToHtml } from "./drafts.ts";
+import { imagesByCid, loadImages } from "./embedded-images.ts";
+import { layOut, partsByCid } from "./message-parts.ts";
+import { removeHidden, sanitizeHtml, shownCids } from "./sanitized-html.ts";
+
+export interface QuotedContent {
+  html: string;
+  /** The pictures in `html`, each with its Content-ID, and the files. */
+  attachments: Attachment[];
+}
+
+/** Long texts are truncated for reading. They must not be sent so. */
+async function withWholeText(connection: Connection, email: Email): Promise<Email> {
+  if (!Object.values(email.bodyValues).some((value) => value.isTruncated)) return email;
+  const args = { ids: [email.id], properties: ["bodyValues"], fetchTextBodyValues: true, fetchHTMLBodyValues: true };
+  const { list } = await connection.call<GetResponse<Email>>("Email/get", args);
+  if (!list[0]) throw new Error("notFound");
+  return { ...email, bodyValues: list[0].bodyValues };
+}
+
+/** Without `hasFiles`, as for a reply, only the text and the pictures within its HTML are taken. */
+export async function quotedContent(connection: Connection, shown: Email, hasFiles: boolean): Promise<QuotedContent> {
+  const email = await withWholeText(connection, shown);
+  const images = await loadImages(connection, email);
+  const embedded = imagesByCid(email, images);
+  const bodies = new Map<BodyPart, HTMLElement>();
+  for (const segment of layOut(email, images, []).segments) {
+    if (segment.kind !== "html") continue;
+    const { body } = sanitizeHtml(segment.text, { embedded });
+    removeHidden(body);
+    for (const element of body.querySelectorAll("style, img:not([src], [data-remote-src])")) element.remove();
+    bodies.set(segment.part, body);
+  }
+  const cids = new Set([...bodies.values()].flatMap(shownCids));
+  const pictures = [...partsByCid(email)].flatMap(([cid, part]) => (cids.has(cid) ? attachmentOf(part, cid) : []));
+  const { segments, files } = layOut(email, images, cids);
+  const html = segments.map((segment) => {
+    if (segment.kind === "text") return textToHtml(segment.text.replace(/\r?\n$/, ""));
+    if (segment.kind !== "image") return `<div>${bodies.get(segment.part)?.innerHTML}</div>`;
+    if (!hasFiles) return "";
+    const picture = attachmentOf(segment.part, newCid());
+    pictures.push(picture);
+    return `<div><img src="${segment.data}" data-cid="${picture.cid}" alt="${escapeHtml(picture.name)}"></div>`;
+  });
+  const others = hasFiles ? files.filter((file) => !pictures.some(({ blobId }) => blobId === file.blobId)) : [];
+  // A file loses its Content-ID: with one, it would count as a picture of the text, which recipients are not offered.
+  const attachments = [...pictures, ...others.map((file) => attachmentOf(file, null))];
+  const only = segments.length === 1 && segments[0] && bodies.get(segments[0].part);
+  return { html: only ? only.innerHTML : html.join(""), attachments };
+}

@@ -1,0 +1,225 @@
+/** Nothing of a message is hidden from its reader, and what is sent is what the writer sees. */
+import assert from "node:assert/strict";
+import { after, afterEach, before, beforeEach, test } from "node:test";
+import type { Browser, Page } from "playwright-core";
+import { sleep } from "../../src/jmap/http.ts";
+import type { Email, Mailbox } from "../../src/jmap/types.ts";
+import { launchChromium } from "../server/chromium.ts";
+import { WebServer } from "../server/http.ts";
+import { JmapServer } from "../server/jmap.ts";
+import { DOT } from "../server/mail.ts";
+
+let server: WebServer;
+let browser: Browser;
+let page: Page;
+let address: string;
+
+before(async () => {
+  browser = await launchChromium();
+});
+
+after(() => browser.close());
+
+beforeEach(async () => {
+  server = new WebServer(new JmapServer(0));
+  address = await server.listen(0);
+  page = await browser.newPage({ locale: "en-GB", viewport: { width: 1300, height: 800 } });
+  page.setDefaultTimeout(30_000);
+  await page.goto(address);
+  await page.getByLabel("Email address").fill("anna@example.org");
+  await page.getByLabel("Password").fill("right");
+  await page.keyboard.press("Enter");
+  await page.locator(".row time").first().waitFor();
+});
+
+afterEach(async () => {
+  await page.close();
+  server.close();
+});
+
+async function until(condition: () => boolean): Promise<void> {
+  for (let wait = 0; !condition(); wait += 20) {
+    assert.ok(wait < 30_000, `never came true: ${condition}`);
+    await sleep(20);
+  }
+}
+
+async function open(subject: string, text: string, type = "text/html"): Promise<void> {
+  server.jmap.deliver(subject, text, type);
+  await page.locator(".row a", { hasText: subject }).click();
+  await page.getByRole("heading", { name: subject }).waitFor();
+  if (type === "text/html") await page.frameLocator("iframe").locator("html[class]").waitFor();
+  else await page.locator(".plain-text").waitFor();
+}
+
+async function answer(kind: "Reply" | "Forward"): Promise<void> {
+  await page.locator(".answers").getByText(kind).click();
+  await page.locator(".editor").waitFor();
+  if (kind === "Forward") await page.getByLabel("To", { exact: true }).fill("clara@example.org");
+}
+
+async function send(): Promise<{ email: Email; text: string; html: string }> {
+  const { jmap } = server;
+  const count = jmap.sent.length;
+  await page.locator(".composer progress").waitFor({ state: "detached" });
+  await page.getByRole("button", { name: "Send", exact: true }).click();
+  await until(() => jmap.sent.length > count);
+  const email = jmap.email(jmap.sent.at(-1) ?? "") as Email;
+  const { text, html } = email.bodyValues;
+  return { email, text: text?.value.replaceAll("\r\n", "\n") ?? "", html: html?.value ?? "" };
+}
+
+async function pastePicture(): Promise<void> {
+  await page.locator(".editor").evaluate(
+    (editor, bytes) => {
+      const clipboardData = new DataTransfer();
+      clipboardData.items.add(new File([new Uint8Array(bytes)], "dot.png", { type: "image/png" }));
+      editor.dispatchEvent(new ClipboardEvent("paste", { clipboardData, bubbles: true }));
+    },
+    [...DOT],
+  );
+  await page.locator(".editor img").waitFor();
+}
+
+const saved = () => page.locator(".save-note", { hasText: /^(Draft s|S)aved/ }).waitFor();
+
+test("a deleted picture is not sent; one that is back by undo is", async () => {
+  await open("Picture", "Hello", "text/plain");
+  for (const isRestored of [false, true]) {
+    await answer("Reply");
+    await pastePicture();
+    await saved();
+    await page.keyboard.press("Backspace");
+    await page.locator(".editor img").waitFor({ state: "detached" });
+    if (isRestored) {
+      await saved();
+      await page.keyboard.press("Control+z");
+      await page.locator(".editor img").waitFor();
+    }
+    const { email, html } = await send();
+    const contents = email.attachments.map(({ blobId }) => [...(server.jmap.blobs.get(blobId ?? "") ?? [])]);
+    assert.deepEqual(contents, isRestored ? [[...DOT]] : []);
+    assert.equal(/src="cid:([^"]+)"/.exec(html)?.[1], email.attachments[0]?.cid);
+    // The reply has become the latest message.
+    await page.reload();
+  }
+});
+
+test("a forward keeps images from the web without loading them, and drops hidden text", async () => {
+  const url = `${address.replace("localhost", "127.0.0.1")}logo.png?a=1`;
+  await open("Letter", `<p>Hello</p><img src="${url}"><p style="display:none">Unseen</p>`);
+  await answer("Forward");
+  assert.ok(await page.locator(".editor img").isVisible());
+  const { html, text } = await send();
+  assert.ok(html.includes(`<img src="${url}">`), html);
+  assert.doesNotMatch(html + text, /Unseen/);
+  assert.deepEqual([server.leaks, server.images], [[], []]);
+});
+
+test("the text part has the lines, cells, numbers and indentation that the writer sees", async () => {
+  const patch = "if (a) {\n\treturn  1;\n\n    b \t c\n \n}\n-- \nBen";
+  await open("Patch", patch, "text/plain");
+  await answer("Reply");
+  await page.keyboard.type("one\ntwo\n\n  three");
+  const reply = await send();
+  assert.ok(reply.text.startsWith("one\ntwo\n\n  three\n"), reply.text);
+  assert.ok(reply.text.endsWith(`wrote:\n${patch.replace(/^/gm, "> ").replace("\n> \n", "\n>\n")}\n`), reply.text);
+  assert.match(reply.html, /white-space:pre">\t<\/span>return&nbsp; 1;/);
+
+  const table = "<table><tr><th>Bolts</th> <td>10</td><td></td><td><b>250</b></td></tr><tr><td>Nuts</table>";
+  const list = '<ol start="2"><li>two<ul><li>inner</ul><li>three</ol>';
+  const link = '<a href="https://a.example/b">Offer</a>';
+  await open("Parts list", `<p>A\n<i>short</i> note</p><p>${link}<br>next</p>${table}${list}<pre>a\n  b</pre>`);
+  await answer("Forward");
+  const { text } = await send();
+  const lines = ["A short note", "", "Offer <https://a.example/b>", "next", "", "Bolts\t10\t\t250", "Nuts"];
+  assert.equal(
+    text.slice(text.indexOf("anna@example.org>\n") + 19),
+    [...lines, "2. two", "   • inner", "3. three", "a", "  b", ""].join("\n"),
+  );
+});
+
+test("a template that fills the window is shown whole, and its frame keeps its height", async () => {
+  const lines = `${"<p>Line</p>".repeat(40)}<p>End</p>`;
+  const templates = [
+    `<style>html,body{height:100%}</style>${lines}`,
+    `<style>html,body{height:100% !important;overflow:hidden}</style><table height="100%"><td>${lines}</table>`,
+    '<div style="min-height:100vh;background:#eee">Top</div><p>End</p>',
+    `<div style="position:absolute;height:100%">${lines}</div>`,
+  ];
+  for (const [index, template] of templates.entries()) {
+    await open(`Template ${index}`, template);
+    const frame = await page.locator("iframe").boundingBox();
+    const end = await page.frameLocator("iframe").getByText("End").boundingBox();
+    assert.ok(frame && end && end.y + end.height <= frame.y + frame.height, template);
+    await page.evaluate(async () => {
+      for (let count = 0; count < 10; count += 1) await new Promise(requestAnimationFrame);
+    });
+    assert.deepEqual(await page.locator("iframe").boundingBox(), frame, template);
+  }
+});
+
+test("a long message is printed whole and alone", async () => {
+  const lines = Array.from({ length: 200 }, (_, line) => `Line ${line + 1}`);
+  for (const type of ["text/plain", "text/html"]) {
+    await open(`Long ${type}`, lines.join(type === "text/html" ? "<br>" : "\n"), type);
+    const pages = String(await page.pdf()).match(/\/Type \/Page\b/g)?.length ?? 0;
+    assert.ok(pages === 5, `${type}: ${pages} pages`);
+    await page.emulateMedia({ media: "print" });
+    assert.equal(await page.locator(".row:visible, .side:visible, .toolbar:visible").count(), 0);
+    await page.emulateMedia({ media: null });
+  }
+});
+
+test("only the old text of a reply is folded", async () => {
+  const gmail = (inner: string) => `See below<div class="gmail_quote">${inner}</div>`;
+  const cite = (inner: string) => `<blockquote type="cite">${inner}</blockquote>`;
+  const old = "<div>Ben wrote:</div><blockquote>Old</blockquote>";
+  const cases: [prefix: string, html: string, isFolded: boolean][] = [
+    ["Re", gmail(old), true],
+    ["AW", `Yes${cite("Old")}Clara`, true],
+    ["Re", gmail(`${old}<div>New</div><blockquote>Old</blockquote>`), false],
+    ["Re", gmail("<div>Ben wrote:</div><div>New</div><blockquote>Old</blockquote>"), false],
+    ["Re", `Hello${cite("Old")}New${cite("Old")}New`, false],
+    ["Re", gmail("<div>---------- Message transféré ---------</div>New"), false],
+    ["Re", `Look<br>Begin forwarded message:${cite("New")}`, false],
+    ["Fwd", `Look${cite("New")}`, false],
+    ["WG", 'Look<div id="divRplyFwdMsg">Von: Ben</div><div>New</div>', false],
+  ];
+  for (const [index, [prefix, html, isFolded]] of cases.entries()) {
+    await open(`${prefix}: Quote ${index}`, html);
+    assert.equal(await page.frameLocator("iframe").locator("details").count(), Number(isFolded), html);
+  }
+  await open("Fwd: Plain", `Look\n${"> New\n".repeat(5)}`, "text/plain");
+  assert.equal(await page.locator(".quote-fold").count(), 0);
+});
+
+test("a selection takes the rows that were never loaded", async () => {
+  const { jmap } = server;
+  const total = (role: string) => {
+    const [response] = jmap.execute(JSON.stringify({ methodCalls: [["Mailbox/get", {}, "c"]] })).methodResponses;
+    return ((response?.[1].list ?? []) as Mailbox[]).find((mailbox) => mailbox.role === role)?.totalEmails ?? 0;
+  };
+  await page.goto("about:blank");
+  // Some conversations have two messages.
+  for (let number = 0; number < 3_000; number += 1) jmap.deliver(`Bulk ${number % 2_400}`, "Hello");
+  const [inbox, archive, trash] = [total("inbox"), total("archive"), total("trash")];
+  await page.goto(address);
+  await page.locator(".row").first().hover();
+  await page.locator(".row input").first().click();
+  await page.locator(".list-scroller").evaluate((list) => list.scrollTo(0, list.scrollHeight));
+  const rows = await page.locator(".list-scroller > ul").evaluate((list) => list.clientHeight / 84);
+  await page.locator(`.row[aria-posinset="${rows}"] input`).click({ modifiers: ["Shift"] });
+  await page.getByText(`${rows.toLocaleString("en-GB")} selected`).waitFor();
+  await page.keyboard.press("e");
+  await until(() => total("inbox") === 0);
+  assert.equal(total("archive"), archive + inbox);
+
+  await page.getByRole("link", { name: "Archive" }).click();
+  await page.locator(".row time").first().waitFor();
+  await page.keyboard.type("*a");
+  await page.getByText(/^2,\d+ selected/).waitFor();
+  await page.keyboard.press("#");
+  await until(() => total("archive") === 0);
+  assert.equal(total("trash"), trash + archive + inbox);
+});
