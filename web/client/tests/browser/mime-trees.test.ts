@@ -1,0 +1,191 @@
+/**
+ * Generated messages, through the real server and Chromium: every leaf is shown or listed, it survives a forward, and
+ * a forward holds nothing that the writer cannot see. `MAILROOK_MIME_SEEDS=FIRST-LAST` chooses other messages.
+ */
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import type { Server } from "node:http";
+import type { AddressInfo } from "node:net";
+import { after, before, test } from "node:test";
+import type { Browser, Page } from "playwright-core";
+import { sleep } from "../../src/jmap/http.ts";
+import type { BodyPart, Email, Id, Mailbox } from "../../src/jmap/types.ts";
+import { launchChromium } from "../server/chromium.ts";
+import { type Account, Cluster } from "../server/cluster.ts";
+import { listenInFront } from "../server/front.ts";
+import { fillSignIn } from "./everyday-tasks.ts";
+import { MimeTree, markersIn } from "./mime-trees.ts";
+
+const program = process.env.MAILROOK_BIN;
+const skip = !program && "MAILROOK_BIN names no program";
+const [FIRST_SEED = 1, LAST_SEED = FIRST_SEED] = (process.env.MAILROOK_MIME_SEEDS ?? "1-25").split("-").map(Number);
+
+const TIMEOUT_MS = 30_000;
+
+let cluster: Cluster;
+let account: Account;
+let front: Server;
+let browser: Browser;
+let page: Page;
+
+before(async () => {
+  if (!program) return;
+  cluster = await Cluster.start(program, { backs: 1, fronts: 0 }, 1);
+  account = cluster.accounts[0] as Account;
+  front = listenInFront(new URL(cluster.address), 0);
+  await once(front, "listening");
+  browser = await launchChromium();
+  page = await browser.newPage({ locale: "en-GB", timezoneId: "Asia/Kolkata", viewport: { width: 1300, height: 900 } });
+  page.setDefaultTimeout(TIMEOUT_MS);
+  await fillSignIn(page, `http://localhost:${(front.address() as AddressInfo).port}/`, account);
+  await page.keyboard.press("Enter");
+  await page.getByText("All done").waitFor();
+});
+
+after(async () => {
+  await browser?.close();
+  front?.close();
+  front?.closeAllConnections();
+  await cluster?.stop();
+});
+
+async function eventually<T>(check: () => Promise<T>): Promise<T> {
+  for (const deadline = Date.now() + TIMEOUT_MS; ; await sleep(100)) {
+    try {
+      return await check();
+    } catch (error) {
+      if (Date.now() > deadline) throw error;
+    }
+  }
+}
+
+async function open(source: string): Promise<void> {
+  const { list } = await cluster.call<{ list: Mailbox[] }>(account, "Mailbox/get", { ids: null });
+  const mailboxIds = { [list.find(({ role }) => role === "inbox")?.id ?? ""]: true };
+  const { blobId } = await cluster.upload(account, source);
+  const emails = { new: { blobId, mailboxIds } };
+  const { created } = await cluster.call<{ created: { new: Email } }>(account, "Email/import", { emails });
+  await page.evaluate((threadId) => location.assign(`#/inbox/${threadId}`), created.new.threadId);
+  await page.getByRole("heading", { name: /Subject: (.*)/.exec(source)?.[1] ?? "", exact: true }).waitFor();
+  await page.locator(".answers").waitFor();
+}
+
+/** Runs in the page. Visible text and the bytes of the visible images, in frames too. */
+function visibleContent(selector: string): string {
+  const root = document.querySelector(selector) as HTMLElement;
+  const bodies = [root, ...[...root.querySelectorAll("iframe")].flatMap((frame) => frame.contentDocument?.body ?? [])];
+  const images = bodies.flatMap((body) => [...body.querySelectorAll("img")]);
+  const shown = images.filter((image) => image.naturalWidth > 0 && image.checkVisibility());
+  // biome-ignore lint/performance/useDomNodeTextContent: only rendered text counts
+  return [...bodies.map((body) => body.innerText), ...shown.map(({ src }) => atob(src.split(",")[1] ?? ""))].join();
+}
+
+/** Runs in the page. Clicks each listed file, and returns what the browser would have saved. */
+async function listedContent(): Promise<string> {
+  const texts: string[] = [];
+  HTMLAnchorElement.prototype.click = () => {};
+  for (const button of document.querySelectorAll<HTMLElement>(".message .attachments button")) {
+    const saved = new Promise<Blob>((resolve) => {
+      URL.createObjectURL = (blob) => {
+        resolve(blob as Blob);
+        return "";
+      };
+    });
+    button.click();
+    texts.push(await (await saved).text());
+  }
+  return texts.join();
+}
+
+async function download({ blobId }: Pick<BodyPart, "blobId">): Promise<Buffer> {
+  const { accountId } = await cluster.call<{ accountId: Id }>(account, "Email/query", { limit: 1 });
+  const bytes = await page.evaluate(async (url) => {
+    const response = await fetch(url, { headers: { "X-Mailrook": "1" } });
+    return [...new Uint8Array(await response.arrayBuffer())];
+  }, `/jmap/download/${accountId}/${blobId}/part`);
+  return Buffer.from(bytes);
+}
+
+/** Closes the composer, and returns the draft, which is what would be sent. */
+async function saveAs(subject: string): Promise<Email> {
+  await page.getByLabel("Subject").fill(subject);
+  await page.keyboard.press("Escape");
+  return eventually(async () => {
+    const { ids } = await cluster.call<{ ids: Id[] }>(account, "Email/query", { filter: { hasKeyword: "$draft" } });
+    const { list } = await cluster.call<{ list: Email[] }>(account, "Email/get", { ids, fetchAllBodyValues: true });
+    const draft = list.find((email) => email.subject === subject);
+    assert.ok(draft, `no draft "${subject}"`);
+    return draft;
+  });
+}
+
+async function checkTree(seed: number): Promise<void> {
+  const tree = new MimeTree(seed);
+  const required = tree.leaves.filter(({ isRequired }) => isRequired).map(({ marker }) => marker);
+  const missingIn = (content: string) => required.filter((marker) => !content.includes(marker));
+  await open(tree.source);
+  await eventually(async () => {
+    const content = (await page.evaluate(visibleContent, ".message-body")) + (await page.evaluate(listedContent));
+    assert.deepEqual(missingIn(content), [], "neither shown nor listed");
+  });
+
+  await page.locator(".answers").getByText("Forward").click();
+  await page.locator(".editor").waitFor();
+  await page.waitForFunction(() => [...document.images].every((image) => image.complete));
+  const complete = await page.evaluate(visibleContent, ".editor");
+  const pictures = page.locator(".editor img");
+  const count = await pictures.count();
+  if (count > 0 && tree.below(2) === 0) await pictures.nth(tree.below(count)).evaluate((image) => image.remove());
+  const visible = await page.evaluate(visibleContent, ".editor");
+  const deleted = markersIn(complete).filter((marker) => !visible.includes(marker));
+  const listed = await page.locator(".composer .file > span[dir]").allTextContents();
+
+  const draft = await saveAs(`Forward ${seed}`);
+  const html = draft.bodyValues[draft.htmlBody[0]?.partId ?? ""]?.value ?? "";
+  const text = draft.bodyValues[draft.textBody[0]?.partId ?? ""]?.value ?? "";
+  const parts = await Promise.all(draft.attachments.map(async (part) => ({ ...part, content: await download(part) })));
+  const [embedded, files] = [parts.filter(({ cid }) => cid), parts.filter(({ cid }) => !cid)];
+  const sorted = (items: (string | null)[]) => [...new Set(items)].sort();
+  const sent = html + parts.map(({ content }) => content).join();
+  assert.deepEqual(sorted(missingIn(sent)), sorted(deleted), "lost in the forward");
+  for (const { content } of parts) {
+    assert.ok(
+      tree.leaves.some((leaf) => leaf.content.equals(content)),
+      `altered: ${content}`,
+    );
+  }
+  const inText = markersIn(html + embedded.map(({ content }) => content).join());
+  assert.deepEqual(sorted(inText), sorted(markersIn(visible)), "sent unseen");
+  assert.deepEqual(
+    files.map(({ name }) => name ?? "unnamed"),
+    listed,
+    "sent unlisted",
+  );
+  const named = [...html.matchAll(/src="cid:([^"]+)"/g)].map(([, cid = ""]) => decodeURIComponent(cid));
+  assert.deepEqual(sorted(named), sorted(embedded.map(({ cid }) => cid)), "Content-IDs");
+  assert.deepEqual(markersIn(text), markersIn(html), "text part");
+}
+
+test("every MIME leaf is shown or listed, survives a forward, and nothing is sent unseen", { skip }, async () => {
+  for (let seed = FIRST_SEED; seed <= LAST_SEED; seed += 1) {
+    await checkTree(seed).catch((cause) => {
+      throw new Error(`MAILROOK_MIME_SEEDS=${seed}: ${cause.message}`, { cause });
+    });
+  }
+});
+
+test("a forward has the whole of a long text, the charsets of files, CRLF and the local time", { skip }, async () => {
+  const long = `${`${"Длинный текст ".repeat(30)}\r\n`.repeat(1_500)}The end`;
+  const file = "Content-Type: text/csv; charset=iso-8859-2\r\n\r\na;b";
+  const body = `--b\r\nContent-Type: text/plain; charset=utf-8\r\n\r\n${long}\r\n--b\r\n${file}\r\n--b--\r\n`;
+  await open(`Subject: Long\r\nContent-Type: multipart/mixed; boundary=b\r\n\r\n${body}`);
+  await page.getByText("was cut here").waitFor();
+  await page.locator(".answers").getByText("Forward").click();
+  const draft = await saveAs("Forward of a long text");
+  const text = String(await download(draft.textBody[0] as BodyPart));
+  assert.ok(text.endsWith("The end\r\n"), text.slice(-50));
+  assert.doesNotMatch(text, /(?<!\r)\n|\r\r/);
+  assert.equal(draft.attachments[0]?.charset, "iso-8859-2");
+  assert.match(draft.sentAt ?? "", /\+05:30$/);
+  assert.ok(Math.abs(Date.parse(draft.sentAt ?? "") - Date.parse(draft.receivedAt)) < 600_000);
+});
