@@ -111,7 +111,8 @@ fn send(stays: &Space, accounts: &[Account], is_killed: &AtomicBool) -> Vec<Stri
     let (mut sent, mut after) = (Vec::new(), 0);
     while after < HALF {
         let subject = format!("message {}", sent.len());
-        let message = dot_stuffed(format!("Subject: {subject}\r\n\r\ntext\r\n").as_bytes());
+        let id = format!("Message-ID: <{}@client.example>", sent.len());
+        let message = dot_stuffed(format!("Subject: {subject}\r\n{id}\r\n\r\ntext\r\n").as_bytes());
         let send =
             || Smtp::connect(PORTS.smtp)?.send_stuffed("sender@client.example", &users, &message);
         while send().is_err() {

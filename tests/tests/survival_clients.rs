@@ -205,7 +205,8 @@ fn send(space: &Space, account: &Account, no_more: &AtomicBool) -> Vec<String> {
     while !no_more.load(Ordering::Relaxed) {
         let subject = format!("message {}", sent.len());
         let filler = "a line that makes it longer\r\n".repeat(sent.len() % 200);
-        let message = format!("Subject: {subject}\r\n\r\n{subject}\r\n{filler}");
+        let id = format!("Message-ID: <{}@client.example>", sent.len());
+        let message = format!("Subject: {subject}\r\n{id}\r\n\r\n{subject}\r\n{filler}");
         let message = dot_stuffed(message.as_bytes());
         loop {
             let open = smtp.take().map_or_else(|| Smtp::connect(PORTS.smtp), Ok);

@@ -2,7 +2,7 @@
 //!
 //! The message is prepared once. Each account gets one copy, however many recipients lead to it, with its own header
 //! fields. A reply is sent only after the store has committed. A message that comes again because its acknowledgement
-//! was lost is recognised by its key, and adds nothing where it has arrived.
+//! was lost is recognised by its key (`deduplication_key`), and adds nothing where it has arrived.
 //!
 //! Mail for other systems is queued after the copies for local mailboxes are committed (`outgoing`). If it were queued
 //! before, a client that is told to try again would find its message half sent.
@@ -15,6 +15,7 @@
 
 mod copies;
 mod decision;
+mod deduplication_key;
 pub(crate) mod outgoing;
 mod preparation;
 mod replies;

@@ -13,6 +13,7 @@ mod outgoing;
 mod outgoing_content;
 mod queued;
 mod relay_permission;
+mod retries;
 mod rig;
 mod submission;
 mod tokens;

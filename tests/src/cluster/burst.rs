@@ -76,7 +76,9 @@ impl Burst {
             if number >= self.messages.load(Ordering::SeqCst) {
                 return;
             }
-            let message = format!("Subject: {}-{number}\r\n\r\nburst\r\n", self.name);
+            let id = format!("{}-{number}", self.name);
+            let message =
+                format!("Subject: {id}\r\nMessage-ID: <{id}@client.example>\r\n\r\nburst\r\n");
             while let Err(error) = self.try_send(&message, &spaces[at % spaces.len()], &mut session)
             {
                 assert!(is_excused(&error), "denied: {error}");

@@ -10,7 +10,12 @@ use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, RetParameter, Sm
 use mailrook_store_api::{StoreError, shard::DeduplicationKey};
 use mailrook_types::AccountId;
 
-use super::{DeliveryContext, decision::has_remote_recipients, outgoing};
+use super::{
+    DeliveryContext,
+    decision::has_remote_recipients,
+    deduplication_key::{has_message_id, random_key},
+    outgoing,
+};
 use crate::{
     envelope_changes::apply_envelope_changes,
     guarded_filter::GuardedFilterSession,
@@ -111,6 +116,7 @@ pub(super) async fn prepare(
     } = judged;
     // The client repeats the message with the original sender, whatever a filter changed.
     let sender = mail.reverse_path.clone();
+    let has_message_id = has_message_id(&octets);
     apply_envelope_changes(context, &mut mail, &octets, &mut rcpts, &mut instructions).await?;
     outgoing::check_forwarding_allowed(context, &instructions, &rcpts)?;
     limit_reports(&mut mail, &mut rcpts, &instructions);
@@ -143,7 +149,10 @@ pub(super) async fn prepare(
     outgoing::check_binary_relay(message.is_binary, is_outgoing)?;
     let key = match context.direct {
         Some(direct) => direct.key,
-        None => DeduplicationKey::from_transmission(&sender, &message.received_hash),
+        None if has_message_id => {
+            DeduplicationKey::from_transmission(&sender, &message.received_hash)
+        }
+        None => random_key().map_err(|error| policy::store_unreachable(&error))?,
     };
     Ok(PreparedDelivery {
         key,

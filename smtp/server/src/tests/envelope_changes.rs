@@ -86,7 +86,8 @@ async fn counts(rig: &Rig) -> (usize, usize) {
 #[tokio::test]
 async fn a_message_goes_to_whom_the_filter_names_and_once() {
     let rig = rig().await;
-    let text = "-USER1@example.test\n+user2@example.test\n=list@client.test";
+    let text =
+        &super::rig::identified("-USER1@example.test\n+user2@example.test\n=list@client.test");
     for _ in 0..2 {
         let mut client = client(&rig).await;
         client.message(ONE, text, "250").await;
@@ -244,7 +245,7 @@ async fn what_the_filter_has_changed_comes_once_from_the_queue() {
         .await
         .message(small, &"x".repeat(500), "250")
         .await;
-    let text = format!("=list@client.test\n{}", "y".repeat(500));
+    let text = super::rig::identified(&format!("=list@client.test\n{}", "y".repeat(500)));
     let send = async || {
         let mut client = client(&rig).await;
         client.message("staff@example.test", &text, "250").await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mailrook_net::SessionEndMessage;
 use mailrook_smtp_proto::SmtpServiceKind;
 
-use super::rig::Rig;
+use super::rig::{Rig, identified};
 
 const TO: &str = "user1@example.test";
 const OTHER: &str = "user2@example.test";
@@ -81,6 +81,7 @@ async fn lmtp_puts_off_each() {
 
 /// Loses the `250`: the client disconnects with the last byte of the message.
 pub(super) async fn lose_the_reply(rig: &Rig, text: &str) {
+    let text = identified(text);
     let mut client = rig.connect(SmtpServiceKind::Mx);
     client.hello().await;
     let script = format!(
@@ -98,13 +99,13 @@ async fn a_retry_after_a_lost_reply_adds_nothing() {
     assert_eq!(rig.count(TO).await, 1);
     let mut client = rig.connect(SmtpServiceKind::Mx);
     client.hello().await;
-    client.message(TO, "the same", "250").await;
+    client.message(TO, &identified("the same"), "250").await;
     assert_eq!(
         (rig.count(TO).await, rig.metric("copies_suppressed")),
         (1, 2)
     );
     // Another sender, or other bytes, is another message.
-    client.message(TO, "the same ", "250").await;
+    client.message(TO, &identified("the same "), "250").await;
     assert_eq!(rig.count(TO).await, 2);
 }
 
@@ -114,7 +115,9 @@ async fn a_retry_fills_in_what_is_missing() {
     lose_the_reply(&rig, "for two").await;
     let mut client = rig.connect(SmtpServiceKind::Mx);
     client.hello().await;
-    client.message("both@example.test", "for two", "250").await;
+    client
+        .message("both@example.test", &identified("for two"), "250")
+        .await;
     assert_eq!((rig.count(TO).await, rig.count(OTHER).await), (1, 1));
 }
 
@@ -126,7 +129,9 @@ async fn what_a_retry_filled_in_is_not_taken_again() {
     for _ in 0..2 {
         let mut client = rig.connect(SmtpServiceKind::Mx);
         client.hello().await;
-        client.message("both@example.test", "for two", "250").await;
+        client
+            .message("both@example.test", &identified("for two"), "250")
+            .await;
         client.talk("C: QUIT\nS: 221\nS: closed").await;
     }
     assert_eq!((rig.count(TO).await, rig.count(OTHER).await), (2, 1));
@@ -138,18 +143,18 @@ async fn the_same_bytes_after_a_confirmed_reply_are_delivered() {
     let mut client = rig.connect(SmtpServiceKind::Mx);
     client.hello().await;
     for _ in 0..3 {
-        client.message(TO, "the same", "250").await;
+        client.message(TO, &identified("the same"), "250").await;
     }
     assert_eq!(rig.count(TO).await, 3);
     // QUIT confirms, too, even before its reply.
     client.talk("C: QUIT\nS: 221\nS: closed").await;
     let mut client = rig.connect(SmtpServiceKind::Mx);
     client.hello().await;
-    client.message(TO, "the same", "250").await;
+    client.message(TO, &identified("the same"), "250").await;
     client.talk("C: NOOP\nS: 250").await;
     let mut other = rig.connect(SmtpServiceKind::Mx);
     other.hello().await;
-    other.message(TO, "the same", "250").await;
+    other.message(TO, &identified("the same"), "250").await;
     assert_eq!(rig.count(TO).await, 5);
 }
 
@@ -167,14 +172,14 @@ async fn what_is_delivered_late_is_no_new_message() {
         for client in &mut late {
             client.hello().await;
             let script = format!(
-                "C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:<{to}>\nS: 250\nC: DATA\nS: 354\nthe same"
+                "C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:<{to}>\nS: 250\nC: DATA\nS: 354\nMessage-ID: <1@client.test>\nC:\nthe same"
             );
             client.talk(&script).await;
         }
         tokio::time::sleep(HELD_BACK).await;
         let mut client = rig.connect(service);
         client.hello().await;
-        client.message(to, "the same", "250").await;
+        client.message(to, &identified("the same"), "250").await;
         client.talk("C: QUIT\nS: 221\nS: closed").await;
         for client in &mut late {
             client.talk("C: .\nS: 250").await;
@@ -183,7 +188,7 @@ async fn what_is_delivered_late_is_no_new_message() {
         // The same alarm again.
         let mut client = rig.connect(service);
         client.hello().await;
-        client.message(to, "the same", "250").await;
+        client.message(to, &identified("the same"), "250").await;
         assert_eq!((rig.count(TO).await, rig.count(OTHER).await), (2, 2));
     }
 }
@@ -221,7 +226,7 @@ async fn what_was_sent_ahead_confirms_nothing() {
         let mut client = rig.connect(SmtpServiceKind::Mx);
         client.hello().await;
         let script = format!(
-            "C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:<{TO}>\nS: 250\nC: DATA\nS: 354\nsame\nC: .\nC: QUIT"
+            "C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:<{TO}>\nS: 250\nC: DATA\nS: 354\nMessage-ID: <1@client.test>\nC:\nsame\nC: .\nC: QUIT"
         );
         client.talk(&script).await;
         client.vanish().await;
@@ -235,7 +240,7 @@ async fn what_was_sent_ahead_confirms_nothing() {
 async fn who_has_acknowledged_the_reply_sends_new_messages() {
     let rig = Rig::open().await;
     let begin = format!(
-        "C: MAIL FROM:<ups@client.test>\nS: 250\nC: RCPT TO:<{TO}>\nS: 250\nC: DATA\nS: 354\nBattery low\nC: ."
+        "C: MAIL FROM:<ups@client.test>\nS: 250\nC: RCPT TO:<{TO}>\nS: 250\nC: DATA\nS: 354\nMessage-ID: <1@client.test>\nC:\nBattery low\nC: ."
     );
     for sent in 1..=5 {
         let mut client = rig.connect_by_tcp(SmtpServiceKind::Mx).await;
@@ -266,7 +271,9 @@ async fn who_has_not_acknowledged_the_reply_sends_the_same_message() {
         let mut client = rig.connect_by_tcp(SmtpServiceKind::Mx).await;
         client.hello().await;
         let begin = "C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:";
-        let script = format!("{begin}<{TO}>\nS: 250\nC: DATA\nS: 354\nsame\nC: .{end}");
+        let script = format!(
+            "{begin}<{TO}>\nS: 250\nC: DATA\nS: 354\nMessage-ID: <1@client.test>\nC:\nsame\nC: .{end}"
+        );
         client.talk(&script).await;
         client.vanish().await;
     }
@@ -298,7 +305,7 @@ async fn a_session_that_is_dropped_as_overdue_stores_what_its_client_has_heard()
     let rig = Rig::new().await;
     let mut busy = rig.connect(SmtpServiceKind::Mx);
     busy.hello().await;
-    busy.message(TO, "the same", "250").await;
+    busy.message(TO, &identified("the same"), "250").await;
     // Proves that it has received the 250. The message that is being received would carry the confirmation, and never
     // ends.
     busy.talk(&format!(
@@ -316,7 +323,7 @@ async fn a_session_that_is_dropped_as_overdue_stores_what_its_client_has_heard()
     assert!(rig.sessions.is_empty());
     let mut again = rig.connect(SmtpServiceKind::Mx);
     again.hello().await;
-    again.message(TO, "the same", "250").await;
+    again.message(TO, &identified("the same"), "250").await;
     assert_eq!(
         rig.count(TO).await,
         2,

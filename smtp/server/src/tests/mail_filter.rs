@@ -16,7 +16,10 @@ use mailrook_store_api::{
 };
 use mailrook_types::{Address, MailboxName};
 
-use super::{faults::lose_the_reply, rig::Rig};
+use super::{
+    faults::lose_the_reply,
+    rig::{Rig, identified},
+};
 use mailrook_mail_filter::{
     DeliveryInstructions, EarlyTalk, FilterResult, FilterSession, HelloInfo, MessageVerdict,
     ReceivedMessage, RecipientInfo, SmtpConnectionInfo, SmtpFilter,
@@ -188,7 +191,7 @@ async fn fields_stand_behind_ours_and_a_changed_message_has_the_key_of_what_came
     for _ in 0..2 {
         let mut client = rig.connect(SmtpServiceKind::Mx);
         client.hello().await;
-        client.message(TO, "change", "250").await;
+        client.message(TO, &identified("change"), "250").await;
         // The reply is lost: the same bytes sent again are the same message.
         client.vanish().await;
     }
@@ -199,7 +202,7 @@ async fn fields_stand_behind_ours_and_a_changed_message_has_the_key_of_what_came
     assert!(prefix.starts_with("Return-Path: <a@client.test>\r\nReceived: from client.test"));
     assert!(prefix.ends_with("+0000\r\nX-Judged: yes\r\n"), "{prefix}");
     // The filter's message has no header, and gets its empty line like any other.
-    assert_eq!(body, "\r\nchanged\r\n8");
+    assert_eq!(body, "\r\nchanged\r\n39");
 }
 
 #[tokio::test]
@@ -256,7 +259,7 @@ async fn what_comes_again_and_is_no_junk_any_more_is_there_once() {
     assert_eq!(rig.mail(TO, "Junk").await.len(), 1);
     let mut client = rig.connect(SmtpServiceKind::Mx);
     client.hello().await;
-    client.message(TO, "doubtful", "250").await;
+    client.message(TO, &identified("doubtful"), "250").await;
     assert_eq!(rig.mail(TO, "Junk").await.len(), 1);
     assert_eq!(rig.count(TO).await, 0);
 }

@@ -7,7 +7,7 @@ use mailrook_store_api::shard::QueuedMessageOrigin;
 use mailrook_types::message_memory::smtp_memory_min;
 
 use super::{
-    rig::{Client, Rig},
+    rig::{Client, Rig, identified},
     submission::{secure, user},
 };
 use crate::SendingLimits;
@@ -143,14 +143,14 @@ async fn what_arrives_late_is_not_queued_again() {
     let rig = Rig::open().await;
     let to = ["a@one.test", "b@two.test"];
     let (mut late, mut client) = (user(&rig).await, user(&rig).await);
-    late.talk(&message(&to, "the same")).await;
+    late.talk(&message(&to, &identified("the same"))).await;
     tokio::time::sleep(Duration::from_millis(300)).await;
-    send(&mut client, &to, "the same").await;
+    send(&mut client, &to, &identified("the same")).await;
     client.talk("S: 250\nC: QUIT\nS: 221\nS: closed").await;
     late.talk("C: .\nS: 250").await;
     assert_eq!(rig.queued().await.len(), 2);
     let mut client = user(&rig).await;
-    send(&mut client, &to, "the same").await;
+    send(&mut client, &to, &identified("the same")).await;
     client.talk("S: 250").await;
     assert_eq!(rig.queued().await.len(), 4);
 }
@@ -161,7 +161,10 @@ async fn a_retry_after_a_lost_reply_is_queued_once() {
     for _ in 0..3 {
         let mut client = user(&rig).await;
         // Like Postfix, which sends QUIT with the end of the message. It confirms nothing.
-        let script = message(&[OTHER, "a@one.test", "b@two.test"], "the same");
+        let script = message(
+            &[OTHER, "a@one.test", "b@two.test"],
+            &identified("the same"),
+        );
         client.talk(&format!("{script}C: .\nC: QUIT")).await;
         client.vanish().await;
     }
@@ -171,7 +174,7 @@ async fn a_retry_after_a_lost_reply_is_queued_once() {
     send(
         &mut client,
         &[OTHER, "a@one.test", "c@one.test"],
-        "the same",
+        &identified("the same"),
     )
     .await;
     client.talk("S: 250").await;
@@ -183,14 +186,14 @@ async fn the_same_bytes_after_a_confirmed_reply_leave_again() {
     let rig = Rig::open().await;
     let mut client = user(&rig).await;
     for _ in 0..3 {
-        send(&mut client, &["a@one.test"], "the same").await;
+        send(&mut client, &["a@one.test"], &identified("the same")).await;
         client.talk("S: 250").await;
     }
     assert_eq!(rig.jobs().await, 3);
     client.talk("C: NOOP\nS: 250").await;
     // Also from another connection, and after the reply to QUIT at another front end.
     let mut other = user(&rig).await;
-    send(&mut other, &["a@one.test"], "the same").await;
+    send(&mut other, &["a@one.test"], &identified("the same")).await;
     other.talk("S: 250\nC: QUIT\nS: 221").await;
     assert_eq!(rig.jobs().await, 4);
 }
@@ -199,7 +202,10 @@ async fn the_same_bytes_after_a_confirmed_reply_leave_again() {
 async fn nothing_leaves_unless_all_can_be_kept() {
     let rig = Rig::open().await;
     let mut client = user(&rig).await;
-    let script = message(&[OTHER, "a@one.test"], "first the queue is away");
+    let script = message(
+        &[OTHER, "a@one.test"],
+        &identified("first the queue is away"),
+    );
     client.talk(&script).await;
     rig.abroad.set_reachable(false);
     client.talk("C: .\nS: 451 4.3.0").await;
@@ -331,7 +337,7 @@ async fn each_transaction_of_a_message_has_its_report_of_success() {
         client.hello().await;
         client
             .talk(&format!(
-                "C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:<{to}> NOTIFY=SUCCESS\nS: 250\nC: DATA\nS: 354\ntext\nC: .\nS: 250"
+                "C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:<{to}> NOTIFY=SUCCESS\nS: 250\nC: DATA\nS: 354\nMessage-ID: <1@client.test>\nC:\ntext\nC: .\nS: 250"
             ))
             .await;
         // It has not proved that it received the reply.

@@ -126,8 +126,7 @@ async fn addresses_are_rewritten() {
 #[tokio::test]
 async fn bcc_is_told_to_nobody() {
     let rig = Rig::open().await;
-    let text =
-        "To: a@one.test\nBcc: user2@example.test,\nC:  secret@two.test\nSubject: x\nC:\ntext";
+    let text = "To: a@one.test\nBcc: user2@example.test,\nC:  secret@two.test\nMessage-ID: <1@a.test>\nC:\ntext";
     for _ in 0..2 {
         let mut client = user(&rig).await;
         // The second one is a repetition, whatever was removed.
@@ -138,7 +137,10 @@ async fn bcc_is_told_to_nobody() {
     let queued = rig.queued().await;
     assert_eq!((mail.len(), queued.len()), (1, 2));
     for body in [&mail[0].1, &queued[0].body, &queued[1].body] {
-        assert_eq!(body, "To: a@one.test\r\nSubject: x\r\n\r\ntext\r\n");
+        assert_eq!(
+            body,
+            "To: a@one.test\r\nMessage-ID: <1@a.test>\r\n\r\ntext\r\n"
+        );
     }
     assert!(!queued[0].prefix().contains("secret"));
 }

@@ -34,6 +34,11 @@ use crate::{
 /// Address in another network, so that the client is not exempt from limits.
 pub(crate) const CLIENT: &str = "192.0.2.7:1234";
 
+/// Text with a `Message-ID`, for a script. Only such a message is recognised when it comes again.
+pub(crate) fn identified(text: &str) -> String {
+    format!("Message-ID: <1@client.test>\nC:\n{text}")
+}
+
 pub(crate) struct Rig {
     pub(crate) twin: MemoryCluster,
     /// The same store as seen by outgoing mail: each can be made unreachable separately.

@@ -1,0 +1,45 @@
+//! Key by which the store recognises a retry.
+//!
+//! Identical bytes alone prove nothing: a device sends the same alarm twice on purpose. Only a `Message-ID` from the
+//! sender says that they are one message (RFC 5322 §3.6.4). Without it each transmission gets a random key, which still
+//! keeps our own retries, such as those of the queue, from delivering it twice.
+
+use mailrook_store_api::{StoreError, shard::DeduplicationKey};
+
+use crate::outgoing::header;
+
+/// True if the message, as it was received, has a `Message-ID` that is not empty.
+pub(super) fn has_message_id(octets: &[u8]) -> bool {
+    let is_content = |byte: &u8| !byte.is_ascii_whitespace() && !b"<>".contains(byte);
+    mailrook_mime::parse_header_fields(header(octets))
+        .any(|field| field.has_name("Message-ID") && field.value.iter().any(is_content))
+}
+
+/// Returns a key that no other transmission has.
+pub(super) fn random_key() -> Result<DeduplicationKey, StoreError> {
+    let mut key = [0; 32];
+    getrandom::fill(&mut key)
+        .map_err(|error| StoreError::Internal(format!("no random number: {error}")))?;
+    Ok(DeduplicationKey(key))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_header_field_with_a_value_is_a_message_id() {
+        for (message, expected) in [
+            (
+                "Subject: x\r\nMessage-Id:\r\n <1@a.test>\r\n\r\ntext\r\n",
+                true,
+            ),
+            ("Message-ID: <>\r\n\r\ntext\r\n", false),
+            ("Message-ID: \r\n\r\ntext\r\n", false),
+            ("Subject: x\r\n\r\nMessage-ID: <1@a.test>\r\n", false),
+            ("Battery low\r\nMessage-ID: <1@a.test>\r\n", false),
+        ] {
+            assert_eq!(has_message_id(message.as_bytes()), expected, "{message}");
+        }
+    }
+}

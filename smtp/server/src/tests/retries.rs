@@ -1,0 +1,52 @@
+//! Identical bytes: a retry, or a new message.
+
+use mailrook_smtp_proto::SmtpServiceKind;
+
+use super::{
+    outgoing::{OTHER, USER, send},
+    rig::{Client, Rig},
+    submission::user,
+};
+
+/// Transaction up to the final dot.
+fn transaction(to: &[&str], text: &str) -> String {
+    let rcpt = |to| format!("C: RCPT TO:<{to}>\nS: 250\n");
+    let rcpts: String = to.iter().map(rcpt).collect();
+    format!("C: MAIL FROM:<a@client.test>\nS: 250\n{rcpts}C: DATA\nS: 354\n{text}\nC: .")
+}
+
+async fn connect(rig: &Rig, service: SmtpServiceKind) -> Client {
+    let mut client = rig.connect(service);
+    client.hello().await;
+    client
+}
+
+/// The device pipelines QUIT, reads the 250 and disconnects, which confirms nothing.
+#[tokio::test]
+async fn identical_alarms_without_a_message_id_are_all_delivered() {
+    for service in [SmtpServiceKind::Mx, SmtpServiceKind::Lmtp] {
+        let rig = Rig::new().await;
+        let alarm = transaction(&[USER], "Subject: UPS\nC:\nBattery low");
+        for sent in 1..=3 {
+            let mut client = connect(&rig, service).await;
+            client.talk(&format!("{alarm}\nC: QUIT\nS: 250")).await;
+            client.vanish().await;
+            assert_eq!(rig.count(USER).await, sent);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_message_id_that_we_add_marks_no_retry() {
+    let rig = Rig::open().await;
+    for sent in 1..=3 {
+        let mut client = user(&rig).await;
+        send(&mut client, &[OTHER, "a@one.test"], "Battery low").await;
+        client.talk("S: 250").await;
+        client.vanish().await;
+        assert_eq!(
+            (rig.count(OTHER).await, rig.jobs().await),
+            (sent, sent as u64)
+        );
+    }
+}
