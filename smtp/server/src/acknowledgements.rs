@@ -5,7 +5,8 @@
 //! had already sent (pipelined, as Postfix does with QUIT) prove nothing: if the connection breaks, the client sends
 //! the message again, and it must not be delivered twice. But if the connection ends properly and the client's system
 //! has acknowledged all our bytes, the `250` was received as well. A device that disconnects after it, and sends the
-//! same alarm an hour later, sends a new message.
+//! same alarm an hour later, sends a new message. That does not hold after a temporary failure: an LMTP client may
+//! give up at the first `4yz`, with the `250` for other recipients unread in its own buffer, and retry for all of them.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -27,6 +28,8 @@ pub(crate) struct AcknowledgementTracker {
     sent_queued: Vec<EnqueueAckConfirmation>,
     /// Number of client lines that may have been sent before the acknowledgement arrived.
     lines_before: u64,
+    /// True if a temporary failure was sent along with the unconfirmed acknowledgements.
+    has_deferral: bool,
     confirmed: Vec<DeliveryAckConfirmation>,
     /// Confirmations that went along with a delivery: the store has them, or will soon.
     in_flight: VecDeque<Vec<DeliveryAckConfirmation>>,
@@ -59,6 +62,16 @@ impl AcknowledgementTracker {
         self.lines_before = unread.map_or(u64::MAX, |unread| lines_seen + lines(unread));
     }
 
+    /// Records that the replies which are about to be sent include a temporary failure.
+    pub(crate) fn record_deferral(&mut self) {
+        self.has_deferral = true;
+    }
+
+    /// True if an orderly end of the connection confirms the acknowledgements.
+    pub(crate) fn is_confirmed_by_close(&self) -> bool {
+        !self.has_deferral
+    }
+
     /// Confirms acknowledgements after the client has sent this many lines. Returns the queued messages among them.
     pub(crate) fn confirm_by_lines(&mut self, lines: u64) -> Vec<EnqueueAckConfirmation> {
         if lines <= self.lines_before {
@@ -69,6 +82,7 @@ impl AcknowledgementTracker {
 
     /// Confirms all acknowledgements. Returns the queued messages among them.
     pub(crate) fn confirm_all(&mut self) -> Vec<EnqueueAckConfirmation> {
+        self.has_deferral = false;
         self.confirmed.append(&mut self.sent);
         std::mem::take(&mut self.sent_queued)
     }

@@ -12,7 +12,10 @@ impl SessionDriver {
     /// received its `250`.
     pub(super) fn register_closing(&mut self) {
         let in_doubt = self.confirmations.unconfirmed_keys();
-        if self.closing_session.is_none() && !in_doubt.is_empty() {
+        if self.closing_session.is_none()
+            && !in_doubt.is_empty()
+            && self.confirmations.is_confirmed_by_close()
+        {
             self.closing_session = Some(self.shared.closing_sessions.register(in_doubt));
         }
     }

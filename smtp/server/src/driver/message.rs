@@ -156,6 +156,13 @@ impl SessionDriver {
             self.session.lines_seen(),
             is_all.then(|| self.input.unread()),
         );
+        if verdict
+            .replies
+            .iter()
+            .any(|reply| reply.code.is_temporary())
+        {
+            self.confirmations.record_deferral();
+        }
         self.session.finish_message(
             &verdict.replies[..self.session.replies_due().min(verdict.replies.len())],
         );

@@ -4,7 +4,7 @@ use mailrook_smtp_proto::SmtpServiceKind;
 
 use super::{
     outgoing::{OTHER, USER, send},
-    rig::{Client, Rig},
+    rig::{Client, Rig, identified},
     submission::user,
 };
 
@@ -48,5 +48,22 @@ async fn a_message_id_that_we_add_marks_no_retry() {
             (rig.count(OTHER).await, rig.jobs().await),
             (sent, sent as u64)
         );
+    }
+}
+
+/// One recipient has no room, as when the disk of one shard's leader is full. The client stops at that reply, closes
+/// the connection in good order with the other reply in its buffer, and retries for both recipients.
+#[tokio::test]
+async fn a_close_after_an_lmtp_deferral_confirms_no_other_recipient() {
+    let rig = Rig::new().await;
+    let text = identified(&"x".repeat(900));
+    let message = transaction(&["small@example.test", USER], &text);
+    for _ in 0..2 {
+        let mut client = rig.connect_by_tcp(SmtpServiceKind::Lmtp).await;
+        client.hello().await;
+        // Both are taken from the socket, as unread bytes would turn the close into a reset.
+        client.talk(&format!("{message}\nS: 452\nS: 250")).await;
+        client.vanish().await;
+        assert_eq!(rig.count(USER).await, 1);
     }
 }
