@@ -22,8 +22,8 @@ use mailrook_smtp_proto::{
     SmtpSessionConfig, SmtpSessionEvent, SmtpSessionStep,
 };
 use mailrook_store_api::{
-    OperationTracker, StallObserver, meta::LoginAccount, shard::DeduplicationKey,
-    with_stall_observer,
+    OperationTracker, StallObserver, TransmissionBegin, meta::LoginAccount,
+    shard::DeduplicationKey, with_stall_observer,
 };
 use tokio::time::timeout;
 use tracing::{debug, info};
@@ -128,6 +128,8 @@ pub(crate) struct SessionDriver {
     /// Set while it is checked which replies the client has received.
     closing_session: Option<ClosingSession>,
     deadlines: ReadDeadlines,
+    /// Moment just before the last replies were written.
+    last_reply: TransmissionBegin,
     lines: u64,
 }
 
@@ -185,6 +187,7 @@ impl SessionDriver {
             confirmed: None,
             closing_session: None,
             deadlines,
+            last_reply: TransmissionBegin::now(),
             lines: 0,
         }
     }
@@ -342,7 +345,8 @@ impl SessionDriver {
             SmtpSessionEvent::Mail(mail) => self.on_mail(mail).await,
             SmtpSessionEvent::Rcpt(rcpt) => self.on_rcpt(rcpt).await,
             SmtpSessionEvent::MessageStart => self.on_data(),
-            SmtpSessionEvent::MessageEnd { octets } => self.on_end(octets).await?,
+            // Boxed, so that an idle session does not carry its state.
+            SmtpSessionEvent::MessageEnd { octets } => Box::pin(self.on_end(octets)).await?,
             SmtpSessionEvent::MessageRefused(why) => {
                 count(&self.shared.metrics.messages_refused);
                 self.log_aborted(why);

@@ -22,6 +22,9 @@ pub(crate) struct MailTransaction {
     pub(crate) recipients: Vec<AcceptedRecipient>,
     /// Moment of MAIL.
     pub(crate) begun: TransmissionBegin,
+    /// Moment of our last reply before MAIL, if the whole transaction may have been sent right after it: unlike DATA,
+    /// BDAT need not wait for any reply (RFC 3030 §2).
+    pub(crate) earliest_begin: Option<TransmissionBegin>,
     /// Text received so far.
     pub(crate) body: Option<MessageBuffer>,
 }
@@ -97,11 +100,12 @@ pub(crate) fn check_count(
 
 impl MailTransaction {
     /// Starts a transaction with MAIL.
-    pub(crate) fn new(mail: MailCommand) -> MailTransaction {
+    pub(crate) fn new(mail: MailCommand, last_reply: TransmissionBegin) -> MailTransaction {
         MailTransaction {
             mail,
             recipients: Vec::new(),
             begun: TransmissionBegin::now(),
+            earliest_begin: Some(last_reply),
             body: None,
         }
     }

@@ -70,6 +70,7 @@ pub(super) async fn judge(
         mail,
         recipients: mut rcpts,
         begun: _,
+        earliest_begin: _,
         body,
     } = transaction;
     let (octets, memory) = take_body(context.shared, body)?;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use mailrook_net::SessionEndReason;
 use mailrook_smtp_proto::{SmtpReply, SmtpSessionWait};
+use mailrook_store_api::TransmissionBegin;
 use tokio::{
     io::AsyncWriteExt,
     time::{timeout, timeout_at},
@@ -32,6 +33,7 @@ impl SessionDriver {
             return Ok(());
         }
         let stream = self.stream.as_mut().ok_or(SmtpSessionEnd::Closed)?;
+        self.last_reply = TransmissionBegin::now();
         let write = async {
             stream.write_all(output).await?;
             stream.flush().await

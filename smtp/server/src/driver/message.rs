@@ -56,7 +56,7 @@ impl SessionDriver {
         match verdict {
             Ok(()) => {
                 self.deadlines.end_message();
-                self.transaction = Some(MailTransaction::new(mail));
+                self.transaction = Some(MailTransaction::new(mail, self.last_reply));
                 self.session.accept();
             }
             Err(reply) => {
@@ -94,12 +94,26 @@ impl SessionDriver {
                 self.shared.settings.timeouts.memory,
             ));
         }
+        let replies_len = self.session.output().len();
         self.session.accept();
+        // DATA gets a 354, which the client waits for.
+        if self.session.output().len() > replies_len
+            && let Some(transaction) = &mut self.transaction
+        {
+            transaction.earliest_begin = None;
+        }
     }
 
     pub(super) async fn on_end(&mut self, octets: u64) -> Result<(), SmtpSessionEnd> {
         self.messages += 1;
-        let transaction = self.transaction.take().ok_or(SmtpSessionEnd::Closed)?;
+        let mut transaction = self.transaction.take().ok_or(SmtpSessionEnd::Closed)?;
+        // The transaction may have lain in the socket while this process hung, and its client may have sent it through
+        // another node since. A client that is still here may just have been idle, and its message counts as new.
+        if let Some(earliest) = transaction.earliest_begin
+            && self.has_client_left().await
+        {
+            transaction.begun = earliest;
+        }
         let entry = MessageLogEntry::new(&transaction, octets);
         if self.is_abandoned(transaction.begun).await {
             let why = "it took minutes, and its sender has gone without the answer";
@@ -132,13 +146,13 @@ impl SessionDriver {
             trace,
         };
         let confirmed = self.confirmations.confirmed().to_vec();
-        let verdict = Box::pin(delivery::deliver(
+        let verdict = delivery::deliver(
             &context,
             &mut self.filter,
             &mut self.sequence,
             transaction,
             confirmed,
-        ))
+        )
         .await;
         if verdict.confirmations_stored {
             self.confirmations.mark_in_flight();
@@ -173,9 +187,10 @@ impl SessionDriver {
     /// True if the client did not wait for the reply to a message that it began long ago, as when this process hung. It
     /// has sent the message again, and the store may have forgotten the key of that one.
     async fn is_abandoned(&mut self, begun: TransmissionBegin) -> bool {
-        if begun.elapsed() < CONFIRMED_KEY_RETENTION {
-            return false;
-        }
+        begun.elapsed() >= CONFIRMED_KEY_RETENTION && self.has_client_left().await
+    }
+
+    async fn has_client_left(&mut self) -> bool {
         if let Some(stream) = &mut self.stream {
             self.input.read_ready(stream).await;
         }

@@ -1,5 +1,7 @@
 //! Identical bytes: a retry, or a new message.
 
+use std::time::Duration;
+
 use mailrook_smtp_proto::SmtpServiceKind;
 
 use super::{
@@ -65,5 +67,33 @@ async fn a_close_after_an_lmtp_deferral_confirms_no_other_recipient() {
         client.talk(&format!("{message}\nS: 452\nS: 250")).await;
         client.vanish().await;
         assert_eq!(rig.count(USER).await, 1);
+    }
+}
+
+/// The first connection stands for a node that hangs: it reads the transaction only after the client has sent it
+/// through another node. A client that is still connected then has sent it on purpose, from a connection pool.
+#[tokio::test]
+async fn a_late_bdat_transaction_is_a_retry_if_its_client_has_left() {
+    let text = "Message-ID: <1@client.test>\r\n\r\ntext\r\n";
+    let size = text.len();
+    let pipelined =
+        format!("MAIL FROM:<a@client.test>\r\nRCPT TO:<{USER}>\r\nBDAT {size} LAST\r\n{text}");
+    for (has_left, expected) in [(true, 1), (false, 2)] {
+        let rig = Rig::new().await;
+        let mut late = connect(&rig, SmtpServiceKind::Mx).await;
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        let mut client = connect(&rig, SmtpServiceKind::Mx).await;
+        client.send(pipelined.as_bytes()).await;
+        client
+            .talk("S: 250\nS: 250\nS: 250\nC: QUIT\nS: 221\nS: closed")
+            .await;
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        late.send(pipelined.as_bytes()).await;
+        if !has_left {
+            late.talk("S: 250\nS: 250\nS: 250").await;
+        }
+        late.vanish().await;
+        assert_eq!(rig.count(USER).await, expected);
+        assert_eq!(rig.metric("copies_suppressed"), u64::from(has_left));
     }
 }
