@@ -23,6 +23,8 @@ pub struct Jmap {
     port: u16,
     authorization: String,
     account: String,
+    /// `Idempotency-Key` of the request that is being sent.
+    key: Option<String>,
 }
 
 impl Jmap {
@@ -33,6 +35,7 @@ impl Jmap {
             port,
             authorization: BASE64.encode(format!("{user}:{password}")),
             account: String::new(),
+            key: None,
         };
         let session = jmap.ask("GET /.well-known/jmap", "", b"")?;
         let account = session["primaryAccounts"][MAIL].as_str();
@@ -57,6 +60,12 @@ impl Jmap {
         let responses = answer["methodResponses"].as_array_mut();
         let responses = responses.ok_or_else(|| wire_error("no responses"))?;
         Ok(responses.iter_mut().map(|one| one[1].take()).collect())
+    }
+
+    /// Like [`Self::call`], with an `Idempotency-Key`: the same key and calls are a retry.
+    pub fn call_with_key(&mut self, key: &str, calls: &[(&str, Value)]) -> io::Result<Vec<Value>> {
+        self.key = Some(key.to_owned());
+        self.call(calls)
     }
 
     /// Uploads a file; returns the id of its blob.
@@ -96,6 +105,9 @@ impl Jmap {
             self.authorization,
             body.len()
         );
+        if let Some(key) = self.key.take() {
+            request += &format!("Idempotency-Key: {key}\r\n");
+        }
         if !media_type.is_empty() {
             request += &format!("Content-Type: {media_type}\r\n");
         }

@@ -62,6 +62,18 @@ pub fn between_all_calls(nodes: &mut Nodes) {
     let after = client.call("Mailbox/get", json!({"ids": null}));
     let after = after["list"].as_array().unwrap();
     assert_eq!(after.len(), mailboxes.len() + 1);
+
+    // Without a key, a request that was answered is new: each of these sends the message again.
+    let alarm = [("EmailSubmission/set", json!({"create": {"k": submission}}))];
+    client.nodes.leader(ACCOUNT);
+    let mut pool = [0, 0, 1].map(|node| client.nodes.jmap(node, ACCOUNT));
+    for jmap in &mut pool {
+        let answers = jmap.call(&alarm).unwrap();
+        assert!(answers[0]["created"]["k"].is_object(), "{answers:?}");
+    }
+    let all = json!({"ids": null, "properties": ["subject"]});
+    let emails = pool[0].call(&[("Email/get", all)]).unwrap().remove(0);
+    assert_eq!(emails["list"].as_array().unwrap().len(), 5, "{emails}");
 }
 
 struct Client<'n> {
@@ -84,9 +96,10 @@ impl Client<'_> {
     /// and asks again.
     fn create(&mut self, method: &str, arguments: Value) -> String {
         let calls = [(method, arguments)];
-        let answers = self.jmap.call(&calls).unwrap();
+        let key = self.losses.to_string();
+        let answers = self.jmap.call_with_key(&key, &calls).unwrap();
         if self.lose_a_node() {
-            assert_eq!(self.jmap.call(&calls).unwrap(), answers);
+            assert_eq!(self.jmap.call_with_key(&key, &calls).unwrap(), answers);
         }
         let id = answers[0]["created"]["k"]["id"].as_str();
         id.unwrap_or_else(|| panic!("{answers:?}")).to_owned()
@@ -97,7 +110,6 @@ impl Client<'_> {
     fn lose_a_node(&mut self) -> bool {
         let leader = self.nodes.leader(ACCOUNT);
         let elsewhere = (self.node + 1) % COUNT;
-        // By a connection of its own: another request on the client's would show that it has seen the last answer.
         let before = states(&mut self.nodes.jmap(elsewhere, ACCOUNT));
         self.losses += 1;
         let lost = match self.losses % 2 {

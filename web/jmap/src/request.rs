@@ -24,7 +24,9 @@ pub struct Invocation {
 impl Invocation {
     /// True if the call may create something.
     pub fn may_create(&self) -> bool {
-        let is_given = |name: &&str| self.arguments.get(*name).is_some_and(|of| !of.is_null());
+        let is_empty =
+            |value: &Value| value.is_null() || value.as_object().is_some_and(Map::is_empty);
+        let is_given = |name: &&str| self.arguments.get(*name).is_some_and(|of| !is_empty(of));
         ["create", "#create", "emails", "#emails"]
             .iter()
             .any(is_given)

@@ -17,7 +17,7 @@ use hyper_util::{
 use mailrook_net::{ClientConnection, ConnectionRefusal, SessionRegistry, Stream};
 use tokio::{io::AsyncWriteExt, time::timeout};
 
-use crate::{ClientAddress, jmap::confirm_answers, request_connection::RequestConnection};
+use crate::{ClientAddress, request_connection::RequestConnection};
 
 /// Time for a request's header, and for the next request on an idle connection.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -49,10 +49,9 @@ pub async fn serve_connection(
     let shared = RequestConnection::new(registration, permit, end.clone());
     let site = TowerToHyperService::new(site);
     let is_tls = stream.is_tls();
-    let of_requests = shared.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(address);
-        request.extensions_mut().insert(of_requests.clone());
+        request.extensions_mut().insert(shared.clone());
         let hsts = crate::hsts::policy(is_tls, request.headers());
         let response = site.call(request).map_ok(|mut response| {
             if let Some(policy) = hsts {
@@ -80,25 +79,20 @@ pub async fn serve_connection(
         };
     }
     match ended {
-        Some(Ok(())) => close(serving.into_parts().io.into_inner(), &shared).await,
+        Some(Ok(())) => close(serving.into_parts().io.into_inner()).await,
         // The client had nothing more to ask.
         Some(Err(error)) if error.is_timeout() => {
-            close(serving.into_parts().io.into_inner(), &shared).await;
+            close(serving.into_parts().io.into_inner()).await;
         }
         Some(Err(error)) => tracing::debug!(%error, "an HTTP connection ended early"),
         None => {}
     }
 }
 
-/// Closes a connection after its last answer. If the client has got all of it, it has seen that answer.
-async fn close(mut stream: Stream, connection: &RequestConnection) {
-    let unseen = connection.take_unseen();
-    if unseen.is_empty() {
-        // The client may be gone already.
-        let _ = timeout(CLOSE_TIMEOUT, stream.shutdown()).await;
-    } else if stream.close_acknowledged(CLOSE_TIMEOUT).await {
-        confirm_answers(connection, unseen).await;
-    }
+/// Closes a connection after its last answer.
+async fn close(mut stream: Stream) {
+    // The client may be gone already.
+    let _ = timeout(CLOSE_TIMEOUT, stream.shutdown()).await;
 }
 
 /// Answers the requests of a connection until the client leaves or the process stops. `header_timeout` also limits the

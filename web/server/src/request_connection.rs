@@ -4,9 +4,6 @@ use std::sync::Arc;
 
 use mailrook_auth::RequestUser;
 use mailrook_net::{ConnectionPermit, SessionEndSignal, SessionRegistration};
-use parking_lot::Mutex;
-
-use crate::jmap::{AnswerStore, RequestAttempt};
 
 /// Connection of a request. Tests may have none.
 #[derive(Clone, Default)]
@@ -18,12 +15,7 @@ struct ConnectionState {
     /// Count of the connection.
     permit: ConnectionPermit,
     end: SessionEndSignal,
-    /// Answers that the client has not shown to have seen.
-    unseen: Mutex<Vec<UnseenAnswer>>,
 }
-
-/// Answer that the client may not have seen.
-pub(crate) type UnseenAnswer = (AnswerStore, RequestAttempt);
 
 impl RequestConnection {
     pub(crate) fn new(
@@ -35,7 +27,6 @@ impl RequestConnection {
             registration,
             permit,
             end,
-            unseen: Mutex::default(),
         })))
     }
 
@@ -59,19 +50,5 @@ impl RequestConnection {
             }
             None => std::future::pending().await,
         }
-    }
-
-    /// Remembers an answer that is about to be sent.
-    pub(crate) fn add_unseen(&self, answer: UnseenAnswer) {
-        if let Some(state) = &self.0 {
-            state.unseen.lock().push(answer);
-        }
-    }
-
-    /// Takes the answers that were sent. A client that sends another request has read them, as HTTP/1.1 answers in
-    /// order.
-    pub(crate) fn take_unseen(&self) -> Vec<UnseenAnswer> {
-        let state = self.0.as_ref();
-        state.map_or_else(Vec::new, |state| std::mem::take(&mut *state.unseen.lock()))
     }
 }

@@ -2,7 +2,7 @@
  * HTTP requests that outlive a server.
  *
  * A front end may die at any moment, and another then answers at the same address. So a request that found nobody is
- * sent again, byte for byte: the server knows it by its bytes, and carries it out once.
+ * sent again, byte for byte: the server knows it by its `Idempotency-Key`, and carries it out once.
  */
 
 import { effect, signal } from "@preact/signals";

@@ -13,7 +13,7 @@ import { takeSentNote } from "../offline/sent-entries.ts";
 import type { LastRequests } from "../offline/worker.ts";
 import { type Batch, type Connection, type Invocation, MethodError } from "./connection.ts";
 import { fetchOnce, SignedOut } from "./http.ts";
-import { postCalls } from "./post-calls.ts";
+import { apiRequest, postCalls } from "./post-calls.ts";
 import { type EntryStorage, readStored, writeStored } from "./storage.ts";
 import type { GetResponse, Id, NameSet } from "./types.ts";
 
@@ -38,7 +38,7 @@ interface Waiting {
 /** The change was taken back before it left. */
 export class TakenBack extends Error {}
 
-/** New id. Each creation needs its own: the server takes the same bytes for the same request. */
+/** New id. That of an entry is also its request's `Idempotency-Key`. */
 export function newId(): string {
   return crypto.randomUUID().replaceAll("-", "").slice(0, 20);
 }
@@ -142,10 +142,7 @@ export class Outbox {
       if (entries.length > 0) worker.postMessage({ url, entries } satisfies LastRequests);
       return;
     }
-    for (const { body } of entries) {
-      const headers = { "Content-Type": "application/json" };
-      fetchOnce(url, { method: "POST", headers, body, keepalive: true }).catch(() => {});
-    }
+    for (const { id, body } of entries) fetchOnce(url, { ...apiRequest(body, id), keepalive: true }).catch(() => {});
   }
 
   private store(): void {
@@ -182,7 +179,8 @@ export class Outbox {
     waiting.hasLeft = true;
     try {
       const isSent = waiting.isAbandoned && (await this.isSent(waiting.entry));
-      const responses = isSent ? [] : await postCalls(this.connection.session.apiUrl, waiting.entry.body);
+      const { id, body } = waiting.entry;
+      const responses = isSent ? [] : await postCalls(this.connection.session.apiUrl, body, id);
       this.remove(waiting);
       // Of several calls, the first carries the others: mail that was sent stays sent if moving it fails afterwards.
       const [name, result] = responses[0] ?? [];

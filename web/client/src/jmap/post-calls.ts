@@ -17,8 +17,13 @@ function hasMissedStore([name, result]: Invocation): boolean {
   return (name === "error" ? [result] : refused).some((error) => STORE_AWAY.includes(error.type));
 }
 
-async function postOnce(url: string, body: string): Promise<Invocation[]> {
-  const response = await fetchAnswer(url, { method: "POST", headers: { "Content-Type": "application/json" }, body });
+/** Request to the API. The server takes the same key and body for a retry, and carries it out once. */
+export function apiRequest(body: string, key: string): RequestInit {
+  return { method: "POST", headers: { "Content-Type": "application/json", "Idempotency-Key": `"${key}"` }, body };
+}
+
+async function postOnce(url: string, body: string, key: string): Promise<Invocation[]> {
+  const response = await fetchAnswer(url, apiRequest(body, key));
   const responses: Invocation[] = (await response.json()).methodResponses;
   // Another user has signed in on another page.
   if (responses.some(([name, result]) => name === "error" && result.type === "accountNotFound")) {
@@ -48,9 +53,9 @@ function changesAfterSending([name, args, callId]: Invocation, responses: Invoca
 }
 
 /** Sends method calls until they have reached the store. Returns their responses. */
-export async function postCalls(url: string, body: string): Promise<Invocation[]> {
+export async function postCalls(url: string, body: string, key: string = crypto.randomUUID()): Promise<Invocation[]> {
   const responses = await untilAnswered(async () => {
-    const responses = await postOnce(url, body);
+    const responses = await postOnce(url, body, key);
     // A request that has created something gets the same answer each time.
     const hasCreated = responses.some(([, result]) => entriesOf(result.created).length > 0);
     return !hasCreated && responses.some(hasMissedStore) ? null : responses;

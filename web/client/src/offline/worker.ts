@@ -52,7 +52,7 @@ export interface LastRequests {
 
 async function sendLast({ url, entries }: LastRequests): Promise<void> {
   for (const { id, body } of entries) {
-    await postCalls(url, body);
+    await postCalls(url, body, id);
     await noteSent(id);
   }
 }

@@ -134,7 +134,7 @@ export class WebServer {
         this.storeMisses -= 1;
         return answer(response, 200, { methodResponses: [["error", { type: "serverUnavailable" }, "0"]] });
       }
-      const answered = jmap.execute(String(body));
+      const answered = jmap.execute(String(body), request.headers["idempotency-key"]?.toString());
       return this.isMute ? response.destroy() : answer(response, 200, answered);
     }
     if (pathname.startsWith("/jmap/upload/")) {

@@ -187,9 +187,9 @@ export class JmapServer {
     return id;
   }
 
-  execute(body: string): { methodResponses: Invocation[] } {
+  execute(body: string, idempotencyKey?: string | null): { methodResponses: Invocation[] } {
     this.requests.push(body);
-    const known = this.answers.get(body);
+    const known = idempotencyKey && this.answers.get(idempotencyKey + body);
     if (known) return { methodResponses: known };
     const before = this.modseq;
     const createdIds = new Map<string, Id>();
@@ -205,7 +205,7 @@ export class JmapServer {
       }
     }
     if (this.modseq !== before) {
-      this.answers.set(body, responses);
+      this.answers.set(idempotencyKey + body, responses);
       this.announce();
     }
     return { methodResponses: responses };

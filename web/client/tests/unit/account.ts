@@ -28,7 +28,7 @@ export class TestAccount {
       this.requests.push(body);
       const methodResponses = this.failures.shift();
       if (methodResponses) return Response.json({ methodResponses });
-      const answer = this.server.execute(body);
+      const answer = this.server.execute(body, new Headers(init?.headers).get("Idempotency-Key"));
       if (this.lostAnswers > 0) {
         this.lostAnswers -= 1;
         throw new TypeError("connection lost");

@@ -1,35 +1,38 @@
-//! Answers that clients may not have seen, so that a request that is sent again creates nothing twice.
+//! Requests that may be retried, so that a retry creates nothing twice.
 //!
-//! A request that may create something is known by its account and its bytes. Its answer is kept in a cluster-wide table
-//! before it is sent: the same request gets the same answer then, from any node. If a node dies before that, the request
-//! is carried out again under the same [key](mailrook_jmap::CallContext::creation_key), by which the store knows what it
-//! has created already. Once the client has shown that it saw the answer, the same bytes are a new request, with another
-//! key.
+//! A request that may create something runs under a [key](mailrook_jmap::CallContext::creation_key), by which the store
+//! knows what it has created already. A retry, at any node, gets the same key or the stored response.
+//!
+//! - With an `Idempotency-Key`, the same account, key and bytes are always a retry.
+//! - Without one, the same account and bytes are a retry only until a response is sent. The table entry is removed
+//!   *before* that: if the node dies in between, the result is a duplicate and not a loss.
 
 use std::{sync::Arc, time::Duration};
 
 use mailrook_jmap::Invocation;
 use mailrook_store_api::{
     SharedTables, StoreError,
-    shard::{SharedTableOp, limits::TABLE_ENTRY_BYTES_MAX},
+    shard::{SharedTableOp, SharedTableReply, limits::TABLE_ENTRY_BYTES_MAX},
     table_ids::JMAP_ANSWERS,
 };
 use mailrook_types::{AccountId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// Time for which a request is known: as long as the store knows the deliveries that it made.
+/// Time for which a request with an `Idempotency-Key` is known: as long as the store knows the deliveries that it made.
 const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// Time for which an unanswered request without a key is known. Clients retry within minutes; the same bytes on the
+/// next day are more likely a daily report.
+const UNANSWERED_RETENTION: Duration = Duration::from_secs(3600);
 
 /// Largest answer that is kept. A larger one is made again, without creating anything again.
 const ANSWER_BYTES_MAX: usize = TABLE_ENTRY_BYTES_MAX - 1024;
 
-/// Versions of a stored answer.
+/// Versions of a stored request.
 #[derive(Serialize, Deserialize)]
-enum StoredAnswer {
+enum StoredRequest {
     V1 {
-        /// Number of earlier requests of the same bytes whose answers were seen.
-        generation: u32,
-        /// The answer; `None` once the client has seen it.
+        key: [u8; 32],
         #[serde(with = "serde_bytes")]
         response: Option<Vec<u8>>,
     },
@@ -44,46 +47,70 @@ enum StoredCall {
 
 /// Kept answers of all requests.
 #[derive(Clone)]
-pub(crate) struct AnswerStore {
+pub(super) struct AnswerStore {
     tables: Arc<dyn SharedTables>,
 }
 
-/// Request that is carried out, or was.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct RequestAttempt {
-    /// Digest of account and bytes.
+/// Identity of a request, which its retries share.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RequestIdentity {
     digest: [u8; 32],
-    generation: u32,
-    /// Entry that was there before.
-    earlier: Option<Vec<u8>>,
+    pub(super) has_idempotency_key: bool,
 }
 
-/// A request as the store knows it.
-pub(super) enum KnownRequest {
-    /// It has to be carried out.
-    New(RequestAttempt),
-    /// It was answered, and the client may not know.
-    Answered(RequestAttempt, Vec<u8>),
+/// One attempt of a request.
+pub(super) struct RequestAttempt {
+    identity: RequestIdentity,
+    /// Key for what the request creates.
+    pub(super) key: [u8; 32],
+    /// Response of an earlier attempt.
+    pub(super) response: Option<Vec<u8>>,
+    /// Table entry as it was last seen.
+    entry: Option<Vec<u8>>,
+}
+
+impl RequestIdentity {
+    pub(super) fn new(
+        account: AccountId,
+        idempotency_key: Option<&[u8]>,
+        body: &[u8],
+    ) -> RequestIdentity {
+        let mut hasher = blake3::Hasher::new_derive_key("mailrook JMAP request 2");
+        hasher.update(&account.0.to_be_bytes());
+        hasher.update(blake3::hash(idempotency_key.unwrap_or_default()).as_bytes());
+        hasher.update(body);
+        RequestIdentity {
+            digest: *hasher.finalize().as_bytes(),
+            has_idempotency_key: idempotency_key.is_some(),
+        }
+    }
+
+    fn expires(self) -> Timestamp {
+        Timestamp::now().saturating_add(match self.has_idempotency_key {
+            true => RETENTION,
+            false => UNANSWERED_RETENTION,
+        })
+    }
 }
 
 impl RequestAttempt {
-    /// Key for what the request creates.
-    pub(super) fn key(&self) -> [u8; 32] {
-        let mut hasher = blake3::Hasher::new_keyed(&self.digest);
-        hasher.update(&self.generation.to_be_bytes());
-        *hasher.finalize().as_bytes()
-    }
-
-    fn entry(&self, response: Option<Vec<u8>>) -> Vec<u8> {
-        mailrook_kv::encode(&StoredAnswer::V1 {
-            generation: self.generation,
+    fn from_entry(identity: RequestIdentity, entry: Vec<u8>) -> Result<RequestAttempt, StoreError> {
+        let StoredRequest::V1 { key, response } =
+            mailrook_kv::decode(&entry).map_err(|error| StoreError::Internal(error.to_string()))?;
+        Ok(RequestAttempt {
+            identity,
+            key,
             response,
+            entry: Some(entry),
         })
     }
 
-    /// True if this is the digest of the request.
-    pub(super) fn has_digest(&self, digest: &[u8; 32]) -> bool {
-        self.digest == *digest
+    fn encode(&self, response: Option<&[u8]>) -> Vec<u8> {
+        let response = response.filter(|response| response.len() <= ANSWER_BYTES_MAX);
+        mailrook_kv::encode(&StoredRequest::V1 {
+            key: self.key,
+            response: response.map(<[u8]>::to_vec),
+        })
     }
 }
 
@@ -92,53 +119,99 @@ impl AnswerStore {
         AnswerStore { tables }
     }
 
-    /// Digest under which a request is known.
-    pub(super) fn digest(account: AccountId, body: &[u8]) -> [u8; 32] {
-        let mut hasher = blake3::Hasher::new();
-        hasher.update(&account.0.to_be_bytes());
-        hasher.update(body);
-        *hasher.finalize().as_bytes()
-    }
-
-    /// Looks a request up that may create something.
-    pub(super) async fn find(&self, digest: [u8; 32]) -> Result<KnownRequest, StoreError> {
-        let stored = self.tables.get(JMAP_ANSWERS, digest.to_vec()).await?;
-        let known = stored.as_deref().map(mailrook_kv::decode).transpose();
-        let known = known.map_err(|error| StoreError::Internal(error.to_string()))?;
-        let attempt = |generation| RequestAttempt {
-            digest,
-            generation,
-            earlier: stored,
+    /// Begins a request, or joins the one that it is a retry of.
+    pub(super) async fn begin(
+        &self,
+        identity: RequestIdentity,
+    ) -> Result<RequestAttempt, StoreError> {
+        let mut attempt = RequestAttempt {
+            identity,
+            key: identity.digest,
+            response: None,
+            entry: None,
         };
-        Ok(match known {
-            None => KnownRequest::New(attempt(0)),
-            Some(StoredAnswer::V1 {
-                generation,
-                response: Some(response),
-            }) => KnownRequest::Answered(attempt(generation), response),
-            Some(StoredAnswer::V1 {
-                generation,
-                response: None,
-            }) => KnownRequest::New(attempt(generation.saturating_add(1))),
+        let earlier = if identity.has_idempotency_key {
+            self.tables
+                .get(JMAP_ANSWERS, identity.digest.to_vec())
+                .await?
+        } else {
+            getrandom::fill(&mut attempt.key)
+                .map_err(|error| StoreError::Internal(format!("no random number: {error}")))?;
+            let entry = attempt.encode(None);
+            match self
+                .replace(&attempt, entry.clone(), identity.expires())
+                .await
+            {
+                Ok(SharedTableReply::Mismatch(earlier)) => earlier,
+                Ok(_) => Some(entry),
+                // The request still runs: it may free space, or the client has to hear of the full disk.
+                Err(StoreError::Full(_)) => None,
+                Err(error) => return Err(error),
+            }
+        };
+        earlier.map_or(Ok(attempt), |entry| {
+            RequestAttempt::from_entry(identity, entry)
         })
     }
 
-    /// Keeps the answer to a request until the client has seen it. If the same request was answered elsewhere
-    /// meanwhile, that answer stays: the client may have seen it already.
+    /// Keeps the response for a retry. If another attempt has changed the entry meanwhile, that stays.
     pub(super) async fn keep(
         &self,
         attempt: &RequestAttempt,
         response: &[u8],
     ) -> Result<(), StoreError> {
-        if response.len() > ANSWER_BYTES_MAX {
-            return Ok(());
+        let entry = attempt.encode(Some(response));
+        match self
+            .replace(attempt, entry, attempt.identity.expires())
+            .await
+        {
+            Ok(_) | Err(StoreError::Full(_)) => Ok(()),
+            Err(error) => Err(error),
         }
+    }
+
+    /// Ends a request whose response is about to be sent: the same bytes are a new request from now on. Returns false
+    /// if another attempt has ended it first. Two clients were waiting then, so this was no retry.
+    pub(super) async fn end(&self, attempt: &mut RequestAttempt) -> Result<bool, StoreError> {
+        // Nothing is stored of a request that began on a full disk.
+        while attempt.entry.is_some() {
+            // An entry that has expired is not written, which makes this a conditional removal.
+            let result = self.replace(attempt, Vec::new(), Timestamp(0)).await;
+            if let Ok(SharedTableReply::Mismatch(found)) = result {
+                let found = found.map(|entry| RequestAttempt::from_entry(attempt.identity, entry));
+                match found.transpose()? {
+                    // An attempt whose client has left has added its response.
+                    Some(found) if found.key == attempt.key => attempt.entry = found.entry,
+                    _ => return Ok(false),
+                }
+                continue;
+            }
+            attempt.entry = None;
+            if let Err(StoreError::Full(_)) = result {
+                self.update(attempt.identity.digest, SharedTableOp::Delete)
+                    .await?;
+            } else {
+                result?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Sets the entry of a request, if it is still the one that the attempt has seen.
+    async fn replace(
+        &self,
+        attempt: &RequestAttempt,
+        value: Vec<u8>,
+        expires: Timestamp,
+    ) -> Result<SharedTableReply, StoreError> {
         let change = SharedTableOp::CompareAndPut {
-            expected: attempt.earlier.clone(),
-            value: attempt.entry(Some(response.to_vec())),
-            expires: Some(Timestamp::now().saturating_add(RETENTION)),
+            expected: attempt.entry.clone(),
+            value,
+            expires: Some(expires),
         };
-        self.update(attempt.digest, change).await
+        let changes = vec![(JMAP_ANSWERS, attempt.identity.digest.to_vec(), change)];
+        let reply = self.tables.update(changes).await?.pop();
+        reply.ok_or_else(|| StoreError::Internal("a table change got no reply".to_owned()))
     }
 
     /// Responses that a call had in an earlier run of its request. `key` is its
@@ -184,15 +257,6 @@ impl AnswerStore {
         self.update(key, change).await
     }
 
-    /// Records that the client has seen the answer.
-    pub(crate) async fn confirm(&self, attempt: &RequestAttempt) -> Result<(), StoreError> {
-        let change = SharedTableOp::Put {
-            value: attempt.entry(None),
-            expires: Some(Timestamp::now().saturating_add(RETENTION)),
-        };
-        self.update(attempt.digest, change).await
-    }
-
     async fn update(&self, key: [u8; 32], change: SharedTableOp) -> Result<(), StoreError> {
         let change = (JMAP_ANSWERS, key.to_vec(), change);
         match self.tables.update(vec![change]).await {
@@ -200,5 +264,20 @@ impl AnswerStore {
             Ok(_) | Err(StoreError::Full(_)) => Ok(()),
             Err(error) => Err(error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_request_v1_stays_readable() {
+        let sample = [&[0][..], &[7; 32], &[1, 2], b"{}"].concat();
+        let identity = RequestIdentity::new(AccountId(1), None, b"");
+        let attempt = RequestAttempt::from_entry(identity, sample.clone()).unwrap();
+        assert_eq!(attempt.key, [7; 32]);
+        assert_eq!(attempt.response.as_deref(), Some(&b"{}"[..]));
+        assert_eq!(attempt.encode(Some(b"{}")), sample);
     }
 }

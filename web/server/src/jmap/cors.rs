@@ -18,7 +18,7 @@ pub(super) async fn allow_other_sites(request: Request, next: Next) -> Response 
             (header::ACCESS_CONTROL_ALLOW_METHODS, "GET, POST"),
             (
                 header::ACCESS_CONTROL_ALLOW_HEADERS,
-                "Authorization, Content-Type, Last-Event-ID",
+                "Authorization, Content-Type, Idempotency-Key, Last-Event-ID",
             ),
             // A day; browsers take less.
             (header::ACCESS_CONTROL_MAX_AGE, "86400"),

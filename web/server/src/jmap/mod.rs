@@ -20,6 +20,7 @@ mod events;
 mod journal;
 mod media_type;
 mod polled_states;
+mod retry;
 mod session;
 mod upload;
 
@@ -40,8 +41,7 @@ use mailrook_auth::{BrowserLogins, RequestUser};
 use mailrook_jmap::{AccessibleAccount, Id, Limits, RequestError};
 use mailrook_store_api::{Mailstore, SharedTables, UploadedFiles};
 
-pub(crate) use answers::{AnswerStore, RequestAttempt};
-pub(crate) use api::confirm_answers;
+use answers::AnswerStore;
 pub use blobs::{BlobContent, BlobSource, UploadedBlobs};
 pub use capability::JmapCapability;
 

@@ -37,6 +37,8 @@ use tower::ServiceExt;
 
 use super::*;
 
+mod retries;
+
 /// `u@a.test` with the password `secret`.
 const LOGIN: (&str, &str) = ("authorization", "Basic dUBhLnRlc3Q6c2VjcmV0");
 const JSON: (&str, &str) = ("content-type", "application/json");
@@ -47,6 +49,12 @@ struct Notes {
     created: AtomicUsize,
     /// The store does not answer for a note with the creation id `late`.
     is_away: AtomicBool,
+    /// Number of `Note/set` calls that have begun.
+    begun: AtomicUsize,
+    /// Delays `Note/set` while it is locked for writing.
+    pause: tokio::sync::RwLock<()>,
+    /// Ids by creation key: like the store, it creates one note for each.
+    ids: parking_lot::Mutex<std::collections::HashMap<[u8; 32], usize>>,
 }
 
 impl Methods for Notes {
@@ -60,6 +68,8 @@ impl Methods for Notes {
                 let state = json!({"state": self.created.load(Ordering::Relaxed).to_string()});
                 return Ok(vec![Invocation::reply("Note/get", &state)]);
             }
+            self.begun.fetch_add(1, Ordering::Relaxed);
+            drop(self.pause.read().await);
             let mut arguments = mailrook_jmap::Arguments::new(call.arguments);
             let set = SetArguments::take(&mut arguments, &context.limits)?;
             context.account(&set.account_id)?;
@@ -70,7 +80,9 @@ impl Methods for Notes {
                     response.not_created.insert(creation, error);
                     continue;
                 }
-                let id = self.created.fetch_add(1, Ordering::Relaxed);
+                let key = context.creation_key(&creation);
+                let create = || self.created.fetch_add(1, Ordering::Relaxed);
+                let id = *self.ids.lock().entry(key).or_insert_with(create);
                 let id = json!({"id": format!("N{id}")});
                 let properties = serde_json::from_value(id).unwrap();
                 response.created.insert(creation, properties);
@@ -612,14 +624,7 @@ struct Client {
 
 impl Client {
     fn connect(site: &Site, shutdown: ShutdownSignal) -> Client {
-        Client::connect_by(Stream::duplex(1 << 16), site, shutdown)
-    }
-
-    fn connect_by(
-        (client, server): (Stream, Stream),
-        site: &Site,
-        shutdown: ShutdownSignal,
-    ) -> Client {
+        let (client, server) = Stream::duplex(1 << 16);
         let limiter = ConnectionLimiter::new(ConnectionLimits::default());
         let connection = ClientConnection {
             stream: server,
@@ -671,42 +676,6 @@ fn create_note(site: &Site) -> String {
 }
 
 #[tokio::test]
-async fn a_lost_answer_is_given_again_by_any_node() {
-    let site = Site::new().await;
-    let other = node(&site.cluster, &site.notes);
-    let create = create_note(&site);
-    let first = site
-        .ask("POST /jmap/api", &[LOGIN, JSON], create.clone())
-        .await;
-    assert_eq!(
-        first.json()["methodResponses"][0][1]["created"]["k"]["id"],
-        "N0"
-    );
-    let again = ask(&other, "POST /jmap/api", &[LOGIN, JSON], create).await;
-    assert_eq!(again.text(), first.text());
-    assert_eq!(site.notes.created.load(Ordering::Relaxed), 1);
-    // Calls that create nothing are not kept.
-    let calls = json!([["Core/echo", {"create": null}, "0"]]);
-    assert_eq!(site.call(calls.clone()).await, calls);
-}
-
-#[tokio::test]
-async fn the_same_bytes_are_a_new_request_once_the_answer_was_seen() {
-    let site = Site::new().await;
-    let create = create_note(&site);
-    let mut client = Client::connect(&site, ShutdownSignal::never());
-    for expected in ["\"N0\"", "\"N1\"", "\"N2\""] {
-        client.send("POST /jmap/api", &create).await;
-        client.read_until(expected).await;
-    }
-    // The last answer may not have been read: nothing shows it.
-    drop(client.stream);
-    client.serving.await.unwrap();
-    let again = site.ask("POST /jmap/api", &[LOGIN, JSON], create).await;
-    assert!(again.text().contains("\"N2\""), "{}", again.text());
-}
-
-#[tokio::test]
 async fn a_request_that_broke_off_goes_on_at_another_node_where_it_was() {
     let site = Site::new().await;
     let create = |creation: &str| {
@@ -740,29 +709,11 @@ async fn a_request_that_broke_off_goes_on_at_another_node_where_it_was() {
         assert_eq!(response[2], creation);
     }
     assert_eq!(site.notes.created.load(Ordering::Relaxed), 3);
-}
-
-#[tokio::test]
-async fn an_answer_was_seen_if_the_client_follows_the_close_of_its_idle_connection() {
-    let site = Site::new().await;
-    let create = create_note(&site);
-    // A socket, which tells that all has arrived.
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let ours = tokio::net::TcpStream::connect(listener.local_addr().unwrap());
-    let ours = ours.await.unwrap();
-    let (theirs, _) = listener.accept().await.unwrap();
-    let mut client =
-        Client::connect_by((ours.into(), theirs.into()), &site, ShutdownSignal::never());
-    client.send("POST /jmap/api", &create).await;
-    client.read_until("\"N0\"").await;
-    tokio::time::pause();
-    tokio::time::sleep(Duration::from_secs(31)).await;
-    tokio::time::resume();
-    client.stream.read_to_end(&mut Vec::new()).await.unwrap();
-    drop(client.stream);
-    client.serving.await.unwrap();
-    let again = site.ask("POST /jmap/api", &[LOGIN, JSON], create).await;
-    assert!(again.text().contains("\"N1\""), "{}", again.text());
+    assert_eq!(
+        site.notes.begun.load(Ordering::Relaxed),
+        4,
+        "only the call in doubt runs twice"
+    );
 }
 
 #[tokio::test]

@@ -1,0 +1,87 @@
+//! Identical requests: a retry, or a new request.
+
+use super::*;
+
+/// Sends a request that creates a note, and returns the note's id.
+async fn create(router: &Router, site: &Site, key: Option<&str>) -> Value {
+    let mut headers = vec![LOGIN, JSON];
+    headers.extend(key.map(|key| ("idempotency-key", key)));
+    let answer = ask(router, "POST /jmap/api", &headers, create_note(site)).await;
+    answer.json()["methodResponses"][0][1]["created"]["k"]["id"].take()
+}
+
+async fn wait_for(counter: &AtomicUsize, count: usize) {
+    let reached = async {
+        while counter.load(Ordering::Relaxed) < count {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    timeout(Duration::from_secs(20), reached).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_answered_request_is_new_on_any_connection_and_node() {
+    let site = Site::new().await;
+    let mut pool = [(); 2].map(|()| Client::connect(&site, ShutdownSignal::never()));
+    for number in 0..4 {
+        let client = &mut pool[number % 2];
+        client.send("POST /jmap/api", &create_note(&site)).await;
+        client.read_until(&format!("\"N{number}\"")).await;
+    }
+    let other = node(&site.cluster, &site.notes);
+    assert_eq!(create(&other, &site, None).await, "N4");
+    let table = mailrook_store_api::table_ids::JMAP_ANSWERS;
+    let left = site.cluster.scan(table, Vec::new(), 10).await;
+    assert!(left.unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn the_same_idempotency_key_gets_the_same_response_from_any_node() {
+    let site = Site::new().await;
+    let other = node(&site.cluster, &site.notes);
+    for router in [&site.router, &other, &site.router] {
+        assert_eq!(create(router, &site, Some("one")).await, "N0");
+    }
+    assert_eq!(site.notes.begun.load(Ordering::Relaxed), 1);
+    assert_eq!(create(&other, &site, Some("two")).await, "N1");
+    // An empty key is none.
+    for (key, expected) in [(None, "N2"), (Some(""), "N3"), (Some(""), "N4")] {
+        assert_eq!(create(&other, &site, key).await, expected);
+    }
+    let calls = json!([["Core/echo", {"create": null}, "0"]]);
+    assert_eq!(site.call(calls.clone()).await, calls);
+}
+
+#[tokio::test]
+async fn a_request_whose_client_left_before_the_response_is_recognised_once() {
+    let site = Site::new().await;
+    let paused = site.notes.pause.write().await;
+    let mut client = Client::connect(&site, ShutdownSignal::never());
+    client.send("POST /jmap/api", &create_note(&site)).await;
+    wait_for(&site.notes.begun, 1).await;
+    drop(client.stream);
+    client.serving.await.unwrap();
+    drop(paused);
+    wait_for(&site.notes.created, 1).await;
+    let other = node(&site.cluster, &site.notes);
+    assert_eq!(create(&other, &site, None).await, "N0");
+    assert_eq!(create(&other, &site, None).await, "N1");
+}
+
+#[tokio::test]
+async fn identical_requests_that_both_wait_for_their_response_both_create() {
+    let site = Site::new().await;
+    let other = node(&site.cluster, &site.notes);
+    let paused = site.notes.pause.write().await;
+    let resume = async {
+        wait_for(&site.notes.begun, 2).await;
+        drop(paused);
+    };
+    let (first, second, ()) = tokio::join!(
+        create(&site.router, &site, None),
+        create(&other, &site, None),
+        resume
+    );
+    assert!(first.is_string() && second.is_string());
+    assert_ne!(first, second);
+}
