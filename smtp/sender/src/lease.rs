@@ -8,7 +8,10 @@ use tokio::{
     time::Instant,
 };
 
-use crate::settings::LEASE_TRUST_DURATION;
+use crate::{
+    final_replies::{AwaitedReply, FinalReplies},
+    settings::LEASE_TRUST_DURATION,
+};
 
 /// Time to wait for a renewal before the final dot: the store may be electing a leader. Then the message is given up.
 const RENEWAL_WAIT: Duration = Duration::from_secs(10);
@@ -24,6 +27,7 @@ pub struct JobLease {
     state: Mutex<State>,
     renewed: Notify,
     ended: watch::Sender<bool>,
+    final_replies: FinalReplies,
 }
 
 #[derive(Debug)]
@@ -40,6 +44,15 @@ impl JobLease {
             state: Mutex::new(State { sent, lost: false }),
             renewed: Notify::new(),
             ended: watch::Sender::new(false),
+            final_replies: FinalReplies::default(),
+        }
+    }
+
+    /// Counts the final replies to the claim's jobs among those of a runner.
+    pub(crate) fn with_final_replies(self, final_replies: FinalReplies) -> JobLease {
+        JobLease {
+            final_replies,
+            ..self
         }
     }
 
@@ -71,6 +84,15 @@ impl JobLease {
     /// True if nothing more may be started under this lease.
     pub fn is_lost(&self) -> bool {
         self.state.lock().lost
+    }
+
+    /// Like [`Self::ensure_valid`], for a message to a remote host. Keep the result until the host has replied.
+    ///
+    /// # Errors
+    /// [`LeaseLostError`], also if the runner is about to end.
+    pub async fn begin_commit(&self) -> Result<AwaitedReply, LeaseLostError> {
+        self.ensure_valid().await?;
+        self.final_replies.expect_one().ok_or(LeaseLostError)
     }
 
     /// Checks the lease before the final dot. Returns when the claim certainly belongs to this runner.

@@ -18,12 +18,13 @@ use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, mpsc, watch},
     task::JoinHandle,
-    time::Instant,
+    time::{Instant, timeout, timeout_at},
 };
 
 use crate::{
     MailTransport, QueueRunnerMetrics, QueueRunnerSettings,
     dispatcher::Dispatcher,
+    final_replies::FinalReplies,
     recovery::{self, DestinationRecovery},
     settings::{ACTIVE_JOBS_MAX, LEASE_DURATION, POLL_INTERVAL, remote_poll_interval},
     shard_worker::{self, GrantedJobs},
@@ -31,6 +32,13 @@ use crate::{
 
 /// Interval of the search for new shards.
 const SHARD_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Time from the begin of a stop for which final replies are awaited. The systemd unit and the Compose file allow two
+/// minutes for the whole stop, which also hands over leaderships and closes the store.
+const STOP_FINAL_REPLY_TIMEOUT: Duration = Duration::from_secs(80);
+
+/// Time to store the results of these replies: enough for an election.
+const STOP_RESULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// State that all parts of a runner share.
 pub(crate) struct RunnerState {
@@ -41,6 +49,7 @@ pub(crate) struct RunnerState {
     pub(crate) metrics: QueueRunnerMetrics,
     /// Hosts and destinations that accept mail.
     pub(crate) recovery: DestinationRecovery,
+    pub(crate) final_replies: FinalReplies,
     /// Number of claimed jobs whose result the store does not have yet.
     active_jobs: AtomicUsize,
     /// Notified when there are no active jobs left.
@@ -106,6 +115,16 @@ impl RunnerState {
         }
     }
 
+    async fn wait_until_idle(&self) {
+        loop {
+            let notified = self.became_idle.notified();
+            if self.active_jobs.load(Ordering::Relaxed) == 0 {
+                return;
+            }
+            notified.await;
+        }
+    }
+
     /// Waits until the runner stops.
     pub(crate) async fn wait_until_stopping(&self) {
         let mut stopping = self.stopping.subscribe();
@@ -141,6 +160,7 @@ impl QueueRunner {
             client,
             metrics: QueueRunnerMetrics::default(),
             recovery: DestinationRecovery::default(),
+            final_replies: FinalReplies::default(),
             active_jobs: AtomicUsize::new(0),
             became_idle: Notify::new(),
             stopping: watch::Sender::new(false),
@@ -164,21 +184,29 @@ impl QueueRunner {
         QueueRunnerHandle(Arc::clone(&self.shared))
     }
 
-    /// Stops claiming, waits for active jobs up to `grace`, and releases the rest.
+    /// Stops claiming, waits for active jobs up to `grace`, and releases the rest. Messages that a remote host has
+    /// received completely get more time for its reply, as they would otherwise be sent twice.
     pub async fn stop(self, grace: Duration) {
-        self.shared.stopping.send_replace(true);
+        let shared = &self.shared;
+        let deadline = Instant::now() + STOP_FINAL_REPLY_TIMEOUT;
+        shared.stopping.send_replace(true);
         self.dispatcher.release_waiting();
-        let empty = async {
-            loop {
-                let told = self.shared.became_idle.notified();
-                if self.shared.active_jobs.load(Ordering::Relaxed) == 0 {
-                    break;
-                }
-                told.await;
+        if timeout(grace, shared.wait_until_idle()).await.is_ok() {
+            return;
+        }
+        let replies = shared.final_replies.close();
+        if replies > 0 {
+            tracing::info!(replies, "waiting for the final replies of remote hosts");
+            let replied = timeout_at(deadline, shared.final_replies.wait_for_all()).await;
+            if replied.is_err() {
+                tracing::warn!("stopping without a final reply: a message may arrive twice");
             }
-        };
-        if tokio::time::timeout(grace, empty).await.is_err() {
-            let left = self.shared.active_jobs.load(Ordering::Relaxed);
+        }
+        if timeout(STOP_RESULT_TIMEOUT, shared.wait_until_idle())
+            .await
+            .is_err()
+        {
+            let left = shared.active_jobs.load(Ordering::Relaxed);
             tracing::warn!(
                 left,
                 "stopped before all outgoing mail was sent: other front ends will continue"

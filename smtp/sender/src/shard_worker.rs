@@ -157,7 +157,8 @@ impl ShardQueueWorker {
         if claimed.jobs.is_empty() {
             return;
         }
-        let lease = Arc::new(JobLease::new(asked));
+        let final_replies = self.shared.final_replies.clone();
+        let lease = Arc::new(JobLease::new(asked).with_final_replies(final_replies));
         let held = HeldClaim {
             lease: Arc::clone(&lease),
             jobs_left: claimed.jobs.len(),

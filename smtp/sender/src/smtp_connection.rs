@@ -259,6 +259,7 @@ impl SmtpConnection {
         let now = self.now();
         self.client.send_envelope(envelope, now);
         let mut text = BodyPosition::Prefix;
+        let mut _awaited_reply = None;
         loop {
             let step = self.run_until_idle().await;
             let now = self.now();
@@ -272,8 +273,9 @@ impl SmtpConnection {
                         self.client.abandon(now);
                     }
                 },
-                SmtpClientAction::ReadyToCommit => match attempt.lease.ensure_valid().await {
-                    Ok(()) => {
+                SmtpClientAction::ReadyToCommit => match attempt.lease.begin_commit().await {
+                    Ok(awaited) => {
+                        _awaited_reply = Some(awaited);
                         let now = self.now();
                         self.end = self.end.max(now + FINAL_REPLY_TIMEOUT);
                         self.client.commit(now);

@@ -429,3 +429,29 @@ async fn what_comes_while_a_runner_stops_goes_back_too() {
     stopping.await.unwrap();
     assert_eq!(rig.remotes.delivered(), ["a@two.test"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_waits_for_final_replies_and_completes_no_other_message() {
+    let rig = Rig::new();
+    let (reply, text) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
+    let remotes = &rig.remotes;
+    remotes.set_behaviour("one.test", RemoteBehaviour::RepliesLate(Arc::clone(&reply)));
+    remotes.set_behaviour("two.test", RemoteBehaviour::Waits(Arc::clone(&text)));
+    rig.queue(&["a@one.test"]).await;
+    rig.queue(&["b@two.test"]).await;
+    let (runner, _) = rig.runner(100);
+    rig.until("both are under way", async || {
+        runner.handle().active_jobs() == 2 && remotes.delivered().len() == 1
+    })
+    .await;
+    let stopping = tokio::spawn(runner.stop(Duration::from_secs(10)));
+    sleep(Duration::from_secs(30)).await;
+    assert!(!stopping.is_finished());
+    text.add_permits(1);
+    reply.add_permits(1);
+    stopping.await.unwrap();
+    assert_eq!(remotes.delivered(), ["a@one.test"]);
+    let summary = rig.summary().await;
+    assert_eq!(summary.jobs, 1);
+    assert_eq!(summary.destinations[0].destination.as_str(), "two.test");
+}

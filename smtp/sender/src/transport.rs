@@ -20,7 +20,8 @@ pub trait MailTransport: Send + Sync + 'static {
 /// Connection to a destination.
 pub trait TransportConnection: Send {
     /// Sends a message to its recipients. It must call [`JobLease::ensure_valid`] directly before the step that makes
-    /// the remote responsible, and stop there if the lease is lost.
+    /// the remote responsible, and stop there if the lease is lost. A transport to other hosts does so through
+    /// [`JobLease::begin_commit`].
     fn send<'a>(&'a mut self, errand: &'a DeliveryAttempt) -> BoxFuture<'a, AttemptResults>;
 
     /// True if another message can be sent.

@@ -179,3 +179,28 @@ fn a_front_end_lost_at_every_step_loses_nothing() {
     }
     rounds(&blows, seed);
 }
+
+#[test]
+fn a_stop_waits_for_the_final_reply_of_a_slow_remote() {
+    // Longer than the drain timeout and the time to store results, together.
+    const REPLY_DELAY: Duration = Duration::from_secs(20);
+    let mut shared = Shared::get();
+    let world = shared.world();
+    let remote = world.outside.remote("slow-reply.example").unwrap();
+    let hold = remote.hold(Step::Dot);
+    world.submit(0, 0, "someone@slow-reply.example", "slow").unwrap();
+    let from = hold.wait(LONG).unwrap().to_string();
+    let is_sender = |node: &usize| Network::address(*node) == from;
+    let sender = FRONTS.into_iter().find(is_sender).unwrap();
+    thread::scope(|scope| {
+        scope.spawn(move || {
+            thread::sleep(REPLY_DELAY);
+            drop(hold);
+        });
+        world.cluster.stop(sender).unwrap();
+    });
+    world.cluster.heal().unwrap();
+    world.cluster.wait_until_whole().unwrap();
+    world.queue_is_empty();
+    assert_eq!(remote.count(), 1);
+}

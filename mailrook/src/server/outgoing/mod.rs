@@ -97,7 +97,8 @@ impl OutgoingMail {
         self.runner.handle()
     }
 
-    /// Stops within this time. Other front ends, or the next start, continue with the rest.
+    /// Stops after this time, or once the outstanding final replies have come. Other front ends, or the next start,
+    /// continue with the rest.
     pub async fn stop(self, grace: Duration) {
         self.runner.stop(grace).await;
         if let Some(TlsReportCounter {

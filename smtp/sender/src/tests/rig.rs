@@ -38,6 +38,8 @@ pub(super) enum RemoteBehaviour {
     Defers,
     /// Waits for a permit before the last check of the lease.
     Waits(Arc<Semaphore>),
+    /// Receives the whole message, and waits for a permit before it replies.
+    RepliesLate(Arc<Semaphore>),
     Unreachable,
     Broken,
 }
@@ -112,17 +114,22 @@ impl TransportConnection for ScriptedConnection {
                 }
                 RemoteBehaviour::Broken => panic!("the transport has a fault of its own"),
                 RemoteBehaviour::Waits(gate) => gate.acquire().await.expect("open").forget(),
-                RemoteBehaviour::Accepts | RemoteBehaviour::Unreachable => {}
+                RemoteBehaviour::Accepts
+                | RemoteBehaviour::RepliesLate(_)
+                | RemoteBehaviour::Unreachable => {}
             }
-            if attempt.lease.ensure_valid().await.is_err() {
+            let Ok(_awaited) = attempt.lease.begin_commit().await else {
                 self.0.lost.fetch_add(1, Ordering::Relaxed);
                 return AttemptResults::all(recipients, &DeliveryResult::NotAttempted);
-            }
+            };
             for (_, to) in &attempt.job.recipients {
                 self.0
                     .delivered
                     .lock()
                     .push((to.address.to_string(), body.clone()));
+            }
+            if let RemoteBehaviour::RepliesLate(gate) = &self.1 {
+                gate.acquire().await.expect("open").forget();
             }
             if let Some(store) = &*self.0.disconnected_after_delivery.lock() {
                 store.set_reachable(false);
