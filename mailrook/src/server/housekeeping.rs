@@ -2,6 +2,7 @@
 
 use std::{convert::Infallible, fmt::Display, sync::Arc, time::Duration};
 
+use mailrook_jmap_submission::complete_interrupted_undos;
 use mailrook_net::ShutdownSignal;
 use mailrook_store_client::StoreClient;
 use tokio::time::{Instant, sleep};
@@ -13,6 +14,8 @@ use super::RunningServer;
 const EVERY: Duration = Duration::from_secs(60);
 /// Pause after a failure: a new leader, or disk space, is usually there within seconds.
 const RETRY: Duration = Duration::from_secs(5);
+/// Interval between checks for interrupted undos of JMAP submissions. A check reads each shard once.
+const UNDO_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Time after which a task that keeps failing is logged as an error, which `status` reports.
 const FAILING_MAX: Duration = Duration::from_secs(15 * 60);
@@ -51,6 +54,17 @@ pub(super) async fn run(
         () = shutdown.wait_for_request() => {}
         _ = remove_mail_of_removed(&client) => {}
         _ = sweep(&running, &client) => {}
+        _ = complete_undos(&client) => {}
+    }
+}
+
+/// Completes undos of JMAP submissions whose node has died.
+async fn complete_undos(client: &StoreClient) -> Infallible {
+    let mut failures = Failures::default();
+    loop {
+        sleep(UNDO_CHECK_INTERVAL).await;
+        let completed = complete_interrupted_undos(client, client).await;
+        failures.record("completing interrupted undos", completed);
     }
 }
 

@@ -12,6 +12,7 @@ mod held;
 mod held_jobs;
 mod identity;
 mod object_query;
+mod pending_undo;
 mod quota;
 mod submission;
 
@@ -31,6 +32,8 @@ use mailrook_store_api::{
 };
 use mailrook_types::AccountId;
 use serde_json::{Value, json};
+
+pub use pending_undo::complete_interrupted_undos;
 
 /// Capability of `Identity` and `EmailSubmission`.
 pub const SUBMISSION_CAPABILITY: &str = "urn:ietf:params:jmap:submission";

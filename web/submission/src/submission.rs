@@ -186,7 +186,7 @@ impl SubmissionMethods {
                 return Err(SetError::invalid_properties(["undoStatus"], text));
             }
         }
-        if !records.take_back(id, held).await.map_err(store_set_error)? {
+        if !records.undo(id, held).await.map_err(store_set_error)? {
             let text = "the message is on its way already";
             return Err(SetError::new(SetErrorType::CannotUnsend, text));
         }

@@ -204,3 +204,21 @@ async fn of_two_tries_at_once_the_slower_has_the_same_result() {
     let records = rig.methods.held_submissions(rig.account);
     assert!(records.take_back(&id, before).await.unwrap());
 }
+
+#[tokio::test]
+async fn an_interrupted_undo_is_completed_without_its_client() {
+    let rig = Rig::new().await;
+    let interrupted = Letter::submit(&rig, "60").await;
+    let other = Letter::submit(&rig, "60").await;
+    interrupted.cancel_and_break_off().await;
+    rig.cluster.advance_log_time(Duration::from_secs(120));
+    assert_eq!(queued(&rig).await, (4, 2));
+    let completed = complete_interrupted_undos(&rig.cluster, &rig.cluster);
+    completed.await.unwrap();
+    assert_eq!(interrupted.record().await.1.undo_status(), "canceled");
+    assert!(!other.record().await.1.is_canceled);
+    assert_eq!(queued(&rig).await, (2, 0));
+    let table = mailrook_store_api::table_ids::HELD_SUBMISSIONS;
+    let notes = rig.cluster.scan(table, b"undoing/".to_vec(), 10).await;
+    assert!(notes.unwrap().is_empty());
+}
