@@ -4,8 +4,9 @@
 //! fields. A reply is sent only after the store has committed. A message that comes again because its acknowledgement
 //! was lost is recognised by its key (`deduplication_key`), and adds nothing where it has arrived.
 //!
-//! Mail for other systems is queued after the copies for local mailboxes are committed (`outgoing`). If it were queued
-//! before, a client that is told to try again would find its message half sent.
+//! Another server's mail is delivered to local mailboxes first, and then queued for other systems (`outgoing`): it
+//! retries until both are done. A mail client may never retry, so its mail is queued first. If the queue refuses it,
+//! nobody has it; if the queue accepts it, it can also take the local copies that fail.
 //!
 //! The steps: `preparation` has the message judged, checked and prepared, `copies` delivers to local accounts, `decision`
 //! decides about the replies and the queue's part, and `outgoing` enqueues that.
@@ -24,7 +25,7 @@ use std::mem;
 
 use mailrook_smtp_proto::{SmtpReply, SmtpServiceKind};
 use mailrook_store_api::{
-    OperationTracker, TransmissionBegin,
+    OperationTracker, StoreError, TransmissionBegin,
     meta::LoginAccount,
     shard::{DeliveryAckConfirmation, EnqueueAckConfirmation},
 };
@@ -36,7 +37,7 @@ pub(crate) use self::{
 };
 use self::{
     copies::{count_copies, deliver_locally, hold},
-    decision::{DeliveryConditions, DeliveryDecision},
+    decision::{DeliveryConditions, DeliveryDecision, is_delivered, remote_parts},
     preparation::{judge, prepare},
     replies::stored_reply,
 };
@@ -73,7 +74,7 @@ pub(crate) struct DeliveryContext<'a> {
     /// Begin of the transmission.
     pub(crate) begun: TransmissionBegin,
     /// Terms of a message whose user is logged in elsewhere.
-    pub(crate) direct: Option<DirectDelivery>,
+    pub(crate) direct: Option<&'a DirectDelivery>,
     pub(crate) trace: TraceInfo<'a>,
 }
 
@@ -146,6 +147,9 @@ async fn try_deliver(
     let looping = mem::take(&mut judged.looping);
     let mut prepared = prepare(context, judged).await?;
 
+    if let Some(direct) = context.direct {
+        direct.pass_fence().await?;
+    }
     shared
         .closing_sessions
         .wait_until_decided(&prepared.key)
@@ -153,6 +157,14 @@ async fn try_deliver(
     let reverse_path = &prepared.mail.reverse_path;
     let mut plan = DeliveryPlan::new(&prepared.rcpts, reverse_path, trace, &prepared.added_fields);
     plan.redirect_to_junk(shared, &prepared.junk_accounts).await;
+    let conditions = context.conditions();
+    let queues_first = conditions.is_mail_program && context.release_at().is_none();
+    let mut acknowledged_queued = Vec::new();
+    if queues_first {
+        let remote = remote_parts(&prepared.rcpts);
+        let queued = outgoing::enqueue(context, &prepared, &plan, &remote).await;
+        acknowledged_queued = queued.map_err(|error| reply_to_error(&error))?;
+    }
     let took_along = !confirmed.is_empty() && !plan.recipients.is_empty();
     let (message, key) = (&prepared.message, prepared.key);
     let outcomes = match context.release_at() {
@@ -162,13 +174,24 @@ async fn try_deliver(
     };
     count_copies(shared, &outcomes);
 
-    let conditions = context.conditions();
     let mut decision = DeliveryDecision::new(conditions, &prepared.rcpts, &plan, &outcomes);
-    let queued = outgoing::enqueue(context, &prepared, &plan, &decision.queued).await;
-    let mut acknowledged_queued = queued.unwrap_or_else(|error| {
-        decision.refuse_queued(conditions, &reply_to_error(&error));
-        Vec::new()
-    });
+    if queues_first {
+        decision
+            .queued
+            .retain(|part| !part.deferred_copies.is_empty());
+    }
+    match outgoing::enqueue(context, &prepared, &plan, &decision.queued).await {
+        Ok(queued) => acknowledged_queued.extend(queued),
+        Err(error) => decision.refuse_queued(conditions, &reply_to_error(&error)),
+    }
+    if decision.replies.iter().all(|reply| reply.code.is_failure()) {
+        let is_partial = !acknowledged_queued.is_empty() || outcomes.iter().any(is_delivered);
+        if is_partial && context.direct.is_some() {
+            return Err(partly_sent_reply());
+        }
+        // The retry has to find the queued part unconfirmed.
+        acknowledged_queued.clear();
+    }
     drop(prepared.memory.take());
     let mut acknowledged = decision.acknowledged_copies(&plan, &outcomes, key);
     let is_done = |rcpt: usize| decision.is_fully_delivered[rcpt];
@@ -178,7 +201,10 @@ async fn try_deliver(
         // Delivered copies are recognised when the message comes again, and the report is then sent.
         let (mail, header) = (&prepared.mail, &prepared.report_header);
         let sent = send_report(context, sequence, mail, &reported, header, key).await;
-        report = sent.map_err(|error| reply_to_error(&error))?;
+        report = sent.map_err(|error| match context.direct {
+            Some(_) => partly_sent_reply(),
+            None => reply_to_error(&error),
+        })?;
     }
     acknowledged.extend(report.copy);
     acknowledged_queued.extend(report.queued);
@@ -195,6 +221,13 @@ async fn try_deliver(
         // An unreachable shard may be the one that the confirmations were for.
         confirmations_stored: took_along && outcomes.iter().all(Result::is_ok),
     })
+}
+
+/// Reply to a direct submission that failed after some recipients got it. A refusal would tell a JMAP client that nothing
+/// was sent; this reply makes it retry under the same key.
+fn partly_sent_reply() -> SmtpReply {
+    let text = "a submission was only partly stored";
+    reply_to_error(&StoreError::Unavailable(text.to_owned()))
 }
 
 impl DeliveryReplies {

@@ -3,22 +3,22 @@
 //! It takes the way of all submitted mail, through a session in memory, so that the same rules hold: whose addresses a
 //! user may send from, how much, and what is completed, removed and signed.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{fmt, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use mailrook_net::{
     ClientConnection, ConnectionLimiter, ConnectionLimits, PeerAddress, SessionId, ShutdownSignal,
     Stream,
 };
-use mailrook_smtp_proto::SmtpServiceKind;
-use mailrook_store_api::{meta::LoginAccount, shard::DeduplicationKey};
+use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply, SmtpServiceKind};
+use mailrook_store_api::{StoreFuture, meta::LoginAccount, shard::DeduplicationKey};
 use mailrook_types::{Address, ReversePath, Timestamp};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     time::timeout,
 };
 
-use crate::{SmtpEndpoint, SmtpServer};
+use crate::{SmtpEndpoint, SmtpServer, policy};
 
 /// Time for a message: longer than the store waits for a shard without a leader.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -41,6 +41,14 @@ pub struct DirectSubmission {
     pub key: DeduplicationKey,
     /// Time before which nobody gets the message; `None` for at once.
     pub release_at: Option<Timestamp>,
+    /// Last check before the message is stored.
+    pub fence: Option<Arc<dyn SubmissionFence>>,
+}
+
+/// Stops a slow attempt after a retry of the same submission was refused.
+pub trait SubmissionFence: fmt::Debug + Send + Sync {
+    /// Called after all filters and checks. Returns true if the message may be stored.
+    fn pass(&self) -> StoreFuture<'_, bool>;
 }
 
 impl DirectSubmission {
@@ -52,13 +60,32 @@ impl DirectSubmission {
 }
 
 /// Terms of the message in a direct session.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct DirectDelivery {
     pub(crate) key: DeduplicationKey,
     pub(crate) release_at: Option<Timestamp>,
+    fence: Option<Arc<dyn SubmissionFence>>,
 }
 
-/// Reason why a message was not taken. Some recipients may get it all the same if the reason is temporary.
+impl DirectDelivery {
+    /// Defers the message unless its fence lets it pass.
+    pub(crate) async fn pass_fence(&self) -> Result<(), SmtpReply> {
+        let Some(fence) = &self.fence else {
+            return Ok(());
+        };
+        match fence.pass().await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(SmtpReply::new(
+                ReplyCode::LocalError451,
+                EnhancedCode::OTHER,
+                "another attempt of this request was refused: submit the message in a new request",
+            )),
+            Err(error) => Err(policy::store_unreachable(&error)),
+        }
+    }
+}
+
+/// Reason why a message was not taken. After [`Self::Unavailable`], some recipients may get it all the same.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SubmissionRefusal {
     /// The user may not send from this address, or not so much.
@@ -106,6 +133,7 @@ impl SmtpServer {
         let delivery = DirectDelivery {
             key: submission.key,
             release_at: submission.release_at,
+            fence: submission.fence.clone(),
         };
         let session =
             self.run_direct_session(endpoint, connection, submission.user.clone(), delivery);
@@ -227,7 +255,7 @@ fn refusal(reply: String, permanent: fn(String) -> SubmissionRefusal) -> Submiss
 
 fn temporary_refusal(reply: String) -> SubmissionRefusal {
     // With 421 the server stops, and another one answers next time.
-    match reply.starts_with("421") || reply.ends_with(crate::policy::STORE_UNREACHABLE) {
+    match reply.starts_with("421") || reply.ends_with(policy::STORE_UNREACHABLE) {
         true => SubmissionRefusal::Unavailable(reply),
         false => SubmissionRefusal::Deferred(reply),
     }

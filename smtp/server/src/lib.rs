@@ -44,7 +44,7 @@ mod transaction;
 mod tests;
 
 pub use client_usage_sync::ClientUsageSync;
-pub use direct_submission::{DirectSubmission, SubmissionRefusal};
+pub use direct_submission::{DirectSubmission, SubmissionFence, SubmissionRefusal};
 pub use metrics::SmtpServerMetrics;
 pub use outgoing::{DomainSigner, OutgoingMailDependencies, SendingLimits, SignerLookup};
 pub use policy::{

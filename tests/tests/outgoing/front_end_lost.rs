@@ -188,7 +188,9 @@ fn a_stop_waits_for_the_final_reply_of_a_slow_remote() {
     let world = shared.world();
     let remote = world.outside.remote("slow-reply.example").unwrap();
     let hold = remote.hold(Step::Dot);
-    world.submit(0, 0, "someone@slow-reply.example", "slow").unwrap();
+    world
+        .submit(0, 0, "someone@slow-reply.example", "slow")
+        .unwrap();
     let from = hold.wait(LONG).unwrap().to_string();
     let is_sender = |node: &usize| Network::address(*node) == from;
     let sender = FRONTS.into_iter().find(is_sender).unwrap();

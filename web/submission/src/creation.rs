@@ -1,5 +1,7 @@
 //! Creation of a submission (RFC 8621 §7.5), which may be the repetition of one whose answer was lost.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use mailrook_jmap::{CallContext, Id, IdReference, SetError, SetErrorType, UtcDate};
 use mailrook_jmap_mail::{read_range, store_set_error};
@@ -18,6 +20,7 @@ use crate::{
     SubmissionMethods,
     envelope::Envelope,
     error::{queued_error, refusal_error},
+    fence::{AttemptFence, SubmissionState},
     held::HeldSubmission,
     identity::Identities,
 };
@@ -53,11 +56,15 @@ impl SubmissionMethods {
                 "it was taken back",
             ));
         }
+        let fence = Arc::new(AttemptFence::new(Arc::clone(&self.tables), &key));
         let error = match self
-            .send(context, (key, &id), object, user, identities)
+            .send(context, (key, &id, &fence), object, user, identities)
             .await
         {
-            Ok((email, created)) => return Ok((id, email, created)),
+            Ok((email, created)) => {
+                fence.mark_stored().await;
+                return Ok((id, email, created));
+            }
             Err(error) if error.kind == SetErrorType::ServerUnavailable => return Err(error),
             Err(error) => error,
         };
@@ -68,6 +75,14 @@ impl SubmissionMethods {
         if queued.map_err(unknown)?.is_some() {
             return Err(queued_error(&id, &error));
         }
+        match fence.refuse().await.map_err(unknown)? {
+            SubmissionState::Refused => {}
+            SubmissionState::Stored => return Err(queued_error(&id, &error)),
+            SubmissionState::Storing | SubmissionState::StoringConcurrently => {
+                let text = "another attempt of this request may still send the message";
+                return Err(SetError::new(SetErrorType::ServerUnavailable, text));
+            }
+        }
         records.remove(&id).await.map_err(store_set_error)?;
         Err(error)
     }
@@ -76,7 +91,7 @@ impl SubmissionMethods {
     async fn send(
         &self,
         context: &CallContext,
-        (key, id): (DeduplicationKey, &Id),
+        (key, id, fence): (DeduplicationKey, &Id, &Arc<AttemptFence>),
         object: Map<String, Value>,
         user: &LoginAccount,
         identities: &Identities,
@@ -132,6 +147,7 @@ impl SubmissionMethods {
             message,
             key,
             release_at: is_held.then_some(held.send_at),
+            fence: Some(Arc::clone(fence) as _),
         };
         let submitted = self.submitter.submit(submission).await;
         submitted.map_err(|refusal| refusal_error(refusal, self.message_bytes_max))?;

@@ -8,6 +8,7 @@
 mod creation;
 mod envelope;
 mod error;
+mod fence;
 mod held;
 mod held_jobs;
 mod identity;

@@ -18,6 +18,7 @@ use serde_json::Map;
 
 use super::*;
 
+mod concurrent_attempts;
 mod taking_back;
 
 /// Answers calls with their arguments.

@@ -191,13 +191,23 @@ pub(crate) fn has_remote_recipients(rcpts: &[AcceptedRecipient]) -> bool {
     rcpts.any(|rcpt| rcpt.resolved.remote != RemoteDelivery::NoRemote)
 }
 
+/// Parts for the recipients on other systems, without any local copies.
+pub(crate) fn remote_parts(rcpts: &[AcceptedRecipient]) -> Vec<QueuedPart> {
+    let is_remote = |rcpt: &usize| rcpts[*rcpt].resolved.remote != RemoteDelivery::NoRemote;
+    let part = |rcpt| QueuedPart {
+        rcpt,
+        deferred_copies: Vec::new(),
+    };
+    (0..rcpts.len()).filter(is_remote).map(part).collect()
+}
+
 fn unreachable_copies(outcomes: &CopyOutcomes) -> impl Iterator<Item = usize> {
     let is_unreachable = |outcome: &_| matches!(outcome, Err(StoreError::Unavailable(_)));
     let indexed = outcomes.iter().enumerate();
     indexed.filter_map(move |(index, outcome)| is_unreachable(outcome).then_some(index))
 }
 
-fn is_delivered(outcome: &Result<DeliveryOutcome, StoreError>) -> bool {
+pub(crate) fn is_delivered(outcome: &Result<DeliveryOutcome, StoreError>) -> bool {
     use DeliveryOutcome::{Delivered, Duplicate};
     matches!(outcome, Ok(Delivered(_) | Duplicate(_)))
 }
@@ -205,20 +215,17 @@ fn is_delivered(outcome: &Result<DeliveryOutcome, StoreError>) -> bool {
 /// Copies for accounts without room that the queue serves, because others get the message. With one reply for all, the
 /// client would defer the message until the last account has room, and then give it up for all. With LMTP each
 /// recipient has a reply, and the client's queue does as well as ours; what it sends again counts as a repetition for
-/// those who have it.
+/// those who have it. For a mail client, which may never retry, a full disk counts like a full mailbox.
 fn full_copies<'a>(
     conditions: DeliveryConditions<'_>,
     outcomes: &'a CopyOutcomes,
 ) -> impl Iterator<Item = usize> + 'a {
     let is_possible = conditions.has_queue && conditions.service != SmtpServiceKind::Lmtp;
-    let is_full = |outcome: &_| {
-        use DeliveryOutcome::Refused;
-        matches!(
-            outcome,
-            Ok(Refused(
-                CommandRefusal::OverQuota | CommandRefusal::Limit(_)
-            ))
-        )
+    let is_mail_program = conditions.is_mail_program;
+    let is_full = move |outcome: &Result<DeliveryOutcome, StoreError>| match outcome {
+        Ok(DeliveryOutcome::Refused(CommandRefusal::OverQuota | CommandRefusal::Limit(_))) => true,
+        Err(StoreError::Full(_)) => is_mail_program,
+        _ => false,
     };
     let indexed = outcomes.iter().enumerate().filter(move |_| is_possible);
     indexed.filter_map(move |(index, outcome)| is_full(outcome).then_some(index))

@@ -120,7 +120,7 @@ impl SessionDriver {
             self.log().aborted(&entry, why);
             return Err(SmtpSessionEnd::Timeout);
         }
-        let id = match self.direct {
+        let id = match &self.direct {
             Some(direct) => crate::DirectSubmission::log_id(&direct.key),
             None => format!("{}.{}", self.registration.id(), self.messages),
         };
@@ -142,7 +142,7 @@ impl SessionDriver {
             user: self.user.as_deref(),
             permission: self.relay_permission.as_deref(),
             begun: transaction.begun,
-            direct: self.direct,
+            direct: self.direct.as_ref(),
             trace,
         };
         let confirmed = self.confirmations.confirmed().to_vec();

@@ -1,7 +1,7 @@
 //! Outgoing mail on its way into the replicated queue.
 //!
-//! At RCPT, `policy::relay` decides who may send to other systems. After the text, once the copies for local mailboxes
-//! are committed, `message_builder` writes the queued messages, and [`OutgoingQueue`] enqueues them. Then the client
+//! At RCPT, `policy::relay` decides who may send to other systems. After the text,
+//! `message_builder` writes the queued messages, and [`OutgoingQueue`] enqueues them. Then the client
 //! gets `250`. Like mailboxes, the queue recognises a transmission by its key, for each recipient: a repetition adds
 //! only what is missing.
 

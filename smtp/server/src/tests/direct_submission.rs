@@ -24,6 +24,7 @@ async fn submission(rig: &Rig, to: &[&str]) -> DirectSubmission {
         )),
         key: DeduplicationKey([1; 32]),
         release_at: None,
+        fence: None,
     }
 }
 
@@ -83,4 +84,16 @@ async fn a_held_message_waits_in_the_queue() {
     rig.front.submit(held).await.unwrap();
     assert!(rig.mail(OTHER, "INBOX").await.is_empty());
     assert_eq!(rig.queued().await.len(), 2);
+}
+
+#[tokio::test]
+async fn no_colleague_gets_a_submission_that_the_queue_refuses() {
+    let rig = Rig::open().await;
+    let submission = submission(&rig, &[OTHER, "a@one.test"]).await;
+    rig.abroad.set_loses_replies(true);
+    rig.front.submit(submission.clone()).await.unwrap_err();
+    rig.abroad.set_loses_replies(false);
+    assert_eq!(rig.count(OTHER).await, 0);
+    rig.front.submit(submission).await.unwrap();
+    assert_eq!((rig.count(OTHER).await, rig.jobs().await), (1, 1));
 }

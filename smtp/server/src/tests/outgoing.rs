@@ -210,7 +210,7 @@ async fn nothing_leaves_unless_all_can_be_kept() {
     rig.abroad.set_reachable(false);
     client.talk("C: .\nS: 451 4.3.0").await;
     rig.abroad.set_reachable(true);
-    assert_eq!((rig.count(OTHER).await, rig.jobs().await), (1, 0));
+    assert_eq!((rig.count(OTHER).await, rig.jobs().await), (0, 0));
     client.talk(&script).await;
     client.talk("C: .\nS: 250").await;
     assert_eq!((rig.count(OTHER).await, rig.jobs().await), (1, 1));

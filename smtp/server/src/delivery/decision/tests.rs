@@ -173,3 +173,17 @@ fn a_queue_that_fails_defers_the_message() {
         assert!(decision.queued.is_empty());
     }
 }
+
+#[test]
+fn submitted_mail_for_a_full_disk_is_queued_if_others_have_it() {
+    let no_room = || Err(StoreError::Full("no room".to_owned()));
+    let both: &[(&[usize], bool)] = &[(&[0], false), (&[1], false)];
+    let partial = vec![delivered(), no_room()];
+    assert_eq!(
+        decide(USER, both, &partial),
+        (vec![250, 250], vec![(1, vec![1])])
+    );
+    let deferred = (vec![452, 452], vec![]);
+    assert_eq!(decide(OTHER_SYSTEM, both, &partial), deferred);
+    assert_eq!(decide(USER, both, &vec![no_room(), no_room()]), deferred);
+}
