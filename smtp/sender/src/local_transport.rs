@@ -241,6 +241,8 @@ impl LocalTransport {
             prefix: prefix.clone(),
             flags: Flags::default(),
         };
+        let mut recipients: Vec<_> = targets.iter().map(recipient).collect();
+        self.mailstore.resolve_subaddresses(&mut recipients).await;
         // The mailbox may already have the message: the answer was lost, or the client has sent it again.
         let transmission = match envelope.origin {
             QueuedMessageOrigin::Inbound(key) => Some(key),
@@ -251,7 +253,7 @@ impl LocalTransport {
             received: envelope.received,
             key: Some(transmission.unwrap_or_else(|| deduplication_key(attempt))),
             begun: Some(begun),
-            recipients: targets.iter().map(recipient).collect(),
+            recipients,
             confirmed_acks: Vec::new(),
         };
         if attempt.lease.ensure_valid().await.is_err() {

@@ -156,6 +156,8 @@ async fn try_deliver(
         .await;
     let reverse_path = &prepared.mail.reverse_path;
     let mut plan = DeliveryPlan::new(&prepared.rcpts, reverse_path, trace, &prepared.added_fields);
+    let mailstore = &*shared.dependencies.mailstore;
+    mailstore.resolve_subaddresses(&mut plan.recipients).await;
     plan.redirect_to_junk(shared, &prepared.junk_accounts).await;
     let conditions = context.conditions();
     let queues_first = conditions.is_mail_program && context.release_at().is_none();

@@ -23,6 +23,7 @@ mod prepared_message;
 mod shared_tables;
 mod sharing_owners;
 mod stall_observer;
+mod subaddress;
 pub mod table_ids;
 mod thread_keys;
 mod transmission_begin;

@@ -195,7 +195,10 @@ async fn a_subaddress_chooses_the_mailbox() {
     client
         .message("user1+nowhere@example.test", "two", "250")
         .await;
-    assert_eq!(rig.mail("user1@example.test", "Archive").await.len(), 1);
+    client
+        .message("user1+archive@example.test", "three", "250")
+        .await;
+    assert_eq!(rig.mail("user1@example.test", "Archive").await.len(), 2);
     assert_eq!(rig.count("user1@example.test").await, 1);
 }
 
