@@ -118,7 +118,7 @@ pub trait Mailstore: Send + Sync + 'static {
 /// memory than this.
 pub const BODY_READ_MAX: u32 = 1 << 20;
 
-/// Mailboxes that a new account has besides INBOX: one for each special use (RFC 6154), subscribed.
+/// Mailboxes of a new account: one for each special use (RFC 6154), and INBOX. All are subscribed.
 pub fn default_mailboxes() -> Vec<NewMailbox> {
     let mailbox = |(special_use, attribute): &(SpecialUse, &str)| {
         // Each attribute is a plain word after its backslash.
@@ -130,7 +130,12 @@ pub fn default_mailboxes() -> Vec<NewMailbox> {
             subscribed: true,
         }
     };
-    SpecialUse::ALL.iter().map(mailbox).collect()
+    let inbox = NewMailbox {
+        name: MailboxName::inbox(),
+        special_use: None,
+        subscribed: true,
+    };
+    SpecialUse::ALL.iter().map(mailbox).chain([inbox]).collect()
 }
 
 /// Outcome of a step with the lock of a maildrop.

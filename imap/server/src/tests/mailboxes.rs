@@ -51,7 +51,10 @@ async fn lists() {
                S* * LIST (\Trash) "/" Trash
                S~ b1 OK ...
                C: b2 UNSUBSCRIBE a/b/c
-               S: b2 OK ..."#,
+               S: b2 OK ...
+               C: b3 LSUB "" INBOX
+               S: * LSUB () "/" INBOX
+               S: b3 OK ..."#,
         )
         .await;
 }
