@@ -50,6 +50,8 @@ impl OperationFingerprint {
             | AccountOperation::Annotate { .. }
             | AccountOperation::UpdateEmails(_)
             | AccountOperation::IndexEmails(_)
+            | AccountOperation::SetSpecialUse { .. }
+            | AccountOperation::StoreFlagsWithUndelete { .. }
             | AccountOperation::RestoreNumbers { .. } => None,
         }
     }

@@ -5,8 +5,8 @@ use futures::FutureExt;
 use mailrook_mailbox::{
     AccountCommand, AccountOperation, AccountOperationReply, AppendResult, BodyChunk,
     CommandRefusal, DeliveryAckConfirmation, DeliveryOutcome, LEVEL_EMAILS, LEVEL_RESTORE,
-    LEVEL_SHARING, LEVEL_TRASH_ROOM, MailboxRef, MaildropLockCommand, ReplacementMessage,
-    ShardAnswer, ShardCommand, ShardQuery, ShardReply,
+    LEVEL_SHARING, LEVEL_SPECIAL_USE, LEVEL_TRASH_ROOM, MailboxRef, MaildropLockCommand,
+    ReplacementMessage, ShardAnswer, ShardCommand, ShardQuery, ShardReply,
 };
 use mailrook_store_api::{
     AccountWatch, AppendRequest, BODY_READ_MAX, DeliveryRequest, MaildropLockOutcome, Mailstore,
@@ -73,6 +73,11 @@ impl StoreClient {
         );
         if needs_emails && !self.is_at_level(LEVEL_EMAILS).await? {
             return Ok(Err(email_updates_need_level()));
+        }
+        if matches!(change, AccountOperation::SetSpecialUse { .. })
+            && !self.is_at_level(LEVEL_SPECIAL_USE).await?
+        {
+            return Ok(Err(special_use_needs_level()));
         }
         let is_copy = matches!(change, AccountOperation::CopyWithTrashRoom { .. });
         if !(is_copy || change.has_wildcard_names()) || self.is_at_level(LEVEL_TRASH_ROOM).await? {
@@ -359,6 +364,12 @@ fn restored_numbers_need_level() -> CommandRefusal {
 fn email_updates_need_level() -> CommandRefusal {
     CommandRefusal::Limit(format!(
         "changes of emails by their ids need feature level {LEVEL_EMAILS}, which the cluster has once all nodes run this version"
+    ))
+}
+
+fn special_use_needs_level() -> CommandRefusal {
+    CommandRefusal::Limit(format!(
+        "changing the special use of a mailbox needs feature level {LEVEL_SPECIAL_USE}, which the cluster has once all nodes run this version"
     ))
 }
 

@@ -68,6 +68,7 @@ impl ShardCommand {
                 AccountOperation::DeleteMailbox(_)
                 | AccountOperation::DestroyMailbox { .. }
                 | AccountOperation::StoreFlags { .. }
+                | AccountOperation::StoreFlagsWithUndelete { .. }
                 | AccountOperation::Expunge { .. }
                 | AccountOperation::Remove { .. }
                 | AccountOperation::CloseMaildrop { .. } => true,
@@ -93,6 +94,7 @@ impl ShardCommand {
                 | AccountOperation::Replace { .. }
                 | AccountOperation::RestoreMessages { .. }
                 | AccountOperation::RestoreNumbers { .. }
+                | AccountOperation::SetSpecialUse { .. }
                 | AccountOperation::IndexEmails(_) => false,
             },
             // These remove expired or confirmed records.
@@ -297,6 +299,29 @@ pub enum AccountOperation {
         /// False if a mailbox with messages is to stay. Those that are marked as deleted do not count.
         removes_messages: bool,
     },
+    /// Assigns or removes the special use of a mailbox (RFC 6154 §4). A mailbox that had this use
+    /// loses it. Since [`LEVEL_SPECIAL_USE`].
+    SetSpecialUse {
+        /// Mailbox to change. INBOX cannot have a special use.
+        mailbox: MailboxId,
+        /// New use; `None` removes the current one.
+        special_use: Option<SpecialUse>,
+    },
+    /// Like [`AccountOperation::StoreFlags`], except that an email counts as created again if all its
+    /// copies had `\Deleted` and one loses it: JMAP clients were told that it was destroyed (RFC 8621
+    /// §4.1.1). Since [`LEVEL_UNDELETE`].
+    StoreFlagsWithUndelete {
+        /// Mailbox of the messages.
+        mailbox: MailboxId,
+        /// Messages to change.
+        uids: UidSet,
+        /// UNCHANGEDSINCE.
+        unchanged_since: Option<ModSeq>,
+        /// Operation on `flags`: set, add or remove.
+        update: FlagUpdate,
+        /// The flags.
+        flags: Flags,
+    },
 }
 
 /// Numbers of a mailbox that is restored.
@@ -364,6 +389,12 @@ pub const LEVEL_SHORT_READS: u32 = 11;
 /// message again and seen the acknowledgement.
 pub const LEVEL_LATE_TRANSMISSIONS: u32 = 12;
 
+/// Feature level since which [`AccountOperation::SetSpecialUse`] exists.
+pub const LEVEL_SPECIAL_USE: u32 = 13;
+
+/// Feature level since which [`AccountOperation::StoreFlagsWithUndelete`] exists.
+pub const LEVEL_UNDELETE: u32 = 13;
+
 impl AccountOperation {
     /// True if it contains a mailbox name that programs below [`LEVEL_TRASH_ROOM`] reject.
     pub fn has_wildcard_names(&self) -> bool {
@@ -400,6 +431,8 @@ impl AccountOperation {
             | AccountOperation::CloseMaildrop { .. }
             | AccountOperation::SetAcl { .. }
             | AccountOperation::Annotate { .. }
+            | AccountOperation::SetSpecialUse { .. }
+            | AccountOperation::StoreFlagsWithUndelete { .. }
             | AccountOperation::UpdateEmails(_)
             | AccountOperation::IndexEmails(_) => false,
         }

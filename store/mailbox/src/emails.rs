@@ -10,7 +10,7 @@ use std::{
 };
 
 use mailrook_kv::{KeySpace, KvError, ReadView, prefix_end};
-use mailrook_types::{AccountId, MailboxId, ModSeq, Uid, UidSet};
+use mailrook_types::{AccountId, MailboxId, ModSeq, SystemFlags, Uid, UidSet};
 
 use crate::{
     field_reader::{Damage, FieldReader},
@@ -172,6 +172,31 @@ pub(crate) fn begin_if_new(account: &mut AccountEdit<'_>) {
             ..EmailIndex::new(record.modseq)
         });
     }
+}
+
+/// Marks those of `messages` as created now whose copies all have `\Deleted`. The caller then removes
+/// that flag from a copy of each.
+pub(crate) fn mark_undeleted(
+    account: &mut AccountEdit<'_>,
+    messages: &[u64],
+) -> Result<(), KvError> {
+    for message in messages {
+        let key = key::message(account.id, *message);
+        let stored = account
+            .get(&key)?
+            .ok_or(Damage("an index entry refers to a missing message"))?;
+        let mut record = MessageRecord::decode(&stored)?;
+        let Some(email) = &mut record.email else {
+            continue;
+        };
+        let copies = EmailReader::new(account.view.as_read_view(), account.id).copies(email)?;
+        let is_deleted = |copy: &EmailCopy| copy.entry.system.contains(SystemFlags::DELETED);
+        if copies.iter().all(is_deleted) {
+            email.created = account.modseq().0;
+            account.put(key, Some(&stored), record.encode());
+        }
+    }
+    Ok(())
 }
 
 /// Adds emails to the history that were removed from a mailbox at `modseq`, and are purged from it. The

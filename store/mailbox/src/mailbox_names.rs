@@ -290,7 +290,10 @@ fn note_deletion(
 }
 
 /// Notes a change of a mailbox that is none of its messages, if there is a mailbox with this name.
-fn note_name_change(account: &mut AccountEdit<'_>, name: &MailboxName) -> Result<(), KvError> {
+pub(crate) fn note_name_change(
+    account: &mut AccountEdit<'_>,
+    name: &MailboxName,
+) -> Result<(), KvError> {
     let key = key::name(account.id, name);
     if account.record.emails.is_some()
         && let Some(stored) = account.get(&key)?

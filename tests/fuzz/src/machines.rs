@@ -346,7 +346,18 @@ fn email_update(choices: &mut Choices<'_>) -> EmailUpdate {
 }
 
 fn change(choices: &mut Choices<'_>, now: i64) -> AccountOperation {
-    match choices.below(20) {
+    match choices.below(22) {
+        21 => AccountOperation::StoreFlagsWithUndelete {
+            mailbox: mailbox_id(choices),
+            uids: UidSet::from_range(Uid::MIN..=Uid::MAX),
+            unchanged_since: None,
+            update: FlagUpdate::Replace,
+            flags: flags(choices),
+        },
+        20 => AccountOperation::SetSpecialUse {
+            mailbox: mailbox_id(choices),
+            special_use: choices.pick(&[None, Some(SpecialUse::Sent), Some(SpecialUse::Trash)]),
+        },
         19 => AccountOperation::DestroyMailbox {
             name: name(choices),
             mailbox: mailbox_id(choices),

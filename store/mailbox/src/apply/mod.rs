@@ -20,6 +20,7 @@ mod rename_mailbox;
 mod replace;
 mod restore;
 mod set_access;
+mod set_special_use;
 mod skip_numbers;
 mod slot_move;
 mod store_flags;
@@ -241,14 +242,26 @@ fn execute_operation(
             unchanged_since,
             update,
             flags,
+        }
+        | AccountOperation::StoreFlagsWithUndelete {
+            mailbox,
+            uids,
+            unchanged_since,
+            update,
+            flags,
         } => {
             let wanted = store_flags::StoreFlagsRequest {
                 unchanged_since: *unchanged_since,
                 update: *update,
                 flags,
+                tracks_undelete: matches!(change, AccountOperation::StoreFlagsWithUndelete { .. }),
             };
             store_flags::apply(account, *mailbox, uids, &wanted)
         }
+        AccountOperation::SetSpecialUse {
+            mailbox,
+            special_use,
+        } => set_special_use::apply(account, *mailbox, *special_use),
         AccountOperation::Copy {
             mailbox,
             uids,

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::ControlFlow};
 use mailrook_types::{FlagUpdate, Flags, MailboxId, ModSeq, SystemFlags, Uid, UidSet};
 
 use crate::{
-    AccountOperationReply, StoreFlagsResult, key,
+    AccountOperationReply, StoreFlagsResult, emails, key,
     mailbox_edit::{BlockEdit, MailboxEdit, remove_from_changed_index},
     mailbox_reader::require_bulk_limit,
     record::IndexRecord,
@@ -18,6 +18,8 @@ pub(crate) struct StoreFlagsRequest<'a> {
     pub unchanged_since: Option<ModSeq>,
     pub update: FlagUpdate,
     pub flags: &'a Flags,
+    /// True if emails that become visible to JMAP again count as created.
+    pub tracks_undelete: bool,
 }
 
 /// Change of flags, with keywords as numbers of the mailbox.
@@ -25,6 +27,7 @@ struct FlagChange {
     update: FlagUpdate,
     system: SystemFlags,
     keywords: Vec<u16>,
+    tracks_undelete: bool,
 }
 
 impl FlagChange {
@@ -123,6 +126,7 @@ fn number_keywords(
         update: wanted.update,
         system: wanted.flags.system,
         keywords,
+        tracks_undelete: wanted.tracks_undelete,
     })
 }
 
@@ -135,16 +139,24 @@ fn store_block(
     changed: &mut UidSet,
 ) -> Result<(), mailrook_kv::KvError> {
     let mut edits: Vec<(u32, Vec<u8>, IndexRecord)> = Vec::new();
+    let mut undeleted = Vec::new();
     let _ = mailbox
         .source(account)
         .entries(block, bits, |uid, stored, mut entry| {
+            let was_deleted = entry.system.contains(SystemFlags::DELETED);
             if change.apply(&mut entry) {
+                if was_deleted && !entry.system.contains(SystemFlags::DELETED) {
+                    undeleted.push(entry.message);
+                }
                 edits.push((uid, stored.to_vec(), entry));
             }
             ControlFlow::Continue(())
         })?;
     if edits.is_empty() {
         return Ok(());
+    }
+    if change.tracks_undelete {
+        emails::mark_undeleted(account, &undeleted)?;
     }
     let modseq = account.modseq();
     let mut edit = BlockEdit::open(account, mailbox.id, block)?;

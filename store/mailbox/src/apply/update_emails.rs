@@ -93,6 +93,7 @@ fn update_email(
         let uids = emails::uids_in(copies, *mailbox);
         for (update, flags) in flags {
             let request = StoreFlagsRequest {
+                tracks_undelete: false,
                 unchanged_since: None,
                 update: *update,
                 flags,

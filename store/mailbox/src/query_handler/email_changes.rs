@@ -79,7 +79,8 @@ pub(super) fn emails(
             // Whoever reads up to its creation has to hear of it.
             true if is_new => (email.created, ChangeKind::Created),
             true => (*modseq, ChangeKind::Updated),
-            false if is_new => continue,
+            // Also one that is newer than `since`: a reader gets the state first and the emails after
+            // it, and so may have seen it (RFC 8620 §5.2 allows this).
             false => (*modseq, ChangeKind::Destroyed),
         };
         events.push((event.0, *message, event.1, email.thread));

@@ -22,7 +22,8 @@ pub(crate) struct MessageRecord {
 /// Fields by which an email is found by its ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EmailFields {
-    /// MODSEQ at which it came into the account; zero if that was before the account's index.
+    /// MODSEQ at which it came into the account or was last undeleted; zero if that was before the
+    /// account's index.
     pub created: u64,
     /// Number of its thread; zero as long as it has none.
     pub thread: u64,

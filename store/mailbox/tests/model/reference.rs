@@ -252,6 +252,8 @@ impl Reference {
             | AccountOperation::RestoreNumbers { .. }
             | AccountOperation::UpdateEmails(_)
             | AccountOperation::IndexEmails(_)
+            | AccountOperation::SetSpecialUse { .. }
+            | AccountOperation::StoreFlagsWithUndelete { .. }
             | AccountOperation::DestroyMailbox { .. } => {
                 unreachable!()
             }
