@@ -157,6 +157,14 @@ pub enum AdminRequest {
         #[serde(default)]
         mailbox: Option<String>,
     },
+    /// Assigns or removes the special use of a mailbox (RFC 6154).
+    MailboxSpecialUse {
+        address: Address,
+        mailbox: String,
+        /// An attribute such as `\Sent`; none removes the current one.
+        #[serde(default)]
+        special_use: Option<String>,
+    },
     /// Has accounts move to another shard.
     MailboxMove {
         users: Vec<Address>,
@@ -395,6 +403,7 @@ impl AdminRequest {
             AdminRequest::MailboxShare { rights, .. } if rights.is_empty() => "mailbox-unshare",
             AdminRequest::MailboxShare { .. } => "mailbox-share",
             AdminRequest::MailboxShares { .. } => "mailbox-shares",
+            AdminRequest::MailboxSpecialUse { .. } => "mailbox-special-use",
             AdminRequest::MailboxMove { .. } => "mailbox-move",
             AdminRequest::MoveList { .. } => "move-list",
             AdminRequest::MoveShow { .. } => "move-show",

@@ -64,6 +64,14 @@ impl AdminRequest {
                 rights,
             } => Some(format!("{owner}/{mailbox} with {with}: {rights}")),
             AdminRequest::MailboxShares { owner, .. } => Some(owner.to_string()),
+            AdminRequest::MailboxSpecialUse {
+                address,
+                mailbox,
+                special_use,
+            } => {
+                let special_use = special_use.as_deref().unwrap_or("none");
+                Some(format!("{address}/{mailbox}: {special_use}"))
+            }
             AdminRequest::MailboxMove { users, to, .. } => {
                 Some(format!("{} to {}", some(users), String::from(to.clone())))
             }

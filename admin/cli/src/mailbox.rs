@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use mailrook_admin_api::{AdminReply, AdminRequest, MailboxInfo, MailboxShare, ShareGrantee};
-use mailrook_types::{Address, Rights, UnknownRight};
+use mailrook_types::{Address, Rights, SpecialUse, UnknownRight};
 
 use super::{
     CliError, Context, moves,
@@ -67,6 +67,20 @@ pub enum Command {
         /// This one only
         mailbox: Option<String>,
     },
+    /// Make a mailbox the account's Sent, Drafts, Trash, Junk or Archive folder
+    #[command(
+        after_help = "Examples:\n  mailrook mailbox special-use alice@example.org Papierkorb trash\n  mailrook mailbox special-use alice@example.org Archive none\n\nThe mailbox that had this use loses it, and keeps its messages."
+    )]
+    SpecialUse {
+        /// Address of the account
+        #[arg(value_parser = Address::parse)]
+        address: Address,
+        /// Name of the mailbox
+        mailbox: String,
+        /// `sent`, `drafts`, `trash`, `junk`, `archive`, or `none`
+        #[arg(value_name = "USE", value_parser = parse_special_use)]
+        special_use: SpecialUseArgument,
+    },
     /// Move accounts to another shard, while they are used
     #[command(
         args_conflicts_with_subcommands = true,
@@ -74,6 +88,20 @@ pub enum Command {
         after_help = "Examples:\n  mailrook mailbox move alice@example.org --to shard:3\n  mailrook mailbox move --domain example.org --to node2 --dry-run\n  mailrook mailbox move --file users.txt --to shard:3 --rate 20MB\n  mailrook mailbox move list\n  mailrook mailbox move cancel 17"
     )]
     Move(moves::AccountMoveArguments),
+}
+
+/// Special use on the command line; `None` for `none`.
+#[derive(Clone, Copy, Debug)]
+pub struct SpecialUseArgument(Option<SpecialUse>);
+
+fn parse_special_use(text: &str) -> Result<SpecialUseArgument, &'static str> {
+    let attribute = format!("\\{}", text.trim_start_matches('\\'));
+    match SpecialUse::parse(&attribute) {
+        None if !text.eq_ignore_ascii_case("none") => {
+            Err("expected sent, drafts, trash, junk, archive or none")
+        }
+        special_use => Ok(SpecialUseArgument(special_use)),
+    }
 }
 
 /// Words for what is given most: to read and mark as read; to work with the messages as the owner does; everything.
@@ -197,6 +225,26 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                     };
                     context.output.print(&shares, text);
                 }
+                other => return Err(unexpected_reply(&other)),
+            }
+        }
+        Command::SpecialUse {
+            address,
+            mailbox,
+            special_use,
+        } => {
+            let attribute = special_use.0.map(SpecialUse::attribute);
+            let done = match attribute {
+                Some(attribute) => format!("{mailbox} of {address} is now {attribute}."),
+                None => format!("{mailbox} of {address} has no special use."),
+            };
+            let request = AdminRequest::MailboxSpecialUse {
+                address,
+                mailbox,
+                special_use: attribute.map(str::to_owned),
+            };
+            match context.ask(&request)? {
+                reply @ AdminReply::Done { .. } => context.output.print(&reply, || done),
                 other => return Err(unexpected_reply(&other)),
             }
         }

@@ -25,6 +25,7 @@ mod request_handler;
 mod restore;
 mod sessions;
 mod shares;
+mod special_use;
 #[cfg(test)]
 mod tests;
 

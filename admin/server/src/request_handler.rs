@@ -195,6 +195,14 @@ impl RequestHandler {
             AdminRequest::MailboxShares { owner, mailbox } => {
                 self.shares(&owner, mailbox.as_deref()).await
             }
+            AdminRequest::MailboxSpecialUse {
+                address,
+                mailbox,
+                special_use,
+            } => {
+                self.set_special_use(&address, &mailbox, special_use.as_deref())
+                    .await
+            }
             AdminRequest::MailboxMove { users, to, dry_run } => {
                 self.move_accounts(users, to, dry_run).await
             }

@@ -700,6 +700,28 @@ async fn each_reply_is_read_as_what_it_is() {
         matches!(&reply, Ok(AdminReply::Shares { shares }) if shares.is_empty()),
         "{reply:?}"
     );
+    let set_use = |mailbox: &str, attribute: &str| AdminRequest::MailboxSpecialUse {
+        address: address.clone(),
+        mailbox: mailbox.to_owned(),
+        special_use: Some(attribute.to_owned()),
+    };
+    for (mailbox, attribute) in [("INBOX", "\\Sent"), ("Typo", "\\Sent"), ("Sent", "\\All")] {
+        let reply = server.client.call(&set_use(mailbox, attribute)).await;
+        assert!(reply.is_err(), "{mailbox} {attribute}: {reply:?}");
+    }
+    let reply = server.client.call(&set_use("Archive", "\\Sent")).await;
+    assert!(matches!(reply, Ok(AdminReply::Done { .. })), "{reply:?}");
+    let list = AdminRequest::MailboxList {
+        address: address.clone(),
+    };
+    let Ok(AdminReply::Mailboxes { mailboxes, .. }) = server.client.call(&list).await else {
+        panic!("no mailboxes");
+    };
+    let sent = mailboxes
+        .iter()
+        .filter(|mailbox| mailbox.special_use.as_deref() == Some("\\Sent"));
+    let sent: Vec<&str> = sent.map(|mailbox| &*mailbox.name).collect();
+    assert_eq!(sent, ["Archive"]);
     let found = AdminRequest::MailboxWhere { address };
     let reply = server.client.call(&found).await;
     assert!(

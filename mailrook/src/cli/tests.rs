@@ -69,6 +69,7 @@ fn takes_what_the_manual_shows() {
         "mailrook mailbox share info@example.org Projects/2026 anyone lrs",
         "mailrook mailbox unshare info@example.org INBOX bob@example.org",
         "mailrook mailbox shares info@example.org INBOX --json",
+        "mailrook mailbox special-use info@example.org Papierkorb trash",
         "mailrook mailbox move a@example.org b@example.org --to shard:3 --rate 20MB --json",
         "mailrook mailbox move --domain example.org --to node2 --dry-run",
         "mailrook mailbox move --file users.txt --to node2 --no-wait",
