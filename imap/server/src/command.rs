@@ -24,6 +24,7 @@ pub(crate) mod replace;
 pub(crate) mod search;
 mod select;
 pub(crate) mod sort;
+mod special_use;
 mod starttls;
 pub(crate) mod status;
 mod store;

@@ -15,6 +15,7 @@ use mailrook_store_api::shard::{
 };
 use mailrook_types::{AccountId, MailboxId, MailboxName, ModSeq, Rights};
 
+use super::special_use;
 use crate::{
     buffered_stream::FLUSH_LEN,
     command_result::{CommandError, CommandResult, TaggedResponse},
@@ -30,6 +31,12 @@ pub(crate) async fn get(session: &mut ImapSession, get: &GetMetadataCommand) -> 
     let mut annotations = annotations.unwrap_or_default();
     if of.mailbox == SERVER_MAILBOX_ID {
         annotations.extend(server_annotations(session)?);
+    } else if !of.is_others && wants_special_use(get) {
+        let list = store.mailboxes_by_prefix(of.owner, &of.name).await?;
+        let mailboxes = list.unwrap_or_default().mailboxes;
+        if let Some(info) = mailboxes.iter().find(|info| info.status.id == of.mailbox) {
+            special_use::set_annotation(&mut annotations, info);
+        }
     }
     // Private annotations belong to the owner, and others have none here.
     annotations.retain(|annotation| !(of.is_others && is_private(annotation)));
@@ -47,7 +54,8 @@ pub(crate) async fn set(session: &mut ImapSession, set: SetMetadataCommand) -> C
     session.require_sharing()?;
     let of = AnnotationTarget::find(session, &set.mailbox).await?;
     let mut annotations = Vec::with_capacity(set.values.len());
-    for (name, value) in set.values {
+    let mut use_change = None;
+    for (name, mut value) in set.values {
         if of.mailbox == SERVER_MAILBOX_ID && !name.is_private() {
             // RFC 5464 §3.3: a server may restrict changes of them.
             let text = "the server's shared annotations are set by its administrator";
@@ -67,10 +75,13 @@ pub(crate) async fn set(session: &mut ImapSession, set: SetMetadataCommand) -> C
                 .with_code(code)
                 .into());
         }
-        annotations.push(AnnotationUpdate {
-            entry: name.to_lowercase(),
-            value,
-        });
+        let entry = name.to_lowercase();
+        if entry == special_use::ENTRY {
+            // The mailbox record holds the use. A value that an earlier version stored is removed.
+            let change = special_use::operation(session, of.mailbox, &of.name, value.take());
+            use_change = Some(change.await?);
+        }
+        annotations.push(AnnotationUpdate { entry, value });
     }
     // All users of the mailbox see them, so that the right to write is needed.
     require_rights(of.rights, Rights::WRITE)?;
@@ -83,7 +94,15 @@ pub(crate) async fn set(session: &mut ImapSession, set: SetMetadataCommand) -> C
     account
         .apply_operation_to(&*store, of.owner, change)
         .await?;
+    if let Some(change) = use_change {
+        account.apply_operation(&*store, change).await?;
+    }
     Ok(TaggedResponse::ok("SETMETADATA completed"))
+}
+
+fn wants_special_use(get: &GetMetadataCommand) -> bool {
+    let mut entries = get.entries.iter();
+    entries.any(|name| matches_entry(&name.to_lowercase(), get.depth, special_use::ENTRY))
 }
 
 /// Reader of annotations for LIST (RFC 9590). It reads those of an account once.
@@ -117,9 +136,9 @@ impl ListAnnotations {
         if self.get.entries.is_empty() || require_access(rights).is_err() {
             return Ok(());
         }
+        let is_others = owner != session.account()?.id;
         if self.account != Some(owner) {
             self.by_mailbox.clear();
-            let is_others = owner != session.account()?.id;
             let store = Arc::clone(&session.context.store);
             let all = store.annotations(owner, None, true).await?;
             for annotation in all.unwrap_or_default() {
@@ -130,8 +149,11 @@ impl ListAnnotations {
             }
             self.account = Some(owner);
         }
-        let own = self.by_mailbox.get(&info.status.id);
-        let values = MetadataValues::new(&self.get, own.map_or(&[], Vec::as_slice));
+        let own = self.by_mailbox.entry(info.status.id).or_default();
+        if !is_others {
+            special_use::set_annotation(own, info);
+        }
+        let values = MetadataValues::new(&self.get, own);
         values.print(session, info.name.as_str()).await
     }
 }

@@ -6,8 +6,10 @@ use mailrook_bayes::UserMailAction;
 use mailrook_imap_proto::{
     command::StoreCommand, response::ImapResponseCode, writer::ImapResponseWriter,
 };
-use mailrook_store_api::shard::{AccountOperation, AccountOperationReply, StoreFlagsResult};
-use mailrook_types::{FlagUpdate, Flags, Rights, UidSet};
+use mailrook_store_api::shard::{
+    AccountOperation, AccountOperationReply, LEVEL_UNDELETE, StoreFlagsResult,
+};
+use mailrook_types::{FlagUpdate, Flags, Rights, SystemFlags, UidSet};
 
 use super::{expunge::read_only_reply, select::INDEX_PAGE};
 use crate::{
@@ -84,12 +86,36 @@ async fn change(
     uids: &UidSet,
     store: &StoreCommand,
 ) -> Result<StoreFlagsResult, CommandError> {
-    let change = AccountOperation::StoreFlags {
-        mailbox: session.selected()?.id,
-        uids: uids.clone(),
-        unchanged_since: store.unchanged_since,
-        update: store.update,
-        flags: store.flags.clone(),
+    let (mailbox, uids, flags) = (session.selected()?.id, uids.clone(), store.flags.clone());
+    let (unchanged_since, update) = (store.unchanged_since, store.update);
+    let names_deleted = flags.system.contains(SystemFlags::DELETED);
+    let may_undelete = match update {
+        FlagUpdate::Add => false,
+        FlagUpdate::Remove => names_deleted,
+        FlagUpdate::Replace => !names_deleted,
+    };
+    let mailstore = Arc::clone(&session.context.store);
+    // STORE must not depend on the meta group, which knows the level.
+    let tracks_undelete = may_undelete
+        && mailstore
+            .has_feature_level(LEVEL_UNDELETE)
+            .await
+            .unwrap_or(false);
+    let change = match tracks_undelete {
+        true => AccountOperation::StoreFlagsWithUndelete {
+            mailbox,
+            uids,
+            unchanged_since,
+            update,
+            flags,
+        },
+        false => AccountOperation::StoreFlags {
+            mailbox,
+            uids,
+            unchanged_since,
+            update,
+            flags,
+        },
     };
     match session.apply_to_selected(change).await? {
         AccountOperationReply::FlagsStored(stored) => Ok(stored),

@@ -190,3 +190,33 @@ async fn others_see_what_is_shared() {
     )
     .await;
 }
+
+/// RFC 6154 §4, §5.4.
+#[tokio::test]
+async fn specialuse_is_the_special_use() {
+    let rig = Rig::new().await;
+    let mut wire = rig.logged_in().await;
+    wire.play(
+        r#"C: a1 GETMETADATA Sent /private/specialuse
+           S: * METADATA Sent (/private/specialuse "\\Sent")
+           S: a1 OK ...
+           C: a2 CREATE Gesendet
+           S: a2 OK ...
+           C: a3 SETMETADATA Gesendet (/private/specialuse "\\Sent")
+           S: a3 OK ...
+           C: a4 LIST (SPECIAL-USE) "" (Gesendet Sent) RETURN (METADATA (/private/specialuse))
+           S: * LIST (\Sent) "/" Gesendet
+           S: * METADATA Gesendet (/private/specialuse "\\Sent")
+           S: a4 OK ...
+           C: a5 SETMETADATA Gesendet (/private/comment "x" /private/specialuse "\\All")
+           S: a5 NO [USEATTR] ...
+           C: a6 SETMETADATA INBOX (/private/specialuse "\\Junk")
+           S: a6 NO [USEATTR] ...
+           C: a7 SETMETADATA Gesendet (/private/specialuse NIL)
+           S: a7 OK ...
+           C: a8 GETMETADATA Gesendet (/private/specialuse /private/comment)
+           S: * METADATA Gesendet (/private/specialuse NIL /private/comment NIL)
+           S: a8 OK ..."#,
+    )
+    .await;
+}

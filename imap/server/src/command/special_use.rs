@@ -1,0 +1,59 @@
+//! The annotation `/private/specialuse`, which is the special use of a mailbox (RFC 6154 §4).
+
+use std::sync::Arc;
+
+use mailrook_imap_proto::response::ImapResponseCode;
+use mailrook_store_api::shard::{
+    AccountOperation, Annotation, LEVEL_SPECIAL_USE, MailboxInfo, SERVER_MAILBOX_ID,
+};
+use mailrook_types::{MailboxId, MailboxName, ModSeq, SpecialUse};
+
+use crate::{
+    command_result::{CommandError, TaggedResponse},
+    session::ImapSession,
+};
+
+pub(super) const ENTRY: &str = "/private/specialuse";
+
+/// Makes the annotations of a mailbox show its special use.
+pub(super) fn set_annotation(annotations: &mut Vec<Annotation>, mailbox: &MailboxInfo) {
+    annotations.retain(|annotation| annotation.entry != ENTRY);
+    annotations.extend(mailbox.special_use.map(|special_use| Annotation {
+        mailbox: mailbox.status.id,
+        entry: ENTRY.to_owned(),
+        modseq: ModSeq::ZERO,
+        value: special_use.attribute().as_bytes().to_vec(),
+    }));
+}
+
+/// Operation for a value of SETMETADATA. All checks are made here, so that a refused command changes no
+/// other annotation either.
+pub(super) async fn operation(
+    session: &mut ImapSession,
+    mailbox: MailboxId,
+    name: &str,
+    value: Option<Vec<u8>>,
+) -> Result<AccountOperation, CommandError> {
+    let refuse = |text: &'static str| TaggedResponse::no(text).with_code(ImapResponseCode::UseAttr);
+    let value = value.unwrap_or_default();
+    let special_use = match String::from_utf8_lossy(&value).trim() {
+        "" => None,
+        attribute => Some(SpecialUse::parse(attribute).ok_or_else(|| {
+            refuse("expected one of Archive, Drafts, Junk, Sent and Trash, after a backslash")
+        })?),
+    };
+    if mailbox == SERVER_MAILBOX_ID {
+        return Err(refuse("only a mailbox can have a special use").into());
+    }
+    if special_use.is_some() && name == MailboxName::inbox().as_str() {
+        return Err(refuse("INBOX cannot have a special use").into());
+    }
+    let store = Arc::clone(&session.context.store);
+    if !store.has_feature_level(LEVEL_SPECIAL_USE).await? {
+        return Err(refuse("a special use can be changed once all nodes are upgraded").into());
+    }
+    Ok(AccountOperation::SetSpecialUse {
+        mailbox,
+        special_use,
+    })
+}
