@@ -3,12 +3,13 @@
 //! Values alone; [`crate::writer`] prints them.
 
 mod code;
+mod object_id;
 
 use mailrook_types::{ModSeq, SpecialUse, UidSet};
 
 use crate::command::ResultRange;
 
-pub use self::code::ImapResponseCode;
+pub use self::{code::ImapResponseCode, object_id::ObjectId};
 
 /// Condition of a status response (RFC 9051 §7.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,7 +135,7 @@ pub enum StatusValue {
     /// `APPENDLIMIT`; `None` for `NIL`.
     AppendLimit(Option<u64>),
     /// `MAILBOXID`
-    MailboxId(mailrook_types::MailboxId),
+    MailboxId(ObjectId<mailrook_types::MailboxId>),
     /// `DELETED-STORAGE`
     DeletedStorage(u64),
 }

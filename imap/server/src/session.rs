@@ -115,6 +115,13 @@ pub(crate) struct SelectedMailbox {
 }
 
 impl SelectedMailbox {
+    /// Owner of the mailbox if that is another user.
+    pub(crate) fn other_owner(&self) -> Option<AccountId> {
+        self.guest.as_ref().map(|_| self.account)
+    }
+}
+
+impl SelectedMailbox {
     /// UIDs of those messages of a command's set that the client knows. Sequence numbers beyond the
     /// mailbox are an error (RFC 9051 §9, `seq-number`).
     pub(crate) fn resolve(

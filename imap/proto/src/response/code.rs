@@ -59,7 +59,7 @@ pub enum ImapResponseCode {
     /// `LIMIT`
     Limit,
     /// `MAILBOXID` (RFC 8474)
-    MailboxId(MailboxId),
+    MailboxId(super::ObjectId<MailboxId>),
     /// `METADATA LONGENTRIES` (RFC 5464 §4.2.1): the size of the largest value that was left out.
     MetadataLongEntries(u64),
     /// `METADATA MAXSIZE` (RFC 5464 §4.3): the largest permitted value.

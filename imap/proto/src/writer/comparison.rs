@@ -381,7 +381,10 @@ fn response_codes_are_read_as_meant() {
 fn unknown_response_codes_are_left_whole() {
     for (code, expected) in [
         (ImapResponseCode::NonExistent, "NONEXISTENT"),
-        (ImapResponseCode::MailboxId(MailboxId(5)), "MAILBOXID (m5)"),
+        (
+            ImapResponseCode::MailboxId(MailboxId(5).into()),
+            "MAILBOXID (m5)",
+        ),
         (
             ImapResponseCode::BadUrl("imap://a/[b]".to_owned()),
             "BADURL imap://a/[b%5D",

@@ -10,7 +10,10 @@ use super::{
     primitive::{push_astring, push_flags, push_literal_head, push_nstring, push_number},
     structure::{push_body, push_envelope},
 };
-use crate::command::{BodySection, Date, SectionText};
+use crate::{
+    command::{BodySection, Date, SectionText},
+    response::ObjectId,
+};
 
 /// Printer of the items of one FETCH response; [`FetchResponseWriter::finish`] ends it.
 ///
@@ -143,13 +146,13 @@ impl<'b> FetchResponseWriter<'b> {
     }
 
     /// `EMAILID (…)`
-    pub fn email_id(&mut self, id: MessageId) {
+    pub fn email_id(&mut self, id: ObjectId<MessageId>) {
         self.name(b"EMAILID ");
         self.out.extend_from_slice(format!("({id})").as_bytes());
     }
 
     /// `THREADID (…)`, or `NIL` if threads are not supported.
-    pub fn thread_id(&mut self, id: Option<ThreadId>) {
+    pub fn thread_id(&mut self, id: Option<ObjectId<ThreadId>>) {
         self.name(b"THREADID ");
         let text = id.map_or_else(|| "NIL".to_owned(), |id| format!("({id})"));
         self.out.extend_from_slice(text.as_bytes());
@@ -325,8 +328,8 @@ mod tests {
             fetch.mod_seq(ModSeq(65_402));
             fetch.size(4286);
             fetch.internal_date(Timestamp::from_secs(837_571_465));
-            fetch.email_id(MessageId(5));
-            fetch.thread_id(Some(ThreadId(6)));
+            fetch.email_id(MessageId(5).into());
+            fetch.thread_id(Some(ThreadId(6).into()));
             fetch.thread_id(None);
             fetch.binary_size(&numbers(&[1, 2]), 7);
             fetch.finish();

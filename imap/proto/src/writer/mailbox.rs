@@ -325,7 +325,7 @@ mod tests {
             StatusValue::HighestModSeq(ModSeq(7)),
             StatusValue::AppendLimit(None),
             StatusValue::AppendLimit(Some(5)),
-            StatusValue::MailboxId(MailboxId(3)),
+            StatusValue::MailboxId(MailboxId(3).into()),
             StatusValue::Size(u64::MAX),
         ];
         let seen = printed(false, |w| {

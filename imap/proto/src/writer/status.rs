@@ -218,7 +218,7 @@ mod tests {
                 "[HIGHESTMODSEQ 715194045007] ",
             ),
             (
-                ImapResponseCode::MailboxId(MailboxId(12)),
+                ImapResponseCode::MailboxId(MailboxId(12).into()),
                 "[MAILBOXID (m12)] ",
             ),
             (

@@ -438,10 +438,11 @@ impl Fetcher<'_> {
     fn print_index_response(&mut self, entry: &MessageIndexEntry) {
         self.send_new_keywords(&entry.flags);
         let thread = self.threads.get(&entry.message).copied();
+        let owner = self.selected.other_owner();
         self.print_response(entry.uid, |plan, fetch| {
             plan.print_implied_items(entry, fetch);
             for item in &plan.fetch.items {
-                item::print_indexed(fetch, item, entry, thread);
+                item::print_indexed(fetch, item, entry, thread, owner);
             }
         });
     }
@@ -496,7 +497,7 @@ impl Fetcher<'_> {
                 fetch.uid(entry.uid);
             }
             if !items.contains(&FetchItem::Flags) {
-                item::print_indexed(&mut fetch, &FetchItem::Flags, entry, None);
+                item::print_flags(&mut fetch, &entry.flags);
             }
             let has_mod_seq = self.plan.tell_mod_seq || items.contains(&FetchItem::ModSeq);
             if self.condstore && !has_mod_seq {
@@ -507,6 +508,7 @@ impl Fetcher<'_> {
             fetch,
             message,
             thread: self.threads.get(&entry.message).copied(),
+            owner: self.selected.other_owner(),
             stream: self.stream,
             problem: &mut self.problem,
         };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mailrook_imap_proto::response::{ImapResponseCode, ResponseStatus};
+use mailrook_imap_proto::response::{ImapResponseCode, ObjectId, ResponseStatus};
 use mailrook_store_api::shard::{AccountOperation, AccountOperationReply, MailboxRef, NewMailbox};
 use mailrook_types::{AccountId, MailboxName, Rights, SpecialUse};
 
@@ -48,6 +48,8 @@ pub(crate) async fn create(
     };
     match change(session, target.owner, AccountOperation::CreateMailbox(new)).await? {
         AccountOperationReply::Created(id) => {
+            let owner = target.guest.is_some().then_some(target.owner);
+            let id = ObjectId { owner, id };
             Ok(TaggedResponse::ok("CREATE completed").with_code(ImapResponseCode::MailboxId(id)))
         }
         _ => Ok(TaggedResponse::ok("CREATE completed")),

@@ -30,7 +30,7 @@ use self::{
     bounds::SearchBounds,
     program::SearchProgram,
     scan::{INDEX_PAGE, MailboxScan},
-    thread_ids::resolve_threads,
+    thread_ids::{localize_ids, resolve_threads},
 };
 use crate::{
     buffered_stream::FLUSH_LEN,
@@ -77,7 +77,8 @@ impl PreparedSearch {
         let store = Arc::clone(&session.context.store);
         let selected = session.selected()?;
         let (account, mailbox) = (selected.account, selected.id);
-        let key = resolve_threads(&*store, account, key).await?;
+        let key = localize_ids(key, selected.other_owner());
+        let key = resolve_threads(&*store, account, &key).await?;
         let (bounds, program) = SearchProgram::new(&key, selected, Timestamp::now())?;
         let wants_mod_seq = key.uses_mod_seq();
         if wants_mod_seq {

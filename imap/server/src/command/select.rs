@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mailrook_imap_proto::{
     command::{QresyncParameters, SelectCommand},
-    response::{ImapResponseCode, ListAttributes, ListResponse, ResponseStatus},
+    response::{ImapResponseCode, ListAttributes, ListResponse, ObjectId, ResponseStatus},
 };
 use mailrook_store_api::{Mailstore, shard::MailboxStatus};
 use mailrook_types::{Flags, MailboxName, ModSeq, Rights, Uid, UidSet};
@@ -149,7 +149,13 @@ fn send_mailbox_state(
             ImapResponseCode::HighestModSeq(status.highest_modseq.max(ModSeq(1))),
             "highest MODSEQ",
         ),
-        (ImapResponseCode::MailboxId(status.id), "mailbox id"),
+        (
+            ImapResponseCode::MailboxId(ObjectId {
+                owner: selected.other_owner(),
+                id: status.id,
+            }),
+            "mailbox id",
+        ),
     ] {
         writer.untagged(ResponseStatus::Ok, Some(&code), text);
     }

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use mailrook_imap_proto::{command::StatusItem, response::StatusValue};
+use mailrook_imap_proto::{
+    command::StatusItem,
+    response::{ObjectId, StatusValue},
+};
 use mailrook_store_api::{Mailstore, shard::MailboxStatus};
 use mailrook_types::{AccountId, MailboxName, ModSeq, Rights, SystemFlags, Uid, UidSet};
 
@@ -64,7 +67,13 @@ pub(super) async fn send_status(
             StatusItem::AppendLimit => {
                 StatusValue::AppendLimit(Some(session.context.settings.append_limit.into()))
             }
-            StatusItem::MailboxId => StatusValue::MailboxId(status.id),
+            StatusItem::MailboxId => {
+                let owner = (account != session.account()?.id).then_some(account);
+                StatusValue::MailboxId(ObjectId {
+                    owner,
+                    id: status.id,
+                })
+            }
             StatusItem::DeletedStorage => {
                 StatusValue::DeletedStorage(deleted_bytes(&*store, account, status).await?)
             }

@@ -524,3 +524,31 @@ async fn what_is_shared_with_a_domain_is_withdrawn_and_restored() {
     )
     .await;
 }
+
+/// RFC 8474 §4, §5.1.
+#[tokio::test]
+async fn object_ids_of_shared_mail_name_the_owner() {
+    let rig = Rig::new().await;
+    let (_owner, mut bob) = shared(&rig, "lrk").await;
+    let owner = rig.account;
+    bob.play(&format!(
+        r#"C: a1 STATUS INBOX (MAILBOXID)
+           S: * STATUS INBOX (MAILBOXID (m1))
+           S: a1 OK ...
+           C: a2 STATUS "Other Users/user1@example.test/Projects" (MAILBOXID)
+           S: * STATUS ... (MAILBOXID ({owner}-m7))
+           S: a2 OK ...
+           C: a3 CREATE "Other Users/user1@example.test/Projects/new"
+           S: a3 OK [MAILBOXID ({owner}-m8)] ...
+           C: a4 EXAMINE "Other Users/user1@example.test/Projects"
+           S~ * OK [MAILBOXID ({owner}-m7)] ...
+           S~ a4 OK ...
+           C: a5 FETCH 1 (EMAILID THREADID)
+           S: * 1 FETCH (EMAILID ({owner}-e1) THREADID ({owner}-t1))
+           S: a5 OK ...
+           C: a6 SEARCH OR EMAILID e1 OR EMAILID {owner}-e2 THREADID {owner}-t3
+           S: * SEARCH 2 3
+           S: a6 OK ..."#
+    ))
+    .await;
+}

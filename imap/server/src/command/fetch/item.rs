@@ -2,11 +2,11 @@
 
 use mailrook_imap_proto::{
     command::{BodySection, ByteRange, FetchItem},
-    response::ImapResponseCode,
+    response::{ImapResponseCode, ObjectId},
     writer::FetchResponseWriter,
 };
 use mailrook_store_api::{StoreError, shard::MessageIndexEntry};
-use mailrook_types::{Flags, ThreadId};
+use mailrook_types::{AccountId, Flags, ThreadId};
 
 use super::{
     binary,
@@ -18,13 +18,15 @@ use crate::{
     stored_body::replace_nul,
 };
 
-/// Prints an item that the index entry contains, or the thread; other items are ignored.
+/// Prints an item that the index entry contains, or the thread; other items are ignored. `owner` is
+/// set in another user's mailbox.
 #[inline]
 pub(super) fn print_indexed(
     fetch: &mut FetchResponseWriter<'_>,
     item: &FetchItem,
     entry: &MessageIndexEntry,
     thread: Option<ThreadId>,
+    owner: Option<AccountId>,
 ) {
     match item {
         FetchItem::Flags => print_flags(fetch, &entry.flags),
@@ -33,8 +35,11 @@ pub(super) fn print_indexed(
         FetchItem::InternalDate => fetch.internal_date(entry.internal_date),
         FetchItem::SaveDate => fetch.save_date(entry.saved),
         FetchItem::Size => fetch.size(u64::from(entry.size)),
-        FetchItem::EmailId => fetch.email_id(entry.message),
-        FetchItem::ThreadId => fetch.thread_id(thread),
+        FetchItem::EmailId => fetch.email_id(ObjectId {
+            owner,
+            id: entry.message,
+        }),
+        FetchItem::ThreadId => fetch.thread_id(thread.map(|id| ObjectId { owner, id })),
         _ => {}
     }
 }
@@ -51,6 +56,8 @@ pub(super) struct ItemPrinter<'p> {
     pub(super) fetch: FetchResponseWriter<'p>,
     pub(super) message: FetchedMessage<'p>,
     pub(super) thread: Option<ThreadId>,
+    /// Owner of the mailbox if that is another user.
+    pub(super) owner: Option<AccountId>,
     pub(super) stream: &'p mut BufferedStream,
     /// Response for the end of the command instead of OK.
     pub(super) problem: &'p mut Option<TaggedResponse>,
@@ -96,7 +103,7 @@ impl ItemPrinter<'_> {
             }
             FetchItem::BinarySize { part } => binary::print_size(self, part).await?,
             FetchItem::Preview { lazy } => self.preview(*lazy).await?,
-            indexed => print_indexed(&mut self.fetch, indexed, entry, self.thread),
+            indexed => print_indexed(&mut self.fetch, indexed, entry, self.thread, self.owner),
         }
         Ok(())
     }

@@ -2,12 +2,34 @@
 
 use std::{borrow::Cow, collections::BTreeMap};
 
-use mailrook_imap_proto::command::SearchKey;
+use mailrook_imap_proto::{command::SearchKey, response::ObjectId};
 use mailrook_store_api::{Mailstore, StoreError, shard::LEVEL_EMAILS};
 use mailrook_types::{AccountId, MessageId, ThreadId};
 
 /// Emails of the threads that a search names.
 type ThreadEmails = BTreeMap<ThreadId, Vec<MessageId>>;
+
+/// Returns the key with ids as they are within the selected mailbox's account. `owner` is set if that is
+/// another user's; ids of any other account match nothing.
+pub(super) fn localize_ids(key: &SearchKey, owner: Option<AccountId>) -> Cow<'_, SearchKey> {
+    let is_id = |key: &SearchKey| matches!(key, SearchKey::EmailId(_) | SearchKey::ThreadId(_));
+    if owner.is_none() || !key.any(&is_id) {
+        return Cow::Borrowed(key);
+    }
+    let localize = |key: &SearchKey| localize_ids(key, owner).into_owned();
+    let local_id = |text: &str| match ObjectId::split(text) {
+        named if named.owner == owner => named.id.to_owned(),
+        _ => String::new(),
+    };
+    Cow::Owned(match key {
+        SearchKey::And(keys) => SearchKey::And(keys.iter().map(localize).collect()),
+        SearchKey::Or(keys) => SearchKey::Or(keys.iter().map(localize).collect()),
+        SearchKey::Not(key) => SearchKey::Not(Box::new(localize(key))),
+        SearchKey::EmailId(id) => SearchKey::EmailId(local_id(id)),
+        SearchKey::ThreadId(id) => SearchKey::ThreadId(local_id(id)),
+        other => other.clone(),
+    })
+}
 
 /// Returns the key with the emails of each thread that it names.
 pub(super) async fn resolve_threads<'k>(
