@@ -71,6 +71,7 @@ struct State {
     ahead_ms: AtomicI64,
     clients: AtomicU64,
     sequences: AtomicU64,
+    mail_queries: AtomicU64,
     watches: Mutex<HashMap<AccountId, watch::Sender<Option<ModSeq>>>>,
 }
 
@@ -87,6 +88,7 @@ impl Default for MemoryCluster {
             ahead_ms: AtomicI64::new(0),
             clients: AtomicU64::new(2),
             sequences: AtomicU64::new(1),
+            mail_queries: AtomicU64::new(0),
             watches: Mutex::default(),
         });
         let cluster = MemoryCluster(state, Process::new(StoreClientId(1)));
@@ -114,6 +116,11 @@ impl MemoryCluster {
     pub fn connect_process(&self) -> MemoryCluster {
         let client = StoreClientId(self.0.clients.fetch_add(1, Ordering::Relaxed));
         MemoryCluster(Arc::clone(&self.0), Process::new(client))
+    }
+
+    /// Number of [`Mailstore::query`] calls so far. In a real cluster each is a round trip.
+    pub fn mail_queries(&self) -> u64 {
+        self.0.mail_queries.load(Ordering::Relaxed)
     }
 
     /// Makes every call of this process fail with [`StoreError::Unavailable`], or succeed again.
@@ -589,6 +596,7 @@ impl Mailstore for MemoryCluster {
     }
 
     fn query(&self, _account: AccountId, query: ShardQuery) -> StoreFuture<'_, ShardAnswer> {
+        self.0.mail_queries.fetch_add(1, Ordering::Relaxed);
         async move { self.shard_query(&query) }.boxed()
     }
 

@@ -1,9 +1,11 @@
 //! Arguments of a call, taken one after the other.
 
+use std::collections::BTreeMap;
+
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::MethodError;
+use crate::{Id, MethodError, id::by_creation_id};
 
 /// Arguments that a method has not taken yet. [`Arguments::finish`] refuses those that it does not know.
 ///
@@ -53,7 +55,7 @@ impl Arguments {
         }
     }
 
-    /// Takes an argument that has a default. `null` is of another type.
+    /// Takes an argument that has a default, which `null` stands for too.
     ///
     /// # Errors
     /// `invalidArguments` if it is of another type.
@@ -62,20 +64,28 @@ impl Arguments {
         name: &str,
         default: T,
     ) -> Result<T, MethodError> {
-        match self.values.remove(name) {
-            None => Ok(default),
-            Some(value) => parse_argument(name, value),
-        }
+        Ok(self.take_optional(name)?.unwrap_or(default))
     }
 
-    /// Checks that nothing is left.
+    /// Takes a map from creation ids to new objects, which must be given.
+    ///
+    /// # Errors
+    /// `invalidArguments` if it is missing or of another type.
+    pub fn take_creations(
+        &mut self,
+        name: &str,
+    ) -> Result<BTreeMap<Id, Map<String, Value>>, MethodError> {
+        by_creation_id(self.take(name)?).map_err(MethodError::invalid_arguments)
+    }
+
+    /// Checks that nothing is left but arguments that are `null`.
     ///
     /// # Errors
     /// `invalidArguments` with the name of an argument that the method does not know.
     pub fn finish(self) -> Result<(), MethodError> {
-        match self.values.keys().next() {
+        match self.values.iter().find(|(_, value)| !value.is_null()) {
             None => Ok(()),
-            Some(name) => Err(MethodError::invalid_arguments(format_args!(
+            Some((name, _)) => Err(MethodError::invalid_arguments(format_args!(
                 "this method has no argument \"{name}\""
             ))),
         }

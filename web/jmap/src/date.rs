@@ -1,8 +1,9 @@
-//! Dates (RFC 8620 §1.4): RFC 3339 with capital letters and no empty fraction.
+//! Dates (RFC 8620 §1.4): written as RFC 3339 with capital letters and no empty fraction, and read in any
+//! form of RFC 3339.
 
 use std::fmt;
 
-use chrono::{DateTime, FixedOffset};
+use chrono::DateTime;
 use mailrook_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -24,24 +25,17 @@ pub struct OffsetDate {
     pub offset_minutes: i32,
 }
 
-fn parse_rfc3339(text: &str) -> Option<DateTime<FixedOffset>> {
-    // chrono accepts small letters and a space, which RFC 8620 does not.
-    let is_exact = text.as_bytes().get(10) == Some(&b'T') && !text.ends_with('z');
-    DateTime::parse_from_rfc3339(text).ok().filter(|_| is_exact)
-}
-
 impl UtcDate {
-    /// Reads a date in UTC.
+    /// Reads a date with any offset.
     pub fn parse(text: &str) -> Option<UtcDate> {
-        let date = parse_rfc3339(text).filter(|_| text.ends_with('Z'))?;
-        Some(UtcDate(Timestamp(date.timestamp_millis())))
+        OffsetDate::parse(text).map(|date| UtcDate(date.time))
     }
 }
 
 impl OffsetDate {
     /// Reads a date with any offset.
     pub fn parse(text: &str) -> Option<OffsetDate> {
-        let date = parse_rfc3339(text)?;
+        let date = DateTime::parse_from_rfc3339(text).ok()?;
         Some(OffsetDate {
             time: Timestamp(date.timestamp_millis()),
             offset_minutes: date.offset().local_minus_utc() / 60,
@@ -119,16 +113,26 @@ mod tests {
     }
 
     #[test]
-    fn other_forms_are_refused() {
+    fn all_forms_of_rfc_3339_are_read() {
+        for text in [
+            "2014-10-30t06:12:00Z",
+            "2014-10-30T06:12:00z",
+            "2014-10-30 06:12:00Z",
+            "2014-10-30T06:12:00.000+00:00",
+            "2014-10-30T14:12:00+08:00",
+        ] {
+            let date = UtcDate::parse(text).unwrap();
+            assert_eq!(date.to_string(), "2014-10-30T06:12:00Z", "{text}");
+        }
+    }
+
+    #[test]
+    fn dates_without_an_offset_or_out_of_range_are_refused() {
         for wrong in [
             "",
             "2014-10-30",
             "2014-10-30T06:12:00",
-            "2014-10-30t06:12:00Z",
-            "2014-10-30T06:12:00z",
-            "2014-10-30 06:12:00Z",
             "2014-13-30T06:12:00Z",
-            "2014-10-30T06:12:00+00:00",
         ] {
             assert_eq!(UtcDate::parse(wrong), None, "{wrong}");
         }

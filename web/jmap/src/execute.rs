@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 
 use crate::{
     CallContext, Invocation, MethodError, MethodErrorType, Request, Response,
-    result_reference::ReferenceResolver,
+    creation_reference::resolve_creations, result_reference::ReferenceResolver,
 };
 
 /// Size of a request's responses from which further calls are refused: as much as the largest single one.
@@ -49,7 +49,10 @@ pub async fn execute(
             )),
             // RFC 8620 §4: the arguments come back as they are.
             Ok(()) if call.name == "Core/echo" => Ok(vec![call]),
-            Ok(()) => methods.call(call, &mut context).await,
+            Ok(()) => {
+                resolve_creations(&mut call.arguments, &context.created_ids);
+                methods.call(call, &mut context).await
+            }
         };
         let answers = answers.unwrap_or_else(|error| vec![error.into_invocation()]);
         let sizes = answers.iter().map(|answer| object_bytes(&answer.arguments));

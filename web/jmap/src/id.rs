@@ -1,10 +1,14 @@
 //! Ids of objects (RFC 8620 §1.2), and references to objects that the same request creates (§5.3).
 
-use std::{borrow::Borrow, fmt, str::FromStr};
+use std::{borrow::Borrow, collections::BTreeMap, fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-/// Id of an object or of a creation: 1 to 255 letters, digits, `-` and `_`.
+/// Longest creation id. aerc uses the name of a new mailbox.
+const CREATION_ID_BYTES_MAX: usize = 1_024;
+
+/// Id of an object: 1 to 255 letters, digits, `-` and `_`. Or a creation id, which may be any text: it is only
+/// echoed to the client that chose it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Id(Box<str>);
@@ -34,10 +38,30 @@ impl Id {
         }
     }
 
+    /// Checks a creation id.
+    ///
+    /// # Errors
+    /// [`InvalidId`] if it is empty or too long.
+    pub fn parse_creation(text: &str) -> Result<Id, InvalidId> {
+        match (1..=CREATION_ID_BYTES_MAX).contains(&text.len()) {
+            true => Ok(Id(text.into())),
+            false => Err(InvalidId),
+        }
+    }
+
     /// The id as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
+}
+
+/// Checks the keys of a map from creation ids.
+pub(crate) fn by_creation_id<T>(map: BTreeMap<String, T>) -> Result<BTreeMap<Id, T>, String> {
+    let entries = map.into_iter();
+    let entries = entries.map(|(key, value)| Ok((Id::parse_creation(&key)?, value)));
+    entries
+        .collect::<Result<_, InvalidId>>()
+        .map_err(|_| format!("a creation id has 1 to {CREATION_ID_BYTES_MAX} bytes"))
 }
 
 impl FromStr for Id {
@@ -88,11 +112,19 @@ impl IdReference {
     /// Checks an id or a reference.
     ///
     /// # Errors
-    /// [`InvalidId`] if the text, without a leading `#`, is no id.
+    /// [`InvalidId`] if the text is neither.
     pub fn parse(text: &str) -> Result<IdReference, InvalidId> {
         match text.strip_prefix('#') {
-            Some(creation) => Id::parse(creation).map(IdReference::Created),
+            Some(creation) => Id::parse_creation(creation).map(IdReference::Created),
             None => Id::parse(text).map(IdReference::Id),
+        }
+    }
+
+    /// Text of the reference as an id. That of a creation keeps its `#`, so no object has it.
+    pub(crate) fn into_id(self) -> Id {
+        match self {
+            IdReference::Id(id) => id,
+            created @ IdReference::Created(_) => Id(created.to_string().into()),
         }
     }
 }
@@ -139,6 +171,6 @@ mod tests {
         let creation = IdReference::Created(Id::parse("new1").unwrap());
         assert_eq!(IdReference::parse("#new1"), Ok(creation.clone()));
         assert_eq!(creation.to_string(), "#new1");
-        assert_eq!(IdReference::parse("##new1"), Err(InvalidId));
+        assert_eq!(IdReference::parse("#"), Err(InvalidId));
     }
 }

@@ -12,6 +12,7 @@
 mod arguments;
 mod budget;
 mod context;
+mod creation_reference;
 mod date;
 mod execute;
 mod id;

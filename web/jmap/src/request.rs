@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 
 use crate::{
     Id, Limits, MethodErrorType, RequestError,
+    id::by_creation_id,
     json::{JsonError, parse_json},
 };
 
@@ -109,10 +110,13 @@ impl Request {
             not_request("a method call is an array of a name, an object of arguments, and an id")
         })?;
         let created_ids = match request.remove("createdIds") {
-            None => None,
-            Some(ids) => Some(serde_json::from_value(ids).map_err(|error| {
-                not_request(&format!("\"createdIds\" has to map ids to ids: {error}"))
-            })?),
+            None | Some(Value::Null) => None,
+            Some(ids) => {
+                let ids = serde_json::from_value(ids).map_err(|error| error.to_string());
+                Some(ids.and_then(by_creation_id).map_err(|error| {
+                    not_request(&format!("\"createdIds\" has to map ids to ids: {error}"))
+                })?)
+            }
         };
         Ok(Request {
             using,

@@ -363,9 +363,6 @@ fn get_takes_each_id_once() {
         take(json!({"accountId": "A1", "ids": ["b", "a", "b"], "properties": ["name"]})).unwrap();
     assert_eq!(get.ids.as_ref().unwrap().len(), 2);
     assert!(get.wants("id") && get.wants("name") && !get.wants("size"));
-    assert!(
-        get.check_properties(&["id", "name"]).is_ok() && get.check_properties(&["id"]).is_err()
-    );
     assert_eq!(
         take(json!({"accountId": "A1", "ids": null})).unwrap().ids,
         None
@@ -408,6 +405,13 @@ fn queries_are_read_whole() {
         MethodErrorType::AnchorNotFound
     );
 
+    let nulls = take(json!({
+        "accountId": "A1", "calculateTotal": null, "position": null, "vendorArgument": null,
+        "sort": [{"property": "date", "isAscending": null}],
+    }))
+    .unwrap();
+    assert!(!nulls.calculate_total && nulls.position == 0 && nulls.sort[0].is_ascending);
+
     let kind = |arguments| take(arguments).unwrap_err().kind;
     for wrong in [
         json!({"accountId": "A1", "filter": {"operator": "XOR", "conditions": []}}),
@@ -416,7 +420,7 @@ fn queries_are_read_whole() {
         json!({"accountId": "A1", "filter": "music"}),
         json!({"accountId": "A1", "sort": [{"isAscending": true}]}),
         json!({"accountId": "A1", "limit": -1}),
-        json!({"accountId": "A1", "calculateTotal": null}),
+        json!({"accountId": "A1", "calculateTotal": 1}),
     ] {
         assert_eq!(
             kind(wrong.clone()),

@@ -8,6 +8,7 @@
 mod blob;
 mod blob_id;
 mod blob_methods;
+mod changes_page;
 mod compose;
 mod email;
 mod error;
@@ -29,8 +30,9 @@ use std::sync::Arc;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_bayes::JunkTrainer;
 use mailrook_jmap::{Arguments, CallContext, Invocation, MethodError, MethodErrorType, Methods};
-use mailrook_store_api::{Mailstore, shard::LEVEL_EMAILS};
-use mailrook_types::{AccountId, MailboxName, ModSeq};
+use mailrook_store_api::{Mailstore, StoreError, shard::LEVEL_EMAILS};
+use mailrook_types::{AccountId, MailboxName, MessageId, ModSeq};
+use moka::sync::Cache;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
@@ -50,6 +52,9 @@ use crate::{
 /// Capability of these methods.
 pub const MAIL_CAPABILITY: &str = "urn:ietf:params:jmap:mail";
 
+/// Accounts that are remembered to track their changes: a few megabytes.
+const TRACKING_ACCOUNTS_MAX: u64 = 20_000;
+
 /// Methods of RFC 8621 but for those that send mail.
 pub struct MailMethods {
     store: Arc<dyn Mailstore>,
@@ -57,6 +62,8 @@ pub struct MailMethods {
     /// Bytes that a new message may have.
     message_bytes_max: usize,
     trainer: Option<JunkTrainer>,
+    /// Accounts whose shards are known to track their changes.
+    tracking_accounts: Cache<AccountId, ()>,
     indexes: IndexCache,
     sort_keys: SortKeyCache,
     search_memory: Arc<Semaphore>,
@@ -74,6 +81,7 @@ impl MailMethods {
             uploads,
             message_bytes_max,
             trainer: None,
+            tracking_accounts: Cache::new(TRACKING_ACCOUNTS_MAX),
             indexes: IndexCache::default(),
             sort_keys: SortKeyCache::default(),
             search_memory: Arc::new(Semaphore::new(SEARCH_MEMORY_KIB as usize)),
@@ -105,6 +113,14 @@ impl MailMethods {
 
     /// State of an account's mail: emails, threads and mailboxes have one.
     async fn state(&self, account: AccountId) -> Result<String, MethodError> {
+        if !self.tracking_accounts.contains_key(&account) {
+            // A shard tracks changes from an account's first message or query for emails on. No state may be older.
+            match self.store.thread_ids(account, MessageId(0), 1).await {
+                Ok(_) => self.tracking_accounts.insert(account, ()),
+                Err(StoreError::Full(_)) => {}
+                Err(error) => return Err(store_error(error)),
+            }
+        }
         let changes = self.store.account_changes(account, ModSeq::MAX).await;
         let changes = changes.map_err(store_error)?.ok_or_else(unknown_account)?;
         Ok(changes.modseq.to_string())

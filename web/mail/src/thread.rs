@@ -23,7 +23,6 @@ pub(crate) async fn get(
 ) -> Result<Vec<Invocation>, MethodError> {
     let get = GetArguments::take(&mut arguments, &context.limits)?;
     arguments.finish()?;
-    get.check_properties(&["id", "emailIds"])?;
     let account = context.account(&get.account_id)?;
     let store = &*methods.store;
     let state = methods.state(account).await?;

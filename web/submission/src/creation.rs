@@ -23,6 +23,7 @@ use crate::{
     fence::{AttemptFence, SubmissionState},
     held::HeldSubmission,
     identity::Identities,
+    server_set::without_server_set,
 };
 
 /// Properties of a submission that a client sends.
@@ -102,7 +103,8 @@ impl SubmissionMethods {
             let named = names.into_iter().filter(|name| text.contains(*name));
             SetError::invalid_properties(named, text.clone())
         };
-        let new: NewSubmission = serde_json::from_value(Value::Object(object)).map_err(wrong)?;
+        let new: NewSubmission =
+            serde_json::from_value(without_server_set(object)?).map_err(wrong)?;
         let unknown = |name: &str| SetError::invalid_properties([name], "there is none of this id");
         let identity_id = context.resolve(&new.identity_id);
         let identity = identity_id.and_then(|id| Some((identities.all.get(&id)?, id)));

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use mailrook_jmap::{SetError, SetErrorType, UtcDate};
 use mailrook_types::{Address, Domain, HeaderAddress, LocalPart, ReversePath, Timestamp};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::HOLD_SECONDS_MAX;
 
@@ -18,13 +18,18 @@ const RECIPIENTS_MAX: usize = 1_000;
 pub(crate) struct EnvelopeAddress {
     pub(crate) email: String,
     #[serde(default)]
-    parameters: Option<BTreeMap<String, Option<String>>>,
+    parameters: Option<BTreeMap<String, Value>>,
+    /// Display name, from clients that pass the addresses of the header. SMTP has no use for it.
+    #[serde(default, rename = "name", skip_serializing)]
+    _name: Option<String>,
 }
 
 /// `Envelope`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct Envelope {
+    // The spelling of aerc 0.20.
+    #[serde(alias = "mailfrom")]
     pub(crate) mail_from: EnvelopeAddress,
     pub(crate) rcpt_to: Vec<EnvelopeAddress>,
 }
@@ -44,6 +49,7 @@ impl Envelope {
         let address = |email: String| EnvelopeAddress {
             email,
             parameters: None,
+            _name: None,
         };
         let mut emails: Vec<String> = Vec::new();
         for field in mailrook_mime::parse_header_fields(message) {
@@ -98,13 +104,15 @@ impl Envelope {
 }
 
 impl EnvelopeAddress {
-    fn parameters(&self) -> impl Iterator<Item = (String, &str)> {
+    fn parameters(&self) -> impl Iterator<Item = (String, String)> {
         let parameters = self.parameters.iter().flatten();
         parameters.map(|(name, value)| {
-            (
-                name.to_ascii_uppercase(),
-                value.as_deref().unwrap_or_default(),
-            )
+            let value = match value {
+                Value::Null => String::new(),
+                Value::String(text) => text.clone(),
+                other => other.to_string(),
+            };
+            (name.to_ascii_uppercase(), value)
         })
     }
 
@@ -115,8 +123,9 @@ impl EnvelopeAddress {
     ) -> Result<(Vec<String>, Option<Timestamp>), SetError> {
         let (mut parameters, mut release_at) = (Vec::new(), None);
         for (name, value) in self.parameters() {
-            match (name.as_str(), value) {
-                ("RET", "FULL" | "HDRS") => parameters.push(format!("RET={value}")),
+            let (upper, value) = (value.to_ascii_uppercase(), value.as_str());
+            match (name.as_str(), upper.as_str()) {
+                ("RET", "FULL" | "HDRS") => parameters.push(format!("RET={upper}")),
                 ("ENVID", _) => parameters.push(format!("ENVID={}", xtext(value))),
                 ("REQUIRETLS", "") => parameters.push(name),
                 // The server knows these itself.
@@ -202,7 +211,7 @@ fn header_address(address: &HeaderAddress) -> Option<Address> {
 mod tests {
     use super::*;
 
-    fn envelope(json: serde_json::Value) -> Result<SmtpEnvelope, SetErrorType> {
+    fn envelope(json: Value) -> Result<SmtpEnvelope, SetErrorType> {
         let envelope: Envelope = serde_json::from_value(json).unwrap();
         envelope.to_smtp(Timestamp(0)).map_err(|error| error.kind)
     }
@@ -219,8 +228,8 @@ mod tests {
     #[test]
     fn parameters_go_into_the_commands() {
         let smtp = envelope(json!({
-            "mailFrom": {"email": "u@a.test", "parameters": {"ret": "HDRS", "ENVID": "a b+", "HOLDFOR": "60"}},
-            "rcptTo": [{"email": "a@a.test", "parameters": {"NOTIFY": "SUCCESS,DELAY", "ORCPT": "rfc822;x=y@a.test"}}],
+            "mailFrom": {"email": "u@a.test", "parameters": {"ret": "hdrs", "ENVID": "a b+", "HOLDFOR": 60}},
+            "rcptTo": [{"name": "A", "email": "a@a.test", "parameters": {"NOTIFY": "SUCCESS,DELAY", "ORCPT": "rfc822;x=y@a.test"}}],
         }))
         .unwrap();
         assert_eq!(smtp.sender.1, ["ENVID=a+20b+2B", "RET=HDRS"]);

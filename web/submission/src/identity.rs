@@ -17,7 +17,8 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     SubmissionMethods,
-    quota::{get_response, unchanged_response},
+    object_changes::{changes_response, itemized_state},
+    quota::get_response,
 };
 
 /// Annotation with the identities that differ from the given ones.
@@ -28,7 +29,6 @@ const IDENTITIES_MAX: usize = 100;
 
 /// Name and address in the header of a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 struct EmailAddress {
     #[serde(default)]
     name: Option<String>,
@@ -66,7 +66,9 @@ impl Identity {
     }
 
     /// Reads what a client sends.
-    fn parse(object: Map<String, Value>) -> Result<Identity, SetError> {
+    fn parse(mut object: Map<String, Value>) -> Result<Identity, SetError> {
+        // `null` means the default. The server sets the other two, but meli sends them.
+        object.retain(|name, value| !value.is_null() && name != "id" && name != "mayDelete");
         serde_json::from_value(Value::Object(object)).map_err(|error| {
             let text = error.to_string();
             let names = [
@@ -163,8 +165,6 @@ impl Identities {
         if !changed.is_empty() {
             return Err(SetError::invalid_properties(changed, "these never change"));
         }
-        object.remove("id");
-        object.remove("mayDelete");
         self.all.insert(id.clone(), Identity::parse(object)?);
         Ok(())
     }
@@ -247,16 +247,6 @@ impl SubmissionMethods {
     ) -> Result<Invocation, MethodError> {
         let get = GetArguments::take(&mut arguments, &context.limits)?;
         arguments.finish()?;
-        get.check_properties(&[
-            "id",
-            "name",
-            "email",
-            "replyTo",
-            "bcc",
-            "textSignature",
-            "htmlSignature",
-            "mayDelete",
-        ])?;
         let all = self.identities_of(context, &get.account_id).await?.1;
         let response = get_response(get, all.to_objects());
         Ok(Invocation::reply("Identity/get", &response))
@@ -270,7 +260,7 @@ impl SubmissionMethods {
         let changes = ChangesArguments::take(&mut arguments)?;
         arguments.finish()?;
         let all = self.identities_of(context, &changes.account_id).await?.1;
-        let response = unchanged_response(changes, &all.to_objects())?;
+        let response = changes_response(changes, &all.to_objects())?;
         Ok(Invocation::reply("Identity/changes", &response))
     }
 
@@ -340,8 +330,10 @@ impl SubmissionMethods {
     }
 }
 
-/// State of a type that has few objects: a digest of them all.
+/// State of a type that has few objects: a digest of each, or of all if there are too many for that.
 pub(crate) fn digest_state(all: &[(Id, Value)]) -> String {
-    let text = json!(all).to_string();
-    blake3::hash(text.as_bytes()).to_hex()[..16].to_owned()
+    itemized_state(all).unwrap_or_else(|| {
+        let text = json!(all).to_string();
+        blake3::hash(text.as_bytes()).to_hex()[..16].to_owned()
+    })
 }

@@ -12,9 +12,11 @@ mod fence;
 mod held;
 mod held_jobs;
 mod identity;
+mod object_changes;
 mod object_query;
 mod pending_undo;
 mod quota;
+mod server_set;
 mod submission;
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Quotas of an account (RFC 9425): one for its bytes, one for its messages, if they are limited.
 
 use mailrook_jmap::{
-    Arguments, CallContext, ChangesArguments, ChangesResponse, GetArguments, GetResponse, Id,
-    Invocation, MethodError, MethodErrorType, QueryArguments, QueryChangesArguments,
+    Arguments, CallContext, ChangesArguments, GetArguments, GetResponse, Id, Invocation,
+    MethodError, MethodErrorType, QueryArguments, QueryChangesArguments,
 };
 use mailrook_jmap_mail::store_error;
 use serde::Deserialize;
@@ -11,6 +11,7 @@ use serde_json::{Map, Value, json};
 use crate::{
     SubmissionMethods,
     identity::digest_state,
+    object_changes::changes_response,
     object_query::{ObjectCondition, query_response, unchanged_query_response},
 };
 
@@ -87,18 +88,6 @@ impl SubmissionMethods {
     ) -> Result<Invocation, MethodError> {
         let get = GetArguments::take(&mut arguments, &context.limits)?;
         arguments.finish()?;
-        get.check_properties(&[
-            "id",
-            "resourceType",
-            "used",
-            "hardLimit",
-            "scope",
-            "name",
-            "types",
-            "warnLimit",
-            "softLimit",
-            "description",
-        ])?;
         let quotas = self.quotas(context, &get.account_id).await?;
         Ok(Invocation::reply("Quota/get", &get_response(get, quotas)))
     }
@@ -111,7 +100,7 @@ impl SubmissionMethods {
         let changes = ChangesArguments::take(&mut arguments)?;
         arguments.finish()?;
         let quotas = self.quotas(context, &changes.account_id).await?;
-        let response = unchanged_response(changes, &quotas)?;
+        let response = changes_response(changes, &quotas)?;
         Ok(Invocation::reply("Quota/changes", &response))
     }
 
@@ -162,25 +151,4 @@ pub(crate) fn get_response(get: GetArguments, all: Vec<(Id, Value)>) -> GetRespo
         not_found: not_found.cloned().collect(),
         account_id: get.account_id,
     }
-}
-
-/// Response of a `/changes` for a type whose few objects have no history: nothing, or that the client has to read them
-/// again.
-pub(crate) fn unchanged_response(
-    changes: ChangesArguments,
-    all: &[(Id, Value)],
-) -> Result<ChangesResponse, MethodError> {
-    let state = digest_state(all);
-    if changes.since_state != state {
-        return Err(MethodErrorType::CannotCalculateChanges.into());
-    }
-    Ok(ChangesResponse {
-        account_id: changes.account_id,
-        old_state: state.clone(),
-        new_state: state,
-        has_more_changes: false,
-        created: Vec::new(),
-        updated: Vec::new(),
-        destroyed: Vec::new(),
-    })
 }

@@ -17,8 +17,9 @@ use crate::{
     SubmissionMethods,
     held::{HeldSubmission, HeldSubmissions},
     identity::digest_state,
+    object_changes::changes_response,
     object_query::{ObjectCondition, query_response, unchanged_query_response},
-    quota::{get_response, unchanged_response},
+    quota::get_response,
 };
 
 /// Conditions of `EmailSubmission/query`.
@@ -216,18 +217,6 @@ impl SubmissionMethods {
     ) -> Result<Invocation, MethodError> {
         let get = GetArguments::take(&mut arguments, &context.limits)?;
         arguments.finish()?;
-        get.check_properties(&[
-            "id",
-            "identityId",
-            "emailId",
-            "threadId",
-            "envelope",
-            "sendAt",
-            "undoStatus",
-            "deliveryStatus",
-            "dsnBlobIds",
-            "mdnBlobIds",
-        ])?;
         let held = self.held(context.account(&get.account_id)?).await?;
         let response = get_response(get, to_objects(&held));
         Ok(Invocation::reply("EmailSubmission/get", &response))
@@ -241,7 +230,7 @@ impl SubmissionMethods {
         let changes = ChangesArguments::take(&mut arguments)?;
         arguments.finish()?;
         let held = self.held(context.account(&changes.account_id)?).await?;
-        let response = unchanged_response(changes, &to_objects(&held))?;
+        let response = changes_response(changes, &to_objects(&held))?;
         Ok(Invocation::reply("EmailSubmission/changes", &response))
     }
 

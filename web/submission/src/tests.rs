@@ -18,6 +18,7 @@ use serde_json::Map;
 
 use super::*;
 
+mod clients;
 mod concurrent_attempts;
 mod taking_back;
 

@@ -38,7 +38,7 @@ impl CopyArguments {
             if_from_in_state: arguments.take_optional("ifFromInState")?,
             account_id: arguments.take("accountId")?,
             if_in_state: arguments.take_optional("ifInState")?,
-            create: arguments.take("create")?,
+            create: arguments.take_creations("create")?,
             on_success_destroy_original: arguments.take_or("onSuccessDestroyOriginal", false)?,
             destroy_from_if_in_state: arguments.take_optional("destroyFromIfInState")?,
         };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use crate::{Arguments, Id, Limits, MethodError, MethodErrorType};
+use crate::{Arguments, Id, IdReference, Limits, MethodError, MethodErrorType};
 
 /// Arguments of a `/get`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,7 +14,8 @@ pub struct GetArguments {
     pub account_id: Id,
     /// Wanted objects, each once; `None` for all.
     pub ids: Option<Vec<Id>>,
-    /// Wanted properties, besides `id`; `None` for all.
+    /// Wanted properties, besides `id`; `None` for all. Unknown ones are left out of the response, although RFC 8620
+    /// §5.1 has the call fail: Twake Mail asks every server for those of Apache James.
     pub properties: Option<Vec<String>>,
 }
 
@@ -25,7 +26,10 @@ impl GetArguments {
     /// `invalidArguments`, or `requestTooLarge` if there are more ids than `maxObjectsInGet`.
     pub fn take(arguments: &mut Arguments, limits: &Limits) -> Result<GetArguments, MethodError> {
         let account_id = arguments.take("accountId")?;
-        let mut ids: Option<Vec<Id>> = arguments.take_optional("ids")?;
+        // References that are still unresolved end up in `notFound`.
+        let ids: Option<Vec<IdReference>> = arguments.take_optional("ids")?;
+        let mut ids: Option<Vec<Id>> =
+            ids.map(|ids| ids.into_iter().map(IdReference::into_id).collect());
         if let Some(ids) = &mut ids {
             let mut known = BTreeSet::new();
             ids.retain(|id| known.insert(id.clone()));
@@ -47,20 +51,6 @@ impl GetArguments {
         self.properties
             .as_ref()
             .is_none_or(|wanted| property == "id" || wanted.iter().any(|name| name == property))
-    }
-
-    /// Checks that the wanted properties exist.
-    ///
-    /// # Errors
-    /// `invalidArguments` with the name of one that does not.
-    pub fn check_properties(&self, known: &[&str]) -> Result<(), MethodError> {
-        let mut wanted = self.properties.iter().flatten();
-        match wanted.find(|name| !known.contains(&&***name)) {
-            None => Ok(()),
-            Some(unknown) => Err(MethodError::invalid_arguments(format_args!(
-                "there is no property \"{unknown}\""
-            ))),
-        }
     }
 }
 

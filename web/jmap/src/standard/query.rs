@@ -99,7 +99,7 @@ pub struct Comparator {
     /// Name of the property.
     pub property: String,
     /// Direction.
-    #[serde(default = "ascending")]
+    #[serde(default = "ascending", deserialize_with = "ascending_if_null")]
     pub is_ascending: bool,
     /// Algorithm that compares texts.
     #[serde(default)]
@@ -111,6 +111,10 @@ pub struct Comparator {
 
 fn ascending() -> bool {
     true
+}
+
+fn ascending_if_null<'de, D: serde::Deserializer<'de>>(value: D) -> Result<bool, D::Error> {
+    Ok(Option::deserialize(value)?.unwrap_or_else(ascending))
 }
 
 /// Properties to sort by that are worth it: more than any data type has.

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use crate::{Arguments, Id, IdReference, Limits, MethodError, MethodErrorType, SetError};
+use crate::{
+    Arguments, Id, IdReference, Limits, MethodError, MethodErrorType, SetError, id::by_creation_id,
+};
 
 /// Arguments of a `/set`.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,7 +33,8 @@ impl SetArguments {
         let set = SetArguments {
             account_id: arguments.take("accountId")?,
             if_in_state: arguments.take_optional("ifInState")?,
-            create: arguments.take_optional("create")?.unwrap_or_default(),
+            create: by_creation_id(arguments.take_or("create", BTreeMap::new())?)
+                .map_err(MethodError::invalid_arguments)?,
             update: arguments.take_optional("update")?.unwrap_or_default(),
             destroy: arguments.take_optional("destroy")?.unwrap_or_default(),
         };

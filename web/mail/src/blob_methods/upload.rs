@@ -49,7 +49,7 @@ pub(super) async fn upload(
     context: &mut CallContext,
 ) -> Result<Invocation, MethodError> {
     let account_id: Id = arguments.take("accountId")?;
-    let create: BTreeMap<Id, Map<String, Value>> = arguments.take("create")?;
+    let create = arguments.take_creations("create")?;
     arguments.finish()?;
     let account = context.account(&account_id)?;
     if create.len() > context.limits.max_objects_in_set {

@@ -1,5 +1,7 @@
 //! Parts of a new message, out of `bodyStructure`, or out of `textBody`, `htmlBody` and `attachments`.
 
+use std::collections::BTreeMap;
+
 use mail_builder::headers::{content_type::ContentType, message_id::MessageId, raw::Raw};
 use mailrook_jmap::Id;
 use serde_json::{Map, Value};
@@ -7,6 +9,7 @@ use serde_json::{Map, Value};
 use super::{
     NewContent, NewPart, WrongProperty,
     header::{HeaderSet, one_line},
+    media_type::{MediaType, is_token},
 };
 use crate::header::HeaderProperty;
 
@@ -31,7 +34,7 @@ pub(super) fn parse_body(email: &mut Map<String, Value>) -> Result<NewPart, Wron
         parts_left: PARTS_MAX,
         text_bytes: 0,
     };
-    let mut take = |name: &str| email.remove(name).filter(|value| !value.is_null());
+    let mut take = |name: &str| email.remove(name).filter(|value| !is_absent(value));
     let structure = take("bodyStructure");
     let lists = ["textBody", "htmlBody", "attachments"].map(|name| (name, take(name)));
     if let Some(structure) = structure {
@@ -47,6 +50,11 @@ pub(super) fn parse_body(email: &mut Map<String, Value>) -> Result<NewPart, Wron
     let html = parser.parse_single(html, "text/html")?;
     let attachments = parser.parse_list(attachments)?;
     Ok(join_parts(text, html, attachments))
+}
+
+/// True for the values that clients send in place of leaving a property out.
+fn is_absent(value: &Value) -> bool {
+    value.is_null() || value.as_array().is_some_and(Vec::is_empty)
 }
 
 /// Builds the usual structure: pictures of the HTML text beside it, its plain form before it, and files behind.
@@ -163,17 +171,26 @@ impl BodyParser {
             let limits = format!("more than {PARTS_MAX} parts, or {DEPTH_MAX} within each other");
             return Err(WrongProperty::new("subParts", limits));
         }
+        part.retain(|_, value| !is_absent(value));
+        // The size follows from the content.
+        part.remove("size");
         let mut input = PartInput(&mut part);
         let sub_parts = input.take_array("subParts")?;
         let (part_id, blob_id) = (input.take_text("partId")?, input.take_text("blobId")?);
-        let media_type = input
-            .take_text("type")?
-            .map(|text| text.to_ascii_lowercase());
-        let is_multipart = media_type
-            .as_ref()
-            .map_or(sub_parts.is_some(), |kind| kind.starts_with("multipart/"));
+        // A part that is copied from `Email/get` has both, and its `partId` is that of the other message.
+        let part_id = part_id.filter(|id| blob_id.is_none() || self.values.contains_key(id));
+        let parse_type = |text: String| {
+            MediaType::parse(&text)
+                .ok_or_else(|| WrongProperty::new("type", "this is no media type"))
+        };
+        // Browsers give an empty type to files that they do not know.
+        let media_type = input.take_text("type")?.filter(|text| !text.is_empty());
+        let media_type = media_type.map(parse_type).transpose()?;
+        let is_multipart = media_type.as_ref().map_or(sub_parts.is_some(), |kind| {
+            kind.essence.starts_with("multipart/")
+        });
         let content = match (part_id, blob_id, sub_parts) {
-            (None, None, Some(parts)) if is_multipart && !parts.is_empty() => {
+            (None, None, Some(parts)) if is_multipart => {
                 let parse = |(index, part)| {
                     let part = self.parse_part(part, None, depth + 1);
                     part.map_err(|wrong| wrong.within(&format!("subParts/{index}")))
@@ -201,13 +218,13 @@ impl BodyParser {
             NewContent::Parts(_) => "multipart/mixed",
         });
         let has_type = media_type.is_some();
-        let media_type = media_type.unwrap_or_else(|| default_type.to_owned());
-        if !is_media_type(&media_type) {
-            return Err(WrongProperty::new("type", "this is no media type"));
-        }
+        let media_type = media_type.unwrap_or_else(|| MediaType {
+            essence: default_type.to_owned(),
+            parameters: Vec::new(),
+        });
         let headers = parse_headers(part, &media_type, has_type, &content)?;
         Ok(NewPart {
-            media_type,
+            media_type: media_type.essence,
             headers,
             content,
         })
@@ -221,7 +238,7 @@ impl BodyParser {
         let is_set = |name: &str| {
             value
                 .get(name)
-                .is_some_and(|set| *set != Value::Bool(false))
+                .is_some_and(|set| !matches!(set, Value::Bool(false) | Value::Null))
         };
         if is_set("isEncodingProblem") || is_set("isTruncated") {
             let reason = "its value in bodyValues is not the whole text";
@@ -247,7 +264,7 @@ impl BodyParser {
 /// Header fields of a part, out of all properties that are left.
 fn parse_headers(
     mut part: Map<String, Value>,
-    media_type: &str,
+    media_type: &MediaType,
     has_type: bool,
     content: &NewContent,
 ) -> Result<Vec<super::Header>, WrongProperty> {
@@ -259,14 +276,6 @@ fn parse_headers(
     let content_id = input.take_text("cid")?;
     let location = input.take_text("location")?;
     let language = input.take_array("language")?;
-    // The blob's own size counts.
-    input
-        .0
-        .remove("size")
-        .filter(|_| !matches!(content, NewContent::Blob(_)))
-        .map_or(Ok(()), |_| {
-            Err(WrongProperty::new("size", "the size follows from the text"))
-        })?;
     let own_type = part.keys().find(|key| {
         let header = HeaderProperty::parse(key);
         header.is_some_and(|header| {
@@ -274,24 +283,20 @@ fn parse_headers(
         })
     });
     if own_type.is_none() || has_type || name.is_some() || charset.is_some() {
-        let mut content_type = ContentType::new(media_type.to_owned());
-        match (content, charset) {
-            (NewContent::Text(_), Some(_)) => {
-                return Err(WrongProperty::new(
-                    "charset",
-                    "the server chooses it for a text",
-                ));
-            }
-            (NewContent::Text(_), None) if media_type.starts_with("text/") => {
-                content_type = content_type.attribute("charset", "utf-8");
-            }
-            (_, Some(charset)) => {
-                content_type = content_type.attribute("charset", one_line(&charset))
-            }
-            (_, None) => {}
+        let mut parameters: BTreeMap<String, String> =
+            media_type.parameters.iter().cloned().collect();
+        parameters.remove("boundary");
+        parameters.extend(charset.map(|charset| ("charset".to_owned(), one_line(&charset))));
+        parameters.extend(name.clone().map(|name| ("name".to_owned(), name)));
+        // A text is written in UTF-8, whatever the client says.
+        let has_charset =
+            media_type.essence.starts_with("text/") || parameters.contains_key("charset");
+        if has_charset && matches!(content, NewContent::Text(_)) {
+            parameters.insert("charset".to_owned(), "utf-8".to_owned());
         }
-        if let Some(name) = &name {
-            content_type = content_type.attribute("name", name.clone());
+        let mut content_type = ContentType::new(media_type.essence.clone());
+        for (name, value) in parameters {
+            content_type = content_type.attribute(name, value);
         }
         headers.add_value("type", "Content-Type", content_type.into())?;
     }
@@ -371,18 +376,4 @@ impl PartInput<'_> {
             Some(_) => Err(WrongProperty::new(name, "expected an array")),
         }
     }
-}
-
-/// True for a `token` of RFC 2045 §5.1.
-fn is_token(text: &str) -> bool {
-    let is_special = |byte: u8| b"()<>@,;:\\\"/[]?=".contains(&byte);
-    (1..=127).contains(&text.len())
-        && text
-            .bytes()
-            .all(|byte| byte.is_ascii_graphic() && !is_special(byte))
-}
-
-fn is_media_type(text: &str) -> bool {
-    text.split_once('/')
-        .is_some_and(|(kind, subtype)| is_token(kind) && is_token(subtype))
 }

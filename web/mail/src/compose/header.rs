@@ -59,6 +59,7 @@ impl HeaderSet {
         }
         let header = match HeaderProperty::parse(property) {
             Some(header) => header.map_err(|reason| WrongProperty::new(property, reason))?,
+            None if value.is_null() => return Ok(()),
             None => {
                 let reason = "this property cannot be set, or does not exist";
                 return Err(WrongProperty::new(property, reason));
@@ -85,9 +86,14 @@ impl HeaderSet {
             _ if header.all => return Err(WrongProperty::new(property, "expected an array")),
             value => vec![value],
         };
+        // The text of a structured field must not become an encoded word (RFC 2047 §5).
+        let form = match header.form.is_defined_for(&header.field) {
+            true => header.form,
+            false => HeaderForm::Raw,
+        };
         for value in values {
-            let value = parse_value(header.form, value)
-                .map_err(|reason| WrongProperty::new(property, reason))?;
+            let value =
+                parse_value(form, value).map_err(|reason| WrongProperty::new(property, reason))?;
             self.headers.push((header.field.to_string(), value));
         }
         Ok(())
@@ -122,7 +128,6 @@ impl HeaderSet {
 
 /// `EmailAddress`
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
 struct AddressInput {
     #[serde(default)]
     name: Option<String>,
@@ -131,7 +136,6 @@ struct AddressInput {
 
 /// `EmailAddressGroup`
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
 struct GroupInput {
     #[serde(default)]
     name: Option<String>,
@@ -173,13 +177,14 @@ fn parse_value(form: HeaderForm, value: Value) -> Result<HeaderType<'static>, St
         }
         HeaderForm::MessageIds => {
             let ids: Vec<String> = parse(value)?;
+            let ids: Vec<String> = ids.iter().map(|id| without_brackets(id)).collect();
             let is_id = |id: &&String| {
                 !id.is_empty()
                     && !id
                         .contains(|c: char| "<>".contains(c) || c.is_whitespace() || c.is_control())
             };
             if let Some(wrong) = ids.iter().find(|id| !is_id(id)) {
-                return Err(format!("{wrong:?} is no message id without its brackets"));
+                return Err(format!("{wrong:?} is no message id"));
             }
             MessageId::new_list(ids.into_iter()).into()
         }
@@ -189,6 +194,7 @@ fn parse_value(form: HeaderForm, value: Value) -> Result<HeaderType<'static>, St
         }
         HeaderForm::Urls => {
             let urls: Vec<String> = parse(value)?;
+            let urls: Vec<String> = urls.iter().map(|url| without_brackets(url)).collect();
             let is_url = |url: &&String| {
                 !url.contains(|c: char| "<>".contains(c) || c.is_whitespace() || c.is_control())
             };
@@ -198,6 +204,15 @@ fn parse_value(form: HeaderForm, value: Value) -> Result<HeaderType<'static>, St
             URL::new_list(urls.into_iter()).into()
         }
     })
+}
+
+/// Message id or URL without the angle brackets that some clients copy from the header.
+fn without_brackets(text: &str) -> String {
+    let text = text.trim();
+    let inner = text
+        .strip_prefix('<')
+        .and_then(|rest| rest.strip_suffix('>'));
+    inner.unwrap_or(text).to_owned()
 }
 
 fn parse<T: DeserializeOwned>(value: Value) -> Result<T, String> {

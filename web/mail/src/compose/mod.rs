@@ -4,6 +4,7 @@
 
 mod body;
 mod header;
+mod media_type;
 mod write;
 
 use std::collections::BTreeMap;
@@ -13,6 +14,9 @@ use mailrook_jmap::{Id, SetError};
 use serde_json::{Map, Value};
 
 use self::{body::parse_body, header::HeaderSet};
+
+/// Properties that the server derives from the message, whatever a client sends for them.
+const SERVER_SET: [&str; 5] = ["id", "threadId", "size", "hasAttachment", "preview"];
 
 /// Message to write.
 #[derive(Clone, Debug)]
@@ -78,6 +82,7 @@ impl NewMessage {
     /// # Errors
     /// `invalidProperties` with the first one that the RFC does not allow.
     pub(crate) fn parse(mut properties: Map<String, Value>) -> Result<NewMessage, SetError> {
+        properties.retain(|name, _| !SERVER_SET.contains(&name.as_str()));
         let body = parse_body(&mut properties)?;
         let mut headers = HeaderSet::default();
         for (name, value) in properties {

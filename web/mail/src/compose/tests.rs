@@ -171,6 +171,47 @@ fn an_empty_draft_is_a_message() {
     assert_eq!(read["textBody"][0]["type"], "text/plain");
 }
 
+/// Bulwark 1.6 answers an invitation so.
+#[test]
+fn parameters_of_a_type_go_into_content_type() {
+    let part = json!({"partId": "c", "type": "text/calendar; method=REPLY; charset=UTF-8"});
+    let email = json!({"bodyStructure": part, "bodyValues": {"c": {"value": "BEGIN:VCALENDAR"}}});
+    let raw = write(email, &[]);
+    let message = mail_parser::MessageParser::new().parse(&raw).unwrap();
+    let content_type = mail_parser::MimeHeaders::content_type(&message).unwrap();
+    assert_eq!(content_type.subtype(), Some("calendar"));
+    assert_eq!(content_type.attribute("method"), Some("REPLY"));
+    assert_eq!(content_type.attribute("charset"), Some("utf-8"));
+}
+
+#[test]
+fn redundant_properties_are_ignored() {
+    let email = json!({
+        "id": "", "size": 1, "preview": "x", "blobId": null, "htmlBody": [],
+        "to": [{"email": "a@x", "avatar": "a.png"}],
+        "inReplyTo": ["<1@x>"],
+        "header:Return-Path:asText": "<b@x>",
+        "textBody": [{"partId": "t", "charset": "latin1", "size": 3, "subParts": [], "headers": []}],
+        "attachments": [{"partId": "2", "blobId": "Ua", "type": "", "name": "a"}],
+        "bodyValues": {"t": {"value": "ü", "isTruncated": null}},
+    });
+    let raw = write(email, &[("Ua", b"file")]);
+    let properties = [
+        "to",
+        "inReplyTo",
+        "header:Return-Path",
+        "bodyValues",
+        "attachments",
+    ];
+    let read = read(&raw, &properties);
+    assert_eq!(read["to"], json!([{"name": null, "email": "a@x"}]));
+    assert_eq!(read["inReplyTo"], json!(["1@x"]));
+    assert_eq!(read["header:Return-Path"], " <b@x>");
+    assert_eq!(read["bodyValues"]["1"]["value"], "ü");
+    assert_eq!(read["attachments"][0]["type"], "application/octet-stream");
+    assert_eq!(read["attachments"][0]["size"], 4);
+}
+
 #[test]
 fn creations_that_the_rfc_forbids_are_refused() {
     let text = json!({"a": {"value": "x"}, "cut": {"value": "x", "isTruncated": true}});
@@ -181,8 +222,7 @@ fn creations_that_the_rfc_forbids_are_refused() {
     let structure = |part: Value| json!({"bodyStructure": part, "bodyValues": text});
     for (email, property) in [
         (json!({"headers": []}), "headers"),
-        (json!({"size": 1}), "size"),
-        (json!({"preview": "x"}), "preview"),
+        (json!({"blobId": "Ux"}), "blobId"),
         (json!({"subject": 1}), "subject"),
         (
             json!({"from": [], "header:From:asAddresses": []}),
@@ -196,9 +236,12 @@ fn creations_that_the_rfc_forbids_are_refused() {
             json!({"header:Content-Type": "text/plain"}),
             "header:Content-Type",
         ),
-        (json!({"messageId": ["<a@x>"]}), "messageId"),
+        (json!({"messageId": ["<a@x> <b@x>"]}), "messageId"),
         (json!({"sentAt": "today"}), "sentAt"),
-        (json!({"textBody": [], "bodyValues": text}), "textBody"),
+        (
+            json!({"textBody": [{"partId": "a"}, {"partId": "a"}], "bodyValues": text}),
+            "textBody",
+        ),
         (
             json!({"textBody": [{"partId": "a", "type": "text/html"}], "bodyValues": text}),
             "textBody",
@@ -212,7 +255,7 @@ fn creations_that_the_rfc_forbids_are_refused() {
             "textBody/0/partId",
         ),
         (
-            json!({"bodyStructure": {"partId": "a"}, "attachments": [], "bodyValues": text}),
+            json!({"bodyStructure": {"partId": "a"}, "attachments": [{"blobId": "Ux"}], "bodyValues": text}),
             "attachments",
         ),
         (
@@ -220,15 +263,7 @@ fn creations_that_the_rfc_forbids_are_refused() {
             "bodyStructure/partId",
         ),
         (
-            structure(json!({"partId": "a", "charset": "utf-8"})),
-            "bodyStructure/charset",
-        ),
-        (
-            structure(json!({"partId": "a", "size": 1})),
-            "bodyStructure/size",
-        ),
-        (
-            structure(json!({"partId": "a", "headers": []})),
+            structure(json!({"partId": "a", "headers": [{"name": "X", "value": "y"}]})),
             "bodyStructure/headers",
         ),
         (
@@ -246,7 +281,7 @@ fn creations_that_the_rfc_forbids_are_refused() {
             "bodyStructure/partId",
         ),
         (
-            structure(json!({"type": "text/plain; x=y", "partId": "a"})),
+            structure(json!({"type": "text/plain; x", "partId": "a"})),
             "bodyStructure/type",
         ),
         (

@@ -1,23 +1,23 @@
 //! `Email/changes` and `Thread/changes` (RFC 8621 §3.2 and §4.3).
+//!
+//! An email whose copies all have `\Deleted` does not exist for JMAP (§4.1.1), so it is reported as destroyed, and its thread
+//! as changed.
 
 use std::collections::HashSet;
 
 use mailrook_jmap::{
-    Arguments, CallContext, ChangesArguments, ChangesResponse, Id, Invocation, MethodError,
-    MethodErrorType,
+    Arguments, CallContext, ChangesArguments, Invocation, MethodError, MethodErrorType,
 };
-use mailrook_store_api::shard::EmailChanges;
-use mailrook_types::{AccountId, MessageId};
+use mailrook_store_api::shard::{EmailChanges, EmailRecord};
+use mailrook_types::{AccountId, MessageId, ThreadId};
 
 use crate::{
     MailMethods,
+    changes_page::{ChangeKind, Changes, ChangesPage, join_changes},
     error::store_error,
-    ids::{email_id, parse_state, thread_id},
+    ids::{email_id, thread_id},
     index::visible_copies,
 };
-
-/// Largest number of changed emails in a response. The client asks again for the others.
-const CHANGES_MAX: u32 = 5_000;
 
 /// Runs `Email/changes`.
 pub(crate) async fn email_changes(
@@ -25,18 +25,17 @@ pub(crate) async fn email_changes(
     arguments: Arguments,
     context: &CallContext,
 ) -> Result<Vec<Invocation>, MethodError> {
-    let (asked, account, mut changes) = read(methods, arguments, context).await?;
-    hide_deleted(methods, account, &mut changes).await?;
-    let ids = |emails: Vec<MessageId>| emails.into_iter().map(email_id).collect::<Vec<Id>>();
-    let response = ChangesResponse {
-        account_id: asked.account_id,
-        old_state: asked.since_state,
-        new_state: changes.modseq.to_string(),
-        has_more_changes: !changes.is_complete,
-        created: ids(changes.created),
-        updated: ids(changes.updated),
-        destroyed: ids(changes.destroyed),
-    };
+    let (mut page, account, changes) = read(methods, arguments, context).await?;
+    let lists = [&changes.created[..], &changes.updated, &changes.destroyed];
+    let mut emails = page.select(join_changes(lists, |email| email.0), changes.modseq)?;
+    let existing = existing(&emails).map(MessageId).collect();
+    let visible = visible_emails(methods, account, existing).await?;
+    for (number, kind) in &mut emails {
+        if !visible.contains(&MessageId(*number)) {
+            *kind = ChangeKind::Destroyed;
+        }
+    }
+    let response = page.into_response(emails, |number| email_id(MessageId(number)));
     Ok(vec![Invocation::reply("Email/changes", &response)])
 }
 
@@ -46,70 +45,88 @@ pub(crate) async fn thread_changes(
     arguments: Arguments,
     context: &CallContext,
 ) -> Result<Vec<Invocation>, MethodError> {
-    let (asked, _, changes) = read(methods, arguments, context).await?;
-    let ids = |threads: Vec<_>| threads.into_iter().map(thread_id).collect::<Vec<Id>>();
-    let response = ChangesResponse {
-        account_id: asked.account_id,
-        old_state: asked.since_state,
-        new_state: changes.modseq.to_string(),
-        has_more_changes: !changes.is_complete,
-        created: ids(changes.threads_created),
-        updated: ids(changes.threads_updated),
-        destroyed: ids(changes.threads_destroyed),
-    };
+    let (mut page, account, changes) = read(methods, arguments, context).await?;
+    let lists = [
+        &changes.threads_created[..],
+        &changes.threads_updated,
+        &changes.threads_destroyed,
+    ];
+    let mut all = join_changes(lists, |thread| thread.0);
+    for email in methods.read_emails(account, changes.updated).await? {
+        if !is_visible(&email) {
+            all.entry(email.thread.0).or_insert(ChangeKind::Updated);
+        }
+    }
+    let mut threads = page.select(all, changes.modseq)?;
+    let existing = existing(&threads).map(ThreadId).collect();
+    let members = methods.store.threads(account, existing).await;
+    let members = members.map_err(store_error)?.unwrap_or_default();
+    let emails = members.iter().flat_map(|(_, emails)| emails.clone());
+    let emails: Vec<MessageId> = emails.collect();
+    let visible = visible_emails(methods, account, emails).await?;
+    let created: HashSet<MessageId> = changes.created.into_iter().collect();
+    for kind in threads.values_mut() {
+        *kind = ChangeKind::Destroyed;
+    }
+    for (thread, mut emails) in members {
+        emails.retain(|email| visible.contains(email));
+        if emails.is_empty() {
+            continue;
+        }
+        let kind = match emails.iter().all(|email| created.contains(email)) {
+            true => ChangeKind::Created,
+            false => ChangeKind::Updated,
+        };
+        threads.insert(thread.0, kind);
+    }
+    let response = page.into_response(threads, |number| thread_id(ThreadId(number)));
     Ok(vec![Invocation::reply("Thread/changes", &response)])
 }
 
+/// Reads all changes since the client's state.
 async fn read(
     methods: &MailMethods,
     mut arguments: Arguments,
     context: &CallContext,
-) -> Result<(ChangesArguments, AccountId, EmailChanges), MethodError> {
+) -> Result<(ChangesPage, AccountId, EmailChanges), MethodError> {
     let asked = ChangesArguments::take(&mut arguments)?;
     arguments.finish()?;
     let account = context.account(&asked.account_id)?;
-    let since = parse_state(&asked.since_state)?;
-    let limit = asked
-        .max_changes
-        .and_then(|max_changes| u32::try_from(max_changes).ok());
-    let limit = limit.unwrap_or(CHANGES_MAX).min(CHANGES_MAX);
-    let changes = methods.store.email_changes(account, since, limit).await;
-    let changes = changes.map_err(store_error)?;
+    let page = ChangesPage::new(asked)?;
+    let changes = methods.store.email_changes(account, page.since, u32::MAX);
+    let changes = changes.await.map_err(store_error)?;
     let changes = changes.ok_or(MethodErrorType::CannotCalculateChanges)?;
-    match changes.modseq < since {
-        // The client has a state of another server, or of one that was restored.
-        true => Err(MethodErrorType::CannotCalculateChanges.into()),
-        false => Ok((asked, account, changes)),
-    }
+    Ok((page, account, changes))
 }
 
-/// Tells of emails that were marked as deleted as if they were destroyed: JMAP does not show them.
-async fn hide_deleted(
+/// Numbers of the objects that the store still has.
+fn existing(changes: &Changes) -> impl Iterator<Item = u64> {
+    let changes = changes.iter();
+    changes.filter_map(|(number, kind)| (*kind != ChangeKind::Destroyed).then_some(*number))
+}
+
+fn is_visible(email: &EmailRecord) -> bool {
+    visible_copies(email).next().is_some()
+}
+
+async fn visible_emails(
     methods: &MailMethods,
     account: AccountId,
-    changes: &mut EmailChanges,
-) -> Result<(), MethodError> {
-    let changed = [&changes.created[..], &changes.updated].concat();
-    if changed.is_empty() {
-        return Ok(());
+    emails: Vec<MessageId>,
+) -> Result<HashSet<MessageId>, MethodError> {
+    let emails = methods.read_emails(account, emails).await?;
+    let visible = emails.into_iter().filter(is_visible);
+    Ok(visible.map(|email| email.message).collect())
+}
+
+impl MailMethods {
+    /// Reads emails without their details. Unknown ones are left out.
+    pub(crate) async fn read_emails(
+        &self,
+        account: AccountId,
+        emails: Vec<MessageId>,
+    ) -> Result<Vec<EmailRecord>, MethodError> {
+        let emails = self.store.emails(account, emails, false).await;
+        Ok(emails.map_err(store_error)?.unwrap_or_default())
     }
-    let emails = methods
-        .store
-        .emails(account, changed, false)
-        .await
-        .map_err(store_error)?;
-    let emails = emails.unwrap_or_default();
-    let visible = emails
-        .iter()
-        .filter(|email| visible_copies(email).next().is_some());
-    let visible: HashSet<MessageId> = visible.map(|email| email.message).collect();
-    // The client has never heard of a new one.
-    changes.created.retain(|email| visible.contains(email));
-    let updated = std::mem::take(&mut changes.updated);
-    let (updated, hidden) = updated
-        .into_iter()
-        .partition(|email| visible.contains(email));
-    changes.updated = updated;
-    changes.destroyed.extend::<Vec<MessageId>>(hidden);
-    Ok(())
 }

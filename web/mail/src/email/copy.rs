@@ -103,6 +103,7 @@ async fn copy_email(
     let mailboxes = take_mailboxes(&mut properties, context)?;
     let flags = take_keywords(&mut properties)?;
     let received = take_received(&mut properties)?;
+    properties.retain(|_, value| !value.is_null());
     if let Some(name) = properties.keys().next() {
         let text = "only mailboxIds, keywords and receivedAt of a copy can be set";
         return Err(SetError::invalid_properties([name], text));

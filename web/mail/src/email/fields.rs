@@ -186,6 +186,7 @@ impl EmailFields {
     }
 }
 
+/// Reads the names of properties. Unknown ones are left out, as in every `/get`; a wrong `header:` is an error.
 fn parse_properties<P>(
     names: Option<Vec<String>>,
     defaults: &[&str],
@@ -199,10 +200,13 @@ fn parse_properties<P>(
         )));
     }
     let named = |name: String| match parse(&name) {
-        Ok(property) => Ok((name, property)),
-        Err(problem) => Err(MethodError::invalid_arguments(problem)),
+        Ok(property) => Some(Ok((name, property))),
+        Err(problem) if name.starts_with("header:") => {
+            Some(Err(MethodError::invalid_arguments(problem)))
+        }
+        Err(_) => None,
     };
-    names.into_iter().map(named).collect()
+    names.into_iter().filter_map(named).collect()
 }
 
 impl EmailProperty {

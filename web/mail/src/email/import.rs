@@ -42,7 +42,7 @@ pub(crate) async fn import(
 ) -> Result<Vec<Invocation>, MethodError> {
     let account_id: Id = arguments.take("accountId")?;
     let if_in_state: Option<String> = arguments.take_optional("ifInState")?;
-    let emails: BTreeMap<Id, Map<String, Value>> = arguments.take("emails")?;
+    let emails = arguments.take_creations("emails")?;
     arguments.finish()?;
     if emails.len() > context.limits.max_objects_in_set {
         let text = format!("{} emails, more than \"maxObjectsInSet\"", emails.len());
@@ -98,6 +98,7 @@ async fn import_email(
     let mailboxes = take_mailboxes(&mut properties, context)?;
     let flags = take_keywords(&mut properties)?.unwrap_or_default();
     let received = take_received(&mut properties)?;
+    properties.retain(|_, value| !value.is_null());
     if let Some(name) = properties.keys().next() {
         let text = format!("an email to import has no \"{name}\"");
         return Err(SetError::invalid_properties([name], text));

@@ -26,7 +26,7 @@ pub(crate) use self::{
     get::get,
     import::import,
     parse::parse,
-    set::set,
+    set::{is_successor, set},
 };
 #[cfg(test)]
 pub(crate) use self::{fields::EmailFields, message::Message};

@@ -19,10 +19,11 @@ pub(crate) fn take_mailboxes(
         return Err(wrong("an email has to be in a mailbox"));
     };
     let parse = |(id, value): (&String, &Value)| match value {
-        Value::Bool(true) => parse_mailbox(id, context),
-        _ => Err(wrong("expected {\"id\": true}")),
+        Value::Bool(true) => Some(parse_mailbox(id, context)),
+        Value::Bool(false) | Value::Null => None,
+        _ => Some(Err(wrong("expected {\"id\": true}"))),
     };
-    let mailboxes: BTreeSet<MailboxId> = ids.iter().map(parse).collect::<Result<_, _>>()?;
+    let mailboxes: BTreeSet<MailboxId> = ids.iter().filter_map(parse).collect::<Result<_, _>>()?;
     match mailboxes.is_empty() {
         true => Err(wrong("an email has to be in a mailbox")),
         false => Ok(mailboxes.into_iter().collect()),
@@ -55,6 +56,7 @@ fn parse_keywords(value: &Value) -> Result<Flags, SetError> {
     for (keyword, value) in keywords {
         match value {
             Value::Bool(true) => add_keyword(keyword, &mut flags)?,
+            Value::Bool(false) | Value::Null => {}
             _ => return Err(wrong()),
         }
     }
@@ -97,7 +99,7 @@ pub(crate) fn parse_update(
             (["mailboxIds", id], Value::Bool(true)) => {
                 after.insert(parse_mailbox(id, context)?);
             }
-            (["mailboxIds", id], Value::Null) => {
+            (["mailboxIds", id], Value::Null | Value::Bool(false)) => {
                 after.remove(&parse_mailbox(id, context)?);
             }
             (["keywords"], Value::Null) => remove = known.clone(),
@@ -110,7 +112,9 @@ pub(crate) fn parse_update(
                     .retain(|keyword| !add.keywords.contains(keyword));
             }
             (["keywords", keyword], Value::Bool(true)) => add_keyword(keyword, &mut add)?,
-            (["keywords", keyword], Value::Null) => add_keyword(keyword, &mut remove)?,
+            (["keywords", keyword], Value::Null | Value::Bool(false)) => {
+                add_keyword(keyword, &mut remove)?
+            }
             _ => {
                 let text =
                     "only keywords and mailboxIds of an email can be changed, to true or null";

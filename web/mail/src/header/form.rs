@@ -71,8 +71,14 @@ impl HeaderForm {
         })
     }
 
-    /// True if a field may be read and set in this form.
+    /// True if a field may be read and set in this form. Unlike in RFC 8621 §4.1.2.2, every field has a text: Twake Mail asks
+    /// for that of List-Unsubscribe.
     pub(crate) fn is_allowed_for(self, field: &str) -> bool {
+        self == HeaderForm::Text || self.is_defined_for(field)
+    }
+
+    /// True if RFC 8621 §4.1.2 gives a field this form.
+    pub(crate) fn is_defined_for(self, field: &str) -> bool {
         let known = KNOWN_FIELDS
             .iter()
             .find(|(name, _)| name.eq_ignore_ascii_case(field));

@@ -122,8 +122,6 @@ mod tests {
             "header:Subject:all:asText",
             "header:Subject:asText:all:all",
             "header:From:asDate",
-            "header:from:asText",
-            "header:Received:asText",
             "header:To:asURLs",
         ] {
             assert!(HeaderProperty::parse(wrong).unwrap().is_err(), "{wrong}");
@@ -131,6 +129,8 @@ mod tests {
         for right in [
             "header:From:asGroupedAddresses",
             "header:List-Id:asText",
+            "header:from:asText",
+            "header:Received:asText",
             "header:X-Any:asDate",
             "header:List-POST:asURLs:all",
             "header:Received:all",

@@ -90,6 +90,12 @@ impl CurrentIndex {
         self.get().count(trash)
     }
 
+    /// Pretends that the load began at an earlier MODSEQ.
+    #[cfg(test)]
+    pub(crate) fn relabel(&self, modseq: ModSeq) {
+        self.index.write().modseq = modseq;
+    }
+
     /// Adds the changes since; false if they are not known.
     async fn update(&self, store: &dyn Mailstore, account: AccountId) -> Result<bool, StoreError> {
         loop {
@@ -123,7 +129,8 @@ impl CurrentIndex {
     }
 }
 
-/// Reads all emails of an account, mailbox by mailbox. What changes meanwhile comes with the next update.
+/// Reads all emails of an account, mailbox by mailbox. What changes meanwhile comes with the next update, also the
+/// removal of an email that is newer than the index's MODSEQ.
 async fn load(
     store: &dyn Mailstore,
     account: AccountId,

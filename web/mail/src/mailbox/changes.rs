@@ -1,19 +1,24 @@
 //! `Mailbox/changes` (RFC 8621 §2.2).
 
 use mailrook_jmap::{
-    Arguments, CallContext, ChangesArguments, ChangesResponse, Id, Invocation, MethodError,
+    Arguments, CallContext, ChangesArguments, ChangesResponse, Invocation, MethodError,
     MethodErrorType,
 };
 use mailrook_store_api::shard::MailboxListChanges;
-use mailrook_types::{AccountId, MailboxId, ModSeq};
+use mailrook_types::{AccountId, MailboxId, MailboxName, MessageId, ModSeq};
 use serde::Serialize;
 
-use super::sort_order::changed_sort_orders;
+use super::{sort_order::changed_sort_orders, tree::MailboxNode};
 use crate::{
     MailMethods,
+    changes_page::{ChangeKind, ChangesPage, join_changes},
     error::store_error,
-    ids::{mailbox_id, parse_state},
+    ids::mailbox_id,
+    index::visible_copies,
 };
+
+/// Changed emails whose threads are followed. After more, all mailboxes are reported, which costs less.
+const FOLLOWED_EMAILS_MAX: u32 = 200;
 
 /// Properties that change with the emails in a mailbox.
 const COUNTS: [&str; 4] = [
@@ -40,35 +45,74 @@ pub(crate) async fn changes(
     let asked = ChangesArguments::take(&mut arguments)?;
     arguments.finish()?;
     let account = context.account(&asked.account_id)?;
-    let since = parse_state(&asked.since_state)?;
-    let changes = methods.mailbox_changes(account, since).await?;
-    let count = changes.created.len() + changes.updated.len() + changes.destroyed.len();
-    if asked
-        .max_changes
-        .is_some_and(|max_changes| count as u64 > max_changes)
-    {
-        // The changes of mailboxes have no states between.
-        return Err(MethodErrorType::CannotCalculateChanges.into());
+    let mut page = ChangesPage::new(asked)?;
+    let changes = methods.mailbox_changes(account, page.since).await?;
+    let lists = [&changes.created[..], &changes.updated, &changes.destroyed];
+    let mut all = join_changes(lists, |mailbox| mailbox.0);
+    let mut only_counts = changes.only_counts_changed;
+    if !changes.created.is_empty() || !changes.destroyed.is_empty() {
+        // IMAP can delete and create the level between two mailboxes, which changes `name` and `parentId` of the lower.
+        for node in methods.mailbox_tree(account).await?.nodes {
+            let is_new = |parent: MailboxId| all.get(&parent.0) == Some(&ChangeKind::Created);
+            let has_moved =
+                node.parent.is_some_and(is_new) || node.name.contains(MailboxName::SEPARATOR);
+            if has_moved && all.get(&node.id().0) != Some(&ChangeKind::Created) {
+                all.insert(node.id().0, ChangeKind::Updated);
+                only_counts = false;
+            }
+        }
     }
-    let ids =
-        |mailboxes: Vec<MailboxId>| mailboxes.into_iter().map(mailbox_id).collect::<Vec<Id>>();
-    let only_counts = changes.only_counts_changed && !changes.updated.is_empty();
+    if !all.is_empty() {
+        for mailbox in methods
+            .mailboxes_of_changed_threads(account, page.since)
+            .await?
+        {
+            all.entry(mailbox.0).or_insert(ChangeKind::Updated);
+        }
+    }
+    let mailboxes = page.select(all, changes.modseq)?;
+    let changes = page.into_response(mailboxes, |number| mailbox_id(MailboxId(number)));
     let response = MailboxChangesResponse {
-        updated_properties: only_counts.then_some(COUNTS),
-        changes: ChangesResponse {
-            account_id: asked.account_id,
-            old_state: asked.since_state,
-            new_state: changes.modseq.to_string(),
-            has_more_changes: false,
-            created: ids(changes.created),
-            updated: ids(changes.updated),
-            destroyed: ids(changes.destroyed),
-        },
+        updated_properties: (only_counts && !changes.updated.is_empty()).then_some(COUNTS),
+        changes,
     };
     Ok(vec![Invocation::reply("Mailbox/changes", &response)])
 }
 
 impl MailMethods {
+    /// Finds the mailboxes whose `unreadThreads` may have changed: a thread is unread in each of its mailboxes if one of its
+    /// emails is, wherever that one lies (RFC 8621 §2).
+    async fn mailboxes_of_changed_threads(
+        &self,
+        account: AccountId,
+        since: ModSeq,
+    ) -> Result<Vec<MailboxId>, MethodError> {
+        let changes = self
+            .store
+            .email_changes(account, since, FOLLOWED_EMAILS_MAX);
+        let changes = changes.await.map_err(store_error)?;
+        let Some(changes) = changes.filter(|changes| changes.is_complete) else {
+            let tree = self.mailbox_tree(account).await?;
+            return Ok(tree.nodes.iter().map(MailboxNode::id).collect());
+        };
+        let updated = self.read_emails(account, changes.updated).await?;
+        let mut threads = [changes.threads_created, changes.threads_updated].concat();
+        threads.extend(updated.iter().map(|email| email.thread));
+        threads.sort_unstable();
+        threads.dedup();
+        if threads.is_empty() {
+            return Ok(Vec::new());
+        }
+        let threads = self.store.threads(account, threads).await;
+        let mut members: Vec<MessageId> = Vec::new();
+        for (_, emails) in threads.map_err(store_error)?.unwrap_or_default() {
+            members.extend(emails);
+        }
+        let members = self.read_emails(account, members).await?;
+        let copies = members.iter().flat_map(visible_copies);
+        Ok(copies.map(|copy| copy.mailbox).collect())
+    }
+
     /// Reads the changes of mailboxes after a state.
     ///
     /// # Errors

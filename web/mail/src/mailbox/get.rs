@@ -46,7 +46,6 @@ pub(crate) async fn get(
 ) -> Result<Vec<Invocation>, MethodError> {
     let get = GetArguments::take(&mut arguments, &context.limits)?;
     arguments.finish()?;
-    get.check_properties(&PROPERTIES)?;
     let account = context.account(&get.account_id)?;
     let state = methods.state(account).await?;
     let tree = methods.mailbox_tree(account).await?;

@@ -4,6 +4,7 @@
 
 mod changes;
 mod get;
+mod input;
 mod query;
 mod set;
 mod sort_order;

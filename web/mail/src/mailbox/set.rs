@@ -1,6 +1,9 @@
 //! `Mailbox/set` (RFC 8621 §2.5).
+//!
+//! The mailboxes are read once for a call's creations and once for its updates and destructions. The call's own changes are
+//! applied to that copy.
 
-use std::collections::BTreeMap;
+use std::collections::{HashMap, HashSet};
 
 use mailrook_jmap::{
     Arguments, CallContext, Id, IdReference, Invocation, MethodError, SetArguments, SetError,
@@ -8,18 +11,20 @@ use mailrook_jmap::{
 };
 use mailrook_store_api::{
     OperationTracker,
-    shard::{AccountOperation, AccountOperationReply, NewMailbox},
+    shard::{AccountOperation, AccountOperationReply, LEVEL_SPECIAL_USE, MailboxRef, NewMailbox},
 };
-use mailrook_types::{AccountId, MailboxId, MailboxName};
+use mailrook_types::{AccountId, MailboxId, MailboxName, SpecialUse};
 use serde_json::{Map, Value, json};
 
 use super::{
     get::get,
-    sort_order::sort_order_update,
-    tree::{MailboxNode, MailboxTree, parse_role},
+    input::MailboxInput,
+    sort_order::{default_sort_order, sort_order_update},
+    tree::{MailboxNode, MailboxTree, parse_role, role_of},
 };
 use crate::{
     MailMethods,
+    email::is_successor,
     error::{refusal_error, store_error, store_set_error},
     ids::mailbox_id,
     whole_object::{get_fixed, remove_unchanged},
@@ -50,8 +55,11 @@ pub(crate) async fn set(
         account_id: set.account_id.clone(),
         account,
         sequence,
+        tree: methods.mailbox_tree(account).await?,
+        created: HashMap::new(),
+        releasing_role: HashSet::new(),
+        steps: 0,
     };
-    // The state before is not told: names do not count in it, so that others may have changed some.
     let mut response = SetResponse::new(set.account_id, None, String::new());
     for (creation, properties) in sort_creations(set.create, "parentId") {
         match setter.create(properties, context).await? {
@@ -64,6 +72,19 @@ pub(crate) async fn set(
             }
         }
     }
+    if !setter.created.is_empty() && set.update.len() + set.destroy.len() > 0 {
+        setter.created.clear();
+        setter.tree = methods.mailbox_tree(account).await?;
+    }
+    for (reference, patch) in &set.update {
+        if let Some(node) = setter.find(context.resolve(reference).as_ref())
+            && patch
+                .get("role")
+                .is_some_and(|role| *role != json!(node.role()))
+        {
+            setter.releasing_role.insert(node.id());
+        }
+    }
     for (reference, patch) in set.update {
         let id = context.resolve(&reference);
         match setter.update(id.as_ref(), patch, context).await? {
@@ -73,7 +94,7 @@ pub(crate) async fn set(
             }
         }
     }
-    for reference in setter.children_first(set.destroy, context).await? {
+    for reference in setter.children_first(set.destroy, context) {
         let id = context.resolve(&reference);
         match setter.destroy(id.as_ref(), removes_emails).await? {
             Ok(()) => response.destroyed.extend(id),
@@ -83,6 +104,9 @@ pub(crate) async fn set(
         }
     }
     response.new_state = methods.state(account).await?;
+    // If somebody else has changed something, the client has to ask what.
+    let is_alone = is_successor(&old_state, &response.new_state, setter.steps);
+    response.old_state = is_alone.then_some(old_state);
     Ok(vec![Invocation::reply("Mailbox/set", &response)])
 }
 
@@ -91,144 +115,139 @@ struct MailboxSetter<'a> {
     account_id: Id,
     account: AccountId,
     sequence: OperationTracker,
+    tree: MailboxTree,
+    /// Names of the mailboxes that were created since the tree was read.
+    created: HashMap<MailboxId, MailboxName>,
+    /// Mailboxes whose role this call changes, so that another one may take it first.
+    releasing_role: HashSet<MailboxId>,
+    /// Number of MODSEQs that the changes took.
+    steps: u64,
 }
 
 /// Outcome of a change: an error of the record, or one that ends the method.
 type Outcome<T> = Result<Result<T, SetError>, MethodError>;
 
-/// Properties that a client may set.
-#[derive(Debug, Default)]
-struct MailboxInput {
-    name: Option<String>,
-    /// `Some(None)` for the top level.
-    parent: Option<Option<MailboxId>>,
-    role: Option<Option<String>>,
-    sort_order: Option<u32>,
-    is_subscribed: Option<bool>,
-}
-
-impl MailboxInput {
-    fn parse(
-        properties: Map<String, Value>,
-        context: &CallContext,
-    ) -> Result<MailboxInput, SetError> {
-        let mut input = MailboxInput::default();
-        for (name, value) in properties {
-            let wrong = |text: &str| Err(SetError::invalid_properties([&name], text));
-            match (&*name, value) {
-                ("name", Value::String(text)) => input.name = Some(text),
-                ("name", _) => return wrong("expected a text"),
-                ("parentId", Value::Null) => input.parent = Some(None),
-                ("parentId", value) => {
-                    let reference = value
-                        .as_str()
-                        .and_then(|text| IdReference::parse(text).ok());
-                    let id = reference.and_then(|reference| context.resolve(&reference));
-                    match id.and_then(|id| MailboxId::parse(id.as_str())) {
-                        Some(parent) => input.parent = Some(Some(parent)),
-                        None => return wrong("there is no such mailbox"),
-                    }
-                }
-                ("role", Value::Null) => input.role = Some(None),
-                ("role", Value::String(role)) => input.role = Some(Some(role)),
-                ("role", _) => return wrong("expected a text or null"),
-                ("sortOrder", value) => {
-                    let order = value.as_u64().filter(|order| *order < 1 << 31);
-                    match order.and_then(|order| u32::try_from(order).ok()) {
-                        Some(order) => input.sort_order = Some(order),
-                        None => return wrong("expected a number below 2147483648"),
-                    }
-                }
-                ("isSubscribed", Value::Bool(is_subscribed)) => {
-                    input.is_subscribed = Some(is_subscribed);
-                }
-                ("isSubscribed", _) => return wrong("expected true or false"),
-                _ => return wrong("this property cannot be set, or does not exist"),
-            }
-        }
-        Ok(input)
-    }
-}
-
-/// Full name of a mailbox below a parent.
-fn full_name(
-    tree: &MailboxTree,
-    parent: Option<MailboxId>,
-    name: &str,
-) -> Result<MailboxName, SetError> {
-    let wrong = |text: &dyn std::fmt::Display| SetError::invalid_properties(["name"], text);
-    if name.contains(MailboxName::SEPARATOR) {
-        return Err(wrong(&"a name cannot contain \"/\""));
-    }
-    let full = match parent {
-        None => name.to_owned(),
-        Some(parent) => {
-            let parent = tree.find(parent);
-            let missing = || SetError::invalid_properties(["parentId"], "there is no such mailbox");
-            format!(
-                "{}{}{name}",
-                parent.ok_or_else(missing)?.info.name,
-                MailboxName::SEPARATOR
-            )
-        }
-    };
-    MailboxName::parse(&full).map_err(|error| wrong(&error))
-}
-
 impl MailboxSetter<'_> {
     async fn execute(&mut self, operation: AccountOperation) -> Outcome<AccountOperationReply> {
+        let is_annotation = matches!(operation, AccountOperation::Annotate { .. });
         let store = &*self.methods.store;
         let reply = store
             .execute_operation(&mut self.sequence, self.account, operation)
             .await;
         match reply {
-            Ok(reply) => Ok(reply.map_err(|refusal| refusal_error(&refusal))),
+            Ok(Ok(reply)) => {
+                let is_unchanged = is_annotation && reply == AccountOperationReply::Done;
+                self.steps += u64::from(!is_unchanged);
+                Ok(Ok(reply))
+            }
+            Ok(Err(refusal)) => Ok(Err(refusal_error(&refusal))),
             Err(error @ mailrook_store_api::StoreError::Unavailable(_)) => Err(store_error(error)),
             Err(error) => Ok(Err(store_set_error(error))),
         }
     }
 
+    fn find(&self, id: Option<&Id>) -> Option<MailboxNode> {
+        self.tree.find(MailboxId::parse(id?.as_str())?).cloned()
+    }
+
+    /// Full name of a mailbox below a parent.
+    fn full_name(&self, parent: Option<MailboxId>, name: &str) -> Result<MailboxName, SetError> {
+        let wrong = |text: &dyn std::fmt::Display| SetError::invalid_properties(["name"], text);
+        if name.contains(MailboxName::SEPARATOR) {
+            return Err(wrong(&"a name cannot contain \"/\""));
+        }
+        let full = match parent {
+            None => name.to_owned(),
+            Some(parent) => {
+                let existing = || self.tree.find(parent).map(|node| &node.info.name);
+                let parent = self.created.get(&parent).or_else(existing).ok_or_else(|| {
+                    SetError::invalid_properties(["parentId"], "there is no such mailbox")
+                })?;
+                format!("{parent}{}{name}", MailboxName::SEPARATOR)
+            }
+        };
+        MailboxName::parse(&full).map_err(|error| wrong(&error))
+    }
+
     async fn create(
         &mut self,
-        properties: Map<String, Value>,
+        mut properties: Map<String, Value>,
         context: &CallContext,
     ) -> Outcome<(Id, Map<String, Value>)> {
-        let tree = self.methods.mailbox_tree(self.account).await?;
-        let new = match new_mailbox(&tree, properties, context) {
+        // Clients that send whole objects include what the server sets.
+        let mut told = server_set_properties();
+        properties.retain(|name, value| !value.is_null() && !told.contains_key(name));
+        let sent = properties.clone();
+        let (input, new) = match self.new_mailbox(properties, context) {
             Ok(new) => new,
             Err(error) => return Ok(Err(error)),
         };
-        let (new, sort_order) = new;
-        let id = match self.execute(AccountOperation::CreateMailbox(new)).await? {
+        let create = AccountOperation::CreateMailbox(new.clone());
+        let id = match self.execute(create).await? {
             Ok(AccountOperationReply::Created(id)) => id,
             Ok(other) => return Err(store_error(mailrook_store_api::unexpected_reply(&other))),
-            Err(error) => return Ok(Err(error)),
+            Err(error) => return self.explain_refusal(new.name, error).await.map(Err),
         };
-        if let Some(order) = sort_order
+        self.created.insert(id, new.name);
+        if let Some(order) = input.sort_order
             && let Err(error) = self.set_sort_order(id, order).await?
         {
             return Ok(Err(error));
         }
-        let rights = json!({
-            "mayReadItems": true, "mayAddItems": true, "mayRemoveItems": true, "maySetSeen": true,
-            "maySetKeywords": true, "mayCreateChild": true, "mayRename": true, "mayDelete": true,
-            "maySubmit": true,
-        });
-        let properties = [
-            ("id", json!(mailbox_id(id))),
-            ("totalEmails", json!(0)),
-            ("unreadEmails", json!(0)),
-            ("totalThreads", json!(0)),
-            ("unreadThreads", json!(0)),
-            ("myRights", rights),
-        ];
-        let properties = properties
-            .into_iter()
-            .map(|(name, value)| (name.to_owned(), value));
-        Ok(Ok((mailbox_id(id), properties.collect())))
+        told.insert("id".to_owned(), json!(mailbox_id(id)));
+        // RFC 8620 §5.3: also the defaults of what the client has left out.
+        let role = new.special_use.map(role_of);
+        for (name, default) in [
+            ("parentId", Value::Null),
+            ("role", Value::Null),
+            ("sortOrder", json!(default_sort_order(role.as_deref()))),
+            ("isSubscribed", json!(new.subscribed)),
+        ] {
+            if !sent.contains_key(name) {
+                told.insert(name.to_owned(), default);
+            }
+        }
+        Ok(Ok((mailbox_id(id), told)))
     }
 
-    async fn set_sort_order(&mut self, mailbox: MailboxId, order: u32) -> Outcome<()> {
+    fn new_mailbox(
+        &self,
+        properties: Map<String, Value>,
+        context: &CallContext,
+    ) -> Result<(MailboxInput, NewMailbox), SetError> {
+        let input = MailboxInput::parse(properties, context)?;
+        let missing = || SetError::invalid_properties(["name"], "a mailbox has a name");
+        let name = input.name.as_deref().ok_or_else(missing)?;
+        let new = NewMailbox {
+            name: self.full_name(input.parent.flatten(), name)?,
+            special_use: special_use(input.role.as_ref().and_then(Option::as_deref))?,
+            subscribed: input.is_subscribed.unwrap_or(true),
+        };
+        Ok((input, new))
+    }
+
+    /// Turns the refusal of a creation into `alreadyExists` if a mailbox has the name.
+    async fn explain_refusal(
+        &self,
+        name: MailboxName,
+        error: SetError,
+    ) -> Result<SetError, MethodError> {
+        let existing = self
+            .methods
+            .store
+            .status(self.account, MailboxRef::Name(name));
+        let existing = existing.await.map_err(store_error)?;
+        Ok(existing.map_or(error, |existing| {
+            // The webmail shows the description.
+            SetError::new(
+                SetErrorType::AlreadyExists,
+                "a mailbox with this name already exists",
+            )
+            .with("existingId", json!(mailbox_id(existing.id)))
+        }))
+    }
+
+    async fn set_sort_order(&mut self, mailbox: MailboxId, order: Option<u32>) -> Outcome<()> {
         let annotate = AccountOperation::Annotate {
             mailbox,
             annotations: vec![sort_order_update(order)],
@@ -247,8 +266,7 @@ impl MailboxSetter<'_> {
         mut patch: Map<String, Value>,
         context: &CallContext,
     ) -> Outcome<()> {
-        let tree = self.methods.mailbox_tree(self.account).await?;
-        let Some(node) = id.and_then(|id| find(&tree, id)) else {
+        let Some(node) = self.find(id) else {
             return Ok(Err(SetErrorType::NotFound.into()));
         };
         let id = mailbox_id(node.id());
@@ -257,19 +275,39 @@ impl MailboxSetter<'_> {
         {
             remove_unchanged(&mut patch, &SETTABLE, &answers);
         }
-        let (input, name) = match changed_name(&tree, node, patch, context) {
-            Ok(changed) => changed,
+        let (input, name, special_use) = match self.check_patch(&node, patch, context) {
+            Ok(checked) => checked,
             Err(error) => return Ok(Err(error)),
         };
-        if name != node.info.name
-            && let Err(error) = self.rename(&tree, node, name.clone()).await?
+        // Before the rename, so that a refused patch changes nothing.
+        if special_use != node.info.special_use {
+            let may_change = self.methods.store.has_feature_level(LEVEL_SPECIAL_USE);
+            if !may_change.await.map_err(store_error)? {
+                let text = "a role can be changed once all nodes are upgraded";
+                return Ok(Err(SetError::invalid_properties(["role"], text)));
+            }
+        }
+        if name != node.info.name {
+            if let Err(error) = self.rename(&node.info.name, &name).await? {
+                return Ok(Err(error));
+            }
+            if let Some(moved) = self.tree.find_mut(node.id()) {
+                moved.parent = input.parent.unwrap_or(node.parent);
+                moved.name = input.name.unwrap_or_else(|| node.name.clone());
+            }
+        }
+        if special_use != node.info.special_use
+            && let Err(error) = self.set_special_use(node.id(), special_use).await?
         {
             return Ok(Err(error));
         }
-        if let Some(is_subscribed) = input.is_subscribed
-            && let Err(error) = self.subscribe(name, is_subscribed).await?
-        {
-            return Ok(Err(error));
+        if let Some(is_subscribed) = input.is_subscribed.filter(|new| *new != node.is_subscribed) {
+            if let Err(error) = self.subscribe(name, is_subscribed).await? {
+                return Ok(Err(error));
+            }
+            if let Some(changed) = self.tree.find_mut(node.id()) {
+                changed.is_subscribed = is_subscribed;
+            }
         }
         match input.sort_order {
             Some(order) => self.set_sort_order(node.id(), order).await,
@@ -277,14 +315,85 @@ impl MailboxSetter<'_> {
         }
     }
 
-    /// Renames a mailbox. Subscriptions are of names, and follow those of the mailbox and of its children.
-    async fn rename(
-        &mut self,
-        tree: &MailboxTree,
+    /// Checks a patch. Returns it with the full name and the special use that the mailbox has afterwards.
+    fn check_patch(
+        &self,
         node: &MailboxNode,
-        to: MailboxName,
+        patch: Map<String, Value>,
+        context: &CallContext,
+    ) -> Result<(MailboxInput, MailboxName, Option<SpecialUse>), SetError> {
+        let input = MailboxInput::parse(patch, context)?;
+        let special_use = match &input.role {
+            Some(role) if *role != node.role() => self.check_role(node, role.as_deref())?,
+            _ => node.info.special_use,
+        };
+        if node.info.name.is_inbox() && input.is_subscribed == Some(false) {
+            let text = "mail is delivered to the inbox, so that it is always shown";
+            return Err(SetError::invalid_properties(["isSubscribed"], text));
+        }
+        let parent = input.parent.unwrap_or(node.parent);
+        let name = input.name.as_deref().unwrap_or(&node.name);
+        if parent == node.parent && name == node.name {
+            return Ok((input, node.info.name.clone(), special_use));
+        }
+        if node.info.name.is_inbox() {
+            let text = "mail is delivered to the inbox, so that it keeps its name";
+            return Err(SetError::invalid_properties(["name"], text));
+        }
+        let name = self.full_name(parent, name)?;
+        Ok((input, name, special_use))
+    }
+
+    /// Checks a new role: no two mailboxes have the same (RFC 8621 §2).
+    fn check_role(
+        &self,
+        node: &MailboxNode,
+        role: Option<&str>,
+    ) -> Result<Option<SpecialUse>, SetError> {
+        if node.info.name.is_inbox() {
+            return Err(SetError::invalid_properties(
+                ["role"],
+                "the inbox keeps its role",
+            ));
+        }
+        let wanted = special_use(role)?;
+        let keeps_it = |other: &&MailboxNode| {
+            other.info.special_use == wanted && !self.releasing_role.contains(&other.id())
+        };
+        match wanted.and(self.tree.nodes.iter().find(keeps_it)) {
+            None => Ok(wanted),
+            Some(holder) => {
+                let text = format!("{} has this role: set its role to null", holder.id());
+                Err(SetError::invalid_properties(["role"], text))
+            }
+        }
+    }
+
+    async fn set_special_use(
+        &mut self,
+        mailbox: MailboxId,
+        special_use: Option<SpecialUse>,
     ) -> Outcome<()> {
-        let from = node.info.name.clone();
+        let operation = AccountOperation::SetSpecialUse {
+            mailbox,
+            special_use,
+        };
+        if let Err(error) = self.execute(operation).await? {
+            return Ok(Err(error));
+        }
+        self.releasing_role.remove(&mailbox);
+        for node in &mut self.tree.nodes {
+            if node.id() == mailbox {
+                node.info.special_use = special_use;
+            } else if node.info.special_use == special_use {
+                node.info.special_use = None;
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    /// Renames a mailbox. Subscriptions are of names, and follow those of the mailbox and of its children.
+    async fn rename(&mut self, from: &MailboxName, to: &MailboxName) -> Outcome<()> {
         let rename = AccountOperation::RenameMailbox {
             from: from.clone(),
             to: to.clone(),
@@ -292,59 +401,50 @@ impl MailboxSetter<'_> {
         if let Err(error) = self.execute(rename).await? {
             return Ok(Err(error));
         }
-        for node in tree.nodes.iter().filter(|node| node.is_subscribed) {
+        let mut subscribed = Vec::new();
+        for node in &mut self.tree.nodes {
             let old = &node.info.name;
-            if *old != from && !old.is_below(&from) {
+            if old != from && !old.is_below(from) {
                 continue;
             }
             let new = format!("{to}{}", &old.as_str()[from.as_str().len()..]);
             if let Ok(new) = MailboxName::parse(&new) {
-                // The mailbox itself is renamed already, whatever becomes of these.
-                let _ = self.subscribe(new, true).await?;
-                let _ = self.subscribe(old.clone(), false).await?;
+                let old = std::mem::replace(&mut node.info.name, new.clone());
+                subscribed.extend(node.is_subscribed.then_some((old, new)));
             }
+        }
+        for (old, new) in subscribed {
+            // The mailbox itself is renamed already, whatever becomes of these.
+            let _ = self.subscribe(new, true).await?;
+            let _ = self.subscribe(old, false).await?;
         }
         Ok(Ok(()))
     }
 
     /// Sorts mailboxes so that children are destroyed before their parents.
-    async fn children_first(
+    fn children_first(
         &self,
-        destroy: Vec<IdReference>,
+        mut destroy: Vec<IdReference>,
         context: &CallContext,
-    ) -> Result<Vec<IdReference>, MethodError> {
-        if destroy.len() <= 1 {
-            return Ok(destroy);
-        }
-        let tree = self.methods.mailbox_tree(self.account).await?;
-        let places: BTreeMap<Id, usize> = (0..)
-            .zip(&tree.nodes)
-            .map(|(place, node)| (mailbox_id(node.id()), place))
-            .collect();
-        let place = |reference: &IdReference| {
-            let id = context.resolve(reference)?;
-            places.get(&id).copied()
-        };
-        let mut sorted = destroy;
-        sorted.sort_by_key(|reference| std::cmp::Reverse(place(reference)));
-        sorted.dedup();
-        Ok(sorted)
+    ) -> Vec<IdReference> {
+        destroy.sort_by_cached_key(|reference| {
+            let node = self.find(context.resolve(reference).as_ref());
+            std::cmp::Reverse(node.map(|node| node.info.name))
+        });
+        destroy.dedup();
+        destroy
     }
 
     async fn destroy(&mut self, id: Option<&Id>, removes_emails: bool) -> Outcome<()> {
-        let tree = self.methods.mailbox_tree(self.account).await?;
-        let Some(node) = id.and_then(|id| find(&tree, id)) else {
+        let Some(node) = self.find(id) else {
             return Ok(Err(SetErrorType::NotFound.into()));
         };
         if node.info.name.is_inbox() {
             let text = "mail is delivered to the inbox, so that it cannot be destroyed";
             return Ok(Err(SetError::new(SetErrorType::Forbidden, text)));
         }
-        if tree
-            .nodes
-            .iter()
-            .any(|child| child.parent == Some(node.id()))
-        {
+        let is_child = |other: &MailboxNode| other.info.name.is_below(&node.info.name);
+        if self.tree.nodes.iter().any(is_child) {
             return Ok(Err(SetErrorType::MailboxHasChild.into()));
         }
         let name = node.info.name.clone();
@@ -356,6 +456,7 @@ impl MailboxSetter<'_> {
         if let Err(error) = self.execute(destroy).await? {
             return Ok(Err(error));
         }
+        self.tree.nodes.retain(|other| other.id() != node.id());
         if node.is_subscribed {
             // The mailbox is gone already, whatever becomes of its subscription.
             let _ = self.subscribe(name, false).await?;
@@ -364,59 +465,29 @@ impl MailboxSetter<'_> {
     }
 }
 
-fn find<'t>(tree: &'t MailboxTree, id: &Id) -> Option<&'t MailboxNode> {
-    tree.find(MailboxId::parse(id.as_str())?)
+fn special_use(role: Option<&str>) -> Result<Option<SpecialUse>, SetError> {
+    let unknown = || {
+        let text = "expected archive, drafts, junk, sent, trash or null";
+        SetError::invalid_properties(["role"], text)
+    };
+    role.map(|role| parse_role(role).ok_or_else(unknown))
+        .transpose()
 }
 
-fn new_mailbox(
-    tree: &MailboxTree,
-    properties: Map<String, Value>,
-    context: &CallContext,
-) -> Result<(NewMailbox, Option<u32>), SetError> {
-    let input = MailboxInput::parse(properties, context)?;
-    let missing = || SetError::invalid_properties(["name"], "a mailbox has a name");
-    let name = input.name.ok_or_else(missing)?;
-    let special_use = match input.role.flatten() {
-        None => None,
-        Some(role) => {
-            let unknown =
-                || SetError::invalid_properties(["role"], "a mailbox cannot be given this role");
-            Some(parse_role(&role).ok_or_else(unknown)?)
-        }
-    };
-    let new = NewMailbox {
-        name: full_name(tree, input.parent.flatten(), &name)?,
-        special_use,
-        subscribed: input.is_subscribed.unwrap_or(true),
-    };
-    Ok((new, input.sort_order))
-}
-
-/// Full name of a mailbox after a patch.
-fn changed_name(
-    tree: &MailboxTree,
-    node: &MailboxNode,
-    patch: Map<String, Value>,
-    context: &CallContext,
-) -> Result<(MailboxInput, MailboxName), SetError> {
-    let input = MailboxInput::parse(patch, context)?;
-    if input.role.as_ref().is_some_and(|role| *role != node.role()) {
-        let text = "the role of a mailbox is set when it is created";
-        return Err(SetError::invalid_properties(["role"], text));
-    }
-    if node.info.name.is_inbox() && input.is_subscribed == Some(false) {
-        let text = "mail is delivered to the inbox, so that it is always shown";
-        return Err(SetError::invalid_properties(["isSubscribed"], text));
-    }
-    let parent = input.parent.unwrap_or(node.parent);
-    let name = input.name.as_deref().unwrap_or(&node.name);
-    if parent == node.parent && name == node.name {
-        return Ok((input, node.info.name.clone()));
-    }
-    if node.info.name.is_inbox() {
-        let text = "mail is delivered to the inbox, so that it keeps its name";
-        return Err(SetError::invalid_properties(["name"], text));
-    }
-    let name = full_name(tree, parent, name)?;
-    Ok((input, name))
+/// Properties of a new mailbox that only the server sets. The caller fills in the id.
+fn server_set_properties() -> Map<String, Value> {
+    let rights = json!({
+        "mayReadItems": true, "mayAddItems": true, "mayRemoveItems": true, "maySetSeen": true,
+        "maySetKeywords": true, "mayCreateChild": true, "mayRename": true, "mayDelete": true,
+        "maySubmit": true,
+    });
+    let properties = [
+        ("id", Value::Null),
+        ("totalEmails", json!(0)),
+        ("unreadEmails", json!(0)),
+        ("totalThreads", json!(0)),
+        ("unreadThreads", json!(0)),
+        ("myRights", rights),
+    ];
+    Map::from_iter(properties.map(|(name, value)| (name.to_owned(), value)))
 }

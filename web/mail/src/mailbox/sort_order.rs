@@ -56,17 +56,23 @@ pub(super) async fn changed_sort_orders(
         .collect())
 }
 
-/// Annotation for an order.
-pub(super) fn sort_order_update(order: u32) -> AnnotationUpdate {
+/// Annotation for an order; `None` restores the default.
+pub(super) fn sort_order_update(order: Option<u32>) -> AnnotationUpdate {
     AnnotationUpdate {
         entry: ENTRY.to_owned(),
-        value: Some(order.to_string().into_bytes()),
+        value: order.map(|order| order.to_string().into_bytes()),
     }
 }
 
 /// Order of a mailbox: that of the user, or else the usual one by its role.
 pub(super) fn sort_order(node: &MailboxNode, orders: &SortOrders) -> u32 {
-    let usual = match node.role().as_deref() {
+    let own = orders.get(&node.id()).copied();
+    own.unwrap_or_else(|| default_sort_order(node.role().as_deref()))
+}
+
+/// Order of a mailbox whose user has set none.
+pub(super) fn default_sort_order(role: Option<&str>) -> u32 {
+    match role {
         Some("inbox") => 1,
         Some("drafts") => 2,
         Some("sent") => 3,
@@ -74,6 +80,5 @@ pub(super) fn sort_order(node: &MailboxNode, orders: &SortOrders) -> u32 {
         Some("junk") => 5,
         Some("trash") => 6,
         _ => 10,
-    };
-    orders.get(&node.id()).copied().unwrap_or(usual)
+    }
 }

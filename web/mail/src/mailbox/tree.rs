@@ -58,6 +58,10 @@ impl MailboxTree {
         self.nodes.iter().find(|node| node.id() == id)
     }
 
+    pub(super) fn find_mut(&mut self, id: MailboxId) -> Option<&mut MailboxNode> {
+        self.nodes.iter_mut().find(|node| node.id() == id)
+    }
+
     pub(super) fn trash(&self) -> Option<MailboxId> {
         let mut nodes = self.nodes.iter();
         let trash = nodes.find(|node| node.info.special_use == Some(SpecialUse::Trash));
@@ -75,18 +79,17 @@ impl MailboxNode {
         if self.info.name.is_inbox() {
             return Some("inbox".to_owned());
         }
-        let special_use = self.info.special_use?;
-        Some(
-            special_use
-                .attribute()
-                .trim_start_matches('\\')
-                .to_ascii_lowercase(),
-        )
+        self.info.special_use.map(role_of)
     }
 }
 
-/// Special use of a role.
+/// Role of a special use.
+pub(super) fn role_of(special_use: SpecialUse) -> String {
+    let name = special_use.attribute().trim_start_matches('\\');
+    name.to_ascii_lowercase()
+}
+
+/// Special use of a role, in any case.
 pub(super) fn parse_role(role: &str) -> Option<SpecialUse> {
-    let is_lower = role.bytes().all(|byte| byte.is_ascii_lowercase());
-    SpecialUse::parse(&format!("\\{role}")).filter(|_| is_lower)
+    SpecialUse::parse(&format!("\\{role}"))
 }

@@ -15,11 +15,8 @@ use crate::{
     ids::{email_id, parse_state},
 };
 
-/// Changed emails that are read at a time.
-const CHANGES_PAGE: u32 = 1_000;
-
 /// Changed emails beyond which a new query costs less.
-const CHANGES_MAX: usize = 20_000;
+const CHANGES_MAX: u32 = 20_000;
 
 /// Runs `Email/queryChanges`.
 pub(crate) async fn query_changes(
@@ -78,7 +75,6 @@ pub(crate) async fn query_changes(
 }
 
 /// Emails and threads that have changed since a state.
-#[derive(Default)]
 struct ChangedEmails {
     emails: HashSet<MessageId>,
     threads: HashSet<ThreadId>,
@@ -88,32 +84,22 @@ impl ChangedEmails {
     async fn read(
         methods: &MailMethods,
         account: AccountId,
-        mut since: ModSeq,
+        since: ModSeq,
     ) -> Result<ChangedEmails, MethodError> {
-        let mut all = ChangedEmails::default();
-        loop {
-            let changes = methods
-                .store
-                .email_changes(account, since, CHANGES_PAGE)
-                .await;
-            let changes = changes.map_err(store_error)?;
-            let changes = changes.ok_or(MethodErrorType::CannotCalculateChanges)?;
-            let emails = [changes.created, changes.updated, changes.destroyed];
-            all.emails.extend(emails.into_iter().flatten());
-            let threads = [
-                changes.threads_created,
-                changes.threads_updated,
-                changes.threads_destroyed,
-            ];
-            all.threads.extend(threads.into_iter().flatten());
-            if changes.is_complete {
-                return Ok(all);
-            }
-            if all.emails.len() > CHANGES_MAX {
-                return Err(MethodErrorType::CannotCalculateChanges.into());
-            }
-            since = changes.modseq;
-        }
+        let changes = methods.store.email_changes(account, since, CHANGES_MAX);
+        let changes = changes.await.map_err(store_error)?;
+        let changes = changes.filter(|changes| changes.is_complete);
+        let changes = changes.ok_or(MethodErrorType::CannotCalculateChanges)?;
+        let emails = [changes.created, changes.updated, changes.destroyed];
+        let threads = [
+            changes.threads_created,
+            changes.threads_updated,
+            changes.threads_destroyed,
+        ];
+        Ok(ChangedEmails {
+            emails: emails.into_iter().flatten().collect(),
+            threads: threads.into_iter().flatten().collect(),
+        })
     }
 
     /// All emails of the threads that the changes concern.

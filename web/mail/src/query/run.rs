@@ -19,8 +19,9 @@ use crate::{
     index::{AccountIndex, EmailRow},
 };
 
-/// Largest number of ids in a response. A client that wants more asks for the next window.
-const RESULTS_MAX: u64 = 10_000;
+/// Largest number of ids in a response, 10 MB of JSON. It has to hold a whole mailbox: aerc names no limit, and never asks for
+/// a second window.
+const RESULTS_MAX: u64 = 1_000_000;
 
 /// Messages that are decided at a time: few at first, as a window is often filled by the newest.
 const FIRST_PAGE: usize = 64;
@@ -61,6 +62,7 @@ pub(crate) async fn query(
     let ids = window
         .take(usize::try_from(limit).unwrap_or(usize::MAX))
         .map(|email| email_id(*email));
+    let is_cut = ids.len() as u64 == limit;
     let response = QueryResponse {
         account_id: query.account_id.clone(),
         query_state: found.modseq.to_string(),
@@ -68,7 +70,7 @@ pub(crate) async fn query(
         position: start as u64,
         ids: ids.collect(),
         total: query.calculate_total.then_some(found.emails.len() as u64),
-        limit: (query.limit != Some(limit)).then_some(limit),
+        limit: (is_cut && query.limit != Some(limit)).then_some(limit),
     };
     Ok(vec![Invocation::reply("Email/query", &response)])
 }

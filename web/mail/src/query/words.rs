@@ -13,7 +13,10 @@ pub(crate) fn parse_words(text: &str) -> Vec<String> {
         };
         let (word, after) = phrase.unwrap_or_else(|| {
             let end = rest.find(char::is_whitespace).unwrap_or(rest.len());
-            (rest[..end].to_owned(), &rest[end..])
+            // Words match as substrings, so the prefix search `invoice*` needs no wildcard.
+            let stem = rest[..end].trim_end_matches('*');
+            let word = if stem.is_empty() { &rest[..end] } else { stem };
+            (word.to_owned(), &rest[end..])
         });
         if !word.trim().is_empty() {
             words.push(word);
@@ -55,6 +58,7 @@ mod tests {
             ("", &[][..]),
             ("  one\ttwo ", &["one", "two"]),
             ("\"one  two\" 'three four'", &["one  two", "three four"]),
+            ("invoice* * 'a*'", &["invoice", "*", "a*"]),
             ("don't 'stop", &["don't", "'stop"]),
             (r#""a \"b\" \\ \c" d"#, &[r#"a "b" \ \c"#, "d"]),
             ("\"\" x", &["x"]),

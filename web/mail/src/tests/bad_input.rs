@@ -36,17 +36,7 @@ async fn wrong_arguments_have_the_errors_of_the_rfc() {
         ("Email/get", json!({"ids": ["a b"]}), "invalidArguments"),
         (
             "Email/get",
-            json!({"ids": [], "properties": ["color"]}),
-            "invalidArguments",
-        ),
-        (
-            "Email/get",
             json!({"ids": [], "properties": ["header:From:asDate"]}),
-            "invalidArguments",
-        ),
-        (
-            "Email/get",
-            json!({"ids": [], "bodyProperties": ["subject"]}),
             "invalidArguments",
         ),
         (
@@ -108,11 +98,6 @@ async fn wrong_arguments_have_the_errors_of_the_rfc() {
             "requestTooLarge",
         ),
         ("Email/unknown", json!({}), "unknownMethod"),
-        (
-            "Mailbox/get",
-            json!({"properties": ["color"]}),
-            "invalidArguments",
-        ),
         ("Thread/get", json!({"ids": null}), "requestTooLarge"),
         (
             "SearchSnippet/get",

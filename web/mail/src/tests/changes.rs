@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_store_api::shard::{AccountOperation, MailboxRef};
-use mailrook_types::{FlagUpdate, Flags, MailboxId, MailboxName, SystemFlags, Uid, UidSet};
+use mailrook_types::{
+    AccountId, FlagUpdate, Flags, MailboxId, MailboxName, ModSeq, SystemFlags, Uid, UidSet,
+};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -122,7 +124,7 @@ impl User {
                 flag,
                 add,
             } => {
-                let store = AccountOperation::StoreFlags {
+                let store = AccountOperation::StoreFlagsWithUndelete {
                     mailbox: self.id(*mailbox),
                     uids: uids(*range),
                     unchanged_since: None,
@@ -207,17 +209,13 @@ impl User {
         mut state: String,
         mut known: Known,
         max_changes: u64,
-    ) -> Option<(String, Known)> {
+    ) -> (String, Known) {
         loop {
             let arguments = json!({"sinceState": state, "maxChanges": max_changes});
-            let changes = match self.rig.call("Email/changes", arguments).await {
-                Ok(changes) => changes,
-                // Too much has changed at once: the client reads everything again.
-                Err(error) => {
-                    assert_eq!(error, "cannotCalculateChanges");
-                    return None;
-                }
-            };
+            let changes = self.rig.call("Email/changes", arguments).await.unwrap();
+            for id in strings(&changes["updated"]) {
+                assert!(known.contains_key(&id), "{id} is new to the client");
+            }
             for id in strings(&changes["destroyed"]) {
                 known.remove(&id);
             }
@@ -231,7 +229,7 @@ impl User {
             }
             state = changes["newState"].as_str().unwrap().to_owned();
             if changes["hasMoreChanges"] == false {
-                return Some((state, known));
+                return (state, known);
             }
         }
     }
@@ -258,9 +256,7 @@ proptest! {
             let present = user.read().await;
             let result = user.rig.query(query.clone()).await;
             for (state, known, before) in states {
-                if let Some(reached) = user.catch_up(state, known, max_changes).await {
-                    assert_eq!(reached, present);
-                }
+                assert_eq!(user.catch_up(state, known, max_changes).await, present);
                 let mut changes = query.clone();
                 changes["sinceQueryState"] = before["queryState"].clone();
                 let changes = user.rig.call("Email/queryChanges", changes).await.unwrap();
@@ -352,27 +348,178 @@ async fn changes_tell_of_mailboxes() {
     assert_eq!(changes["updatedProperties"].as_array().unwrap().len(), 4);
 }
 
-#[tokio::test]
-async fn a_message_that_imap_marks_as_deleted_is_destroyed() {
-    let rig = Rig::new().await;
-    rig.append("INBOX", "Subject: x\r\n\r\n", 0, SystemFlags::NONE)
-        .await;
-    let id = rig.query(json!({})).await.remove(0);
-    let state = rig.call("Email/get", json!({"ids": []})).await.unwrap()["state"].clone();
-    let store = AccountOperation::StoreFlags {
-        mailbox: MailboxId::parse(&rig.mailbox("Inbox").await).unwrap(),
+async fn state(rig: &Rig) -> Value {
+    rig.call("Email/get", json!({"ids": []})).await.unwrap()["state"].take()
+}
+
+/// Created, updated and destroyed objects of a type since a state, over all pages.
+async fn changes_since(rig: &Rig, kind: &str, since: &Value, max_changes: usize) -> Value {
+    let (mut since, mut all) = (since.clone(), [Vec::new(), Vec::new(), Vec::new()]);
+    loop {
+        let arguments = json!({"sinceState": since, "maxChanges": max_changes});
+        let mut page = rig
+            .call(&format!("{kind}/changes"), arguments)
+            .await
+            .unwrap();
+        let lists = ["created", "updated", "destroyed"].map(|list| strings(&page[list]));
+        assert!(lists.concat().len() <= max_changes, "{page}");
+        for (all, list) in all.iter_mut().zip(lists) {
+            all.extend(list);
+        }
+        since = page["newState"].take();
+        if page["hasMoreChanges"] == false {
+            assert_eq!(since, state(rig).await);
+            return json!(all);
+        }
+    }
+}
+
+/// `STORE 1:*` by IMAP.
+async fn store_flag(rig: &Rig, mailbox: &str, update: FlagUpdate, flag: SystemFlags) {
+    let store = AccountOperation::StoreFlagsWithUndelete {
+        mailbox: MailboxId::parse(&rig.mailbox(mailbox).await).unwrap(),
         uids: UidSet::from_range(Uid::MIN..=Uid::MAX),
         unchanged_since: None,
-        update: FlagUpdate::Add,
-        flags: Flags::system(SystemFlags::DELETED),
+        update,
+        flags: Flags::system(flag),
     };
     rig.operate(store).await;
-    let changes = rig
-        .call("Email/changes", json!({"sinceState": state}))
+}
+
+/// A read thread with `e1` in the inbox and `e2` in the archive.
+async fn thread_in_two_mailboxes() -> Rig {
+    let rig = Rig::new().await;
+    let question = "Subject: s\r\nMessage-ID: <1@x>\r\n\r\n";
+    let answer = "Subject: Re: s\r\nIn-Reply-To: <1@x>\r\n\r\n";
+    rig.append("INBOX", question, 0, SystemFlags::SEEN).await;
+    rig.append("Archive", answer, 1, SystemFlags::SEEN).await;
+    rig
+}
+
+#[tokio::test]
+async fn deleted_flag_destroys_and_its_removal_creates() {
+    let rig = thread_in_two_mailboxes().await;
+    let (add, remove) = (FlagUpdate::Add, FlagUpdate::Remove);
+    for (mailbox, update, emails, threads) in [
+        (
+            "Inbox",
+            add,
+            json!([[], [], ["e1"]]),
+            json!([[], ["t1"], []]),
+        ),
+        (
+            "Archive",
+            add,
+            json!([[], [], ["e2"]]),
+            json!([[], [], ["t1"]]),
+        ),
+        (
+            "Archive",
+            remove,
+            json!([["e2"], [], []]),
+            json!([["t1"], [], []]),
+        ),
+        (
+            "Inbox",
+            remove,
+            json!([["e1"], [], []]),
+            json!([[], ["t1"], []]),
+        ),
+    ] {
+        let before = state(&rig).await;
+        store_flag(&rig, mailbox, update, SystemFlags::DELETED).await;
+        assert_eq!(changes_since(&rig, "Email", &before, 9).await, emails);
+        assert_eq!(changes_since(&rig, "Thread", &before, 9).await, threads);
+    }
+}
+
+#[tokio::test]
+async fn unread_email_updates_all_mailboxes_of_its_thread() {
+    let rig = thread_in_two_mailboxes().await;
+    let before = state(&rig).await;
+    store_flag(&rig, "Archive", FlagUpdate::Remove, SystemFlags::SEEN).await;
+    let both = [rig.mailbox("Inbox").await, rig.mailbox("Archive").await];
+    assert_eq!(
+        changes_since(&rig, "Mailbox", &before, 9).await,
+        json!([[], both, []])
+    );
+}
+
+#[tokio::test]
+async fn one_large_step_is_paged() {
+    let rig = Rig::new().await;
+    let empty = state(&rig).await;
+    rig.append_many("INBOX", 300).await;
+    let before = state(&rig).await;
+    store_flag(&rig, "Inbox", FlagUpdate::Add, SystemFlags::SEEN).await;
+    let ids = |prefix: &str| -> Vec<String> { (1..=300).map(|n| format!("{prefix}{n}")).collect() };
+    assert_eq!(
+        changes_since(&rig, "Email", &before, 128).await,
+        json!([[], ids("e"), []])
+    );
+    assert_eq!(
+        changes_since(&rig, "Thread", &empty, 128).await,
+        json!([ids("t"), [], []])
+    );
+
+    // An email of the first page changes again before the second.
+    let first = json!({"sinceState": before, "maxChanges": 299});
+    let first = rig.call("Email/changes", first).await.unwrap();
+    rig.call("Email/set", json!({"destroy": ["e1"]}))
         .await
         .unwrap();
+    let rest = changes_since(&rig, "Email", &first["newState"], 299).await;
+    assert_eq!(rest, json!([[], ["e300"], ["e1"]]));
+}
+
+#[tokio::test]
+async fn account_without_mail_has_changes() {
+    let rig = Rig::new().await;
+    let before = state(&rig).await;
+    let create = json!({"create": {"a": {"name": "A"}, "b": {"name": "B"}}});
+    rig.call("Mailbox/set", create).await.unwrap();
     assert_eq!(
-        (&changes["destroyed"], &changes["updated"]),
-        (&json!([id]), &json!([]))
+        changes_since(&rig, "Email", &before, 1).await,
+        json!([[], [], []])
+    );
+    assert_eq!(
+        changes_since(&rig, "Mailbox", &before, 1).await,
+        json!([["m7", "m8"], [], []])
+    );
+}
+
+#[tokio::test]
+async fn deleting_a_parent_by_imap_updates_its_child() {
+    let rig = Rig::new().await;
+    let create = json!({"create": {"a": {"name": "A"}, "b": {"name": "B", "parentId": "#a"}}});
+    rig.call("Mailbox/set", create).await.unwrap();
+    let before = state(&rig).await;
+    rig.operate(AccountOperation::DeleteMailbox(
+        MailboxName::parse("A").unwrap(),
+    ))
+    .await;
+    assert_eq!(
+        changes_since(&rig, "Mailbox", &before, 9).await,
+        json!([[], ["m8"], ["m7"]])
+    );
+}
+
+/// A node reads the state first and the emails after it, so its index can be newer than its MODSEQ.
+#[tokio::test]
+async fn email_that_is_newer_than_the_index_leaves_it_when_destroyed() {
+    let rig = Rig::new().await;
+    let before = state(&rig).await;
+    rig.append("INBOX", "Subject: x\r\n\r\n", 0, SystemFlags::NONE)
+        .await;
+    let index = rig.methods.indexes.read(&rig.store, AccountId(1)).await;
+    let modseq = ModSeq(before.as_str().unwrap().parse().unwrap());
+    index.unwrap().unwrap().relabel(modseq);
+    rig.call("Email/set", json!({"destroy": ["e1"]}))
+        .await
+        .unwrap();
+    assert_eq!(rig.query(json!({})).await, [""; 0]);
+    assert_eq!(
+        changes_since(&rig, "Email", &before, 9).await,
+        json!([[], [], ["e1"]])
     );
 }

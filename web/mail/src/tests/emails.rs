@@ -263,7 +263,7 @@ async fn wrong_creations_and_updates_are_refused() {
     }
     for (patch, error) in [
         (json!({"subject": "x"}), "invalidProperties"),
-        (json!({"keywords/$seen": false}), "invalidProperties"),
+        (json!({"keywords/$seen": 0}), "invalidProperties"),
         (json!({"mailboxIds": {}}), "invalidProperties"),
         (
             json!({(format!("mailboxIds/{}", rig.mailbox("Inbox").await)): null}),

@@ -101,7 +101,7 @@ async fn mailboxes_are_created_renamed_and_destroyed() {
         "twice": {"name": "Sent"},
         "role": {"name": "x", "role": "trash"},
         "unnamed": {"role": null},
-        "wrong": {"name": "x", "totalEmails": 5},
+        "wrong": {"name": "x", "colour": 5},
     });
     let response = rig
         .call("Mailbox/set", json!({"create": create}))
@@ -110,10 +110,9 @@ async fn mailboxes_are_created_renamed_and_destroyed() {
     for (creation, property) in [
         ("slash", "name"),
         ("none", "parentId"),
-        ("twice", "name"),
         ("role", "role"),
         ("unnamed", "name"),
-        ("wrong", "totalEmails"),
+        ("wrong", "colour"),
     ] {
         let error = &response["notCreated"][creation];
         assert_eq!(
@@ -122,6 +121,12 @@ async fn mailboxes_are_created_renamed_and_destroyed() {
             "{error}"
         );
     }
+    let exists = json!({
+        "type": "alreadyExists",
+        "description": "a mailbox with this name already exists",
+        "existingId": rig.mailbox("Sent").await,
+    });
+    assert_eq!(response["notCreated"]["twice"], exists);
     let id = |creation: &str| {
         response["created"][creation]["id"]
             .as_str()
@@ -334,4 +339,108 @@ async fn changes_of_a_list_are_told() {
             (&known["queryState"], &json!(ids.len()))
         );
     }
+}
+
+#[tokio::test]
+async fn creation_returns_defaults_and_the_old_state() {
+    let rig = Rig::new().await;
+    let before = rig.call("Mailbox/get", json!({"ids": []})).await.unwrap();
+    let create = json!({"a": {"name": "Projects", "id": "", "totalEmails": 0}});
+    let set = rig.call("Mailbox/set", json!({"create": create})).await;
+    let mut set = set.unwrap();
+    assert_eq!(set["oldState"], before["state"]);
+    let mut created = set["created"]["a"].take();
+    created["name"] = json!("Projects");
+    let stored = rig.call("Mailbox/get", json!({"ids": [created["id"]]}));
+    assert_eq!(stored.await.unwrap()["list"], json!([created]));
+}
+
+#[tokio::test]
+async fn roles_move_between_existing_mailboxes() {
+    let rig = Rig::new().await;
+    let create = json!({"create": {"a": {"name": "Sent Items"}}});
+    let created = rig.call("Mailbox/set", create).await.unwrap();
+    let (old, new) = (rig.mailbox("Sent").await, rig.mailbox("Sent Items").await);
+    let (inbox, archive) = (rig.mailbox("Inbox").await, rig.mailbox("Archive").await);
+    let update = async |update: Value| {
+        let response = rig.call("Mailbox/set", json!({"update": update})).await;
+        response.unwrap()["notUpdated"].take()
+    };
+    let role = async |id: &str| {
+        let response = rig.call("Mailbox/get", json!({"ids": [id]})).await;
+        response.unwrap()["list"][0]["role"].take()
+    };
+    for (id, role) in [
+        (&new, json!("sent")),
+        (&new, json!("inbox")),
+        (&inbox, json!(null)),
+    ] {
+        let refused = update(json!({id: {"role": role}})).await;
+        assert_eq!(refused[id]["properties"], json!(["role"]), "{id} {role}");
+    }
+    let moved = update(json!({&new: {"role": "sent"}, &old: {"role": null}})).await;
+    assert_eq!(moved, json!(null));
+    assert_eq!(
+        (role(&new).await, role(&old).await),
+        (json!("sent"), json!(null))
+    );
+    let changes = json!({"sinceState": created["newState"]});
+    let changes = rig.call("Mailbox/changes", changes).await.unwrap();
+    assert_eq!(changes["updated"], json!([old, new]));
+    assert_eq!(changes["updatedProperties"], json!(null));
+
+    let swapped = update(json!({&archive: {"role": "sent"}, &new: {"role": "archive"}})).await;
+    assert_eq!(swapped, json!(null));
+    assert_eq!(
+        (role(&archive).await, role(&new).await),
+        (json!("sent"), json!("archive"))
+    );
+}
+
+#[tokio::test]
+async fn later_changes_of_a_call_see_its_renames() {
+    let rig = Rig::new().await;
+    let create =
+        json!({"a": {"name": "A"}, "b": {"name": "B", "parentId": "#a"}, "c": {"name": "C"}});
+    let update = json!({"#a": {"name": "X"}, "#b": {"name": "Y"}, "#c": {"parentId": "#b"}});
+    let set = json!({"create": create, "update": update, "destroy": ["#b", "#c"]});
+    let response = rig.call("Mailbox/set", set).await.unwrap();
+    assert_eq!(response["notUpdated"], json!(null));
+    assert_eq!(response["notDestroyed"], json!(null));
+    assert_ne!(response["oldState"], json!(null));
+    let left = rig.call("Mailbox/query", json!({"filter": {"hasAnyRole": false}}));
+    assert_eq!(left.await.unwrap()["ids"], json!([rig.mailbox("X").await]));
+}
+
+#[tokio::test]
+async fn set_makes_as_many_queries_for_fifty_mailboxes_as_for_one() {
+    let mut queries = Vec::new();
+    for count in [1, 50] {
+        let rig = Rig::new().await;
+        let (mut create, mut update, mut destroy) = (json!({}), json!({}), Vec::new());
+        for number in 0..count {
+            create[format!("k{number}")] = json!({"name": format!("old {number}")});
+            update[format!("#k{number}")] = json!({"name": format!("new {number}")});
+            destroy.push(format!("#k{number}"));
+        }
+        let before = rig.store.mail_queries();
+        let set = json!({"create": create, "update": update, "destroy": destroy});
+        let response = rig.call("Mailbox/set", set).await.unwrap();
+        assert_eq!(response["notUpdated"], json!(null));
+        assert_eq!(response["destroyed"].as_array().unwrap().len(), count);
+        queries.push(rig.store.mail_queries() - before);
+    }
+    assert_eq!(queries[0], queries[1]);
+}
+
+#[tokio::test]
+async fn patch_with_a_role_changes_nothing_before_level_13() {
+    let rig = Rig::new().await;
+    rig.store.set_level(12);
+    let sent = rig.mailbox("Sent").await;
+    let update = json!({"update": {&sent: {"name": "Old", "role": null}}});
+    let response = rig.call("Mailbox/set", update).await.unwrap();
+    let error = &response["notUpdated"][&sent];
+    assert_eq!(error["properties"], json!(["role"]), "{response}");
+    assert_eq!(rig.mailbox("Sent").await, sent);
 }

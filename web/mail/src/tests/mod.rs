@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod changes;
+mod clients;
 mod emails;
 mod mailboxes;
 mod queries;

@@ -187,6 +187,22 @@ impl Rig {
             .unwrap()
     }
 
+    /// Appends many unread messages, a thousand in each step of the store.
+    pub(crate) async fn append_many(&self, mailbox: &str, count: usize) {
+        let message = Arc::new(PreparedMessage::new(b"Subject: x\r\n\r\n").unwrap());
+        let messages = vec![(message, Flags::default(), Timestamp(0)); count];
+        let store: &dyn Mailstore = &self.store;
+        let mut sequence = store.open_operation_sequence().await.unwrap();
+        for messages in messages.chunks(1_000) {
+            let append = AppendRequest {
+                mailbox: MailboxRef::Name(MailboxName::parse(mailbox).unwrap()),
+                messages: messages.to_vec(),
+            };
+            let appended = store.append(&mut sequence, AccountId(1), append).await;
+            appended.unwrap().unwrap();
+        }
+    }
+
     /// Ids that a query finds.
     pub(crate) async fn query(&self, arguments: Value) -> Vec<String> {
         let response = self.call("Email/query", arguments).await.unwrap();

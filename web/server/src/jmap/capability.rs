@@ -39,7 +39,7 @@ impl Methods for AllMethods<'_> {
         let problem = match found {
             None => format!("there is no data type \"{data_type}\""),
             // RFC 8620 has this one itself, and RFC 9404 the other methods of blobs.
-            Some(capability) if context.uses(capability.uri) || call.name == "Blob/copy" => {
+            Some(capability) if is_used(capability.uri, context) || call.name == "Blob/copy" => {
                 return capability.methods.call(call, context);
             }
             // RFC 8620 §3.3: for this request the capability does not exist.
@@ -48,4 +48,11 @@ impl Methods for AllMethods<'_> {
         let error = MethodError::new(MethodErrorType::UnknownMethod, problem);
         std::future::ready(Err(error)).boxed()
     }
+}
+
+/// True if a request uses a capability. Mail implies submission: Bulwark 1.6 names only the first when it sends, and reports
+/// success whatever the response.
+fn is_used(uri: &str, context: &CallContext) -> bool {
+    context.uses(uri)
+        || (uri == "urn:ietf:params:jmap:submission" && context.uses("urn:ietf:params:jmap:mail"))
 }

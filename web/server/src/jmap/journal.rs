@@ -106,7 +106,7 @@ fn record_creations(responses: &[Invocation], context: &mut CallContext) {
     let created = responses.iter().flat_map(|of| objects_in(of, "created"));
     for (creation, object) in created {
         let id = object.get("id").and_then(Value::as_str).map(Id::parse);
-        if let (Ok(creation), Some(Ok(id))) = (Id::parse(creation), id) {
+        if let (Ok(creation), Some(Ok(id))) = (Id::parse_creation(creation), id) {
             context.record_created(creation, id);
         }
     }

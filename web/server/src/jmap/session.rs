@@ -56,9 +56,8 @@ impl JmapServer {
             "isReadOnly": false,
             "accountCapabilities": account_capabilities,
         });
-        let mut primary_accounts = self.by_capability(Value::Null, |_| json!(own));
-        // The core belongs to no account (RFC 8620 §2).
-        primary_accounts.remove(CORE_CAPABILITY);
+        // RFC 8620 §2 advises against an entry for the core, but mujmap cannot parse the session without it.
+        let primary_accounts = self.by_capability(json!(own), |_| json!(own));
         let accounts = accounts.iter();
         let accounts: Map<String, Value> = accounts
             .map(|accessible| (accessible.id.to_string(), account.clone()))

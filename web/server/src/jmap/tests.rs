@@ -282,7 +282,10 @@ async fn session_object_tells_what_is_offered() {
     assert_eq!(session["accounts"][&id]["isPersonal"], true);
     let notes = &session["accounts"][&id]["accountCapabilities"]["urn:test:notes"];
     assert_eq!(notes["colours"], 3);
-    assert_eq!(session["primaryAccounts"], json!({"urn:test:notes": id}));
+    assert_eq!(
+        session["primaryAccounts"],
+        json!({"urn:ietf:params:jmap:core": id, "urn:test:notes": id})
+    );
     let core = &session["capabilities"]["urn:ietf:params:jmap:core"];
     assert_eq!(core["maxSizeRequest"], 100_000);
     assert_eq!(session["apiUrl"], "https://mail.a.test:8443/jmap/api");
@@ -370,7 +373,7 @@ async fn uploaded_files_are_served_by_other_nodes_as_files() {
     let page = "<script>alert(1)</script>".repeat(20_000);
     let html = ("content-type", "text/html");
     let answer = site.ask(&upload, &[LOGIN, html], page.clone()).await;
-    assert_eq!(answer.status, 201, "{}", answer.text());
+    assert_eq!(answer.status, 200, "{}", answer.text());
     let file = answer.json();
     assert_eq!(
         (&file["size"], &file["type"]),

@@ -6,7 +6,7 @@ use axum::{
     Json,
     body::Body,
     extract::{Path, State},
-    http::{HeaderMap, StatusCode, header},
+    http::{HeaderMap, header},
     response::{IntoResponse, Response},
 };
 use futures::{StreamExt, stream};
@@ -66,5 +66,6 @@ pub(super) async fn upload(
         "size": file.size,
     });
     let no_store = [(header::CACHE_CONTROL, "no-store")];
-    Ok((StatusCode::CREATED, no_store, Json(answer)).into_response())
+    // RFC 8620 §6.1 names no status, and aerc takes 201 for a failure.
+    Ok((no_store, Json(answer)).into_response())
 }
