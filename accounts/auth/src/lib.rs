@@ -55,7 +55,7 @@ pub use login::{
     channel_bindings,
 };
 pub use login_confirmation::confirm_login;
-pub use refused_login_log::{LogLineLimiter, log_refused_login};
+pub use refused_login_log::log_refused_login;
 pub use revocation::{REVOCATION_DELAY_MAX, RevocationWatcher, revoke_sessions};
 pub use second_factor::{NewTotpKey, has_second_factor, second_factor, turn_off_second_factor};
 pub use stored_passwords::hash_password;

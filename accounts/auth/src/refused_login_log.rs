@@ -4,19 +4,10 @@
 //! The client's address stands first: the rest may be the client's own words, which must not be taken for an address.
 //! Passwords and tokens are not known here.
 
-use std::{
-    net::IpAddr,
-    time::{Duration, Instant},
-};
+use std::{net::IpAddr, time::Instant};
 
+use mailrook_net::LogLineLimiter;
 use mailrook_store_api::meta::CredentialScope;
-use parking_lot::Mutex;
-
-/// Most lines a minute: ten a second are some 150 MB a day, whatever a botnet does. One address causes far fewer, as
-/// it is slowed down.
-const LINES_PER_MINUTE_MAX: u32 = 600;
-
-const MINUTE: Duration = Duration::from_secs(60);
 
 /// Longest name that is logged, above any address (RFC 5321 §4.5.3.1).
 const NAME_CHARS_MAX: usize = 320;
@@ -49,57 +40,5 @@ fn protocol(scope: CredentialScope) -> &'static str {
         CredentialScope::Smtp => "smtp",
         CredentialScope::Jmap => "jmap",
         CredentialScope::Browser => "web",
-    }
-}
-
-/// Limit for log lines that strangers cause. The number of those that were left out comes with the next one.
-#[derive(Debug, Default)]
-pub struct LogLineLimiter(Mutex<LogLineCount>);
-
-#[derive(Debug, Default)]
-struct LogLineCount {
-    since: Option<Instant>,
-    lines: u32,
-    left_out: u64,
-}
-
-impl LogLineLimiter {
-    const fn new() -> LogLineLimiter {
-        LogLineLimiter(Mutex::new(LogLineCount {
-            since: None,
-            lines: 0,
-            left_out: 0,
-        }))
-    }
-
-    /// Number of lines left out before, if there is room for this one.
-    pub fn try_take(&self, now: Instant) -> Option<u64> {
-        let mut spent = self.0.lock();
-        let is_over = |since: Instant| now.saturating_duration_since(since) >= MINUTE;
-        if spent.since.is_none_or(is_over) {
-            (spent.since, spent.lines) = (Some(now), 0);
-        }
-        if spent.lines >= LINES_PER_MINUTE_MAX {
-            spent.left_out += 1;
-            return None;
-        }
-        spent.lines += 1;
-        Some(std::mem::take(&mut spent.left_out))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_flood_does_not_fill_the_log() {
-        let (budget, begin) = (LogLineLimiter::new(), Instant::now());
-        let told = (0..5_000)
-            .filter_map(|_| budget.try_take(begin))
-            .collect::<Vec<_>>();
-        assert_eq!(told, vec![0; LINES_PER_MINUTE_MAX as usize]);
-        assert_eq!(budget.try_take(begin + MINUTE), Some(4_400));
-        assert_eq!(budget.try_take(begin + MINUTE), Some(0));
     }
 }

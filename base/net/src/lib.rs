@@ -21,6 +21,7 @@ mod clock;
 mod http;
 mod limits;
 mod listener;
+mod log_limiter;
 mod network;
 mod not_ready;
 pub mod proxy_protocol;
@@ -47,6 +48,7 @@ pub use limits::{
     ConnectionTotals, ProcessReachability, UserSessionLimiter, UserSessionPermit, client_prefix_of,
 };
 pub use listener::{BindAddress, InheritedSockets, Listener, remove_stale_socket};
+pub use log_limiter::LogLineLimiter;
 pub use network::{IpNetwork, IpNetworkError, is_internet_address, is_public_address};
 pub use not_ready::refuse_until_ready;
 pub use registry::{

@@ -264,13 +264,8 @@ impl PendingConnection {
             ..
         } = self;
         if let Some(tls) = &settings.implicit_tls {
-            match stream.start_tls(tls).await {
-                Ok(encrypted) => stream = encrypted,
-                Err(error) => {
-                    debug!(%id, listener = settings.name, %peer, %error, "TLS handshake failed");
-                    return None;
-                }
-            }
+            let span = info_span!("session", %id, listener = settings.name, %peer);
+            stream = stream.start_tls(tls).instrument(span).await.ok()?;
         }
         Some(ClientConnection {
             stream,

@@ -100,13 +100,13 @@ impl Stream {
     /// Does a TLS handshake as the server. The caller has read nothing beyond the client's request for TLS, or drops
     /// it (RFC 3207 §4.2, RFC 9051 §6.2.1): none of it may be taken for something sent under TLS.
     ///
-    /// After an error the connection is gone.
+    /// After an error, which is logged here, the connection is gone.
     pub async fn start_tls(self, acceptor: &TlsAcceptor) -> Result<Stream, TlsError> {
         match self.inner {
             Inner::Plain(transport) => {
                 // Boxed: the handshake's future is large, and would stay a part of the session's.
                 let CompletedHandshake { stream, end_point } =
-                    Box::pin(acceptor.accept(transport)).await?;
+                    Box::pin(acceptor.accept(transport)).await.inspect_err(TlsError::log)?;
                 Ok(Stream {
                     inner: Inner::Tls(Box::new(TlsTransport { stream, end_point })),
                     byte_counters: self.byte_counters,

@@ -9,7 +9,7 @@ mod ticket_keys;
 use std::{
     io,
     sync::{Arc, OnceLock},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use parking_lot::RwLock;
@@ -26,11 +26,14 @@ use tokio::{
     time::timeout,
 };
 use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
+use tracing::{debug, info, warn};
 
 pub use challenge::TlsChallenges;
 pub use ticket_keys::TicketKeys;
 
-use crate::{CertificateExpiry, CertificateFiles, Certificates, TlsCertificateError};
+use crate::{CertificateExpiry, CertificateFiles, Certificates, LogLineLimiter, TlsCertificateError};
+
+static FAILURE_LOG: LogLineLimiter = LogLineLimiter::new();
 
 /// Limits for handshakes.
 #[derive(Clone, Debug)]
@@ -64,6 +67,26 @@ pub enum TlsError {
     /// The stream has TLS already.
     #[error("TLS is active already")]
     AlreadyActive,
+}
+
+impl TlsError {
+    /// Logs a failed handshake; the current span names the client. A client that only closes or idles, as health checks
+    /// and port scans do, is logged at debug level.
+    pub(crate) fn log(&self) {
+        match self {
+            // tokio-rustls reports protocol errors and the client's alerts with this kind.
+            TlsError::Handshake(error) if error.kind() == io::ErrorKind::InvalidData => {
+                let Some(left_out) = FAILURE_LOG.try_take(Instant::now()) else {
+                    return;
+                };
+                if left_out > 0 {
+                    warn!(left_out, "some failed TLS handshakes were left out of the log");
+                }
+                info!(%error, "TLS handshake failed");
+            }
+            error => debug!(%error, "TLS handshake not completed"),
+        }
+    }
 }
 
 /// Acceptor of TLS handshakes. Clones share everything.

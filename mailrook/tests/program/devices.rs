@@ -3,6 +3,7 @@
 use std::{
     fs,
     io::Write,
+    net::TcpStream,
     os::unix::{fs::chown, process::CommandExt},
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -53,6 +54,36 @@ fn inbox(dev: &Dev, account: usize, count: usize) -> String {
         );
         std::thread::sleep(Duration::from_millis(100));
     }
+}
+
+#[test]
+fn failed_tls_handshakes_are_logged_with_the_client() {
+    let dev = Dev::start(&[], &[]);
+    let connect = |service| TcpStream::connect(("127.0.0.1", dev.port(service))).unwrap();
+    // A balancer's health check, which is no failure.
+    drop(connect("submissions"));
+    let mut implicit = connect("submissions");
+    implicit.write_all(b"EHLO scanner\r\n").unwrap();
+    let (mut session, _) = Session::open(dev.port("submission"));
+    session.ask("EHLO scanner");
+    assert!(session.ask("STARTTLS").starts_with("220"));
+    session.send("EHLO scanner");
+    let failures = || -> Vec<String> {
+        let log = dev.log();
+        let lines = log.lines().filter(|line| line.contains("TLS handshake"));
+        lines.map(str::to_owned).collect()
+    };
+    let begun = Instant::now();
+    while failures().len() < 2 {
+        assert!(begun.elapsed() < Duration::from_secs(60), "{}", dev.log());
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    let failures = failures();
+    let names_client = |line: &String| line.contains("peer=127.0.0.1");
+    assert!(
+        failures.len() == 2 && failures.iter().all(names_client),
+        "{failures:?}"
+    );
 }
 
 #[test]

@@ -52,6 +52,8 @@ pub struct SmtpSessionConfig {
     pub require_tls: bool,
     /// Treatment of a bare CR or LF in a message.
     pub bare_newlines: BareNewlinePolicy,
+    /// Accepts MAIL without HELO, and its parameters without EHLO, as the site's devices send them.
+    pub hello_optional: bool,
 }
 
 impl SmtpSessionConfig {
@@ -70,6 +72,7 @@ impl SmtpSessionConfig {
             dsn: false,
             require_tls: false,
             bare_newlines: BareNewlinePolicy::default(),
+            hello_optional: false,
         }
     }
 

@@ -36,6 +36,6 @@ pub use command::{
 pub use config::{BareNewlinePolicy, SmtpServiceKind, SmtpSessionConfig};
 pub use reply::{EnhancedCode, ReplyCode, SmtpReply};
 pub use session::{
-    MessageRefusal, SecretAuthData, SmtpCloseReason, SmtpSession, SmtpSessionEvent,
+    MessageRefusal, RefusedCommand, SecretAuthData, SmtpCloseReason, SmtpSession, SmtpSessionEvent,
     SmtpSessionStep, SmtpSessionWait,
 };

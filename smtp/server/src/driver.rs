@@ -274,6 +274,7 @@ impl SessionDriver {
             let more = event.is_none();
             self.input.consume(taken);
             self.record_lines();
+            self.log_refused_commands();
             let done = match event {
                 Some(event) => self.on_event(event).await,
                 None => self.flush().await,
@@ -396,7 +397,11 @@ impl SessionDriver {
                 self.hello = Some(name);
                 self.session.accept();
             }
-            Err(reply) => self.session.reject(reply),
+            Err(reply) => {
+                self.log()
+                    .refused_command(None, &format!("EHLO {name}"), &reply);
+                self.session.reject(reply);
+            }
         }
     }
 
@@ -416,13 +421,8 @@ impl SessionDriver {
         let (Some(stream), Some(tls)) = (self.stream.take(), &self.endpoint.tls) else {
             return Err(SmtpSessionEnd::NoTls);
         };
-        match stream.start_tls(tls).await {
-            Ok(stream) => self.stream = Some(stream),
-            Err(error) => {
-                debug!(%error, "STARTTLS failed");
-                return Err(SmtpSessionEnd::NoTls);
-            }
-        }
+        let encrypted = stream.start_tls(tls).await;
+        self.stream = Some(encrypted.map_err(|_| SmtpSessionEnd::NoTls)?);
         self.hello = None;
         self.registration.mark_tls();
         self.session.tls_started();

@@ -5,7 +5,7 @@
 
 use std::{fmt::Display, net::IpAddr, time::Instant};
 
-use mailrook_auth::LogLineLimiter;
+use mailrook_net::LogLineLimiter;
 use mailrook_smtp_proto::{ForwardPath, SmtpReply};
 use mailrook_store_api::meta::LoginAccount;
 use mailrook_types::ReversePath;
@@ -121,6 +121,21 @@ impl MailLog<'_> {
         if self.has_room() {
             let (client, user, reply) = (self.client(), self.user(), printable(reply));
             info!(%client, user, %from, reply, "sender refused");
+        }
+    }
+
+    /// Logs a refused command line. `from` is the sender of the open transaction.
+    pub(crate) fn refused_command(
+        &self,
+        from: Option<&ReversePath>,
+        line: &str,
+        reply: &SmtpReply,
+    ) {
+        if self.has_room() {
+            let from = from.map_or_else(|| "-".to_owned(), ToString::to_string);
+            let (client, user) = (self.client(), self.user());
+            let (command, reply) = (printable(line), printable(reply));
+            info!(%client, user, %from, command, reply, "command refused");
         }
     }
 

@@ -2,13 +2,13 @@
 
 use std::{future::Future, sync::Arc, time::Duration};
 
-use mailrook_auth::{LogLineLimiter, LoginServices};
+use mailrook_auth::LoginServices;
 use mailrook_mail_filter::SmtpFilter;
 use mailrook_net::{
     BlockingPool, ClientConnection, ConnectionLimiter, ConnectionRefusal, IpNetwork, Listener,
-    ListenerSettings, SessionRegistry, ShutdownSignal, TlsAcceptor,
+    ListenerSettings, LogLineLimiter, SessionRegistry, ShutdownSignal, TlsAcceptor,
 };
-use mailrook_smtp_proto::{MailCommand, SmtpServiceKind, SmtpSessionConfig};
+use mailrook_smtp_proto::{BareNewlinePolicy, MailCommand, SmtpServiceKind, SmtpSessionConfig};
 use mailrook_store_api::{self as store_api, AccountDirectory, Mailstore, meta::LoginAccount};
 use mailrook_types::{ReversePath, StoreClientId};
 
@@ -209,7 +209,11 @@ impl SmtpServer {
             self.0.rate.notify_activity();
         }
         let mut config = self.session_config(&endpoint);
-        config.auth_required &= permission.is_none();
+        if permission.is_some() {
+            config.auth_required = false;
+            config.hello_optional = true;
+            config.bare_newlines = BareNewlinePolicy::Normalise;
+        }
         let config = Arc::new(config);
         let driver = SessionDriver::new(
             Arc::clone(&self.0),
@@ -279,7 +283,10 @@ impl SmtpServer {
             // the queue.
             dsn: submission || is_outgoing,
             require_tls: is_outgoing,
-            bare_newlines: settings.bare_newlines,
+            bare_newlines: match submission {
+                true => BareNewlinePolicy::Normalise,
+                false => settings.bare_newlines,
+            },
             ..SmtpSessionConfig::new(endpoint.service, settings.hostname.clone())
         }
     }

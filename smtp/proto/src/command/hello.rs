@@ -22,6 +22,15 @@ pub enum HelloVerb {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HelloName(String);
 
+/// Parses HELO or EHLO without the name that RFC 5321 §4.1.1.1 requires.
+pub(crate) fn parse_nameless_hello(line: &str) -> Option<(HelloVerb, HelloName)> {
+    let verbs = [("HELO", HelloVerb::Helo), ("EHLO", HelloVerb::Ehlo)];
+    let (_, verb) = verbs
+        .iter()
+        .find(|(word, _)| word.eq_ignore_ascii_case(line))?;
+    Some((*verb, HelloName("unknown".to_owned())))
+}
+
 impl HelloName {
     /// Accepts any name that is not empty. A PC sends the name that its owner gave it, `MÜLLER-PC`, and RFC 5321 §4.1.4
     /// forbids refusing mail because a name cannot be verified.

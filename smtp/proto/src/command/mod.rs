@@ -17,6 +17,7 @@ pub use path::ForwardPath;
 pub use rcpt::{NotifyParameter, OriginalRecipient, RcptCommand};
 
 pub(crate) use auth::decode_response;
+pub(crate) use hello::parse_nameless_hello;
 
 use crate::reply::{EnhancedCode, ReplyCode, SmtpReply};
 

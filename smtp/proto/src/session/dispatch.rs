@@ -25,25 +25,37 @@ impl SmtpSession {
         let event = match line {
             ReceivedLine::Bad(bad) => self.bad_line(bad, auth),
             ReceivedLine::Whole(line) if auth => self.auth_response(&line),
-            ReceivedLine::Whole(line) => match command::parse(&line) {
-                // Commands behind STARTTLS in the same segment were not protected, but would be read as if they were. A
-                // refused STARTTLS changes nothing, and the next command follows it.
-                Ok(ClientCommand::StartTls)
-                    if count < input.len() && self.starttls_refusal().is_none() =>
-                {
-                    self.plaintext_after_starttls()
-                }
-                Ok(command) => self.command(command),
-                Err(malformed) => {
-                    self.reject_command(&malformed.reply);
-                    if malformed.fatal {
-                        self.closing = Some(SmtpCloseReason::OutOfSync);
-                    }
-                    None
-                }
-            },
+            ReceivedLine::Whole(line) => {
+                let earlier = self.refusals.len();
+                let event = self.command_line(&line, count < input.len());
+                self.name_refused_command(earlier, &line);
+                event
+            }
         };
         (count, event)
+    }
+
+    fn command_line(&mut self, line: &str, has_more_input: bool) -> Option<SmtpSessionEvent> {
+        let needs_no_name =
+            self.config.hello_optional || self.config.service == SmtpServiceKind::Submission;
+        if needs_no_name && let Some((verb, name)) = command::parse_nameless_hello(line) {
+            return self.command(ClientCommand::Hello(verb, name));
+        }
+        match command::parse(line) {
+            // Commands behind STARTTLS in the same segment were not protected, but would be read as if they were. A
+            // refused STARTTLS changes nothing, and the next command follows it.
+            Ok(ClientCommand::StartTls) if has_more_input && self.starttls_refusal().is_none() => {
+                self.plaintext_after_starttls()
+            }
+            Ok(command) => self.command(command),
+            Err(malformed) => {
+                self.reject_command(&malformed.reply);
+                if malformed.fatal {
+                    self.closing = Some(SmtpCloseReason::OutOfSync);
+                }
+                None
+            }
+        }
     }
 
     fn bad_line(&mut self, bad: LineError, auth: bool) -> Option<SmtpSessionEvent> {
@@ -192,6 +204,7 @@ impl SmtpSession {
 
     fn mail(&mut self, mail: MailCommand) -> Result<SmtpSessionEvent, SmtpReply> {
         match self.state {
+            State::ExpectHello if self.config.hello_optional => {}
             State::ExpectHello => return Err(self.hello_required_reply()),
             State::ExpectMail => {}
             _ => return Err(bad_sequence_reply("a sender was given already")),
@@ -209,11 +222,9 @@ impl SmtpSession {
         }
         let uses_extension = mail.size.is_some() || mail.body.is_some() || mail.smtputf8;
         let uses_dsn = mail.ret.is_some() || mail.envid.is_some();
-        let auth_offered =
-            !config.mechanisms_tls.is_empty() || !config.mechanisms_plaintext.is_empty();
-        if (uses_extension && !self.extended)
+        // AUTH= is ignored, also where AUTH is not offered: RFC 4954 §5 lets a server distrust it.
+        if (uses_extension && !self.extended && !config.hello_optional)
             || (uses_dsn && !config.dsn)
-            || (mail.auth.is_some() && !auth_offered)
             || (mail.require_tls && !self.offers_require_tls())
         {
             return Err(extension_not_offered_reply());
@@ -269,11 +280,15 @@ impl SmtpSession {
     /// Answers a RCPT beyond the limit with 452 (RFC 5321 §4.5.3.1.10): the client sends to the others later. It does
     /// not count as an error, as the client need not know the limit.
     fn defer_recipient(&mut self) {
-        self.write_status(
+        let reply = SmtpReply::new(
             R::InsufficientStorage452,
             E::TOO_MANY_RECIPIENTS,
             "too many recipients",
         );
+        self.write(&reply);
+        if self.counters.excess_rcpts == 0 {
+            self.record_refusal(&reply);
+        }
         self.counters.excess_rcpts += 1;
         if self.counters.excess_rcpts > limits::EXCESS_RCPT_MAX {
             self.close_for_abuse("too many recipients");
@@ -330,6 +345,9 @@ impl SmtpSession {
         first: bool,
     ) -> Option<SmtpSessionEvent> {
         self.counters.errors += 1;
+        if first {
+            self.record_refusal(&reply);
+        }
         if chunk.octets
             > self
                 .config

@@ -8,6 +8,7 @@
 mod body;
 mod dispatch;
 mod event;
+mod refusal;
 #[cfg(test)]
 mod tests;
 
@@ -19,6 +20,7 @@ pub use event::{
     MessageRefusal, SecretAuthData, SmtpCloseReason, SmtpSessionEvent, SmtpSessionStep,
     SmtpSessionWait,
 };
+pub use refusal::RefusedCommand;
 
 use self::body::{BdatChunk, DiscardedInput, SessionTransaction};
 use crate::{
@@ -47,6 +49,8 @@ pub struct SmtpSession {
     /// Mechanisms set by [`SmtpSession::offer_mechanisms`]. `None`: those of the settings.
     offered: Option<Vec<String>>,
     counters: Counters,
+    /// Refusals that the driver has not taken yet.
+    refusals: Vec<RefusedCommand>,
 }
 
 /// Counters that limit a session. All but the first two are reset when a message was accepted.
@@ -121,6 +125,7 @@ impl SmtpSession {
             draining: false,
             offered: None,
             counters: Counters::default(),
+            refusals: Vec::new(),
         }
     }
 
@@ -489,6 +494,7 @@ impl SmtpSession {
     /// Replies to a mistake of the client. Too many of them end the session.
     fn reject_command(&mut self, reply: &SmtpReply) {
         self.write(reply);
+        self.record_refusal(reply);
         self.counters.errors += 1;
         if self.counters.errors >= limits::ERRORS_MAX {
             self.close_for_abuse("too many errors");

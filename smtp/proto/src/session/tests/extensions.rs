@@ -94,8 +94,6 @@ fn dsn_parameters_only_where_offered() {
         C: MAIL FROM:<a@c.test> RET=HDRS
         S: 555 5.5.4 *
         C: MAIL FROM:<a@c.test> AUTH=<>
-        S: 555 5.5.4 *
-        C: MAIL FROM:<a@c.test>
         S: 250 *
         C: RCPT TO:<u@example.test> NOTIFY=NEVER
         S: 555 5.5.4 *
