@@ -12,7 +12,7 @@ use mailrook_types::{Domain, Timestamp};
 use tokio::sync::Mutex;
 
 use super::{
-    records::{SiteHost, mx_hosts, publish},
+    records::{SiteHost, host_spf_records, mx_hosts, publish},
     request_handler::{AdminError, AdminResult, DONE, RequestHandler, unexpected_answer},
 };
 
@@ -218,7 +218,15 @@ impl RequestHandler {
         }
         let status = self.host.status().await;
         let keys = self.keys(domain).await?;
-        let mut records = publish(&keys, &SiteHost::all(status.clone()))?;
+        let mut hosts = SiteHost::all(status.clone());
+        let mut records = publish(&keys, &hosts)?;
+        for host in std::mem::take(&mut hosts) {
+            // A hosted domain has its own SPF record, and a second one would void both (RFC 7208 §4.5).
+            if !self.directory.has_domain(&host.name).await? {
+                hosts.push(host);
+            }
+        }
+        records.extend(host_spf_records(domain, &hosts));
         if let Some(site) = self.host.public_site() {
             records.extend(site.records(domain, &mx_hosts(status)));
         }

@@ -158,6 +158,23 @@ fn policy_id(mode: &str, hosts: &[Domain]) -> String {
     hasher.finalize().to_hex()[..16].to_owned()
 }
 
+/// SPF records for the sending hosts inside a domain. Receivers check a bounce by its HELO name (RFC 7208 §2.4).
+pub(super) fn host_spf_records(domain: &Domain, hosts: &[SiteHost]) -> Vec<DnsRecord> {
+    let suffix = format!(".{domain}");
+    let inside = hosts
+        .iter()
+        .filter(|host| host.sends() && host.name.as_str().ends_with(&suffix));
+    inside
+        .map(|host| DnsRecord {
+            name: host.name.to_string(),
+            kind: "TXT".to_owned(),
+            // Any node may send a bounce that another one wrote.
+            value: format!("v=spf1 a redirect={domain}"),
+            purpose: "SPF for this server's hostname, which its bounces come from".to_owned(),
+        })
+        .collect()
+}
+
 /// All records of a domain that `hosts` serve.
 pub(super) fn publish(
     keys: &DomainDkimKeys,
@@ -292,6 +309,29 @@ mod tests {
         assert!(
             text.lines()
                 .all(|line| line.starts_with([';', 'a', 'e', 'm', 's', '_']))
+        );
+    }
+
+    #[test]
+    fn sending_hosts_inside_the_domain_get_spf() {
+        let hosts = [
+            ("mail.example.org", "smtp"),
+            ("imap.example.org", "imaps"),
+            ("mx.notexample.org", "smtp"),
+            ("example.org", "smtp"),
+        ];
+        let hosts = hosts.map(|(name, service)| SiteHost {
+            name: Domain::parse(name).unwrap(),
+            services: vec![service.to_owned()],
+        });
+        let records = host_spf_records(&Domain::parse("example.org").unwrap(), &hosts);
+        let records: Vec<_> = records
+            .iter()
+            .map(|record| (&*record.name, &*record.value))
+            .collect();
+        assert_eq!(
+            records,
+            [("mail.example.org", "v=spf1 a redirect=example.org")]
         );
     }
 }

@@ -75,6 +75,7 @@ impl ServerHost for StillHost {
         DsnGenerator {
             hostname: Domain::parse("m.test").unwrap(),
             lifetime: Duration::from_secs(3_600),
+            signer: None,
         }
     }
 

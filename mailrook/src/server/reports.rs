@@ -38,7 +38,7 @@ pub fn start(
         Arc::clone(&store) as _,
         Arc::clone(&store) as _,
         Arc::clone(dns),
-        Some(Arc::new(DomainSigners::new(store))),
+        Some(Arc::new(DomainSigners::new(store, config.hostname.clone()))),
         roots,
     );
     let reporter = reporter.map_err(|error| error.to_string())?;

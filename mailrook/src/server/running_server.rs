@@ -296,8 +296,16 @@ fn shard_loads(client: &StoreClient) -> Vec<(Vec<(&'static str, String)>, u64)> 
 
 impl ServerHost for RunningServer {
     fn reporter(&self) -> DsnGenerator {
+        let store = self.store.read().clone();
         let config = self.config.read();
+        let signers = store.map(|store| {
+            super::outgoing::DomainSigners::new(
+                Arc::new(store.client.clone()),
+                config.hostname.clone(),
+            )
+        });
         DsnGenerator {
+            signer: signers.map(|signers| Arc::new(signers) as _),
             hostname: config.hostname.clone(),
             lifetime: config.outgoing.expire_after.0,
         }

@@ -10,9 +10,10 @@ use mailrook_store_api::{OutgoingMessage, PreparedMessage, StoreError, shard::Cl
 use mailrook_types::{Domain, Timestamp};
 
 use crate::{
-    QueuedBodyReader,
+    DsnSigner, QueuedBodyReader,
     attempt_evaluation::PendingDsn,
     dsn::{self, DsnWriter, ReturnedContent},
+    dsn_signer,
 };
 
 /// Generator for reports to senders.
@@ -22,6 +23,8 @@ pub struct DsnGenerator {
     pub hostname: Domain,
     /// Time for which delivery of a report is tried.
     pub lifetime: Duration,
+    /// DKIM signer. Without one, DSNs are unsigned.
+    pub signer: Option<Arc<dyn DsnSigner>>,
 }
 
 /// Result of writing a report.
@@ -51,6 +54,7 @@ impl DsnGenerator {
                 None
             }
         };
+        let mut written = Vec::new();
         let write = |head: Option<&[u8]>| {
             let returned = head.map(|head| match whole {
                 Some(_) => ReturnedContent::Whole(head),
@@ -65,6 +69,7 @@ impl DsnGenerator {
             };
             let (octets, needs) = writer.write();
             let message = Arc::new(PreparedMessage::new(&octets)?);
+            written = octets;
             let (to, of) = (dsn.to.clone(), &job.envelope.log_id);
             Ok(OutgoingMessage::new_dsn(
                 to,
@@ -75,7 +80,11 @@ impl DsnGenerator {
                 self.lifetime,
             ))
         };
-        generate_with_fallback(head.as_deref(), &job.envelope.log_id, write)
+        let mut generated = generate_with_fallback(head.as_deref(), &job.envelope.log_id, write);
+        if let (Some(signer), Some(mail)) = (&self.signer, &mut generated.mail) {
+            dsn_signer::sign(&**signer, &self.hostname, mail, &written).await;
+        }
+        generated
     }
 }
 
@@ -84,7 +93,7 @@ impl DsnGenerator {
 fn generate_with_fallback(
     head: Option<&[u8]>,
     id: &str,
-    write: impl Fn(Option<&[u8]>) -> Result<OutgoingMessage, StoreError>,
+    mut write: impl FnMut(Option<&[u8]>) -> Result<OutgoingMessage, StoreError>,
 ) -> GeneratedDsn {
     let mut faults = 0;
     for head in [head, None] {

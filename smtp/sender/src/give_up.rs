@@ -232,6 +232,7 @@ mod tests {
         DsnGenerator {
             hostname: domain("mx.example.test"),
             lifetime: Duration::from_secs(3_600),
+            signer: None,
         }
     }
 

@@ -23,6 +23,7 @@ mod disclosed_recipient;
 mod dispatcher;
 mod dsn;
 mod dsn_generator;
+mod dsn_signer;
 mod explanation;
 mod final_replies;
 mod forwarder;
@@ -43,6 +44,7 @@ mod smtp_connection;
 mod smtp_transport;
 mod srs;
 mod srs_rewriter;
+mod system_users;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -54,6 +56,7 @@ pub use body::{BodyReadError, QueuedBodyReader};
 pub use delivery_result::{AttemptResults, DeliveryDiagnostic, DeliveryResult};
 pub use dsn_generator::DsnGenerator;
 pub use final_replies::AwaitedReply;
+pub use dsn_signer::DsnSigner;
 pub use give_up::{GiveUpResult, give_up_jobs};
 pub use job_batches::batch_jobs;
 pub use lease::{JobLease, LeaseLostError};
@@ -69,4 +72,6 @@ pub use smtp_transport::{
     SmtpRoute, SmtpTransport, SmtpTransportDependencies, SmtpTransportSettings, TlsReportCollector,
 };
 pub use srs_rewriter::SrsRewriter;
+pub use system_users::{is_system_user, resolve_system_mail_reader};
+pub use text_encoding::header_text;
 pub use transport::{DeliveryAttempt, MailTransport, TransportConnection, UnreachableDestination};

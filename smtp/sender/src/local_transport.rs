@@ -22,7 +22,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::{
     AttemptResults, BodyReadError, DeliveryAttempt, DeliveryDiagnostic, DeliveryResult,
     MailTransport, SrsRewriter, TransportConnection, UnreachableDestination,
-    body::unreadable_body_result, delivery_confirmation, forwarder::Forwarder,
+    body::unreadable_body_result, delivery_confirmation, forwarder::Forwarder, is_system_user,
+    resolve_system_mail_reader,
 };
 
 /// Memory for messages that are being prepared, in KiB: one of the largest size, or hundreds of the usual one.
@@ -35,6 +36,7 @@ pub struct LocalTransport {
     mailstore: Arc<dyn Mailstore>,
     memory: Arc<Semaphore>,
     forwarder: Option<Forwarder>,
+    system_mail_to: Option<Address>,
 }
 
 /// Destinations of a recipient's address, at least one account or address.
@@ -54,6 +56,7 @@ impl LocalTransport {
             mailstore,
             memory: Arc::new(Semaphore::new(PREPARED_KIB_MAX as usize)),
             forwarder: None,
+            system_mail_to: None,
         }
     }
 
@@ -67,6 +70,15 @@ impl LocalTransport {
     ) -> LocalTransport {
         LocalTransport {
             forwarder: Some(Forwarder { queue, srs }),
+            ..self
+        }
+    }
+
+    /// Sets the recipient of DSNs for system users, such as `root`. The default is the postmaster.
+    #[must_use]
+    pub fn with_system_mail_to(self, system_mail_to: Option<Address>) -> LocalTransport {
+        LocalTransport {
+            system_mail_to,
             ..self
         }
     }
@@ -143,9 +155,13 @@ impl LocalTransport {
         let is_strangers = matches!(envelope.origin, QueuedMessageOrigin::Inbound(_))
             && envelope.account.is_none();
         let may_go_on = self.forwarder.is_some() && !is_strangers;
+        let is_dsn = matches!(envelope.origin, QueuedMessageOrigin::Dsn);
         let mut found = Vec::with_capacity(job.recipients.len());
         for (_, recipient) in &job.recipients {
-            found.push(self.resolve_one(&recipient.address, may_go_on).await);
+            found.push(
+                self.resolve_one(&recipient.address, may_go_on, is_dsn)
+                    .await,
+            );
         }
         found
     }
@@ -154,6 +170,7 @@ impl LocalTransport {
         &self,
         address: &Address,
         may_go_on: bool,
+        is_dsn: bool,
     ) -> Result<AddressTargets, DeliveryResult> {
         if let Some(onward) = &self.forwarder {
             let sender = onward.srs.original_sender(address, Timestamp::now()).await;
@@ -164,7 +181,18 @@ impl LocalTransport {
                 });
             }
         }
-        match self.directory.resolve(address).await {
+        let mut resolution = self.directory.resolve(address).await;
+        // A bounce holds the only copy of a message from cron, whose sender has no mailbox.
+        if is_dsn
+            && matches!(resolution, Ok(RecipientResolution::NoSuchUser))
+            && is_system_user(&address.local)
+        {
+            let postmaster = || Address::parse(&format!("postmaster@{}", address.domain)).ok();
+            if let Some(reader) = self.system_mail_to.clone().or_else(postmaster) {
+                resolution = resolve_system_mail_reader(&*self.directory, &reader).await;
+            }
+        }
+        match resolution {
             Ok(RecipientResolution::Local {
                 accounts,
                 elsewhere,

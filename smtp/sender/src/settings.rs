@@ -1,10 +1,10 @@
 //! Settings of the queue runner, and its limits with their reasons.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use mailrook_types::Domain;
 
-use crate::{DsnGenerator, RetrySchedule};
+use crate::{DsnGenerator, DsnSigner, RetrySchedule};
 
 /// Duration of a lease, in the log's time. With the store's notice period, the jobs of a dead runner continue within
 /// five seconds, and one lost renewal is harmless.
@@ -79,6 +79,8 @@ pub struct QueueRunnerSettings {
     pub unreachable_retry_delay: Duration,
     /// Time for which delivery of a report is tried.
     pub notice_lifetime: Duration,
+    /// DKIM signer for DSNs.
+    pub dsn_signer: Option<Arc<dyn DsnSigner>>,
     /// Connections of this front end to one destination.
     pub connections_per_destination_max: usize,
     /// Connections in all.
@@ -99,6 +101,7 @@ impl QueueRunnerSettings {
             unreachable_retry_delay: Duration::from_secs(60),
             // RFC 5321 §4.5.4.1: four to five days.
             notice_lifetime: Duration::from_secs(5 * 86_400),
+            dsn_signer: None,
             connections_per_destination_max: 20,
             connections_max: 200,
             jobs_per_destination_max: 100,
@@ -109,6 +112,7 @@ impl QueueRunnerSettings {
         DsnGenerator {
             hostname: self.hostname.clone(),
             lifetime: self.notice_lifetime,
+            signer: self.dsn_signer.clone(),
         }
     }
 }

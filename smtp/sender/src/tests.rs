@@ -455,3 +455,41 @@ async fn a_stop_waits_for_final_replies_and_completes_no_other_message() {
     assert_eq!(summary.jobs, 1);
     assert_eq!(summary.destinations[0].destination.as_str(), "two.test");
 }
+
+/// Signer that records the length of its input, or has no access to the keys.
+#[derive(Debug)]
+struct LengthSigner {
+    has_keys: bool,
+}
+
+impl crate::DsnSigner for LengthSigner {
+    fn sign_dsn<'a>(
+        &'a self,
+        hostname: &'a mailrook_types::Domain,
+        message: &'a [u8],
+    ) -> mailrook_store_api::StoreFuture<'a, Vec<u8>> {
+        let field = format!("DKIM-Signature: d={hostname}; l={}\r\n", message.len());
+        let unavailable = mailrook_store_api::StoreError::Unavailable("no quorum".to_owned());
+        Box::pin(async move { self.has_keys.then(|| field.into_bytes()).ok_or(unavailable) })
+    }
+}
+
+#[tokio::test]
+async fn a_bounce_is_signed_and_survives_missing_keys() {
+    for has_keys in [true, false] {
+        let rig = Rig::new();
+        rig.remotes
+            .set_behaviour("remote.test", RemoteBehaviour::Refuses);
+        rig.queue(&["nobody@remote.test"]).await;
+        let settings = QueueRunnerSettings {
+            dsn_signer: Some(Arc::new(LengthSigner { has_keys })),
+            ..settings()
+        };
+        let (_runner, _) = rig.runner_with(100, settings);
+        rig.until_empty().await;
+        let bounce = String::from_utf8(rig.remotes.delivered.lock()[0].1.clone()).unwrap();
+        let (signature, text) = bounce.split_at(bounce.find("From: ").unwrap());
+        let expected = format!("DKIM-Signature: d=mx.example.test; l={}\r\n", text.len());
+        assert_eq!(signature, if has_keys { &expected } else { "" });
+    }
+}

@@ -10,7 +10,7 @@ const WORD_LEN_MAX: usize = 75 - "=?utf-8?Q??=".len();
 const LINE_LEN_MAX: usize = 75;
 
 /// Encodes a text as the value of a header field, folded if it is long. Control characters become spaces.
-pub(crate) fn header_text(text: &str) -> String {
+pub fn header_text(text: &str) -> String {
     let clean = |c: char| if c.is_control() { ' ' } else { c };
     let text: String = text.chars().map(clean).collect();
     // Text that looks like an encoded word would be decoded as one.

@@ -68,7 +68,13 @@ pub(crate) async fn send_report(
             let (to, lifetime) = (to.clone(), outgoing.dependencies.lifetime);
             let begun = context.begun;
             let transmission = Transmission { key, begun };
-            let dsn = OutgoingMessage::new_dsn(to, message, needs, trace.id, trace.at, lifetime);
+            let mut dsn =
+                OutgoingMessage::new_dsn(to, message, needs, trace.id, trace.at, lifetime);
+            if let Some(signers) = &outgoing.dependencies.signers
+                && let Some(signer) = signers.signer_for(trace.hostname).await?
+            {
+                dsn.envelope.prefix = signer.dkim_signature(b"", &octets);
+            }
             Ok(ReportConfirmations {
                 copy: None,
                 queued: outgoing.enqueue(vec![dsn], transmission).await?,

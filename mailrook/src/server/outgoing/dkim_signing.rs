@@ -1,6 +1,7 @@
 //! DKIM signatures for outbound mail, with the keys that its domain has in the directory.
 
 use std::{
+    fmt,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -28,6 +29,7 @@ const DOMAINS_MAX: u64 = 10_000;
 /// Signers of local domains.
 pub struct DomainSigners {
     directory: Arc<dyn AccountDirectory>,
+    hostname: Domain,
     known: Cache<Domain, CachedSigners>,
 }
 
@@ -42,15 +44,35 @@ struct CachedSigner(mailrook_mailauth::DkimSigner);
 
 impl DomainSigners {
     /// Makes signers that read their keys from this directory.
-    pub fn new(directory: Arc<dyn AccountDirectory>) -> DomainSigners {
+    pub fn new(directory: Arc<dyn AccountDirectory>, hostname: Domain) -> DomainSigners {
         let known = Cache::builder()
             .max_capacity(DOMAINS_MAX)
             .time_to_live(USED_FOR)
             .build();
-        DomainSigners { directory, known }
+        DomainSigners {
+            directory,
+            hostname,
+            known,
+        }
     }
 
+    /// Reads a domain's keys. The hostname falls back on the nearest parent domain with keys, which
+    /// aligns with it (relaxed DMARC alignment). Other subdomains may belong to somebody else.
     async fn read(&self, domain: &Domain) -> Result<Option<Arc<dyn DomainSigner>>, StoreError> {
+        let mut signer = self.read_own(domain).await?;
+        let mut name = domain.as_str();
+        while signer.is_none()
+            && *domain == self.hostname
+            && let Some((_, parent)) = name.split_once('.')
+            && let Ok(parent_domain) = Domain::parse(parent)
+        {
+            signer = self.read_own(&parent_domain).await?;
+            name = parent;
+        }
+        Ok(signer)
+    }
+
+    async fn read_own(&self, domain: &Domain) -> Result<Option<Arc<dyn DomainSigner>>, StoreError> {
         let query = MetaQuery::Setting(DomainDkimKeys::setting_name(domain));
         let MetaAnswer::Setting(stored) = self.directory.query(query).await? else {
             // The answer itself is not logged: it may hold keys.
@@ -107,6 +129,21 @@ impl mailrook_reports::ReportSigner for DomainSigners {
     }
 }
 
+impl mailrook_sender::DsnSigner for DomainSigners {
+    fn sign_dsn<'a>(&'a self, hostname: &'a Domain, message: &'a [u8]) -> StoreFuture<'a, Vec<u8>> {
+        Box::pin(async move {
+            let signer = self.signer_for(hostname).await?;
+            Ok(signer.map_or(Vec::new(), |signer| signer.dkim_signature(b"", message)))
+        })
+    }
+}
+
+impl fmt::Debug for DomainSigners {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DomainSigners").finish_non_exhaustive()
+    }
+}
+
 impl DomainSigner for CachedSigner {
     fn dkim_signature(&self, head: &[u8], message: &[u8]) -> Vec<u8> {
         self.0.sign(head, message)
@@ -149,7 +186,8 @@ mod tests {
             value: keys.to_stored().map(|stored| stored.to_vec()),
         };
         twin.command(command).await.unwrap();
-        let signing = DomainSigners::new(Arc::new(twin));
+        let hostname = Domain::parse("mx1.mail.example.org").unwrap();
+        let signing = DomainSigners::new(Arc::new(twin), hostname.clone());
         let signer = signing.signer_for(&domain).await.unwrap().unwrap();
         let fields =
             signer.dkim_signature(b"Received: x\r\n", b"From: a@example.org\r\n\r\nHi.\r\n");
@@ -159,7 +197,16 @@ mod tests {
         let report = Bytes::from_static(b"From: a@example.org\r\n\r\nHi.\r\n");
         let fields = mailrook_reports::ReportSigner::signature_fields(&signing, &domain, report);
         assert!(fields.await.unwrap().starts_with(b"DKIM-Signature: "));
-        let other = Domain::parse("example.net").unwrap();
-        assert!(signing.signer_for(&other).await.unwrap().is_none());
+        let bounce = b"From: postmaster@mx1.mail.example.org\r\n\r\nHi.\r\n";
+        let fields = mailrook_sender::DsnSigner::sign_dsn(&signing, &hostname, bounce);
+        assert!(
+            String::from_utf8(fields.await.unwrap())
+                .unwrap()
+                .contains("d=example.org;")
+        );
+        for other in ["example.net", "customer.example.org"] {
+            let other = Domain::parse(other).unwrap();
+            assert!(signing.signer_for(&other).await.unwrap().is_none());
+        }
     }
 }

@@ -59,6 +59,7 @@ impl OutgoingMail {
         let counted = reports.as_ref().map(|reports| Arc::clone(&reports.counted));
         let returns = SrsRewriter::new(Arc::clone(&store) as _, Arc::clone(&store) as _);
         let local = LocalTransport::new(Arc::clone(&store) as _, Arc::clone(&store) as _);
+        let local = local.with_system_mail_to(config.local.mail_to.clone());
         let courier = RoutingTransport {
             local: local.with_forwarding(Arc::clone(&store) as _, Arc::new(returns)),
             remote: match config.outgoing.send {
@@ -69,7 +70,9 @@ impl OutgoingMail {
         if courier.remote.is_none() {
             info!("mail for other systems stays in the queue: outgoing.send = false");
         }
-        let settings = settings::sender(config)?;
+        let mut settings = settings::sender(config)?;
+        let signers = DomainSigners::new(Arc::clone(&store) as _, config.hostname.clone());
+        settings.dsn_signer = Some(Arc::new(signers));
         Ok(OutgoingMail {
             runner: QueueRunner::start(store, Arc::new(courier), id, settings),
             reports,
@@ -87,7 +90,10 @@ impl OutgoingMail {
             queue: Arc::clone(&store) as _,
             runner: Some(self.handle()),
             lifetime: config.outgoing.expire_after.0,
-            signers: Some(Arc::new(DomainSigners::new(Arc::clone(&store) as _))),
+            signers: Some(Arc::new(DomainSigners::new(
+                Arc::clone(&store) as _,
+                config.hostname.clone(),
+            ))),
             tables: store,
         }
     }

@@ -375,3 +375,19 @@ async fn a_report_about_forwarded_mail_goes_on_to_its_sender() {
     }
     panic!("the report does not go on");
 }
+
+#[tokio::test]
+async fn a_bounce_for_root_reaches_the_administrator() {
+    let twin = twin().await;
+    for sender in ["root@example.test", "gone@example.test"] {
+        let mut mail = mail(&["nobody@example.test"]);
+        mail.envelope.reverse_path = ReversePath::Address(address(sender));
+        twin.enqueue(mail, None, None).await.unwrap();
+    }
+    let store = Arc::new(twin.clone());
+    let transport = LocalTransport::new(Arc::clone(&store) as _, store);
+    let reader = Some(address("user@example.test"));
+    let _runner = runner_of(&twin, transport.with_system_mail_to(reader));
+    until_jobs(&twin, 0).await;
+    assert_eq!(messages(&twin, "user@example.test").await, 1);
+}

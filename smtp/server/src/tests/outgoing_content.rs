@@ -268,3 +268,48 @@ impl Rig {
         (accepted, metrics.messages_deferred.load(Ordering::Relaxed))
     }
 }
+
+/// Signer for any domain, which records its name.
+struct NamingSigner(String);
+
+impl SignerLookup for NamingSigner {
+    fn signer_for<'a>(
+        &'a self,
+        domain: &'a Domain,
+    ) -> StoreFuture<'a, Option<Arc<dyn DomainSigner>>> {
+        async move {
+            Ok(Some(
+                Arc::new(NamingSigner(domain.to_string())) as Arc<dyn DomainSigner>
+            ))
+        }
+        .boxed()
+    }
+}
+
+impl DomainSigner for NamingSigner {
+    fn dkim_signature(&self, _: &[u8], _: &[u8]) -> Vec<u8> {
+        format!("DKIM-Signature: d={}\r\n", self.0).into_bytes()
+    }
+
+    fn arc_seal(&self, _: &[u8], _: &[u8], _: &AuthenticationResults, _: &Domain) -> Vec<u8> {
+        Vec::new()
+    }
+}
+
+#[tokio::test]
+async fn a_success_dsn_is_signed_for_the_hostname() {
+    let rig = Rig::trusting_with(|outgoing| {
+        outgoing.signers = Some(Arc::new(NamingSigner(String::new())))
+    })
+    .await;
+    let mut client = rig.connect(SmtpServiceKind::Mx);
+    client.hello().await;
+    let script = format!(
+        "C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:<{USER}> NOTIFY=SUCCESS\nS: 250\nC: DATA\nS: 354\nSubject: x\nC: .\nS: 250"
+    );
+    client.talk(&script).await;
+    assert_eq!(
+        rig.queued().await[0].prefix(),
+        "DKIM-Signature: d=mx.example.test\r\n"
+    );
+}

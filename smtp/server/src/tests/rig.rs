@@ -110,9 +110,16 @@ impl Rig {
 
     /// Server with outgoing mail that treats all clients as the site's own.
     pub(crate) async fn trusting() -> Rig {
+        Rig::trusting_with(|_| {}).await
+    }
+
+    /// Like [`Self::trusting`], with other parts for outgoing mail.
+    pub(crate) async fn trusting_with(
+        adjust_outgoing: impl FnOnce(&mut OutgoingMailDependencies) + 'static,
+    ) -> Rig {
         let parts = Parts {
             filter: Some(Arc::new(Trusting)),
-            outgoing: Some(Box::new(|_| {})),
+            outgoing: Some(Box::new(adjust_outgoing)),
             ..Parts::default()
         };
         Rig::build(|_| {}, parts).await

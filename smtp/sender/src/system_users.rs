@@ -1,0 +1,48 @@
+//! System users, such as `root`: they have no mailbox, and their mail goes to an administrator.
+
+use mailrook_store_api::{AccountDirectory, StoreError, meta::RecipientResolution};
+use mailrook_types::{Address, LocalPart};
+
+/// Users that write mail on Debian and other systems, and addresses that exist at any host (RFC 2142).
+const SYSTEM_USERS: [&str; 15] = [
+    "root",
+    "postmaster",
+    "abuse",
+    "mailer-daemon",
+    "hostmaster",
+    "webmaster",
+    "security",
+    "cron",
+    "daemon",
+    "www-data",
+    "apache",
+    "nginx",
+    "mail",
+    "monitoring",
+    "nagios",
+];
+
+/// True for a user that every machine has.
+pub fn is_system_user(local: &LocalPart) -> bool {
+    let local = local.as_str();
+    SYSTEM_USERS
+        .iter()
+        .any(|name| name.eq_ignore_ascii_case(local))
+}
+
+/// Resolves the address that receives the mail of system users, which may be remote.
+///
+/// # Errors
+/// The directory does not answer.
+pub async fn resolve_system_mail_reader(
+    directory: &dyn AccountDirectory,
+    reader: &Address,
+) -> Result<RecipientResolution, StoreError> {
+    Ok(match directory.resolve(reader).await? {
+        RecipientResolution::NotLocal => RecipientResolution::Local {
+            accounts: Vec::new(),
+            elsewhere: vec![reader.clone()],
+        },
+        found => found,
+    })
+}
