@@ -32,6 +32,7 @@ pub fn smtp_server(config: &Config) -> SmtpServerSettings {
     let count = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
     let relay = |relay| relay_permission(relay, &config.hostname);
     SmtpServerSettings {
+        system_names: system_names(),
         size_max: smtp.message_size_max.0,
         rcpt_max: count(smtp.recipients_max),
         mail_max: count(smtp.messages_per_connection_max),
@@ -57,6 +58,20 @@ pub fn smtp_server(config: &Config) -> SmtpServerSettings {
         ),
         ..SmtpServerSettings::new(config.hostname.clone())
     }
+}
+
+/// The kernel's node name and Debian's `/etc/mailname`, from which mutt and git build addresses.
+fn system_names() -> Vec<Domain> {
+    let node = rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned();
+    let mailname = std::fs::read_to_string("/etc/mailname").unwrap_or_default();
+    let names = [node.as_str(), mailname.lines().next().unwrap_or_default()];
+    names
+        .iter()
+        .filter_map(|name| Domain::parse(name.trim()).ok())
+        .collect()
 }
 
 /// IMAP and POP3: `[imap]` and `[pop3]`.

@@ -7,15 +7,16 @@ use mailrook_types::{Address, HeaderAddress, LocalPart};
 
 use crate::{
     outgoing::header,
-    policy::{AddressRewriteRule, author, rewrite},
+    policy::{AddressRewriteRule, author, machine_name, rewrite},
     relay_permission::RelayPermission,
+    settings::SmtpServerSettings,
 };
 
 /// Fields with the author, the sender and the address for replies (RFC 5322 §3.6.2).
 const SENDER_FIELDS: [&str; 3] = ["From", "Sender", "Reply-To"];
 
-/// The same, and the fields with recipients.
-const ADDRESS_FIELDS: [&str; 5] = ["From", "Sender", "Reply-To", "To", "Cc"];
+/// The same, `Resent-From`, and the fields with recipients.
+const ADDRESS_FIELDS: [&str; 6] = ["From", "Sender", "Reply-To", "Resent-From", "To", "Cc"];
 
 /// Placeholder for the domain of a name without one.
 const MISSING_DOMAIN: &[u8] = b"MISSING_DOMAIN";
@@ -47,15 +48,47 @@ pub(crate) fn qualify_addresses(octets: &Bytes, permission: &RelayPermission) ->
     })
 }
 
+/// Replaces the names of this machine, as in `From: root@localhost`. `None` if there are none.
+pub(crate) fn qualify_machine_names(
+    octets: &Bytes,
+    permission: &RelayPermission,
+    settings: &SmtpServerSettings,
+) -> Option<Bytes> {
+    let senders = ["From", "Sender", "Resent-From", "Resent-Sender"];
+    let changed = map_addresses(octets, &senders, &|member| {
+        let address = author::envelope_address(member)?;
+        let qualified = machine_name::qualify_sender(&address, permission, settings);
+        Some(qualified.map_or((address, false), |qualified| (qualified, true)))
+    });
+    let current = changed.as_ref().unwrap_or(octets);
+    map_addresses(current, &["Reply-To", "To", "Cc"], &|member| {
+        let mut address = author::envelope_address(member)?;
+        let is_replaced = machine_name::is_short_name(&address.domain, settings)
+            && !permission.is_sender_allowed(&address);
+        if is_replaced {
+            address.domain = permission.domain.clone();
+        }
+        Some((address, is_replaced))
+    })
+    .or(changed)
+}
+
 fn map_addresses(octets: &Bytes, names: &[&str], change: AddressMapping<'_>) -> Option<Bytes> {
+    map_fields(octets, |field| {
+        names.iter().find(|name| field.has_name(name))?;
+        format_address_list(&mailrook_mime::parse_address_list(field.value), change)
+    })
+}
+
+/// Replaces the value of each field for which `new_value` returns one. `None` if there is no such field.
+pub(crate) fn map_fields(
+    octets: &Bytes,
+    new_value: impl Fn(&HeaderField<'_>) -> Option<Vec<u8>>,
+) -> Option<Bytes> {
     let (mut made, mut copied, mut at) = (Vec::new(), 0, 0);
     for field in mailrook_mime::parse_header_fields(header(octets)) {
         let end = at + field.raw.len();
-        let is_named = names.iter().any(|name| field.has_name(name));
-        if let Some(value) = is_named
-            .then(|| mapped_field_value(&field, change))
-            .flatten()
-        {
+        if let Some(value) = new_value(&field) {
             made.extend_from_slice(&octets[copied..at]);
             made.extend_from_slice(field.name);
             made.extend_from_slice(b": ");
@@ -71,11 +104,14 @@ fn map_addresses(octets: &Bytes, names: &[&str], change: AddressMapping<'_>) -> 
     })
 }
 
-/// New value of a field. `None` if it is malformed or does not change.
-fn mapped_field_value(field: &HeaderField<'_>, change: AddressMapping<'_>) -> Option<Vec<u8>> {
+/// New value of an address field. `None` if it is malformed or does not change.
+pub(crate) fn format_address_list(
+    members: &[HeaderAddress],
+    change: AddressMapping<'_>,
+) -> Option<Vec<u8>> {
     let (mut value, mut is_changed, mut in_group) = (Vec::new(), false, false);
     let mut separator: &[u8] = b"";
-    for member in mailrook_mime::parse_address_list(field.value) {
+    for member in members {
         match (&member.mailbox, &member.host) {
             (Some(group), None) => {
                 value.extend_from_slice(separator);
@@ -88,10 +124,10 @@ fn mapped_field_value(field: &HeaderField<'_>, change: AddressMapping<'_>) -> Op
                 (separator, in_group) = (b",\r\n ", false);
             }
             _ => {
-                let (address, is_other) = change(&member)?;
+                let (address, is_other) = change(member)?;
                 is_changed |= is_other;
                 value.extend_from_slice(separator);
-                format_mailbox(&member, &address.to_string(), &mut value);
+                format_mailbox(member, &address.to_string(), &mut value);
                 separator = b",\r\n ";
             }
         }

@@ -46,7 +46,9 @@ mod tests;
 pub use client_usage_sync::ClientUsageSync;
 pub use direct_submission::{DirectSubmission, SubmissionFence, SubmissionRefusal};
 pub use metrics::SmtpServerMetrics;
-pub use outgoing::{DomainSigner, OutgoingMailDependencies, SendingLimits, SignerLookup};
+pub use outgoing::{
+    DomainSigner, OutgoingMailDependencies, SendingLimits, SignerLookup, separate_body,
+};
 pub use policy::{
     AddressRewriteRule, AuthorAddressPolicy, ClientRateLimits, HelloPolicy, local_domain,
 };

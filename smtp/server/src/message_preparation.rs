@@ -1,7 +1,7 @@
 //! Preparation of a received message for delivery and for the queue: filter changes are applied, submitted messages are
 //! completed and re-encoded, outgoing ones are signed, and the result is prepared once for all recipients.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use bytes::Bytes;
 use mailrook_mime::{has_long_line, requires_binary};
@@ -12,8 +12,8 @@ use mailrook_types::BlobHash;
 use crate::{
     delivery::{DeliveryContext, reply_to_error},
     outgoing::{
-        MessageSigners, MissingFields, SignatureFields, encode_body_parts, has_private_fields,
-        header, without_private_fields,
+        MessageSigners, MissingFields, SignatureFields, encode_body_parts, encode_header_text,
+        has_private_fields, header, without_private_fields,
     },
     policy::{self, AuthorAddressPolicy},
 };
@@ -70,14 +70,17 @@ pub(crate) async fn check_submitted_header(
             text,
         ));
     }
-    match context.permission {
-        Some(permission) => permission.check_authors(header)?,
+    let own = match context.permission {
+        Some(permission) => Some(Cow::Owned(permission.own_addresses(header))),
         None if context.shared.settings.author_policy == AuthorAddressPolicy::Own => {
-            policy::author::check_authors(header, &user.senders)?;
-            let directory = &*context.shared.dependencies.directory;
-            policy::author::check_redirected(directory, header, &user.senders).await?;
+            Some(Cow::Borrowed(&user.senders[..]))
         }
-        None => {}
+        None => None,
+    };
+    if let Some(own) = own {
+        policy::author::check_authors(header, &own)?;
+        let directory = &*context.shared.dependencies.directory;
+        policy::author::check_redirected(directory, header, &own).await?;
     }
     let trace = &context.trace;
     let missing = MissingFields {
@@ -120,7 +123,12 @@ pub(crate) async fn prepare_message(
 }
 
 impl MessagePreparation {
-    fn prepare(self) -> Result<DeliverableMessage, StoreError> {
+    fn prepare(mut self) -> Result<DeliverableMessage, StoreError> {
+        // After the check of the authors, which also reads display names.
+        if self.submitted {
+            let current = self.changed.as_ref().unwrap_or(&self.received);
+            self.changed = encode_header_text(current).or(self.changed);
+        }
         let current = self.changed.as_ref().unwrap_or(&self.received);
         let is_binary = |octets: &[u8]| is_binary(self.body, octets);
         let is_encoded = is_binary(current) || (self.submitted && has_long_line(current));

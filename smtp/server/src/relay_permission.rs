@@ -91,18 +91,18 @@ impl RelayPermission {
         }
     }
 
-    /// Checks the authors in the header.
-    pub(crate) fn check_authors(&self, header: &[u8]) -> Result<(), SmtpReply> {
+    /// Addresses that count as the client's own for this header: the listed ones, and the allowed ones that it names.
+    pub(crate) fn own_addresses(&self, header: &[u8]) -> Vec<Address> {
+        let names = ["From", "Sender", "Resent-From"];
         let named = mailrook_mime::parse_header_fields(header)
-            .filter(|field| field.has_name("From") || field.has_name("Sender"))
+            .filter(|field| names.iter().any(|name| field.has_name(name)))
             .flat_map(|field| mailrook_mime::parse_address_list(field.value))
             .filter_map(|named| author::envelope_address(&named))
             .filter(|address| self.is_sender_allowed(address));
-        let own: Vec<Address> = self.addresses().cloned().chain(named).collect();
-        author::check_authors(header, &own)
+        self.addresses().cloned().chain(named).collect()
     }
 
-    fn is_sender_allowed(&self, sender: &Address) -> bool {
+    pub(crate) fn is_sender_allowed(&self, sender: &Address) -> bool {
         self.senders.iter().any(|written| written.matches(sender))
     }
 
@@ -153,7 +153,10 @@ mod tests {
     #[test]
     fn authors_are_those_of_the_permit() {
         let permit = permit(&["scan@example.test", "@devices.test"]);
-        let judged = |header: &str| permit.check_authors(header.as_bytes()).is_ok();
+        let judged = |header: &str| {
+            let own = permit.own_addresses(header.as_bytes());
+            author::check_authors(header.as_bytes(), &own).is_ok()
+        };
         assert!(judged("From: Scanner <scan@example.test>\r\n"));
         assert!(judged("From: door7@devices.test\r\n"));
         assert!(judged("Subject: x\r\n"));

@@ -16,13 +16,15 @@ use crate::{
 pub struct SmtpServerSettings {
     /// Host name in the greeting and in `Received`.
     pub hostname: Domain,
+    /// Names that the operating system has for this machine, from which programs build addresses.
+    pub system_names: Vec<Domain>,
     /// The largest message in octets.
     pub size_max: u64,
     /// Recipients of one message.
     pub rcpt_max: u32,
     /// Messages on one connection.
     pub mail_max: u32,
-    /// Treatment of a bare CR or LF in a message.
+    /// Treatment of a bare CR or LF in mail from other systems. That of users and devices is always normalised.
     pub bare_newlines: BareNewlinePolicy,
     /// Requirements for the name in HELO on port 25.
     pub hello_policy: HelloPolicy,
@@ -84,6 +86,7 @@ impl SmtpServerSettings {
     pub fn new(hostname: Domain) -> SmtpServerSettings {
         SmtpServerSettings {
             hostname,
+            system_names: Vec::new(),
             size_max: limits::SIZE_MAX_DEFAULT,
             rcpt_max: limits::RCPT_MAX_DEFAULT,
             mail_max: limits::MAIL_MAX_DEFAULT,

@@ -229,6 +229,12 @@ fn fix_header(
         let rules = &context.shared.settings.rewrite_rules;
         changed = header_addresses::rewrite_senders(current, rules).or(changed);
     }
+    // After the rewrite rules, which may name this machine.
+    if let Some(permission) = context.permission {
+        let (current, settings) = (changed.as_ref().unwrap_or(octets), &context.shared.settings);
+        changed =
+            header_addresses::qualify_machine_names(current, permission, settings).or(changed);
+    }
     let current = changed.as_ref().unwrap_or(octets);
     separate_body(current, context.user.is_some()).or(changed)
 }

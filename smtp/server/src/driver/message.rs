@@ -23,9 +23,13 @@ use crate::{
 impl SessionDriver {
     pub(super) async fn on_mail(&mut self, mut mail: MailCommand) {
         if let Some(local) = mail.local.take() {
+            let line = format!("MAIL FROM:<{local}>");
             match self.qualify_sender(local).await {
                 Ok(sender) => mail.reverse_path = ReversePath::Address(sender),
-                Err(reply) => return self.session.reject(reply),
+                Err(reply) => {
+                    self.log().refused_command(None, &line, &reply);
+                    return self.session.reject(reply);
+                }
             }
         }
         if self.user.is_some() {
@@ -33,6 +37,16 @@ impl SessionDriver {
                 &self.shared.settings.rewrite_rules,
                 &mut mail.reverse_path,
             );
+        }
+        if let (Some(permission), ReversePath::Address(sender)) =
+            (&self.relay_permission, &mut mail.reverse_path)
+            && let Some(qualified) = policy::machine_name::qualify_reverse_path(
+                sender,
+                permission,
+                &self.shared.settings,
+            )
+        {
+            *sender = qualified;
         }
         let verdict = match (self.endpoint.service, &self.user, &self.relay_permission) {
             (_, Some(user), Some(permission)) => permission
@@ -203,6 +217,18 @@ impl SessionDriver {
             budget: &self.shared.log_budget,
             client: self.ip(),
             user: self.user.as_deref(),
+        }
+    }
+
+    /// Logs the commands that the session itself refused.
+    pub(super) fn log_refused_commands(&mut self) {
+        for refusal in self.session.take_refusals() {
+            let from = self
+                .transaction
+                .as_ref()
+                .map(|open| &open.mail.reverse_path);
+            let line = refusal.line.as_deref().unwrap_or("-");
+            self.log().refused_command(from, line, &refusal.reply);
         }
     }
 

@@ -2,7 +2,10 @@
 
 use std::net::IpAddr;
 
-use mailrook_smtp_proto::{EnhancedCode, RcptCommand, ReplyCode, SmtpReply, SmtpServiceKind};
+use mailrook_smtp_proto::{
+    EnhancedCode, ForwardPath, RcptCommand, ReplyCode, SmtpReply, SmtpServiceKind,
+};
+use mailrook_store_api::meta::RecipientResolution;
 use mailrook_types::{Address, LocalPart};
 
 use super::SessionDriver;
@@ -91,7 +94,8 @@ impl SessionDriver {
             &mut rcpt.path,
             &mut rcpt.original,
         );
-        let route = policy::recipient::resolve_recipient(lookup, rcpt.path).await?;
+        let path = self.without_machine_name(rcpt.path).await?;
+        let route = policy::recipient::resolve_recipient(lookup, path).await?;
         if let (Some(outgoing), Some(user)) = (outgoing, &self.user) {
             let others = transaction.recipients.len();
             let permission = self.relay_permission.as_ref();
@@ -110,6 +114,22 @@ impl SessionDriver {
             notify: rcpt.notify,
             original: rcpt.original,
         })
+    }
+
+    /// Reduces `root@localhost` from a user or device to `root`, unless that domain is hosted here.
+    async fn without_machine_name(&self, path: ForwardPath) -> Result<ForwardPath, SmtpReply> {
+        if let ForwardPath::Address(address) = &path
+            && self.user.is_some()
+            && policy::machine_name::is_short_name(&address.domain, &self.shared.settings)
+        {
+            let found = self.shared.dependencies.directory.resolve(address).await;
+            if found.map_err(|error| policy::store_unreachable(&error))?
+                == RecipientResolution::NotLocal
+            {
+                return Ok(ForwardPath::Local(address.local.clone()));
+            }
+        }
+        Ok(path)
     }
 
     /// Checks the quota of the mailboxes, see [`policy::quota`].

@@ -28,34 +28,47 @@ pub(crate) fn encode_body_parts(octets: &[u8]) -> Option<Bytes> {
     (!edits.is_empty()).then(|| apply_edits(octets, edits).into())
 }
 
-/// Folds long lines of a header at white space, which stays part of the value.
+/// Folds long lines of a header.
 fn fold(header: &[u8], edits: &mut Vec<ByteEdit>) {
     let mut start = 0;
     for line in header.split_inclusive(|byte| *byte == b'\n') {
-        let mut from = start;
-        let end = start + line.len();
-        while end - from > LINE_LEN_MAX + 2
-            && let Some(at) = fold_at(&header[from..end])
+        // The name and colon stay with a part of the value.
+        let colon = line.iter().position(|byte| *byte == b':');
+        let mut kept = colon.filter(|_| !is_blank(line[0])).map_or(0, |at| at + 1);
+        let (mut from, mut indent) = (0, 0);
+        while indent + line.len() - from > LINE_LEN_MAX + 2
+            && let Some(at) = fold_at(&line[from..], kept)
         {
-            edits.push((from + at..from + at, b"\r\n".to_vec()));
             from += at;
+            (kept, indent) = (0, usize::from(!is_blank(line[from])));
+            edits.push((start + from..start + from, b"\r\n "[..2 + indent].to_vec()));
         }
-        start = end;
+        start += line.len();
     }
 }
 
-/// Position for a fold: the last space within the usual length, or else the first one behind it. A space before another
-/// one would leave a line of white space.
-fn fold_at(line: &[u8]) -> Option<usize> {
-    let is_blank = |byte: &u8| matches!(byte, b' ' | b'\t');
-    let text = line.iter().position(|byte| !is_blank(byte))?;
-    // The name and colon stay with a part of the value.
-    let text = text + line[text..].iter().position(is_blank).unwrap_or_default() + 1;
-    let is_fold = |at: &usize| {
-        is_blank(&line[*at]) && line.get(at + 1).is_some_and(|next| next.is_ascii_graphic())
+/// Position for a fold in a line that is too long, after its first `kept` octets and some text.
+///
+/// White space is preferred, as a fold there leaves the value unchanged. Next is the place after `,` or `>`, where
+/// lists of addresses and message ids allow a new space (RFC 5322 §3.4, §3.6.4).
+fn fold_at(line: &[u8], kept: usize) -> Option<usize> {
+    let first = kept + line[kept..].iter().position(|byte| !is_blank(*byte))? + 1;
+    let is_text = |at: usize| line.get(at).is_some_and(u8::is_ascii_graphic);
+    // A space before another one would leave a line of white space.
+    let at_space = |at: &usize| is_blank(line[*at]) && is_text(at + 1);
+    let after_item =
+        |at: &usize| matches!(line[at - 1], b',' | b'>') && is_text(*at) && line[*at] != b',';
+    let within_limit = |is_fold: &dyn Fn(&usize) -> bool| {
+        let near = (first..FOLDED_LEN).rev().find(is_fold);
+        near.or_else(|| (first.max(FOLDED_LEN)..LINE_LEN_MAX).find(is_fold))
     };
-    let near = (text..line.len().min(FOLDED_LEN)).rev().find(is_fold);
-    near.or_else(|| (text.max(FOLDED_LEN)..line.len()).find(is_fold))
+    within_limit(&at_space)
+        .or_else(|| within_limit(&after_item))
+        .or_else(|| (first.max(LINE_LEN_MAX)..line.len()).find(|at| at_space(at) || after_item(at)))
+}
+
+fn is_blank(byte: u8) -> bool {
+    matches!(byte, b' ' | b'\t')
 }
 
 #[cfg(test)]
@@ -176,5 +189,18 @@ mod tests {
         };
         assert_eq!(value(&made), value(&message));
         assert!(made.ends_with("a@b.test\r\nSubject: x\r\n\r\ntext\r\n"));
+    }
+
+    #[test]
+    fn references_without_spaces_are_folded() {
+        for separator in ["", ","] {
+            for count in 30..80 {
+                let ids = vec!["<0123456789.abcdef@mail.example.test>"; count].join(separator);
+                let message = format!("References: {ids}\r\n {ids}\r\n\r\ntext\r\n");
+                let made = made(&message).unwrap();
+                assert_eq!(made.replace("\r\n ", ""), message.replace("\r\n ", ""));
+                assert!(made.lines().skip(1).all(|line| !line.starts_with(" ,")));
+            }
+        }
     }
 }

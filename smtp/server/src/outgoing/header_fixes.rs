@@ -54,7 +54,7 @@ fn is_field(field: &mailrook_mime::HeaderField<'_>) -> bool {
 /// Inserts the missing empty line before the text, as devices and scripts write messages without a header or with text
 /// directly behind it. Otherwise the text would be read as part of the header, and stay invisible. In a submitted
 /// message, everything from the first line that is not a field is text, so that no author can hide there.
-pub(crate) fn separate_body(octets: &Bytes, is_submitted: bool) -> Option<Bytes> {
+pub fn separate_body(octets: &Bytes, is_submitted: bool) -> Option<Bytes> {
     let text = body_start_in_header(octets, is_submitted)?;
     Some([&octets[..text], b"\r\n", &octets[text..]].concat().into())
 }

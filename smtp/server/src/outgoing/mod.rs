@@ -7,6 +7,7 @@
 
 mod confirmer;
 mod encode;
+mod encoded_words;
 mod header_fixes;
 mod message_builder;
 mod message_enqueuer;
@@ -28,9 +29,8 @@ use tokio::time::Instant;
 pub(crate) use self::{
     confirmer::QueueConfirmer,
     encode::encode_body_parts,
-    header_fixes::{
-        MissingFields, has_private_fields, header, separate_body, without_private_fields,
-    },
+    encoded_words::encode_header_text,
+    header_fixes::{MissingFields, has_private_fields, header, without_private_fields},
     message_builder::OutgoingMessageBuilder,
     message_enqueuer::{MessageEnqueuer, OutgoingRecipient},
     reverse_path::{ForwardReversePaths, ReversePathSelector, forwarding_domains},
@@ -38,6 +38,7 @@ pub(crate) use self::{
     signatures::{MessageSigners, SignatureFields},
 };
 pub use self::{
+    header_fixes::separate_body,
     sending_counters::SendingLimits,
     sign::{DomainSigner, SignerLookup},
 };

@@ -1,27 +1,9 @@
 //! Mail for this machine's own users: messages of cron to `root`, and reports to `www-data`. They have no mailbox, but
 //! somebody has to read their mail.
 
-use mailrook_store_api::{AccountDirectory, StoreError, meta::RecipientResolution};
+use mailrook_sender::is_system_user;
+use mailrook_store_api::meta::RecipientResolution;
 use mailrook_types::{Address, Domain};
-
-/// Users that write mail on Debian and other systems, and addresses that exist at any host (RFC 2142).
-const SYSTEM_USERS: [&str; 15] = [
-    "root",
-    "postmaster",
-    "abuse",
-    "mailer-daemon",
-    "hostmaster",
-    "webmaster",
-    "security",
-    "cron",
-    "daemon",
-    "www-data",
-    "apache",
-    "nginx",
-    "mail",
-    "monitoring",
-    "nagios",
-];
 
 /// Form in which an address was given.
 #[derive(Clone, Copy, Debug)]
@@ -40,12 +22,7 @@ pub(super) fn is_local_user(
     resolution: &RecipientResolution,
     named: AddressOrigin,
 ) -> bool {
-    let is_known = || {
-        let local = address.local.as_str();
-        SYSTEM_USERS
-            .iter()
-            .any(|name| name.eq_ignore_ascii_case(local))
-    };
+    let is_known = || is_system_user(&address.local);
     match resolution {
         RecipientResolution::NotLocal => address.domain == *hostname && is_known(),
         RecipientResolution::NoSuchUser => {
@@ -54,20 +31,6 @@ pub(super) fn is_local_user(
         }
         _ => false,
     }
-}
-
-/// Resolves the address that receives their mail.
-pub(super) async fn resolve_reader(
-    directory: &dyn AccountDirectory,
-    reader: &Address,
-) -> Result<RecipientResolution, StoreError> {
-    Ok(match directory.resolve(reader).await? {
-        RecipientResolution::NotLocal => RecipientResolution::Local {
-            accounts: Vec::new(),
-            elsewhere: vec![reader.clone()],
-        },
-        found => found,
-    })
 }
 
 #[cfg(test)]

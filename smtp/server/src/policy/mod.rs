@@ -7,6 +7,7 @@ mod from_alignment;
 mod hello;
 mod local_user;
 mod loops;
+pub(crate) mod machine_name;
 pub(crate) mod quota;
 pub(crate) mod rate;
 pub(crate) mod recipient;

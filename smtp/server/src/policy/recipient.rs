@@ -117,7 +117,7 @@ impl RecipientLookup<'_> {
         if local_user::is_local_user(&address, hostname, &resolution, origin) {
             address = postmaster_address(directory, hostname).await?;
             let reader = self.local_mail_to.unwrap_or(&address);
-            resolution = local_user::resolve_reader(directory, reader)
+            resolution = mailrook_sender::resolve_system_mail_reader(directory, reader)
                 .await
                 .map_err(|error| store_unreachable(&error))?;
         }

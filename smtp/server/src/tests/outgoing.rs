@@ -51,7 +51,7 @@ async fn one_message_for_here_and_elsewhere() {
         From: user1@example.test
         Subject: gr\u{fc}n
         C:
-        text
+        t\u{e4}xt
         C: .
         S: 250 2.0.0
     ",
@@ -114,7 +114,7 @@ async fn one_message_for_here_and_elsewhere() {
     );
     assert_eq!(
         job.body,
-        "From: user1@example.test\r\nSubject: gr\u{fc}n\r\n\r\ntext\r\n"
+        "From: user1@example.test\r\nSubject: =?utf-8?Q?gr=C3=BCn?=\r\n\r\nt\u{e4}xt\r\n"
     );
 }
 

@@ -20,10 +20,25 @@ async fn rig(elsewhere: bool) -> Rig {
         may_relay: elsewhere,
     };
     Rig::open_with(
-        |settings| settings.relay_permissions = vec![permission],
+        |settings| {
+            // As where /etc/mailname holds the mail domain.
+            settings.system_names = vec![permission.domain.clone()];
+            settings.relay_permissions = vec![permission];
+        },
         |_| {},
     )
     .await
+}
+
+#[tokio::test]
+async fn mail_domain_as_a_system_name_admits_no_other_sender() {
+    let rig = rig(true).await;
+    rig.connect(SmtpServiceKind::Mx)
+        .talk("S: 220\nC: MAIL FROM:<user1@example.test>\nS: 553")
+        .await;
+    let text = "From: Boss <user1@example.test>\r\n\r\ntext";
+    let reply = submit(&rig, "scanner@example.test", "x@elsewhere.test", text).await;
+    assert!(reply.starts_with("550"), "{reply}");
 }
 
 /// Conversation of a scanner that ignores the RFCs: a name that its owner gave it, no Date, no Message-ID, a user
@@ -146,4 +161,142 @@ async fn mail_for_root_reaches_the_postmaster() {
         .await;
     // The oldest account is the postmaster.
     assert_eq!(rig.count("user1@example.test").await, 1);
+}
+
+/// Server on a machine named `box`, for a client that may send from all of `example.test`.
+async fn rig_for_programs() -> Rig {
+    let permission = RelayPermission {
+        name: "programs".to_owned(),
+        networks: vec!["192.0.2.0/28".parse().unwrap()],
+        senders: vec![AddressPattern::parse("@example.test").unwrap()],
+        domain: Domain::parse("example.test").unwrap(),
+        limits: SendingLimits::default(),
+        may_relay: true,
+    };
+    let adjust = |settings: &mut crate::SmtpServerSettings| {
+        settings.relay_permissions = vec![permission];
+        settings.system_names = vec![Domain::parse("box.hoster.test").unwrap()];
+    };
+    Rig::open_with(adjust, |_| {}).await
+}
+
+/// Sends a message without HELO, and returns the final reply.
+async fn submit(rig: &Rig, from: &str, to: &str, text: &str) -> String {
+    let mut client = rig.connect(SmtpServiceKind::Mx);
+    let envelope = format!(
+        "S: 220\nC: MAIL FROM:<{from}> SMTPUTF8\nS: 250\nC: RCPT TO:<{to}>\nS: 250\nC: DATA\nS: 354"
+    );
+    client.talk(&envelope).await;
+    client.send(format!("{text}\r\n.\r\n").as_bytes()).await;
+    client.reply().await
+}
+
+#[tokio::test]
+async fn senders_at_the_machines_names_get_the_domain() {
+    for name in [
+        "localhost",
+        "LOCALHOST.localdomain",
+        "mx",
+        "box",
+        "box.hoster.test",
+    ] {
+        let (rig, root) = (rig_for_programs().await, format!("root@{name}"));
+        let text = format!("From: Root <{root}>\r\nCc: cron@localhost\r\n\r\ntext");
+        let reply = submit(&rig, &root, "x@elsewhere.test", &text).await;
+        assert!(reply.starts_with("250"), "{name}: {reply}");
+        let queued = rig.queued().await;
+        assert_eq!(queued[0].from(), "<root@example.test>");
+        assert_eq!(
+            queued[0].body,
+            "From: Root <root@example.test>\r\nCc: <cron@example.test>\r\n\r\ntext\r\n"
+        );
+    }
+    let rig = rig_for_programs().await;
+    submit(&rig, "root@mx.example.test", "x@elsewhere.test", "text").await;
+    assert_eq!(rig.queued().await[0].from(), "<root@example.test>");
+}
+
+#[tokio::test]
+async fn mail_for_localhost_stays_here() {
+    let rig = rig_for_programs().await;
+    for to in [
+        "root@localhost",
+        "deploy@mx",
+        "root@box",
+        "user2@localhost",
+        "x@box.hoster.test",
+    ] {
+        let reply = submit(&rig, "root", to, to).await;
+        assert!(reply.starts_with("250"), "{to}: {reply}");
+    }
+    assert_eq!(rig.count("user1@example.test").await, 3);
+    assert_eq!(rig.count("user2@example.test").await, 1);
+    let queued = rig.queued().await;
+    assert_eq!(
+        (queued.len(), queued[0].to()),
+        (1, vec!["x@box.hoster.test".to_owned()])
+    );
+    rig.connect_to(rig.endpoint(SmtpServiceKind::Mx), "192.0.2.99:1")
+        .talk("S: 220\nC: EHLO x\nS: 250\nC: MAIL FROM:<>\nS: 250\nC: RCPT TO:<root@localhost>\nS: 550 5.7.1")
+        .await;
+}
+
+#[tokio::test]
+async fn programs_redirect_as_users_do() {
+    let rig = rig_for_programs().await;
+    for (resent_from, author, code) in [
+        ("root@example.test", "a@far.test", "250"),
+        ("root@localhost", "b@far.test", "250"),
+        ("x@far.test", "a@far.test", "550"),
+        ("root@example.test", "boss@other.test", "550"),
+    ] {
+        let text = format!("Resent-From: {resent_from}\r\nFrom: {author}\r\n\r\ntext");
+        let reply = submit(&rig, "root", "x@elsewhere.test", &text).await;
+        assert!(reply.starts_with(code), "{text}: {reply}");
+    }
+}
+
+#[tokio::test]
+async fn raw_utf8_in_a_subject_needs_no_smtputf8() {
+    let rig = rig_for_programs().await;
+    submit(
+        &rig,
+        "root",
+        "x@elsewhere.test",
+        "Subject: \u{fc}\r\n\r\ntext",
+    )
+    .await;
+    let queued = rig.queued().await;
+    assert_eq!(
+        queued[0].body,
+        "Subject: =?utf-8?Q?=C3=BC?=\r\n\r\ntext\r\n"
+    );
+    assert!(!queued[0].envelope.requirements.smtputf8);
+}
+
+#[tokio::test]
+async fn only_devices_and_users_may_send_bare_newlines() {
+    const ENVELOPE: &str = "C: MAIL FROM:<user1@example.test>\nS: 250\nC: RCPT TO:<user2@example.test>\nS: 250\nC: DATA\nS: 354";
+    let rig = rig_for_programs().await;
+    let mut device = rig.connect(SmtpServiceKind::Mx);
+    device.talk("S: 220\nC: HELO\nS: 250").await;
+    let mut stranger = rig.connect_to(rig.endpoint(SmtpServiceKind::Mx), "192.0.2.99:1");
+    stranger
+        .talk("S: 220\nC: MAIL FROM:<>\nS: 503\nC: HELO\nS: 501\nC: HELO x\nS: 250")
+        .await;
+    let without_devices = Rig::open().await;
+    let user = super::submission::user(&without_devices).await;
+    for (mut client, reply) in [
+        (device, "S: 250"),
+        (user, "S: 250"),
+        (stranger, "S: 550 5.6.11"),
+    ] {
+        client.talk(ENVELOPE).await;
+        client.send(b"Subject: x\n\na\rb\n.\nc\r\n.\r\n").await;
+        client.talk(reply).await;
+    }
+    for rig in [rig, without_devices] {
+        let mail = rig.mail("user2@example.test", "INBOX").await;
+        assert_eq!(mail[0].1, "Subject: x\r\n\r\na\r\nb\r\n.\r\nc\r\n");
+    }
 }
