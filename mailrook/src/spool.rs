@@ -8,7 +8,8 @@
 //!
 //! Each mail is a file: a line of JSON ([`SpoolEnvelope`]), and the message. It is written under a
 //! name with a dot, synced, and renamed, so that a file without a dot is complete. The server
-//! removes it once its mail is stored.
+//! removes it once its mail is stored. A refused mail that no bounce can carry stays, as
+//! `NAME.failed`.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, Permissions},
@@ -22,7 +23,8 @@ use std::{
 use rustix::{
     fd::OwnedFd,
     fs::{
-        Access, AtFlags, CWD, Dir, Mode, OFlags, accessat, fstat, fsync, openat, statat, unlinkat,
+        Access, AtFlags, CWD, Dir, Mode, OFlags, accessat, fstat, fsync, openat, renameat, statat,
+        unlinkat,
     },
     process::{geteuid, umask},
 };
@@ -33,6 +35,13 @@ use thiserror::Error;
 /// customers still fits while the server is away.
 const MAILS_MAX: usize = 10_000;
 const BYTES_MAX: u64 = 1 << 30;
+
+/// Size up to which a mail is accepted however much room failed mails take: a nightly report that is
+/// too large must not block the user's other mail.
+const SMALL_MAIL_MAX: u64 = 1 << 20;
+
+/// Suffix of a refused mail that is kept.
+pub const FAILED_SUFFIX: &str = ".failed";
 
 /// Longest time without progress: a program that writes faster than the server takes mail in waits,
 /// as long as a mail is taken in at least this often.
@@ -51,14 +60,41 @@ const UNFINISHED_AFTER: Duration = Duration::from_secs(86_400);
 const SPOOL_MODE: u32 = 0o3733;
 
 /// Sender and recipients of a mail.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpoolEnvelope {
-    /// Version of this format: 1.
+    /// Version of this format: 1, or 2 with `verify_only`, which an older server would deliver.
     pub version: u32,
     /// Sender: an address, a user name of this machine, or nothing (`<>`).
     pub from: String,
     /// Recipients: addresses, or user names of this machine.
     pub to: Vec<String>,
+    /// DSN parameters.
+    #[serde(default)]
+    pub dsn: DsnOptions,
+    /// Checks the recipients and mails the result, without a delivery.
+    #[serde(default)]
+    pub verify_only: bool,
+}
+
+/// DSN parameters of a mail (RFC 3461 §4), in their SMTP form.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DsnOptions {
+    /// NOTIFY, such as `SUCCESS,FAILURE`.
+    pub notify: Option<String>,
+    /// RET=HDRS. The default is the whole message, as programs keep no copy.
+    pub headers_only: bool,
+    /// ENVID, as xtext.
+    pub envid: Option<String>,
+}
+
+impl DsnOptions {
+    /// True unless the sender has turned bounces off.
+    pub fn wants_bounce(&self) -> bool {
+        self.notify
+            .as_ref()
+            .is_none_or(|notify| notify.contains("FAILURE"))
+    }
 }
 
 impl SpoolEnvelope {
@@ -78,7 +114,7 @@ pub enum SpoolError {
     #[error("{0} is not set up for this user; `mailrook serve` and its log say how it is done")]
     NotReady(PathBuf),
     /// The user has too much waiting mail.
-    #[error("too much mail of this user waits in {0} for the server: is it running?")]
+    #[error("too much mail of this user waits in {0} for the server, or has failed: see `mailq`")]
     Full(PathBuf),
 }
 
@@ -134,7 +170,10 @@ fn wait_for_room(
     let (mut least, mut since) = (usize::MAX, Instant::now());
     loop {
         let waiting = waiting(folder)?;
-        let bytes = waiting.iter().map(|(_, bytes)| bytes).sum::<u64>();
+        let counted = waiting
+            .iter()
+            .filter(|(name, _)| size > SMALL_MAIL_MAX || !name.ends_with(FAILED_SUFFIX));
+        let bytes = counted.map(|(_, bytes)| bytes).sum::<u64>();
         if waiting.len() < mails_max && bytes + size <= BYTES_MAX {
             return Ok(true);
         }
@@ -200,12 +239,33 @@ fn waiting(folder: &Path) -> io::Result<Vec<(String, u64)>> {
     Ok(mails)
 }
 
-/// Waiting mails of this process's user, with their sizes.
+/// Waiting and failed mails of this process's user, with their sizes.
 pub fn own(spool: &Path) -> Vec<(String, u64)> {
-    let folder = spool.join(geteuid().as_raw().to_string());
-    let mut mails = waiting(&folder).unwrap_or_default();
-    mails.retain(|(name, _)| !name.starts_with('.'));
-    mails
+    listed(&spool.join(geteuid().as_raw().to_string())).unwrap_or_default()
+}
+
+/// Waiting and failed mails of all users, as paths within the spool, with their sizes.
+///
+/// # Errors
+/// Only root and the server's user can read the spool.
+pub fn all(spool: &Path) -> io::Result<Vec<(String, u64)>> {
+    let mut mails = Vec::new();
+    for entry in fs::read_dir(spool)? {
+        let entry = entry?;
+        let uid = entry.file_name().to_string_lossy().parse::<u32>();
+        if let (Ok(uid), true) = (uid, entry.file_type()?.is_dir()) {
+            let of_user = listed(&entry.path())?.into_iter();
+            mails.extend(of_user.map(|(name, size)| (format!("{uid}/{name}"), size)));
+        }
+    }
+    mails.sort();
+    Ok(mails)
+}
+
+fn listed(folder: &Path) -> io::Result<Vec<(String, u64)>> {
+    let mut mails = waiting(folder)?;
+    mails.retain(|(name, _)| is_name(name.strip_suffix(FAILED_SUFFIX).unwrap_or(name)));
+    Ok(mails)
 }
 
 /// A user's folder, as the server sees it. It is held open, as its owner may replace it by another
@@ -316,7 +376,7 @@ impl UserSpoolFolder {
         let line = line.ok_or_else(|| wrong("it has no envelope"))?;
         let envelope: SpoolEnvelope =
             serde_json::from_slice(&octets[..line]).map_err(|_| wrong("it has no envelope"))?;
-        if envelope.version != 1 {
+        if !matches!(envelope.version, 1 | 2) {
             return Err(io::Error::other("a newer program has written it"));
         }
         octets.drain(..=line);
@@ -324,6 +384,17 @@ impl UserSpoolFolder {
             envelope,
             message: octets,
         })
+    }
+
+    /// Renames a mail, so that it is kept and not picked up again.
+    pub fn keep_as_failed(&self, name: &str) -> io::Result<()> {
+        renameat(
+            &self.folder,
+            name,
+            &self.folder,
+            format!("{name}{FAILED_SUFFIX}"),
+        )?;
+        Ok(fsync(&self.folder)?)
     }
 
     /// Removes a mail permanently.
@@ -353,6 +424,7 @@ mod tests {
             version: 1,
             from: "root".to_owned(),
             to: vec!["a@b.test".to_owned()],
+            ..SpoolEnvelope::default()
         }
     }
 
@@ -432,5 +504,46 @@ mod tests {
         std::os::unix::fs::symlink("/", &other).unwrap();
         assert!(users(folder.path()).unwrap().is_empty());
         assert!(fs::symlink_metadata(&other).is_err());
+    }
+
+    #[test]
+    fn stored_envelopes_stay_readable() {
+        let read = |line| serde_json::from_str::<SpoolEnvelope>(line).unwrap();
+        assert_eq!(
+            read(r#"{"version":1,"from":"root","to":["a@b.test"]}"#),
+            envelope()
+        );
+        let stored = r#"{"version":2,"from":"root","to":["a@b.test"],
+            "dsn":{"notify":"NEVER","headers_only":true,"envid":"x"},"verify_only":true}"#;
+        let expected = SpoolEnvelope {
+            version: 2,
+            dsn: DsnOptions {
+                notify: Some("NEVER".to_owned()),
+                headers_only: true,
+                envid: Some("x".to_owned()),
+            },
+            verify_only: true,
+            ..envelope()
+        };
+        assert_eq!(read(stored), expected);
+    }
+
+    #[test]
+    fn a_failed_mail_is_listed_and_blocks_no_small_mail() {
+        let folder = tempfile::tempdir().unwrap();
+        let spool = folder.path().join("spool");
+        make(&spool, |_| Ok(())).unwrap();
+        put(&spool, &envelope(), &[b"x"]).unwrap();
+        let user = users(&spool).unwrap().remove(0);
+        let name = user.mails().unwrap().remove(0);
+        user.keep_as_failed(&name).unwrap();
+        assert_eq!(user.mails().unwrap(), [""; 0]);
+        let kept = format!("{}/{name}.failed", user.uid);
+        assert_eq!(all(&spool).unwrap()[0].0, kept);
+        let file = OpenOptions::new().write(true).open(spool.join(kept));
+        file.unwrap().set_len(BYTES_MAX).unwrap();
+        let own = spool.join(user.uid.to_string());
+        let has_room = |size| wait_for_room(&own, size, MAILS_MAX, Duration::ZERO).unwrap();
+        assert!(has_room(SMALL_MAIL_MAX) && !has_room(SMALL_MAIL_MAX + 1));
     }
 }

@@ -105,8 +105,9 @@ impl Stream {
         match self.inner {
             Inner::Plain(transport) => {
                 // Boxed: the handshake's future is large, and would stay a part of the session's.
-                let CompletedHandshake { stream, end_point } =
-                    Box::pin(acceptor.accept(transport)).await.inspect_err(TlsError::log)?;
+                let CompletedHandshake { stream, end_point } = Box::pin(acceptor.accept(transport))
+                    .await
+                    .inspect_err(TlsError::log)?;
                 Ok(Stream {
                     inner: Inner::Tls(Box::new(TlsTransport { stream, end_point })),
                     byte_counters: self.byte_counters,

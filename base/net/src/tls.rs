@@ -31,7 +31,9 @@ use tracing::{debug, info, warn};
 pub use challenge::TlsChallenges;
 pub use ticket_keys::TicketKeys;
 
-use crate::{CertificateExpiry, CertificateFiles, Certificates, LogLineLimiter, TlsCertificateError};
+use crate::{
+    CertificateExpiry, CertificateFiles, Certificates, LogLineLimiter, TlsCertificateError,
+};
 
 static FAILURE_LOG: LogLineLimiter = LogLineLimiter::new();
 
@@ -80,7 +82,10 @@ impl TlsError {
                     return;
                 };
                 if left_out > 0 {
-                    warn!(left_out, "some failed TLS handshakes were left out of the log");
+                    warn!(
+                        left_out,
+                        "some failed TLS handshakes were left out of the log"
+                    );
                 }
                 info!(%error, "TLS handshake failed");
             }

@@ -89,7 +89,7 @@ pub enum Command {
     /// Send a message from standard input, as programs do
     #[command(
         disable_help_flag = true,
-        after_help = "Example:\n  printf 'To: root\\nSubject: test\\n\\nhello\\n' | mailrook sendmail -t\n\nTakes the options of Sendmail: -t, -i, -f, -F, -bs, -bp. A link /usr/sbin/sendmail to this program does the same."
+        after_help = "Example:\n  printf 'To: root\\nSubject: test\\n\\nhello\\n' | mailrook sendmail -t\n\nTakes the options of Sendmail: -t, -i, -f, -F, -N, -R, -V, -bs, -bp, -bv. A link /usr/sbin/sendmail to this program does the same."
     )]
     Sendmail {
         /// Options and recipients

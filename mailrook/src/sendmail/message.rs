@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use bytes::Bytes;
 use mailrook_types::HeaderAddress;
 
 use super::SendmailError;
@@ -33,6 +34,15 @@ pub fn normalised(message: &[u8], ends_at_dot: bool) -> Vec<u8> {
         made.extend_from_slice(b"\r\n");
     }
     made
+}
+
+/// Inserts a missing empty line where the server would, so that both end the header at one place.
+pub fn with_body_separated(message: Vec<u8>) -> Vec<u8> {
+    let message = Bytes::from(message);
+    // The server sees the message after a `Received` field, where the rule for a submission's first
+    // line does not apply.
+    let separated = mailrook_smtp_server::separate_body(&message, false);
+    separated.unwrap_or(message).into()
 }
 
 /// Addresses in the arguments: each may hold a list.
@@ -154,5 +164,17 @@ mod tests {
         );
         assert_eq!(author(b"From: b\r\n", Some("x"), "root"), "");
         assert_eq!(author(b"A: b\r\n", None, "root"), "");
+    }
+
+    #[test]
+    fn text_after_the_header_names_no_recipients() {
+        let message = b"To: a@b.test\r\nhello\r\nCc: x@far.test\r\nBcc: y@far.test\r\n";
+        let mut to = Vec::new();
+        let left = take_recipients(with_body_separated(message.to_vec()), &mut to);
+        assert_eq!(to, ["a@b.test"]);
+        assert_eq!(
+            left,
+            b"To: a@b.test\r\n\r\nhello\r\nCc: x@far.test\r\nBcc: y@far.test\r\n"
+        );
     }
 }

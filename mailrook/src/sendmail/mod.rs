@@ -7,6 +7,7 @@
 //! program does the work of these.
 
 mod conversation;
+mod mailq;
 mod message;
 mod options;
 
@@ -24,8 +25,8 @@ use thiserror::Error;
 
 use crate::spool::{self, SpoolEnvelope, SpoolError};
 
-/// Largest message. The server's own limit may be lower; then it reports the refusal to the sender
-/// by mail.
+/// Largest message. The server's own limit may be lower; then it keeps the file, and
+/// sends a bounce that names it.
 const MESSAGE_MAX: u64 = 100_000_000;
 
 /// Most recipients of a message, as in the server's default.
@@ -46,6 +47,9 @@ pub enum SendmailError {
     /// The spool cannot be written.
     #[error(transparent)]
     Spool(#[from] SpoolError),
+    /// `mailq` could not see all mail.
+    #[error("the list is incomplete: {0}")]
+    Incomplete(String),
 }
 
 impl SendmailError {
@@ -54,6 +58,7 @@ impl SendmailError {
         match self {
             SendmailError::Usage(_) => 64,
             SendmailError::Data(_) => 65,
+            SendmailError::Incomplete(_) => 69,
             SendmailError::Read(_) => 74,
             SendmailError::Spool(_) => 75,
         }
@@ -95,18 +100,37 @@ fn send(config: Option<&Path>, arguments: &[OsString]) -> Result<(), SendmailErr
     let options = SendmailOptions::parse(arguments)?;
     let named = std::env::var_os("MAILROOK_CONFIG").map(PathBuf::from);
     let config = config.map(Path::to_owned).or(named);
-    let spool = mailrook_config::spool_path(config.as_deref().unwrap_or(Path::new(DEFAULT_PATH)));
+    let config = config.unwrap_or_else(|| DEFAULT_PATH.into());
+    let spool = mailrook_config::spool_path(&config);
+    for ignored in &options.ignored {
+        let _ = writeln!(io::stderr(), "sendmail: {ignored}");
+    }
+    let envelope = |from, to| SpoolEnvelope {
+        version: 1,
+        from,
+        to,
+        dsn: options.dsn.clone(),
+        verify_only: false,
+    };
+    let from = || options.sender.clone().unwrap_or_else(own_name);
     match options.mode {
         SendmailMode::Nothing => Ok(()),
-        SendmailMode::List => {
-            // A reader that closed the pipe needs no more.
-            let _ = list(&spool);
+        SendmailMode::List => mailq::run(config, &spool),
+        SendmailMode::Verify => {
+            let request = SpoolEnvelope {
+                version: 2,
+                verify_only: true,
+                ..envelope(from(), message::listed(&options.recipients)?)
+            };
+            put(&spool, &request, b"")?;
+            let _ = writeln!(io::stdout(), "The result will be mailed to the sender.");
             Ok(())
         }
         SendmailMode::Conversation => {
             let (input, output) = (io::stdin().lock(), io::stdout().lock());
             conversation::talk(input, output, |from, to, message| {
-                put(&spool, from, to, &message::normalised(message, false))
+                let message = message::with_body_separated(message::normalised(message, false));
+                put(&spool, &envelope(from, to), &message)
             })
             .map_err(SendmailError::Read)
         }
@@ -117,20 +141,28 @@ fn send(config: Option<&Path>, arguments: &[OsString]) -> Result<(), SendmailErr
                 .take(MESSAGE_MAX + 1)
                 .read_to_end(&mut message)
                 .map_err(SendmailError::Read)?;
+            // Before any line is dropped, or a truncated message could pass for a whole one.
+            check_size(&message)?;
             let message = message::normalised(&message, !options.ignores_dots);
+            let message = message::with_body_separated(message);
             let mut to = message::listed(&options.recipients)?;
             let message = match options.reads_recipients {
                 true => message::take_recipients(message, &mut to),
                 false => message,
             };
-            let from = options.sender.clone().unwrap_or_else(own_name);
+            let from = from();
             let author = message::author(&message, options.name.as_deref(), &from);
-            put(&spool, from, to, &[author.as_bytes(), &message].concat())
+            put(
+                &spool,
+                &envelope(from, to),
+                &[author.as_bytes(), &message].concat(),
+            )
         }
     }
 }
 
-fn put(spool: &Path, from: String, to: Vec<String>, message: &[u8]) -> Result<(), SendmailError> {
+fn put(spool: &Path, envelope: &SpoolEnvelope, message: &[u8]) -> Result<(), SendmailError> {
+    let to = &envelope.to;
     if to.is_empty() {
         let text = "nobody is named who gets the message: name recipients as arguments, or in To, Cc and Bcc with -t";
         return Err(SendmailError::Usage(text.to_owned()));
@@ -139,38 +171,24 @@ fn put(spool: &Path, from: String, to: Vec<String>, message: &[u8]) -> Result<()
         let text = format!("a message has at most {RECIPIENTS_MAX} recipients");
         return Err(SendmailError::Data(text));
     }
-    if message.len() as u64 > MESSAGE_MAX {
-        let text = format!("a message has at most {MESSAGE_MAX} octets");
-        return Err(SendmailError::Data(text));
-    }
-    let envelope = SpoolEnvelope {
-        version: 1,
-        from,
-        to,
-    };
+    check_size(message)?;
     if !envelope.fits() {
         let text = "the addresses of this message are too long";
         return Err(SendmailError::Data(text.to_owned()));
     }
-    Ok(spool::put(spool, &envelope, &[message])?)
+    Ok(spool::put(spool, envelope, &[message])?)
+}
+
+fn check_size(message: &[u8]) -> Result<(), SendmailError> {
+    if message.len() as u64 > MESSAGE_MAX {
+        let text = format!("a message has at most {MESSAGE_MAX} octets");
+        return Err(SendmailError::Data(text));
+    }
+    Ok(())
 }
 
 /// Name of the user who runs this process.
 fn own_name() -> String {
     let uid = getuid().as_raw();
     spool::user_name(uid).unwrap_or_else(|| format!("uid{uid}"))
-}
-
-fn list(spool: &Path) -> io::Result<()> {
-    let (mails, mut output) = (spool::own(spool), io::stdout().lock());
-    for (name, bytes) in &mails {
-        writeln!(output, "{name}  {bytes} bytes")?;
-    }
-    match mails.len() {
-        0 => writeln!(
-            output,
-            "No mail of yours waits for the server. `mailrook queue list` shows its queue."
-        ),
-        count => writeln!(output, "{count} of your mails wait for the server."),
-    }
 }

@@ -3,6 +3,10 @@
 use std::ffi::OsString;
 
 use super::{SendmailError, message};
+use crate::spool::DsnOptions;
+
+/// Length of ENVID as xtext (RFC 3461 §4.4).
+const ENVID_LEN_MAX: usize = 100;
 
 /// Options with a value, attached or as the next argument. Most are ignored.
 const WITH_VALUE: &str = "ABCFLNORVXbfhpr";
@@ -19,6 +23,8 @@ pub enum SendmailMode {
     Conversation,
     /// Show the waiting mail.
     List,
+    /// Check the recipients, and mail the result.
+    Verify,
     /// Do nothing: Sendmail needed the request, and Mailrook does not.
     Nothing,
 }
@@ -35,7 +41,11 @@ pub struct SendmailOptions {
     pub sender: Option<String>,
     /// `-F`
     pub name: Option<String>,
+    /// `-N`, `-R`, `-V`
+    pub dsn: DsnOptions,
     pub recipients: Vec<String>,
+    /// Warnings about invalid values, which do not stop the mail.
+    pub ignored: Vec<String>,
 }
 
 impl SendmailOptions {
@@ -46,7 +56,9 @@ impl SendmailOptions {
             ignores_dots: false,
             sender: None,
             name: None,
+            dsn: DsnOptions::default(),
             recipients: Vec::new(),
+            ignored: Vec::new(),
         };
         let arguments = arguments.iter().map(|argument| argument.to_string_lossy());
         let mut arguments = arguments.map(|argument| argument.into_owned());
@@ -107,11 +119,25 @@ impl SendmailOptions {
         match letter {
             'f' | 'r' => self.sender = Some(sender(&value)?),
             'F' => self.name = Some(value),
+            'N' => match notify(&value) {
+                Some(notify) => self.dsn.notify = Some(notify),
+                None => self.ignore(letter, "never, or a list of success, failure and delay"),
+            },
+            'R' => match &*value.to_ascii_lowercase() {
+                "hdrs" => self.dsn.headers_only = true,
+                "full" => self.dsn.headers_only = false,
+                _ => self.ignore(letter, "full or hdrs"),
+            },
+            'V' => match envid(&value) {
+                Some(envid) => self.dsn.envid = Some(envid),
+                None => self.ignore(letter, "up to 100 printable ASCII characters"),
+            },
             'b' => {
                 self.mode = match &*value {
                     "m" => SendmailMode::Send,
                     "s" => SendmailMode::Conversation,
                     "p" => SendmailMode::List,
+                    "v" => SendmailMode::Verify,
                     "i" => SendmailMode::Nothing,
                     _ => {
                         let text = format!(
@@ -126,6 +152,31 @@ impl SendmailOptions {
         }
         Ok(())
     }
+
+    fn ignore(&mut self, letter: char, expected: &str) {
+        self.ignored
+            .push(format!("-{letter} is ignored: expected {expected}"));
+    }
+}
+
+/// Value of NOTIFY (RFC 3461 §4.1), if the list is valid.
+fn notify(value: &str) -> Option<String> {
+    let value = value.to_ascii_uppercase();
+    let mut events: Vec<&str> = value.split(',').map(str::trim).collect();
+    events.sort_unstable();
+    events.dedup();
+    let is_event = |event: &&str| matches!(*event, "SUCCESS" | "FAILURE" | "DELAY");
+    (events == ["NEVER"] || events.iter().all(is_event)).then(|| events.join(","))
+}
+
+/// Value of ENVID as xtext (RFC 3461 §4), if the id is valid.
+fn envid(value: &str) -> Option<String> {
+    let encode = |c: char| match c {
+        ' ' | '+' | '=' => Some(format!("+{:02X}", u32::from(c))),
+        _ => c.is_ascii_graphic().then(|| c.to_string()),
+    };
+    let xtext: String = value.chars().map(encode).collect::<Option<_>>()?;
+    (1..=ENVID_LEN_MAX).contains(&xtext.len()).then_some(xtext)
 }
 
 /// Parses a sender; `<>` and an empty value are the empty sender.
@@ -166,5 +217,18 @@ mod tests {
         assert!(parse("-ti").ignores_dots);
         assert!(SendmailOptions::parse(&["-bd".into()]).is_err());
         assert!(SendmailOptions::parse(&["-f".into()]).is_err());
+    }
+
+    #[test]
+    fn dsn_options_are_parsed_or_ignored_with_a_warning() {
+        let dsn = parse("-N success,Delay -Rhdrs -V a=1 root").dsn;
+        assert_eq!(dsn.notify.as_deref(), Some("DELAY,SUCCESS"));
+        assert_eq!(dsn.envid.as_deref(), Some("a+3D1"));
+        assert!(dsn.headers_only && !dsn.wants_bounce());
+        let invalid = parse("-N never,success -R all -V \u{fc} root");
+        assert_eq!(
+            (invalid.dsn, invalid.ignored.len()),
+            (DsnOptions::default(), 3)
+        );
     }
 }

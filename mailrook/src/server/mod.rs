@@ -35,6 +35,7 @@ mod running_server;
 mod sessions;
 mod settings;
 mod shared_limits;
+mod spool_notice;
 mod spool_pickup;
 mod stall_log;
 mod startup_status;

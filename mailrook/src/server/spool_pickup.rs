@@ -5,6 +5,9 @@
 //! and only then does the session continue, which tells the store that its client has read the
 //! reply: until then, the same octets from the same sender count as a repetition. A header field
 //! with the file's name makes sure that two mails of a program never have the same octets.
+//!
+//! `sendmail` has acknowledged each mail, so a file is removed only when its text is stored: for a
+//! recipient, or inside a bounce. Otherwise it is kept as failed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,7 +35,7 @@ use tokio::{
 };
 use tracing::{debug, info, warn};
 
-use super::{running_server::RunningServer, settings};
+use super::{running_server::RunningServer, settings, spool_notice::SpoolNotice};
 use crate::spool::{self, SpooledMail, UserSpoolFolder};
 
 /// Interval between checks for mail: reading a folder costs next to nothing.
@@ -56,9 +59,6 @@ const EXPIRES_AFTER: Duration = Duration::from_secs(5 * 86_400);
 
 /// Session timeout: a slow store is waited for, and the session has its own limits.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(900);
-
-/// Octets of a message that a failure report returns: its header.
-const RETURNED_MAX: usize = 64 * 1024;
 
 /// Most author domains of one message.
 const AUTHORS_MAX: usize = 20;
@@ -255,8 +255,8 @@ impl SpoolPickup {
         let mail = match read.map_err(|error| error.to_string())? {
             Ok(mail) => mail,
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                warn!(uid = user.uid, mail = name, %error, "a file in the spool is no mail, and is removed");
-                return remove(user, name).await;
+                warn!(uid = user.uid, mail = name, %error, "a file in the spool is no mail, and is kept as failed");
+                return finish(user, name, UserSpoolFolder::keep_as_failed).await;
             }
             Err(error) => return Err(error.to_string()),
         };
@@ -266,12 +266,18 @@ impl SpoolPickup {
                 .and_then(|ms| ms.parse().ok())
                 .unwrap_or_default(),
         );
-        let trace = format!(
-            "Received: by {} (sendmail, from uid {})\r\n\tid {name};\r\n\t{}\r\n",
-            self.running.config.read().hostname,
+        let hostname = self.running.config.read().hostname.clone();
+        let mut trace = format!(
+            "Received: by {hostname} (sendmail, from uid {})\r\n\tid {name};\r\n\t{}\r\n",
             user.uid,
             written.rfc5322_date(),
         );
+        // The server recognises a retry only by a message that has an id.
+        if !mailrook_mime::parse_header_fields(&mail.message)
+            .any(|field| field.has_name("Message-ID"))
+        {
+            trace += &format!("Message-ID: <{name}@{hostname}>\r\n");
+        }
         let mut outcome = self.send(&permit, &mail, &trace).await;
         let age = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let age = age.unwrap_or_default().as_millis();
@@ -292,18 +298,38 @@ impl SpoolPickup {
             ?failures,
             "took mail of a program"
         );
-        let returned = match failures.is_empty() {
-            true => None,
-            false => {
-                self.give_back(&permit, &mail, &failures, name, user.uid)
-                    .await?
-            }
+        let notice = SpoolNotice {
+            hostname: &hostname,
+            domain: &permit.domain,
+            name,
+            results: &failures,
         };
-        remove(user, name).await?;
-        for session in [session, returned].into_iter().flatten() {
+        let is_delivered = session.is_some();
+        let (notified, is_kept) = if mail.envelope.verify_only {
+            let write = |to: &str| notice.verification(to);
+            (self.notify(&permit, &mail, user.uid, write).await?, false)
+        } else if failures.is_empty() {
+            (None, false)
+        } else {
+            self.bounce(&permit, &mail, user.uid, &notice, is_delivered)
+                .await?
+        };
+        if is_kept {
+            let path = self.failed_path(user.uid, name);
+            warn!(path = %path.display(), ?failures, "refused mail of a program is kept in the spool");
+            finish(user, name, UserSpoolFolder::keep_as_failed).await?;
+        } else {
+            finish(user, name, UserSpoolFolder::remove).await?;
+        }
+        for session in [session, notified].into_iter().flatten() {
             session.quit().await;
         }
         Ok(())
+    }
+
+    fn failed_path(&self, uid: u32, name: &str) -> PathBuf {
+        self.spool
+            .join(format!("{uid}/{name}{}", spool::FAILED_SUFFIX))
     }
 
     /// Sender addresses that a user of the machine may use. Of all local domains, only those of the
@@ -312,7 +338,11 @@ impl SpoolPickup {
         let config = self.running.config.read().clone();
         let domain = local_domain(&*self.directory, &config.hostname).await?;
         let authors = mailrook_mime::parse_header_fields(&mail.message)
-            .filter(|field| field.has_name("From") || field.has_name("Sender"))
+            .filter(|field| {
+                ["From", "Sender", "Resent-From"]
+                    .iter()
+                    .any(|name| field.has_name(name))
+            })
             .flat_map(|field| mailrook_mime::parse_address_list(field.value))
             .filter_map(|author| {
                 Domain::parse(std::str::from_utf8(author.host.as_deref()?).ok()?).ok()
@@ -381,100 +411,83 @@ impl SpoolPickup {
         })
     }
 
-    /// Reports to the sender which recipients did not get a message, and why. Failures of reports
-    /// are not reported.
-    async fn give_back(
+    /// Bounces a mail that some or all recipients did not get. Returns the session of the bounce,
+    /// and true if the file must be kept.
+    async fn bounce(
         &self,
         permit: &Arc<RelayPermission>,
         mail: &SpooledMail,
-        failures: &[String],
-        name: &str,
         uid: u32,
+        notice: &SpoolNotice<'_>,
+        is_delivered: bool,
+    ) -> Result<(Option<LocalSmtpClient>, bool), String> {
+        let dsn = &mail.envelope.dsn;
+        if !dsn.wants_bounce() {
+            return Ok((None, !is_delivered));
+        }
+        if !dsn.headers_only {
+            let write = |to: &str| notice.bounce_with_message(to, &mail.message);
+            if let Some(session) = self.notify(permit, mail, uid, write).await? {
+                return Ok((Some(session), false));
+            }
+        }
+        let is_kept = !(dsn.headers_only && is_delivered);
+        let path = is_kept.then(|| self.failed_path(uid, notice.name));
+        let write = |to: &str| notice.bounce_with_header(to, &mail.message, path.as_deref());
+        Ok((self.notify(permit, mail, uid, write).await?, is_kept))
+    }
+
+    /// Sends a notice to the sender of a mail, or else to the machine's user. `write` builds it for
+    /// a recipient. `None` if it is refused for both.
+    async fn notify(
+        &self,
+        permit: &Arc<RelayPermission>,
+        mail: &SpooledMail,
+        uid: u32,
+        write: impl Fn(&str) -> SpooledMail,
     ) -> Result<Option<LocalSmtpClient>, String> {
-        let sender = &mail.envelope.from;
-        if sender.is_empty() {
-            warn!(
-                mail = name,
-                ?failures,
-                "a report of a program was not delivered"
-            );
-            return Ok(None);
-        }
-        let sender = &returned_to(permit, sender, uid);
-        let domain = &permit.domain;
-        let header: usize = mailrook_mime::parse_header_fields(&mail.message)
-            .map(|field| field.raw.len())
-            .sum();
-        let header = String::from_utf8_lossy(&mail.message[..header.min(RETURNED_MAX)]);
-        let report = format!(
-            "From: Mail server <MAILER-DAEMON@{domain}>\r\nTo: {to}\r\nSubject: Mail was not delivered\r\nAuto-Submitted: auto-replied\r\n\
-             MIME-Version: 1.0\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Transfer-Encoding: 8bit\r\n\r\n\
-             A program on {host} has sent a message, which was not delivered:\r\n\r\n  {why}\r\n\r\nIts header was:\r\n\r\n{header}",
-            to = sender.replace(char::is_control, ""),
-            host = self.running.config.read().hostname,
-            why = failures.join("\r\n  "),
-        );
-        let report = SpooledMail {
-            envelope: spool::SpoolEnvelope {
-                version: 1,
-                from: String::new(),
-                to: vec![sender.clone()],
-            },
-            message: report.into_bytes(),
-        };
-        match self
-            .send(permit, &report, &format!("X-Spool-Report: {name}\r\n"))
-            .await?
-        {
-            PickupOutcome::Taken(session, failures) if failures.is_empty() => Ok(Some(session)),
-            PickupOutcome::Taken(_, why) => {
-                warn!(
-                    mail = name,
-                    ?failures,
-                    ?why,
-                    "the sender of a failed message cannot be told"
-                );
-                Ok(None)
-            }
-            PickupOutcome::Refused(why) => {
-                warn!(
-                    mail = name,
-                    ?failures,
-                    why,
-                    "the sender of a failed message cannot be told"
-                );
-                Ok(None)
+        let user = spool::user_name(uid).unwrap_or_else(|| "postmaster".to_owned());
+        let sender = Some(mail.envelope.from.clone())
+            .filter(|sender| *sender != user && may_notify(permit, sender));
+        for to in sender.into_iter().chain([user]) {
+            let notice = write(&to);
+            match self.send(permit, &notice, "").await? {
+                PickupOutcome::Taken(session, _) => return Ok(Some(session)),
+                PickupOutcome::Refused(why) => {
+                    info!(uid, to, why, "a notice about a program's mail was refused")
+                }
             }
         }
+        Ok(None)
     }
 }
 
-/// Recipient of a failure report: the sender, if the program may use that address. Otherwise the
-/// address may be forged, and the machine's user gets the report.
-fn returned_to(permit: &RelayPermission, sender: &str, uid: u32) -> String {
-    let may_be = |address: &Address| {
-        permit
+/// True if the program may use this sender. Any other may be forged, and must get no bounce.
+fn may_notify(permit: &RelayPermission, sender: &str) -> bool {
+    match Address::parse_lenient(sender) {
+        Ok(address) => permit
             .senders
             .iter()
-            .any(|written| written.matches(address))
-    };
-    match Address::parse(sender) {
-        Ok(address) if !may_be(&address) => {
-            spool::user_name(uid).unwrap_or_else(|| "postmaster".to_owned())
-        }
-        _ => sender.to_owned(),
+            .any(|allowed| allowed.matches(&address)),
+        Err(_) => !sender.is_empty() && !sender.contains('@'),
     }
 }
 
-async fn remove(user: &Arc<UserSpoolFolder>, name: &str) -> Result<(), String> {
+/// Takes a file out of the waiting mails, by removing or renaming it.
+async fn finish(
+    user: &Arc<UserSpoolFolder>,
+    name: &str,
+    action: fn(&UserSpoolFolder, &str) -> io::Result<()>,
+) -> Result<(), String> {
     let (user, name) = (Arc::clone(user), name.to_owned());
-    let removed = spawn_blocking(move || user.remove(&name)).await;
-    let removed = removed.map_err(|error| error.to_string())?;
-    removed.map_err(|error| format!("it is stored, and cannot be removed from the spool: {error}"))
+    let done = spawn_blocking(move || action(&user, &name)).await;
+    let done = done.map_err(|error| error.to_string())?;
+    done.map_err(|error| format!("it is processed, and cannot be taken out of the spool: {error}"))
 }
 
 impl LocalSmtpClient {
-    /// Returns the refused recipients, or the reply that refuses the message for all.
+    /// Returns the refused recipients, or the reply that refuses the message for all. With
+    /// `verify_only`, it returns the reply for each recipient and sends no message.
     async fn send(
         &mut self,
         mail: &SpooledMail,
@@ -485,8 +498,20 @@ impl LocalSmtpClient {
         let extension = if is_ascii { "" } else { " SMTPUTF8" };
         let size = message.len() + trace.len();
         let hello = "EHLO localhost".to_owned();
+        let dsn = &envelope.dsn;
+        let ret = if dsn.headers_only { "HDRS" } else { "FULL" };
+        let envid = dsn
+            .envid
+            .as_ref()
+            .map(|id| format!(" ENVID={id}"))
+            .unwrap_or_default();
+        let notify = dsn
+            .notify
+            .as_ref()
+            .map(|events| format!(" NOTIFY={events}"))
+            .unwrap_or_default();
         let from = format!(
-            "MAIL FROM:<{}> SIZE={size} BODY=8BITMIME{extension}",
+            "MAIL FROM:<{}> SIZE={size} BODY=8BITMIME RET={ret}{envid}{extension}",
             envelope.from
         );
         let greeting = self.reply().await?;
@@ -501,13 +526,16 @@ impl LocalSmtpClient {
         }
         let mut failures = Vec::new();
         for to in &envelope.to {
-            let reply = self.ask(&format!("RCPT TO:<{to}>")).await?;
+            let reply = self.ask(&format!("RCPT TO:<{to}>{notify}")).await?;
             match reply.as_bytes().first() {
-                Some(b'2') => {}
-                Some(b'5') => failures.push(format!("{to}: {reply}")),
+                Some(b'2') if !envelope.verify_only => {}
+                Some(b'2' | b'5') => failures.push(format!("{to}: {reply}")),
                 // All recipients get the message together, so that none gets it twice.
                 _ => return Ok(Err(reply)),
             }
+        }
+        if envelope.verify_only {
+            return Ok(Ok(failures));
         }
         if failures.len() == envelope.to.len() {
             return Ok(Err(format!(

@@ -56,6 +56,110 @@ fn inbox(dev: &Dev, account: usize, count: usize) -> String {
     }
 }
 
+/// Waits until the output of `mailq` is as expected, and returns it.
+fn wait_for_mailq(dev: &Dev, is_expected: impl Fn(&str) -> bool) -> String {
+    let begun = Instant::now();
+    loop {
+        let (code, listed, error) = sendmail(dev, &["-bp"], "");
+        if code == 0 && is_expected(&listed) {
+            return listed;
+        }
+        assert!(begun.elapsed() < Duration::from_secs(60), "{listed}{error}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn refused_mail_comes_back_whole_or_is_kept() {
+    let dev = Dev::start(&["--plaintext"], &[]);
+    let admin = dev.info["accounts"][0]["user"].as_str().unwrap();
+    assert_eq!(
+        dev.admin(&["alias", "add", "postmaster@example.test", admin])
+            .0,
+        0
+    );
+    let user = dev.info["accounts"][1]["user"].as_str().unwrap();
+    let unknown = "nobody-here@example.test";
+    let large = format!(
+        "Subject: large\n\n{}the end\n",
+        format!("{}\n", "x".repeat(900)).repeat(60_000)
+    );
+    let cases: [(&[&str], &str, &[&str]); 9] = [
+        (
+            &["-t"],
+            "From: visitor@far.example\nTo: root\n\nform text\n",
+            &["message/rfc822", "\r\n\r\nform text\r\n"],
+        ),
+        (
+            &["-f", "visitor@far.example", "root"],
+            "forged text\n",
+            &["553 5.7.1", "forged text"],
+        ),
+        (
+            &["-f", "gone@example.test", unknown],
+            "orphan text\n",
+            &["orphan text"],
+        ),
+        (&["-f", "<>", unknown], "null text\n", &["null text"]),
+        (
+            &[
+                "-f",
+                "root@localhost",
+                "-F",
+                "M\u{fc}ller",
+                "root@localhost",
+            ],
+            "Subject: fail2ban\n\nx\n",
+            &["From: =?utf-8?Q?M=C3=BCller?= <root@example.test>\r\nSubject: fail2ban"],
+        ),
+        (
+            &["-bv", admin, unknown],
+            "",
+            &[": 250 2.1.5", "Address verification"],
+        ),
+        (
+            &["-f", "root", "-N", "success", "-V", "id=7", user],
+            "x\n",
+            &["Action: delivered", "Original-Envelope-Id: id=7"],
+        ),
+        (
+            &["-R", "hdrs", unknown],
+            "Subject: short\n\nheader only\n",
+            &["text/rfc822-headers", "Subject: short"],
+        ),
+        (&["root"], &large, &["552 5.3.4", ".failed\r\n"]),
+    ];
+    assert_eq!(
+        sendmail(&dev, &["-N", "never", unknown], "silent text\n").0,
+        0
+    );
+    for (number, (arguments, input, expected)) in cases.into_iter().enumerate() {
+        let (code, _, error) = sendmail(&dev, arguments, input);
+        assert_eq!(code, 0, "{error}");
+        let mail = inbox(&dev, 0, number + 1);
+        let (_, newest) = mail.split_once(&format!("* {} FETCH", number + 1)).unwrap();
+        for part in expected {
+            assert!(newest.contains(part), "{part}: {newest}");
+        }
+    }
+    let listed = wait_for_mailq(&dev, |listed| {
+        listed.matches(".failed").count() == 3 && listed.ends_with(" in 3 Requests.\n")
+    });
+    let spool = dev.config().parent().unwrap().join("spool");
+    for (line, end) in listed
+        .lines()
+        .zip(["silent text\r\n", "header only\r\n", "the end\r\n"])
+    {
+        let kept = fs::read(spool.join(line.split(' ').next().unwrap())).unwrap();
+        assert!(kept.ends_with(end.as_bytes()), "{line}");
+    }
+    let log = dev.log();
+    let is_logged = |line: &str| {
+        line.contains("command refused") && line.contains("SIZE=") && line.contains("552 5.3.4")
+    };
+    assert!(log.lines().any(is_logged), "{log}");
+}
+
 #[test]
 fn failed_tls_handshakes_are_logged_with_the_client() {
     let dev = Dev::start(&[], &[]);
@@ -104,11 +208,13 @@ fn cron_and_php_send_while_the_server_is_away() {
     assert_eq!(sent, (0, String::new(), String::new()));
     let php = format!("To: {user}\nBcc: {user}\nSubject: form\n\nhello\n");
     assert_eq!(sendmail(&dev, &["-t", "-i"], &php).0, 0);
-    let (code, listed, _) = sendmail(&dev, &["-bp"], "");
-    assert!(
-        code == 0 && listed.contains("2 of your mails wait"),
+    let (code, listed, error) = sendmail(&dev, &["-bp"], "");
+    assert_eq!(
+        (code, listed.matches(" bytes\n").count()),
+        (69, 2),
         "{listed}"
     );
+    assert!(error.contains("the list is incomplete"), "{error}");
     dev.signal(Signal::CONT);
 
     let mail = inbox(&dev, 0, 1);
@@ -122,8 +228,7 @@ fn cron_and_php_send_while_the_server_is_away() {
     }
     let mail = inbox(&dev, 1, 1);
     assert!(mail.contains("hello") && !mail.contains("Bcc"), "{mail}");
-    let (_, listed, _) = sendmail(&dev, &["-bp"], "");
-    assert!(listed.starts_with("No mail of yours"), "{listed}");
+    wait_for_mailq(&dev, |listed| listed == "Mail queue is empty\n");
 
     // Undeliverable mail comes back; wrong usage shows in the exit status.
     assert_eq!(

@@ -65,7 +65,9 @@ echo "correct horse" | mailrook account add alice@example.test --password-stdin
 
 echo "== It takes the place of the other mail server"
 dpkg -r postfix >/dev/null 2>&1
+rm -f /etc/mailname
 dpkg -i mailrook-mta_*.deb >said 2>&1 || { cat said; exit 1; }
+check "/etc/mailname has the hostname" is "$(cat /etc/mailname)" mail.example.test
 printf 'To: alice@example.test\nSubject: first mail\n\nhello\n' | setpriv --reuid nobody --regid nogroup --clear-groups sendmail -t
 read_mail() {
     curl -s --cacert /etc/mailrook/tls/fullchain.pem --resolve mail.example.test:993:127.0.0.1 -u "alice@example.test:correct horse" \
