@@ -19,7 +19,11 @@ use super::{
 use crate::{
     NodeOpenError,
     data_dir::{DataDir, HardStateGuard, LogPosition},
-    log::{APPEND_BYTES_MAX, WRITE_BYTES_MAX},
+    log::{
+        APPEND_BYTES_MAX, RaftEngineLog, RaftEngineOptions, RaftLogRecordKey, RaftLogStore,
+        RaftLogWrite, WRITE_BYTES_MAX,
+    },
+    startup_check::log_group_id,
 };
 
 #[tokio::test]
@@ -84,39 +88,49 @@ async fn damage_inside_the_last_file_is_refused() {
 
 #[tokio::test]
 async fn damage_in_rewritten_entries_is_refused() {
-    let source = tempfile::tempdir().unwrap();
-    let node = start(source.path()).await;
-    let idle = node.group(ShardId(2)).unwrap();
-    // The entries are so few that raft-engine rewrites them by itself, to release the first files.
-    for key in 0..20 {
-        idle.propose(command(key, &[7; 4096])).await.unwrap();
-    }
-    let busy = node.group(ONE).unwrap();
-    // A file that disappears meanwhile contains none.
-    let holds_them = |path: &PathBuf| {
-        let bytes = fs::read(path).unwrap_or_default();
+    let dir = crashed(20).await;
+    rewrite_entries(dir.path());
+    let holds_entries = |path: &PathBuf| {
+        let bytes = fs::read(path).unwrap();
         bytes.windows(4096).any(|bytes| bytes == [7; 4096])
     };
-    // The original files stay for a moment, and would make up for the damage.
-    let is_only_copy = |dir: &Path| {
-        files_of(dir, "rewrite").last().is_some_and(holds_them)
-            && !log_files(dir).iter().any(holds_them)
-    };
-    let mut key = 0;
-    while !is_only_copy(source.path()) {
-        assert!(key < 1000, "nothing is written again");
-        busy.propose(command(key, &[8; 64 << 10])).await.unwrap();
-        key += 1;
-    }
-    let dir = image_of(source.path());
-    assert!(is_only_copy(dir.path()), "more was written since");
+    // The original files would make up for the damage.
+    assert!(!log_files(dir.path()).iter().any(holds_entries));
     let path = files_of(dir.path(), "rewrite").pop().unwrap();
+    assert!(holds_entries(&path));
+    // Maintenance does the same before it purges.
+    let hard_state = HardStateGuard::open(dir.path().join("witness")).unwrap();
+    let last = LogPosition { term: 1, index: 20 };
+    hard_state.raise_last_durable(&[(ONE, last)]).unwrap();
+    let intact = image_of(dir.path());
+    assert_eq!(applied(intact.path()).await, 20);
+
     let mut bytes = fs::read(&path).unwrap();
     // The offset is that of the first batch's length, behind the file's header.
     let first_batch = bytes.iter().position(|byte| *byte == 0).unwrap() + 16;
     bytes[first_batch + 4] ^= 0x40;
     fs::write(path, bytes).unwrap();
     refused(dir.path(), &["group "]).await;
+}
+
+/// Moves all entries of a [`crashed`] directory to the rewrite queue. No node runs, as it would purge and rewrite
+/// again at any moment.
+fn rewrite_entries(dir: &Path) {
+    // The log is larger than this, so the next write begins a new file and the old one is purged.
+    let options = RaftEngineOptions {
+        bytes_max: 64 << 10,
+        file_bytes: Some(64 << 10),
+    };
+    let log = RaftEngineLog::open(&dir.join("log"), &options).unwrap();
+    let key = RaftLogRecordKey::Vote;
+    let same_vote = |group| {
+        let value = log.read_record(group, key)?;
+        Some(RaftLogWrite::PutRecord { group, key, value })
+    };
+    let groups = (0..=2).map(|shard| log_group_id(ShardId(shard)));
+    let votes: Vec<_> = groups.filter_map(same_vote).collect();
+    log.write_synced(&votes).unwrap();
+    log.purge_files().unwrap();
 }
 
 #[tokio::test]
