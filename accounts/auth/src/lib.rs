@@ -56,7 +56,9 @@ pub use login::{
 };
 pub use login_confirmation::confirm_login;
 pub use refused_login_log::log_refused_login;
-pub use revocation::{REVOCATION_DELAY_MAX, RevocationWatcher, revoke_sessions};
+pub use revocation::{
+    LoginGrant, REVOCATION_DELAY_MAX, REVOKED_SESSION_TIMEOUT, RevocationWatcher, revoke_sessions,
+};
 pub use second_factor::{NewTotpKey, has_second_factor, second_factor, turn_off_second_factor};
 pub use stored_passwords::hash_password;
 pub use throttle_sync::{LoginThrottleSync, THROTTLE_SYNC_INTERVAL};

@@ -19,7 +19,10 @@ use futures::{StreamExt, stream};
 use mailrook_net::{SessionEndMessage, SessionEntry, SessionRegistry};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
-    meta::{AccountRecord, LEVEL_REVOCATIONS, MetaAnswer, MetaCommand, MetaQuery, MetaReply},
+    meta::{
+        AccountRecord, LEVEL_REVOCATIONS, LoginAccount, MetaAnswer, MetaCommand, MetaQuery,
+        MetaReply,
+    },
     unexpected_reply,
 };
 use mailrook_types::AccountId;
@@ -37,9 +40,9 @@ pub const REVOCATION_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// Pause between two reads of the log.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Time for a revoked session to answer its current command. With [`POLL_INTERVAL`] it leaves half a second of
+/// Time for a revoked session to answer its current command. With the pause between reads it leaves half a second of
 /// [`REVOCATION_DELAY_MAX`] for the reads.
-const END_TIMEOUT: Duration = Duration::from_secs(1);
+pub const REVOKED_SESSION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Accounts checked in one interval without being named by the log.
 const SWEEP_BATCH: usize = 100;
 
@@ -52,7 +55,7 @@ pub struct RevocationWatcher {
 
 /// Credentials that a login with a password or token was granted on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct LoginGrant {
+pub struct LoginGrant {
     credentials_version: u64,
     /// Name of the password; `None` for a token.
     password: Option<String>,
@@ -185,7 +188,7 @@ fn end_revoked(
     for reason in reasons {
         let message = SessionEndMessage::parse(reason).unwrap_or_default();
         let is_revoked = |session: &SessionEntry| revocation(session) == Some(reason);
-        for session in registry.end_sessions_within(END_TIMEOUT, &message, is_revoked) {
+        for session in registry.end_sessions_within(REVOKED_SESSION_TIMEOUT, &message, is_revoked) {
             tracing::info!(
                 session = %session.id,
                 user = session.user.as_deref().unwrap_or("-"),
@@ -199,11 +202,41 @@ fn end_revoked(
 }
 
 impl LoginGrant {
-    pub(crate) fn of(user: &LoggedInUser) -> LoginGrant {
+    /// Grant of a successful login.
+    pub fn of(user: &LoggedInUser) -> LoginGrant {
         LoginGrant {
             credentials_version: user.account.record.credentials_version,
             password: user.password.as_ref().map(|password| password.name.clone()),
         }
+    }
+
+    /// Reads the account and its sender addresses again. Returns the reason instead if the access is revoked.
+    ///
+    /// # Errors
+    /// The directory cannot be reached.
+    pub async fn refresh(
+        &self,
+        directory: &dyn AccountDirectory,
+        known: &AccountRecord,
+    ) -> Result<Result<Box<LoginAccount>, SessionEndMessage>, StoreError> {
+        let is_same = |account: &LoginAccount| account.record.id == known.id;
+        let mut account = directory.login_account(&known.address.to_string()).await?;
+        // After a rename, the old address may be another account's.
+        if !account.as_deref().is_some_and(is_same)
+            && let Some(renamed) = account_by_id(directory, known.id).await?
+        {
+            account = directory
+                .login_account(&renamed.address.to_string())
+                .await?;
+        }
+        let account = account.filter(|account| is_same(account));
+        let revocation = self.revocation(account.as_ref().map(|account| &account.record));
+        Ok(match (account, revocation) {
+            (Some(account), None) => Ok(account),
+            (_, reason) => Err(reason
+                .and_then(|reason| SessionEndMessage::parse(reason).ok())
+                .unwrap_or_default()),
+        })
     }
 
     /// Text for the client if the account's record no longer allows the session.

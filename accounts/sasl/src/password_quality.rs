@@ -130,9 +130,11 @@ fn is_pattern(text: &str) -> bool {
     let reversed: String = text.chars().rev().collect();
     let is_sequence = |sequence: &&str| sequence.contains(text) || sequence.contains(&reversed);
     let repeats = |period: usize| {
-        text.chars().count() >= 2 * period && text.chars()
-            .zip(text.chars().skip(period))
-            .all(|(a, b)| a == b)
+        text.chars().count() >= 2 * period
+            && text
+                .chars()
+                .zip(text.chars().skip(period))
+                .all(|(a, b)| a == b)
     };
     SEQUENCES.iter().any(is_sequence) || (1..=4).any(repeats)
 }

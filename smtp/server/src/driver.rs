@@ -11,7 +11,7 @@ mod recipients;
 
 use std::{io, net::IpAddr, sync::Arc, time::Duration};
 
-use mailrook_auth::LoginDriver;
+use mailrook_auth::{LoginDriver, LoginGrant};
 use mailrook_mail_filter::{EarlyTalk, HelloInfo, SmtpConnectionInfo};
 use mailrook_net::{
     ClientConnection, ConnectionPermit, PeerAddress, SessionEndMessage, SessionEndReason,
@@ -115,6 +115,8 @@ pub(crate) struct SessionDriver {
     hello: Option<HelloName>,
     login: Option<LoginDriver>,
     user: Option<Box<LoginAccount>>,
+    /// Credentials of `user`, after AUTH.
+    grant: Option<Box<LoginGrant>>,
     /// Permission of a client that needs no login. `user` stands for it.
     relay_permission: Option<Arc<RelayPermission>>,
     /// Terms of the message of a user who is logged in elsewhere.
@@ -175,6 +177,7 @@ impl SessionDriver {
             input: InputBuffer::default(),
             hello: None,
             login: None,
+            grant: None,
             user: permission
                 .as_ref()
                 .map(|permission| Box::new(permission.pseudo_account())),
@@ -238,7 +241,7 @@ impl SessionDriver {
         let awaiting = self.session.waits_for();
         info!(
             ?awaiting,
-            "session ended by an administrator did not finish in time, and was dropped"
+            "session that was told to end did not finish in time, and was dropped"
         );
         self.stream = None;
         let stored = async {
@@ -343,10 +346,10 @@ impl SessionDriver {
             }
             SmtpSessionEvent::AuthResponse(response) => self.on_auth_response(&response).await,
             SmtpSessionEvent::AuthCancelled => self.login = None,
-            SmtpSessionEvent::Mail(mail) => self.on_mail(mail).await,
-            SmtpSessionEvent::Rcpt(rcpt) => self.on_rcpt(rcpt).await,
+            // The steps of a transaction are boxed, so that an idle session does not carry their state.
+            SmtpSessionEvent::Mail(mail) => Box::pin(self.on_mail(mail)).await?,
+            SmtpSessionEvent::Rcpt(rcpt) => Box::pin(self.on_rcpt(rcpt)).await,
             SmtpSessionEvent::MessageStart => self.on_data(),
-            // Boxed, so that an idle session does not carry its state.
             SmtpSessionEvent::MessageEnd { octets } => Box::pin(self.on_end(octets)).await?,
             SmtpSessionEvent::MessageRefused(why) => {
                 count(&self.shared.metrics.messages_refused);

@@ -114,7 +114,9 @@ impl LocalSessions {
                     password.is_none_or(|name| entry.password.as_deref() == Some(name))
                 };
                 self.registry
-                    .end_sessions_within(REVOKED_SESSION_TIMEOUT, reason, |entry| takes(&filter, entry) && of_password(entry))
+                    .end_sessions_within(REVOKED_SESSION_TIMEOUT, reason, |entry| {
+                        takes(&filter, entry) && of_password(entry)
+                    })
             }
         };
         for entry in &ended {

@@ -1,9 +1,9 @@
 //! Login of a client: offered mechanisms, and the SASL exchange.
 
-use mailrook_auth::{LoginContext, LoginDriver, LoginFailure, LoginStep};
+use mailrook_auth::{LoginContext, LoginDriver, LoginFailure, LoginGrant, LoginStep};
 use mailrook_smtp_proto::{SecretAuthData, SmtpServiceKind};
 use mailrook_store_api::meta::CredentialScope;
-use tracing::info;
+use tracing::{debug, info};
 
 use super::{SessionDriver, SmtpSessionEnd};
 use crate::{auth, metrics::count};
@@ -53,6 +53,24 @@ impl SessionDriver {
         self.on_login(step).await;
     }
 
+    /// Reads the user's account again before each message, as its addresses and logins may have changed since AUTH.
+    pub(super) async fn refresh_user(&mut self) -> Result<(), SmtpSessionEnd> {
+        let (Some(grant), Some(user)) = (&self.grant, &mut self.user) else {
+            return Ok(());
+        };
+        let directory = &*self.shared.dependencies.directory;
+        match grant.refresh(directory, &user.record).await {
+            Ok(Ok(account)) => *user = account,
+            Ok(Err(reason)) => {
+                info!(user = %user.record.address, %reason, "session ended: access revoked");
+                return Err(SmtpSessionEnd::Ended(reason));
+            }
+            // The recipients are deferred for the same reason.
+            Err(error) => debug!(%error, "cannot read the user's account again"),
+        }
+        Ok(())
+    }
+
     pub(super) async fn on_login(&mut self, step: LoginStep) {
         let directory = &*self.shared.dependencies.directory;
         match mailrook_auth::confirm_login(step, &self.registration, directory).await {
@@ -63,6 +81,7 @@ impl SessionDriver {
                 count(&self.shared.metrics.logins_succeeded);
                 self.admission.mark_logged_in();
                 (self.login, self.relay_permission) = (None, None);
+                self.grant = Some(Box::new(LoginGrant::of(&user)));
                 self.user = Some(Box::new(user.account));
                 self.session.accept();
             }

@@ -21,7 +21,13 @@ use crate::{
 };
 
 impl SessionDriver {
-    pub(super) async fn on_mail(&mut self, mut mail: MailCommand) {
+    pub(super) async fn on_mail(&mut self, mail: MailCommand) -> Result<(), SmtpSessionEnd> {
+        self.refresh_user().await?;
+        self.begin_transaction(mail).await;
+        Ok(())
+    }
+
+    async fn begin_transaction(&mut self, mut mail: MailCommand) {
         if let Some(local) = mail.local.take() {
             let line = format!("MAIL FROM:<{local}>");
             match self.qualify_sender(local).await {

@@ -254,3 +254,45 @@ async fn an_unreachable_directory_is_no_wrong_password() {
     let reply = login(&mut client, Mechanism::Plain, "secret").await;
     assert!(reply.starts_with("235"), "{reply}");
 }
+
+#[tokio::test]
+async fn open_session_follows_changes_of_its_account() {
+    let rig = Rig::new().await;
+    let address = |text| Address::parse(text).unwrap();
+    let mut client = user(&rig).await;
+    client
+        .talk("C: MAIL FROM:<sales@example.test>\nS: 250\nC: RSET\nS: 250")
+        .await;
+    let remove_alias = MetaCommand::RemoveAlias {
+        address: address("sales@example.test"),
+        targets: Vec::new(),
+    };
+    rig.twin.command(remove_alias).await.unwrap();
+    client
+        .talk("C: MAIL FROM:<sales@example.test>\nS: 553")
+        .await;
+
+    let rename = MetaCommand::RenameAccount {
+        from: address(USER),
+        to: address("renamed@example.test"),
+    };
+    rig.twin.command(rename).await.unwrap();
+    client
+        .talk("C: MAIL FROM:<user1@example.test>\nS: 553")
+        .await;
+    client
+        .talk("C: MAIL FROM:<renamed@example.test>\nS: 250\nC: RSET\nS: 250")
+        .await;
+
+    let disable = MetaCommand::SetEnabled {
+        address: address("renamed@example.test"),
+        enabled: false,
+    };
+    rig.twin.command(disable).await.unwrap();
+    client.send(b"MAIL FROM:<renamed@example.test>\r\n").await;
+    let reply = client.reply().await;
+    assert!(
+        reply.starts_with("421") && reply.contains("disabled"),
+        "{reply}"
+    );
+}
