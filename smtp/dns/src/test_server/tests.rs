@@ -2,6 +2,7 @@
 
 mod configured_hosts;
 mod delegations;
+mod knot;
 mod servers;
 mod validation;
 
