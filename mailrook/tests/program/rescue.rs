@@ -193,6 +193,7 @@ fn a_domain_or_some_messages_come_back_and_mistakes_are_explained() {
         append(&mut imap, "INBOX", subject);
     }
     let before = content(&mut imap, "INBOX");
+    node.done(&["mailbox", "special-use", USER, "Archive", "sent"]);
     node.done(&["alias", "add", "info@example.test", USER]);
     node.done(&["domain", "catch-all", "example.test", USER]);
     node.done(&["backup", "key", &key]);
@@ -239,6 +240,9 @@ fn a_domain_or_some_messages_come_back_and_mistakes_are_explained() {
     node.done(&["domain", "remove", "example.test", "--yes"]);
     node.done(&[&["restore", "domain", "example.test"], &from[..4]].concat());
     assert_eq!(content(&mut login(node), "INBOX"), had);
+    let uses = login(node).tagged("g", r#"LIST (SPECIAL-USE) "" (Archive Sent)"#);
+    let uses: Vec<&str> = uses.lines().filter(|line| line.starts_with('*')).collect();
+    assert_eq!(uses, [r#"* LIST (\Sent) "/" Archive"#]);
     let account = node
         .done(&["account", "show", USER, "--json"])
         .replace(' ', "");

@@ -4,7 +4,7 @@ use std::{ops::ControlFlow, sync::mpsc, thread};
 
 use mailrook_admin_api::{RestoreReply, RestoreStep};
 use mailrook_admin_cli::CliError;
-use mailrook_store_api::shard::MailboxInfo;
+use mailrook_store_api::{default_mailboxes, shard::MailboxInfo};
 
 use super::{
     account::{AccountRestore, unexpected},
@@ -71,12 +71,15 @@ impl MailTransfer<'_, '_> {
         }
     }
 
-    /// Removes mailboxes that every new account gets, and this one did not have: they may have the special use of another.
-    fn discard_unknown(&self, had: &[PastMailbox]) -> Result<(), CliError> {
-        for mailbox in &self.target.mailboxes {
-            let is_known = |of: &PastMailbox| of.info.name.as_str() == mailbox;
-            if mailbox != "INBOX" && !had.iter().any(is_known) {
-                let mailbox = mailbox.clone();
+    /// Removes the mailboxes that every new account gets, unless this one had them with the same special use.
+    fn discard_unknown(&mut self, had: &[PastMailbox]) -> Result<(), CliError> {
+        for default in default_mailboxes() {
+            let is_known = |of: &PastMailbox| {
+                of.info.name == default.name && of.info.special_use == default.special_use
+            };
+            if !default.name.is_inbox() && !had.iter().any(is_known) {
+                let mailbox = default.name.to_string();
+                self.target.mailboxes.remove(&mailbox);
                 self.target.step(RestoreStep::Discard { mailbox })?;
             }
         }
