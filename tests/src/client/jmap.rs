@@ -23,6 +23,7 @@ pub struct Jmap {
     port: u16,
     authorization: String,
     account: String,
+    using: &'static [&'static str],
     /// `Idempotency-Key` of the request that is being sent.
     key: Option<String>,
 }
@@ -35,12 +36,18 @@ impl Jmap {
             port,
             authorization: BASE64.encode(format!("{user}:{password}")),
             account: String::new(),
+            using: &USING,
             key: None,
         };
         let session = jmap.ask("GET /.well-known/jmap", "", b"")?;
         let account = session["primaryAccounts"][MAIL].as_str();
         account.unwrap_or_default().clone_into(&mut jmap.account);
         Ok(jmap)
+    }
+
+    /// Sets the capabilities that further requests name.
+    pub fn set_using(&mut self, using: &'static [&'static str]) {
+        self.using = using;
     }
 
     /// Calls methods on the user's account; returns the arguments of each response. The same calls
@@ -54,7 +61,7 @@ impl Jmap {
                 arguments["accountId"] = json!(self.account);
                 json!([method, arguments, number.to_string()])
             });
-        let request = json!({"using": USING, "methodCalls": calls.collect::<Vec<_>>()});
+        let request = json!({"using": self.using, "methodCalls": calls.collect::<Vec<_>>()});
         let body = request.to_string();
         let mut answer = self.ask("POST /jmap/api", "application/json", body.as_bytes())?;
         let responses = answer["methodResponses"].as_array_mut();

@@ -6,6 +6,7 @@ mod jmap_client;
 mod news;
 mod nodes;
 mod nodes_die;
+mod replayed_clients;
 
 use nodes::Nodes;
 
@@ -14,6 +15,7 @@ use nodes::Nodes;
 fn clients_read_write_and_follow_mail_whichever_node_dies() {
     let mut nodes = Nodes::start();
     jmap_client::works(&nodes);
+    replayed_clients::send_mail(&nodes);
     news::arrive_at_another_node(&nodes);
     nodes_die::between_all_calls(&mut nodes);
 }

@@ -96,7 +96,8 @@ impl<C> Filter<C> {
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Comparator {
-    /// Name of the property.
+    /// Name of the property; empty if the client has left it to `details` to imply one.
+    #[serde(default)]
     pub property: String,
     /// Direction.
     #[serde(default = "ascending", deserialize_with = "ascending_if_null")]
@@ -122,6 +123,11 @@ const COMPARATORS_MAX: usize = 20;
 
 fn take_sort(arguments: &mut Arguments) -> Result<Vec<Comparator>, MethodError> {
     let sort: Vec<Comparator> = arguments.take_optional("sort")?.unwrap_or_default();
+    let is_empty = |by: &Comparator| by.property.is_empty() && by.details.is_empty();
+    if sort.iter().any(is_empty) {
+        let text = "each comparator of \"sort\" needs a \"property\"";
+        return Err(MethodError::invalid_arguments(text));
+    }
     match sort.len() > COMPARATORS_MAX {
         false => Ok(sort),
         true => Err(MethodError::new(

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use mailrook_jmap::{CallContext, IdReference, PatchObject, SetError};
 use mailrook_store_api::shard::{EmailLocation, EmailRecord, EmailUpdate, MailboxesUpdate};
 use mailrook_types::{FlagUpdate, Flags, Keyword, MailboxId, SystemFlags};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::index::{SYSTEM_KEYWORDS, merged_flags, visible_copies};
 
@@ -15,9 +15,8 @@ pub(crate) fn take_mailboxes(
     context: &CallContext,
 ) -> Result<Vec<MailboxId>, SetError> {
     let wrong = |text: &str| SetError::invalid_properties(["mailboxIds"], text);
-    let Some(Value::Object(ids)) = properties.remove("mailboxIds") else {
-        return Err(wrong("an email has to be in a mailbox"));
-    };
+    let ids = properties.remove("mailboxIds").unwrap_or_else(|| json!({}));
+    let ids = into_set(ids).ok_or_else(|| wrong("expected {\"id\": true}"))?;
     let parse = |(id, value): (&String, &Value)| match value {
         Value::Bool(true) => Some(parse_mailbox(id, context)),
         Value::Bool(false) | Value::Null => None,
@@ -36,7 +35,7 @@ pub(crate) fn take_keywords(
 ) -> Result<Option<Flags>, SetError> {
     match properties.remove("keywords") {
         None | Some(Value::Null) => Ok(None),
-        Some(value) => parse_keywords(&value).map(Some),
+        Some(value) => parse_keywords(value).map(Some),
     }
 }
 
@@ -47,13 +46,21 @@ fn parse_mailbox(id: &str, context: &CallContext) -> Result<MailboxId, SetError>
     mailbox.ok_or_else(|| SetError::invalid_properties(["mailboxIds"], "there is no such mailbox"))
 }
 
-fn parse_keywords(value: &Value) -> Result<Flags, SetError> {
+/// Reads a set, which is an object with `true` for each member. aerc sends a list of the members when it moves a message.
+fn into_set(value: Value) -> Option<Map<String, Value>> {
+    let member = |name: &Value| Some((name.as_str()?.to_owned(), Value::Bool(true)));
+    match value {
+        Value::Object(set) => Some(set),
+        Value::Array(members) => members.iter().map(member).collect(),
+        _ => None,
+    }
+}
+
+fn parse_keywords(value: Value) -> Result<Flags, SetError> {
     let wrong = || SetError::invalid_properties(["keywords"], "expected {\"keyword\": true}");
-    let Value::Object(keywords) = value else {
-        return Err(wrong());
-    };
+    let keywords = into_set(value).ok_or_else(wrong)?;
     let mut flags = Flags::default();
-    for (keyword, value) in keywords {
+    for (keyword, value) in &keywords {
         match value {
             Value::Bool(true) => add_keyword(keyword, &mut flags)?,
             Value::Bool(false) | Value::Null => {}
@@ -104,7 +111,7 @@ pub(crate) fn parse_update(
             }
             (["keywords"], Value::Null) => remove = known.clone(),
             (["keywords"], value) => {
-                add = parse_keywords(&value)?;
+                add = parse_keywords(value)?;
                 remove = known.clone();
                 remove.system = remove.system - add.system;
                 remove

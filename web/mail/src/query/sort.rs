@@ -163,7 +163,8 @@ impl EmailOrder {
             "to" => SortKey::Detail(DetailKey::To),
             "subject" => SortKey::Detail(DetailKey::Subject),
             "sentAt" => SortKey::Detail(DetailKey::SentAt),
-            "hasKeyword" => SortKey::Keyword(keyword()?),
+            // aerc names only the keyword.
+            "hasKeyword" | "" => SortKey::Keyword(keyword()?),
             "allInThreadHaveKeyword" | "someInThreadHaveKeyword" => {
                 self.is_by_email = false;
                 let wanted = match comparator.property.starts_with("all") {

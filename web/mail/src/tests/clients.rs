@@ -32,6 +32,25 @@ async fn aerc_uses_a_mailbox_name_as_creation_id() {
     );
 }
 
+/// `:sort read`, and `:move` in its folder of all mail.
+#[tokio::test]
+async fn aerc_sorts_by_a_bare_keyword_and_lists_mailboxes() {
+    let rig = Rig::new().await;
+    for (second, flags) in [(0, SystemFlags::NONE), (1, SystemFlags::SEEN)] {
+        rig.append("INBOX", "Subject: x\r\n\r\n", second, flags)
+            .await;
+    }
+    for (is_ascending, expected) in [(true, ["e1", "e2"]), (false, ["e2", "e1"])] {
+        let sort = json!([{"keyword": "$seen", "isAscending": is_ascending}]);
+        assert_eq!(rig.query(json!({"sort": sort})).await, expected);
+    }
+    let archive = rig.mailbox("Archive").await;
+    let update = json!({"update": {"e1": {"mailboxIds": [archive]}}});
+    rig.call("Email/set", update).await.unwrap();
+    let filter = json!({"inMailbox": archive});
+    assert_eq!(rig.query(json!({"filter": filter})).await, ["e1"]);
+}
+
 #[tokio::test]
 async fn twake_mail_gets_the_properties_that_exist() {
     let rig = Rig::new().await;
