@@ -26,6 +26,7 @@ mod restore;
 mod sessions;
 mod shares;
 mod special_use;
+mod staged_accounts;
 #[cfg(test)]
 mod tests;
 
@@ -39,3 +40,4 @@ pub use queue::{ShardQueueSummaries, queue_status};
 pub use records::{PublicSite, mx_hosts};
 pub use request_handler::{AdminError, ClusterHost, RequestHandler, ServerHost};
 pub use sessions::{AccountLoads, SESSION_PAGE, SessionFilter, SessionHost, SessionTarget};
+pub use staged_accounts::unfinished_restores;

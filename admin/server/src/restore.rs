@@ -195,6 +195,7 @@ impl RequestHandler {
         second_factor: Option<RestoredSecondFactor>,
     ) -> AdminResult {
         let address = new.address.clone();
+        self.record_staging(&address).await?;
         let mut commands = vec![MetaCommand::AddAccount(new)];
         if !enabled {
             // Before the passwords, so that no login ever succeeds.

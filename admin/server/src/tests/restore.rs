@@ -190,7 +190,7 @@ async fn a_removed_account_has_its_passwords_again() {
 
 #[tokio::test]
 async fn restored_account_is_disabled_and_found_by_its_origin() {
-    let server = start().await;
+    let server = start();
     let domain = mailrook_types::Domain::parse("example.test").unwrap();
     let add = AdminRequest::DomainAdd {
         domain,
@@ -219,4 +219,22 @@ async fn restored_account_is_disabled_and_found_by_its_origin() {
     let found = step(&server, RestoreStep::FindRestored { origin: origin() }).await;
     let id = Some(account.id);
     assert_eq!(found, RestoreReply::RestoredAs { id });
+}
+
+#[tokio::test]
+async fn staged_account_is_a_problem_until_it_is_renamed() {
+    let server = start();
+    server.ask(json!({"command": "domain-add", "domain": "example.test"})).await;
+    let account = RestoreStep::Account {
+        enabled: false,
+        quota_bytes: None,
+        quota_messages: None,
+        passwords: Vec::new(),
+        second_factor: None,
+    };
+    step(&server, account).await;
+    let problems = crate::unfinished_restores(&server.twin).await;
+    assert!(matches!(&problems[..], [problem] if problem.about == USER), "{problems:?}");
+    server.ask(json!({"command": "account-rename", "from": USER, "to": "b@example.test"})).await;
+    assert_eq!(crate::unfinished_restores(&server.twin).await, []);
 }

@@ -12,7 +12,7 @@ mod settings;
 use std::time::Duration;
 
 use mailrook_admin_api::ServerStatus;
-use mailrook_admin_server::{ServerHost, queue_status};
+use mailrook_admin_server::{ServerHost, queue_status, unfinished_restores};
 
 use super::{cluster::refused_mail, running_server::RunningServer};
 use crate::http::HealthSource;
@@ -34,10 +34,11 @@ impl RunningServer {
             configured => configured,
         };
         let own = peers::HealthReport::of(&status, &self.config.read());
-        let (queue, cluster, backup, reports) = futures::join!(
+        let (queue, cluster, backup, restores, reports) = futures::join!(
             async { Some(queue_status(&store.as_ref()?.looking, late_after).await) },
             async { Some(self.cluster()?.status().await) },
             self.backups.status(),
+            async { Some(unfinished_restores(&store.as_ref()?.looking).await) },
             peers::fetch_reports(store.as_deref()),
         );
         (status.queue, status.backup) = (queue, backup);
@@ -51,6 +52,7 @@ impl RunningServer {
         }
         let name = self.config.read().cluster.name.clone();
         (status.reported_problems).extend(peers::merge(&name, &own, &reports));
+        (status.reported_problems).extend(restores.into_iter().flatten());
         status
     }
 }
