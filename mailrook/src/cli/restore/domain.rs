@@ -28,6 +28,9 @@ pub struct DomainArguments {
     domain: Domain,
     #[command(flatten)]
     source: SourceArguments,
+    /// Restore into the accounts that have the addresses now, even if they were added anew
+    #[arg(long)]
+    by_address: bool,
     /// Only say what is missing
     #[arg(long)]
     dry_run: bool,
@@ -58,7 +61,7 @@ pub(super) fn run(arguments: &DomainArguments, context: &Context) -> Result<(), 
             dry_run: arguments.dry_run,
             context,
         };
-        let result = restore_domain(&restore, domain, &mut losses);
+        let result = restore_domain(&restore, arguments, &mut losses);
         source.warn_if_short(context);
         if !losses.is_empty() {
             let reply = json!({ "domain": domain, "not_restored": losses });
@@ -72,10 +75,10 @@ pub(super) fn run(arguments: &DomainArguments, context: &Context) -> Result<(), 
 
 fn restore_domain(
     restore: &AccountRestore<'_>,
-    domain: &Domain,
+    arguments: &DomainArguments,
     losses: &mut Losses,
 ) -> Result<(), CliError> {
-    let (live, context) = (restore.live, restore.context);
+    let (live, context, domain) = (restore.live, restore.context, &arguments.domain);
     if !restore.dry_run && !live.has_domain(domain) {
         let add = AdminRequest::DomainAdd {
             domain: domain.clone(),
@@ -105,7 +108,7 @@ fn restore_domain(
         let key = record.address.to_lowercase();
         let routes = others.get(&key).map(Vec::as_slice).unwrap_or_default();
         let address = addresses.entry(key).or_default();
-        match restore_account(restore, record, routes, address) {
+        match restore_account(restore, record, arguments.by_address, routes, address) {
             Ok(report) => {
                 losses.add_all(&record.address, &report.losses);
                 report.print(restore.source, &Losses::default(), context);
@@ -140,10 +143,14 @@ fn restore_domain(
 fn restore_account(
     restore: &AccountRestore<'_>,
     record: &AccountRecord,
+    by_address: bool,
     routes: &[Route],
     address: &mut Option<Address>,
 ) -> Result<AccountReport, CliError> {
-    let destination = restore.live.locate(record, restore.context)?;
+    let destination = match restore.live.account(&record.address) {
+        Some(account) if by_address => Some(account.user.clone()),
+        _ => restore.live.locate(record, restore.context)?,
+    };
     address.clone_from(&destination);
     let mut report = restore.run(record, destination.as_ref())?;
     *address = Some(report.address.clone());

@@ -132,7 +132,7 @@ impl LiveDirectory {
         }
         if let Some(account) = self.account(address) {
             return Err(CliError::Refused(format!(
-                "{address} now belongs to another account, created at {}. If that is the same person, run `mailrook restore account {address}` with --into {address}; otherwise name another account with --into",
+                "{address} now belongs to another account, created at {}. If that is the same person, add --into {address} (for a domain: --by-address); otherwise name another account with `restore account --into`",
                 account.created
             )));
         }
