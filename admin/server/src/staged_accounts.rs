@@ -45,7 +45,10 @@ impl RequestHandler {
 }
 
 async fn staged_accounts(directory: &dyn AccountDirectory) -> Result<Vec<Address>, AdminError> {
-    let lines = match directory.query(MetaQuery::Setting(SETTING.to_owned())).await? {
+    let lines = match directory
+        .query(MetaQuery::Setting(SETTING.to_owned()))
+        .await?
+    {
         MetaAnswer::Setting(value) => value.unwrap_or_default(),
         other => return Err(unexpected_answer(&other)),
     };

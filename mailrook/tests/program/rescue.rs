@@ -257,3 +257,152 @@ fn a_domain_or_some_messages_come_back_and_mistakes_are_explained() {
     let kept = node.done(&["backup", "list", "--from", &backup]);
     assert_eq!(kept.lines().count(), 4, "none is old: {kept}");
 }
+
+/// Number of messages in one of an account's mailboxes.
+fn message_count(node: &Node, user: &str, mailbox: &str) -> u64 {
+    let list = node.json(&["mailbox", "list", user, "--json"]).unwrap();
+    let mut mailboxes = list.as_array().unwrap().iter();
+    let found = mailboxes.find(|info| info["name"] == mailbox);
+    found
+        .and_then(|info| info["messages"].as_u64())
+        .unwrap_or_else(|| panic!("no {mailbox}: {list}"))
+}
+
+#[test]
+fn restore_follows_the_account_and_brings_back_its_aliases() {
+    const RENAMED: &str = "alice.smith@example.test";
+    const BOB: &str = "bob@example.test";
+    let mut machines = Machines::new(1);
+    let [backup, key, export] =
+        ["backup", "backup.key", "export"].map(|name| machines.data(name).display().to_string());
+    start_with_user(&mut machines.nodes[0]);
+    let node = &machines.nodes[0];
+    let add = |user: &str| {
+        let add = ["account", "add", user, "--password-stdin"];
+        assert_eq!(node.run_typing(&add, PASSWORD).0, 0);
+    };
+    add(BOB);
+    let mut imap = login(node);
+    for subject in ["one", "two"] {
+        append(&mut imap, "INBOX", subject);
+    }
+    imap.tagged("e", "CREATE Copies");
+    imap.tagged("f", "SELECT INBOX");
+    assert!(imap.tagged("g", "COPY 1:2 Copies").contains("g OK"));
+    node.done(&["alias", "add", "info@example.test", USER]);
+    node.done(&["alias", "add", "team@example.test", USER, BOB]);
+    node.done(&["domain", "catch-all", "example.test", USER]);
+    let routes = || {
+        (
+            node.done(&["alias", "list"]).matches(USER).count(),
+            node.done(&["domain", "list"]).contains(USER),
+        )
+    };
+    assert_eq!(routes(), (2, true));
+    node.done(&["backup", "key", &key]);
+    node.done(&["backup", "create", "--to", &backup, "--recipient", &key]);
+    let list = node
+        .json(&["backup", "list", "--from", &backup, "--json"])
+        .unwrap();
+    let name = list["snapshots"][0]["id"].as_str().unwrap();
+    let from = ["--from", &backup, "--key", &key, "--at", name];
+    let restore = |what: &[&str]| node.done(&[&["restore"], what, &from].concat());
+    let refused = |what: &[&str]| node.refused(&[&["restore"], what, &from].concat());
+
+    // A folder of copies is missing although INBOX has them. Either address finds a renamed account.
+    assert!(imap.tagged("h", "DELETE Copies").contains("h OK"));
+    node.done(&["account", "rename", USER, RENAMED]);
+    let said = restore(&["account", RENAMED]);
+    assert!(said.contains("2 messages are back"), "{said}");
+    assert_eq!(message_count(node, RENAMED, "Copies"), 2);
+    let said = restore(&["account", USER]);
+    assert!(said.contains(&format!("{RENAMED} has all of it")), "{said}");
+    let said = refused(&["account", USER, "--search", "nowhere"]);
+    assert!(said.contains("nothing was restored"), "{said}");
+
+    // The address is an alias, and then somebody else's.
+    node.done(&["account", "remove", RENAMED, "--yes"]);
+    node.done(&["alias", "add", USER, BOB]);
+    let said = refused(&["account", USER]);
+    assert!(said.contains("is an alias now"), "{said}");
+    assert!(!node.done(&["account", "list"]).contains("restoring-"));
+    node.done(&["alias", "remove", USER]);
+    add(USER);
+    let said = refused(&["account", USER]);
+    assert!(said.contains("belongs to another account"), "{said}");
+    let domain = [
+        &["restore", "domain", "example.test", "--dry-run"][..],
+        &from,
+    ]
+    .concat();
+    let (code, printed, _) = node.run(&domain);
+    assert!(
+        code == 1 && printed.contains(BOB) && printed.contains("NOT RESTORED"),
+        "{printed}"
+    );
+    assert_eq!(message_count(node, USER, "INBOX"), 0);
+    let said = node.done(&[&domain[..], &["--by-address"]].concat());
+    assert!(said.contains("lacks 4"), "{said}");
+    node.done(&["account", "remove", USER, "--yes"]);
+
+    // A colleague gets a copy, once, and a file is exported.
+    for _ in 0..2 {
+        restore(&["account", USER, "--into", BOB, "--into-folder", "Alice"]);
+        assert_eq!(message_count(node, BOB, "Alice/INBOX"), 2);
+    }
+    assert_eq!(message_count(node, BOB, "INBOX"), 0);
+    restore(&["mbox", USER, "--to", &export]);
+    let mbox = fs::read_to_string(format!("{export}/{USER}/Copies.mbox")).unwrap();
+    assert_eq!(mbox.matches("From MAILER-DAEMON ").count(), 2, "{mbox}");
+
+    // The account returns with all that led to it. Mail that she files afterwards is not restored again.
+    assert_eq!(routes(), (0, false));
+    restore(&["account", USER]);
+    assert_eq!(routes(), (2, true));
+    let mut imap = login(node);
+    imap.tagged("i", "SELECT INBOX");
+    assert!(imap.tagged("j", "MOVE 1:2 Sent").contains("j OK"));
+    let said = restore(&["account", USER]);
+    assert!(said.contains("has all of it"), "{said}");
+}
+
+#[test]
+fn restore_of_nothing_names_the_option_that_finds_deleted_mail() {
+    let mut machines = Machines::new(1);
+    let [backup, key] =
+        ["backup", "backup.key"].map(|name| machines.data(name).display().to_string());
+    let made = machines.nodes[0].json(&["backup", "key", &key, "--json"]);
+    let public = &made.unwrap()["public_key"];
+    machines.nodes[0].configure(&format!(
+        "[backup]\nto = \"{backup}\"\nrecipients = [{public}]\n"
+    ));
+    start_with_user(&mut machines.nodes[0]);
+    let node = &machines.nodes[0];
+    until("the first snapshot", || {
+        let list = node.json(&["backup", "list", "--json"])?;
+        list["snapshots"].get(0).map(drop).ok_or(list.to_string())
+    });
+    let mut imap = login(node);
+    for subject in ["one", "two", "three"] {
+        append(&mut imap, "INBOX", subject);
+    }
+    imap.tagged("e", "SELECT INBOX");
+    imap.tagged("f", "STORE 1:* +FLAGS.SILENT (\\Deleted)");
+    assert!(imap.tagged("g", "EXPUNGE").contains("g OK"));
+
+    let restore = ["restore", "account", USER, "--key", &key];
+    until("the deletion in the archive", || {
+        let advice = node.run(&[&restore[..], &["--dry-run"]].concat()).2;
+        advice
+            .contains("deletion of 3 messages")
+            .then_some(())
+            .ok_or(advice.clone())
+    });
+    let said = node.refused(&restore);
+    let (_, since) = said.split_once("--deleted-since ").unwrap();
+    let since = since.split_whitespace().next().unwrap();
+    node.done(&[&restore[..], &["--deleted-since", since]].concat());
+    assert_eq!(message_count(node, USER, "INBOX"), 3);
+    let said = node.done(&[&restore[..], &["--deleted-since", since]].concat());
+    assert!(said.contains("has all of it"), "{said}");
+}

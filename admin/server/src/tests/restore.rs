@@ -224,7 +224,9 @@ async fn restored_account_is_disabled_and_found_by_its_origin() {
 #[tokio::test]
 async fn staged_account_is_a_problem_until_it_is_renamed() {
     let server = start();
-    server.ask(json!({"command": "domain-add", "domain": "example.test"})).await;
+    server
+        .ask(json!({"command": "domain-add", "domain": "example.test"}))
+        .await;
     let account = RestoreStep::Account {
         enabled: false,
         quota_bytes: None,
@@ -234,7 +236,12 @@ async fn staged_account_is_a_problem_until_it_is_renamed() {
     };
     step(&server, account).await;
     let problems = crate::unfinished_restores(&server.twin).await;
-    assert!(matches!(&problems[..], [problem] if problem.about == USER), "{problems:?}");
-    server.ask(json!({"command": "account-rename", "from": USER, "to": "b@example.test"})).await;
+    assert!(
+        matches!(&problems[..], [problem] if problem.about == USER),
+        "{problems:?}"
+    );
+    server
+        .ask(json!({"command": "account-rename", "from": USER, "to": "b@example.test"}))
+        .await;
     assert_eq!(crate::unfinished_restores(&server.twin).await, []);
 }

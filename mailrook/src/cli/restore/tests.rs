@@ -1,5 +1,8 @@
 //! Clusters and accounts that are built from a backup in memory.
 
+mod damage;
+mod deletions;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -29,8 +32,8 @@ use mailrook_store_api::{
     },
 };
 use mailrook_types::{
-    AccountId, Address, Domain, Flags, MailboxName, OperationId, ShardId, StoreClientId, Timestamp,
-    Uid, UidSet,
+    AccountId, Address, Domain, Flags, MailboxId, MailboxName, OperationId, ShardId, StoreClientId,
+    Timestamp, Uid, UidSet,
 };
 
 use super::{
@@ -179,6 +182,26 @@ impl TestCluster {
         self.shard(to.shard, &ShardCommand::Deliver(command));
     }
 
+    fn mailbox_id(&self, record: &AccountRecord, name: &str) -> MailboxId {
+        let snapshot = self.groups[&record.shard].store.snapshot();
+        let list = AccountState::of_view(&snapshot, record.id)
+            .mailboxes()
+            .unwrap();
+        let found = list
+            .mailboxes
+            .iter()
+            .find(|info| info.name.as_str() == name);
+        found.unwrap().status.id
+    }
+
+    fn remove(&mut self, record: &AccountRecord, mailbox: &str, uid: u32) {
+        let remove = AccountOperation::Remove {
+            mailbox: self.mailbox_id(record, mailbox),
+            uids: one_uid(uid),
+        };
+        self.operate(record.shard, record.id, remove);
+    }
+
     /// Makes a backup of all groups. What follows is in its log.
     fn back_up(&mut self) {
         for group in self.groups.values_mut() {
@@ -237,6 +260,10 @@ impl GroupSource for TestCluster {
         }
         Ok(())
     }
+}
+
+fn one_uid(uid: u32) -> UidSet {
+    Uid::new(uid).into_iter().collect()
 }
 
 fn subjects(source: &dyn GroupSource, record: &AccountRecord) -> Vec<String> {
@@ -449,8 +476,9 @@ fn store_backup(cluster: &TestCluster, target: &BackupTarget, identity: &Identit
             time_ms: entry.time_ms,
             command: entry.command.clone(),
         });
-        let entries: Vec<_> = entries.collect();
-        writer.archive(shard.0, &entries).unwrap();
+        for entry in entries {
+            writer.archive(shard.0, &[entry]).unwrap();
+        }
     }
     let facts = SnapshotFacts {
         time_ms: cluster.groups[&ShardId::META].backup.1.time_ms,

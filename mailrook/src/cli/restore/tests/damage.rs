@@ -1,0 +1,365 @@
+//! Restores from a backup in which one thing is damaged.
+
+use std::{cell::Cell, fs, ops::ControlFlow, path::Path, rc::Rc};
+
+use mailrook_admin_cli::CliError;
+use mailrook_backup::{BackupTarget, Identity};
+use mailrook_cluster::{DataDirImport, ImportPosition, import_folder};
+use mailrook_kv::{KeySpace, prefix_end};
+use mailrook_store_api::{
+    PreparedMessage,
+    meta::AccountRecord,
+    shard::{BodySource, account_keys, check_invariants, single_chunk_key},
+};
+use mailrook_types::{AccountId, ShardId};
+
+use super::{TestCluster, store_backup};
+use crate::cli::restore::{
+    account_state::{AccountState, DirectoryState},
+    cluster_import::import_cluster,
+    losses::Losses,
+    mbox::MboxExport,
+    repository::RepositorySource,
+    selection::Selection,
+    source::{EntryVisitor, GroupSource, ReadError, RecordVisitor},
+};
+
+#[derive(Clone, PartialEq)]
+enum Damage {
+    /// The chunk with this key.
+    Body(Vec<u8>),
+    Records(AccountId),
+    Entry(ShardId, u64),
+}
+
+/// Backup with one snapshot, whose log starts there.
+#[derive(Clone)]
+struct DamagedBackup {
+    cluster: Rc<TestCluster>,
+    damage: Damage,
+    has_snapshot: bool,
+}
+
+fn damaged() -> ReadError {
+    ReadError::Damaged("a file is damaged".to_owned())
+}
+
+impl GroupSource for DamagedBackup {
+    fn shards(&self) -> Vec<ShardId> {
+        self.cluster.shards()
+    }
+
+    fn position(&self, shard: ShardId) -> Result<ImportPosition, CliError> {
+        match self.has_snapshot {
+            true => self.cluster.position(shard),
+            false => Ok(ImportPosition::default()),
+        }
+    }
+
+    fn visit_records(
+        &self,
+        shard: ShardId,
+        space: KeySpace,
+        range: (&[u8], &[u8]),
+        visit: RecordVisitor<'_>,
+    ) -> Result<(), ReadError> {
+        if !self.has_snapshot {
+            return Ok(());
+        }
+        if let Damage::Records(account) = self.damage
+            && shard != ShardId::META
+            && space == KeySpace::Detail
+        {
+            let prefix = account_keys(account);
+            let end = prefix_end(&prefix);
+            let mut is_hit = false;
+            let overlap = (range.0.max(&prefix[..]), range.1.min(&end[..]));
+            if overlap.0 < overlap.1 {
+                self.cluster
+                    .visit_records(shard, space, overlap, &mut |_, _| {
+                        is_hit = true;
+                        ControlFlow::Break(())
+                    })?;
+            }
+            if is_hit {
+                return Err(damaged());
+            }
+        }
+        self.cluster.visit_records(shard, space, range, visit)
+    }
+
+    fn bodies(&self, shard: ShardId, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, CliError> {
+        let bodies = keys.iter().zip(self.cluster.bodies(shard, keys)?);
+        let is_intact =
+            |key: &Vec<u8>| self.has_snapshot && self.damage != Damage::Body(key.clone());
+        Ok(bodies
+            .map(|(key, body)| body.filter(|_| is_intact(key)))
+            .collect())
+    }
+
+    fn visit_entries(
+        &self,
+        shard: ShardId,
+        position: ImportPosition,
+        visit: EntryVisitor<'_>,
+    ) -> Result<(), ReadError> {
+        if position.index < self.cluster.position(shard)?.index {
+            return Err(damaged());
+        }
+        let mut is_hit = false;
+        self.cluster.visit_entries(shard, position, &mut |entry| {
+            is_hit = self.damage == Damage::Entry(shard, entry.index);
+            match is_hit {
+                true => Ok(ControlFlow::Break(())),
+                false => visit(entry),
+            }
+        })?;
+        match is_hit {
+            true => Err(damaged()),
+            false => Ok(()),
+        }
+    }
+
+    fn skip_damage(
+        &self,
+        shard: ShardId,
+        position: ImportPosition,
+    ) -> Result<Option<ImportPosition>, CliError> {
+        let (snapshot, index) = (self.cluster.position(shard)?, position.index + 1);
+        Ok(Some(match position.index < snapshot.index {
+            true => snapshot,
+            false => ImportPosition { index, ..position },
+        }))
+    }
+
+    fn older(&self) -> Result<Option<Box<dyn GroupSource>>, CliError> {
+        let mut older = self.clone();
+        older.has_snapshot = false;
+        Ok(self
+            .has_snapshot
+            .then(|| Box::new(older) as Box<dyn GroupSource>))
+    }
+}
+
+/// Two accounts on one shard. Of the messages `a1` to `a4` and `b1` to `b4`, the first two are in the snapshot.
+fn two_accounts() -> (TestCluster, [AccountRecord; 2]) {
+    let mut cluster = TestCluster::new();
+    cluster.time_ms = 1_800_000_000_000;
+    let a = cluster.add("a@example.test");
+    let mut others = (0..20).map(|number| cluster.add(&format!("b{number}@example.test")));
+    let b = others.find(|other| other.shard == a.shard).unwrap();
+    for number in 1..=4 {
+        cluster.deliver(&a, &format!("a{number}"));
+        cluster.deliver(&b, &format!("b{number}"));
+        if number == 2 {
+            cluster.back_up();
+        }
+    }
+    (cluster, [a, b])
+}
+
+fn with_damage(cluster: TestCluster, damage: Damage) -> DamagedBackup {
+    DamagedBackup {
+        cluster: Rc::new(cluster),
+        damage,
+        has_snapshot: true,
+    }
+}
+
+fn body_key(text: &str) -> Vec<u8> {
+    let raw = format!("Subject: {text}\r\n\r\n{text}\r\n");
+    let message = PreparedMessage::new(raw.as_bytes()).unwrap();
+    single_chunk_key(&message.to_new_body(BodySource::Inline(Vec::new())).hash)
+}
+
+/// Subjects of an account's messages, with `!` after those whose body is lost.
+fn listing(state: &AccountState<'_>) -> Result<String, CliError> {
+    let mut subjects = Vec::new();
+    for mailbox in state.contents()? {
+        let messages: Vec<_> = mailbox.messages.iter().collect();
+        state.visit_stored(mailbox.info.status.id, &messages, &mut |message, stored| {
+            let mark = if stored.is_some() { "" } else { "!" };
+            subjects.push(message.sender_and_subject().1 + mark);
+            Ok(ControlFlow::Continue(()))
+        })?;
+    }
+    Ok(subjects.join(" "))
+}
+
+/// Listing of an account that is restored by itself, and true if a problem is reported.
+fn restore_account(source: &dyn GroupSource, record: &AccountRecord) -> (String, bool) {
+    let read = |state: &AccountState<'_>| Ok((listing(state)?, !state.replay.problems.is_empty()));
+    AccountState::salvage(source, (record.shard, record.id), None, read).unwrap()
+}
+
+/// Listings of the accounts in a restored cluster, and the report of losses.
+fn restore_cluster(source: &DamagedBackup, accounts: &[AccountRecord; 2]) -> ([String; 2], String) {
+    let dir = tempfile::tempdir().unwrap();
+    let store = dir.path().join("store");
+    let import = DataDirImport::open(&import_folder(&store), &source.shards(), "").unwrap();
+    let is_marked = Cell::new(false);
+    let mark = || {
+        is_marked.set(true);
+        Ok(())
+    };
+    let losses = import_cluster(&import, source, &|_| {}, &mark).unwrap();
+    assert!(is_marked.get() && losses.check().is_err());
+    let shard = import.group(accounts[0].shard).unwrap();
+    let violations = shard.read(|view| check_invariants(view).unwrap()).unwrap();
+    assert_eq!(violations, Vec::<String>::new());
+    if let Damage::Body(key) = &source.damage {
+        let left = shard.read(|view| view.get(KeySpace::Body, key).unwrap());
+        assert_eq!(
+            left.unwrap(),
+            None,
+            "the same mail would get the placeholder"
+        );
+    }
+    let listings = accounts.each_ref().map(|record| {
+        let read = shard.read(|view| listing(&AccountState::of_view(view, record.id)));
+        read.unwrap().unwrap()
+    });
+    import.finish(&store).unwrap();
+    (listings, losses.text())
+}
+
+#[test]
+fn damaged_body_costs_one_message() {
+    let (cluster, accounts) = two_accounts();
+    let source = with_damage(cluster, Damage::Body(body_key("a2")));
+    assert_eq!(restore_account(&source, &accounts[0]).0, "a1 a2! a3 a4");
+    let (listings, losses) = restore_cluster(&source, &accounts);
+    assert_eq!(listings, ["a1 a3 a4", "b1 b2 b3 b4"]);
+    assert!(
+        losses.contains("  a@example.test\n    message in INBOX, UID 2"),
+        "{losses}"
+    );
+    assert_eq!(losses.matches("message in").count(), 1, "{losses}");
+}
+
+#[test]
+fn damaged_records_cost_only_their_account() {
+    let (cluster, accounts) = two_accounts();
+    let source = with_damage(cluster, Damage::Records(accounts[0].id));
+    assert_eq!(
+        restore_account(&source, &accounts[0]),
+        ("a3 a4".to_owned(), true)
+    );
+    assert_eq!(
+        restore_account(&source, &accounts[1]),
+        ("b1 b2 b3 b4".to_owned(), false)
+    );
+    let (listings, losses) = restore_cluster(&source, &accounts);
+    assert_eq!(listings, ["a3 a4", "b1 b2 b3 b4"]);
+    assert!(losses.contains("a@example.test"), "{losses}");
+    assert!(
+        !losses.contains(&accounts[1].address.to_string()),
+        "{losses}"
+    );
+}
+
+#[test]
+fn mail_after_a_log_gap_returns_and_no_deletion_hits_it() {
+    let (mut cluster, accounts) = two_accounts();
+    let a = &accounts[0];
+    // UID 3 is that of a3, which is lost; a replay would give it to a4.
+    cluster.remove(a, "INBOX", 3);
+    let a3 = cluster.position(a.shard).unwrap().index + 1;
+    let source = with_damage(cluster, Damage::Entry(a.shard, a3));
+    assert_eq!(restore_account(&source, a), ("a1 a2 a4".to_owned(), true));
+    let (listings, losses) = restore_cluster(&source, &accounts);
+    assert_eq!(listings, ["a1 a2 a4", "b1 b2 b3 b4"]);
+    assert!(
+        losses.contains("a@example.test\n    mail that arrived after"),
+        "{losses}"
+    );
+}
+
+#[test]
+fn gap_in_the_directory_log_keeps_earlier_accounts() {
+    let (mut cluster, accounts) = two_accounts();
+    cluster.add("late@example.test");
+    let late = cluster.position(ShardId::META).unwrap().index + 1;
+    let source = with_damage(cluster, Damage::Entry(ShardId::META, late));
+    let (listings, losses) = restore_cluster(&source, &accounts);
+    assert_eq!(listings, ["a1 a2 a3 a4", "b1 b2 b3 b4"]);
+    assert!(
+        losses.contains("directory\n    accounts, passwords"),
+        "{losses}"
+    );
+}
+
+#[test]
+fn mbox_export_skips_a_damaged_body_and_overwrites_nothing() {
+    let (cluster, [a, _]) = two_accounts();
+    let source = with_damage(cluster, Damage::Body(body_key("a2")));
+    let (dir, selection) = (tempfile::tempdir().unwrap(), Selection::default());
+    let export = || {
+        let mut export = MboxExport::new(&source, &selection, dir.path());
+        export.run(Some(&a.address), "").unwrap();
+        export.losses.text()
+    };
+    assert!(export().contains("subject \"a2\""));
+    assert!(export().contains("cannot write"));
+    let mbox = fs::read_to_string(dir.path().join("a@example.test/INBOX.mbox")).unwrap();
+    let subjects: Vec<&str> = mbox
+        .lines()
+        .filter_map(|line| line.strip_prefix("Subject: "))
+        .collect();
+    assert_eq!(subjects, ["a1", "a3", "a4"]);
+}
+
+fn files_below(folder: &Path) -> Vec<std::path::PathBuf> {
+    let paths = fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let below = |path: std::path::PathBuf| match path.is_dir() {
+        true => files_below(&path),
+        false => vec![path],
+    };
+    paths.flat_map(below).collect()
+}
+
+#[test]
+fn no_damaged_file_loses_mail_silently() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, [a, _]) = two_accounts();
+    let identity = Identity::generate().unwrap();
+    let folder = dir.path().join("backup");
+    let target = BackupTarget::Folder(folder.clone());
+    store_backup(&cluster, &target, &identity);
+    let mut incomplete = 0;
+    for file in files_below(&folder) {
+        // Nothing can be read without these, as there is no second snapshot.
+        if file.ends_with("format") || file.parent().unwrap().ends_with("snapshots") {
+            continue;
+        }
+        let intact = fs::read(&file).unwrap();
+        // A marker.
+        if intact.is_empty() {
+            continue;
+        }
+        let (mut flipped, middle) = (intact.clone(), intact.len() / 2);
+        flipped[middle] ^= 1;
+        for content in [None, Some(&intact[..middle]), Some(&flipped[..])] {
+            let case = format!("{} as {:?} bytes", file.display(), content.map(<[u8]>::len));
+            match content {
+                Some(content) => fs::write(&file, content).unwrap(),
+                None => fs::remove_file(&file).unwrap(),
+            }
+            let source = RepositorySource::open(&target, &identity, None).expect(&case);
+            let found = DirectoryState::salvage(&source, |directory| {
+                directory.report(&mut Losses::default())?;
+                directory.account(&a.address)
+            });
+            assert!(found.expect(&case).is_some(), "{case}");
+            let (listing, is_reported) = restore_account(&source, &a);
+            // Each log file has one entry.
+            let missing = 4 - listing.split_whitespace().count();
+            assert!(missing <= usize::from(is_reported), "{case}: {listing}");
+            incomplete += missing;
+        }
+        fs::write(&file, intact).unwrap();
+    }
+    assert_eq!(incomplete, 6, "a3 and a4, each in three ways");
+}
