@@ -12,6 +12,9 @@ use mailrook_kv::KeySpace;
 use crate::{
     ArchivedEntry, BackupError, BackupReader, BackupWriter, GroupPosition, Identity, Retention,
     SnapshotFacts, SnapshotId, Verified, VerifyDepth,
+    archive::LogEnd,
+    damage::DamageMarks,
+    latest::LatestSnapshot,
     support::{DAY_MS, Numbers, Site, State},
 };
 
@@ -277,6 +280,30 @@ fn a_commit_refuses_a_pack_that_was_found_damaged_meanwhile() {
         matches!(committed, Err(BackupError::TooSlow)),
         "{committed:?}"
     );
+}
+
+#[test]
+fn a_reader_notices_that_the_newest_snapshot_is_missing() {
+    let Archive { site, newest, .. } = Archive::new(&mut Numbers(1));
+    assert!(site.reader().damaged_snapshots().unwrap().is_empty());
+    fs::remove_file(site.folder().join(newest.file())).unwrap();
+    let damaged = site.reader().damaged_snapshots().unwrap();
+    assert!(damaged[0].to_string().contains(&newest.file()), "{damaged:?}");
+}
+
+/// Later releases must read these.
+#[test]
+fn stored_samples_are_read() {
+    let end = LogEnd::decode(b"\x01\x0e\x01\x02\x09").unwrap();
+    assert_eq!((end.time_ms, end.last_entries), (7, [(2, 9)].into()));
+    let latest = LatestSnapshot::decode(b"\x00\x02id\x0e\x01\x02\x09").unwrap();
+    assert_eq!(latest.id.to_string(), "id");
+    assert_eq!((latest.time_ms, latest.last_entries), (7, [(2, 9)].into()));
+    let site = Site::new();
+    let writer = site.create();
+    fs::write(site.folder().join("removed/damaged.7.logs_2_9"), "").unwrap();
+    let marks = DamageMarks::read(&writer.shared.repository).unwrap();
+    assert_eq!(marks.by_file(), [("logs/2/9", 7)].into());
 }
 
 #[test]

@@ -16,6 +16,7 @@ use crate::{
     archive::{self, GroupLog, LogPart},
     group_writer::space_number,
     index_cache::IndexCache,
+    latest::unless_damaged,
     moments::{self, MissingEntries},
     object_reader::ObjectReader,
     parallel,
@@ -264,9 +265,19 @@ impl BackupReader {
         })
     }
 
-    /// Errors of the snapshot files that [`BackupReader::snapshots`] skips.
+    /// Errors of the snapshot files that [`BackupReader::snapshots`] skips, and of the newest one if it is missing.
     pub fn damaged_snapshots(&self) -> Result<Vec<BackupError>, BackupError> {
-        Ok(self.repository().snapshots(&self.snapshots.lock())?.1)
+        let repository = self.repository();
+        let latest = unless_damaged(repository.latest())?;
+        let (snapshots, mut damaged) = repository.snapshots(&self.snapshots.lock())?;
+        if let Some(latest) = latest
+            && snapshots.iter().all(|other| other.time_ms < latest.time_ms)
+            && damaged.iter().all(|(id, _)| *id != latest.id)
+        {
+            let error = repository.damaged(&latest.id.file(), "it is missing");
+            damaged.push((latest.id, error));
+        }
+        Ok(damaged.into_iter().map(|(_, error)| error).collect())
     }
 
     /// Reads files of a group's log together.
