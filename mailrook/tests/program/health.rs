@@ -56,11 +56,11 @@ impl Cluster {
     fn start(settings: impl FnOnce(&Path) -> String) -> Cluster {
         let mut machines = Machines::new(3);
         let settings = settings(&machines.data(""));
-        for node in &machines.nodes {
+        for node in &mut machines.nodes {
+            node.environment = vec![KEEP_USER];
             node.configure(SETTINGS);
             node.configure(&settings);
         }
-        machines.nodes[2].environment = vec![KEEP_USER];
         machines.start(3);
         let node = &machines.nodes[0];
         node.done(&["domain", "add", "example.test"]);
@@ -228,6 +228,67 @@ fn use_expired_certificate(cluster: &mut Cluster) {
     cluster.restart_with(|config| {
         format!("{config}[[tls.certificate]]\nchain = {file:?}\nkey = {file:?}\n")
     });
+}
+
+/// Puts a file in the place of a folder of the repository, or the reverse: permissions would not stop root.
+fn block(cluster: &Cluster, name: &str) {
+    let (path, aside) = (cluster.path("backup").join(name), cluster.path("aside"));
+    fs::rename(&path, &aside).unwrap();
+    match aside.is_dir() {
+        true => fs::write(path, "").unwrap(),
+        false => fs::create_dir(path).unwrap(),
+    }
+}
+
+fn unblock(cluster: &Cluster, name: &str) {
+    let path = cluster.path("backup").join(name);
+    fs::remove_file(&path).or_else(|_| fs::remove_dir(&path)).unwrap();
+    fs::rename(cluster.path("aside"), path).unwrap();
+}
+
+#[test]
+fn each_failure_of_backups_shows_everywhere() {
+    let mut cluster = Cluster::start(|folder| {
+        let key = mailrook_backup::Identity::generate().unwrap().recipient();
+        let to = folder.join("backup");
+        format!("[backup]\nto = {to:?}\nrecipients = [\"{key}\"]\nverify_every = \"0s\"\n")
+    });
+    cluster.observer().done(&["backup", "create"]);
+    cluster.break_each(&[
+        Failure {
+            subsystem: "backup",
+            says: "the last snapshot failed",
+            cause: |cluster| {
+                block(cluster, "uses");
+                cluster.observer().refused(&["backup", "create"]);
+            },
+            repair: |cluster| {
+                unblock(cluster, "uses");
+                cluster.observer().done(&["backup", "create"]);
+            },
+        },
+        Failure {
+            subsystem: "backup",
+            says: "the log is not archived",
+            cause: |cluster| {
+                block(cluster, "logs");
+                cluster.submit(USER);
+            },
+            repair: |cluster| unblock(cluster, "logs"),
+        },
+        Failure {
+            subsystem: "backup",
+            says: "old backups cannot be removed",
+            cause: |cluster| {
+                block(cluster, "log-begin");
+                cluster.observer().refused(&["backup", "prune"]);
+            },
+            repair: |cluster| {
+                unblock(cluster, "log-begin");
+                cluster.observer().done(&["backup", "prune"]);
+            },
+        },
+    ]);
 }
 
 #[test]

@@ -20,6 +20,7 @@ mod upkeep;
 mod worker;
 
 use std::{
+    collections::HashSet,
     convert::Infallible,
     path::PathBuf,
     sync::{Arc, Weak},
@@ -87,6 +88,8 @@ pub struct BackupService {
     maintenance: Mutex<MaintenanceState>,
     /// Held while a repository is created: two at once would get different ids.
     creating: tokio::sync::Mutex<()>,
+    /// See [`SharedRecords::updating`].
+    updating: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone, Debug)]
@@ -129,6 +132,7 @@ impl BackupService {
             failure: Mutex::default(),
             maintenance: Mutex::default(),
             creating: tokio::sync::Mutex::default(),
+            updating: tokio::sync::Mutex::default(),
         })
     }
 
@@ -150,6 +154,7 @@ impl BackupService {
         SharedRecords {
             directory: &self.replicas.directory,
             cluster: self.cluster,
+            updating: &self.updating,
         }
     }
 
@@ -588,23 +593,22 @@ impl BackupService {
             )
         };
         let failure = self.failure.lock().clone();
-        let all = (failure.map(|failure| failure.cause).into_iter())
-            .chain(archive.trouble)
-            .chain(self.maintenance.lock().troubles())
-            .chain(
-                records
-                    .prune_failure
-                    .map(|cause| format!("old backups cannot be removed: {cause}")),
-            )
+        let failures = [
+            ("the last snapshot failed: ", failure.map(|of| of.cause)),
+            ("the log is not archived: ", archive.trouble),
+            ("old backups cannot be removed: ", records.prune_failure),
+        ];
+        let failures = failures.into_iter();
+        let failures = failures.filter_map(|(work, cause)| Some((work, cause?)));
+        let findings = (self.maintenance.lock().troubles().into_iter())
             .chain(change)
             .chain(archive.gaps.into_iter().map(gap));
         // A place that is away fails everything in the same words.
-        let mut troubles = Vec::new();
-        for trouble in all {
-            if !troubles.contains(&trouble) {
-                troubles.push(trouble);
-            }
-        }
+        let mut causes = HashSet::new();
+        let troubles = (failures.chain(findings.map(|finding| ("", finding))))
+            .filter(|(_, cause)| causes.insert(cause.clone()))
+            .map(|(work, cause)| format!("{work}{cause}"))
+            .collect();
         let runs = self.runs.lock();
         let run = runs
             .iter()

@@ -107,6 +107,8 @@ pub struct SharedRecords<'a> {
     pub directory: &'a dyn AccountDirectory,
     /// Id of this cluster.
     pub cluster: u128,
+    /// Held during an update: a snapshot, a prune and a verification may end at the same time.
+    pub updating: &'a tokio::sync::Mutex<()>,
 }
 
 impl SharedRecords<'_> {
@@ -147,6 +149,7 @@ impl SharedRecords<'_> {
     /// # Errors
     /// The directory cannot be reached.
     pub async fn update(&self, change: impl FnOnce(&mut BackupRecords)) -> Result<(), String> {
+        let _updating = self.updating.lock().await;
         let before = self.records().await?;
         let mut records = before.clone();
         change(&mut records);
@@ -232,7 +235,9 @@ mod tests {
     #[tokio::test]
     async fn a_restored_cluster_begins_anew() {
         let store = MemoryCluster::new();
+        let updating = tokio::sync::Mutex::default();
         let shared = |cluster| SharedRecords {
+            updating: &updating,
             directory: &store,
             cluster,
         };
