@@ -142,7 +142,7 @@ fn the_first_backup_is_made_as_the_manual_says() {
     bytes[middle] ^= 1;
     fs::write(&pack, bytes).unwrap();
     let problems = refused(&node, &["backup", "verify", "--from", &to]);
-    assert!(problems.contains("problems"), "{problems}");
+    assert!(problems.contains("1 problem."), "{problems}");
 }
 
 #[test]

@@ -1,27 +1,21 @@
 //! `mailrook backup …`: the key, and the commands that read a repository without a server. The others are in
 //! [`mailrook_admin_cli`].
 
-use std::{
-    fs::OpenOptions,
-    io::{IsTerminal, Write},
-    os::unix::fs::OpenOptionsExt,
-    path::PathBuf,
-};
+use std::{fs::OpenOptions, io::Write, os::unix::fs::OpenOptionsExt, path::PathBuf};
 
 use chrono::{DateTime, SecondsFormat};
 use clap::{Args, Subcommand};
 use mailrook_admin_api::S3Access;
 use mailrook_admin_cli::{self as admin_cli, CliError, Context, human_bytes, table};
-use mailrook_backup::{BackupCatalog, BackupTarget, Identity, SnapshotSummary, VerifyDepth};
+use mailrook_backup::{BackupCatalog, BackupTarget, Identity, SnapshotSummary};
 use mailrook_config::BackupConfig;
 use mailrook_types::Timestamp;
 use serde_json::json;
 use zeroize::Zeroizing;
 
-use super::restore::{
-    SourceArguments,
-    browse::{self, BrowseArguments},
-    proof,
+use super::{
+    backup_verify::{self, VerifyArguments},
+    restore::browse::{self, BrowseArguments},
 };
 use crate::server::{backup_access, backup_target};
 
@@ -46,7 +40,7 @@ pub enum BackupCommand {
     List(RepositoryArguments),
     /// Read all backups in a place again, and see whether anything is missing or was changed
     #[command(
-        after_help = "Examples:\n  mailrook backup verify\n  mailrook backup verify --from s3://mail-backup/example.org\n  mailrook backup verify --restore 20 --key backup.key\n\nReads everything that is stored there, and needs neither a server nor the key. With --restore and the key, some accounts are\nrestored into memory instead, and compared with what the servers had noted of them. Ends with 1 if anything is wrong."
+        after_help = "Examples:\n  mailrook backup verify\n  mailrook backup verify --from s3://mail-backup/example.org --max-age 2d\n  mailrook backup verify --restore 20 --key backup.key\n\nReads everything that is stored there, and needs neither a server nor the key. Damage is recorded, and the next backup\nrepairs it; with --key, the affected accounts are named. With --restore and the key, some accounts are restored into memory\ninstead, and compared with what the servers had noted of them. Ends with 1 if anything is wrong."
     )]
     Verify(VerifyArguments),
     /// List what a backup has: accounts, an account's mailboxes, or a mailbox's messages
@@ -64,28 +58,18 @@ pub struct RepositoryArguments {
     from: Option<String>,
 }
 
-/// Arguments of `mailrook backup verify`.
-#[derive(Debug, Args)]
-pub struct VerifyArguments {
-    #[command(flatten)]
-    source: SourceArguments,
-    /// Restore so many accounts into memory, chosen at random, and compare them; needs the key
-    #[arg(long, value_name = "N")]
-    restore: Option<std::num::NonZero<u16>>,
-}
-
 /// Runs a command about backups.
 pub fn run(command: BackupCommand, context: &Context) -> Result<(), CliError> {
     match command {
         BackupCommand::Key { file } => make_key(file, context),
         BackupCommand::Running(command) => admin_cli::run_backup(command, context),
         BackupCommand::List(arguments) => list(&arguments, context),
-        BackupCommand::Verify(arguments) => verify(&arguments, context),
+        BackupCommand::Verify(arguments) => backup_verify::run(&arguments, context),
         BackupCommand::Browse(arguments) => browse::run(&arguments, context),
     }
 }
 
-fn refused(error: impl std::fmt::Display) -> CliError {
+pub(super) fn refused(error: impl std::fmt::Display) -> CliError {
     CliError::Refused(error.to_string())
 }
 
@@ -128,7 +112,7 @@ fn make_key(path: PathBuf, context: &Context) -> Result<(), CliError> {
 }
 
 /// Opens a repository for reading what needs no key.
-fn open(from: Option<&str>, context: &Context) -> Result<BackupCatalog, CliError> {
+pub(super) fn open(from: Option<&str>, context: &Context) -> Result<BackupCatalog, CliError> {
     BackupCatalog::open(&target(from, context)?).map_err(refused)
 }
 
@@ -167,12 +151,16 @@ pub(super) fn target(from: Option<&str>, context: &Context) -> Result<BackupTarg
 /// for `backup create --to`.
 fn access_to(place: &str, config: &BackupConfig) -> Result<S3Access, String> {
     let mut access = backup_access(config)?;
-    let is_configured = (config.to.as_ref())
-        .is_some_and(|to| to.trim_end_matches('/') == place.trim_end_matches('/'));
-    if !is_configured && config.s3_region == BackupConfig::DEFAULT_S3_REGION {
+    if !is_configured(place, config) && config.s3_region == BackupConfig::DEFAULT_S3_REGION {
         access.region = None;
     }
     Ok(access)
+}
+
+/// True if a place that is named is the one in the configuration.
+pub(super) fn is_configured(place: &str, config: &BackupConfig) -> bool {
+    let to = config.to.as_ref();
+    to.is_some_and(|to| to.trim_end_matches('/') == place.trim_end_matches('/'))
 }
 
 fn list(arguments: &RepositoryArguments, context: &Context) -> Result<(), CliError> {
@@ -209,65 +197,24 @@ fn list(arguments: &RepositoryArguments, context: &Context) -> Result<(), CliErr
     Ok(())
 }
 
-fn verify(arguments: &VerifyArguments, context: &Context) -> Result<(), CliError> {
-    if let Some(count) = arguments.restore {
-        return proof::run(&arguments.source, count.get().into(), context);
-    }
-    if arguments.source.at.is_some() {
-        return Err(CliError::Usage(
-            "without --restore all backups are read, of whatever time: leave --at out, or say --restore 20 --key backup.key".to_owned(),
-        ));
-    }
-    let from = arguments.source.from.as_ref();
-    let repository = open(from.map(String::as_str), context)?;
-    if let Ok(config) = context.config() {
-        repository.set_rate_limit(config.backup.rate_max.0);
-    }
-    let shows = !context.output.is_json() && std::io::stderr().is_terminal();
-    let progress = |read: u64, all: u64| {
-        if shows {
-            let (read, all) = (human_bytes(read), human_bytes(all));
-            // Nobody minds a line that could not be shown.
-            let _ = write!(std::io::stderr(), "\r\x1b[K{read} of {all} read");
-        }
-    };
-    let verified = repository.verify(VerifyDepth::Contents, &progress);
-    if shows {
-        let _ = write!(std::io::stderr(), "\r\x1b[K");
-    }
-    let mut verified = verified.map_err(refused)?;
-    // Only the configured place gets the log between backups.
-    let archived = context.config().ok().and_then(|config| config.backup.to);
-    if archived.is_some_and(|to| from.is_none_or(|from| *from == to)) {
-        verified.problems.append(&mut verified.gaps);
-    }
-    let reply = json!({
-        "snapshots": verified.snapshots,
-        "bytes": verified.bytes,
-        "problems": verified.problems,
-        "gaps": verified.gaps,
-    });
-    context
-        .output
-        .print(&reply, || match verified.problems.is_empty() {
-            true => format!(
-                "All is whole: {}, {} read.{}",
-                match verified.snapshots {
-                    1 => "1 backup".to_owned(),
-                    count => format!("{count} backups"),
-                },
-                human_bytes(verified.bytes),
-                match verified.gaps.is_empty() {
-                    true => "",
-                    false => "\nNot every moment between them can be restored: for that, name the place as `to` in [backup].",
-                }
-            ),
-            false => verified.problems.join("\n"),
-        });
-    match verified.problems.len() {
-        0 => Ok(()),
-        count => Err(CliError::Refused(format!(
-            "{count} problems: what they name cannot be restored. Begin anew in another place: `mailrook backup create --to …`"
-        ))),
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use mailrook_config::Config;
+
+    use super::*;
+
+    #[test]
+    fn the_default_region_does_not_outrank_the_environment() {
+        let region = |backup: &str| {
+            let text = format!(
+                "hostname = \"m.test\"\n[[tls.certificate]]\nchain = \"a\"\nkey = \"b\"\n[backup]\n{backup}"
+            );
+            let config = Config::parse(&text, Path::new("/etc/mailrook.toml")).unwrap();
+            access_to("s3://other", &config.backup).unwrap().region
+        };
+        assert_eq!(region(""), None);
+        assert_eq!(region("s3_region = \"eu\"").as_deref(), Some("eu"));
     }
 }

@@ -4,6 +4,7 @@
 //! cannot be reached, 130 Ctrl-C while the command waited for the server's work, which goes on.
 
 mod backup;
+mod backup_verify;
 mod check;
 mod cluster;
 mod completion;

@@ -20,7 +20,7 @@ use chrono::{DateTime, SecondsFormat, SubsecRound, TimeDelta, Utc};
 
 use crate::by_hand::{Machines, Node, until};
 
-const PASSWORD: &str = "correct horse";
+pub const PASSWORD: &str = "correct horse";
 const USERS: [&str; 2] = ["a@example.test", "b@example.test"];
 /// A step that has not begun by then never will.
 const STEP_MAX: Duration = Duration::from_secs(60);
@@ -43,10 +43,10 @@ const STEPS: [(&str, &str); 6] = [
 ];
 
 /// Session of a client that outlives its server.
-struct Client(BufReader<TcpStream>);
+pub struct Client(BufReader<TcpStream>);
 
 impl Client {
-    fn login(port: u16, user: &str) -> io::Result<Client> {
+    pub fn login(port: u16, user: &str) -> io::Result<Client> {
         let stream = TcpStream::connect(("127.0.0.1", port))?;
         stream.set_read_timeout(Some(Duration::from_secs(30)))?;
         let mut client = Client(BufReader::new(stream));
@@ -64,7 +64,7 @@ impl Client {
     }
 
     /// Sends a command, and returns the lines of its reply, which must be OK.
-    fn ok(&mut self, command: &str) -> io::Result<Vec<String>> {
+    pub fn ok(&mut self, command: &str) -> io::Result<Vec<String>> {
         self.0
             .get_mut()
             .write_all(format!("t {command}\r\n").as_bytes())?;
@@ -228,7 +228,7 @@ fn kill_at_each_step(nodes: &mut [Node], backup: &Path) {
 }
 
 /// Waits until all up to a moment is archived.
-fn wait_for_archive(node: &Node, moment: DateTime<Utc>) {
+pub fn wait_for_archive(node: &Node, moment: DateTime<Utc>) {
     until("the archive to pass the moment", || {
         let status = node.json(&["status", "--json"])?["backup"].clone();
         let until = status["archived_until"].as_str();

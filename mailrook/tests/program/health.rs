@@ -242,7 +242,9 @@ fn block(cluster: &Cluster, name: &str) {
 
 fn unblock(cluster: &Cluster, name: &str) {
     let path = cluster.path("backup").join(name);
-    fs::remove_file(&path).or_else(|_| fs::remove_dir(&path)).unwrap();
+    fs::remove_file(&path)
+        .or_else(|_| fs::remove_dir(&path))
+        .unwrap();
     fs::rename(cluster.path("aside"), path).unwrap();
 }
 

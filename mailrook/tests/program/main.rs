@@ -4,6 +4,7 @@
 
 mod aliases;
 mod app_passwords;
+mod backup_damage;
 mod backup_kills;
 mod browser_logins;
 mod bucket;

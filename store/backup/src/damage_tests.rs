@@ -288,7 +288,10 @@ fn a_reader_notices_that_the_newest_snapshot_is_missing() {
     assert!(site.reader().damaged_snapshots().unwrap().is_empty());
     fs::remove_file(site.folder().join(newest.file())).unwrap();
     let damaged = site.reader().damaged_snapshots().unwrap();
-    assert!(damaged[0].to_string().contains(&newest.file()), "{damaged:?}");
+    assert!(
+        damaged[0].to_string().contains(&newest.file()),
+        "{damaged:?}"
+    );
 }
 
 /// Later releases must read these.

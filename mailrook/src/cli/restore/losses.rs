@@ -30,6 +30,10 @@ impl Losses {
         self.0.is_empty()
     }
 
+    pub(super) fn into_map(self) -> BTreeMap<String, Vec<String>> {
+        self.0
+    }
+
     /// Section for the end of a report; empty if nothing is lost.
     pub(super) fn text(&self) -> String {
         if self.is_empty() {

@@ -6,6 +6,7 @@ mod account;
 mod account_replay;
 mod account_report;
 mod account_state;
+pub mod affected;
 mod batch;
 pub mod browse;
 mod cluster;

@@ -25,8 +25,13 @@ pub(super) struct Compared {
     pub(super) problems: Vec<String>,
 }
 
-/// Restores up to `count` accounts into memory, chosen at random.
-pub fn run(source: &SourceArguments, count: usize, context: &Context) -> Result<(), CliError> {
+/// Restores up to `count` accounts into memory, chosen at random. `staleness` is a problem with the backup's age.
+pub fn run(
+    source: &SourceArguments,
+    count: usize,
+    staleness: Option<String>,
+    context: &Context,
+) -> Result<(), CliError> {
     let source = source.open(context)?;
     source.limit_rate(context);
     let mut accounts = DirectoryState::with(&source, |directory| directory.accounts())?;
@@ -38,14 +43,24 @@ pub fn run(source: &SourceArguments, count: usize, context: &Context) -> Result<
     source.warn_if_short(context);
     let progress = Progress::new(context);
     let mut compared = Compared::default();
-    for record in &accounts {
+    compared.problems.extend(staleness);
+    // The sample may have no account of the shard whose log has a gap.
+    let gap = source.check_moment().err();
+    compared.problems.extend(gap.map(|gap| gap.to_string()));
+    for (done, record) in accounts.iter().enumerate() {
         progress.show(&format!(
-            "{} of {} accounts: {}",
-            compared.accounts,
+            "{done} of {} accounts: {}",
             accounts.len(),
             record.address
         ));
-        compare(&source, record, &mut compared)?;
+        match compare(&source, record, &mut compared) {
+            Err(CliError::Refused(why)) => {
+                let name = format!("{}: ", record.address);
+                let why = why.strip_prefix(&name).unwrap_or(&why);
+                compared.problems.push(format!("{name}{why}"));
+            }
+            result => result?,
+        }
     }
     drop(progress);
     let reply = json!({
@@ -69,7 +84,7 @@ pub fn run(source: &SourceArguments, count: usize, context: &Context) -> Result<
     match compared.problems.len() {
         0 => Ok(()),
         count => Err(CliError::Refused(format!(
-            "{count} differences: this backup does not bring back what was there. `mailrook backup verify` tells whether files are damaged; begin anew in another place: `mailrook backup create --to …`"
+            "this backup does not bring back all mail (problems: {count}). `mailrook backup verify` finds damaged files, and has the next backup repair them"
         ))),
     }
 }
