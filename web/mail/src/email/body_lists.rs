@@ -11,7 +11,7 @@ pub(crate) struct BodyLists<'m> {
     pub(crate) html: Vec<NumberedPart<'m>>,
     /// All else, and media that only one of the two lists has.
     pub(crate) attachments: Vec<NumberedPart<'m>>,
-    /// True if a reader would miss something that no list shows inline.
+    /// True if a part is a file that a reader may want to save, also one that is shown inline.
     pub(crate) has_attachment: bool,
 }
 
@@ -68,6 +68,8 @@ impl<'m> BodyLists<'m> {
                     around.to_html &= media_type != "text/plain";
                     around.to_text &= media_type != "text/html";
                 }
+                self.has_attachment |=
+                    is_inline_media(&media_type) && is_file(&part, &media_type, around.multipart);
                 if is_inline_media(&media_type) && !(around.to_text && around.to_html) {
                     self.add_attachment(part.clone(), &media_type, around.multipart);
                 }
@@ -90,18 +92,27 @@ impl<'m> BodyLists<'m> {
     }
 
     fn add_attachment(&mut self, part: NumberedPart<'m>, media_type: &str, multipart: &str) {
-        // Pictures of an HTML text, and signatures, which a mail program checks by itself.
-        let is_embedded = multipart == "related" && part.part.fields.id.is_some();
-        let is_signature = matches!(
-            media_type,
-            "application/pgp-signature"
-                | "application/pkcs7-signature"
-                | "application/x-pkcs7-signature"
-        );
-        let is_inline = part.disposition().is_some_and(|kind| kind == "inline");
-        self.has_attachment |= !is_embedded && !is_signature && !is_inline;
+        self.has_attachment |= is_file(&part, media_type, multipart);
         self.attachments.push(part);
     }
+}
+
+/// False for pictures of an HTML text, other forms of the text, and signatures, which a client checks by itself.
+///
+/// `Content-Disposition: inline` does not decide: phones and Apple Mail send photos and PDFs that way.
+fn is_file(part: &NumberedPart<'_>, media_type: &str, multipart: &str) -> bool {
+    let may_be_picture =
+        media_type.starts_with("image/") || media_type == "application/octet-stream";
+    let is_embedded = multipart == "related" && part.part.fields.id.is_some() && may_be_picture;
+    let is_other_form =
+        multipart == "alternative" && part.disposition().is_some_and(|kind| kind == "inline");
+    let is_signature = matches!(
+        media_type,
+        "application/pgp-signature"
+            | "application/pkcs7-signature"
+            | "application/x-pkcs7-signature"
+    );
+    !is_embedded && !is_other_form && !is_signature
 }
 
 /// True for a part that is text to read, not an attachment.
@@ -244,6 +255,28 @@ mod tests {
             " image/png - C",
         ];
         expect(&files, "AC", "AC", "B", true);
+    }
+
+    #[test]
+    fn inline_photos_and_documents_count_as_attachments() {
+        let with = |part| ["multipart/mixed", " text/plain - A", part];
+        expect(&with(" image/jpeg inline - B"), "AB", "AB", "", true);
+        expect(&with(" application/pdf inline - B"), "A", "A", "B", true);
+        expect(&with(" text/html inline - B"), "AB", "AB", "", false);
+    }
+
+    #[test]
+    fn only_pictures_count_as_embedded() {
+        for (media_type, has_attachment) in [("image/png", false), ("application/pdf", true)] {
+            let raw = format!(
+                "Content-Type: multipart/related; boundary=b\r\n\r\n\
+                 --b\r\nContent-Type: text/html\r\n\r\nx\r\n\
+                 --b\r\nContent-Type: {media_type}\r\nContent-ID: <a@x>\r\n\r\nx\r\n--b--\r\n"
+            );
+            let (_, structure) = parse_structure(raw.as_bytes());
+            let lists = BodyLists::new(NumberedPart::root(&structure));
+            assert_eq!(lists.has_attachment, has_attachment, "{media_type}");
+        }
     }
 
     #[test]
