@@ -191,3 +191,24 @@ fn read_secret(path: &Path) -> Result<Secret, String> {
     }
     Ok(Secret::new(secret.to_owned()))
 }
+
+#[cfg(test)]
+mod tests {
+    use mailrook_config::Config;
+
+    use super::*;
+
+    #[test]
+    fn s3_settings_reach_the_target() {
+        let text = "hostname = \"m.test\"\n[[tls.certificate]]\nchain = \"a\"\nkey = \"b\"\n\
+                    [backup]\ns3_ca_file = \"/etc/ca.pem\"\ns3_virtual_hosted = true\n";
+        let config = Config::parse(text, Path::new("/etc/x.toml")).unwrap();
+        let access = configured_access(&config.backup).unwrap();
+        let Ok(BackupTarget::Bucket(bucket)) = target("s3://mail", &access) else {
+            panic!("it is a bucket");
+        };
+        assert_eq!(bucket.ca_file.as_deref(), Some(Path::new("/etc/ca.pem")));
+        assert!(bucket.virtual_hosted);
+        assert_eq!(bucket.metadata_endpoint, None);
+    }
+}
