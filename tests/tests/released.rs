@@ -1,7 +1,7 @@
 //! Data directories of released programs can be opened, are complete, and gain what is new.
 //!
-//! `data/released/COMMIT` has a directory as the program of that commit left it, and the answers of
-//! that program.
+//! `data/released/COMMIT` has a directory as the program of that commit left it, the answers of that
+//! program, and a backup with its throwaway key if the program made backups.
 
 #![allow(clippy::unwrap_used, reason = "tests may")]
 
@@ -21,9 +21,59 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
-/// Clock of the test: 2026-12-24T01:30:00Z, a few minutes after the directory of `fa0d0e2` was
-/// written, so that its queued message has not expired.
-const WRITTEN_AT: i64 = 1_798_075_800;
+struct Release {
+    commit: &'static str,
+    /// Clock of the test: minutes after the data was written, so that its queued message has not
+    /// expired.
+    written_at: i64,
+}
+
+const FA0D0E2: Release = Release {
+    commit: "fa0d0e2",
+    written_at: 1_798_075_800,
+};
+
+const F856F89: Release = Release {
+    commit: "f856f89",
+    written_at: 1_798_262_400,
+};
+
+impl Release {
+    fn file(&self, name: &str) -> PathBuf {
+        let all = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/released");
+        all.join(self.commit).join(name)
+    }
+
+    fn answers(&self) -> Answers {
+        let answers = fs::read(self.file("answers.json")).unwrap();
+        let mut answers: Answers = serde_json::from_slice(&answers).unwrap();
+        // These values depend on the time of the query.
+        for job in answers.queue["queued"].as_array_mut().unwrap() {
+            let job = job.as_object_mut().unwrap();
+            for name in ["age_ms", "next_try_in_ms", "next_try", "state", "tries"] {
+                job.remove(name);
+            }
+            for recipient in job["recipients"].as_array_mut().unwrap() {
+                recipient.as_object_mut().unwrap().remove("last");
+            }
+        }
+        // Shared mail had the EMAILIDs of the user's own mail, which RFC 8474 §5.1 forbids. They now
+        // begin with the owner's id.
+        let folders = answers.imap.values_mut().flat_map(|user| &mut user.folders);
+        for (_, shared) in folders.filter(|(name, _)| name.contains("Other Users/user1@")) {
+            for (attributes, _) in &mut shared.messages {
+                *attributes = attributes.replace("EMAILID (", "EMAILID (a1-");
+            }
+        }
+        answers
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Source {
+    DataDirectory,
+    Backup,
+}
 
 #[derive(Deserialize)]
 struct Answers {
@@ -37,9 +87,11 @@ struct Answers {
 #[derive(Deserialize)]
 struct Mailboxes {
     password: String,
-    subscribed: Vec<String>,
+    subscribed: Option<Vec<String>>,
     folders: BTreeMap<String, Folder>,
     uidl: Vec<String>,
+    app_password: Option<String>,
+    jmap: Option<Value>,
 }
 
 #[derive(Deserialize, Debug, PartialEq)]
@@ -55,11 +107,12 @@ struct Server {
     config: PathBuf,
     ports: HeldPorts,
     certificate: ServerCertificate,
+    source: Source,
     _folder: TempDir,
 }
 
 impl Server {
-    fn start(released: &Path) -> Self {
+    fn start(release: &Release, source: Source) -> Self {
         let folder = tempfile::Builder::new()
             .prefix("mailrook-released-")
             .tempdir()
@@ -68,11 +121,15 @@ impl Server {
         fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let data = folder.path().join("data");
         fs::create_dir(&data).unwrap();
+        let (archive, into) = match source {
+            Source::DataDirectory => ("store.tar.gz", data.as_path()),
+            Source::Backup => ("backup.tar.gz", folder.path()),
+        };
         run(Command::new("tar")
             .arg("-xzf")
-            .arg(released.join("store.tar.gz"))
+            .arg(release.file(archive))
             .arg("-C")
-            .arg(&data));
+            .arg(into));
         let mut user = "";
         if rustix::process::geteuid().is_root() {
             user = "user = \"nobody\"\n";
@@ -102,8 +159,17 @@ impl Server {
             .unwrap();
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
         control
-            .clock_off_by(WRITTEN_AT - i64::try_from(now).unwrap())
+            .clock_off_by(release.written_at - i64::try_from(now).unwrap())
             .unwrap();
+        if source == Source::Backup {
+            let mut restore = Command::new(mailrook_bin().unwrap());
+            control.load(&mut restore);
+            restore
+                .args(["restore", "cluster", "--config"])
+                .arg(&config);
+            restore.arg("--from").arg(folder.path().join("backup"));
+            run(restore.arg("--key").arg(folder.path().join("backup.key")));
+        }
         let mut command = Command::new(mailrook_bin().unwrap());
         control.load(&mut command);
         command.args(["serve", "--config"]).arg(&config);
@@ -113,6 +179,7 @@ impl Server {
             config,
             ports,
             certificate,
+            source,
             _folder: folder,
         };
         wait_until(Duration::from_secs(60), "the server to be ready", || {
@@ -168,6 +235,7 @@ fn run(command: &mut Command) {
 
 /// All messages of a mailbox, in the form of `answers.json`.
 fn folder(imap: &mut Imap, name: &str) -> Folder {
+    let name = name.trim_matches('"');
     let selected = imap.ok(&format!("EXAMINE \"{name}\"")).unwrap();
     let messages = if selected.exists() == Some(0) {
         Vec::new()
@@ -215,21 +283,28 @@ fn assert_says(told: &Value, expected: &Value, place: &str) {
 
 #[test]
 fn the_directory_of_fa0d0e2_opens_whole() {
-    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/released/fa0d0e2");
-    let answers = fs::read(released.join("answers.json")).unwrap();
-    let mut answers: Answers = serde_json::from_slice(&answers).unwrap();
-    // These values depend on the time of the query.
-    for job in answers.queue["queued"].as_array_mut().unwrap() {
-        let job = job.as_object_mut().unwrap();
-        for name in ["age_ms", "next_try_in_ms", "next_try", "state", "tries"] {
-            job.remove(name);
-        }
-        for recipient in job["recipients"].as_array_mut().unwrap() {
-            recipient.as_object_mut().unwrap().remove("last");
-        }
-    }
+    let answers = FA0D0E2.answers();
+    let server = Server::start(&FA0D0E2, Source::DataDirectory);
+    assert_whole(&server, &answers);
+    threads_are_gained_in_use(&server, &answers);
+    server.stop();
+}
 
-    let server = Server::start(&released);
+#[test]
+fn the_directory_of_f856f89_opens_whole() {
+    let server = Server::start(&F856F89, Source::DataDirectory);
+    assert_whole(&server, &F856F89.answers());
+    server.stop();
+}
+
+#[test]
+fn the_backup_of_f856f89_restores_whole() {
+    let server = Server::start(&F856F89, Source::Backup);
+    assert_whole(&server, &F856F89.answers());
+    server.stop();
+}
+
+fn assert_whole(server: &Server, answers: &Answers) {
     assert_says(&server.json(&["queue", "list"]), &answers.queue, "queue");
     assert_says(
         &server.json(&["domain", "list"]),
@@ -260,7 +335,9 @@ fn the_directory_of_fa0d0e2_opens_whole() {
             .iter()
             .map(|line| line.trim_start_matches("* LSUB "))
             .collect();
-        assert_eq!(subscribed, expected.subscribed, "{user}");
+        if let Some(expected) = &expected.subscribed {
+            assert_eq!(&subscribed, expected, "{user}");
+        }
         for (name, expected) in &expected.folders {
             assert_eq!(&folder(&mut imap, name), expected, "{user}: {name}");
         }
@@ -274,9 +351,33 @@ fn the_directory_of_fa0d0e2_opens_whole() {
             .collect();
         assert_eq!(uidl, expected.uidl, "{user}");
         pop3.quit().unwrap();
+        if let Some(password) = &expected.app_password {
+            server.imap(user, password).logout().unwrap();
+        }
+        if let Some(jmap) = &expected.jmap {
+            let client = &mut server.jmap(user, &expected.password);
+            assert_same_emails(client, jmap, server.source);
+        }
     }
-    threads_are_gained_in_use(&server, &answers);
-    server.stop();
+}
+
+/// Ids are the same, and a client with the state of then can go on from it, unless a restore has
+/// begun a new history.
+fn assert_same_emails(jmap: &mut Jmap, expected: &Value, source: Source) {
+    let emails = expected["emails"].as_array().unwrap();
+    let ids: Vec<&Value> = emails.iter().map(|email| &email["id"]).collect();
+    let properties: Vec<&String> = emails[0].as_object().unwrap().keys().collect();
+    let calls = [
+        ("Email/get", json!({"ids": ids, "properties": properties})),
+        ("Email/changes", json!({"sinceState": expected["state"]})),
+    ];
+    let answer = jmap.call(&calls).unwrap();
+    assert_eq!(answer[0]["list"], expected["emails"]);
+    let changes = &answer[1];
+    match source {
+        Source::DataDirectory => assert_eq!(changes["destroyed"], json!([]), "{changes}"),
+        Source::Backup => assert_eq!(changes["type"], "cannotCalculateChanges", "{changes}"),
+    }
 }
 
 /// Emails from before threads have one each once the server has raised its feature level, while somebody is logged in. Answers

@@ -1,9 +1,8 @@
 //! Upgrade of three nodes from a released program to this one, one after the other, while mail
 //! arrives and is read.
 //!
-//! `./mailrook-dev test --long` builds the released programs into its cache, which later runs use.
-//! Without one this test does nothing, and `released.rs` still shows that the data directories can
-//! be opened.
+//! `./mailrook-dev test --long` builds the released programs and runs these tests. In the short mode,
+//! `released.rs` shows that their data directories can be opened.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -16,10 +15,9 @@ use mailrook_tests::harness::mailrook_bin;
 
 /// Environment variable with the folder of released programs, each named by its commit.
 const PROGRAMS: &str = "MAILROOK_RELEASED_PROGRAMS";
-const RELEASED: &str = "fa0d0e2";
 
-fn released_program() -> Option<PathBuf> {
-    let program = PathBuf::from(std::env::var_os(PROGRAMS)?).join(RELEASED);
+fn released_program(commit: &str) -> Option<PathBuf> {
+    let program = PathBuf::from(std::env::var_os(PROGRAMS)?).join(commit);
     program.is_file().then_some(program)
 }
 
@@ -30,11 +28,20 @@ fn feature_level(cluster: &Cluster) -> u64 {
 }
 
 #[test]
-fn a_cluster_is_upgraded_node_by_node_under_load() {
-    let Some(released) = released_program() else {
-        println!("skipped: no program of {RELEASED} in {PROGRAMS}");
-        return;
-    };
+#[ignore = "needs the released program: ./mailrook-dev test --long"]
+fn a_cluster_of_fa0d0e2_is_upgraded_under_load() {
+    upgrade_node_by_node("fa0d0e2");
+}
+
+#[test]
+#[ignore = "needs the released program: ./mailrook-dev test --long"]
+fn a_cluster_of_f856f89_is_upgraded_under_load() {
+    upgrade_node_by_node("f856f89");
+}
+
+fn upgrade_node_by_node(commit: &str) {
+    let released =
+        released_program(commit).unwrap_or_else(|| panic!("no program of {commit} in ${PROGRAMS}"));
     let mut cluster = Cluster::start(ClusterOptions {
         accounts: Clients::accounts_needed(),
         program: Some(released),

@@ -1,7 +1,7 @@
 //! Commands, options and settings of released versions, which later ones go on taking.
 //!
-//! `tests/released` lists them as the version of commit fa0d0e2 had them: each command with its options, and a configuration with
-//! every key.
+//! `tests/released` lists them as the versions of commits fa0d0e2 and f856f89 had them: each command with its options, and a
+//! configuration with the keys that can be used together.
 
 use std::path::Path;
 
@@ -46,7 +46,7 @@ fn commands_and_options_are_still_taken() {
             }
         }
     }
-    assert!(options > 200, "only {options} options were looked for");
+    assert!(options > 300, "only {options} options were looked for");
 }
 
 #[test]
