@@ -223,7 +223,8 @@ impl SessionDriver {
         };
         debug!(%end, messages = self.messages, "session ended");
         if let SmtpSessionEnd::Overdue = end {
-            return self.drop_overdue().await;
+            // Boxed, as it holds a second copy of the driver.
+            return Box::pin(self.drop_overdue()).await;
         }
         if let SmtpSessionEnd::Timeout = end {
             count(&self.shared.metrics.timeouts);
@@ -232,7 +233,7 @@ impl SessionDriver {
         if let Some(farewell) = end.final_reply() {
             self.send_final_reply(&farewell).await;
         }
-        self.end_connection().await;
+        Box::pin(self.end_connection()).await;
         count(&self.shared.metrics.sessions_ended);
     }
 
@@ -337,16 +338,18 @@ impl SessionDriver {
         Ok(())
     }
 
+    /// The larger handlers are boxed, so that an idle session does not carry their state.
     async fn handle_event(&mut self, event: SmtpSessionEvent) -> Result<(), SmtpSessionEnd> {
         match event {
             SmtpSessionEvent::Hello { name, .. } => self.on_hello(name).await,
-            SmtpSessionEvent::StartTls => self.on_starttls().await?,
+            SmtpSessionEvent::StartTls => Box::pin(self.on_starttls()).await?,
             SmtpSessionEvent::Auth { mechanism, initial } => {
-                self.on_auth(&mechanism, initial).await?
+                Box::pin(self.on_auth(&mechanism, initial)).await?
             }
-            SmtpSessionEvent::AuthResponse(response) => self.on_auth_response(&response).await,
+            SmtpSessionEvent::AuthResponse(response) => {
+                Box::pin(self.on_auth_response(&response)).await
+            }
             SmtpSessionEvent::AuthCancelled => self.login = None,
-            // The steps of a transaction are boxed, so that an idle session does not carry their state.
             SmtpSessionEvent::Mail(mail) => Box::pin(self.on_mail(mail)).await?,
             SmtpSessionEvent::Rcpt(rcpt) => Box::pin(self.on_rcpt(rcpt)).await,
             SmtpSessionEvent::MessageStart => self.on_data(),
