@@ -267,6 +267,34 @@ fn an_older_backup_is_read_from_the_repaired_copies() {
 }
 
 #[test]
+fn records_that_are_stored_twice_outlive_any_one_pack() {
+    let site = Site::new();
+    let state = State::random(1, 50).without_values();
+    let back_up = |time_ms| {
+        let writer = site.create();
+        let mut group = writer.begin_group(0, GroupPosition::default()).unwrap();
+        group.store_records_twice();
+        state.write(&mut group).unwrap();
+        let facts = SnapshotFacts {
+            time_ms,
+            ..SnapshotFacts::default()
+        };
+        writer.commit(vec![group.finish().unwrap()], facts).unwrap()
+    };
+    let packs = || files(&site.folder().join("packs"));
+    back_up(1);
+    let mut id = back_up(2);
+    assert_eq!(packs().len(), 2, "nothing is stored a third time");
+    for (time_ms, pack) in (3..).zip(packs()) {
+        flip(&pack, 8 * 1_000);
+        assert!(State::read(&site.reader(), &id, 0) == state);
+        assert_eq!(verify(&site).problems.len(), 1);
+        id = back_up(time_ms);
+    }
+    assert_eq!(packs().len(), 4);
+}
+
+#[test]
 fn a_commit_refuses_a_pack_that_was_found_damaged_meanwhile() {
     let site = Site::new();
     let (writer, state) = (site.create(), State::random(1, 50));

@@ -41,7 +41,8 @@ impl GroupWriter {
                 writer,
                 uploads,
                 group,
-                pack: None,
+                packs: [None, None],
+                run_copies: 1,
                 unstored: HashSet::new(),
                 own: HashSet::new(),
                 uses: HashMap::new(),
@@ -58,6 +59,11 @@ impl GroupWriter {
             records: 0,
             large_values: 0,
         }
+    }
+
+    /// Keeps each record in two packs, for a small group without which the others are of no use.
+    pub fn store_records_twice(&mut self) {
+        self.objects.run_copies = 2;
     }
 
     /// Adds a record. Within a key space, keys ascend.
@@ -84,7 +90,8 @@ impl GroupWriter {
     pub fn has_large_value(&self, key: &[u8]) -> bool {
         let writer = &self.objects.writer;
         let id = writer.names.large_value(self.objects.group, key);
-        writer.known.read().find_lasting(id).is_some() || self.objects.unstored.contains(&id)
+        let is_stored = writer.known.read().lasting_copies(id).next().is_some();
+        is_stored || self.objects.unstored.contains(&id)
     }
 
     /// Stores a large value ahead of its turn, beside those that are read together with it.
@@ -101,7 +108,7 @@ impl GroupWriter {
     fn store_large(&mut self, id: ObjectId, value: &[u8]) -> Result<(), BackupError> {
         self.objects.writer.rate.take(value.len());
         self.objects.bytes += value.len() as u64;
-        self.objects.store(id, [value, &[]])
+        self.objects.store(0, id, [value, &[]])
     }
 
     /// Adds a large value that never changes. It is read only if it is not stored yet.
@@ -116,7 +123,7 @@ impl GroupWriter {
             .writer
             .names
             .large_value(self.objects.group, key);
-        if self.objects.is_stored(id) {
+        if self.objects.missing_copies(id, 1) == 0 {
             return Ok(());
         }
         self.store_large(id, &value()?)
@@ -173,8 +180,10 @@ struct ObjectSink {
     writer: Arc<WriterState>,
     uploads: Sender<UploadJob>,
     group: u32,
-    /// Pack that is being filled.
-    pack: Option<PackBuilder>,
+    /// Packs that are being filled: one for first copies, one for second ones.
+    packs: [Option<PackBuilder>; 2],
+    /// Number of packs that each run of records must be in.
+    run_copies: usize,
     /// Objects in packs that are not stored yet.
     unstored: HashSet<ObjectId>,
     /// Packs that were filled here. All of their objects are needed, and counted once they are stored.
@@ -192,19 +201,24 @@ struct ObjectSink {
 }
 
 impl ObjectSink {
-    /// Notes that an object is needed. Returns false if it has to be stored.
-    fn is_stored(&mut self, id: ObjectId) -> bool {
-        if let Some((pack, len)) = self.writer.known.read().find_lasting(id) {
+    /// Notes that `wanted` copies of an object are needed. Returns how many of them have to be stored.
+    fn missing_copies(&mut self, id: ObjectId, wanted: usize) -> usize {
+        let mut missing = wanted;
+        for (pack, len) in self.writer.known.read().lasting_copies(id).take(wanted) {
+            missing -= 1;
             if !self.own.contains(&pack.id) {
                 self.reused.entry(pack.id).or_insert((*pack, 0)).1 += u64::from(len);
             }
-            return true;
         }
-        self.unstored.contains(&id)
+        if missing > 0 && self.unstored.contains(&id) {
+            0
+        } else {
+            missing
+        }
     }
 
-    fn store(&mut self, id: ObjectId, parts: [&[u8]; 2]) -> Result<(), BackupError> {
-        let pack = match &mut self.pack {
+    fn store(&mut self, copy: usize, id: ObjectId, parts: [&[u8]; 2]) -> Result<(), BackupError> {
+        let pack = match &mut self.packs[copy] {
             Some(pack) => pack,
             none => none.insert(PackBuilder::new(
                 &self.writer.recipients,
@@ -215,14 +229,14 @@ impl ObjectSink {
         self.new_bytes += (parts[0].len() + parts[1].len()) as u64;
         self.unstored.insert(id);
         if pack.is_full() {
-            self.upload()?;
+            self.upload(copy)?;
         }
         Ok(())
     }
 
     /// Hands the pack over, and waits if too many are under way.
-    fn upload(&mut self) -> Result<(), BackupError> {
-        if let Some(pack) = self.pack.take() {
+    fn upload(&mut self, copy: usize) -> Result<(), BackupError> {
+        if let Some(pack) = self.packs[copy].take() {
             self.own.insert(pack.id());
             let job = UploadJob {
                 writer: self.writer.clone(),
@@ -254,7 +268,8 @@ impl ObjectSink {
     }
 
     fn finish(&mut self) -> Result<(), BackupError> {
-        self.upload()?;
+        self.upload(0)?;
+        self.upload(1)?;
         while self.under_way > 0 {
             let stored = self.stored.recv().expect("this holds a sender itself");
             self.note_stored(stored)?;
@@ -266,9 +281,9 @@ impl ObjectSink {
 impl RunStore for ObjectSink {
     fn store_run(&mut self, run: &[u8]) -> Result<ObjectId, BackupError> {
         let id = self.writer.names.run(run);
-        if !self.is_stored(id) {
+        for copy in 0..self.missing_copies(id, self.run_copies) {
             let (form, shorter) = records::compress(run);
-            self.store(id, [&[form], shorter.as_deref().unwrap_or(run)])?;
+            self.store(copy, id, [&[form], shorter.as_deref().unwrap_or(run)])?;
         }
         Ok(id)
     }

@@ -20,6 +20,8 @@ pub(crate) struct KnownObjects {
     numbers: HashMap<PackId, u32>,
     sorted: Vec<(ObjectId, Location)>,
     recent: HashMap<ObjectId, Location>,
+    /// Further copies of recent objects, sorted.
+    recent_copies: Vec<(ObjectId, Location)>,
 }
 
 /// One stored copy of an object.
@@ -83,8 +85,8 @@ impl KnownObjects {
             }
         }
         if !earlier.is_empty() {
-            self.sorted.extend(earlier);
-            self.sorted.sort_unstable();
+            self.recent_copies.extend(earlier);
+            self.recent_copies.sort_unstable();
         }
         if self.recent.len() > RECENT_MIN.max(self.sorted.len() / 8) {
             self.sort_recent();
@@ -92,7 +94,9 @@ impl KnownObjects {
     }
 
     fn sort_recent(&mut self) {
-        self.sorted.reserve_exact(self.recent.len());
+        self.sorted
+            .reserve_exact(self.recent.len() + self.recent_copies.len());
+        self.sorted.append(&mut self.recent_copies);
         self.sorted.extend(self.recent.drain());
         self.sorted.sort_unstable();
     }
@@ -157,10 +161,10 @@ impl KnownObjects {
         self.numbers.contains_key(&id)
     }
 
-    /// An intact pack that has the object and will last, and the object's length.
-    pub(crate) fn find_lasting(&self, id: ObjectId) -> Option<(&KnownPack, u32)> {
+    /// Intact packs that have the object and will last, each with the object's length.
+    pub(crate) fn lasting_copies(&self, id: ObjectId) -> impl Iterator<Item = (&KnownPack, u32)> {
         self.copies(id)
-            .find(|(pack, _)| pack.lasting && !pack.is_damaged)
+            .filter(|(pack, _)| pack.lasting && !pack.is_damaged)
     }
 
     /// Every pack that has the object.
@@ -169,10 +173,14 @@ impl KnownObjects {
     }
 
     fn copies(&self, id: ObjectId) -> impl Iterator<Item = (&KnownPack, u32)> {
-        let begin = self.sorted.partition_point(|(other, _)| *other < id);
-        let sorted = self.sorted[begin..]
-            .iter()
-            .take_while(move |(other, _)| *other == id);
+        let sorted = [&self.sorted, &self.recent_copies]
+            .into_iter()
+            .flat_map(move |list| {
+                let begin = list.partition_point(|(other, _)| *other < id);
+                list[begin..]
+                    .iter()
+                    .take_while(move |(other, _)| *other == id)
+            });
         let locations = self
             .recent
             .get(&id)

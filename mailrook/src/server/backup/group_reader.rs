@@ -83,6 +83,10 @@ fn write_group(
     shard: ShardId,
     progress: &ReadProgress,
 ) -> Result<GroupManifest, ReadFailure> {
+    if shard == ShardId::META {
+        // Without the directory no mail can be matched to an address.
+        group.store_records_twice();
+    }
     for space in [KeySpace::Index, KeySpace::Detail] {
         let mut new_texts = Vec::new();
         let mut write = |key: &[u8], value: &[u8]| -> Result<(), ReadFailure> {

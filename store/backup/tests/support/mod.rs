@@ -165,6 +165,11 @@ impl State {
         state
     }
 
+    pub fn without_values(mut self) -> State {
+        self.values.clear();
+        self
+    }
+
     /// Adds messages, and removes and changes some.
     pub fn change(&mut self, seed: u64, messages: u64) {
         let mut numbers = Numbers(seed);
