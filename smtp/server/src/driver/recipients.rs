@@ -118,9 +118,18 @@ impl SessionDriver {
 
     /// Reduces `root@localhost` from a user or device to `root`, unless that domain is hosted here.
     async fn without_machine_name(&self, path: ForwardPath) -> Result<ForwardPath, SmtpReply> {
+        let settings = &self.shared.settings;
+        // Relayed, a program's mail for `deploy@HOSTNAME` could only fail, and a bounce would be dropped with the message
+        // in it. System users are known at the hostname anyway.
+        let is_user_at_host = |address: &Address| {
+            self.relay_permission.is_some()
+                && address.domain == settings.hostname
+                && !mailrook_sender::is_system_user(&address.local)
+        };
         if let ForwardPath::Address(address) = &path
             && self.user.is_some()
-            && policy::machine_name::is_short_name(&address.domain, &self.shared.settings)
+            && (policy::machine_name::is_short_name(&address.domain, settings)
+                || is_user_at_host(address))
         {
             let found = self.shared.dependencies.directory.resolve(address).await;
             if found.map_err(|error| policy::store_unreachable(&error))?

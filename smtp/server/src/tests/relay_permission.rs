@@ -242,6 +242,18 @@ async fn mail_for_localhost_stays_here() {
 }
 
 #[tokio::test]
+async fn bounce_for_a_user_at_the_hostname_stays_here() {
+    let rig = rig_for_programs().await;
+    for to in ["deploy@mx.example.test", "user2@mx.example.test"] {
+        let reply = submit(&rig, "", to, to).await;
+        assert!(reply.starts_with("250"), "{to}: {reply}");
+    }
+    assert_eq!(rig.count("user1@example.test").await, 1);
+    assert_eq!(rig.count("user2@example.test").await, 1);
+    assert!(rig.queued().await.is_empty());
+}
+
+#[tokio::test]
 async fn programs_redirect_as_users_do() {
     let rig = rig_for_programs().await;
     for (resent_from, author, code) in [
