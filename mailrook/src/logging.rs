@@ -23,7 +23,7 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
-pub use recent_errors::{CHECKED_ELSEWHERE, LoggedError, RecentErrors};
+pub use recent_errors::{LoggedError, RecentErrors};
 
 /// Handle of the running log.
 #[derive(Clone)]

@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mailrook_cluster::CHECKED_ELSEWHERE;
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 use tracing::{Event, Level, Subscriber, callsite::Identifier, field::Field};
@@ -14,9 +15,6 @@ use tracing_subscriber::{Layer, layer::Context};
 
 /// Time for which an error is reported: a daily check sees it.
 const REPORTED_FOR: Duration = Duration::from_secs(25 * 3_600);
-
-/// Target for errors that a health check reports by itself, and clears as soon as they are fixed.
-pub const CHECKED_ELSEWHERE: &str = "mailrook::health";
 
 /// Log layer that keeps the last error of each call site, which bounds its size.
 #[derive(Clone, Default)]

@@ -4,6 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_admin_api::CertificateInfo;
+use mailrook_cluster::CHECKED_ELSEWHERE;
 use mailrook_doctor::renewed_before;
 use mailrook_net::{CertificateExpiry, ShutdownSignal};
 use mailrook_types::Timestamp;
@@ -11,10 +12,7 @@ use tokio::time::sleep;
 use tracing::{error, warn};
 
 use super::running_server::RunningServer;
-use crate::{
-    logging::CHECKED_ELSEWHERE,
-    metrics::{MetricKind, MetricsPage},
-};
+use crate::metrics::{MetricKind, MetricsPage};
 
 /// Interval between checks.
 const EVERY: Duration = Duration::from_secs(86_400);

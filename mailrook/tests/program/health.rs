@@ -293,6 +293,25 @@ fn each_failure_of_backups_shows_everywhere() {
     ]);
 }
 
+/// A logged error would be reported for a day after space was freed.
+#[test]
+fn a_full_disk_is_not_also_a_logged_error() {
+    let mut machines = Machines::new(1);
+    machines.start(1);
+    let node = &mut machines.nodes[0];
+    node.stop();
+    let config = fs::read_to_string(node.config()).unwrap();
+    fs::write(node.config(), config.replace("\"1MiB\"", "\"100TiB\"")).unwrap();
+    node.serve();
+    let mut printed = String::new();
+    until("the full disk is reported", || {
+        printed = node.run(&["status"]).1;
+        let is_reported = printed.contains("The disk is full") && printed.contains(": ready");
+        is_reported.then_some(()).ok_or(printed.clone())
+    });
+    assert!(!printed.contains("An error was logged"), "{printed}");
+}
+
 #[test]
 fn the_shipped_alert_rules_pass_their_tests() {
     test_rules(&Path::new(RULES).with_extension("test.yml"));

@@ -232,7 +232,7 @@ impl StoreClient {
         // loss of its mail.
         if self.has_moved(record.id).await? {
             let text = "the account has moved, and the shard that it moved to does not have it";
-            tracing::error!(account = record.id.0, shard = %record.shard, text);
+            tracing::error!(account = record.id.0, shard = %record.shard, "{text}");
             return Err(StoreError::Unavailable(text.to_owned()));
         }
         self.create_on_shard(record).await

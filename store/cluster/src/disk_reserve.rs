@@ -13,7 +13,7 @@ use std::{
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::GroupError;
+use crate::{CHECKED_ELSEWHERE, GroupError};
 
 /// Source of the free disk space.
 pub trait FreeSpaceSource: Send + Sync + 'static {
@@ -137,6 +137,7 @@ impl DiskReserve {
         if self.is_below_reserve.swap(full, Ordering::Relaxed) != full {
             if full {
                 tracing::error!(
+                    target: CHECKED_ELSEWHERE,
                     free,
                     reserve = self.reserve_bytes,
                     "the disk is nearly full: nothing new is accepted"

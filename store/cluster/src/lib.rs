@@ -34,6 +34,9 @@ pub use node::{
 pub use state::{SnapshotVisitor, StateStore, StateStoreEngine};
 pub use warning_rate_limit::WarningRateLimit;
 
+/// Log target for errors that a health check reports by itself, and clears as soon as they are fixed.
+pub const CHECKED_ELSEWHERE: &str = "mailrook::health";
+
 /// Message of a panic.
 fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic
