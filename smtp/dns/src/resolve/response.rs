@@ -131,11 +131,22 @@ pub(super) fn proves_wildcard_expansion(name: &Name, message: &Message) -> bool 
 }
 
 /// True if a validated response has a proof of non-existence.
+///
+/// Hickory takes the first signature among the answers, valid or not, for a wildcard expansion, and any NSEC3 record that
+/// covers the next closer name for its proof. A parent's chain covers all names of its children. So answers need a valid
+/// signature, and NSEC3 records must be from its zone (RFC 5155 §8.8).
 pub(super) fn has_denial(message: &Message) -> bool {
-    let is_denial =
-        |record: &Record| matches!(record.record_type(), RecordType::NSEC | RecordType::NSEC3);
-    let mut authorities = message.authorities.iter();
-    authorities.any(|record| is_denial(record) && record.proof.is_secure())
+    let is_secure = |record: &&Record| record.proof.is_secure();
+    let signature = message.answers.iter().filter(is_secure).find_map(rrsig);
+    let signer = signature.map(|signature| &signature.input().signer_name);
+    let secure = |kind| {
+        let authorities = message.authorities.iter().filter(is_secure);
+        authorities.filter(move |record| record.record_type() == kind)
+    };
+    let is_own = |nsec3: &Record| signer == Some(&nsec3.name.base_name());
+    let mut denials = secure(RecordType::NSEC).chain(secure(RecordType::NSEC3));
+    denials.next().is_some()
+        && (message.answers.is_empty() || secure(RecordType::NSEC3).all(is_own))
 }
 
 /// Parent of the wildcard that the answer was expanded from, by its valid signature: `example.test` for

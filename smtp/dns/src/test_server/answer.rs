@@ -57,9 +57,8 @@ pub(super) fn answer(
     reply.add_query(question.clone());
     reply.metadata.recursion_desired = query.recursion_desired;
     reply.metadata.recursion_available = true;
-    if question.query_type() == RecordType::DS
-        && let Some(records) = zone.ds_responses.get(&to_dns_name(question.name())?)
-    {
+    let asked = (to_dns_name(question.name())?, question.query_type());
+    if let Some(records) = zone.responses.get(&asked) {
         let is_answer = |record: &Record| record.name == *question.name();
         (reply.answers, reply.authorities) = records.iter().cloned().partition(is_answer);
         return Some(reply);

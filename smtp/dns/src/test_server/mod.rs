@@ -15,7 +15,11 @@ use std::{
     sync::Arc,
 };
 
-use hickory_proto::{dnssec::TrustAnchors, op::Message, rr::Record};
+use hickory_proto::{
+    dnssec::TrustAnchors,
+    op::Message,
+    rr::{Record, RecordType},
+};
 use parking_lot::Mutex;
 use root_signer::RootSigner;
 use tokio::{
@@ -76,8 +80,8 @@ struct Zone {
     /// Targets of DNAME records.
     dname_targets: BTreeMap<DnsName, DnsName>,
     faults: HashMap<DnsName, SimulatedDnsFault>,
-    /// Records that replace the response to a DS query.
-    ds_responses: HashMap<DnsName, Vec<Record>>,
+    /// Records that replace the response to a query.
+    responses: HashMap<(DnsName, RecordType), Vec<Record>>,
     /// Fault of all other queries.
     default_fault: Option<SimulatedDnsFault>,
     drops_signatures: bool,

@@ -54,9 +54,12 @@ fn signed(dns: &TestDnsServer, mut set: Vec<Record>, is_bogus: bool) -> Vec<Reco
 }
 
 fn set_ds_response(dns: &TestDnsServer, owner: &str, records: Vec<Record>) {
-    let mut zone = dns.shared.zone.lock();
-    zone.ds_responses
-        .insert(DnsName::parse(owner).unwrap(), records);
+    set_response(dns, owner, RecordType::DS, records);
+}
+
+fn set_response(dns: &TestDnsServer, owner: &str, kind: RecordType, records: Vec<Record>) {
+    let query = (DnsName::parse(owner).unwrap(), kind);
+    dns.shared.zone.lock().responses.insert(query, records);
 }
 
 /// Server with `mx.sub.empty.zone`, which has no signature; only `proof` tells about its delegations.
@@ -141,6 +144,32 @@ async fn nsec3_proves_insecure_delegations_only_within_its_zone() {
                 .collect()
         };
         assert_eq!(unsigned_host(proof).await, expected, "{case}");
+    }
+}
+
+/// RFC 5155 §8.8
+#[tokio::test]
+async fn a_wildcard_signature_without_data_denies_nothing() {
+    let host = "mx.example.test";
+    for (has_data, expected) in [(true, "1 Secure"), (false, "bogus")] {
+        let dns = server().await;
+        let address = Record::from_rdata(name(host), TTL, RData::A(Ipv4Addr::LOCALHOST.into()));
+        let mut records = vec![address];
+        records.extend(dns.shared.signer.sign(&records, 2, !has_data));
+        let mut names: Vec<(&str, &[RecordType])> = vec![("test", &[])];
+        if has_data {
+            names.push(("example.test", &[]));
+            names.push(("*.example.test", &[RecordType::A]));
+        } else {
+            // The parent's chain covers every name of its signed child.
+            names.push(("example.test", &[RecordType::NS, RecordType::DS]));
+            records.remove(0);
+        }
+        for nsec3 in nsec3_chain(&names, false) {
+            records.extend(signed(&dns, vec![nsec3], false));
+        }
+        set_response(&dns, host, RecordType::A, records);
+        assert_eq!(ask(&dns.resolver(), host, QueryType::A).await, expected);
     }
 }
 
