@@ -338,6 +338,17 @@ fn stored_samples_are_read() {
 }
 
 #[test]
+fn a_fully_pruned_log_resumes_at_the_newest_snapshot() {
+    let Archive { site, states, .. } = Archive::new(&mut Numbers(1));
+    back_up(&site, &states, 120);
+    site.open().unwrap().prune(&KEEP_NEWEST, DAY_MS).unwrap();
+    let writer = site.open().unwrap();
+    assert_eq!(writer.archived_to(1).unwrap(), None);
+    assert_eq!(writer.resume_position(1).unwrap().unwrap().index, 120);
+    assert_eq!(writer.resume_position(9).unwrap(), None);
+}
+
+#[test]
 fn the_loss_of_all_logs_is_noticed() {
     let Archive { site, .. } = Archive::new(&mut Numbers(1));
     fs::remove_dir_all(site.folder().join("logs")).unwrap();

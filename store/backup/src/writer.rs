@@ -222,6 +222,17 @@ impl BackupWriter {
         Ok(self.shared.note_archived(group, files))
     }
 
+    /// Position after which a group's archive continues: its last entry, or that of the newest snapshot if a prune has left
+    /// none, as it does for an idle group.
+    pub fn resume_position(&self, group: u32) -> Result<Option<GroupPosition>, BackupError> {
+        if let Some(last) = self.archived_to(group)? {
+            return Ok(Some(last));
+        }
+        let groups = self.snapshots()?.pop().map(|newest| newest.groups);
+        let found = groups.into_iter().flatten().find(|of| of.group == group);
+        Ok(found.map(|found| found.position))
+    }
+
     /// Last entry of a group that is archived without a gap after the one at `index`, or `index`.
     pub fn archived_after(&self, group: u32, index: u64) -> Result<u64, BackupError> {
         let position = GroupPosition {

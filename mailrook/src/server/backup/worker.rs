@@ -321,7 +321,7 @@ impl BackupWorker {
         shard: ShardId,
         until: u64,
     ) -> Result<ArchivedLog, String> {
-        let last = writer.archived_to(shard.0);
+        let last = writer.resume_position(shard.0);
         let Some(last) = last.map_err(|error| error.to_string())? else {
             let index = match self.log_begin(shard)? {
                 // No snapshot has a group that is new, so all of its log is needed.
