@@ -265,6 +265,12 @@ impl BackupReader {
         })
     }
 
+    /// True if entries of a group are recorded as archived, whether or not their files exist.
+    pub fn expects_log(&self, group: u32) -> Result<bool, BackupError> {
+        let last_entries = self.repository().last_entries(self.snapshots()?.last())?;
+        Ok(last_entries.contains_key(&group))
+    }
+
     /// Errors of the snapshot files that [`BackupReader::snapshots`] skips, and of the newest one if it is missing.
     pub fn damaged_snapshots(&self) -> Result<Vec<BackupError>, BackupError> {
         let repository = self.repository();

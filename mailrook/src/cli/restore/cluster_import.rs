@@ -105,6 +105,10 @@ pub(super) fn import_cluster(
     let mut losses = import_directory(import, meta, source, &damage, on_damage)?;
     let accounts = meta.read(|view| DirectoryState::of_view(view).accounts());
     let accounts = accounts.map_err(write_error)??;
+    for record in accounts.iter().filter(|of| import.group(of.shard).is_none()) {
+        let loss = format!("all mail: the backup has no shard {}", record.shard);
+        losses.add(&record.address, loss);
+    }
     for group in shards() {
         let shard = group.shard();
         let accounts: Vec<&AccountRecord> =
@@ -149,7 +153,7 @@ fn import_shard(
             if !log_reaches(source, shard, newest)? {
                 return Ok(None);
             }
-            fill_records(group, source).map(Some)
+            fill_records(group, source, on_damage).map(Some)
         })?;
         let Some(position) = position else {
             on_damage()?;
@@ -179,7 +183,7 @@ fn import_directory(
     on_damage: DamageHook<'_>,
 ) -> Result<Losses, CliError> {
     if meta.stage() == ImportStage::Records {
-        let (position, _) = newest_readable(source, |source| fill_records(meta, source))?;
+        let (position, _) = newest_readable(source, |source| fill_records(meta, source, on_damage))?;
         meta.finish_records(position).map_err(write_error)?;
     }
     let rebuilt = damage.iter().filter(|(_, damage)| damage.needs_rebuild);
@@ -234,6 +238,7 @@ pub(super) fn write_error(error: KvError) -> CliError {
 fn fill_records(
     group: &GroupImport,
     source: &dyn GroupSource,
+    on_damage: DamageHook<'_>,
 ) -> Result<ImportPosition, ReadError> {
     let shard = group.shard();
     for space in [KeySpace::Index, KeySpace::Detail] {
@@ -253,6 +258,8 @@ fn fill_records(
             }
         });
         if let Err(ReadError::Damaged(_)) = read {
+            // Resumed after a repair of the backup, an import would mix the records of two snapshots.
+            on_damage()?;
             clear_records(group).map_err(write_error)?;
         }
         read?;

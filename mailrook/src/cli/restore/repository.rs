@@ -197,7 +197,11 @@ impl RepositorySource {
                 Ok(ControlFlow::Break(()))
             });
             match read {
-                Err(ReadError::Damaged(_)) => is_there = self.skip_damage(next, start)?.is_some(),
+                // A shard whose whole log is lost must be reported, not left out.
+                Err(ReadError::Damaged(_)) => {
+                    is_there = self.skip_damage(next, start)?.is_some()
+                        || self.reader.expects_log(next.0).map_err(refused)?;
+                }
                 read => read?,
             }
             if !is_there {

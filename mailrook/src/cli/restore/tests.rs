@@ -448,7 +448,7 @@ fn gaps_in_a_backup_are_errors() {
 }
 
 /// Writes the backup into a repository, as the servers do.
-fn store_backup(cluster: &TestCluster, target: &BackupTarget, identity: &Identity) {
+fn store_backup(cluster: &TestCluster, target: &BackupTarget, identity: &Identity) -> BackupWriter {
     let secrets = RepositorySecrets::generate().unwrap();
     let writer = BackupWriter::create(target, &[identity.recipient()], &secrets).unwrap();
     let mut manifests = Vec::new();
@@ -485,6 +485,7 @@ fn store_backup(cluster: &TestCluster, target: &BackupTarget, identity: &Identit
         ..SnapshotFacts::default()
     };
     writer.commit(manifests, facts).unwrap();
+    writer
 }
 
 #[test]

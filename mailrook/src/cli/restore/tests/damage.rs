@@ -13,7 +13,7 @@ use mailrook_store_api::{
 };
 use mailrook_types::{AccountId, ShardId};
 
-use super::{TestCluster, store_backup};
+use super::{TWO, TestCluster, store_backup};
 use crate::cli::restore::{
     account_state::{AccountState, DirectoryState},
     cluster_import::import_cluster,
@@ -362,4 +362,53 @@ fn no_damaged_file_loses_mail_silently() {
         fs::write(&file, intact).unwrap();
     }
     assert_eq!(incomplete, 6, "a3 and a4, each in three ways");
+}
+
+/// Imports the backup in a folder. Returns the report of losses, and true if the import must not be resumed.
+fn import_repository(target: &BackupTarget, identity: &Identity) -> (String, bool) {
+    let source = RepositorySource::open(target, identity, None).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let store = dir.path().join("store");
+    let import = DataDirImport::open(&import_folder(&store), &source.shards(), "").unwrap();
+    let is_marked = Cell::new(false);
+    let mark = || {
+        is_marked.set(true);
+        Ok(())
+    };
+    let losses = import_cluster(&import, &source, &|_| {}, &mark).unwrap();
+    import.finish(&store).unwrap();
+    (losses.text(), is_marked.get())
+}
+
+#[test]
+fn new_shard_whose_log_is_lost_is_reported() {
+    let mut cluster = TestCluster::new();
+    cluster.back_up();
+    let mut added = (0..20).map(|number| cluster.add(&format!("a{number}@example.test")));
+    let address = added.find(|record| record.shard == TWO).unwrap().address;
+    let entries = cluster.groups.remove(&TWO).unwrap().log.len() as u64;
+    let (dir, identity) = (tempfile::tempdir().unwrap(), Identity::generate().unwrap());
+    let target = BackupTarget::Folder(dir.path().join("backup"));
+    let writer = store_backup(&cluster, &target, &identity);
+    let (losses, _) = import_repository(&target, &identity);
+    assert!(losses.contains(&format!("{address}\n    all mail")), "{losses}");
+
+    // With a record of its log, the shard is restored, empty.
+    let last_entries = [(TWO.0, entries)].into();
+    writer.record_all_archived(cluster.time_ms, last_entries).unwrap();
+    let (losses, _) = import_repository(&target, &identity);
+    assert!(losses.contains(&format!("  shard {TWO}\n")), "{losses}");
+    assert!(losses.contains(&address.to_string()), "{losses}");
+}
+
+#[test]
+fn import_from_an_older_snapshot_is_not_resumed() {
+    let (cluster, _) = two_accounts();
+    let (dir, identity) = (tempfile::tempdir().unwrap(), Identity::generate().unwrap());
+    let folder = dir.path().join("backup");
+    let target = BackupTarget::Folder(folder.clone());
+    store_backup(&cluster, &target, &identity);
+    // The logs have everything.
+    fs::remove_dir_all(folder.join("packs")).unwrap();
+    assert_eq!(import_repository(&target, &identity), (String::new(), true));
 }
