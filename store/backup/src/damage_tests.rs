@@ -311,6 +311,24 @@ fn a_commit_refuses_a_pack_that_was_found_damaged_meanwhile() {
 }
 
 #[test]
+fn a_backup_during_the_verification_is_no_repair() {
+    let Archive { site, states, .. } = Archive::new(&mut Numbers(1));
+    let writer = site.open().unwrap();
+    let newest = writer.snapshots().unwrap().pop().unwrap();
+    let uses = writer.shared.repository.pack_uses(&newest).unwrap();
+    // The one with the most objects in use is not rewritten as sparse.
+    let (pack, _) = uses.packs.iter().max_by_key(|(_, used)| *used).unwrap();
+    flip(&site.folder().join(pack.file()), 8 * 1_000);
+    let once = std::sync::Once::new();
+    let meanwhile = |_, _| once.call_once(|| drop(back_up(&site, &states, 120)));
+    let verified = writer.verify(VerifyDepth::Contents, &meanwhile).unwrap();
+    assert!(once.is_completed() && verified.problems.len() == 1);
+    assert_eq!(writer.health().unwrap().problems.len(), 1);
+    back_up(&site, &states, 121);
+    assert_eq!(writer.health().unwrap().problems, [""; 0]);
+}
+
+#[test]
 fn a_reader_notices_that_the_newest_snapshot_is_missing() {
     let Archive { site, newest, .. } = Archive::new(&mut Numbers(1));
     assert!(site.reader().damaged_snapshots().unwrap().is_empty());

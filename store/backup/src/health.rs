@@ -1,5 +1,7 @@
 //! A check of the newest backup that reads little but listings, so that a server can repeat it often.
 
+use std::collections::HashSet;
+
 use crate::{
     BackupError, BackupWriter, SnapshotId, damage::DamageMarks, moments::position_in,
     verify::gap_text,
@@ -23,12 +25,16 @@ impl BackupWriter {
             return Ok(BackupHealth::default());
         };
         let marks = DamageMarks::read(repository)?;
+        let uses = repository.pack_uses(newest);
+        // A snapshot that was committed during the verification is newer than the mark, and has repaired nothing.
+        let used = uses.iter().flat_map(|uses| &uses.packs);
+        let used: HashSet<String> = used.map(|(pack, _)| pack.file()).collect();
         let unrepaired = marks.by_file().into_iter();
         let mut problems: Vec<String> = unrepaired
-            .filter(|(_, snapshot_ms)| *snapshot_ms >= newest.time_ms)
+            .filter(|(file, snapshot_ms)| *snapshot_ms >= newest.time_ms || used.contains(*file))
             .map(|(file, _)| format!("verification found {file} damaged or missing"))
             .collect();
-        match repository.pack_uses(newest) {
+        match uses {
             Ok(uses) => {
                 let stored = repository.stored_packs()?;
                 let lost = uses.packs.iter().filter(|(pack, _)| !stored.contains(pack));
