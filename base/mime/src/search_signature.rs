@@ -106,12 +106,13 @@ impl SearchNgrams {
 }
 
 impl NgramHashes {
-    /// Grams of the pieces of a search text that no HTML entity can have spelled: ASCII letters and digits, and CJK.
+    /// Grams of the pieces of a search text that version 2 has in any case: ASCII letters and digits, and non-Latin scripts.
     ///
     /// Version 2 left most entities undecoded. A word with a ligature or an invisible entity in it (`of&filig;ce`)
-    /// is still not found in those messages: the price would be to read all of them for every search.
+    /// or in Cyrillic entities is still not found in those messages: the price would be to read all of them for every search.
     fn without_entities(needle: &str) -> Self {
-        let has_entity = |c: char| !c.is_ascii_alphanumeric() && c < '\u{2e80}';
+        let is_non_latin = |c| matches!(c, '\u{370}'..'\u{1e00}' | '\u{2e80}'..);
+        let has_entity = |c: char| !c.is_ascii_alphanumeric() && !is_non_latin(c);
         let mut grams = NgramHashes::default();
         // Composed, since an entity stands for a letter together with its accent.
         for piece in needle.nfc().collect::<String>().split(has_entity) {

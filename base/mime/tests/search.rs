@@ -183,6 +183,22 @@ fn older_signatures_allow_for_undecoded_entities() {
 }
 
 #[test]
+fn version_2_signatures_exclude_words_of_other_scripts() {
+    let raw = "Content-Type: text/plain; charset=utf-8\r\n\r\nПривет, κόσμος";
+    let derived = parse_message(raw.as_bytes());
+    let bytes = [&[2], &derived.signature.as_bytes()[1..]].concat();
+    let may_contain = |needle| {
+        let matcher = TextMatcher::new(needle);
+        SearchSignature::bytes_may_contain(&bytes, SearchScope::Body, matcher.ngrams())
+    };
+    assert!(may_contain("привет") && may_contain("κόσμος"));
+    for needle in ["Достоевский", "καλημέρα", "استقبال", "ירושלים"]
+    {
+        assert!(!may_contain(needle), "{needle}");
+    }
+}
+
+#[test]
 fn a_long_text_is_never_excluded() {
     let raw = [
         &b"Subject: x\r\n\r\n"[..],

@@ -105,7 +105,10 @@ pub(super) fn import_cluster(
     let mut losses = import_directory(import, meta, source, &damage, on_damage)?;
     let accounts = meta.read(|view| DirectoryState::of_view(view).accounts());
     let accounts = accounts.map_err(write_error)??;
-    for record in accounts.iter().filter(|of| import.group(of.shard).is_none()) {
+    for record in accounts
+        .iter()
+        .filter(|of| import.group(of.shard).is_none())
+    {
         let loss = format!("all mail: the backup has no shard {}", record.shard);
         losses.add(&record.address, loss);
     }
@@ -183,7 +186,8 @@ fn import_directory(
     on_damage: DamageHook<'_>,
 ) -> Result<Losses, CliError> {
     if meta.stage() == ImportStage::Records {
-        let (position, _) = newest_readable(source, |source| fill_records(meta, source, on_damage))?;
+        let (position, _) =
+            newest_readable(source, |source| fill_records(meta, source, on_damage))?;
         meta.finish_records(position).map_err(write_error)?;
     }
     let rebuilt = damage.iter().filter(|(_, damage)| damage.needs_rebuild);

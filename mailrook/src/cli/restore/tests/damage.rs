@@ -391,11 +391,16 @@ fn new_shard_whose_log_is_lost_is_reported() {
     let target = BackupTarget::Folder(dir.path().join("backup"));
     let writer = store_backup(&cluster, &target, &identity);
     let (losses, _) = import_repository(&target, &identity);
-    assert!(losses.contains(&format!("{address}\n    all mail")), "{losses}");
+    assert!(
+        losses.contains(&format!("{address}\n    all mail")),
+        "{losses}"
+    );
 
     // With a record of its log, the shard is restored, empty.
     let last_entries = [(TWO.0, entries)].into();
-    writer.record_all_archived(cluster.time_ms, last_entries).unwrap();
+    writer
+        .record_all_archived(cluster.time_ms, last_entries)
+        .unwrap();
     let (losses, _) = import_repository(&target, &identity);
     assert!(losses.contains(&format!("  shard {TWO}\n")), "{losses}");
     assert!(losses.contains(&address.to_string()), "{losses}");
