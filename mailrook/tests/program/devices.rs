@@ -161,6 +161,23 @@ fn refused_mail_comes_back_whole_or_is_kept() {
 }
 
 #[test]
+fn late_bounce_of_a_program_reaches_the_postmaster() {
+    let dev = Dev::start(&["--plaintext"], &[]);
+    let admin = dev.info["accounts"][0]["user"].as_str().unwrap();
+    let (code, _, error) = dev.admin(&["alias", "add", "postmaster@example.test", admin]);
+    assert_eq!(code, 0, "{error}");
+    for sender in ["deploy", "postgres@mail.example.test"] {
+        let text = format!("Subject: x\n\ntext of {sender}\n");
+        assert_eq!(sendmail(&dev, &["-f", sender, "x@far.test"], &text).0, 0);
+    }
+    wait_for_mailq(&dev, |listed| listed.matches("x@far.test").count() == 2);
+    let (code, _, error) = dev.admin(&["queue", "delete", "--bounce", "--to", "far.test", "--yes"]);
+    assert_eq!(code, 0, "{error}");
+    let mail = inbox(&dev, 0, 2);
+    assert!(mail.contains("text of deploy") && mail.contains("text of postgres"), "{mail}");
+}
+
+#[test]
 fn failed_tls_handshakes_are_logged_with_the_client() {
     let dev = Dev::start(&[], &[]);
     let connect = |service| TcpStream::connect(("127.0.0.1", dev.port(service))).unwrap();

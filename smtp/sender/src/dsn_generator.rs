@@ -13,7 +13,7 @@ use crate::{
     DsnSigner, QueuedBodyReader,
     attempt_evaluation::PendingDsn,
     dsn::{self, DsnWriter, ReturnedContent},
-    dsn_signer,
+    dsn_signer, is_program_account,
 };
 
 /// Generator for reports to senders.
@@ -81,6 +81,10 @@ impl DsnGenerator {
             ))
         };
         let mut generated = generate_with_fallback(head.as_deref(), &job.envelope.log_id, write);
+        if let Some(mail) = &mut generated.mail {
+            // Local delivery recognises the DSN of a program by it.
+            mail.envelope.account = job.envelope.account.filter(|id| is_program_account(*id));
+        }
         if let (Some(signer), Some(mail)) = (&self.signer, &mut generated.mail) {
             dsn_signer::sign(&**signer, &self.hostname, mail, &written).await;
         }

@@ -22,7 +22,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::{
     AttemptResults, BodyReadError, DeliveryAttempt, DeliveryDiagnostic, DeliveryResult,
     MailTransport, SrsRewriter, TransportConnection, UnreachableDestination,
-    body::unreadable_body_result, delivery_confirmation, forwarder::Forwarder, is_system_user,
+    body::unreadable_body_result, delivery_confirmation, forwarder::Forwarder, is_program_account, is_system_user,
     resolve_system_mail_reader,
 };
 
@@ -74,7 +74,7 @@ impl LocalTransport {
         }
     }
 
-    /// Sets the recipient of DSNs for system users, such as `root`. The default is the postmaster.
+    /// Sets the recipient of DSNs for local programs and system users, such as `root`. The default is the postmaster.
     #[must_use]
     pub fn with_system_mail_to(self, system_mail_to: Option<Address>) -> LocalTransport {
         LocalTransport {
@@ -156,10 +156,12 @@ impl LocalTransport {
             && envelope.account.is_none();
         let may_go_on = self.forwarder.is_some() && !is_strangers;
         let is_dsn = matches!(envelope.origin, QueuedMessageOrigin::Dsn);
+        let is_program = envelope.account.is_some_and(is_program_account);
         let mut found = Vec::with_capacity(job.recipients.len());
         for (_, recipient) in &job.recipients {
+            let is_system_dsn = is_dsn && (is_program || is_system_user(&recipient.address.local));
             found.push(
-                self.resolve_one(&recipient.address, may_go_on, is_dsn)
+                self.resolve_one(&recipient.address, may_go_on, is_system_dsn)
                     .await,
             );
         }
@@ -170,7 +172,7 @@ impl LocalTransport {
         &self,
         address: &Address,
         may_go_on: bool,
-        is_dsn: bool,
+        is_system_dsn: bool,
     ) -> Result<AddressTargets, DeliveryResult> {
         if let Some(onward) = &self.forwarder {
             let sender = onward.srs.original_sender(address, Timestamp::now()).await;
@@ -183,10 +185,7 @@ impl LocalTransport {
         }
         let mut resolution = self.directory.resolve(address).await;
         // A bounce holds the only copy of a message from cron, whose sender has no mailbox.
-        if is_dsn
-            && matches!(resolution, Ok(RecipientResolution::NoSuchUser))
-            && is_system_user(&address.local)
-        {
+        if is_system_dsn && matches!(resolution, Ok(RecipientResolution::NoSuchUser)) {
             let postmaster = || Address::parse(&format!("postmaster@{}", address.domain)).ok();
             if let Some(reader) = self.system_mail_to.clone().or_else(postmaster) {
                 resolution = resolve_system_mail_reader(&*self.directory, &reader).await;

@@ -1,7 +1,7 @@
 //! System users, such as `root`: they have no mailbox, and their mail goes to an administrator.
 
 use mailrook_store_api::{AccountDirectory, StoreError, meta::RecipientResolution};
-use mailrook_types::{Address, LocalPart};
+use mailrook_types::{AccountId, Address, LocalPart};
 
 /// Users that write mail on Debian and other systems, and addresses that exist at any host (RFC 2142).
 const SYSTEM_USERS: [&str; 15] = [
@@ -21,6 +21,19 @@ const SYSTEM_USERS: [&str; 15] = [
     "monitoring",
     "nagios",
 ];
+
+/// Upper half of the pseudo account ids of local programs. It is stored in queued envelopes.
+const PROGRAM_ACCOUNT_PREFIX: u64 = 0xffff_ffff << 32;
+
+/// Pseudo account id for mail from a program on this machine. The server assigns it, so no client can claim it.
+pub fn program_account(hash: u64) -> AccountId {
+    AccountId(hash | PROGRAM_ACCOUNT_PREFIX)
+}
+
+/// True for the id of a [`program_account`].
+pub fn is_program_account(account: AccountId) -> bool {
+    account.0 & PROGRAM_ACCOUNT_PREFIX == PROGRAM_ACCOUNT_PREFIX
+}
 
 /// True for a user that every machine has.
 pub fn is_system_user(local: &LocalPart) -> bool {

@@ -29,7 +29,7 @@ use mailrook_store_api::{
     meta::LoginAccount,
     shard::{DeliveryAckConfirmation, EnqueueAckConfirmation},
 };
-use mailrook_types::Timestamp;
+use mailrook_types::{AccountId, Timestamp};
 
 pub(crate) use self::{
     copies::{CopyOutcomes, DeliveryPlan, send},
@@ -82,6 +82,14 @@ impl<'a> DeliveryContext<'a> {
     /// User who is logged in, not one that stands for a permission.
     pub(crate) fn logged_in(&self) -> Option<&'a LoginAccount> {
         self.user.filter(|_| self.permission.is_none())
+    }
+
+    /// Account for the queued envelope: the user's, or a local program's pseudo account, which routes its bounces.
+    pub(crate) fn submitting_account(&self) -> Option<AccountId> {
+        let is_device = self
+            .permission
+            .is_some_and(|permission| !permission.is_for_programs());
+        self.user.filter(|_| !is_device).map(|user| user.record.id)
     }
 
     /// True if the client may send to other systems.

@@ -22,7 +22,7 @@ const PSEUDO_ACCOUNT_BIT: u64 = 1 << 63;
 pub struct RelayPermission {
     /// Name in the log. Permissions of the same name share their limits, at all front ends.
     pub name: String,
-    /// Networks of the clients. Empty if they are identified otherwise.
+    /// Networks of the clients. Empty for programs on this machine.
     pub networks: Vec<IpNetwork>,
     /// Addresses that they may send from, at least one.
     pub senders: Vec<AddressPattern>,
@@ -40,6 +40,11 @@ impl RelayPermission {
         self.networks.iter().any(|network| network.contains(client))
     }
 
+    /// True if the clients are programs on this machine. No network client gets such a permission.
+    pub(crate) fn is_for_programs(&self) -> bool {
+        self.networks.is_empty()
+    }
+
     /// User that stands for the clients of this permission.
     pub(crate) fn pseudo_account(&self) -> LoginAccount {
         let hash = blake3::hash(self.name.as_bytes());
@@ -47,7 +52,10 @@ impl RelayPermission {
         let id = half.iter().fold(0, |id, byte| (id << 8) | u64::from(*byte));
         LoginAccount {
             record: AccountRecord {
-                id: AccountId(id | PSEUDO_ACCOUNT_BIT),
+                id: match self.is_for_programs() {
+                    true => mailrook_sender::program_account(id),
+                    false => AccountId(id | PSEUDO_ACCOUNT_BIT),
+                },
                 address: self.sender(),
                 shard: ShardId(0),
                 enabled: true,
@@ -148,6 +156,17 @@ mod tests {
         };
         assert_eq!(completed(&["@example.test"]), "root@example.test");
         assert_eq!(completed(&["scan@example.test"]), "scan@example.test");
+    }
+
+    #[test]
+    fn only_programs_get_a_program_account() {
+        let is_program = |permission: &RelayPermission| {
+            mailrook_sender::is_program_account(permission.pseudo_account().record.id)
+        };
+        let mut permission = permit(&["@example.test"]);
+        assert!(!is_program(&permission));
+        permission.networks.clear();
+        assert!(is_program(&permission));
     }
 
     #[test]

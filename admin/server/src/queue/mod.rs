@@ -158,8 +158,10 @@ impl RequestHandler {
     async fn show_queued(&self, id: QueuedMessageName) -> AdminResult {
         let shown = self.queued(id).await?;
         let user = match shown.envelope.account {
-            Some(account) => Some(self.name_of(account).await?),
-            None => None,
+            Some(account) if !mailrook_sender::is_program_account(account) => {
+                Some(self.name_of(account).await?)
+            }
+            _ => None,
         };
         let queued = queued_message(id, shown, user, Timestamp::now());
         Ok(AdminReply::QueuedMessage {

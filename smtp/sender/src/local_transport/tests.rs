@@ -8,7 +8,7 @@ use mailrook_store_api::{
     meta::{AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaReply, NewAccount},
     shard::{JobClaimRequest, MailboxRef, NewDeliveryJob, ShardAnswer, ShardQuery},
 };
-use mailrook_types::{MailboxName, ShardId, StoreClientId, Timestamp};
+use mailrook_types::{AccountId, MailboxName, ShardId, StoreClientId, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use super::*;
@@ -390,4 +390,31 @@ async fn a_bounce_for_root_reaches_the_administrator() {
     let _runner = runner_of(&twin, transport.with_system_mail_to(reader));
     until_jobs(&twin, 0).await;
     assert_eq!(messages(&twin, "user@example.test").await, 1);
+}
+
+#[tokio::test]
+async fn bounce_of_a_program_reaches_the_administrator() {
+    let program = crate::program_account(7);
+    // Ids are stored in the queue.
+    assert_eq!(program, AccountId(0xffff_ffff_0000_0007));
+    let (removed_user, device) = (AccountId(99), AccountId((1 << 63) | 7));
+    for (sender, account, expected) in [
+        ("deploy@example.test", program, 1),
+        ("sender@example.test", program, 0),
+        ("gone@example.test", removed_user, 0),
+        ("gone@example.test", device, 0),
+    ] {
+        let twin = twin().await;
+        let mut mail = mail(&["nobody@example.test"]);
+        mail.envelope.reverse_path = ReversePath::Address(address(sender));
+        mail.envelope.account = Some(account);
+        twin.enqueue(mail, None, None).await.unwrap();
+        let store = Arc::new(twin.clone());
+        let transport = LocalTransport::new(Arc::clone(&store) as _, store);
+        let reader = Some(address("user@example.test"));
+        let _runner = runner_of(&twin, transport.with_system_mail_to(reader));
+        until_jobs(&twin, 0).await;
+        let received = messages(&twin, "user@example.test").await;
+        assert_eq!(received, expected, "{sender} {account}");
+    }
 }

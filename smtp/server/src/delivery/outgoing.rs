@@ -142,7 +142,7 @@ pub(super) async fn enqueue(
             mail: &prepared.mail,
             message: &prepared.message,
             trace: &context.trace,
-            account: context.logged_in().map(|user| user.record.id),
+            account: context.submitting_account(),
             lifetime: outgoing.dependencies.lifetime,
             release_at: context.release_at(),
         },

@@ -28,7 +28,7 @@ pub(crate) fn qualify_sender(
         .then(|| permission.qualify(sender.local.clone()))
 }
 
-/// Like [`qualify_sender`], for MAIL. It also moves a system user at the hostname into the domain, as the queue cannot
+/// Like [`qualify_sender`], for MAIL. It also moves a program or system user at the hostname into the domain, as the queue cannot
 /// deliver a bounce to the hostname.
 pub(crate) fn qualify_reverse_path(
     sender: &Address,
@@ -40,7 +40,7 @@ pub(crate) fn qualify_reverse_path(
             local: sender.local.clone(),
             domain: permission.domain.clone(),
         };
-        let is_at_host = sender.domain == settings.hostname && is_system_user(&sender.local);
+        let is_at_host = sender.domain == settings.hostname && (permission.is_for_programs() || is_system_user(&sender.local));
         (is_at_host && permission.is_sender_allowed(&moved)).then_some(moved)
     })
 }
