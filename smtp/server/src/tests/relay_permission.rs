@@ -22,7 +22,7 @@ async fn rig(elsewhere: bool) -> Rig {
     Rig::open_with(
         |settings| {
             // As where /etc/mailname holds the mail domain.
-            settings.system_names = vec![permission.domain.clone()];
+            settings.system_names = vec![permission.domain.clone(), Domain::parse("box.hoster.test").unwrap()];
             settings.relay_permissions = vec![permission];
         },
         |_| {},
@@ -39,6 +39,17 @@ async fn mail_domain_as_a_system_name_admits_no_other_sender() {
     let text = "From: Boss <user1@example.test>\r\n\r\ntext";
     let reply = submit(&rig, "scanner@example.test", "x@elsewhere.test", text).await;
     assert!(reply.starts_with("550"), "{reply}");
+}
+
+#[tokio::test]
+async fn device_sender_at_the_systems_full_name_is_rewritten() {
+    let rig = rig(true).await;
+    let reply = submit(&rig, "scan@box.hoster.test", "x@elsewhere.test", "text").await;
+    assert!(reply.starts_with("250"), "{reply}");
+    assert_eq!(rig.queued().await[0].from(), "<scanner@example.test>");
+    rig.connect(SmtpServiceKind::Mx)
+        .talk("S: 220\nC: MAIL FROM:<scan@other.hoster.test>\nS: 553")
+        .await;
 }
 
 /// Conversation of a scanner that ignores the RFCs: a name that its owner gave it, no Date, no Message-ID, a user
