@@ -7,7 +7,7 @@
 //! with the file's name makes sure that two mails of a program never have the same octets.
 //!
 //! `sendmail` has acknowledged each mail, so a file is removed only when its text is stored: for a
-//! recipient, or inside a bounce. Otherwise it is kept as failed.
+//! recipient, or inside a bounce in a local mailbox. Otherwise it is kept as failed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -307,7 +307,8 @@ impl SpoolPickup {
         let is_delivered = session.is_some();
         let (notified, is_kept) = if mail.envelope.verify_only {
             let write = |to: &str| notice.verification(to);
-            (self.notify(&permit, &mail, user.uid, write).await?, false)
+            let notified = self.notify(&permit, &mail, user.uid, write).await?;
+            (notified.map(|(session, _)| session), false)
         } else if failures.is_empty() {
             (None, false)
         } else {
@@ -427,32 +428,57 @@ impl SpoolPickup {
         }
         if !dsn.headers_only {
             let write = |to: &str| notice.bounce_with_message(to, &mail.message);
-            if let Some(session) = self.notify(permit, mail, uid, write).await? {
-                return Ok((Some(session), false));
+            if let Some((session, to)) = self.notify(permit, mail, uid, write).await? {
+                // Another server may still refuse the bounce, and nothing bounces a bounce.
+                let is_stored = is_delivered || self.reaches_mailbox(&to, &permit.domain).await;
+                return Ok((Some(session), !is_stored));
             }
         }
         let is_kept = !(dsn.headers_only && is_delivered);
         let path = is_kept.then(|| self.failed_path(uid, notice.name));
         let write = |to: &str| notice.bounce_with_header(to, &mail.message, path.as_deref());
-        Ok((self.notify(permit, mail, uid, write).await?, is_kept))
+        let notified = self.notify(permit, mail, uid, write).await?;
+        Ok((notified.map(|(session, _)| session), is_kept))
+    }
+
+    /// True if a notice that was accepted for `to` is known to be in a local mailbox.
+    async fn reaches_mailbox(&self, to: &str, domain: &Domain) -> bool {
+        let (hostname, mail_to) = {
+            let config = self.running.config.read();
+            (config.hostname.clone(), config.local.mail_to.clone())
+        };
+        let in_domain = |user: &str| Address::parse_lenient(&format!("{user}@{domain}")).ok();
+        let address = match Address::parse_lenient(to) {
+            Ok(address) if address.domain == hostname => in_domain(address.local.as_str()),
+            Ok(address) => Some(address),
+            Err(_) => in_domain(to),
+        };
+        let Some(address) = address else { return false };
+        let mut found = self.directory.resolve(&address).await;
+        if matches!(found, Ok(RecipientResolution::NoSuchUser))
+            && let Some(reader) = mail_to.or_else(|| in_domain("postmaster"))
+        {
+            found = self.directory.resolve(&reader).await;
+        }
+        matches!(found, Ok(RecipientResolution::Local { accounts, .. }) if !accounts.is_empty())
     }
 
     /// Sends a notice to the sender of a mail, or else to the machine's user. `write` builds it for
-    /// a recipient. `None` if it is refused for both.
+    /// a recipient. Returns the session and the recipient, or `None` if it is refused for both.
     async fn notify(
         &self,
         permit: &Arc<RelayPermission>,
         mail: &SpooledMail,
         uid: u32,
         write: impl Fn(&str) -> SpooledMail,
-    ) -> Result<Option<LocalSmtpClient>, String> {
+    ) -> Result<Option<(LocalSmtpClient, String)>, String> {
         let user = spool::user_name(uid).unwrap_or_else(|| "postmaster".to_owned());
         let sender = Some(mail.envelope.from.clone())
             .filter(|sender| *sender != user && may_notify(permit, sender));
         for to in sender.into_iter().chain([user]) {
             let notice = write(&to);
             match self.send(permit, &notice, "").await? {
-                PickupOutcome::Taken(session, _) => return Ok(Some(session)),
+                PickupOutcome::Taken(session, _) => return Ok(Some((session, to))),
                 PickupOutcome::Refused(why) => {
                     info!(uid, to, why, "a notice about a program's mail was refused")
                 }

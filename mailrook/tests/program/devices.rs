@@ -178,6 +178,22 @@ fn late_bounce_of_a_program_reaches_the_postmaster() {
 }
 
 #[test]
+fn mail_with_a_remote_bounce_is_kept() {
+    let dev = Dev::start(&["--plaintext"], &[]);
+    let sender = "shop@example.test";
+    let (code, _, error) = dev.admin(&["alias", "add", sender, "owner@far.test"]);
+    assert_eq!(code, 0, "{error}");
+    let arguments = ["-f", sender, "nobody-here@example.test"];
+    assert_eq!(sendmail(&dev, &arguments, "order text\n").0, 0);
+    let listed = wait_for_mailq(&dev, |listed| {
+        listed.contains(".failed") && listed.contains("owner@far.test")
+    });
+    let spool = dev.config().parent().unwrap().join("spool");
+    let kept = spool.join(listed.split(' ').next().unwrap());
+    assert!(fs::read(&kept).unwrap().ends_with(b"order text\r\n"));
+}
+
+#[test]
 fn failed_tls_handshakes_are_logged_with_the_client() {
     let dev = Dev::start(&[], &[]);
     let connect = |service| TcpStream::connect(("127.0.0.1", dev.port(service))).unwrap();
