@@ -339,6 +339,17 @@ impl UserSpoolFolder {
         Ok(names)
     }
 
+    /// Number of failed mails.
+    pub fn failed_count(&self) -> io::Result<usize> {
+        let mut count = 0;
+        for entry in Dir::read_from(&self.folder)?.take(2 * MAILS_MAX) {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy();
+            count += usize::from(name.strip_suffix(FAILED_SUFFIX).is_some_and(is_name));
+        }
+        Ok(count)
+    }
+
     /// Size of a mail, with its envelope.
     pub fn size(&self, name: &str) -> io::Result<u64> {
         let data = statat(&self.folder, name, AtFlags::SYMLINK_NOFOLLOW)?;
@@ -536,7 +547,9 @@ mod tests {
         put(&spool, &envelope(), &[b"x"]).unwrap();
         let user = users(&spool).unwrap().remove(0);
         let name = user.mails().unwrap().remove(0);
+        assert_eq!(user.failed_count().unwrap(), 0);
         user.keep_as_failed(&name).unwrap();
+        assert_eq!(user.failed_count().unwrap(), 1);
         assert_eq!(user.mails().unwrap(), [""; 0]);
         let kept = format!("{}/{name}.failed", user.uid);
         assert_eq!(all(&spool).unwrap()[0].0, kept);

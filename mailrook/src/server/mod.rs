@@ -46,7 +46,7 @@ mod web;
 use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
-    sync::{Arc, OnceLock, atomic::AtomicBool},
+    sync::{Arc, OnceLock, atomic::{AtomicBool, AtomicUsize}},
 };
 
 use accept::SessionAcceptors;
@@ -245,6 +245,7 @@ impl Server {
             stopping: AtomicBool::new(false),
             client_drain: RwLock::new(client_drain),
             queue: QueueMetrics::new(outgoing.as_ref().map(OutgoingMail::handle)),
+            failed_spool_mails: AtomicUsize::new(0),
             health_metrics: health::HealthMetrics::default(),
             leaderless: leaderless::LeaderlessGroups::default(),
             close,

@@ -14,7 +14,7 @@ use std::{
     convert::Infallible,
     io,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::{Duration, SystemTime},
 };
 
@@ -31,7 +31,7 @@ use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     sync::Semaphore,
     task::spawn_blocking,
-    time::{Instant, MissedTickBehavior, interval, timeout},
+    time::{Instant, MissedTickBehavior, interval, sleep, timeout},
 };
 use tracing::{debug, info, warn};
 
@@ -40,6 +40,9 @@ use crate::spool::{self, SpooledMail, UserSpoolFolder};
 
 /// Interval between checks for mail: reading a folder costs next to nothing.
 const EVERY: Duration = Duration::from_secs(1);
+
+/// Interval between counts of the failed mails, so that a status request reads no folder.
+const FAILED_COUNT_EVERY: Duration = Duration::from_secs(5);
 
 /// Mails taken in at a time, each of another user: slow or plentiful mail of one user delays nobody
 /// else.
@@ -136,7 +139,24 @@ impl SpoolPickup {
         let mut shutdown = self.shutdown.clone();
         tokio::select! {
             _ = self.keep_looking() => {}
+            _ = self.count_failed() => {}
             () = shutdown.wait_for_request() => {}
+        }
+    }
+
+    async fn count_failed(&self) -> Infallible {
+        loop {
+            let spool = self.spool.clone();
+            let counted = spawn_blocking(move || {
+                // `look` logs folders that cannot be read.
+                let users = spool::users(&spool).unwrap_or_default();
+                let counts = users.iter().filter_map(|user| user.failed_count().ok());
+                counts.sum::<usize>()
+            });
+            if let Ok(count) = counted.await {
+                self.running.failed_spool_mails.store(count, Ordering::Relaxed);
+            }
+            sleep(FAILED_COUNT_EVERY).await;
         }
     }
 

@@ -178,7 +178,7 @@ fn late_bounce_of_a_program_reaches_the_postmaster() {
 }
 
 #[test]
-fn mail_with_a_remote_bounce_is_kept() {
+fn mail_with_a_remote_bounce_is_kept_and_shown_in_status() {
     let dev = Dev::start(&["--plaintext"], &[]);
     let sender = "shop@example.test";
     let (code, _, error) = dev.admin(&["alias", "add", sender, "owner@far.test"]);
@@ -191,6 +191,25 @@ fn mail_with_a_remote_bounce_is_kept() {
     let spool = dev.config().parent().unwrap().join("spool");
     let kept = spool.join(listed.split(' ').next().unwrap());
     assert!(fs::read(&kept).unwrap().ends_with(b"order text\r\n"));
+
+    let wait_for_problem = |is_expected: bool| {
+        let begun = Instant::now();
+        loop {
+            let (_, printed, _) = dev.admin(&["status", "--json"]);
+            let status: serde_json::Value = serde_json::from_str(&printed).unwrap();
+            let is_listed = status["problems"].as_array().unwrap().iter().any(|problem| {
+                problem["subsystem"] == "queue" && problem.to_string().contains("1 failed message")
+            });
+            if is_listed == is_expected {
+                break;
+            }
+            assert!(begun.elapsed() < Duration::from_secs(60), "{printed}");
+            std::thread::sleep(Duration::from_millis(500));
+        }
+    };
+    wait_for_problem(true);
+    fs::remove_file(kept).unwrap();
+    wait_for_problem(false);
 }
 
 #[test]

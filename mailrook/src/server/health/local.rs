@@ -1,6 +1,6 @@
 //! Status that a node knows without asking another.
 
-use std::time::Duration;
+use std::{path::Path, sync::atomic::Ordering, time::Duration};
 
 use mailrook_admin_api::{Finding, ServerStatus, Severity, Subsystem};
 use mailrook_cluster::NodeStatus;
@@ -31,6 +31,11 @@ impl RunningServer {
         let hung = hooks.filter(|hook| hook.is_circuit_open);
         let mut problems: Vec<Finding> = hung.map(|hook| hung_filter(host, &hook.hook)).collect();
         problems.extend(node.and_then(|node| clock_behind_log(host, &node)));
+        let failed = self.failed_spool_mails.load(Ordering::Relaxed);
+        if failed > 0 {
+            let spool = self.config.read().local.spool.clone();
+            problems.push(failed_spool_mail(host, &spool, failed));
+        }
         let errors = self.log.errors.list();
         problems.extend(errors.iter().map(|error| logged_error(host, error)));
         status.reported_problems = problems;
@@ -43,6 +48,14 @@ fn hung_filter(host: &Domain, name: &str) -> Finding {
     Finding::new(Severity::Warning, "node", host, found)
         .with_advice("Restart it. It is used again as soon as it responds.")
         .in_subsystem(Subsystem::Filter)
+}
+
+fn failed_spool_mail(host: &Domain, spool: &Path, count: usize) -> Finding {
+    let messages = if count == 1 { "message" } else { "messages" };
+    let found = format!("The sendmail spool {} of {host} holds {count} failed {messages}.", spool.display());
+    Finding::new(Severity::Warning, "node", host, found)
+        .with_advice("`mailq` as root on that node lists the files, and its log has the reasons. Fix the cause and remove the suffix .failed to send a message again, or delete its file.")
+        .in_subsystem(Subsystem::Queue)
 }
 
 /// A node that is alone has no other clock to compare with, but the log's time never goes back.
