@@ -6,7 +6,8 @@ use mailrook_types::Address;
 use serde_json::json;
 
 use super::{
-    CliError, Context, confirm,
+    CliError, Context,
+    confirm::confirm,
     output::{counted, table},
     password::{PasswordSource, quoted_names},
     session::undone,
@@ -22,7 +23,7 @@ pub struct LockoutArguments {
     /// Read the new password from standard input; otherwise one is generated and printed
     #[arg(long)]
     password_stdin: bool,
-    /// Do not ask
+    /// Do not ask; required without a terminal
     #[arg(long)]
     yes: bool,
 }
@@ -34,8 +35,8 @@ pub fn run(arguments: LockoutArguments, context: &Context) -> Result<(), CliErro
         password_stdin,
         yes,
     } = arguments;
-    if confirm::can_ask(yes) {
-        confirm::ask(&format!(
+    if !yes {
+        confirm(&format!(
             "Replace the password of {address}, and remove its other passwords and its second factor?"
         ))?;
     }
@@ -69,7 +70,7 @@ fn report(lockout: &AccountLockout, generated: Option<&str>) -> String {
         counted(lockout.sessions.ended, "session", "sessions")
     )];
     lines.push(match lockout.account.passwords {
-        0 => "The account has no password: revoke its tokens at the identity provider.".to_owned(),
+        0 => "The account had no main password, and gets none. Revoke any tokens at the identity provider.".to_owned(),
         _ => "Replaced the password.".to_owned(),
     });
     if !lockout.removed_passwords.is_empty() {

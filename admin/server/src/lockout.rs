@@ -47,19 +47,16 @@ impl RequestHandler {
         };
         // Requests under way end meanwhile, and sessions that logged in again at once.
         tokio::time::sleep(REVOCATION_DELAY_MAX).await;
+        let interrupted = |error: AdminError| {
+            AdminError::Unavailable(format!(
+                "{address} is disabled, but its credentials are not all replaced; repeat the command, then run `mailrook account enable {address}`: {error}"
+            ))
+        };
         // Nodes of an older version follow no revocation log, and have to be told.
-        let late = self
-            .end_sessions_of(address.clone(), SessionEndMessage::default())
-            .await?;
-        lockout.sessions.unreached = late.unreached;
-        if let Err(error) = self
-            .replace_credentials(address, credential, &mut lockout)
-            .await
-        {
-            return Err(AdminError::Unavailable(format!(
-                "{address} is disabled, but its credentials are not all replaced; repeat the command: {error}"
-            )));
-        }
+        let late = self.end_sessions_of(address.clone(), SessionEndMessage::default());
+        lockout.sessions.unreached = late.await.map_err(interrupted)?.unreached;
+        let replaced = self.replace_credentials(address, credential, &mut lockout);
+        replaced.await.map_err(interrupted)?;
         // From here on the caller must learn the result, as the new password is in force.
         if record.enabled
             && let Err(error) = self.set_enabled(address, true).await
@@ -98,10 +95,12 @@ impl RequestHandler {
         credential: Credential,
         lockout: &mut AccountLockout,
     ) -> Result<(), AdminError> {
-        let record = self.known_account(address).await?;
+        let mut record = self.known_account(address).await?;
         if has_second_factor(&*self.directory, record.id).await? {
             turn_off_second_factor(&*self.directory, address).await?;
             lockout.second_factor_removed = true;
+            // The second factor had restricted the passwords' scopes.
+            record = self.known_account(address).await?;
         }
         for name in record.credentials.iter().map(|known| &known.name) {
             if name != FIRST_PASSWORD {
@@ -113,8 +112,16 @@ impl RequestHandler {
                 lockout.removed_passwords.push(name.clone());
             }
         }
-        // An account that logs in by tokens alone stays without a password.
-        if !record.credentials.is_empty() {
+        // The new password opens no more than an old one did. An account that has only tokens or app passwords gets none.
+        let passwords = || record.credentials.iter();
+        let model = passwords()
+            .find(|known| known.scopes.is_empty())
+            .or_else(|| passwords().find(|known| known.name == FIRST_PASSWORD));
+        if let Some(model) = model {
+            let credential = Credential {
+                scopes: model.scopes.clone(),
+                ..credential
+            };
             let address = address.clone();
             self.change(MetaCommand::PutCredential {
                 address,

@@ -46,7 +46,10 @@ mod web;
 use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
-    sync::{Arc, OnceLock, atomic::{AtomicBool, AtomicUsize}},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicUsize},
+    },
 };
 
 use accept::SessionAcceptors;

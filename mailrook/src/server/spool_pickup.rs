@@ -154,7 +154,9 @@ impl SpoolPickup {
                 counts.sum::<usize>()
             });
             if let Ok(count) = counted.await {
-                self.running.failed_spool_mails.store(count, Ordering::Relaxed);
+                self.running
+                    .failed_spool_mails
+                    .store(count, Ordering::Relaxed);
             }
             sleep(FAILED_COUNT_EVERY).await;
         }

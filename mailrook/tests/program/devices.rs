@@ -174,7 +174,10 @@ fn late_bounce_of_a_program_reaches_the_postmaster() {
     let (code, _, error) = dev.admin(&["queue", "delete", "--bounce", "--to", "far.test", "--yes"]);
     assert_eq!(code, 0, "{error}");
     let mail = inbox(&dev, 0, 2);
-    assert!(mail.contains("text of deploy") && mail.contains("text of postgres"), "{mail}");
+    assert!(
+        mail.contains("text of deploy") && mail.contains("text of postgres"),
+        "{mail}"
+    );
 }
 
 #[test]
@@ -197,9 +200,14 @@ fn mail_with_a_remote_bounce_is_kept_and_shown_in_status() {
         loop {
             let (_, printed, _) = dev.admin(&["status", "--json"]);
             let status: serde_json::Value = serde_json::from_str(&printed).unwrap();
-            let is_listed = status["problems"].as_array().unwrap().iter().any(|problem| {
-                problem["subsystem"] == "queue" && problem.to_string().contains("1 failed message")
-            });
+            let is_listed = status["problems"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .any(|problem| {
+                    problem["subsystem"] == "queue"
+                        && problem.to_string().contains("1 failed message")
+                });
             if is_listed == is_expected {
                 break;
             }

@@ -141,7 +141,9 @@ fn revoked_access_ends_on_another_node() {
     assert!(code == 0 && warned.contains("\"Backdoor\""), "{warned}");
     assert!(pop3.line().starts_with("-ERR"));
 
-    let done = ask(&dev, 0, &["account", "lockout", &user]);
+    let (code, _, refused) = dev.admin(&["account", "lockout", &user]);
+    assert!(code == 2 && refused.contains("--yes"), "{refused}");
+    let done = ask(&dev, 0, &["account", "lockout", &user, "--yes"]);
     assert_eq!(done["lockout"]["removed_passwords"][0], "Backdoor");
     logged_in(
         &dev,

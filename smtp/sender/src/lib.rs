@@ -72,6 +72,8 @@ pub use smtp_transport::{
     SmtpRoute, SmtpTransport, SmtpTransportDependencies, SmtpTransportSettings, TlsReportCollector,
 };
 pub use srs_rewriter::SrsRewriter;
-pub use system_users::{is_program_account, is_system_user, program_account, resolve_system_mail_reader};
+pub use system_users::{
+    is_program_account, is_system_user, program_account, resolve_system_mail_reader,
+};
 pub use text_encoding::header_text;
 pub use transport::{DeliveryAttempt, MailTransport, TransportConnection, UnreachableDestination};

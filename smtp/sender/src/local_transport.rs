@@ -22,8 +22,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::{
     AttemptResults, BodyReadError, DeliveryAttempt, DeliveryDiagnostic, DeliveryResult,
     MailTransport, SrsRewriter, TransportConnection, UnreachableDestination,
-    body::unreadable_body_result, delivery_confirmation, forwarder::Forwarder, is_program_account, is_system_user,
-    resolve_system_mail_reader,
+    body::unreadable_body_result, delivery_confirmation, forwarder::Forwarder, is_program_account,
+    is_system_user, resolve_system_mail_reader,
 };
 
 /// Memory for messages that are being prepared, in KiB: one of the largest size, or hundreds of the usual one.

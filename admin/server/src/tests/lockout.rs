@@ -3,7 +3,7 @@
 use mailrook_auth::{BrowserLogin, BrowserLogins, LoginServices};
 use mailrook_net::{LoginThrottle, LoginThrottleSettings};
 use mailrook_sasl::{FakeSaltKey, PasswordCache};
-use mailrook_store_api::meta::{MetaCommand, SecondFactor, TotpKey};
+use mailrook_store_api::meta::{Credential, CredentialScope, MetaCommand, SecondFactor, TotpKey};
 use mailrook_types::Timestamp;
 
 use super::{queue::enqueue, *};
@@ -157,4 +157,59 @@ async fn lockout_leaves_the_intruder_nothing() {
             .is_err()
     );
     assert!(log_in(&server, "brand new").await.is_some());
+}
+
+#[tokio::test]
+async fn lockout_widens_no_access() {
+    let server = server_with_user().await;
+    let restrict = async |name: &str| {
+        let credential = Credential {
+            name: name.to_owned(),
+            scopes: vec![CredentialScope::Smtp],
+            verifier: vec![1],
+            version: 0,
+            created: Timestamp(0),
+        };
+        let address = Address::parse(USER).unwrap();
+        let command = MetaCommand::PutCredential {
+            address,
+            credential,
+        };
+        server.twin.command(command).await.unwrap();
+    };
+    let passwords_after_lockout = async || {
+        let request =
+            json!({"command": "account-lockout", "address": USER, "password": "brand new"});
+        let reply = server.ask(request).await;
+        assert_eq!(reply["lockout"]["failures"], json!([]), "{reply}");
+        let list = json!({"command": "password-list", "address": USER});
+        server.ask(list).await["passwords"].clone()
+    };
+    restrict("main").await;
+    assert_eq!(
+        passwords_after_lockout().await[0]["scopes"],
+        json!(["smtp"])
+    );
+    assert_eq!(log_in(&server, "brand new").await, None);
+
+    restrict("Printer").await;
+    server
+        .ask(json!({"command": "password-remove", "address": USER, "name": "main"}))
+        .await;
+    assert_eq!(passwords_after_lockout().await, json!([]));
+}
+
+#[tokio::test]
+async fn interrupted_lockout_says_that_the_account_is_disabled() {
+    let server = server_with_user().await;
+    server
+        .ask(json!({"command": "account-add", "address": FLAKY_USER, "password": "stolen"}))
+        .await;
+    let request =
+        json!({"command": "account-lockout", "address": FLAKY_USER, "password": "brand new"});
+    let reply = server.ask(request).await.to_string();
+    assert!(
+        reply.contains("is disabled") && reply.contains("account enable"),
+        "{reply}"
+    );
 }

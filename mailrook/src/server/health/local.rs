@@ -52,7 +52,10 @@ fn hung_filter(host: &Domain, name: &str) -> Finding {
 
 fn failed_spool_mail(host: &Domain, spool: &Path, count: usize) -> Finding {
     let messages = if count == 1 { "message" } else { "messages" };
-    let found = format!("The sendmail spool {} of {host} holds {count} failed {messages}.", spool.display());
+    let found = format!(
+        "The sendmail spool {} of {host} holds {count} failed {messages}.",
+        spool.display()
+    );
     Finding::new(Severity::Warning, "node", host, found)
         .with_advice("`mailq` as root on that node lists the files, and its log has the reasons. Fix the cause and remove the suffix .failed to send a message again, or delete its file.")
         .in_subsystem(Subsystem::Queue)

@@ -40,7 +40,8 @@ pub(crate) fn qualify_reverse_path(
             local: sender.local.clone(),
             domain: permission.domain.clone(),
         };
-        let is_at_host = sender.domain == settings.hostname && (permission.is_for_programs() || is_system_user(&sender.local));
+        let is_at_host = sender.domain == settings.hostname
+            && (permission.is_for_programs() || is_system_user(&sender.local));
         (is_at_host && permission.is_sender_allowed(&moved)).then_some(moved)
     })
 }

@@ -22,7 +22,10 @@ async fn rig(elsewhere: bool) -> Rig {
     Rig::open_with(
         |settings| {
             // As where /etc/mailname holds the mail domain.
-            settings.system_names = vec![permission.domain.clone(), Domain::parse("box.hoster.test").unwrap()];
+            settings.system_names = vec![
+                permission.domain.clone(),
+                Domain::parse("box.hoster.test").unwrap(),
+            ];
             settings.relay_permissions = vec![permission];
         },
         |_| {},
