@@ -4,7 +4,7 @@
 //! replicas of different versions, and a replay of an old log, choose the same mailbox.
 
 use futures::future::join_all;
-use mailrook_types::{AccountId, MailboxName};
+use mailrook_types::{AccountId, MailboxName, SpecialUse};
 
 use crate::{MailboxRecipient, Mailstore};
 
@@ -29,7 +29,10 @@ impl dyn Mailstore {
             return;
         }
         let wanted = name.as_str().to_lowercase();
-        let mut names = list.mailboxes.into_iter().map(|mailbox| mailbox.name);
+        // People hand out `user+junk@` and `user+trash@`, and expect that mail where it is read.
+        let mut names = (list.mailboxes.into_iter())
+            .filter(|mailbox| matches!(mailbox.special_use, None | Some(SpecialUse::Archive)))
+            .map(|mailbox| mailbox.name);
         if let Some(found) = names.find(|known| known.as_str().to_lowercase() == wanted) {
             *name = found;
         }

@@ -198,8 +198,11 @@ async fn a_subaddress_chooses_the_mailbox() {
     client
         .message("user1+archive@example.test", "three", "250")
         .await;
+    client
+        .message("user1+trash@example.test", "four", "250")
+        .await;
     assert_eq!(rig.mail("user1@example.test", "Archive").await.len(), 2);
-    assert_eq!(rig.count("user1@example.test").await, 1);
+    assert_eq!(rig.count("user1@example.test").await, 2);
 }
 
 #[tokio::test]
