@@ -360,6 +360,8 @@ pub enum AdminRequest {
     },
     /// Reads certificates and settings again.
     Reload,
+    /// Removes the errors that this node has logged from its status.
+    ClearErrors,
     /// Stops the server gracefully.
     Stop,
 }
@@ -447,6 +449,7 @@ impl AdminRequest {
             AdminRequest::Health => "health",
             AdminRequest::CertificateRenew { .. } => "certificate-renew",
             AdminRequest::Reload => "reload",
+            AdminRequest::ClearErrors => "clear-errors",
             AdminRequest::Stop => "stop",
         }
     }

@@ -136,6 +136,7 @@ impl AdminRequest {
             | AdminRequest::Status
             | AdminRequest::Health
             | AdminRequest::Reload
+            | AdminRequest::ClearErrors
             | AdminRequest::Stop => None,
         }
     }

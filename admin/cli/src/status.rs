@@ -36,6 +36,9 @@ pub struct StatusArguments {
     /// Exit with status 1 if there is any problem: for cron and monitoring checks
     #[arg(long, conflicts_with = "watch")]
     check: bool,
+    /// First clear the notices of errors that this node has logged
+    #[arg(long)]
+    clear_errors: bool,
 }
 
 /// Output of `--json`.
@@ -54,6 +57,9 @@ const FOUND_CHARS_MAX: usize = 500;
 
 /// Shows how the server fares.
 pub fn run(arguments: &StatusArguments, context: &Context) -> Result<(), CliError> {
+    if arguments.clear_errors {
+        context.ask(&AdminRequest::ClearErrors)?;
+    }
     if arguments.watch {
         return watch(context);
     }

@@ -43,6 +43,8 @@ pub trait ServerHost: Send + Sync + 'static {
     fn sessions(&self) -> Arc<dyn SessionHost>;
     /// Reads certificates and settings again; says what changed and what needs a restart.
     fn reload(&self) -> Result<ReloadResult, String>;
+    /// Removes the logged errors from the status.
+    fn clear_errors(&self);
     /// Requests the renewal of ACME certificates, and returns a note for the administrator.
     fn renew_certificates(
         &self,
@@ -254,6 +256,10 @@ impl RequestHandler {
                 Err(why) => Err(AdminError::Refused(why)),
             },
             AdminRequest::Restore { user, step } => self.take_restore_step(&user, step).await,
+            AdminRequest::ClearErrors => {
+                self.host.clear_errors();
+                Ok(DONE)
+            }
             AdminRequest::Stop => {
                 self.host.stop();
                 Ok(DONE)

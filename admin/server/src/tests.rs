@@ -99,6 +99,8 @@ impl ServerHost for StillHost {
         Err("F:1: wrong".to_owned())
     }
 
+    fn clear_errors(&self) {}
+
     fn stop(&self) {}
 
     fn public_site(&self) -> Option<crate::PublicSite> {

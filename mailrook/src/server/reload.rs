@@ -103,7 +103,6 @@ impl RunningServer {
         reloaded.extend(live.into_iter().filter(|name| name != "tls.certificate"));
         *config = merged;
         info!(?reloaded, ?needs_restart, ?without_effect, "reloaded");
-        self.log.errors.clear();
         warn_of(&self.expiries());
         if let Some(orders) = self.certificate_orders.get().cloned() {
             // The administrator may just have mended what kept the authority away.

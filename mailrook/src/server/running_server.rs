@@ -361,6 +361,10 @@ impl ServerHost for RunningServer {
         RunningServer::reload(self)
     }
 
+    fn clear_errors(&self) {
+        self.log.errors.clear();
+    }
+
     fn stop(&self) {
         self.shell.stop();
     }

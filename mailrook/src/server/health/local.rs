@@ -81,6 +81,6 @@ fn logged_error(host: &Domain, error: &LoggedError) -> Finding {
         count => format!("An error was logged {count} times, last at {last}: {message}."),
     };
     Finding::new(Severity::Warning, "node", host, found)
-        .with_advice("That node's log has the details. `mailrook reload` there clears this notice.")
+        .with_advice("That node's log has the details. `mailrook status --clear-errors` there clears this notice.")
         .in_subsystem(Subsystem::Log)
 }

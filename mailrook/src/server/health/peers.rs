@@ -8,7 +8,7 @@ use std::{
 use futures::future::join_all;
 use mailrook_admin_api::{Finding, ServerStatus, Severity, Subsystem};
 use mailrook_config::Config;
-use mailrook_control::call_peer;
+use mailrook_control::{PeerCallError, call_peer};
 use mailrook_transport::LinkState;
 use serde::{Deserialize, Serialize};
 
@@ -67,7 +67,7 @@ impl HealthService {
 }
 
 /// Fetches the reports of the other nodes, with their names. Nodes of older versions have none, and
-/// the cluster's status names those that do not answer.
+/// the cluster's status names those that are not connected.
 pub async fn fetch_reports(store: Option<&StoreServices>) -> Vec<(String, HealthReport)> {
     let Some((network, others)) =
         store.and_then(|store| Some((&store.network, store.others.as_ref()?)))
@@ -80,12 +80,32 @@ pub async fn fetch_reports(store: Option<&StoreServices>) -> Vec<(String, Health
             return None;
         }
         let request = serde_json::to_vec(&HealthRequest::Health).ok()?;
-        let answer = call_peer(network, node, request, REPORT_TIMEOUT)
-            .await
-            .ok()?;
-        Some((name, serde_json::from_slice(&answer).ok()?))
+        let answer = call_peer(network, node, request, REPORT_TIMEOUT).await;
+        let report = read_report(&name, answer, network.link_state(node))?;
+        Some((name, report))
     });
     join_all(reports).await.into_iter().flatten().collect()
+}
+
+/// A connected node that does not answer may have problems: an unknown state must not read as a good one.
+fn read_report(
+    name: &str,
+    answer: Result<Vec<u8>, PeerCallError>,
+    link: LinkState,
+) -> Option<HealthReport> {
+    match answer {
+        Ok(answer) => serde_json::from_slice(&answer).ok(),
+        Err(PeerCallError::Unreachable(cause)) if link == LinkState::Up => {
+            let found = format!("The health report is missing: {cause}.");
+            let problem = Finding::new(Severity::Warning, "node", &name, found)
+                .with_advice("The node may be overloaded. Run `mailrook status` there.");
+            Some(HealthReport {
+                problems: vec![problem.in_subsystem(Subsystem::Replica)],
+                ..HealthReport::default()
+            })
+        }
+        Err(_) => None,
+    }
 }
 
 /// Problems that the other nodes' reports add to this node's own.
@@ -136,6 +156,19 @@ mod tests {
             problems: problems.iter().map(problem).collect(),
             settings: settings::digests(&config),
         }
+    }
+
+    #[test]
+    fn a_connected_node_without_a_report_is_a_problem_unless_it_is_older() {
+        let timeout = || Err(PeerCallError::Unreachable("timeout".to_owned()));
+        let report = read_report("n2", timeout(), LinkState::Up).unwrap();
+        assert_eq!(
+            report.problems[0].found,
+            "The health report is missing: timeout."
+        );
+        assert!(read_report("n2", timeout(), LinkState::Refused).is_none());
+        let older = Err(PeerCallError::Refused("unknown variant".to_owned()));
+        assert!(read_report("n2", older, LinkState::Up).is_none());
     }
 
     #[test]
