@@ -398,3 +398,35 @@ fn each_failure_of_a_node_shows_everywhere() {
         },
     ]);
 }
+
+#[test]
+fn each_failure_of_mail_intake_shows_everywhere() {
+    Cluster::start(|_| String::new()).break_each(&[
+        Failure {
+            subsystem: "filter",
+            says: "The last call to the filter absent failed: cannot connect",
+            cause: |cluster| {
+                let socket = cluster.path("absent.sock");
+                cluster.restart_with(|config| {
+                    format!(
+                        "{config}[[hook]]\nkind = \"milter\"\nname = \"absent\"\naddress = \"unix:{}\"\n\
+                         judges = [\"submission\"]\non_failure = \"defer\"\n",
+                        socket.display()
+                    )
+                });
+                let node = cluster.patient();
+                until("the node is ready", || {
+                    let printed = node.run(&["status"]).1;
+                    printed.contains(": ready").then_some(()).ok_or(printed)
+                });
+                let (mut smtp, _) = Session::open(node.port("submission"));
+                let login = BASE64_STANDARD.encode(format!("\0{USER}\0{PASSWORD}"));
+                smtp.ask("EHLO client.test");
+                assert!(smtp.ask(&format!("AUTH PLAIN {login}")).starts_with("235"));
+                let reply = smtp.ask(&format!("MAIL FROM:<{USER}>"));
+                assert!(reply.starts_with("451"), "{reply}");
+            },
+            repair: Cluster::restart_healthy,
+        },
+    ]);
+}

@@ -7,12 +7,14 @@
 //! A sender cannot open the breaker with a message that the hook takes long to check, as the probe has no message, and
 //! waits as long as `MAIL` would. Only a hook that handles one request at a time can be affected, and that request
 //! blocks other mail anyway.
+//!
+//! Other failures cost no time and leave the breaker closed. The last one is kept for the node's status.
 
 use std::{
     pin::pin,
     sync::{
         Arc, Weak,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -38,6 +40,15 @@ pub(crate) struct CircuitBreaker {
     settings: HookSettings,
     state: watch::Sender<BreakerState>,
     open_count: AtomicU64,
+    last_failure: watch::Sender<Option<Failure>>,
+    /// True while a task waits for the hook to accept connections.
+    awaits_connection: AtomicBool,
+}
+
+#[derive(Debug)]
+struct Failure {
+    reason: String,
+    is_connect: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +65,8 @@ impl CircuitBreaker {
             settings,
             state: watch::Sender::new(BreakerState::Closed),
             open_count: AtomicU64::new(0),
+            last_failure: watch::Sender::new(None),
+            awaits_connection: AtomicBool::new(false),
         })
     }
 
@@ -65,6 +78,30 @@ impl CircuitBreaker {
     /// Number of times that the breaker has opened.
     pub(crate) fn open_count(&self) -> u64 {
         self.open_count.load(Ordering::Relaxed)
+    }
+
+    /// Reason of the last failure, unless the hook has worked since.
+    pub(crate) fn last_failure(&self) -> Option<String> {
+        let failure = self.last_failure.borrow();
+        failure.as_ref().map(|failure| failure.reason.clone())
+    }
+
+    /// Records a failed call, if the hook is at fault.
+    pub(crate) fn record_failure(self: &Arc<Self>, error: &HookError) {
+        if matches!(error, HookError::CircuitOpen | HookError::Interrupted) {
+            return;
+        }
+        let is_connect = matches!(error, HookError::Connect(_));
+        let reason = error.to_string();
+        self.last_failure.send_replace(Some(Failure { reason, is_connect }));
+        if is_connect && !self.awaits_connection.swap(true, Ordering::Relaxed) {
+            tokio::spawn(probe_until_connected(Arc::downgrade(self)));
+        }
+    }
+
+    /// Records that the hook works.
+    pub(crate) fn clear_failure(&self) {
+        self.last_failure.send_replace(None);
     }
 
     /// Waits for a running probe, and fails if the breaker is open.
@@ -151,6 +188,7 @@ async fn probe_until_answered(breaker: Weak<CircuitBreaker>) {
                 if let Some(since) = since {
                     let rested = Instant::now().duration_since(since);
                     info!(hook = name, %place, ?rested, "a hook responds again, and is used again");
+                    breaker.clear_failure();
                 }
                 breaker.state.send_replace(BreakerState::Closed);
                 return;
@@ -165,6 +203,23 @@ async fn probe_until_answered(breaker: Weak<CircuitBreaker>) {
         }
         drop(breaker);
         sleep(PROBE_INTERVAL).await;
+    }
+}
+
+/// Clears a failure to connect once the hook is back, as a quiet node may get no message to show that.
+async fn probe_until_connected(breaker: Weak<CircuitBreaker>) {
+    loop {
+        sleep(PROBE_INTERVAL).await;
+        let Some(breaker) = breaker.upgrade() else {
+            return;
+        };
+        if breaker.probe().await.is_ok() {
+            breaker.awaits_connection.store(false, Ordering::Relaxed);
+            breaker.last_failure.send_modify(|last| {
+                last.take_if(|failure| failure.is_connect);
+            });
+            return;
+        }
     }
 }
 

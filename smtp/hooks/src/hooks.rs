@@ -48,6 +48,8 @@ pub struct HookStatus {
     pub is_circuit_open: bool,
     /// Number of times that this has happened.
     pub circuit_open_count: u64,
+    /// Reason of the last failed call, unless the hook has worked since.
+    pub last_failure: Option<String>,
 }
 
 /// SMTP session with the hooks that apply to it. Dropping an unfinished call closes the hook's connection, and the next
@@ -105,6 +107,7 @@ impl Hooks {
             hook: hook.settings.name.clone(),
             is_circuit_open: hook.circuit_breaker.is_open(),
             circuit_open_count: hook.circuit_breaker.open_count(),
+            last_failure: hook.circuit_breaker.last_failure(),
         })
     }
 
@@ -200,6 +203,10 @@ impl HookSession {
             let name = &hook.settings.name;
             let until = time.next_deadline();
             let verdict = self.ask_hook(index, hook, until, id, &message).await?;
+            // Earlier replies do not count: a milter may answer `MAIL`, and fail on every message.
+            if verdict.is_some() {
+                hook.circuit_breaker.clear_failure();
+            }
             if let Some(error) = &self.participants[index].failure {
                 combined.notes.push(HookNote::new(name, error, true));
             }

@@ -7,7 +7,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::{debug, warn};
 
 use crate::{
-    HookClientInfo, HookFailurePolicy, HookProtocol, HookSettings, MailFrom,
+    HookClientInfo, HookFailurePolicy, HookProtocol, MailFrom,
     error::HookError,
     hooks::Hook,
     milter::{MilterConnection, MilterVerdict},
@@ -70,7 +70,7 @@ impl HookParticipant {
             Ok((milter, answer))
         };
         let opened = before_deadline(until, breaker.watch_session_start(opened)).await;
-        let opened = apply_failure_policy(settings, &mut self.failure, opened)?;
+        let opened = apply_failure_policy(hook, &mut self.failure, opened)?;
         Ok(opened.map(|(milter, answer)| {
             self.milter = Some(milter);
             answer
@@ -90,7 +90,7 @@ impl HookParticipant {
             breaker.watch_answer(reply).await
         };
         let reply = before_deadline(until, reply).await;
-        apply_failure_policy(&hook.settings, &mut self.failure, reply)
+        apply_failure_policy(hook, &mut self.failure, reply)
     }
 
     /// Sends a command to a milter, unless it has failed. The connection is kept only if the milter replies.
@@ -111,13 +111,13 @@ impl HookParticipant {
                 None if settings.protocol != HookProtocol::Milter => Ok(None),
                 // The caller gave up on an earlier reply.
                 None => {
-                    apply_failure_policy(settings, &mut self.failure, Err(HookError::Interrupted))
+                    apply_failure_policy(hook, &mut self.failure, Err(HookError::Interrupted))
                 }
             };
         };
         begin(&mut milter);
         let verdict = before_deadline(until, breaker.watch_answer(milter.exchange())).await;
-        let verdict = apply_failure_policy(settings, &mut self.failure, verdict)?;
+        let verdict = apply_failure_policy(hook, &mut self.failure, verdict)?;
         self.milter = verdict.is_some().then_some(milter);
         Ok(verdict)
     }
@@ -158,7 +158,7 @@ async fn before_deadline<T>(
 
 /// Applies the failure policy: mail passes and `failed` says why, or it is deferred.
 fn apply_failure_policy<T>(
-    settings: &HookSettings,
+    hook: &Hook,
     failed: &mut Option<String>,
     reply: Result<T, HookError>,
 ) -> Result<Option<T>, SmtpReply> {
@@ -166,6 +166,8 @@ fn apply_failure_policy<T>(
         Ok(answer) => return Ok(Some(answer)),
         Err(error) => error,
     };
+    hook.circuit_breaker.record_failure(&error);
+    let settings = &hook.settings;
     let (hook, address) = (&settings.name, &settings.address);
     let (outcome, settled) = match settings.on_failure {
         HookFailurePolicy::Accept => {

@@ -5,6 +5,7 @@ use std::{path::Path, sync::atomic::Ordering, time::Duration};
 use mailrook_admin_api::{Finding, ServerStatus, Severity, Subsystem};
 use mailrook_cluster::NodeStatus;
 use mailrook_doctor::clock_off;
+use mailrook_hooks::HookStatus;
 use mailrook_types::{Domain, Timestamp};
 
 use crate::{
@@ -28,8 +29,7 @@ impl RunningServer {
             .filter
             .iter()
             .flat_map(|filter| filter.hooks().statuses());
-        let hung = hooks.filter(|hook| hook.is_circuit_open);
-        let mut problems: Vec<Finding> = hung.map(|hook| hung_filter(host, &hook.hook)).collect();
+        let mut problems: Vec<Finding> = hooks.filter_map(|hook| failing_filter(host, &hook)).collect();
         problems.extend(node.and_then(|node| clock_behind_log(host, &node)));
         let failed = self.failed_spool_mails.load(Ordering::Relaxed);
         if failed > 0 {
@@ -43,11 +43,22 @@ impl RunningServer {
     }
 }
 
-fn hung_filter(host: &Domain, name: &str) -> Finding {
-    let found = format!("The filter {name} does not respond.");
-    Finding::new(Severity::Warning, "node", host, found)
-        .with_advice("Restart it. It is used again as soon as it responds.")
-        .in_subsystem(Subsystem::Filter)
+fn failing_filter(host: &Domain, status: &HookStatus) -> Option<Finding> {
+    let name = &status.hook;
+    let (found, advice) = if status.is_circuit_open {
+        (
+            format!("The filter {name} does not respond."),
+            "Restart it. It is used again as soon as it responds.",
+        )
+    } else {
+        let reason = status.last_failure.as_ref()?;
+        (
+            format!("The last call to the filter {name} failed: {reason}."),
+            "Check that it runs at the address in [[hook]], and read its log. While it fails, mail passes without it or is deferred, as on_failure says.",
+        )
+    };
+    let finding = Finding::new(Severity::Warning, "node", host, found);
+    Some(finding.with_advice(advice).in_subsystem(Subsystem::Filter))
 }
 
 fn failed_spool_mail(host: &Domain, spool: &Path, count: usize) -> Finding {

@@ -138,3 +138,46 @@ async fn a_message_on_which_a_filter_hangs_switches_off_nothing() {
     assert_eq!(said, "no answer in time");
     assert_eq!(rest(&hooks).circuit_open_count, 0);
 }
+
+const NO_ACTION: &str =
+    "HTTP/1.1 200 OK\r\nContent-Length: 23\r\nConnection: close\r\n\r\n{\"action\": \"no action\"}";
+
+fn rspamd_at(socket: &std::path::Path) -> HookSettings {
+    HookSettings {
+        protocol: HookProtocol::Rspamd {
+            password_file: None,
+        },
+        ..milter_at(&crate::HookAddress::Unix(socket.to_owned()))
+    }
+}
+
+#[tokio::test]
+async fn a_failure_to_connect_is_reported_and_clears_without_mail() {
+    let dir = tempfile::tempdir().unwrap();
+    let socket = dir.path().join("rspamd");
+    let hooks = hooks(rspamd_at(&socket));
+    assert_eq!(rest(&hooks).last_failure, None);
+    assert_ne!(send(&hooks).await, "judged");
+    let failure = rest(&hooks).last_failure.unwrap();
+    assert!(failure.starts_with("cannot connect"), "{failure}");
+    let _filter = Filter::http(socket, NO_ACTION);
+    let mut failure = hooks.hooks[0].circuit_breaker.last_failure.subscribe();
+    let cleared = timeout(Duration::from_secs(20), failure.wait_for(Option::is_none));
+    assert!(cleared.await.is_ok());
+}
+
+#[tokio::test]
+async fn an_error_reply_is_reported_until_a_message_is_checked() {
+    let dir = tempfile::tempdir().unwrap();
+    let socket = dir.path().join("rspamd");
+    let hooks = hooks(rspamd_at(&socket));
+    let broken = "HTTP/1.1 500 Error\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
+    let filter = Filter::http(socket.clone(), broken);
+    assert_ne!(send(&hooks).await, "judged");
+    assert_eq!(rest(&hooks).last_failure.unwrap(), "it answers 500");
+    drop(filter);
+    std::fs::remove_file(&socket).unwrap();
+    let _filter = Filter::http(socket, NO_ACTION);
+    assert_eq!(send(&hooks).await, "judged");
+    assert_eq!(rest(&hooks).last_failure, None);
+}
