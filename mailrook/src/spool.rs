@@ -14,7 +14,7 @@
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, Permissions},
     io::{self, Read, Write},
-    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt},
+    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown},
     path::{Path, PathBuf},
     thread::sleep,
     time::{Duration, Instant, SystemTime},
@@ -23,8 +23,8 @@ use std::{
 use rustix::{
     fd::OwnedFd,
     fs::{
-        Access, AtFlags, CWD, Dir, Mode, OFlags, accessat, fstat, fsync, openat, renameat, statat,
-        unlinkat,
+        Access, AtFlags, CWD, Dir, Mode, OFlags, accessat, fchmod, fstat, fsync, openat, renameat,
+        statat, unlinkat,
     },
     process::{geteuid, umask},
 };
@@ -55,6 +55,9 @@ const ENVELOPE_MAX: usize = 1 << 20;
 
 /// Age at which an incomplete file is removed: its writer has died.
 const UNFINISHED_AFTER: Duration = Duration::from_secs(86_400);
+
+/// Age at which a waiting mail is a problem: it has been deferred several times by then.
+const OVERDUE_AFTER: Duration = Duration::from_secs(3_600);
 
 /// Sticky and setgid. Everyone may enter and write, and nobody may list.
 const SPOOL_MODE: u32 = 0o3733;
@@ -118,11 +121,19 @@ pub enum SpoolError {
     Full(PathBuf),
 }
 
-/// Makes the spool, if it does not exist, and gives it to the server's user.
+/// Makes the spool, or takes over one that root has made, and gives it to the server's user.
 pub fn make(path: &Path, give: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
     if !path.is_dir() {
         DirBuilder::new().recursive(true).create(path)?;
         give(path)?;
+    } else if is_roots_spool(path)? {
+        give(path)?;
+        let given = fs::symlink_metadata(path)?;
+        if given.uid() != 0 {
+            for user in users(path)? {
+                user.set_group(given.gid())?;
+            }
+        }
     }
     if fs::metadata(path)?.mode() & 0o7777 == SPOOL_MODE {
         return Ok(());
@@ -131,6 +142,22 @@ pub fn make(path: &Path, give: impl Fn(&Path) -> io::Result<()>) -> io::Result<(
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let folder = File::from(openat(CWD, path, flags, Mode::empty())?);
     folder.set_permissions(Permissions::from_mode(SPOOL_MODE))
+}
+
+/// True if root owns the folder, and it holds only what a spool does: a mistyped path must not give
+/// another folder away.
+fn is_roots_spool(path: &Path) -> io::Result<bool> {
+    let folder = fs::symlink_metadata(path)?;
+    if !folder.is_dir() || folder.uid() != 0 {
+        return Ok(false);
+    }
+    for entry in fs::read_dir(path)? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        if name.parse::<u32>().is_err() && name != "lost+found" && !name.starts_with(ASIDE) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Puts a mail into the spool. It is on the disk when this returns.
@@ -312,6 +339,54 @@ pub fn users(spool: &Path) -> io::Result<Vec<UserSpoolFolder>> {
     Ok(users)
 }
 
+/// State of the spool, for the node's status.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SpoolHealth {
+    /// Number of failed mails.
+    pub failed: usize,
+    /// Number of mails that have waited for more than an hour.
+    pub overdue: usize,
+    /// Reason why the spool, or a user's folder in it, cannot be read.
+    pub unreadable: Option<String>,
+}
+
+impl SpoolHealth {
+    /// Reads the spool. A missing one is no fault: `sendmail` fails then, so no mail waits.
+    pub fn read(spool: &Path, now: SystemTime) -> SpoolHealth {
+        let mut health = SpoolHealth::default();
+        if let Err(error) = health.count(spool, now)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            health.unreadable = Some(error.to_string());
+        }
+        health
+    }
+
+    fn count(&mut self, spool: &Path, now: SystemTime) -> io::Result<()> {
+        let is_overdue = |name: &&String| {
+            let ms = name.get(..14).and_then(|ms| ms.parse().ok());
+            let written = SystemTime::UNIX_EPOCH + Duration::from_millis(ms.unwrap_or_default());
+            now.duration_since(written).is_ok_and(|age| age > OVERDUE_AFTER)
+        };
+        for user in users(spool)? {
+            // The check below reports folders that cannot be read.
+            self.failed += user.failed_count().unwrap_or_default();
+            self.overdue += user.mails().unwrap_or_default().iter().filter(is_overdue).count();
+        }
+        for entry in fs::read_dir(spool)? {
+            let entry = entry?;
+            if let Ok(uid) = entry.file_name().to_string_lossy().parse::<u32>()
+                && entry.file_type()?.is_dir()
+                && let Err(error) = fs::read_dir(entry.path())
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                return Err(io::Error::other(format!("folder {uid}: {error}")));
+            }
+        }
+        Ok(())
+    }
+}
+
 /// Renames a file or folder that another user has made under a user's ID, as it would prevent that
 /// user's mail.
 fn put_aside(spool: &Path, path: &Path, uid: u32) {
@@ -348,6 +423,29 @@ impl UserSpoolFolder {
             count += usize::from(name.strip_suffix(FAILED_SUFFIX).is_some_and(is_name));
         }
         Ok(count)
+    }
+
+    /// Moves the folder and its mails to the server's group, which they inherit in a correct spool.
+    fn set_group(&self, gid: u32) -> io::Result<()> {
+        for entry in Dir::read_from(&self.folder)?.take(2 * MAILS_MAX) {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            if !is_name(name.strip_suffix(FAILED_SUFFIX).unwrap_or(&name)) {
+                continue;
+            }
+            // Root does this in a user's folder: links to the files of others must stay untouched.
+            let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+            let Ok(file) = openat(&self.folder, name.as_str(), flags, Mode::empty()).map(File::from) else {
+                continue;
+            };
+            let data = file.metadata()?;
+            if data.is_file() && data.uid() == self.uid && data.nlink() == 1 {
+                fchown(&file, None, Some(gid))?;
+            }
+        }
+        fchown(&self.folder, None, Some(gid))?;
+        // Without setgid, new mails would get their writer's group, and the server could not read them.
+        let mode = Mode::from_raw_mode(fstat(&self.folder)?.st_mode);
+        Ok(fchmod(&self.folder, mode | Mode::SGID)?)
     }
 
     /// Size of a mail, with its envelope.
@@ -558,5 +656,42 @@ mod tests {
         let own = spool.join(user.uid.to_string());
         let has_room = |size| wait_for_room(&own, size, MAILS_MAX, Duration::ZERO).unwrap();
         assert!(has_room(SMALL_MAIL_MAX) && !has_room(SMALL_MAIL_MAX + 1));
+    }
+
+    #[test]
+    fn health_counts_overdue_mail_and_ignores_a_missing_spool() {
+        let folder = tempfile::tempdir().unwrap();
+        let spool = folder.path().join("spool");
+        let now = SystemTime::now();
+        assert_eq!(SpoolHealth::read(&spool, now), SpoolHealth::default());
+        make(&spool, |_| Ok(())).unwrap();
+        put(&spool, &envelope(), &[b"x"]).unwrap();
+        assert_eq!(SpoolHealth::read(&spool, now), SpoolHealth::default());
+        assert_eq!(SpoolHealth::read(&spool, now + 2 * OVERDUE_AFTER).overdue, 1);
+    }
+
+    #[test]
+    fn a_spool_of_root_is_taken_over_with_its_mail() {
+        if !geteuid().is_root() {
+            return;
+        }
+        let folder = tempfile::tempdir().unwrap();
+        let spool = folder.path().join("spool");
+        let give = |path: &Path| std::os::unix::fs::lchown(path, Some(70_001), Some(70_002));
+        let owner = |path: &Path| fs::metadata(path).map(|of| (of.uid(), of.gid())).unwrap();
+        // As after a plain `mkdir`: without setgid.
+        fs::create_dir(&spool).unwrap();
+        put(&spool, &envelope(), &[b"x"]).unwrap();
+        fs::write(spool.join("passwd"), "").unwrap();
+        make(&spool, give).unwrap();
+        assert_eq!(owner(&spool).0, 0, "a folder with other files is no spool");
+        fs::remove_file(spool.join("passwd")).unwrap();
+        make(&spool, give).unwrap();
+        assert_eq!(owner(&spool), (70_001, 70_002));
+        assert_eq!(owner(&spool.join("0")), (0, 70_002));
+        put(&spool, &envelope(), &[b"y"]).unwrap();
+        let mails = all(&spool).unwrap();
+        let owners = mails.iter().map(|(name, _)| owner(&spool.join(name)));
+        assert_eq!(owners.collect::<Vec<_>>(), [(0, 70_002); 2]);
     }
 }

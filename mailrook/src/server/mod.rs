@@ -48,7 +48,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicUsize},
+        atomic::AtomicBool,
     },
 };
 
@@ -248,7 +248,7 @@ impl Server {
             stopping: AtomicBool::new(false),
             client_drain: RwLock::new(client_drain),
             queue: QueueMetrics::new(outgoing.as_ref().map(OutgoingMail::handle)),
-            failed_spool_mails: AtomicUsize::new(0),
+            spool_health: RwLock::default(),
             health_metrics: health::HealthMetrics::default(),
             leaderless: leaderless::LeaderlessGroups::default(),
             close,

@@ -5,7 +5,7 @@ use std::{
     path::PathBuf,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
@@ -72,8 +72,8 @@ pub struct RunningServer {
     pub(super) client_drain: RwLock<Option<ClientDrain>>,
     /// Metrics of the outbound queue.
     pub(super) queue: QueueMetrics,
-    /// Number of failed mails in the spool, as last counted.
-    pub(super) failed_spool_mails: AtomicUsize,
+    /// State of the `sendmail` spool, as last read.
+    pub(super) spool_health: RwLock<crate::spool::SpoolHealth>,
     /// Metrics of the problems that `status` lists.
     pub(super) health_metrics: HealthMetrics,
     /// Groups without a leader, with the time of its loss.

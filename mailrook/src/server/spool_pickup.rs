@@ -14,7 +14,7 @@ use std::{
     convert::Infallible,
     io,
     path::{Path, PathBuf},
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -36,13 +36,13 @@ use tokio::{
 use tracing::{debug, info, warn};
 
 use super::{running_server::RunningServer, settings, spool_notice::SpoolNotice};
-use crate::spool::{self, SpooledMail, UserSpoolFolder};
+use crate::spool::{self, SpoolHealth, SpooledMail, UserSpoolFolder};
 
 /// Interval between checks for mail: reading a folder costs next to nothing.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// Interval between counts of the failed mails, so that a status request reads no folder.
-const FAILED_COUNT_EVERY: Duration = Duration::from_secs(5);
+/// Interval between checks of the spool's health, so that a status request reads no folder.
+const HEALTH_EVERY: Duration = Duration::from_secs(5);
 
 /// Mails taken in at a time, each of another user: slow or plentiful mail of one user delays nobody
 /// else.
@@ -139,26 +139,23 @@ impl SpoolPickup {
         let mut shutdown = self.shutdown.clone();
         tokio::select! {
             _ = self.keep_looking() => {}
-            _ = self.count_failed() => {}
+            _ = self.watch_health() => {}
             () = shutdown.wait_for_request() => {}
         }
     }
 
-    async fn count_failed(&self) -> Infallible {
+    async fn watch_health(&self) -> Infallible {
         loop {
             let spool = self.spool.clone();
-            let counted = spawn_blocking(move || {
-                // `look` logs folders that cannot be read.
-                let users = spool::users(&spool).unwrap_or_default();
-                let counts = users.iter().filter_map(|user| user.failed_count().ok());
-                counts.sum::<usize>()
-            });
-            if let Ok(count) = counted.await {
-                self.running
-                    .failed_spool_mails
-                    .store(count, Ordering::Relaxed);
+            let read = spawn_blocking(move || SpoolHealth::read(&spool, SystemTime::now()));
+            if let Ok(health) = read.await {
+                let mut known = self.running.spool_health.write();
+                if let (None, Some(error)) = (&known.unreadable, &health.unreadable) {
+                    warn!(path = %self.spool.display(), error, "cannot read the sendmail spool: mail of programs is not delivered");
+                }
+                *known = health;
             }
-            sleep(FAILED_COUNT_EVERY).await;
+            sleep(HEALTH_EVERY).await;
         }
     }
 

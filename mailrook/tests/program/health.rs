@@ -428,5 +428,18 @@ fn each_failure_of_mail_intake_shows_everywhere() {
             },
             repair: Cluster::restart_healthy,
         },
+        Failure {
+            subsystem: "queue",
+            says: "of n3.example.test cannot be read",
+            // Permissions would not stop root.
+            cause: |cluster| {
+                fs::rename(cluster.path("n3/spool"), cluster.path("aside")).unwrap();
+                fs::write(cluster.path("n3/spool"), "").unwrap();
+            },
+            repair: |cluster| {
+                fs::remove_file(cluster.path("n3/spool")).unwrap();
+                fs::rename(cluster.path("aside"), cluster.path("n3/spool")).unwrap();
+            },
+        },
     ]);
 }

@@ -1,6 +1,6 @@
 //! Status that a node knows without asking another.
 
-use std::{path::Path, sync::atomic::Ordering, time::Duration};
+use std::{path::Path, time::Duration};
 
 use mailrook_admin_api::{Finding, ServerStatus, Severity, Subsystem};
 use mailrook_cluster::NodeStatus;
@@ -11,6 +11,7 @@ use mailrook_types::{Domain, Timestamp};
 use crate::{
     logging::LoggedError,
     server::{acme, certificates, running_server::RunningServer},
+    spool::SpoolHealth,
 };
 
 /// Lead of the Raft log's time over the clock that NTP's corrections do not explain.
@@ -31,11 +32,8 @@ impl RunningServer {
             .flat_map(|filter| filter.hooks().statuses());
         let mut problems: Vec<Finding> = hooks.filter_map(|hook| failing_filter(host, &hook)).collect();
         problems.extend(node.and_then(|node| clock_behind_log(host, &node)));
-        let failed = self.failed_spool_mails.load(Ordering::Relaxed);
-        if failed > 0 {
-            let spool = self.config.read().local.spool.clone();
-            problems.push(failed_spool_mail(host, &spool, failed));
-        }
+        let spool = self.config.read().local.spool.clone();
+        problems.extend(spool_problems(host, &spool, &self.spool_health.read()));
         let errors = self.log.errors.list();
         problems.extend(errors.iter().map(|error| logged_error(host, error)));
         status.reported_problems = problems;
@@ -61,15 +59,34 @@ fn failing_filter(host: &Domain, status: &HookStatus) -> Option<Finding> {
     Some(finding.with_advice(advice).in_subsystem(Subsystem::Filter))
 }
 
-fn failed_spool_mail(host: &Domain, spool: &Path, count: usize) -> Finding {
-    let messages = if count == 1 { "message" } else { "messages" };
-    let found = format!(
-        "The sendmail spool {} of {host} holds {count} failed {messages}.",
-        spool.display()
-    );
-    Finding::new(Severity::Warning, "node", host, found)
-        .with_advice("`mailq` as root on that node lists the files, and its log has the reasons. Fix the cause and remove the suffix .failed to send a message again, or delete its file.")
-        .in_subsystem(Subsystem::Queue)
+fn spool_problems(host: &Domain, spool: &Path, health: &SpoolHealth) -> Vec<Finding> {
+    let mut problems = Vec::new();
+    let mut add = |found: String, advice: &str| {
+        let found = format!("The sendmail spool {} of {host} {found}.", spool.display());
+        let finding = Finding::new(Severity::Warning, "node", host, found);
+        problems.push(finding.with_advice(advice).in_subsystem(Subsystem::Queue));
+    };
+    let messages = |count: usize| if count == 1 { "message" } else { "messages" };
+    let SpoolHealth { failed, overdue, unreadable } = health;
+    if let Some(error) = unreadable {
+        add(
+            format!("cannot be read: {error}"),
+            "Mail in it is not delivered. The spool must belong to the server's user and group, with mode 3733, and everything in it to that group.",
+        );
+    }
+    if *overdue > 0 {
+        add(
+            format!("has held {overdue} {} for more than an hour", messages(*overdue)),
+            "`mailq` as root on that node lists the files, and its log says why they are deferred.",
+        );
+    }
+    if *failed > 0 {
+        add(
+            format!("holds {failed} failed {}", messages(*failed)),
+            "`mailq` as root on that node lists the files, and its log has the reasons. Fix the cause and remove the suffix .failed to send a message again, or delete its file.",
+        );
+    }
+    problems
 }
 
 /// A node that is alone has no other clock to compare with, but the log's time never goes back.
