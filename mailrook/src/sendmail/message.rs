@@ -10,9 +10,10 @@ use super::SendmailError;
 /// Domain that the address parser gives to an address without one.
 const NO_DOMAIN: &[u8] = b"MISSING_DOMAIN";
 
-/// Converts line ends to those of mail, and removes the first line of a mailbox file. With
-/// `ends_at_dot`, a dot alone on a line ends the message.
+/// Converts line ends to those of mail, and removes a byte order mark and the first line of a
+/// mailbox file. With `ends_at_dot`, a dot alone on a line ends the message.
 pub fn normalised(message: &[u8], ends_at_dot: bool) -> Vec<u8> {
+    let message = message.strip_prefix("\u{feff}".as_bytes()).unwrap_or(message);
     let mut made = Vec::with_capacity(message.len() + message.len() / 32);
     let mut lines = message.split_inclusive(|byte| *byte == b'\n').peekable();
     let is_of_file = |line: &&[u8]| line.starts_with(b"From ") || line.starts_with(b">From ");
@@ -107,7 +108,7 @@ pub fn author(message: &[u8], name: Option<&str>, from: &str) -> String {
 
 /// Addresses of a field in SMTP's form; one without a domain is a name of this machine.
 fn addresses(value: &[u8]) -> impl Iterator<Item = String> {
-    let named = mailrook_mime::parse_address_list(value).into_iter();
+    let named = mailrook_mime::parse_address_list(&with_commas(value)).into_iter();
     named.filter_map(|HeaderAddress { mailbox, host, .. }| {
         let (mailbox, host) = (mailbox?, host?);
         let mailbox = String::from_utf8_lossy(&mailbox);
@@ -125,6 +126,48 @@ fn addresses(value: &[u8]) -> impl Iterator<Item = String> {
             false => format!("{mailbox}@{}", String::from_utf8_lossy(&host)),
         })
     })
+}
+
+/// Inserts the commas that are missing after complete addresses: the parser, which is made for
+/// display, skips the rest up to the next comma. A bare address among the words before `<`
+/// stays a display name, as in `bob@old.test via List <list@x.test>`.
+fn with_commas(list: &[u8]) -> Vec<u8> {
+    let mut made = Vec::with_capacity(list.len());
+    let (mut is_quoted, mut is_escaped, mut comment_depth) = (false, false, 0_usize);
+    let (mut in_angles, mut has_domain, mut is_spaced, mut last) = (false, false, false, b',');
+    let mut angle_or_comma = (list.iter().enumerate())
+        .filter(|(_, byte)| b"<,".contains(byte))
+        .peekable();
+    for (at, &byte) in list.iter().enumerate() {
+        while angle_or_comma.next_if(|(next, _)| *next < at).is_some() {}
+        let in_name = byte != b'"' && matches!(angle_or_comma.peek(), Some((_, b'<')));
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' if is_quoted || comment_depth > 0 => is_escaped = true,
+            _ if is_quoted => is_quoted = byte != b'"',
+            b'(' => (comment_depth, is_spaced) = (comment_depth + 1, true),
+            _ if comment_depth > 0 => comment_depth -= usize::from(byte == b')'),
+            _ if byte.is_ascii_whitespace() => is_spaced = true,
+            _ => {
+                // RFC 5322 §4.4 allows space around `@` and dots.
+                let follows_bare = has_domain && is_spaced && !in_angles && !b".@".contains(&last);
+                if (last == b'>' || (follows_bare && !in_name)) && !b",;.".contains(&byte) {
+                    made.push(b',');
+                    has_domain = false;
+                }
+                match byte {
+                    b'"' => is_quoted = true,
+                    b'<' | b'>' => in_angles = byte == b'<',
+                    b'@' => has_domain = true,
+                    b',' | b';' => has_domain = false,
+                    _ => {}
+                }
+                (last, is_spaced) = (byte, false);
+            }
+        }
+        made.push(byte);
+    }
+    made
 }
 
 #[cfg(test)]
@@ -176,5 +219,34 @@ mod tests {
             left,
             b"To: a@b.test\r\n\r\nhello\r\nCc: x@far.test\r\nBcc: y@far.test\r\n"
         );
+    }
+
+    #[test]
+    fn a_missing_comma_drops_no_recipient() {
+        let named = |list: &str| addresses(list.as_bytes()).collect::<Vec<_>>();
+        for list in [
+            "a@x.test b@x.test",
+            "a@x.test\r\n\tb@x.test\r\n",
+            "<a@x.test><b@x.test>",
+            "A Z <a@x.test> B Z <b@x.test>",
+            "a@x.test (c@x.test (d) \\) e) b@x.test",
+            "a@x.test \"c@x.test \\\" d\" <b@x.test>",
+            "team: a@x.test b@x.test;",
+            "c@x.test <a@x.test>, b @ x . test",
+        ] {
+            assert_eq!(named(list), ["a@x.test", "b@x.test"], "{list}");
+        }
+        for name in ["bob@old.test via List", "Sales @ Acme Corp"] {
+            assert_eq!(named(&format!("{name} <a@x.test>")), ["a@x.test"]);
+        }
+        assert_eq!(named("a@x.test root"), ["a@x.test", "root"]);
+    }
+
+    #[test]
+    fn a_byte_order_mark_hides_no_recipient() {
+        let message = normalised("\u{feff}To: a@x.test\nCc: b@x.test\n\nx\n".as_bytes(), false);
+        let mut to = Vec::new();
+        take_recipients(with_body_separated(message), &mut to);
+        assert_eq!(to, ["a@x.test", "b@x.test"]);
     }
 }
