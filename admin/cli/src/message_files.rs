@@ -77,6 +77,11 @@ pub fn messages(file: &[u8]) -> Result<Vec<&[u8]>, &'static str> {
     if rest.is_empty() {
         return Ok(Vec::new());
     }
+    let first_line = rest.split(|byte| *byte == b'\n').next().unwrap_or(rest);
+    let is_mail = rest.starts_with(MBOX_FROM) || starts_with_field(rest);
+    if is_mail && first_line.trim_ascii_end().contains(&b'\r') {
+        return Err("its lines end in CR alone; convert it with tr '\\r' '\\n'");
+    }
     if !rest.starts_with(MBOX_FROM) {
         return match starts_with_field(rest) {
             true => Ok(vec![rest]),
@@ -182,6 +187,8 @@ mod tests {
 
     #[test]
     fn files_that_are_not_mail_are_refused_with_the_cause() {
+        let old_mac = b"From a\rA: 1\r\rb\r\rFrom c\rA: 2\r\rd\r";
+        assert!(messages(old_mac).unwrap_err().contains("CR alone"));
         assert!(
             messages(b"\x1f\x8b\x08\0")
                 .unwrap_err()
