@@ -8,7 +8,7 @@ use mailrook_admin_api::{
     UnreachedNode,
 };
 use mailrook_net::SessionEndMessage;
-use mailrook_store_api::meta::RecipientResolution;
+use mailrook_store_api::meta::{MetaRefusal, RecipientResolution};
 use mailrook_types::{AccountId, Address, Domain};
 use serde::{Deserialize, Serialize};
 
@@ -192,13 +192,17 @@ impl RequestHandler {
         let account = self.account_if_known(&user).await;
         let (sessions, known) = (self.host.sessions(), account.clone().unwrap_or_default());
         let mut ended = sessions
-            .end(SessionTarget::User(user), known, reason)
+            .end(SessionTarget::User(user.clone()), known, reason)
             .await?;
         let browsers = match account {
             Ok(Some(account)) => self
                 .revoke_sessions(account)
                 .await
                 .map_err(|error| error.to_string()),
+            // A typo must not look like a user who is logged out.
+            Ok(None) if ended.ended == 0 && ended.unreached.is_empty() => {
+                return Err(MetaRefusal::NoSuchAccount(user).into());
+            }
             Ok(None) => Ok(Vec::new()),
             Err(why) => Err(why),
         };
