@@ -95,6 +95,7 @@ pub fn make_data_dir(path: &Path, owner: Option<&UnixIdentity>) -> io::Result<()
             _ => Ok(()),
         };
     }
+    check_is_directory(path).map_err(io::Error::other)?;
     if let (Some(parent), Some(_)) = (path.parent(), owner) {
         make_open_folder(parent)?;
     }
@@ -144,6 +145,15 @@ const OWN: [&str; 2] = ["store", "cluster"];
 const OTHERS: [&str; 2] = ["quarantine", "lost+found"];
 /// Depth of the check: `store/groups/3/state-1`. Files there are checked when they are opened.
 const DEPTH_MAX: usize = 4;
+
+/// Checks that no file is in the place of the data directory, or of a folder above it.
+pub fn check_is_directory(data_dir: &Path) -> Result<(), String> {
+    let is_file = |path: &&Path| fs::metadata(path).is_ok_and(|found| !found.is_dir());
+    match data_dir.ancestors().find(is_file) {
+        Some(file) => Err(format!("{} is not a directory; choose another data_dir", file.display())),
+        None => Ok(()),
+    }
+}
 
 /// Checks that this process's user can work in the data directory. The error names the owner and a
 /// remedy.

@@ -108,8 +108,9 @@ pub enum Command {
         /// Its address
         #[arg(value_parser = Address::parse)]
         address: Address,
-        /// As in 5GB; "none" is no bound
-        size: String,
+        /// As in 5GB, or "none" for no limit; unchanged if left out
+        #[arg(required_unless_present = "messages")]
+        size: Option<String>,
         /// Largest number of messages, or "none"; unchanged if left out
         #[arg(long, value_name = "N")]
         messages: Option<String>,
@@ -195,7 +196,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             address,
             size,
             messages,
-        } => set_quota(context, address, &size, messages.as_deref()),
+        } => set_quota(context, address, size.as_deref(), messages.as_deref()),
         Command::Password(command) => password::run(command, context),
         Command::AppPassword(command) => app_password::run(command, context),
         Command::SecondFactor(SecondFactorCommand::Off { address }) => {
@@ -231,12 +232,18 @@ fn remove(address: Address, yes: bool, context: &Context) -> Result<(), CliError
 fn set_quota(
     context: &Context,
     address: Address,
-    size: &str,
+    size: Option<&str>,
     messages: Option<&str>,
 ) -> Result<(), CliError> {
+    let current = || -> Result<AccountInfo, CliError> {
+        let address = address.clone();
+        Ok(one(context.ask(&AdminRequest::AccountShow { address })?)?.0)
+    };
+    let invalid_size = |why: String| CliError::Usage(format!("{why}; \"none\" removes the limit"));
     let quota_bytes = match size {
-        "none" => None,
-        size => Some(ByteSize::parse(size).map_err(CliError::Usage)?.0),
+        Some("none") => None,
+        Some(size) => Some(ByteSize::parse(size).map_err(invalid_size)?.0),
+        None => current()?.quota_bytes,
     };
     let quota_messages = match messages {
         Some("none") => None,
@@ -245,12 +252,7 @@ fn set_quota(
                 "--messages takes a number or \"none\", not {count:?}"
             ))
         })?),
-        None => {
-            let request = AdminRequest::AccountShow {
-                address: address.clone(),
-            };
-            one(context.ask(&request)?)?.0.quota_messages
-        }
+        None => current()?.quota_messages,
     };
     change(
         context,
@@ -260,12 +262,10 @@ fn set_quota(
             quota_messages,
         },
         |account| {
-            let bytes = bound(account.quota_bytes, human_bytes);
-            let messages = bound(account.quota_messages, |n| n.to_string());
-            format!(
-                "{} may hold: bytes {bytes}, messages {messages}.",
-                account.user
-            )
+            let unlimited = || "unlimited".to_owned();
+            let size = account.quota_bytes.map_or_else(unlimited, human_bytes);
+            let messages = account.quota_messages.map_or_else(unlimited, |n| n.to_string());
+            format!("Quota of {}: size {size}, messages {messages}.", account.user)
         },
     )
 }
@@ -302,7 +302,7 @@ pub(super) fn change(
     Ok(())
 }
 
-fn one(reply: AdminReply) -> Result<(AccountInfo, Option<AccountUsage>), CliError> {
+pub(super) fn one(reply: AdminReply) -> Result<(AccountInfo, Option<AccountUsage>), CliError> {
     match reply {
         AdminReply::Account { account, usage } => Ok((account, usage)),
         other => Err(unexpected_reply(&other)),

@@ -11,7 +11,7 @@ use mailrook_sasl::password_weakness;
 use mailrook_types::Address;
 use serde_json::json;
 
-use super::{CliError, Context, account::change, confirm, output::table, unexpected_reply};
+use super::{CliError, Context, account::one, confirm, output::table, unexpected_reply};
 use crate::random_password::generate;
 
 /// Longer than any password; bounds what a wrong pipe makes us read.
@@ -190,11 +190,15 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 ask_for_last(context, &address, &name)?;
             }
             let said = format!("The password {name:?} is removed.");
-            change(
-                context,
-                AdminRequest::PasswordRemove { address, name },
-                |_| said,
-            )
+            let (account, _) = one(context.ask(&AdminRequest::PasswordRemove { address, name })?)?;
+            if account.passwords == 0 {
+                let user = &account.user;
+                context.output.warn(&format!(
+                    "that was the last password of {user}; `mailrook account password add {user} {FIRST_PASSWORD}` adds one"
+                ));
+            }
+            context.output.print(&json!({"account": account}), || said);
+            Ok(())
         }
     }
 }

@@ -19,6 +19,7 @@ const HELP: &str = "see docs/certificates.md";
 
 /// Checks the files that a start needs. As root, this process changes to the server's user first.
 pub fn check(file: &Path, config: &Config, context: &Context) -> Result<(), CliError> {
+    privileges::check_is_directory(&config.data_dir).map_err(CliError::Refused)?;
     check_files(config).map_err(CliError::Refused)?;
     warn_of_unused_routes(file, config, context);
     if let Some(user) = served_as(config)? {
