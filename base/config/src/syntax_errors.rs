@@ -25,7 +25,21 @@ pub fn explain_syntax_error(text: &str, span: Option<Range<usize>>, message: &st
     if message.starts_with("duplicate key") {
         return find_duplicate(&lines, line, wrong);
     }
+    if let Some(space) = unicode_space(content) {
+        return format!(
+            "this line has a no-break space or another invisible character (U+{:04X}); write a plain space",
+            u32::from(space)
+        );
+    }
     unquoted(content).map_or_else(said, without_quotes)
+}
+
+/// Finds a space that TOML does not allow, outside of strings and comments.
+fn unicode_space(line: &str) -> Option<char> {
+    let outside = line.split(['"', '\'']).step_by(2).flat_map(str::chars);
+    outside
+        .take_while(|c| *c != '#')
+        .find(|c| (c.is_whitespace() && !c.is_ascii()) || matches!(c, '\u{200b}' | '\u{2060}'))
 }
 
 /// Finds a value that lacks its quotes, if the line has one. The parser takes `info` for the number `inf`.
@@ -118,5 +132,14 @@ mod tests {
         for line in ["x = 5", "x = 1_000_", "x = \"a", "x = [a]", "x"] {
             assert_eq!(unquoted(line), None, "{line}");
         }
+    }
+
+    #[test]
+    fn a_no_break_space_is_named() {
+        for text in ["user\u{a0}= \"a\"", "user =\u{a0}\"a\"", "\u{a0}user = \"a\"", "user = \"a\"\u{a0}"] {
+            let error = crate::Config::parse(text, "/m.toml".as_ref()).unwrap_err();
+            assert!(error.to_string().contains("U+00A0"), "{text}: {error}");
+        }
+        assert_eq!(unicode_space("user = \"\u{a0}\" x # \u{a0}"), None);
     }
 }
