@@ -150,7 +150,10 @@ const DEPTH_MAX: usize = 4;
 pub fn check_is_directory(data_dir: &Path) -> Result<(), String> {
     let is_file = |path: &&Path| fs::metadata(path).is_ok_and(|found| !found.is_dir());
     match data_dir.ancestors().find(is_file) {
-        Some(file) => Err(format!("{} is not a directory; choose another data_dir", file.display())),
+        Some(file) => Err(format!(
+            "{} is not a directory; choose another data_dir",
+            file.display()
+        )),
         None => Ok(()),
     }
 }

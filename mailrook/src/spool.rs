@@ -366,12 +366,18 @@ impl SpoolHealth {
         let is_overdue = |name: &&String| {
             let ms = name.get(..14).and_then(|ms| ms.parse().ok());
             let written = SystemTime::UNIX_EPOCH + Duration::from_millis(ms.unwrap_or_default());
-            now.duration_since(written).is_ok_and(|age| age > OVERDUE_AFTER)
+            now.duration_since(written)
+                .is_ok_and(|age| age > OVERDUE_AFTER)
         };
         for user in users(spool)? {
             // The check below reports folders that cannot be read.
             self.failed += user.failed_count().unwrap_or_default();
-            self.overdue += user.mails().unwrap_or_default().iter().filter(is_overdue).count();
+            self.overdue += user
+                .mails()
+                .unwrap_or_default()
+                .iter()
+                .filter(is_overdue)
+                .count();
         }
         for entry in fs::read_dir(spool)? {
             let entry = entry?;
@@ -434,7 +440,9 @@ impl UserSpoolFolder {
             }
             // Root does this in a user's folder: links to the files of others must stay untouched.
             let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-            let Ok(file) = openat(&self.folder, name.as_str(), flags, Mode::empty()).map(File::from) else {
+            let Ok(file) =
+                openat(&self.folder, name.as_str(), flags, Mode::empty()).map(File::from)
+            else {
                 continue;
             };
             let data = file.metadata()?;
@@ -667,7 +675,10 @@ mod tests {
         make(&spool, |_| Ok(())).unwrap();
         put(&spool, &envelope(), &[b"x"]).unwrap();
         assert_eq!(SpoolHealth::read(&spool, now), SpoolHealth::default());
-        assert_eq!(SpoolHealth::read(&spool, now + 2 * OVERDUE_AFTER).overdue, 1);
+        assert_eq!(
+            SpoolHealth::read(&spool, now + 2 * OVERDUE_AFTER).overdue,
+            1
+        );
     }
 
     #[test]

@@ -264,8 +264,13 @@ fn set_quota(
         |account| {
             let unlimited = || "unlimited".to_owned();
             let size = account.quota_bytes.map_or_else(unlimited, human_bytes);
-            let messages = account.quota_messages.map_or_else(unlimited, |n| n.to_string());
-            format!("Quota of {}: size {size}, messages {messages}.", account.user)
+            let messages = account
+                .quota_messages
+                .map_or_else(unlimited, |n| n.to_string());
+            format!(
+                "Quota of {}: size {size}, messages {messages}.",
+                account.user
+            )
         },
     )
 }
@@ -290,7 +295,7 @@ fn add(
 }
 
 /// A change of one account, told with `said`.
-pub(super) fn change(
+fn change(
     context: &Context,
     request: AdminRequest,
     said: impl FnOnce(&AccountInfo) -> String,

@@ -212,7 +212,9 @@ fn learn(
         Ok(learnt)
     })?;
     if learnt.read == 0 {
-        context.output.warn("no messages were found, so nothing has changed");
+        context
+            .output
+            .warn("no messages were found, so nothing has changed");
     }
     context.output.print(&learnt, || learnt.text(label));
     Ok(())

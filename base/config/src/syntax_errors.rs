@@ -136,7 +136,12 @@ mod tests {
 
     #[test]
     fn a_no_break_space_is_named() {
-        for text in ["user\u{a0}= \"a\"", "user =\u{a0}\"a\"", "\u{a0}user = \"a\"", "user = \"a\"\u{a0}"] {
+        for text in [
+            "user\u{a0}= \"a\"",
+            "user =\u{a0}\"a\"",
+            "\u{a0}user = \"a\"",
+            "user = \"a\"\u{a0}",
+        ] {
             let error = crate::Config::parse(text, "/m.toml".as_ref()).unwrap_err();
             assert!(error.to_string().contains("U+00A0"), "{text}: {error}");
         }

@@ -13,7 +13,9 @@ const NO_DOMAIN: &[u8] = b"MISSING_DOMAIN";
 /// Converts line ends to those of mail, and removes a byte order mark and the first line of a
 /// mailbox file. With `ends_at_dot`, a dot alone on a line ends the message.
 pub fn normalised(message: &[u8], ends_at_dot: bool) -> Vec<u8> {
-    let message = message.strip_prefix("\u{feff}".as_bytes()).unwrap_or(message);
+    let message = message
+        .strip_prefix("\u{feff}".as_bytes())
+        .unwrap_or(message);
     let mut made = Vec::with_capacity(message.len() + message.len() / 32);
     let mut lines = message.split_inclusive(|byte| *byte == b'\n').peekable();
     let is_of_file = |line: &&[u8]| line.starts_with(b"From ") || line.starts_with(b">From ");
@@ -244,7 +246,10 @@ mod tests {
 
     #[test]
     fn a_byte_order_mark_hides_no_recipient() {
-        let message = normalised("\u{feff}To: a@x.test\nCc: b@x.test\n\nx\n".as_bytes(), false);
+        let message = normalised(
+            "\u{feff}To: a@x.test\nCc: b@x.test\n\nx\n".as_bytes(),
+            false,
+        );
         let mut to = Vec::new();
         take_recipients(with_body_separated(message), &mut to);
         assert_eq!(to, ["a@x.test", "b@x.test"]);

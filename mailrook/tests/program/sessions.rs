@@ -163,23 +163,49 @@ fn admin_commands_do_not_pass_mistakes_off_as_success() {
     let says = |arguments: &[&str], expected: i32, words: &str| {
         let (code, printed, said) = node.run(arguments);
         let output = printed + said.as_str();
-        assert!(code == expected && output.contains(words), "{arguments:?}: {code} {output}");
+        assert!(
+            code == expected && output.contains(words),
+            "{arguments:?}: {code} {output}"
+        );
     };
     says(&["session", "kill", "--user", user], 0, "no such session");
-    says(&["session", "kill", "--user", "typo@example.test"], 1, "typo@example.test");
+    says(
+        &["session", "kill", "--user", "typo@example.test"],
+        1,
+        "typo@example.test",
+    );
 
-    let quota = node.json(&["account", "quota", user, "--messages", "7", "--json"]).unwrap();
+    let quota = node
+        .json(&["account", "quota", user, "--messages", "7", "--json"])
+        .unwrap();
     assert_eq!(quota["account"]["quota_bytes"], 1 << 20);
     says(&["account", "quota", user, "0"], 2, "\"none\"");
-    says(&["account", "quota", user, "none"], 0, "size unlimited, messages 7");
-    says(&["account", "password", "remove", user, "main"], 0, "the last password");
+    says(
+        &["account", "quota", user, "none"],
+        0,
+        "size unlimited, messages 7",
+    );
+    says(
+        &["account", "password", "remove", user, "main"],
+        0,
+        "the last password",
+    );
 
     let file = machines.data("empty");
     std::fs::write(&file, "").unwrap();
-    says(&["bayes", "train", "--junk", file.to_str().unwrap()], 0, "no messages were found");
+    says(
+        &["bayes", "train", "--junk", file.to_str().unwrap()],
+        0,
+        "no messages were found",
+    );
     let config = machines.data("other.toml");
-    std::fs::write(&config, format!("hostname = \"x.example.test\"\ndata_dir = {file:?}\n")).unwrap();
+    std::fs::write(
+        &config,
+        format!("hostname = \"x.example.test\"\ndata_dir = {file:?}\n"),
+    )
+    .unwrap();
     let check = ["--config", config.to_str().unwrap(), "config", "check"];
-    let (code, _, said) = crate::harness::outcome(&crate::harness::mailrook(&check).output().unwrap());
+    let (code, _, said) =
+        crate::harness::outcome(&crate::harness::mailrook(&check).output().unwrap());
     assert!(code == 1 && said.contains("is not a directory"), "{said}");
 }

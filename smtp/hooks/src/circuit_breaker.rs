@@ -93,7 +93,8 @@ impl CircuitBreaker {
         }
         let is_connect = matches!(error, HookError::Connect(_));
         let reason = error.to_string();
-        self.last_failure.send_replace(Some(Failure { reason, is_connect }));
+        self.last_failure
+            .send_replace(Some(Failure { reason, is_connect }));
         if is_connect && !self.awaits_connection.swap(true, Ordering::Relaxed) {
             tokio::spawn(probe_until_connected(Arc::downgrade(self)));
         }

@@ -110,9 +110,7 @@ impl HookParticipant {
                 Some(_) => Ok(None),
                 None if settings.protocol != HookProtocol::Milter => Ok(None),
                 // The caller gave up on an earlier reply.
-                None => {
-                    apply_failure_policy(hook, &mut self.failure, Err(HookError::Interrupted))
-                }
+                None => apply_failure_policy(hook, &mut self.failure, Err(HookError::Interrupted)),
             };
         };
         begin(&mut milter);

@@ -30,7 +30,9 @@ impl RunningServer {
             .filter
             .iter()
             .flat_map(|filter| filter.hooks().statuses());
-        let mut problems: Vec<Finding> = hooks.filter_map(|hook| failing_filter(host, &hook)).collect();
+        let mut problems: Vec<Finding> = hooks
+            .filter_map(|hook| failing_filter(host, &hook))
+            .collect();
         problems.extend(node.and_then(|node| clock_behind_log(host, &node)));
         let spool = self.config.read().local.spool.clone();
         problems.extend(spool_problems(host, &spool, &self.spool_health.read()));
@@ -67,7 +69,11 @@ fn spool_problems(host: &Domain, spool: &Path, health: &SpoolHealth) -> Vec<Find
         problems.push(finding.with_advice(advice).in_subsystem(Subsystem::Queue));
     };
     let messages = |count: usize| if count == 1 { "message" } else { "messages" };
-    let SpoolHealth { failed, overdue, unreadable } = health;
+    let SpoolHealth {
+        failed,
+        overdue,
+        unreadable,
+    } = health;
     if let Some(error) = unreadable {
         add(
             format!("cannot be read: {error}"),
@@ -76,7 +82,10 @@ fn spool_problems(host: &Domain, spool: &Path, health: &SpoolHealth) -> Vec<Find
     }
     if *overdue > 0 {
         add(
-            format!("has held {overdue} {} for more than an hour", messages(*overdue)),
+            format!(
+                "has held {overdue} {} for more than an hour",
+                messages(*overdue)
+            ),
             "`mailq` as root on that node lists the files, and its log says why they are deferred.",
         );
     }
