@@ -7,6 +7,9 @@
 //! has acknowledged all our bytes, the `250` was received as well. A device that disconnects after it, and sends the
 //! same alarm an hour later, sends a new message. That does not hold after a temporary failure: an LMTP client may
 //! give up at the first `4yz`, with the `250` for other recipients unread in its own buffer, and retry for all of them.
+//!
+//! Devices with a relay permission get the benefit of the doubt, as their firmware may use one `Message-ID` for all
+//! alarms, reset its connections, or leave them open: a `250` that was written before they left counts as received.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -65,6 +68,11 @@ impl AcknowledgementTracker {
     /// Records that the replies which are about to be sent include a temporary failure.
     pub(crate) fn record_deferral(&mut self) {
         self.has_deferral = true;
+    }
+
+    /// True if an acknowledgement is not confirmed yet.
+    pub(crate) fn has_unconfirmed(&self) -> bool {
+        !self.sent.is_empty() || !self.sent_queued.is_empty()
     }
 
     /// True if an orderly end of the connection confirms the acknowledgements.
@@ -152,6 +160,9 @@ const DECISION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time for the client's system to acknowledge the last replies: a lost packet is sent again within a second.
 pub(crate) const CLIENT_ACK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Silence of a device after which its `250` is confirmed. A command that comes sooner saves the commit for that.
+pub(crate) const DEVICE_CONFIRMATION_DELAY: Duration = Duration::from_millis(100);
 
 impl ClosingSessions {
     /// Registers the messages of a closing session, until the returned guard is dropped.

@@ -24,11 +24,12 @@ impl SessionDriver {
     pub(super) async fn end_connection(&mut self) {
         let is_in_doubt = self.closing_session.is_some() && self.session.output().is_empty();
         let mut stream = self.stream.take();
-        if let Some(stream) = stream.take_if(|_| is_in_doubt)
+        if self.is_confirmed_by_write() {
+            self.confirm_all();
+        } else if let Some(stream) = stream.take_if(|_| is_in_doubt)
             && stream.close_acknowledged(CLIENT_ACK_TIMEOUT).await
         {
-            let queued = self.confirmations.confirm_all();
-            self.confirm_queued(queued);
+            self.confirm_all();
         }
         self.store_confirmations().await;
         self.wait_for_queue_confirmations().await;
@@ -37,6 +38,23 @@ impl SessionDriver {
             // TLS sends a closing alert; the client may be gone already.
             let _ = timeout(FINAL_REPLY_TIMEOUT, stream.shutdown()).await;
         }
+    }
+
+    /// True if unconfirmed acknowledgements count as received without proof: they were written to a device that was
+    /// still connected.
+    pub(super) fn is_confirmed_by_write(&self) -> bool {
+        let permission = self.relay_permission.as_ref();
+        permission.is_some_and(|permission| !permission.is_for_programs())
+            && self.confirmations.has_unconfirmed()
+            && self.confirmations.is_confirmed_by_close()
+            && self.session.output().is_empty()
+            && !self.input.has_ended()
+    }
+
+    /// Confirms all acknowledgements that were sent.
+    pub(super) fn confirm_all(&mut self) {
+        let queued = self.confirmations.confirm_all();
+        self.confirm_queued(queued);
     }
 
     /// Confirms queued messages whose acknowledgement the client has received.

@@ -7,11 +7,12 @@ use mailrook_smtp_proto::{SmtpReply, SmtpSessionWait};
 use mailrook_store_api::TransmissionBegin;
 use tokio::{
     io::AsyncWriteExt,
-    time::{timeout, timeout_at},
+    time::{Instant, timeout, timeout_at},
 };
 use tracing::debug;
 
 use super::{FINAL_REPLY_TIMEOUT, SessionDriver, SmtpSessionEnd};
+use crate::acknowledgements::DEVICE_CONFIRMATION_DELAY;
 
 impl SessionDriver {
     /// Sends the replies. Before that, new confirmations are passed on, unless the message that is being received will
@@ -66,6 +67,11 @@ impl SessionDriver {
             true => self.deadlines.text_deadline(),
             false => self.deadlines.command_deadline(is_begun),
         };
+        let confirms = self.is_idle() && self.is_confirmed_by_write();
+        let until = match confirms {
+            true => Instant::now() + DEVICE_CONFIRMATION_DELAY,
+            false => until,
+        };
         let stream = self.stream.as_mut().ok_or(SmtpSessionEnd::Closed)?;
         let read = tokio::select! {
             biased;
@@ -81,6 +87,10 @@ impl SessionDriver {
                 self.draining = Some(farewell);
                 self.session.drain();
                 self.check_draining()
+            }
+            Ok(Err(_)) if confirms => {
+                self.confirm_all();
+                Ok(())
             }
             Ok(Err(_)) => Err(SmtpSessionEnd::Timeout),
             Ok(Ok(Ok(0))) => Err(SmtpSessionEnd::Closed),

@@ -3,12 +3,16 @@
 use std::time::Duration;
 
 use mailrook_smtp_proto::SmtpServiceKind;
+use mailrook_types::{AddressPattern, Domain};
+use socket2::SockRef;
+use tokio::net::TcpStream;
 
 use super::{
     outgoing::{OTHER, USER, send},
     rig::{Client, Rig, identified},
     submission::user,
 };
+use crate::{RelayPermission, SendingLimits};
 
 /// Transaction up to the final dot.
 fn transaction(to: &[&str], text: &str) -> String {
@@ -95,5 +99,65 @@ async fn a_late_bdat_transaction_is_a_retry_if_its_client_has_left() {
         late.vanish().await;
         assert_eq!(rig.count(USER).await, expected);
         assert_eq!(rig.metric("copies_suppressed"), u64::from(has_left));
+    }
+}
+
+/// Server at which the clients are devices, and their alarm for a mailbox and another system, up to the final dot.
+async fn rig_and_alarm(message_id: &str) -> (Rig, String) {
+    let permission = RelayPermission {
+        name: "devices".to_owned(),
+        networks: vec!["192.0.2.0/28".parse().unwrap()],
+        senders: vec![AddressPattern::parse("ups@example.test").unwrap()],
+        domain: Domain::parse("example.test").unwrap(),
+        limits: SendingLimits {
+            messages: None,
+            recipients: None,
+        },
+        may_relay: true,
+    };
+    let rig = Rig::open_with(|it| it.relay_permissions = vec![permission], |_| {}).await;
+    let text = format!("Message-ID: {message_id}\nC:\nOn battery");
+    let alarm = transaction(&[USER, "a@one.test"], &text);
+    (rig, alarm.replace("a@client.test", "ups@example.test"))
+}
+
+#[tokio::test]
+async fn identical_alarms_of_a_device_that_resets_its_connections_are_all_delivered() {
+    let (rig, alarm) = rig_and_alarm("<1@ups>").await;
+    let reset = |tcp: &TcpStream| SockRef::from(tcp).set_linger(Some(Duration::ZERO)).unwrap();
+    for sent in 1..=3 {
+        let mut client = rig.connect_by_socket(SmtpServiceKind::Mx, reset).await;
+        client.hello().await;
+        client.talk(&format!("{alarm}\nS: 250")).await;
+        client.vanish().await;
+        assert_eq!((rig.count(USER).await, rig.jobs().await), (sent, sent as u64));
+    }
+}
+
+#[tokio::test]
+async fn identical_alarms_of_a_device_that_leaves_its_connections_open_are_all_delivered() {
+    let (rig, alarm) = rig_and_alarm("<1@ups>").await;
+    let mut open = Vec::new();
+    for sent in 1..=3 {
+        let mut client = connect(&rig, SmtpServiceKind::Mx).await;
+        client.talk(&format!("{alarm}\nS: 250")).await;
+        open.push(client);
+        assert_eq!((rig.count(USER).await, rig.jobs().await), (sent, sent as u64));
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    for mut client in open {
+        client.talk("C: QUIT\nS: 221\nS: closed").await;
+    }
+}
+
+#[tokio::test]
+async fn a_device_that_left_before_the_reply_retries() {
+    let (rig, alarm) = rig_and_alarm("<1@ups>").await;
+    for _ in 0..2 {
+        let mut client = rig.connect_by_tcp(SmtpServiceKind::Mx).await;
+        client.hello().await;
+        client.talk(&alarm).await;
+        client.vanish().await;
+        assert_eq!((rig.count(USER).await, rig.jobs().await), (1, 1));
     }
 }

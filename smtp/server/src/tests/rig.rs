@@ -274,12 +274,23 @@ impl Rig {
 
     /// Opens a connection over a real socket, whose system acknowledges received bytes.
     pub(crate) async fn connect_by_tcp(&self, service: SmtpServiceKind) -> Client {
+        self.connect_by_socket(service, |_| {}).await
+    }
+
+    /// Like [`Self::connect_by_tcp`], with options for the client's socket.
+    pub(crate) async fn connect_by_socket(
+        &self,
+        service: SmtpServiceKind,
+        adjust: impl FnOnce(&TcpStream),
+    ) -> Client {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let ours = TcpStream::connect(listener.local_addr().unwrap()).await;
+        let ours = ours.unwrap();
+        adjust(&ours);
         let (theirs, _) = listener.accept().await.unwrap();
         self.meet(
             Stream::from(theirs),
-            ours.unwrap(),
+            ours,
             self.endpoint(service),
             CLIENT,
         )
