@@ -44,6 +44,7 @@ use self::{
 use crate::{
     direct_submission::DirectDelivery,
     guarded_filter::GuardedFilterSession,
+    outgoing::Enqueued,
     relay_permission::RelayPermission,
     report_delivery::{ReportConfirmations, send_report},
     server::SmtpServerState,
@@ -56,6 +57,8 @@ use crate::{
 pub(crate) struct DeliveryReplies {
     /// One reply for each recipient, in order.
     pub(crate) replies: Vec<SmtpReply>,
+    /// Indices of the recipients for which the message was a retry, so that nothing was stored.
+    pub(crate) retried: Vec<usize>,
     /// Delivered copies that the replies acknowledge.
     pub(crate) acknowledged: Vec<DeliveryAckConfirmation>,
     /// Queued messages that the replies acknowledge.
@@ -169,11 +172,11 @@ async fn try_deliver(
     plan.redirect_to_junk(shared, &prepared.junk_accounts).await;
     let conditions = context.conditions();
     let queues_first = conditions.is_mail_program && context.release_at().is_none();
-    let mut acknowledged_queued = Vec::new();
+    let mut enqueued = Enqueued::default();
     if queues_first {
         let remote = remote_parts(&prepared.rcpts);
         let queued = outgoing::enqueue(context, &prepared, &plan, &remote).await;
-        acknowledged_queued = queued.map_err(|error| reply_to_error(&error))?;
+        enqueued = queued.map_err(|error| reply_to_error(&error))?;
     }
     let took_along = !confirmed.is_empty() && !plan.recipients.is_empty();
     let (message, key) = (&prepared.message, prepared.key);
@@ -191,9 +194,11 @@ async fn try_deliver(
             .retain(|part| !part.deferred_copies.is_empty());
     }
     match outgoing::enqueue(context, &prepared, &plan, &decision.queued).await {
-        Ok(queued) => acknowledged_queued.extend(queued),
+        Ok(queued) => enqueued = enqueued.merge(queued),
         Err(error) => decision.refuse_queued(conditions, &reply_to_error(&error)),
     }
+    let retried = decision.retried_recipients(&plan, &outcomes, enqueued.has_new_message);
+    let mut acknowledged_queued = enqueued.confirmations;
     if decision.replies.iter().all(|reply| reply.code.is_failure()) {
         let is_partial = !acknowledged_queued.is_empty() || outcomes.iter().any(is_delivered);
         if is_partial && context.direct.is_some() {
@@ -226,6 +231,7 @@ async fn try_deliver(
     replies.truncate(named);
     Ok(DeliveryReplies {
         replies,
+        retried,
         acknowledged,
         acknowledged_queued,
         // An unreachable shard may be the one that the confirmations were for.
@@ -245,6 +251,7 @@ impl DeliveryReplies {
     fn replies_only(replies: Vec<SmtpReply>) -> DeliveryReplies {
         DeliveryReplies {
             replies,
+            retried: Vec::new(),
             acknowledged: Vec::new(),
             acknowledged_queued: Vec::new(),
             confirmations_stored: false,

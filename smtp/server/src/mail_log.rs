@@ -62,8 +62,9 @@ pub(crate) struct MailLog<'a> {
 }
 
 impl MailLog<'_> {
-    /// Logs the result of a message, with a reply for each recipient.
-    pub(crate) fn message(&self, mail: &str, message: &MessageLogEntry, replies: &[SmtpReply]) {
+    /// Logs the result of a message, with a reply for each recipient. `retried` are the ascending indices of those
+    /// that had it already.
+    pub(crate) fn message(&self, mail: &str, message: &MessageLogEntry, replies: &[SmtpReply], retried: &[usize]) {
         let MessageLogEntry {
             from,
             to,
@@ -71,19 +72,23 @@ impl MailLog<'_> {
             size,
             message_id,
         } = message;
-        let is_taken = |at: &usize| {
-            let reply = replies.get(*at);
-            reply.is_some_and(|reply| !reply.code.is_failure())
-        };
-        let taken = (0..*rcpts).filter(is_taken).count();
-        if taken > 0 {
+        for (is_retry, event) in [(false, "message taken"), (true, "retry not stored again")] {
+            let is_taken = |at: &usize| {
+                let reply = replies.get(*at);
+                reply.is_some_and(|reply| !reply.code.is_failure())
+                    && retried.binary_search(at).is_ok() == is_retry
+            };
+            let taken = (0..*rcpts).filter(is_taken).count();
+            if taken == 0 {
+                continue;
+            }
             let named = (0..to.len()).filter(is_taken).map(|at| to[at].as_str());
             let mut to = named.collect::<Vec<_>>().join(",");
             if *rcpts > LOGGED_RECIPIENTS_MAX {
                 to.push_str(",...");
             }
             let (client, user) = (self.client(), self.user());
-            info!(mail, %client, user, %from, to, rcpts = taken, size, message_id, "message taken");
+            info!(mail, %client, user, %from, to, rcpts = taken, size, message_id, "{event}");
         }
         for (to, reply) in to.iter().zip(replies) {
             if reply.code.is_failure() {

@@ -94,6 +94,25 @@ impl DeliveryDecision {
         decision
     }
 
+    /// Indices of the recipients that have all of the message from an earlier transmission, in ascending order.
+    pub(crate) fn retried_recipients(
+        &self,
+        plan: &DeliveryPlan,
+        outcomes: &CopyOutcomes,
+        is_newly_queued: bool,
+    ) -> Vec<usize> {
+        let is_retried = |rcpt: &usize| {
+            let copies = || plan.copies_of_rcpt[*rcpt].iter().map(|copy| &outcomes[*copy]);
+            let is_new = copies().any(|copy| matches!(copy, Ok(DeliveryOutcome::Delivered(_))));
+            !is_new
+                && match self.is_fully_delivered[*rcpt] {
+                    true => copies().any(is_delivered),
+                    false => !is_newly_queued,
+                }
+        };
+        (0..self.replies.len()).filter(is_retried).collect()
+    }
+
     /// Replaces the replies of the recipients that could not be queued.
     pub(crate) fn refuse_queued(&mut self, conditions: DeliveryConditions<'_>, reply: &SmtpReply) {
         for part in self.queued.drain(..) {

@@ -3,7 +3,7 @@
 use mailrook_mail_filter::{DeliveryInstructions, SenderAuthentication};
 use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply, SmtpServiceKind};
 use mailrook_store_api::{
-    MailboxRecipient, StoreError, Transmission, meta::LocalRecipient, shard::EnqueueAckConfirmation,
+    MailboxRecipient, StoreError, Transmission, meta::LocalRecipient,
 };
 use mailrook_types::{Address, LocalPart};
 
@@ -14,7 +14,7 @@ use super::{
 use crate::{
     metrics::count,
     outgoing::{
-        ForwardReversePaths, MessageEnqueuer, MessageSigners, OutgoingMessageBuilder,
+        Enqueued, ForwardReversePaths, MessageEnqueuer, MessageSigners, OutgoingMessageBuilder,
         OutgoingRecipient, ReversePathSelector, forwarding_domains,
     },
     policy::{self, recipient::RemoteDelivery},
@@ -121,20 +121,20 @@ pub(crate) fn check_binary_relay(is_binary: bool, leaves: bool) -> Result<(), Sm
     ))
 }
 
-/// Enqueues a message for the recipients that the queue serves. Returns what confirms the queued messages.
+/// Enqueues a message for the recipients that the queue serves.
 pub(super) async fn enqueue(
     context: &DeliveryContext<'_>,
     prepared: &PreparedDelivery,
     plan: &DeliveryPlan,
     queued: &[QueuedPart],
-) -> Result<Vec<EnqueueAckConfirmation>, StoreError> {
+) -> Result<Enqueued, StoreError> {
     let Some(outgoing) = context
         .shared
         .outgoing
         .as_ref()
         .filter(|_| !queued.is_empty())
     else {
-        return Ok(Vec::new());
+        return Ok(Enqueued::default());
     };
     let enqueuer = MessageEnqueuer {
         outgoing,

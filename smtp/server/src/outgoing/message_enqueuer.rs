@@ -8,12 +8,12 @@ use std::collections::HashSet;
 
 use mailrook_store_api::{
     OutgoingMessage, StoreError, Transmission,
-    shard::{DeduplicationKey, EnqueueAckConfirmation, QueuedMessageOrigin, QueuedRecipient},
+    shard::{DeduplicationKey, QueuedMessageOrigin, QueuedRecipient},
 };
 use mailrook_types::{Address, ReversePath};
 
 use super::{
-    ForwardReversePaths, OutgoingMessageBuilder, OutgoingQueue,
+    Enqueued, ForwardReversePaths, OutgoingMessageBuilder, OutgoingQueue,
     message_builder::{RecipientGroup, queued_recipient},
 };
 use crate::{
@@ -38,12 +38,12 @@ pub(crate) struct MessageEnqueuer<'a> {
 }
 
 impl MessageEnqueuer<'_> {
-    /// Enqueues the message for these recipients. Returns what confirms it.
+    /// Enqueues the message for these recipients.
     pub(crate) async fn enqueue(
         &self,
         outgoing_recipients: &[OutgoingRecipient<'_>],
         transmission: Transmission,
-    ) -> Result<Vec<EnqueueAckConfirmation>, StoreError> {
+    ) -> Result<Enqueued, StoreError> {
         let mails = self.queued_mails(outgoing_recipients, transmission.key);
         self.outgoing.enqueue(mails, transmission).await
     }

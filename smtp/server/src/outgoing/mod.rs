@@ -70,6 +70,22 @@ pub(crate) struct OutgoingQueue {
     pub(crate) sending_counters: Arc<SendingCounters>,
 }
 
+/// Result of enqueueing the messages of a transmission.
+#[derive(Default)]
+pub(crate) struct Enqueued {
+    pub(crate) confirmations: Vec<EnqueueAckConfirmation>,
+    /// False if the queue had all of it from an earlier transmission.
+    pub(crate) has_new_message: bool,
+}
+
+impl Enqueued {
+    pub(crate) fn merge(mut self, other: Enqueued) -> Enqueued {
+        self.confirmations.extend(other.confirmations);
+        self.has_new_message |= other.has_new_message;
+        self
+    }
+}
+
 impl OutgoingQueue {
     pub(crate) fn new(
         outgoing: OutgoingMailDependencies,
@@ -83,14 +99,14 @@ impl OutgoingQueue {
         }
     }
 
-    /// Enqueues messages, each once for its transmission and recipients. Returns what confirms them.
+    /// Enqueues messages, each once for its transmission and recipients.
     pub(crate) async fn enqueue(
         &self,
         messages: Vec<OutgoingMessage>,
         transmission: Transmission,
-    ) -> Result<Vec<EnqueueAckConfirmation>, StoreError> {
+    ) -> Result<Enqueued, StoreError> {
         if messages.is_empty() {
-            return Ok(Vec::new());
+            return Ok(Enqueued::default());
         }
         // Otherwise the same bytes, sent again on purpose, would count as a repetition.
         self.confirmer.wait_until_stored(&transmission.key).await?;
@@ -99,14 +115,14 @@ impl OutgoingQueue {
             .buffer_unordered(CONCURRENT_ENQUEUES_MAX)
             .try_collect()
             .await?;
-        Ok(queued.concat())
+        Ok(queued.into_iter().fold(Enqueued::default(), Enqueued::merge))
     }
 
     async fn enqueue_one(
         &self,
         mail: OutgoingMessage,
         transmission: Transmission,
-    ) -> Result<Vec<EnqueueAckConfirmation>, StoreError> {
+    ) -> Result<Enqueued, StoreError> {
         let OutgoingMailDependencies { queue, runner, .. } = &self.dependencies;
         let wish = runner.as_ref().and_then(QueueRunnerHandle::claim_request);
         let (asked, message) = (Instant::now(), Arc::clone(&mail.message));
@@ -116,6 +132,6 @@ impl OutgoingQueue {
         {
             tracing::debug!(shard = %queued.shard, "the runner did not accept the queued job, which waits until its lease expires");
         }
-        Ok(queued.confirmations)
+        Ok(Enqueued { confirmations: queued.confirmations, has_new_message: queued.message.is_some() })
     }
 }

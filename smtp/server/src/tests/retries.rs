@@ -161,3 +161,32 @@ async fn a_device_that_left_before_the_reply_retries() {
         assert_eq!((rig.count(USER).await, rig.jobs().await), (1, 1));
     }
 }
+
+#[tokio::test]
+async fn a_retry_is_logged_as_not_stored_again() {
+    // A subscriber for this thread alone would miss events that another test has reached first.
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_ansi(false);
+    subscriber.with_writer(log.reopen().unwrap()).init();
+    let (rig, alarm) = rig_and_alarm("<logged@ups>").await;
+    let more = alarm.replace("C: DATA", &format!("C: RCPT TO:<{OTHER}>\nS: 250\nC: DATA"));
+    for script in [&alarm, &alarm, &more] {
+        let mut client = connect(&rig, SmtpServiceKind::Mx).await;
+        client.talk(script).await;
+        client.vanish().await;
+    }
+    let log = std::fs::read(log.path()).unwrap();
+    let log = String::from_utf8_lossy(&log);
+    let lines: Vec<_> = log.lines().filter(|line| line.contains("<logged@ups>")).collect();
+    let both = format!("{USER},a@one.test");
+    let expected = [
+        ("message taken", &*both),
+        ("retry not stored again", &both),
+        ("message taken", OTHER),
+        ("retry not stored again", &both),
+    ];
+    assert_eq!(lines.len(), expected.len(), "{lines:#?}");
+    for (line, (event, to)) in lines.iter().zip(expected) {
+        assert!(line.contains(event) && line.contains(&format!("to=\"{to}\"")), "{lines:#?}");
+    }
+}
