@@ -299,14 +299,12 @@ fn a_full_disk_is_not_also_a_logged_error() {
     let mut machines = Machines::new(1);
     machines.start(1);
     let node = &mut machines.nodes[0];
-    let status = node.json(&["status", "--json"]).unwrap();
-    // A start needs an eighth of the reserve.
-    let reserve = 2 * status["node"]["disk_free_bytes"].as_u64().unwrap();
+    // The node has to start, however far the free space is below the reserve.
     node.stop();
     let config = fs::read_to_string(node.config()).unwrap();
     fs::write(
         node.config(),
-        config.replace("1MiB", &format!("{reserve}B")),
+        config.replace("1MiB", "100TiB"),
     )
     .unwrap();
     node.serve();

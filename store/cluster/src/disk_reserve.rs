@@ -55,6 +55,10 @@ const RETRY_FREE_BYTES_MIN: u64 = 16 << 20;
 /// the directory to start. Small commands are accepted down to an eighth of the reserve.
 const SMALL_COMMAND_BYTES: usize = 4 << 10;
 
+/// Part of the reserve from which the limits for small commands are computed. They need no more space for a larger
+/// reserve, which would otherwise keep a node with plenty of space from starting and from removing mail.
+const SMALL_COMMAND_RESERVE_BYTES_MAX: u64 = 512 << 20;
+
 /// Other nodes' log entries that are held in memory until they are on the disk, for all groups together. A
 /// returning node receives entries as fast as the others can read them; two full writes of the log keep its
 /// disk busy.
@@ -161,11 +165,18 @@ impl DiskReserve {
         }
         let free_bytes = self.free_bytes();
         let has_waiting_writes = self.waiting_writes.load(Ordering::Relaxed) > 0;
-        let divisor = if bytes <= SMALL_COMMAND_BYTES { 8 } else { 2 };
-        if !has_waiting_writes && free_bytes >= self.reserve_bytes / divisor && frees_space() {
+        if !has_waiting_writes && free_bytes >= self.free_bytes_min(bytes) && frees_space() {
             return Ok(());
         }
         Err(self.disk_full_error(free_bytes))
+    }
+
+    /// Free space that a leader needs for a command of this length that frees space.
+    fn free_bytes_min(&self, bytes: usize) -> u64 {
+        match bytes <= SMALL_COMMAND_BYTES {
+            true => self.reserve_bytes.min(SMALL_COMMAND_RESERVE_BYTES_MAX) / 8,
+            false => self.reserve_bytes / 2,
+        }
     }
 
     /// Refuses entries from the leader when the last quarter of the reserve is reached, which is kept for
@@ -175,12 +186,7 @@ impl DiskReserve {
     /// them, so that nodes that fill up together still agree on commands that free space.
     pub(crate) fn check_replicated_entries(&self, longest: usize) -> Result<(), GroupError> {
         let free_bytes = self.free_bytes();
-        let divisor = if longest <= SMALL_COMMAND_BYTES {
-            16
-        } else {
-            4
-        };
-        if free_bytes < self.reserve_bytes / divisor {
+        if free_bytes < self.free_bytes_min(longest) / 2 {
             return Err(self.disk_full_error(free_bytes));
         }
         Ok(())
@@ -327,6 +333,17 @@ mod tests {
                 let last = reserve.check_replicated_entries(bytes);
                 assert_eq!(last.is_err(), free_bytes < taken, "{free_bytes} free");
             }
+        }
+    }
+
+    #[test]
+    fn small_commands_need_no_more_space_under_a_large_reserve() {
+        for (free_mib, ordered, taken) in [(64, true, true), (32, false, true), (31, false, false)] {
+            let free = Arc::new(AtomicU64::new(free_mib << 20));
+            let reserve = DiskReserve::new(Box::new(Fake(free)), 100 << 40).unwrap();
+            assert_eq!(reserve.check_command(1, || true).is_ok(), ordered);
+            assert_eq!(reserve.check_replicated_entries(1).is_ok(), taken);
+            assert!(reserve.check_command(1, || false).is_err());
         }
     }
 
