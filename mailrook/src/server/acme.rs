@@ -369,7 +369,7 @@ pub(super) async fn renew(
         return Err(AdminError::Refused(text.to_owned()));
     };
     let outcome = manager.renew(name.as_ref(), new_key).await;
-    let RenewalOutcome { requested, refused } =
+    let RenewalOutcome { requested, refused, needs_other_node } =
         outcome.map_err(|error| AdminError::Unavailable(error.to_string()))?;
     let requested = (!requested.is_empty()).then(|| requested.join(", "));
     if !refused.is_empty() {
@@ -387,6 +387,11 @@ pub(super) async fn renew(
             "this node orders no certificate{what}: see acme.names, and remove any [[tls.certificate]] with the same name"
         )));
     };
+    if needs_other_node {
+        return Ok(format!(
+            "Renewal requested for {names}, but this node cannot order: it has no port for ACME challenges. Nothing happens unless another node with such a port orders these names. To order here, set acme = [\"*:80\"] in [listen], and restart."
+        ));
+    }
     Ok(format!(
         "Renewal requested for {names}. `mailrook status` shows the new expiry date, or the failure."
     ))

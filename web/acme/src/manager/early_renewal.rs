@@ -25,6 +25,8 @@ pub struct RenewalOutcome {
     pub requested: Vec<String>,
     /// The others, each with its reason.
     pub refused: Vec<(String, String)>,
+    /// True if this node has no port for challenges, so that only another node can order.
+    pub needs_other_node: bool,
 }
 
 /// State of a certificate's ARI queries at this node.
@@ -46,7 +48,10 @@ impl CertificateManager {
         new_key: bool,
     ) -> Result<RenewalOutcome, StateError> {
         self.refresh().await?;
-        let mut outcome = RenewalOutcome::default();
+        let mut outcome = RenewalOutcome {
+            needs_other_node: self.settings.challenges.is_empty(),
+            ..RenewalOutcome::default()
+        };
         let (directory, now) = (&self.settings.directory, Timestamp::now());
         for wanted in self.host.wanted().await {
             let id = wanted.id.as_str();

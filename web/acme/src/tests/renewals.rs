@@ -240,4 +240,8 @@ async fn a_certificate_that_no_node_orders_is_reported() {
     pass(&ordering).await;
     pass(&portless).await;
     assert_eq!(portless.manager.problems(), []);
+    for (node, expected) in [(&portless, true), (&ordering, false)] {
+        let outcome = node.manager.renew(None, false).await.unwrap();
+        assert_eq!(outcome.needs_other_node, expected);
+    }
 }
