@@ -369,8 +369,11 @@ pub(super) async fn renew(
         return Err(AdminError::Refused(text.to_owned()));
     };
     let outcome = manager.renew(name.as_ref(), new_key).await;
-    let RenewalOutcome { requested, refused, needs_other_node } =
-        outcome.map_err(|error| AdminError::Unavailable(error.to_string()))?;
+    let RenewalOutcome {
+        requested,
+        refused,
+        needs_other_node,
+    } = outcome.map_err(|error| AdminError::Unavailable(error.to_string()))?;
     let requested = (!requested.is_empty()).then(|| requested.join(", "));
     if !refused.is_empty() {
         let refused = refused

@@ -302,11 +302,7 @@ fn a_full_disk_is_not_also_a_logged_error() {
     // The node has to start, however far the free space is below the reserve.
     node.stop();
     let config = fs::read_to_string(node.config()).unwrap();
-    fs::write(
-        node.config(),
-        config.replace("1MiB", "100TiB"),
-    )
-    .unwrap();
+    fs::write(node.config(), config.replace("1MiB", "100TiB")).unwrap();
     node.serve();
     let mut printed = String::new();
     until("the full disk is reported", || {

@@ -64,7 +64,13 @@ pub(crate) struct MailLog<'a> {
 impl MailLog<'_> {
     /// Logs the result of a message, with a reply for each recipient. `retried` are the ascending indices of those
     /// that had it already.
-    pub(crate) fn message(&self, mail: &str, message: &MessageLogEntry, replies: &[SmtpReply], retried: &[usize]) {
+    pub(crate) fn message(
+        &self,
+        mail: &str,
+        message: &MessageLogEntry,
+        replies: &[SmtpReply],
+        retried: &[usize],
+    ) {
         let MessageLogEntry {
             from,
             to,

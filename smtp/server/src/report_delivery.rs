@@ -77,7 +77,10 @@ pub(crate) async fn send_report(
             }
             Ok(ReportConfirmations {
                 copy: None,
-                queued: outgoing.enqueue(vec![dsn], transmission).await?.confirmations,
+                queued: outgoing
+                    .enqueue(vec![dsn], transmission)
+                    .await?
+                    .confirmations,
             })
         }
         // DSN is not offered without a queue.

@@ -338,7 +338,8 @@ mod tests {
 
     #[test]
     fn small_commands_need_no_more_space_under_a_large_reserve() {
-        for (free_mib, ordered, taken) in [(64, true, true), (32, false, true), (31, false, false)] {
+        for (free_mib, ordered, taken) in [(64, true, true), (32, false, true), (31, false, false)]
+        {
             let free = Arc::new(AtomicU64::new(free_mib << 20));
             let reserve = DiskReserve::new(Box::new(Fake(free)), 100 << 40).unwrap();
             assert_eq!(reserve.check_command(1, || true).is_ok(), ordered);

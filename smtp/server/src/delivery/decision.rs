@@ -102,7 +102,11 @@ impl DeliveryDecision {
         is_newly_queued: bool,
     ) -> Vec<usize> {
         let is_retried = |rcpt: &usize| {
-            let copies = || plan.copies_of_rcpt[*rcpt].iter().map(|copy| &outcomes[*copy]);
+            let copies = || {
+                plan.copies_of_rcpt[*rcpt]
+                    .iter()
+                    .map(|copy| &outcomes[*copy])
+            };
             let is_new = copies().any(|copy| matches!(copy, Ok(DeliveryOutcome::Delivered(_))));
             !is_new
                 && match self.is_fully_delivered[*rcpt] {

@@ -2,9 +2,7 @@
 
 use mailrook_mail_filter::{DeliveryInstructions, SenderAuthentication};
 use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply, SmtpServiceKind};
-use mailrook_store_api::{
-    MailboxRecipient, StoreError, Transmission, meta::LocalRecipient,
-};
+use mailrook_store_api::{MailboxRecipient, StoreError, Transmission, meta::LocalRecipient};
 use mailrook_types::{Address, LocalPart};
 
 use super::{

@@ -178,7 +178,8 @@ impl SessionDriver {
             self.confirmations.mark_in_flight();
         }
         self.count_message(&verdict.replies);
-        self.log().message(&id, &entry, &verdict.replies, &verdict.retried);
+        self.log()
+            .message(&id, &entry, &verdict.replies, &verdict.retried);
         // Bytes that have arrived by now were sent before the client could receive the reply.
         let is_all = match &mut self.stream {
             Some(stream) => self.input.read_ready(stream).await,

@@ -115,7 +115,9 @@ impl OutgoingQueue {
             .buffer_unordered(CONCURRENT_ENQUEUES_MAX)
             .try_collect()
             .await?;
-        Ok(queued.into_iter().fold(Enqueued::default(), Enqueued::merge))
+        Ok(queued
+            .into_iter()
+            .fold(Enqueued::default(), Enqueued::merge))
     }
 
     async fn enqueue_one(
@@ -132,6 +134,9 @@ impl OutgoingQueue {
         {
             tracing::debug!(shard = %queued.shard, "the runner did not accept the queued job, which waits until its lease expires");
         }
-        Ok(Enqueued { confirmations: queued.confirmations, has_new_message: queued.message.is_some() })
+        Ok(Enqueued {
+            confirmations: queued.confirmations,
+            has_new_message: queued.message.is_some(),
+        })
     }
 }

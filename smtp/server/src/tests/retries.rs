@@ -130,7 +130,10 @@ async fn identical_alarms_of_a_device_that_resets_its_connections_are_all_delive
         client.hello().await;
         client.talk(&format!("{alarm}\nS: 250")).await;
         client.vanish().await;
-        assert_eq!((rig.count(USER).await, rig.jobs().await), (sent, sent as u64));
+        assert_eq!(
+            (rig.count(USER).await, rig.jobs().await),
+            (sent, sent as u64)
+        );
     }
 }
 
@@ -142,7 +145,10 @@ async fn identical_alarms_of_a_device_that_leaves_its_connections_open_are_all_d
         let mut client = connect(&rig, SmtpServiceKind::Mx).await;
         client.talk(&format!("{alarm}\nS: 250")).await;
         open.push(client);
-        assert_eq!((rig.count(USER).await, rig.jobs().await), (sent, sent as u64));
+        assert_eq!(
+            (rig.count(USER).await, rig.jobs().await),
+            (sent, sent as u64)
+        );
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     for mut client in open {
@@ -177,7 +183,10 @@ async fn a_retry_is_logged_as_not_stored_again() {
     }
     let log = std::fs::read(log.path()).unwrap();
     let log = String::from_utf8_lossy(&log);
-    let lines: Vec<_> = log.lines().filter(|line| line.contains("<logged@ups>")).collect();
+    let lines: Vec<_> = log
+        .lines()
+        .filter(|line| line.contains("<logged@ups>"))
+        .collect();
     let both = format!("{USER},a@one.test");
     let expected = [
         ("message taken", &*both),
@@ -187,6 +196,9 @@ async fn a_retry_is_logged_as_not_stored_again() {
     ];
     assert_eq!(lines.len(), expected.len(), "{lines:#?}");
     for (line, (event, to)) in lines.iter().zip(expected) {
-        assert!(line.contains(event) && line.contains(&format!("to=\"{to}\"")), "{lines:#?}");
+        assert!(
+            line.contains(event) && line.contains(&format!("to=\"{to}\"")),
+            "{lines:#?}"
+        );
     }
 }

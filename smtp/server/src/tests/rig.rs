@@ -288,12 +288,7 @@ impl Rig {
         let ours = ours.unwrap();
         adjust(&ours);
         let (theirs, _) = listener.accept().await.unwrap();
-        self.meet(
-            Stream::from(theirs),
-            ours,
-            self.endpoint(service),
-            CLIENT,
-        )
+        self.meet(Stream::from(theirs), ours, self.endpoint(service), CLIENT)
     }
 
     /// Messages of a mailbox, oldest first: added fields and body of each.

@@ -18,6 +18,8 @@ pub(super) struct JournaledMethods<'a> {
     answers: &'a AnswerStore,
     calls_left: AtomicUsize,
     is_in_doubt: AtomicBool,
+    has_created: AtomicBool,
+    has_missed_store: AtomicBool,
 }
 
 impl<'a> JournaledMethods<'a> {
@@ -32,6 +34,8 @@ impl<'a> JournaledMethods<'a> {
             answers,
             calls_left: AtomicUsize::new(calls),
             is_in_doubt: AtomicBool::new(false),
+            has_created: AtomicBool::new(false),
+            has_missed_store: AtomicBool::new(false),
         }
     }
 
@@ -39,6 +43,12 @@ impl<'a> JournaledMethods<'a> {
     /// failed: it would try again by another request.
     pub(super) fn is_in_doubt(&self) -> bool {
         self.is_in_doubt.load(Ordering::Relaxed)
+    }
+
+    /// True if the request has created nothing, and the store was unavailable for one of its changes. Clients send it
+    /// again until it succeeds, which a kept response would prevent.
+    pub(super) fn should_run_again(&self) -> bool {
+        self.has_missed_store.load(Ordering::Relaxed) && !self.has_created.load(Ordering::Relaxed)
     }
 
     async fn call_once(
@@ -58,7 +68,8 @@ impl<'a> JournaledMethods<'a> {
             return Ok(responses);
         }
         let responses = self.methods.call(call, context).await?;
-        if !responses.first().is_some_and(has_unknown_outcome) {
+        let should_run_again = has_missed_store(&responses) && !has_created(&responses);
+        if !should_run_again && !responses.first().is_some_and(has_unknown_outcome) {
             let kept = self.answers.keep_call(key, &responses).await;
             kept.map_err(unavailable)?;
         }
@@ -77,6 +88,12 @@ impl Methods for JournaledMethods<'_> {
                 return Err(MethodErrorType::ServerUnavailable.into());
             }
             let result = self.call_once(call, context).await;
+            if let Ok(responses) = &result {
+                self.has_created
+                    .fetch_or(has_created(responses), Ordering::Relaxed);
+                self.has_missed_store
+                    .fetch_or(has_missed_store(responses), Ordering::Relaxed);
+            }
             let is_in_doubt = match &result {
                 // Further ones are of what follows a success, as the move of a message that was sent.
                 Ok(responses) => responses.first().is_some_and(has_unknown_outcome),
@@ -91,14 +108,30 @@ impl Methods for JournaledMethods<'_> {
 
 /// True if a response says that the store did not answer, for the call or for one of its creations.
 fn has_unknown_outcome(response: &Invocation) -> bool {
-    let is_unknown = |error: &Map<String, Value>| {
-        let kind = error.get("type").and_then(Value::as_str);
-        matches!(kind, Some("serverUnavailable" | "serverPartialFail"))
-    };
     match response.name.as_str() {
         "error" => is_unknown(&response.arguments),
         _ => objects_in(response, "notCreated").any(|(_, error)| is_unknown(error)),
     }
+}
+
+/// True if the store did not answer for any part of a call, including updates and destructions.
+fn has_missed_store(responses: &[Invocation]) -> bool {
+    responses.iter().any(|response| {
+        let mut errors =
+            objects_in(response, "notUpdated").chain(objects_in(response, "notDestroyed"));
+        has_unknown_outcome(response) || errors.any(|(_, error)| is_unknown(error))
+    })
+}
+
+fn is_unknown(error: &Map<String, Value>) -> bool {
+    let kind = error.get("type").and_then(Value::as_str);
+    matches!(kind, Some("serverUnavailable" | "serverPartialFail"))
+}
+
+fn has_created(responses: &[Invocation]) -> bool {
+    responses
+        .iter()
+        .any(|of| objects_in(of, "created").next().is_some())
 }
 
 /// Lets later calls refer to what these responses have created (RFC 8620 §5.3).
@@ -112,7 +145,7 @@ fn record_creations(responses: &[Invocation], context: &mut CallContext) {
     }
 }
 
-/// Objects in an argument that maps creation ids to them.
+/// Objects in an argument that maps ids or creation ids to them.
 fn objects_in<'a>(
     response: &'a Invocation,
     argument: &str,

@@ -84,7 +84,7 @@ impl JmapServer {
             let text = "a change may have been made or not; send the same request again";
             return Err(StoreError::Unavailable(text.to_owned()));
         }
-        if identity.has_idempotency_key {
+        if identity.has_idempotency_key && !methods.should_run_again() {
             self.answers.keep(&attempt, &response).await?;
         }
         Ok((attempt, response))

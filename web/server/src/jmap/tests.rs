@@ -70,6 +70,15 @@ impl Methods for Notes {
             }
             self.begun.fetch_add(1, Ordering::Relaxed);
             drop(self.pause.read().await);
+            // A call that destroys has its creation refused.
+            if call.arguments.contains_key("destroy") {
+                let mut response = json!({"notCreated": {"k": {"type": "invalidProperties"}}});
+                match self.is_away.load(Ordering::Relaxed) {
+                    true => response["notDestroyed"] = json!({"N0": {"type": "serverUnavailable"}}),
+                    false => response["destroyed"] = json!(["N0"]),
+                }
+                return Ok(vec![Invocation::reply("Note/set", &response)]);
+            }
             let mut arguments = mailrook_jmap::Arguments::new(call.arguments);
             let set = SetArguments::take(&mut arguments, &context.limits)?;
             context.account(&set.account_id)?;

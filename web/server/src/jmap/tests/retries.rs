@@ -85,3 +85,24 @@ async fn identical_requests_that_both_wait_for_their_response_both_create() {
     assert!(first.is_string() && second.is_string());
     assert_ne!(first, second);
 }
+
+#[tokio::test]
+async fn a_request_that_created_nothing_and_missed_the_store_runs_again() {
+    let site = Site::new().await;
+    let set =
+        json!({"accountId": site.account.to_string(), "create": {"k": {}}, "destroy": ["N0"]});
+    // The response of the first call is kept on its own, that of the last with the whole response.
+    let calls = json!([["Note/set", set, "0"], ["Note/set", set, "1"]]);
+    let request = json!({"using": ["urn:test:notes"], "methodCalls": calls}).to_string();
+    let headers = [LOGIN, JSON, ("idempotency-key", "one")];
+    // The third attempt gets the kept response of the second.
+    for (is_away, is_destroyed) in [(true, false), (false, true), (true, true)] {
+        site.notes.is_away.store(is_away, Ordering::Relaxed);
+        let answer = site.ask("POST /jmap/api", &headers, request.clone()).await;
+        assert_eq!(answer.status, 200);
+        for call in 0..2 {
+            let response = &answer.json()["methodResponses"][call][1];
+            assert_eq!(response["destroyed"].is_array(), is_destroyed, "{response}");
+        }
+    }
+}
