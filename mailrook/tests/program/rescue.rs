@@ -149,7 +149,7 @@ fn mail_comes_back_with_its_numbers() {
     assert!(said.contains("15 messages are back"), "{said}");
     assert!(said.contains("new UIDs"), "{said}");
     let said = restore(first, &["account", USER]);
-    assert!(said.contains("has all of it"), "{said}");
+    assert!(said.contains("lacks none of these"), "{said}");
 
     // The account itself is removed, and comes back with its password.
     first.done(&["account", "remove", USER, "--yes"]);
@@ -316,7 +316,7 @@ fn restore_follows_the_account_and_brings_back_its_aliases() {
     assert!(said.contains("2 messages are back"), "{said}");
     assert_eq!(message_count(node, RENAMED, "Copies"), 2);
     let said = restore(&["account", USER]);
-    assert!(said.contains(&format!("{RENAMED} has all of it")), "{said}");
+    assert!(said.contains(&format!("{RENAMED} lacks none of these")), "{said}");
     let said = refused(&["account", USER, "--search", "nowhere"]);
     assert!(said.contains("nothing was restored"), "{said}");
 
@@ -363,7 +363,7 @@ fn restore_follows_the_account_and_brings_back_its_aliases() {
     imap.tagged("i", "SELECT INBOX");
     assert!(imap.tagged("j", "MOVE 1:2 Sent").contains("j OK"));
     let said = restore(&["account", USER]);
-    assert!(said.contains("has all of it"), "{said}");
+    assert!(said.contains("lacks none of these"), "{said}");
 }
 
 #[test]
@@ -383,11 +383,12 @@ fn restore_of_nothing_names_the_option_that_finds_deleted_mail() {
         list["snapshots"].get(0).map(drop).ok_or(list.to_string())
     });
     let mut imap = login(node);
-    for subject in ["one", "two", "three"] {
+    // The last one stays, and does not stand for the first, which has the same bytes.
+    for subject in ["alarm", "two", "three", "alarm"] {
         append(&mut imap, "INBOX", subject);
     }
     imap.tagged("e", "SELECT INBOX");
-    imap.tagged("f", "STORE 1:* +FLAGS.SILENT (\\Deleted)");
+    imap.tagged("f", "STORE 1:3 +FLAGS.SILENT (\\Deleted)");
     assert!(imap.tagged("g", "EXPUNGE").contains("g OK"));
 
     let restore = ["restore", "account", USER, "--key", &key];
@@ -402,7 +403,9 @@ fn restore_of_nothing_names_the_option_that_finds_deleted_mail() {
     let (_, since) = said.split_once("--deleted-since ").unwrap();
     let since = since.split_whitespace().next().unwrap();
     node.done(&[&restore[..], &["--deleted-since", since]].concat());
-    assert_eq!(message_count(node, USER, "INBOX"), 3);
+    assert_eq!(message_count(node, USER, "INBOX"), 4);
+    // Nor is a restored copy taken for such a one, once the backup has it.
+    crate::backup_kills::wait_for_archive(node, chrono::Utc::now());
     let said = node.done(&[&restore[..], &["--deleted-since", since]].concat());
-    assert!(said.contains("has all of it"), "{said}");
+    assert!(said.contains("lacks none of these"), "{said}");
 }

@@ -173,10 +173,15 @@ impl AccountRestore<'_> {
                 true => LiveAccount::stage(self.directory, self.live, record, self.context)?,
                 false => LiveAccount::new(address.clone(), self.context),
             };
-            let present = match destination {
+            let mut present = match destination {
                 Some(_) => target.list_messages(self.into_folder.map(MailboxName::as_str))?,
                 None => PresentMessages::default(),
             };
+            // Ids mean nothing in another account.
+            let live = self.live.account(address);
+            if since.is_some() && live.is_some_and(|live| is_same_account(live, record)) {
+                present.exclude(&state.replay.deletions.lookalikes(&state.contents()?));
+            }
             let mut report = AccountReport {
                 address: address.clone(),
                 dry_run: self.dry_run,

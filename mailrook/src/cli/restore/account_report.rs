@@ -96,7 +96,7 @@ impl AccountReport {
                 format!("No message is restored to {address}.")
             }
             (_, 0, _) => format!(
-                "{address} has all of it, so no message is restored. For mail deleted before that time, use --at or --deleted-since."
+                "No message is restored: {address} lacks none of these. Mail that was deleted earlier is not among them, and is still gone: to bring it back, give an earlier --at or --deleted-since."
             ),
             (true, count, _) => format!(
                 "{address} lacks {count} of these messages. Without --dry-run they come back; nothing that is there is changed."

@@ -25,6 +25,7 @@ use mailrook_types::{
 };
 
 use super::{
+    comparison::MessageMark,
     account_replay::{ReplayOutcome, replay_account},
     batch::BATCH_MESSAGES,
     log_replay::{LogGap, visit_until_gap},
@@ -206,6 +207,13 @@ pub(super) struct PastMessage {
 }
 
 impl PastMessage {
+    pub(super) fn mark(&self) -> MessageMark {
+        MessageMark {
+            id: self.entry.message.to_string(),
+            digest: self.detail.hash.to_string(),
+        }
+    }
+
     /// Size of the body alone.
     fn body_bytes(&self) -> u64 {
         self.detail.body_size.into()

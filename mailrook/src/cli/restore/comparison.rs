@@ -5,7 +5,10 @@
 //! a deleted folder of copies is missing although INBOX has the same messages. A message in the trash is missing,
 //! because that is how most clients delete. Ids only tell equal messages apart: a restored message has a new one.
 
-use std::{collections::HashMap, hash::Hash};
+use std::{
+    collections::{HashMap, HashSet},
+    hash::Hash,
+};
 
 /// Message in a mailbox, as far as it tells whether another one is the same.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -51,6 +54,16 @@ impl PresentMessages {
                 .entry((mailbox.to_owned(), mark.digest.clone()))
                 .or_default() += 1;
             *self.by_mark.entry((mailbox.to_owned(), mark)).or_default() += 1;
+        }
+    }
+
+    /// Leaves out these messages, wherever they are now, so that they stand for no other with the same bytes.
+    pub(super) fn exclude(&mut self, marks: &HashSet<MessageMark>) {
+        let copies = self.by_mark.extract_if(|(_, mark), _| marks.contains(mark));
+        for ((mailbox, mark), count) in copies.collect::<Vec<_>>() {
+            for _ in 0..count {
+                self.take_from(&mailbox, &mark);
+            }
         }
     }
 

@@ -11,6 +11,7 @@ use mailrook_types::{MailboxId, MessageId, SpecialUse, Timestamp};
 
 use super::{
     account_state::{AccountState, PastMailbox, PastMessage},
+    comparison::MessageMark,
     offline_commands::commit,
 };
 
@@ -76,6 +77,29 @@ impl Deletions {
             self.mailboxes.insert(id, info);
         }
         Ok(())
+    }
+
+    /// Messages at the `end` of the replay that only share their bytes with a deleted one, as a repeated alarm does. A
+    /// restored copy is not among them: it has the date of its original, and was saved after the deletion.
+    pub(super) fn lookalikes(&self, end: &[PastMailbox]) -> HashSet<MessageMark> {
+        let deleted = self.contents(end);
+        let mut ids = HashSet::new();
+        let mut dates: HashMap<_, HashSet<i64>> = HashMap::new();
+        for message in deleted.iter().flat_map(|mailbox| &mailbox.messages) {
+            ids.insert(message.entry.message);
+            let dates = dates.entry(message.detail.hash).or_default();
+            dates.insert(message.entry.internal_date.0);
+        }
+        let is_lookalike = |message: &&PastMessage| {
+            let entry = &message.entry;
+            dates.get(&message.detail.hash).is_some_and(|dates| {
+                let is_restored =
+                    dates.contains(&entry.internal_date.0) && Some(entry.saved) >= self.first;
+                !is_restored && !ids.contains(&entry.message)
+            })
+        };
+        let messages = end.iter().flat_map(|mailbox| &mailbox.messages);
+        messages.filter(is_lookalike).map(PastMessage::mark).collect()
     }
 
     /// Returns the messages that are gone or in the trash at the `end` of the replay, in the mailboxes that they left.

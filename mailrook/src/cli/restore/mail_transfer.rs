@@ -37,15 +37,11 @@ impl MailTransfer<'_, '_> {
         had: &[PastMailbox],
         present: PresentMessages,
     ) -> Result<(), CliError> {
-        let mark = |message: &PastMessage| MessageMark {
-            id: message.entry.message.to_string(),
-            digest: message.detail.hash.to_string(),
-        };
         let marks: Vec<(String, Vec<MessageMark>)> = (had.iter())
             .map(|of| {
                 (
                     self.target_name(&of.info),
-                    of.messages.iter().map(mark).collect(),
+                    of.messages.iter().map(PastMessage::mark).collect(),
                 )
             })
             .collect();
