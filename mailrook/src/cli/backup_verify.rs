@@ -49,7 +49,11 @@ pub fn run(arguments: &VerifyArguments, context: &Context) -> Result<(), CliErro
     if let Some(count) = arguments.restore {
         return proof::run(source, count.get().into(), staleness, context);
     }
-    let verified = verify_files(&catalog, context)?;
+    let mut verified = verify_files(&catalog, context)?;
+    // The log belongs here, even if the place has lost all signs of an archive.
+    if arguments.schedule(context).is_some() {
+        verified.problems.extend_from_slice(&verified.gaps);
+    }
     let moment = damaged_moment(&verified, &snapshots);
     let affected = match verified.problems.is_empty() {
         true => Ok(None),
@@ -95,13 +99,18 @@ pub fn run(arguments: &VerifyArguments, context: &Context) -> Result<(), CliErro
 }
 
 impl VerifyArguments {
-    /// Only for the configured place is it known how often backups are due.
+    /// Time between backups, if the place is the configured one.
+    fn schedule(&self, context: &Context) -> Option<TimeSpan> {
+        let config = context.config().ok()?.backup;
+        let from = self.source.from.as_deref();
+        let applies = from.is_none_or(|from| is_configured(from, &config));
+        applies.then_some(TimeSpan(config.every.0))
+    }
+
     fn age_limit(&self, context: &Context) -> Option<TimeSpan> {
         let scheduled = || {
-            let config = context.config().ok()?.backup;
-            let from = self.source.from.as_deref();
-            let applies = from.is_none_or(|from| is_configured(from, &config));
-            (applies && self.source.at.is_none()).then(|| TimeSpan(config.every.0 * 2))
+            let every = self.schedule(context)?;
+            self.source.at.is_none().then(|| TimeSpan(every.0 * 2))
         };
         let limit = self.max_age.or_else(scheduled);
         limit.filter(|limit| !limit.0.is_zero())

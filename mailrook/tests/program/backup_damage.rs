@@ -25,6 +25,8 @@ const USERS: [&str; 4] = [
 
 /// Folders of a repository that a seed chooses from.
 const FOLDERS: [&str; 5] = ["packs", "logs", "indexes", "snapshots", "uses"];
+/// Files beside them.
+const FILES: [&str; 5] = ["format", "latest", "log-begin", "format-copy", "log-end"];
 
 /// A server with its backups, and a second machine to restore on.
 struct Site {
@@ -179,13 +181,16 @@ fn is_redundant(file: &Path, files: &[PathBuf]) -> bool {
     })
 }
 
-/// Removes, truncates or flips one file, and says which. Any fifteen consecutive seeds do each to each folder.
+/// Removes, truncates or flips one file, and says which. The first 15 seeds do each to each folder, the first 60 to each file.
 fn damage(backup: &Path, seed: usize) -> String {
     let random = |purpose: &str, end: usize| {
         let hash = blake3::hash(format!("{purpose} {seed}").as_bytes());
         usize::from_le_bytes(*hash.as_bytes().first_chunk().unwrap()) % end
     };
-    let all = files_below(&backup.join(FOLDERS[seed % FOLDERS.len()]));
+    let all = match seed % 20 {
+        at @ 15.. => vec![backup.join(FILES[at - 15])],
+        at => files_below(&backup.join(FOLDERS[at % FOLDERS.len()])),
+    };
     let mut files: Vec<&PathBuf> = all
         .iter()
         .filter(|file| !is_redundant(file, &all))
@@ -213,7 +218,7 @@ fn damage_to_one_file_is_named_survived_and_repaired() {
     let seeds: Vec<usize> = match env::var("MAILROOK_SEED") {
         Ok(seed) => vec![seed.parse().expect("a number")],
         Err(_) if env::var_os("MAILROOK_LONG").is_some() => (0..90).collect(),
-        Err(_) => (0..15).collect(),
+        Err(_) => (0..20).collect(),
     };
     let mut site = Site::start();
     site.add_archived_mail();

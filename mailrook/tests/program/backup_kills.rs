@@ -35,7 +35,7 @@ const STEPS: [(&str, &str); 6] = [
     // The log is archived.
     ("logs", ""),
     // All is stored, and the snapshot is not.
-    ("removed", "clock"),
+    ("removed", "now"),
     // The snapshot is stored, and nobody has noted it.
     ("snapshots", ""),
     // Old backups are removed.

@@ -316,7 +316,10 @@ fn restore_follows_the_account_and_brings_back_its_aliases() {
     assert!(said.contains("2 messages are back"), "{said}");
     assert_eq!(message_count(node, RENAMED, "Copies"), 2);
     let said = restore(&["account", USER]);
-    assert!(said.contains(&format!("{RENAMED} lacks none of these")), "{said}");
+    assert!(
+        said.contains(&format!("{RENAMED} lacks none of these")),
+        "{said}"
+    );
     let said = refused(&["account", USER, "--search", "nowhere"]);
     assert!(said.contains("nothing was restored"), "{said}");
 

@@ -14,7 +14,7 @@ use crate::{
     SnapshotFacts, SnapshotId, Verified, VerifyDepth,
     archive::LogEnd,
     damage::DamageMarks,
-    latest::LatestSnapshot,
+    inventory::Inventory,
     support::{DAY_MS, Numbers, Site, State},
 };
 
@@ -129,7 +129,7 @@ fn random_damage_is_found_and_repaired() {
     let seeds = match std::env::var("MAILROOK_SEED") {
         Ok(seed) => vec![seed.parse().expect("a number")],
         Err(_) if std::env::var_os("MAILROOK_LONG").is_some() => (0..1000).collect(),
-        Err(_) => (0..54).collect(),
+        Err(_) => (0..60).collect(),
     };
     for seed in seeds {
         println!("MAILROOK_SEED={seed}");
@@ -138,7 +138,7 @@ fn random_damage_is_found_and_repaired() {
 }
 
 fn damage_one_file(seed: u64) {
-    const KINDS: [&str; 9] = [
+    const KINDS: [&str; 10] = [
         "packs",
         "indexes",
         "snapshots",
@@ -147,6 +147,7 @@ fn damage_one_file(seed: u64) {
         "format",
         "format-copy",
         "latest",
+        "log-begin",
         "log-end",
     ];
     let mut numbers = Numbers(seed);
@@ -155,6 +156,9 @@ fn damage_one_file(seed: u64) {
         states,
         newest,
     } = Archive::new(&mut numbers);
+    // It removes nothing, and writes `log-begin`.
+    let pruned = site.open().unwrap().prune(&Retention::default(), 120);
+    assert_eq!(pruned.unwrap().kept, 2);
     assert_eq!(verify(&site).problems, [""; 0]);
     let kind = KINDS[seed as usize % KINDS.len()];
     let mut path = site.folder().join(kind);
@@ -162,10 +166,8 @@ fn damage_one_file(seed: u64) {
         let mut files = files(&path);
         path = files.swap_remove(numbers.below(files.len() as u64) as usize);
     }
-    // Older repositories lack these three, and they hold no mail: their absence is no damage.
-    let is_optional = matches!(kind, "format-copy" | "latest" | "log-end");
     match seed as usize / KINDS.len() % 3 {
-        0 if !is_optional => fs::remove_file(&path).unwrap(),
+        0 => fs::remove_file(&path).unwrap(),
         1 => {
             let content = fs::read(&path).unwrap();
             fs::write(
@@ -224,6 +226,105 @@ fn damage_one_file(seed: u64) {
         assert!(State::read(&reader, &repaired, group) == *state, "{path:?}");
         assert_eq!(read_log(&reader, group, 120).unwrap(), 121);
     }
+}
+
+const KEEP_DAILY: Retention = Retention {
+    daily: 3,
+    ..KEEP_NEWEST
+};
+
+/// Snapshots of five days, of which a prune has kept the last three.
+fn pruned_site() -> (Site, Vec<SnapshotId>) {
+    let site = Site::new();
+    site.create();
+    let ids = (1..=5).map(|day| back_up_day(&site, day)).collect();
+    site.open().unwrap().prune(&KEEP_DAILY, 5 * DAY_MS).unwrap();
+    assert_eq!(verify(&site).problems, [""; 0]);
+    (site, ids)
+}
+
+fn back_up_day(site: &Site, day: i64) -> SnapshotId {
+    let state = State::random(day as u64, 5);
+    site.back_up(&site.open().unwrap(), &[(1, &state)], day * DAY_MS)
+}
+
+#[test]
+fn a_lost_daily_snapshot_blocks_prunes_until_it_is_known() {
+    let (site, ids) = pruned_site();
+    let prune = || site.open().unwrap().prune(&KEEP_DAILY, 7 * DAY_MS);
+    fs::remove_file(site.folder().join(ids[2].file())).unwrap();
+    // A backup alone does not make up for it.
+    back_up_day(&site, 6);
+    assert!(matches!(prune(), Err(BackupError::PruneBlocked { .. })));
+    let problems = verify(&site).problems;
+    assert!(problems.len() == 1 && problems[0].contains(&ids[2].file()));
+    assert!(prune().is_err());
+
+    back_up_day(&site, 7);
+    let verified = verify(&site);
+    assert_eq!((verified.problems.len(), verified.losses.len()), (0, 1));
+    prune().unwrap();
+    // Tombstones stay for as long as the list has their snapshots.
+    site.age_files(2 * DAY_MS);
+    prune().unwrap();
+    let verified = verify(&site);
+    assert_eq!([verified.problems, verified.losses].concat(), [""; 0]);
+    back_up_day(&site, 8);
+    prune().unwrap();
+    let removed = files(&site.folder().join("removed"));
+    let is_tombstone = |file: &&PathBuf| file.to_str().unwrap().contains("pruned.");
+    assert_eq!(removed.iter().filter(is_tombstone).count(), 1);
+}
+
+#[test]
+fn a_prune_of_an_older_release_is_no_loss() {
+    let (site, ids) = pruned_site();
+    fs::write(site.folder().join("removed/clock"), "").unwrap();
+    fs::remove_file(site.folder().join(ids[2].file())).unwrap();
+    assert_eq!(verify(&site).problems, [""; 0]);
+    site.age_files(DAY_MS);
+    back_up_day(&site, 6);
+    assert_eq!(verify(&site).problems, [""; 0]);
+    fs::remove_file(site.folder().join(ids[3].file())).unwrap();
+    assert_eq!(verify(&site).problems.len(), 1);
+}
+
+#[test]
+fn a_repository_of_an_older_release_lacks_nothing() {
+    let (site, _) = pruned_site();
+    for name in ["latest", "format-copy"] {
+        fs::remove_file(site.folder().join(name)).unwrap();
+    }
+    assert_eq!(verify(&site).problems, [""; 0]);
+    site.open().unwrap();
+    assert_eq!(verify(&site).problems, [""; 0]);
+}
+
+#[test]
+fn gaps_are_problems_if_the_end_of_the_log_is_lost_too() {
+    let Archive { site, .. } = Archive::new(&mut Numbers(1));
+    fs::remove_dir_all(site.folder().join("logs")).unwrap();
+    fs::remove_file(site.folder().join("log-end")).unwrap();
+    let verified = verify(&site);
+    assert_eq!(verified.problems.len(), 1 + GROUPS.len(), "{verified:?}");
+    assert_eq!(verified.gaps, [""; 0]);
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_snapshot_that_cannot_be_read_is_not_removed() {
+    let (site, ids) = pruned_site();
+    let path = site.folder().join(ids[3].file());
+    fs::remove_file(&path).unwrap();
+    // Reading this process's unmapped first page gives EIO.
+    std::os::unix::fs::symlink("/proc/self/mem", &path).unwrap();
+    assert_eq!(verify(&site).problems.len(), 1);
+    back_up_day(&site, 6);
+    let pruned = site.open().unwrap().prune(&KEEP_DAILY, 6 * DAY_MS);
+    assert!(matches!(pruned, Err(BackupError::PruneBlocked { .. })));
+    // The administrator gives it up.
+    fs::remove_file(&path).unwrap();
+    site.open().unwrap().prune(&KEEP_DAILY, 6 * DAY_MS).unwrap();
 }
 
 #[test]
@@ -345,7 +446,11 @@ fn a_reader_notices_that_the_newest_snapshot_is_missing() {
 fn stored_samples_are_read() {
     let end = LogEnd::decode(b"\x01\x0e\x01\x02\x09").unwrap();
     assert_eq!((end.time_ms, end.last_entries), (7, [(2, 9)].into()));
-    let latest = LatestSnapshot::decode(b"\x00\x02id\x0e\x01\x02\x09").unwrap();
+    let file = b"\x00\x01\x02id\x0e\x01\x02\x09\x01\x02id\x01\x07log-end";
+    let inventory = Inventory::decode(file).unwrap();
+    let latest = inventory.newest.unwrap();
+    assert_eq!(inventory.snapshots, [latest.id.clone()].into());
+    assert_eq!(inventory.files, ["log-end".to_owned()].into());
     assert_eq!(latest.id.to_string(), "id");
     assert_eq!((latest.time_ms, latest.last_entries), (7, [(2, 9)].into()));
     let site = Site::new();

@@ -115,6 +115,15 @@ pub enum BackupError {
         /// Sign of the damage.
         reason: String,
     },
+    /// A snapshot is missing or unreadable, so that a prune cannot tell which packs it needs.
+    #[error(
+        "{cause}. Nothing is pruned until it is intact again. To give it up, delete its file if there is one, \
+         then run `mailrook backup verify` and `mailrook backup create`, which needs free space"
+    )]
+    PruneBlocked {
+        /// The snapshot's error.
+        cause: Box<BackupError>,
+    },
     /// No backup has this name, or none is old enough.
     #[error("{0}")]
     NoSnapshot(String),

@@ -10,9 +10,6 @@ use crate::{
     repository::Repository,
 };
 
-/// File with the [`LatestSnapshot`].
-pub(crate) const LATEST_FILE: &str = "latest";
-
 /// The snapshot that was committed last.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct LatestSnapshot {
@@ -22,11 +19,9 @@ pub(crate) struct LatestSnapshot {
     pub(crate) last_entries: BTreeMap<u32, u64>,
 }
 
-mailrook_kv::wire_format!(LatestSnapshot, "latest snapshot");
-
 impl Repository {
     pub(crate) fn latest(&self) -> Result<Option<LatestSnapshot>, BackupError> {
-        self.read_optional(LATEST_FILE, |file| LatestSnapshot::decode(file).ok())
+        Ok(self.inventory()?.and_then(|inventory| inventory.newest))
     }
 
     pub(crate) fn log_end(&self) -> Result<Option<LogEnd>, BackupError> {
@@ -37,7 +32,7 @@ impl Repository {
         self.read_optional(LOG_BEGIN_FILE, |file| Some(LogBegin::decode(file).ok()?.0))
     }
 
-    fn read_optional<T>(
+    pub(crate) fn read_optional<T>(
         &self,
         name: &str,
         decode: impl Fn(&[u8]) -> Option<T>,

@@ -26,6 +26,7 @@ mod health;
 mod index_cache;
 #[cfg(test)]
 mod interruption_tests;
+mod inventory;
 mod known;
 mod latest;
 mod moments;

@@ -82,7 +82,7 @@ impl Pruning<'_> {
         let marks = removal::marks(repository)?;
         let damage = DamageMarks::read(repository)?;
         let (snapshots, damaged) = self.writer.snapshots()?;
-        self.remove_unreadable(damaged, &damage, &snapshots)?;
+        self.give_up_snapshots(damaged, &damage, &snapshots)?;
         // A server whose clock is far ahead would take all backups for old ones.
         let now_ms = now_ms.min(marks.now_ms.saturating_add(REMOVAL_AFTER_MS));
         let kept = keep.choose(&snapshots, now_ms);
@@ -112,7 +112,7 @@ impl Pruning<'_> {
         // Whoever looks for missing snapshots and gaps must know first that these are none.
         let is_full = removal::is_full(self.write_log_begin(log_from))? || marks.is_full;
         for snapshot in &expired {
-            self.remove(&snapshot.id.file())?;
+            self.remove_snapshot(&snapshot.id)?;
             self.pruned.snapshots += 1;
         }
         self.prune_lists(&marks, &kept_snapshots)?;
@@ -124,24 +124,45 @@ impl Pruning<'_> {
             self.write_log_begin(log_from)?;
         }
         self.prune_packs(&marks, &needed)?;
+        if !self.is_dry {
+            repository.prune_tombstones(marks.now_ms)?;
+        }
         Ok(self.pruned)
     }
 
-    /// Removes damaged snapshot files that a verification has reported and a later backup has replaced. Fails for others:
-    /// they may be readable again, and their packs are unknown.
-    fn remove_unreadable(
+    fn remove_snapshot(&self, id: &SnapshotId) -> Result<(), BackupError> {
+        match self.is_dry {
+            true => Ok(()),
+            false => self.writer.repository.remove_snapshot(id),
+        }
+    }
+
+    /// Gives up corrupt and missing snapshots that a verification has reported and a later backup has replaced. Fails for
+    /// others, and for files that cannot be read: they may come back, and their packs are unknown.
+    fn give_up_snapshots(
         &self,
         damaged: Vec<(SnapshotId, BackupError)>,
         damage: &DamageMarks,
         snapshots: &[SnapshotSummary],
     ) -> Result<(), BackupError> {
+        let repository = &self.writer.repository;
         let marked = damage.by_file();
         let newest_ms = snapshots.last().map_or(i64::MIN, |newest| newest.time_ms);
+        let is_known = |id: &SnapshotId| {
+            let marked_ms = marked.get(id.file().as_str());
+            marked_ms.is_some_and(|marked_ms| *marked_ms < newest_ms)
+        };
         for (id, error) in damaged {
-            match marked.get(id.file().as_str()) {
-                Some(marked_ms) if *marked_ms < newest_ms => self.remove(&id.file())?,
-                _ => return Err(error),
+            if !is_known(&id) || !repository.is_corrupt(&id).is_ok_and(|corrupt| corrupt) {
+                return Err(blocked(error));
             }
+            self.remove_snapshot(&id)?;
+        }
+        for id in repository.lost_snapshots()? {
+            if !is_known(&id) {
+                return Err(blocked(repository.missing(&id.file())));
+            }
+            self.remove_snapshot(&id)?;
         }
         Ok(())
     }
@@ -176,7 +197,8 @@ impl Pruning<'_> {
         };
         let before_ms = unless_damaged(self.writer.repository.log_begin_ms())?;
         let begin = LogBegin(before_ms.map_or(from.time_ms, |ms| ms.max(from.time_ms)));
-        self.writer.write_signed(LOG_BEGIN_FILE, begin.encode())
+        self.writer.write_signed(LOG_BEGIN_FILE, begin.encode())?;
+        self.writer.add_to_inventory(LOG_BEGIN_FILE)
     }
 
     /// Removes all but the `needed` packs without the day's wait, for a full disk.
@@ -198,7 +220,12 @@ impl Pruning<'_> {
         packs
             .keys()
             .try_for_each(|pack| mark(pack).write(repository))?;
-        let (mut new, _) = self.writer.snapshots()?;
+        let (mut new, mut damaged) = self.writer.snapshots()?;
+        if let Some((_, error)) = damaged.pop() {
+            let mut marks = packs.keys().map(mark);
+            marks.try_for_each(|mark| mark.remove(repository))?;
+            return Err(blocked(error));
+        }
         new.retain(|snapshot| kept.iter().all(|known| known.id != snapshot.id));
         let needed = self.needed_packs(&new)?;
         for (pack, bytes) in &packs {
@@ -299,6 +326,12 @@ impl Pruning<'_> {
             }
         }
         Ok(())
+    }
+}
+
+fn blocked(cause: BackupError) -> BackupError {
+    BackupError::PruneBlocked {
+        cause: Box::new(cause),
     }
 }
 

@@ -16,8 +16,8 @@ use crate::{
 
 /// Time from mark to removal.
 pub(crate) const REMOVAL_AFTER_MS: i64 = 24 * 3600 * 1000;
-/// File that is written to learn the storage's time.
-const CLOCK: &str = "removed/clock";
+/// File that is written to learn the storage's time. Older releases use another, by which [`crate::inventory`] knows them.
+const CLOCK: &str = "removed/now";
 
 /// Marks, and the storage's time.
 pub(crate) struct Marks {

@@ -208,6 +208,15 @@ impl Repository {
             .ok_or_else(|| self.damaged(&id.file(), "it is not what its name says"))
     }
 
+    /// True if a snapshot's file can be read, and its contents are wrong. Fails if it cannot be read.
+    pub(crate) fn is_corrupt(&self, id: &SnapshotId) -> Result<bool, BackupError> {
+        let Some(file) = self.storage.read(&id.file())? else {
+            return Ok(false);
+        };
+        let content = self.signed_content(&id.file(), file).ok();
+        Ok(content.is_none_or(|content| SnapshotFile::read(id, &content).is_none()))
+    }
+
     /// Snapshots, the oldest first, and what is wrong with others. Those in `read` are not read again.
     pub(crate) fn snapshots(
         &self,

@@ -15,7 +15,7 @@ use crate::{
     archive::{self, GroupLog, LOG_BEGIN_FILE, LOG_END_FILE},
     damage::{DamageMark, DamageMarks},
     format::{FORMAT_COPY_FILE, FORMAT_FILE, Format},
-    latest::LATEST_FILE,
+    inventory::LATEST_FILE,
     moments::position_in,
     pack::PackId,
     parallel,
@@ -102,9 +102,10 @@ pub(crate) fn verify(
         verified: Verified::default(),
     };
     check.format()?;
+    check.inventory()?;
     // Listings come first and together: a prune may run during the hours of reading.
     let log_begin_ms = check.list_snapshots()?;
-    let logs = check.list_logs(log_begin_ms)?;
+    let logs = check.list_logs(log_begin_ms, &marks)?;
     let needed = check.needed_packs()?;
     let unchecked = check.packs(&needed, progress)?;
     if depth == VerifyDepth::Contents {
@@ -186,6 +187,32 @@ impl Verification<'_> {
         Ok(())
     }
 
+    /// Finds the files that `latest` lists and that are missing, and `latest` itself. Each is looked for after its witness.
+    fn inventory(&self) -> Result<(), BackupError> {
+        let repository = self.repository;
+        let is_missing = |name: &str| -> Result<bool, BackupError> {
+            let file = self.note(name, None, repository.storage.read(name))?;
+            Ok(matches!(file, Some(None)))
+        };
+        if !is_missing(FORMAT_COPY_FILE)? && is_missing(LATEST_FILE)? {
+            self.found_missing(LATEST_FILE);
+        }
+        let inventory = self.note(LATEST_FILE, None, repository.inventory())?;
+        for name in inventory.flatten().unwrap_or_default().files {
+            if is_missing(&name)? {
+                self.found_missing(&name);
+            }
+        }
+        for id in repository.lost_snapshots()? {
+            self.found_missing(&id.file());
+        }
+        Ok(())
+    }
+
+    fn has_found(&self, file: &str) -> bool {
+        self.findings.lock().contains_key(file)
+    }
+
     /// Reads the snapshots, and finds those that are missing. Returns the time from which nothing was pruned.
     fn list_snapshots(&mut self) -> Result<i64, BackupError> {
         let repository = self.repository;
@@ -196,8 +223,9 @@ impl Verification<'_> {
             self.found(&id.file(), None, error.to_string());
         }
         let begin_ms = match self.note(LOG_BEGIN_FILE, None, repository.log_begin_ms())? {
-            Some(begin_ms) => begin_ms.unwrap_or(i64::MIN),
-            None => i64::MAX,
+            Some(Some(begin_ms)) => begin_ms,
+            _ if self.has_found(LOG_BEGIN_FILE) => i64::MAX,
+            _ => i64::MIN,
         };
         let ids: BTreeSet<_> = snapshots.iter().map(|snapshot| &snapshot.id).collect();
         // A prune keeps the snapshot of `log-begin` and all later ones.
@@ -214,12 +242,19 @@ impl Verification<'_> {
     }
 
     /// Lists the logs, and finds gaps in them.
-    fn list_logs(&mut self, begin_ms: i64) -> Result<Vec<(u32, GroupLog)>, BackupError> {
+    fn list_logs(
+        &mut self,
+        begin_ms: i64,
+        marks: &DamageMarks,
+    ) -> Result<Vec<(u32, GroupLog)>, BackupError> {
         let repository = self.repository;
         let end = self
             .note(LOG_END_FILE, None, repository.log_end())?
             .flatten();
-        let archived_until_ms = end.as_ref().map(|end| end.time_ms);
+        // If the record is lost, the archive is taken to have run until the loss was found.
+        let lost_ms = marks.by_file().get(LOG_END_FILE).copied();
+        let lost_ms = (self.has_found(LOG_END_FILE)).then_some(lost_ms.unwrap_or(i64::MAX));
+        let archived_until_ms = end.as_ref().map(|end| end.time_ms).or(lost_ms);
         let lacks_positions = end.is_some_and(|end| end.last_entries.is_empty());
         let Some(newest) = self.snapshots.last() else {
             return Ok(Vec::new());
@@ -280,6 +315,10 @@ impl Verification<'_> {
                 false => snapshot.first_moment_ms(),
             };
             let uses = self.repository.pack_uses(snapshot);
+            // Pruned since it was listed.
+            if uses.is_err() && !self.repository.stored_snapshots()?.contains(&snapshot.id) {
+                continue;
+            }
             let uses = self.note(&PackUses::file(&snapshot.uses), None, uses)?;
             let packs = uses.into_iter().flat_map(|uses| uses.packs);
             needed.extend(packs.map(|(pack, _)| (pack, moment_ms)));

@@ -17,7 +17,7 @@ use crate::{
     format::{FORMAT_COPY_FILE, FORMAT_FILE, Format},
     index_cache::IndexCache,
     known::KnownObjects,
-    latest::{LATEST_FILE, LatestSnapshot},
+    latest::LatestSnapshot,
     pack::PackBuffers,
     rate::RateLimit,
     removal,
@@ -117,10 +117,6 @@ impl BackupWriter {
         if repository.format_file.as_deref() != Some(text.as_bytes()) {
             repository.storage.write(FORMAT_FILE, text.clone().into())?;
         }
-        // A full disk must stay open to a prune.
-        if let Err(error) = copy_format(&repository, text) {
-            tracing::warn!(%error, "cannot update the copy of the backup's file \"format\"");
-        }
         let shared = Arc::new(WriterState {
             repository,
             recipients: recipients.to_vec(),
@@ -133,6 +129,10 @@ impl BackupWriter {
             snapshots: Mutex::default(),
             archived: Mutex::default(),
         });
+        // A full disk must stay open to a prune.
+        if let Err(error) = copy_format(&shared, text) {
+            tracing::warn!(%error, "cannot update the copy of the backup's file \"format\"");
+        }
         Ok(BackupWriter {
             uploads: upload::start(),
             shared,
@@ -208,7 +208,8 @@ impl BackupWriter {
             time_ms,
             last_entries,
         };
-        self.shared.write_signed(LOG_END_FILE, end.encode())
+        self.shared.write_signed(LOG_END_FILE, end.encode())?;
+        self.shared.add_to_inventory(LOG_END_FILE)
     }
 
     /// Position of the last archived entry of a group.
@@ -273,16 +274,16 @@ impl BackupWriter {
         // Between the first check and now this process may have slept for days.
         let stored = removal::usable_packs(&shared.repository)?;
         if uses.packs.iter().any(|(pack, _)| !stored.contains(pack)) {
-            shared.repository.storage.remove(&id.file())?;
+            shared.repository.remove_snapshot(&id)?;
             return Err(BackupError::TooSlow);
         }
         let latest = LatestSnapshot {
-            id,
+            id: id.clone(),
             time_ms: snapshot.time_ms,
             last_entries,
         };
-        shared.write_signed(LATEST_FILE, latest.encode())?;
-        Ok(latest.id)
+        shared.write_inventory(Some(latest))?;
+        Ok(id)
     }
 
     /// Snapshots, the oldest first.
@@ -291,11 +292,15 @@ impl BackupWriter {
     }
 }
 
-fn copy_format(repository: &Repository, text: String) -> Result<(), BackupError> {
-    match repository.storage.read(FORMAT_COPY_FILE)? {
-        Some(copy) if copy == text.as_bytes() => Ok(()),
-        _ => repository.storage.write(FORMAT_COPY_FILE, text.into()),
+fn copy_format(writer: &WriterState, text: String) -> Result<(), BackupError> {
+    let storage = &writer.repository.storage;
+    match storage.read(FORMAT_COPY_FILE)? {
+        Some(copy) if copy == text.as_bytes() => return Ok(()),
+        Some(_) => {}
+        None => writer.write_inventory(None)?,
     }
+    storage.write(FORMAT_COPY_FILE, text.into())?;
+    writer.add_to_inventory(FORMAT_COPY_FILE)
 }
 
 fn check_recipients(recipients: &[Recipient]) -> Result<(), BackupError> {

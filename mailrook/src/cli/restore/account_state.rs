@@ -25,9 +25,9 @@ use mailrook_types::{
 };
 
 use super::{
-    comparison::MessageMark,
     account_replay::{ReplayOutcome, replay_account},
     batch::BATCH_MESSAGES,
+    comparison::MessageMark,
     log_replay::{LogGap, visit_until_gap},
     losses::Losses,
     shard_view::{BackupView, LoadedRecords},

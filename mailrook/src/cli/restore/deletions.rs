@@ -99,7 +99,10 @@ impl Deletions {
             })
         };
         let messages = end.iter().flat_map(|mailbox| &mailbox.messages);
-        messages.filter(is_lookalike).map(PastMessage::mark).collect()
+        messages
+            .filter(is_lookalike)
+            .map(PastMessage::mark)
+            .collect()
     }
 
     /// Returns the messages that are gone or in the trash at the `end` of the replay, in the mailboxes that they left.
