@@ -54,7 +54,7 @@ impl<'m> BodyLists<'m> {
                     in_alternative: around.in_alternative || subtype == "alternative",
                     ..around
                 };
-                self.add_parts(part.children(), within);
+                self.add_parts(part.children_root_first(), within);
             } else if !is_inline(&part, &media_type, index, around.multipart) {
                 self.add_attachment(part, &media_type, around.multipart);
             } else if around.multipart == "alternative" {
@@ -122,7 +122,7 @@ fn is_inline(part: &NumberedPart<'_>, media_type: &str, index: usize, multipart:
     if !is_readable || part.disposition().is_some_and(|kind| kind == "attachment") {
         return false;
     }
-    // Of a `multipart/related`, only the first part is shown by itself. A later text with a file name is a file.
+    // Of a `multipart/related`, only the root, which is first here, is shown. A later text with a file name is a file.
     index == 0 || multipart != "related" && (is_inline_media(media_type) || part.name().is_none())
 }
 
@@ -276,6 +276,26 @@ mod tests {
             let (_, structure) = parse_structure(raw.as_bytes());
             let lists = BodyLists::new(NumberedPart::root(&structure));
             assert_eq!(lists.has_attachment, has_attachment, "{media_type}");
+        }
+    }
+
+    #[test]
+    fn start_names_the_root_of_related_parts() {
+        for (start, shown, listed) in [
+            ("<root@x>", "2", "1"),
+            ("root@x", "2", "1"),
+            ("<unknown@x>", "1", "2"),
+        ] {
+            let raw = format!(
+                "Content-Type: multipart/related; boundary=b; start=\"{start}\"\r\n\r\n\
+                 --b\r\nContent-Type: image/png\r\nContent-ID: <a@x>\r\n\r\nx\r\n\
+                 --b\r\nContent-Type: text/html\r\nContent-ID: <root@x>\r\n\r\nx\r\n--b--\r\n"
+            );
+            let (_, structure) = parse_structure(raw.as_bytes());
+            let lists = BodyLists::new(NumberedPart::root(&structure));
+            let ids = [lists.text, lists.html, lists.attachments]
+                .map(|parts| parts.into_iter().map(|part| part.id).collect::<String>());
+            assert_eq!(ids, [shown, shown, listed], "{start}");
         }
     }
 

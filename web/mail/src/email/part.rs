@@ -38,6 +38,21 @@ impl<'m> NumberedPart<'m> {
         (1..).zip(&multipart.parts).map(child).collect()
     }
 
+    /// The children, with the root of a `multipart/related` first: the part that `start` names (RFC 2387 §3.2).
+    pub(crate) fn children_root_first(&self) -> Vec<NumberedPart<'m>> {
+        let mut children = self.children();
+        if self.media_type() == "multipart/related"
+            && let Some(start) = parameter(&self.part.fields.parameters, "start")
+        {
+            let start = Some(start.trim_matches(['<', '>', ' ']));
+            let is_root = |child: &NumberedPart<'_>| child.content_id().as_deref() == start;
+            if let Some(root) = children.iter().position(is_root) {
+                children[..=root].rotate_right(1);
+            }
+        }
+        children
+    }
+
     /// All parts from this one on that are no multiparts, in the message's order.
     pub(crate) fn leaves(&self) -> Vec<NumberedPart<'m>> {
         match self.is_multipart() {
