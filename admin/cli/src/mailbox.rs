@@ -238,17 +238,42 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 Some(attribute) => format!("{mailbox} of {address} is now {attribute}."),
                 None => format!("{mailbox} of {address} has no special use."),
             };
+            let list = AdminRequest::MailboxList {
+                address: address.clone(),
+            };
+            let mut lines = vec![done];
+            match context.ask(&list)? {
+                AdminReply::Mailboxes { mailboxes, .. } => {
+                    lines.extend(lost_special_uses(&mailboxes, &mailbox, attribute));
+                }
+                other => return Err(unexpected_reply(&other)),
+            }
             let request = AdminRequest::MailboxSpecialUse {
                 address,
                 mailbox,
                 special_use: attribute.map(str::to_owned),
             };
             match context.ask(&request)? {
-                reply @ AdminReply::Done { .. } => context.output.print(&reply, || done),
+                reply @ AdminReply::Done { .. } => {
+                    context.output.print(&reply, || lines.join("\n"))
+                }
                 other => return Err(unexpected_reply(&other)),
             }
         }
         Command::Move(arguments) => return moves::run(arguments, context),
     }
     Ok(())
+}
+
+/// Describes the uses that mailboxes lose when `target` gets `attribute`.
+fn lost_special_uses(before: &[MailboxInfo], target: &str, attribute: Option<&str>) -> Vec<String> {
+    let describe = |mailbox: &MailboxInfo| {
+        let (name, old) = (&mailbox.name, mailbox.special_use.as_deref()?);
+        match (name == target, Some(old) == attribute) {
+            (false, true) => Some(format!("{name} is no longer {old}.")),
+            (true, false) => Some(format!("The account now has no {old} mailbox.")),
+            _ => None,
+        }
+    };
+    before.iter().filter_map(describe).collect()
 }

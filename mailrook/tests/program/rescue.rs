@@ -193,7 +193,10 @@ fn a_domain_or_some_messages_come_back_and_mistakes_are_explained() {
         append(&mut imap, "INBOX", subject);
     }
     let before = content(&mut imap, "INBOX");
-    node.done(&["mailbox", "special-use", USER, "Archive", "sent"]);
+    let printed = node.done(&["mailbox", "special-use", USER, "Archive", "sent"]);
+    for loss in ["Sent is no longer \\Sent.", "has no \\Archive mailbox."] {
+        assert!(printed.contains(loss), "{printed}");
+    }
     node.done(&["alias", "add", "info@example.test", USER]);
     node.done(&["domain", "catch-all", "example.test", USER]);
     node.done(&["backup", "key", &key]);
