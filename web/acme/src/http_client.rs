@@ -4,7 +4,7 @@ use std::{future::Future, pin::Pin, str::FromStr, sync::Arc, time::Duration, tim
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
-use hyper::{HeaderMap, Request, Response, header, http::uri::Scheme};
+use hyper::{HeaderMap, Request, Response, StatusCode, header, http::uri::Scheme};
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
 use mailrook_net::{new_tls_connector, send_http_request};
 use parking_lot::Mutex;
@@ -22,6 +22,8 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 pub(crate) struct AuthorityClient {
     tls: TlsConnector,
     retry_after: Arc<Mutex<Option<SystemTime>>>,
+    /// Status of the last request; `None` if it got no response.
+    status: Arc<Mutex<Option<StatusCode>>>,
 }
 
 impl AuthorityClient {
@@ -30,6 +32,7 @@ impl AuthorityClient {
         Ok(AuthorityClient {
             tls: new_tls_connector(Arc::clone(roots))?,
             retry_after: Arc::default(),
+            status: Arc::default(),
         })
     }
 
@@ -37,6 +40,11 @@ impl AuthorityClient {
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         let at = (*self.retry_after.lock())?;
         at.duration_since(SystemTime::now()).ok()
+    }
+
+    /// True if the last response says that its resource is gone, or not this account's. It need not have a problem document.
+    pub(crate) fn is_resource_gone(&self) -> bool {
+        (*self.status.lock()).is_some_and(|status| matches!(status.as_u16(), 401 | 403 | 404 | 410))
     }
 
     /// Fetches a public resource: its body, and its `Retry-After`.
@@ -62,6 +70,7 @@ impl AuthorityClient {
     }
 
     async fn send(&self, request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse, String> {
+        *self.status.lock() = None;
         let (parts, body) = request.into_parts();
         let uri = parts.uri;
         // RFC 8555 §6.1.
@@ -96,6 +105,7 @@ impl AuthorityClient {
         let answer = send_http_request(stream, builder, body).await;
         let answer = answer.map_err(|error| server("no answer from", &error))?;
         let (status, headers) = (answer.status(), answer.headers().clone());
+        *self.status.lock() = Some(status);
         let body = answer.body(BODY_BYTES_MAX).await;
         let body = body.map_err(|error| server("no whole answer from", &error))?;
         if !status.is_success() {

@@ -511,7 +511,7 @@ impl CertificateManager {
         attempts: u32,
         error: OrderError,
     ) -> Result<(), StateError> {
-        let OrderError { reason, pause } = error;
+        let OrderError { reason, pause, .. } = error;
         let timing = self.settings.timing;
         let wait = schedule::pause(attempts, timing.retry, timing.retry_max, rand::random());
         let wait = wait.max(pause.unwrap_or_default());

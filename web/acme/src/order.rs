@@ -34,7 +34,10 @@ const ORDER_LIFETIME: Duration = Duration::from_secs(86_400);
 const RATE_LIMIT_PAUSE: Duration = Duration::from_secs(3_600);
 /// Longest `Retry-After` that is obeyed. The record of a failure is kept for a week.
 const PAUSE_MAX: Duration = Duration::from_secs(6 * 86_400);
+/// Passes in one attempt, for errors that the next pass overcomes. Each sends a request with up to three nonces.
+const PASSES_MAX: usize = 3;
 
+const BAD_NONCE: &str = "urn:ietf:params:acme:error:badNonce";
 const BINDING_REQUIRED: &str = "urn:ietf:params:acme:error:externalAccountRequired";
 const BAD_KEY: [&str; 2] = [
     "urn:ietf:params:acme:error:badCSR",
@@ -81,6 +84,8 @@ pub(crate) struct OrderError {
     pub reason: String,
     /// Time before which the authority takes no further order for these names.
     pub pause: Option<Duration>,
+    /// True if another pass may follow at once: after a bad nonce (RFC 8555 §6.5), or with a new account.
+    is_transient: bool,
 }
 
 impl From<StateError> for OrderError {
@@ -94,6 +99,7 @@ impl OrderError {
         OrderError {
             reason: reason.into(),
             pause: None,
+            is_transient: false,
         }
     }
 }
@@ -129,7 +135,18 @@ impl OrderRequest<'_> {
             request: self,
             http: http.map_err(|error| OrderError::new(error.to_string()))?,
         };
-        client.obtain(&format!("{ORDER}{}", self.id)).await
+        let order_key = self.order_key();
+        for _ in 1..PASSES_MAX {
+            match client.obtain(&order_key).await {
+                Err(error) if error.is_transient => {}
+                result => return result,
+            }
+        }
+        client.obtain(&order_key).await
+    }
+
+    fn order_key(&self) -> String {
+        format!("{ORDER}{}", self.id)
     }
 }
 
@@ -268,6 +285,7 @@ impl OrderClient<'_> {
                 }
                 // The authority has forgotten it.
                 Err(Error::Api(_)) => {}
+                Err(_) if self.http.is_resource_gone() => {}
                 Err(error) => return Err(self.explain(error).await),
             }
         }
@@ -389,7 +407,7 @@ impl OrderClient<'_> {
         }
     }
 
-    /// Words an error of the authority, and forgets an account that it does not know.
+    /// Words an error of the authority, and forgets an account or an order that it does not know.
     async fn explain(&self, error: Error) -> OrderError {
         let kind = match &error {
             Error::Api(problem) => problem.r#type.as_deref(),
@@ -400,6 +418,12 @@ impl OrderClient<'_> {
             // If this fails, so does the next attempt, which tries it again.
             let _ = self.request.state.put(&key, None, None).await;
         }
+        if self.http.is_resource_gone() {
+            // An order with a lost authorization or certificate would fail each attempt.
+            let key = self.request.order_key();
+            let _ = self.request.state.put(&key, None, None).await;
+        }
+        let is_transient = matches!(kind, Some(BAD_NONCE | NO_ACCOUNT));
         let is_limited = kind == Some(RATE_LIMITED);
         let needs_binding = kind == Some(BINDING_REQUIRED);
         // A CA refuses a key that was reported as compromised, at every renewal.
@@ -418,6 +442,7 @@ impl OrderClient<'_> {
                 error => error.to_string(),
             },
             pause: pause.map(|pause| pause.min(PAUSE_MAX)),
+            is_transient: is_transient && pause.is_none(),
         }
     }
 }

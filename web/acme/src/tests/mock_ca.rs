@@ -21,6 +21,8 @@ pub struct MockCa {
     pub directory: String,
     /// Status line with further header fields, and body, by path.
     responses: Arc<Mutex<BTreeMap<String, (String, Value)>>>,
+    /// Paths of all requests so far.
+    pub requests: Arc<Mutex<Vec<String>>>,
     task: AbortHandle,
 }
 
@@ -40,6 +42,8 @@ impl MockCa {
         let own = format!("https://{}", listener.local_addr().unwrap());
         let responses = Arc::<Mutex<BTreeMap<String, (String, Value)>>>::default();
         let served = Arc::clone(&responses);
+        let requests = Arc::<Mutex<Vec<String>>>::default();
+        let seen = Arc::clone(&requests);
         let serving = async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let Ok(stream) = tls.accept(stream).await else {
@@ -55,6 +59,7 @@ impl MockCa {
                     .find_map(|field| field.strip_prefix("content-length: ")?.parse().ok());
                 let _ = stream.read_exact(&mut vec![0; length.unwrap_or(0)]).await;
                 let path = request.split(' ').nth(1).unwrap_or_default();
+                seen.lock().push(path.to_owned());
                 let response = served.lock().get(path).cloned();
                 let (head, body) = response.unwrap_or(("404 Not Found".to_owned(), json!({})));
                 let body = body.to_string();
@@ -69,6 +74,7 @@ impl MockCa {
         let mock = MockCa {
             directory: format!("{own}/dir"),
             responses,
+            requests,
             task: tokio::spawn(serving).abort_handle(),
         };
         let pebble = pebble.directory.trim_end_matches("/dir");

@@ -245,3 +245,42 @@ async fn a_certificate_that_no_node_orders_is_reported() {
         assert_eq!(outcome.needs_other_node, expected);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_order_that_the_ca_has_forgotten_is_replaced_in_the_same_attempt() {
+    let ca = TestAuthority::start(HOUR);
+    let mock = MockCa::start(&ca).await;
+    mock.respond("/lost", "404 Not Found", json!("no problem document"));
+    let entries = SharedEntries::default();
+    let begun = record::OrderRecord {
+        directory: ca.directory.clone(),
+        url: mock.directory.replace("/dir", "/lost"),
+        names: vec![HOST.to_owned()],
+        key: KeyPair::generate().unwrap().serialize_pem(),
+    };
+    let key = format!("{}{HOST}", record::ORDER);
+    record::write(&entries, &key, &begun, None).await.unwrap();
+    let node = node(&ca, &entries, &[HOST], |_| {});
+    let _answers = node.answer_http(ca.http, |_| true);
+    pass(&node).await;
+    assert_eq!(*mock.requests.lock(), ["/lost"]);
+    assert_eq!(failure(&node, HOST), None);
+    assert!(node.manager.states()[0].expires.is_some());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bad_nonces_and_a_lost_account_are_retried_at_once_but_not_forever() {
+    let ca = TestAuthority::start(HOUR);
+    for (kind, requests) in [("badNonce", 9), ("accountDoesNotExist", 3), ("malformed", 1)] {
+        let mock = MockCa::start(&ca).await;
+        mock.refuse_orders("400 Bad Request", kind);
+        let node = node(&ca, &SharedEntries::default(), &[HOST], |it| {
+            it.directory = mock.directory.clone()
+        });
+        pass(&node).await;
+        let paths = mock.requests.lock().clone();
+        let orders = paths.iter().filter(|path| *path == "/order");
+        assert_eq!(orders.count(), requests, "{kind}");
+        assert_eq!(failure(&node, HOST).unwrap().attempts, 1);
+    }
+}
