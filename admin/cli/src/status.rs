@@ -207,12 +207,14 @@ fn own(status: &ServerStatus) -> String {
 fn backup_line(backup: &BackupStatus) -> String {
     let span = |seconds: u64| TimeSpan(Duration::from_secs(seconds));
     let last = match backup.last_age_seconds {
+        Some(age @ ..60) => format!("the last {} ago", span(age)),
         Some(age) => format!("the last {} ago", span(age - age % 60)),
         None => "none yet".to_owned(),
     };
-    let lag = backup
-        .lag_seconds
-        .map(|lag| format!(", the log archived up to {} ago", span(lag)));
+    let lag = match backup.lag_seconds {
+        Some(lag) => format!(", the log archived up to {} ago", span(lag)),
+        None => ", the log not known to be archived".to_owned(),
+    };
     let run = backup.run.as_ref().map(|run| {
         format!(
             ", one under way: {} of {} parts",
@@ -222,10 +224,11 @@ fn backup_line(backup: &BackupStatus) -> String {
     let verified = backup
         .verified
         .as_ref()
+        .filter(|_| backup.troubles.is_empty())
         .map(|time| format!(", found whole at {time}"));
     format!(
         "backup: {last}{}{}{}, in {}\n",
-        lag.unwrap_or_default(),
+        lag,
         verified.unwrap_or_default(),
         run.unwrap_or_default(),
         backup.to
@@ -406,6 +409,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn the_backup_line_claims_only_what_is_known() {
+        let backup = json!({"to": "/b", "every_seconds": 60, "last_age_seconds": 42, "verified": "noon"});
+        let mut backup: BackupStatus = serde_json::from_value(backup).unwrap();
+        assert_eq!(
+            backup_line(&backup),
+            "backup: the last 42s ago, the log not known to be archived, found whole at noon, in /b\n"
+        );
+        backup.troubles.push("damaged".to_owned());
+        assert!(!backup_line(&backup).contains("whole"));
+    }
 
     fn status() -> ServerStatus {
         serde_json::from_value(json!({

@@ -198,8 +198,8 @@ fn judge_backup(notes: &mut FindingsBuilder, backup: &BackupStatus) {
         }
         Some(_) if !backup.troubles.is_empty() => notes.add(
             Severity::Warning,
-            format!("Backups are made, but something is wrong{because}."),
-            "`mailrook backup verify` reads all of them, and says what is damaged or missing.",
+            format!("Backups have a problem{because}."),
+            "`mailrook backup create` tries a backup now; `mailrook backup verify` lists what is damaged or missing.",
         ),
         Some(age) => {
             let proof = match &backup.verified {
@@ -375,7 +375,7 @@ mod tests {
                 .ends_with("whole at 2026-12-01T03:00:00Z.")
         );
         assert!(
-            with("troubles", json!(["a pack is damaged"])).ends_with("wrong: a pack is damaged.")
+            with("troubles", json!(["a pack is damaged"])).ends_with("problem: a pack is damaged.")
         );
         assert_eq!(
             with("troubles", json!(["a pack is damaged", "pruning failed"])),

@@ -284,6 +284,8 @@ fn backups_follow_lost_packs_a_new_disk_and_a_new_key() {
     let refused = site.node().refused(&["backup", "create"]);
     assert!(refused.contains("--init"), "{refused}");
     assert!(!site.backup().exists());
+    let troubles = site.status()["troubles"].to_string();
+    assert!(troubles.contains("the last snapshot failed"), "{troubles}");
     site.node().done(&["backup", "create", "--init"]);
     site.add_archived_mail();
     site.expect_complete(&site.key);
@@ -304,4 +306,21 @@ fn backups_follow_lost_packs_a_new_disk_and_a_new_key() {
         let (code, printed, _) = site.node().run(&verify);
         assert!(code == 1 && printed.contains("older than 1ms"), "{printed}");
     }
+}
+
+#[test]
+fn recorded_damage_is_in_the_next_status() {
+    let site = Site::start();
+    let last = site.status()["last"].clone();
+    for pack in files_below(&site.backup().join("packs")) {
+        let mut content = fs::read(&pack).unwrap();
+        let middle = content.len() / 2;
+        content[middle] ^= 1;
+        fs::write(pack, content).unwrap();
+    }
+    site.node().refused(&["backup", "verify"]);
+    let status = site.status();
+    let is_shown = status["troubles"].to_string().contains("verification found");
+    assert!(is_shown || status["last"] != last, "{status}");
+    site.wait_for_snapshot_after(&last);
 }

@@ -17,6 +17,13 @@ pub struct BackupHealth {
 }
 
 impl BackupWriter {
+    /// Files that a verification has found damaged since the snapshot of this time was made. Costs one listing.
+    pub fn damage_since(&self, snapshot_ms: i64) -> Result<Vec<String>, BackupError> {
+        let marks = DamageMarks::read(&self.shared.repository)?;
+        let recent = marks.by_file().into_iter().filter(|(_, time)| *time >= snapshot_ms);
+        Ok(recent.map(|(file, _)| damage_text(file)).collect())
+    }
+
     /// Checks that the files of the newest backup exist, and that no recorded damage awaits repair.
     pub fn health(&self) -> Result<BackupHealth, BackupError> {
         let repository = &self.shared.repository;
@@ -32,7 +39,7 @@ impl BackupWriter {
         let unrepaired = marks.by_file().into_iter();
         let mut problems: Vec<String> = unrepaired
             .filter(|(file, snapshot_ms)| *snapshot_ms >= newest.time_ms || used.contains(*file))
-            .map(|(file, _)| format!("verification found {file} damaged or missing"))
+            .map(|(file, _)| damage_text(file))
             .collect();
         match uses {
             Ok(uses) => {
@@ -54,4 +61,8 @@ impl BackupWriter {
             problems,
         })
     }
+}
+
+fn damage_text(file: &str) -> String {
+    format!("verification found {file} damaged or missing")
 }

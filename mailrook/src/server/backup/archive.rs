@@ -26,6 +26,17 @@ const AT_ONCE: usize = 8;
 /// Interval at which an idle archive records that it is still complete. A bucket with versioning keeps each record.
 const IDLE_RECORD_EVERY: Duration = Duration::from_secs(15 * 60);
 
+/// Duration of a round from which it is a trouble. A request to a bucket that hangs fails only after minutes.
+const STALLED_AFTER: Duration = Duration::from_secs(45);
+
+/// Trouble for a round that has been running for this long.
+pub fn stall(running_for: Duration) -> Option<String> {
+    (running_for >= STALLED_AFTER).then(|| {
+        let seconds = STALLED_AFTER.as_secs();
+        format!("an attempt has been running for over {seconds}s; the place is slow or does not answer")
+    })
+}
+
 /// State of the archive, on the node that has it in hand.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveState {
@@ -188,6 +199,12 @@ async fn archive_group(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_round_that_hangs_is_a_trouble_within_a_minute() {
+        assert_eq!(stall(Duration::from_secs(10)), None);
+        assert!(stall(Duration::from_secs(60) - super::super::ARCHIVE_EVERY).is_some());
+    }
 
     #[test]
     fn an_idle_archive_does_not_rewrite_its_end() {

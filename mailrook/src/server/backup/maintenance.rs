@@ -78,6 +78,14 @@ impl MaintenanceState {
         troubles.into_iter().flatten().cloned().collect()
     }
 
+    /// Shows a trouble that was found between two checks, and has the next check confirm it at once.
+    pub fn note_finding(&mut self, trouble: String) {
+        if self.check.trouble.is_none() {
+            self.check.trouble = Some(trouble);
+            self.check.not_before = None;
+        }
+    }
+
     /// True if a snapshot should be made now to repair damage.
     pub fn is_repair_due(&self) -> bool {
         self.needs_repair

@@ -11,6 +11,7 @@ mod group_reader;
 mod maintenance;
 mod order;
 mod peers;
+mod probe;
 mod progress;
 mod records;
 mod replicas;
@@ -81,6 +82,12 @@ pub struct BackupService {
     runs: Mutex<Vec<Arc<RunState>>>,
     /// State of the archive, while this node has it in hand.
     archive: Mutex<Option<ArchiveState>>,
+    /// Start of the schedule's current attempt to reach the place and archive.
+    archiving_since: Mutex<Option<Instant>>,
+    /// Held during a round of the archive.
+    archiving: tokio::sync::Mutex<()>,
+    /// Held during a probe of the place.
+    probing: Arc<tokio::sync::Mutex<()>>,
     /// Shared records, as they were read last.
     records: Mutex<BackupRecords>,
     /// Failure of the last scheduled snapshot, and how many there were in a row.
@@ -128,6 +135,9 @@ impl BackupService {
             config: RwLock::new(config),
             runs: Mutex::default(),
             archive: Mutex::default(),
+            archiving_since: Mutex::default(),
+            archiving: tokio::sync::Mutex::default(),
+            probing: Arc::default(),
             records: Mutex::default(),
             failure: Mutex::default(),
             maintenance: Mutex::default(),
@@ -170,6 +180,7 @@ impl BackupService {
         let mut archived_at: Option<Instant> = None;
         let mut records_at: Option<Instant> = None;
         loop {
+            *self.archiving_since.lock() = None;
             tokio::time::sleep(TICK).await;
             let config = self.config.read().clone();
             if config.to.is_none() {
@@ -195,6 +206,7 @@ impl BackupService {
                 archived_at = None;
                 continue;
             }
+            *self.archiving_since.lock() = Some(Instant::now());
             let order = match self.prepare(&config).await {
                 Ok(order) => order,
                 Err(cause) => {
@@ -269,6 +281,7 @@ impl BackupService {
     }
 
     async fn archive_logs(&self, order: &BackupOrder) {
+        let _archiving = self.archiving.lock().await;
         let mut archive = self.archive.lock().clone().unwrap_or_default();
         let before = archive.trouble.take();
         archive.advance(&self.workers, &self.replicas, order).await;
@@ -279,7 +292,10 @@ impl BackupService {
             (None, Some(_)) => info!("the log is archived again"),
             _ => {}
         }
-        *self.archive.lock() = Some(archive);
+        // A reload may have named another place meanwhile.
+        if self.config.read().to.as_ref() == Some(&order.to) {
+            *self.archive.lock() = Some(archive);
+        }
     }
 
     fn is_snapshot_due(&self, config: &BackupConfig, order: &BackupOrder) -> bool {
@@ -480,7 +496,15 @@ impl BackupService {
             let order = BackupOrder::configured(config, &secrets)?.ok_or(
                 "the configuration has no [backup] to: name a place, as in --to /mnt/backup",
             )?;
-            self.make_repository(&order, init).await?;
+            if let Err(cause) = self.make_repository(&order, init).await {
+                let mut failure = self.failure.lock();
+                *failure = Some(SnapshotFailure {
+                    cause: cause.clone(),
+                    count: failure.as_ref().map_or(1, |failure| failure.count),
+                    at: Instant::now(),
+                });
+                return Err(cause);
+            }
             return Ok(self.begin(order, true).to_info());
         }
         let leader = self.meta_leader().await?;
@@ -558,6 +582,7 @@ impl BackupService {
             status.troubles.push(trouble);
             return Some(status);
         }
+        self.probe().await;
         Some(self.own_status(to))
     }
 
@@ -593,9 +618,11 @@ impl BackupService {
             )
         };
         let failure = self.failure.lock().clone();
+        let archiving_since = *self.archiving_since.lock();
+        let stall = archiving_since.and_then(|since| archive::stall(since.elapsed()));
         let failures = [
             ("the last snapshot failed: ", failure.map(|of| of.cause)),
-            ("the log is not archived: ", archive.trouble),
+            ("the log is not archived: ", archive.trouble.or(stall)),
             ("old backups cannot be removed: ", records.prune_failure),
         ];
         let failures = failures.into_iter();
@@ -665,6 +692,9 @@ impl BackupService {
             BackupQuestion::Run { id } => BackupAnswer::Run(self.own_run(&id).map(Box::new)),
             BackupQuestion::Status => {
                 let to = self.config.read().to.clone();
+                if to.is_some() {
+                    self.probe().await;
+                }
                 BackupAnswer::Status(to.map(|to| Box::new(self.own_status(to))))
             }
         })

@@ -82,7 +82,8 @@ pub fn check(order: &BackupOrder, last: &SnapshotRecord) -> Result<Option<String
     Ok(summary(order, &health.problems))
 }
 
-fn summary(order: &BackupOrder, problems: &[String]) -> Option<String> {
+/// One line about the problems of a place; `None` without any.
+pub fn summary(order: &BackupOrder, problems: &[String]) -> Option<String> {
     let count = match problems.len() {
         0 => return None,
         1 => "1 problem".to_owned(),

@@ -314,6 +314,15 @@ impl BackupWorker {
         Ok(self.archive(order)?.repository())
     }
 
+    /// Damage that was recorded in the order's place since the snapshot of this time. Blocks.
+    ///
+    /// # Errors
+    /// The place cannot be reached, or has no repository.
+    pub fn damage_since(&self, order: &BackupOrder, snapshot_ms: i64) -> Result<Vec<String>, String> {
+        let damage = self.archive(order)?.damage_since(snapshot_ms);
+        damage.map_err(|error| error.to_string())
+    }
+
     /// Entry after which the archive of a group goes on.
     fn archive_end(
         &self,

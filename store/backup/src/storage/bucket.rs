@@ -176,7 +176,7 @@ impl BucketStorage {
             ),
             _ => BackupError::Unreachable {
                 target,
-                reason: text,
+                reason: without_retry_limits(&text),
             },
         }
     }
@@ -196,6 +196,16 @@ fn bucket_endpoint(endpoint: &str, target: &BucketTarget) -> String {
     match target.virtual_hosted {
         true => endpoint.replacen("://", &format!("://{}.", target.bucket), 1),
         false => endpoint.to_owned(),
+    }
+}
+
+/// Removes the retry settings from an error of `object_store`: they are not the operator's, and one is `usize::MAX`.
+fn without_retry_limits(text: &str) -> String {
+    let parts = text.split_once(", max_retries: ");
+    let parts = parts.and_then(|(before, rest)| Some((before, rest.split_once(" - ")?.1)));
+    match parts {
+        Some((before, cause)) => format!("{before}: {cause}"),
+        None => text.to_owned(),
     }
 }
 
@@ -335,6 +345,13 @@ impl Storage for BucketStorage {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn errors_omit_the_retry_limits() {
+        let text = "GET in 121s, after 1 retries, max_retries: 18446744073709551615, retry_timeout: 120s  - timeout";
+        assert_eq!(without_retry_limits(text), "GET in 121s, after 1 retries: timeout");
+        assert_eq!(without_retry_limits("GET - refused"), "GET - refused");
+    }
 
     #[test]
     fn a_virtual_hosted_bucket_is_in_the_host_name() {
