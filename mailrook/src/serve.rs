@@ -36,7 +36,8 @@ pub fn run(config: Config, config_path: &Path, keep_root: bool) -> Result<(), St
             FEATURE_LEVELS
         },
     };
-    runtime()?.block_on(async {
+    let runtime = runtime()?;
+    let served = runtime.block_on(async {
         let descriptors = process::raise_descriptors();
         let mut signals = SignalHandlers::take().map_err(|error| error.to_string())?;
         let server = signals.or_started(Server::start(start)).await?;
@@ -50,8 +51,13 @@ pub fn run(config: Config, config_path: &Path, keep_root: bool) -> Result<(), St
         process::notify_systemd("STOPPING=1");
         server.stop().await;
         Ok(())
-    })
+    });
+    runtime.shutdown_timeout(BLOCKED_THREADS_TIMEOUT);
+    served
 }
+
+/// Time that the exit waits for blocked threads once the store is closed. A backup place that hangs holds one for minutes.
+const BLOCKED_THREADS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Threads of a small machine: a group that waits for the disk while it applies entries blocks one,
 /// and the others continue.

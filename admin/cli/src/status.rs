@@ -412,7 +412,8 @@ mod tests {
 
     #[test]
     fn the_backup_line_claims_only_what_is_known() {
-        let backup = json!({"to": "/b", "every_seconds": 60, "last_age_seconds": 42, "verified": "noon"});
+        let backup =
+            json!({"to": "/b", "every_seconds": 60, "last_age_seconds": 42, "verified": "noon"});
         let mut backup: BackupStatus = serde_json::from_value(backup).unwrap();
         assert_eq!(
             backup_line(&backup),

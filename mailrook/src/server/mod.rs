@@ -352,6 +352,10 @@ impl Server {
         running.say_stopping();
         let store = running.store.read().clone();
         if let Some(store) = &store {
+            if store.others.is_some() {
+                // The next leader may be stopping, too.
+                running.backups.flush_archive().await;
+            }
             store.leave().await;
         }
         let pause = running.config.read().cluster.stop_pause.0;
@@ -363,6 +367,7 @@ impl Server {
             }
         };
         tokio::join!(ended(tasks), sent);
+        running.backups.flush_archive().await;
         drop(admin);
         running.store.write().take();
         if let Some(store) = store {

@@ -320,7 +320,17 @@ fn recorded_damage_is_in_the_next_status() {
     }
     site.node().refused(&["backup", "verify"]);
     let status = site.status();
-    let is_shown = status["troubles"].to_string().contains("verification found");
+    let is_shown = status["troubles"]
+        .to_string()
+        .contains("verification found");
     assert!(is_shown || status["last"] != last, "{status}");
     site.wait_for_snapshot_after(&last);
+}
+
+#[test]
+fn a_clean_stop_archives_the_last_mail() {
+    let mut site = Site::start();
+    site.add_mail();
+    site.machines.nodes[0].stop();
+    assert_eq!(site.restore_cluster(), BTreeSet::new());
 }

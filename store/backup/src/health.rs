@@ -20,7 +20,10 @@ impl BackupWriter {
     /// Files that a verification has found damaged since the snapshot of this time was made. Costs one listing.
     pub fn damage_since(&self, snapshot_ms: i64) -> Result<Vec<String>, BackupError> {
         let marks = DamageMarks::read(&self.shared.repository)?;
-        let recent = marks.by_file().into_iter().filter(|(_, time)| *time >= snapshot_ms);
+        let recent = marks
+            .by_file()
+            .into_iter()
+            .filter(|(_, time)| *time >= snapshot_ms);
         Ok(recent.map(|(file, _)| damage_text(file)).collect())
     }
 

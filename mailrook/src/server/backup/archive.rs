@@ -33,7 +33,9 @@ const STALLED_AFTER: Duration = Duration::from_secs(45);
 pub fn stall(running_for: Duration) -> Option<String> {
     (running_for >= STALLED_AFTER).then(|| {
         let seconds = STALLED_AFTER.as_secs();
-        format!("an attempt has been running for over {seconds}s; the place is slow or does not answer")
+        format!(
+            "an attempt has been running for over {seconds}s; the place is slow or does not answer"
+        )
     })
 }
 

@@ -66,6 +66,9 @@ const ARCHIVE_EVERY: Duration = Duration::from_secs(15);
 /// Interval at which nodes that have no backup in hand read the shared records, for their metrics.
 const RECORDS_EVERY: Duration = Duration::from_secs(60);
 
+/// Time that a stop waits for the archive.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Snapshots that are remembered after their end.
 const RUNS_MAX: usize = 16;
 
@@ -173,6 +176,29 @@ impl BackupService {
         tokio::select! {
             _ = self.follow_schedule() => {}
             () = shutdown.wait_for_request() => self.workers.own.stop(),
+        }
+    }
+
+    /// Archives the latest changes for a stop, if backups are configured and this node runs them.
+    pub async fn flush_archive(&self) {
+        let config = self.config.read().clone();
+        if config.to.is_none() || !self.leads_meta_group() {
+            return;
+        }
+        let flush = async {
+            self.archive_logs(&self.prepare(&config).await?).await;
+            let trouble =
+                (self.archive.lock().as_ref()).and_then(|archive| archive.trouble.clone());
+            trouble.map_or(Ok(()), Err)
+        };
+        let flushed: Result<(), String> = tokio::time::timeout(FLUSH_TIMEOUT, flush)
+            .await
+            .unwrap_or_else(|_| Err(format!("timeout after {}s", FLUSH_TIMEOUT.as_secs())));
+        if let Err(cause) = flushed {
+            warn!(
+                cause,
+                "the latest changes are not in the backup; they are archived when a server runs again"
+            );
         }
     }
 

@@ -318,7 +318,11 @@ impl BackupWorker {
     ///
     /// # Errors
     /// The place cannot be reached, or has no repository.
-    pub fn damage_since(&self, order: &BackupOrder, snapshot_ms: i64) -> Result<Vec<String>, String> {
+    pub fn damage_since(
+        &self,
+        order: &BackupOrder,
+        snapshot_ms: i64,
+    ) -> Result<Vec<String>, String> {
         let damage = self.archive(order)?.damage_since(snapshot_ms);
         damage.map_err(|error| error.to_string())
     }

@@ -349,7 +349,10 @@ mod tests {
     #[test]
     fn errors_omit_the_retry_limits() {
         let text = "GET in 121s, after 1 retries, max_retries: 18446744073709551615, retry_timeout: 120s  - timeout";
-        assert_eq!(without_retry_limits(text), "GET in 121s, after 1 retries: timeout");
+        assert_eq!(
+            without_retry_limits(text),
+            "GET in 121s, after 1 retries: timeout"
+        );
         assert_eq!(without_retry_limits("GET - refused"), "GET - refused");
     }
 

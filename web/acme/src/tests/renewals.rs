@@ -271,7 +271,11 @@ async fn an_order_that_the_ca_has_forgotten_is_replaced_in_the_same_attempt() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_nonces_and_a_lost_account_are_retried_at_once_but_not_forever() {
     let ca = TestAuthority::start(HOUR);
-    for (kind, requests) in [("badNonce", 9), ("accountDoesNotExist", 3), ("malformed", 1)] {
+    for (kind, requests) in [
+        ("badNonce", 9),
+        ("accountDoesNotExist", 3),
+        ("malformed", 1),
+    ] {
         let mock = MockCa::start(&ca).await;
         mock.refuse_orders("400 Bad Request", kind);
         let node = node(&ca, &SharedEntries::default(), &[HOST], |it| {
