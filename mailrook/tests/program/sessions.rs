@@ -198,14 +198,12 @@ fn admin_commands_do_not_pass_mistakes_off_as_success() {
         0,
         "no messages were found",
     );
-    let config = machines.data("other.toml");
+    let config = std::fs::read_to_string(node.config()).unwrap();
+    let data_dir = format!("{:?}", machines.data("n1"));
     std::fs::write(
-        &config,
-        format!("hostname = \"x.example.test\"\ndata_dir = {file:?}\n"),
+        node.config(),
+        config.replace(&data_dir, &format!("{file:?}")),
     )
     .unwrap();
-    let check = ["--config", config.to_str().unwrap(), "config", "check"];
-    let (code, _, said) =
-        crate::harness::outcome(&crate::harness::mailrook(&check).output().unwrap());
-    assert!(code == 1 && said.contains("is not a directory"), "{said}");
+    says(&["config", "check"], 1, "is not a directory");
 }
