@@ -14,8 +14,9 @@ pub enum BackupError {
     Target(String),
     /// There is no repository at the target.
     #[error(
-        "{target} holds no backups: its file \"format\" is missing. If it is a disk or a share, \
-         mount it; to start a new repository there, run `mailrook backup create --to {target} --init`"
+        "{target} holds no backups: its file \"format\" is missing. {}; to start a new repository there, \
+         run `mailrook backup create --to {target} --init`",
+        place_advice(.target)
     )]
     NoRepository {
         /// The target.
@@ -129,7 +130,8 @@ pub enum BackupError {
     NoSnapshot(String),
     /// Entries of the log are missing between a backup and the wanted time.
     #[error(
-        "the backup lacks what happened then: entries {first} to {last} of the log of group {group} were not archived. \
+        "the backup lacks what happened then: entries {first} to {last} of the log of group {group} are missing \
+         (never archived, or their files were lost). \
          {nearest}"
     )]
     LogGap {
@@ -156,7 +158,26 @@ pub enum BackupError {
     Store(#[from] KvError),
 }
 
+/// Likely reasons for a place without a repository.
+fn place_advice(target: &str) -> &'static str {
+    match target.starts_with("s3://") {
+        true => "Check the bucket and the prefix",
+        false => "Check the path, and if it is on a disk or a share, mount it",
+    }
+}
+
 impl BackupError {
+    /// The error as a reader gets it, whom a new repository does not help.
+    pub(crate) fn for_reader(self) -> BackupError {
+        match self {
+            BackupError::NoRepository { target } => BackupError::Target(format!(
+                "{target} holds no backups: its file \"format\" is missing. {}",
+                place_advice(&target)
+            )),
+            other => other,
+        }
+    }
+
     /// True if a file of the repository is missing or damaged, as opposed to out of reach.
     pub(crate) fn is_damage(&self) -> bool {
         matches!(
