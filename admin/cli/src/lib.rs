@@ -45,7 +45,7 @@ pub use backup::{BackupCommand, run_backup};
 pub use cluster::{ClusterCommand, NodeCommand, run_cluster, run_node};
 pub use doctor::troubles_text;
 pub use domain::all as list_domains;
-pub use output::{Output, human_bytes, one_line, shard_name, table};
+pub use output::{Output, counted, human_bytes, one_line, shard_name, table};
 pub use random_password::generate as generate_password;
 
 /// Commands that a running server carries out.

@@ -164,6 +164,7 @@ fn mail_comes_back_with_its_numbers() {
     machines.nodes[0].kill();
     let said = restore(&machines.nodes[1], &["cluster"]);
     assert!(said.contains("mailrook serve"), "{said}");
+    assert!(said.contains("change backup.to"), "{said}");
     let again = machines.nodes[1].refused(&[&["restore", "cluster"], &from[..]].concat());
     assert!(again.contains("has a mail store already"), "{again}");
     machines.nodes[1].serve();
@@ -414,4 +415,67 @@ fn restore_of_nothing_names_the_option_that_finds_deleted_mail() {
     crate::backup_kills::wait_for_archive(node, chrono::Utc::now());
     let said = node.done(&[&restore[..], &["--deleted-since", since]].concat());
     assert!(said.contains("lacks none of these"), "{said}");
+}
+
+#[test]
+fn restore_names_removed_accounts_and_explains_a_wrong_place_or_key() {
+    let mut machines = Machines::new(1);
+    let [backup, key, new_key, typo] = ["backup", "backup.key", "new.key", "typo"]
+        .map(|name| machines.data(name).display().to_string());
+    start_with_user(&mut machines.nodes[0]);
+    let node = &machines.nodes[0];
+    append(&mut login(node), "INBOX", "one");
+    node.done(&["backup", "key", &key]);
+    let create = ["backup", "create", "--to", &backup, "--recipient", &key];
+    node.done(&create);
+    node.done(&["account", "remove", USER, "--yes"]);
+    node.done(&create);
+    node.done(&create);
+
+    let from = ["--from", &backup, "--key", &key];
+    let account = [&["restore", "account", USER][..], &from].concat();
+    let domain = [&["restore", "domain", "example.test"][..], &from].concat();
+    let said = node.refused(&account);
+    let (_, at) = said.split_once("add --at ").expect(&said);
+    let at = at.split_whitespace().next().unwrap();
+    let (code, _, said) = node.run(&domain);
+    assert!(
+        code == 0 && said.contains(USER) && said.contains(at),
+        "{said}"
+    );
+    let said = node.done(&[&account[..], &["--at", at]].concat());
+    assert!(said.contains("1 message is back"), "{said}");
+    let (code, _, said) = node.run(&domain);
+    assert!(code == 0 && !said.contains(USER), "{said}");
+
+    let said = node.refused(&["restore", "account", USER, "--from", &typo, "--key", &key]);
+    assert!(
+        said.contains("Check the path") && !said.contains("--init"),
+        "{said}"
+    );
+
+    node.done(&["backup", "key", &new_key]);
+    node.done(&["backup", "create", "--to", &backup, "--recipient", &new_key]);
+    let (code, _, said) = node.run(&account);
+    assert!(code == 1 && said.contains("use that key"), "{code}: {said}");
+
+    let list = node
+        .json(&["backup", "list", "--from", &backup, "--json"])
+        .unwrap();
+    let ids = list["snapshots"].as_array().unwrap().iter();
+    let ids: Vec<&str> = ids.map(|of| of["id"].as_str().unwrap()).collect();
+    fs::write(format!("{backup}/snapshots/{}", ids[0]), "damaged").unwrap();
+    let verify = [
+        "backup",
+        "verify",
+        "--restore",
+        "1",
+        "--from",
+        &backup,
+        "--key",
+        &new_key,
+    ];
+    let (_, printed, said) = node.run(&verify);
+    assert!(said.contains(ids[0]), "{said}");
+    assert!(!printed.contains("All is as it was"), "{printed}");
 }

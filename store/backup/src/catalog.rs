@@ -18,7 +18,8 @@ pub struct BackupCatalog {
 impl BackupCatalog {
     /// Opens the repository at `target`.
     pub fn open(target: &BackupTarget) -> Result<BackupCatalog, BackupError> {
-        let repository = Repository::open(storage::open(target)?, target).map_err(BackupError::for_reader)?;
+        let repository =
+            Repository::open(storage::open(target)?, target).map_err(BackupError::for_reader)?;
         Ok(BackupCatalog {
             repository,
             rate: RateLimit::default(),

@@ -48,7 +48,10 @@ pub struct BackupReader {
 impl BackupReader {
     /// Opens the repository at `target` with the secret key.
     pub fn open(target: &BackupTarget, identity: &Identity) -> Result<BackupReader, BackupError> {
-        BackupReader::open_in(Repository::open(storage::open(target)?, target).map_err(BackupError::for_reader)?, identity)
+        BackupReader::open_in(
+            Repository::open(storage::open(target)?, target).map_err(BackupError::for_reader)?,
+            identity,
+        )
     }
 
     /// Opens it with the copies of indexes that a server on this machine keeps below `folder`, if there are any: see
@@ -58,7 +61,8 @@ impl BackupReader {
         identity: &Identity,
         folder: &Path,
     ) -> Result<BackupReader, BackupError> {
-        let repository = Repository::open(storage::open(target)?, target).map_err(BackupError::for_reader)?;
+        let repository =
+            Repository::open(storage::open(target)?, target).map_err(BackupError::for_reader)?;
         if let Some(cache) = IndexCache::find(folder, repository.format.repository) {
             // It has none yet.
             let _ = repository.cache.set(cache);

@@ -4,7 +4,7 @@
 //! has, and hands over what is missing.
 
 use clap::Args;
-use mailrook_admin_cli::{CliError, Context};
+use mailrook_admin_cli::{CliError, Context, counted};
 use mailrook_store_api::meta::AccountRecord;
 use mailrook_types::{Address, MailboxName, Timestamp};
 
@@ -72,10 +72,16 @@ pub(super) fn run_account(arguments: &AccountArguments, context: &Context) -> Re
                 &mut report,
             )?;
         }
+        let addresses = [&record.address, &arguments.address].map(Address::to_lowercase);
+        for (address, loss) in directory.removals_since(selection.deleted_since) {
+            if addresses.contains(&address) {
+                report.losses.push(loss);
+            }
+        }
         losses.add_all(&record.address, &report.losses);
         source.warn_if_short(context);
         report.print(&source, &losses, context);
-        losses.check()?;
+        losses.check(report.restored(), arguments.dry_run)?;
         match destination {
             Some(destination) if report.missing() == 0 && !report.creates => {
                 let is_at_end = arguments.source.at.is_none();
@@ -271,14 +277,15 @@ impl AccountRestore<'_> {
             let deleted = search.run(record, Some(destination))?;
             if let (count @ 1.., Some(first)) = (deleted.missing(), deleted.first_deletion) {
                 return Err(CliError::Refused(format!(
-                    "nothing was restored, because the end of the backup includes the deletion of {count} messages. To bring them back, add --deleted-since {}",
+                    "nothing was restored, because the end of the backup includes the deletion of {}. To undo that, add --deleted-since {}",
+                    counted(count as u64, "message", "messages"),
                     super::moment::argument(first)
                 )));
             }
         }
         match report.selected {
             0 => Err(CliError::Refused(format!(
-                "nothing was restored: the backup has no matching message of {} {}. Try another --at, or --deleted-since",
+                "nothing was restored: {} had no matching message {}. Try another --at, or --deleted-since",
                 record.address,
                 self.source.moment_text()
             ))),

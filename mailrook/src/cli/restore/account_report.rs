@@ -43,6 +43,11 @@ impl AccountReport {
         self.mailboxes.iter().map(|of| of.missing).sum()
     }
 
+    /// Missing messages that came back, or would without `--dry-run`.
+    pub(super) fn restored(&self) -> usize {
+        self.mailboxes.iter().map(|of| of.missing - of.lost).sum()
+    }
+
     /// Prints it, with the `losses` of the whole command if this is its only report.
     pub(super) fn print(&self, source: &RepositorySource, losses: &Losses, context: &Context) {
         let reply = json!({
@@ -57,7 +62,7 @@ impl AccountReport {
         context.output.print(&reply, || {
             let notes: String = self.notes.iter().map(|note| format!("{note}\n")).collect();
             format!(
-                "Compared with the backup {}:\n{}\n{}\n{notes}{}",
+                "Compared with the account as it was {}:\n{}\n{}\n{notes}{}",
                 source.moment_text(),
                 self.table(),
                 self.summary(),
@@ -89,9 +94,8 @@ impl AccountReport {
 
     fn summary(&self) -> String {
         let address = &self.address;
-        let lost: usize = self.mailboxes.iter().map(|of| of.lost).sum();
         let renumbered: usize = self.mailboxes.iter().map(|of| of.renumbered).sum();
-        match (self.dry_run, self.missing() - lost, renumbered) {
+        match (self.dry_run, self.restored(), renumbered) {
             (_, 0, _) if self.selected == 0 || !self.losses.is_empty() => {
                 format!("No message is restored to {address}.")
             }
@@ -100,6 +104,10 @@ impl AccountReport {
             ),
             (true, count, _) => format!(
                 "{address} lacks {count} of these messages. Without --dry-run they come back; nothing that is there is changed."
+            ),
+            (false, 1, 0) => format!("1 message is back at {address}, with its old UID."),
+            (false, 1, _) => format!(
+                "1 message is back at {address}, with a new UID: mail programs fetch it again."
             ),
             (false, count, 0) => {
                 format!("{count} messages are back at {address}, with their old UIDs.")

@@ -30,6 +30,7 @@ use super::{
     comparison::MessageMark,
     log_replay::{LogGap, visit_until_gap},
     losses::Losses,
+    removed_accounts::RemovedAccount,
     shard_view::{BackupView, LoadedRecords},
     source::{GroupSource, newest_readable},
 };
@@ -47,10 +48,12 @@ const READ_AHEAD_BYTES: u64 = 64 << 20;
 /// Directory of the backed up cluster at the moment.
 pub(super) struct DirectoryState<'a> {
     view: &'a dyn ReadView,
+    /// `None` if it is restored already.
+    pub(super) source: Option<&'a dyn GroupSource>,
     /// Damage in the log, at which the directory ends early.
-    gap: Option<LogGap>,
+    pub(super) gap: Option<LogGap>,
     /// Accounts that were removed after the snapshot, in order.
-    removals: Vec<(Address, Timestamp)>,
+    pub(super) removals: Vec<RemovedAccount>,
 }
 
 impl<'a> DirectoryState<'a> {
@@ -58,6 +61,7 @@ impl<'a> DirectoryState<'a> {
     pub(super) fn of_view(view: &'a dyn ReadView) -> DirectoryState<'a> {
         DirectoryState {
             view,
+            source: None,
             gap: None,
             removals: Vec::new(),
         }
@@ -98,17 +102,32 @@ impl<'a> DirectoryState<'a> {
         let gap = visit_until_gap(source, ShardId::META, position, &mut |entry| {
             if !entry.command.is_empty() {
                 time_ms = time_ms.max(entry.time_ms);
+                let removed = match decode_log_command(&entry.command) {
+                    Ok(MetaCommand::RemoveAccount(address)) => {
+                        DirectoryState::of_view(&view).account(&address)?
+                    }
+                    _ => None,
+                };
                 let applied = MetaStateMachine.apply(&mut view, time_ms, &entry.command);
                 applied.map_err(|error| base.explain(error))?;
-                if let Ok(MetaCommand::RemoveAccount(address)) = decode_log_command(&entry.command)
+                // The command may have been refused.
+                if let Some(record) = removed
+                    && DirectoryState::of_view(&view)
+                        .account(&record.address)?
+                        .is_none()
                 {
-                    removals.push((address.to_lowercase(), Timestamp(time_ms)));
+                    removals.push(RemovedAccount {
+                        record: *record,
+                        removed: Some(Timestamp(time_ms)),
+                        last_seen: Timestamp(time_ms - 1),
+                    });
                 }
             }
             Ok(ControlFlow::Continue(()))
         })?;
         read(&DirectoryState {
             view: &view,
+            source: Some(source),
             gap,
             removals,
         })
@@ -129,16 +148,12 @@ impl<'a> DirectoryState<'a> {
     /// Error for an address without an account, with the time of its removal if that is known.
     pub(super) fn no_account(&self, address: &Address, moment: &str) -> CliError {
         let wanted = address.to_lowercase();
-        let removal = self
-            .removals
-            .iter()
-            .rfind(|(removed, _)| *removed == wanted);
-        let advice = match (removal, &self.gap) {
-            (Some((_, time)), _) => format!(
-                "it was removed at {}; add --at {}",
-                time.rfc3339(),
-                super::moment::argument(Timestamp(time.0 - 1))
-            ),
+        let removed = match self.removed_accounts(&|other| *other == wanted, 1) {
+            Ok(removed) => removed,
+            Err(error) => return error,
+        };
+        let advice = match (removed.first(), &self.gap) {
+            (Some(account), _) => account.advice(),
             (None, Some(gap)) => format!("the list of accounts is incomplete: {}", gap.cause),
             (None, None) => {
                 "`mailrook backup browse` lists the accounts, and --at selects another time"

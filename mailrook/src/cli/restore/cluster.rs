@@ -7,11 +7,12 @@ use mailrook_admin_cli::{CliError, Context, human_bytes, table};
 use mailrook_cluster::{DataDirImport, FileSystemFreeSpace, FreeSpaceSource, Node, import_folder};
 use mailrook_config::Config;
 use mailrook_control::NodeCredentialFiles;
-use mailrook_types::{NodeRole, Timestamp};
+use mailrook_types::{NodeRole, ShardId, Timestamp};
 use serde_json::json;
 
 use super::{
     SourceArguments,
+    account_state::{AccountState, DirectoryState},
     cluster_import::{HeldJob, held_jobs, import_cluster},
     progress::Progress,
     repository::RepositorySource,
@@ -124,6 +125,10 @@ fn restore(config: &Config, source: &RepositorySource, context: &Context) -> Res
     drop(progress);
     source.warn_if_short(context);
     let (held, held_count) = held_jobs(&import, HELD_SHOWN)?;
+    let restored = match losses.is_empty() {
+        true => 0,
+        false => count_messages(&import)?,
+    };
     if !config.cluster.listen.is_empty() {
         // Made anew if this is interrupted: the data directory is not in use before the last step.
         NodeCredentialFiles::in_folder(cluster_dir(config))
@@ -143,7 +148,7 @@ fn restore(config: &Config, source: &RepositorySource, context: &Context) -> Res
     });
     context.output.print(&reply, || {
         format!(
-            "The cluster is restored as it was {}{}. Start it: mailrook serve\n{}{}{}",
+            "The cluster is restored as it was {}{}. Start it: mailrook serve\nIts backups need a new place: change backup.to in the configuration, as the old place belongs to the old cluster.\n{}{}{}",
             source.moment_text(),
             if losses.is_empty() { "" } else { ", except for the losses below" },
             match config.cluster.listen.is_empty() {
@@ -154,7 +159,27 @@ fn restore(config: &Config, source: &RepositorySource, context: &Context) -> Res
             losses.text()
         )
     });
-    losses.check()
+    losses.check(restored, false)
+}
+
+/// Messages in all mailboxes of the restored cluster.
+fn count_messages(import: &DataDirImport) -> Result<usize, CliError> {
+    let Some(meta) = import.group(ShardId::META) else {
+        return Ok(0);
+    };
+    let accounts = meta.read(|view| DirectoryState::of_view(view).accounts());
+    let mut count = 0;
+    for record in accounts.map_err(refused)?? {
+        let Some(shard) = import.group(record.shard) else {
+            continue;
+        };
+        let list = shard.read(|view| AccountState::of_view(view, record.id).mailboxes());
+        // An account that is just moving to another shard has no list.
+        for info in list.map_err(refused)?.unwrap_or_default().mailboxes {
+            count += info.status.messages as usize;
+        }
+    }
+    Ok(count)
 }
 
 fn mark_damaged(marker: &Path) -> Result<(), CliError> {

@@ -14,7 +14,7 @@ use super::{
     account::AccountRestore,
     account_report::AccountReport,
     account_state::DirectoryState,
-    live_directory::LiveDirectory,
+    live_directory::{LiveDirectory, is_staging_address},
     losses::Losses,
     routes::{Route, RouteSource, by_account, past_domains, past_routes},
     selection::Selection,
@@ -43,15 +43,6 @@ pub(super) fn run(arguments: &DomainArguments, context: &Context) -> Result<(), 
     let result = DirectoryState::salvage(&source, |directory| {
         let mut losses = Losses::default();
         directory.report(&mut losses)?;
-        if !past_domains(directory)?
-            .iter()
-            .any(|record| record.domain == *domain)
-        {
-            return Err(CliError::Refused(format!(
-                "{domain} was not one of the domains {}: --at names another time",
-                source.moment_text()
-            )));
-        }
         let restore = AccountRestore {
             source: &source,
             directory,
@@ -62,23 +53,53 @@ pub(super) fn run(arguments: &DomainArguments, context: &Context) -> Result<(), 
             context,
         };
         let result = restore_domain(&restore, arguments, &mut losses);
+        let searched = match arguments.source.at {
+            Some(_) => Ok(()),
+            None => warn_of_removed_accounts(&restore, domain),
+        };
         source.warn_if_short(context);
         if !losses.is_empty() {
             let reply = json!({ "domain": domain, "not_restored": losses });
             context.output.print(&reply, || losses.text());
         }
-        result.and_then(|()| losses.check())
+        losses.check(result?, arguments.dry_run).and(searched)
     });
     source.warn_of_damage(context);
     result
 }
 
+/// Names the accounts that the end of the backup no longer has. They may have been removed on purpose.
+fn warn_of_removed_accounts(restore: &AccountRestore<'_>, domain: &Domain) -> Result<(), CliError> {
+    let is_wanted = |address: &Address| address.domain == *domain;
+    for account in restore.directory.removed_accounts(&is_wanted, usize::MAX)? {
+        let record = &account.record;
+        let is_back = matches!(restore.live.locate(record, restore.context), Ok(Some(_)));
+        if !is_back && !is_staging_address(&record.address) {
+            restore.context.output.warn(&format!(
+                "{} is not restored: {} to this command or to `mailrook restore account {}`",
+                record.address,
+                account.advice(),
+                record.address
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the number of restored messages.
 fn restore_domain(
     restore: &AccountRestore<'_>,
     arguments: &DomainArguments,
     losses: &mut Losses,
-) -> Result<(), CliError> {
+) -> Result<usize, CliError> {
     let (live, context, domain) = (restore.live, restore.context, &arguments.domain);
+    let domains = past_domains(restore.directory)?;
+    if !domains.iter().any(|record| record.domain == *domain) {
+        return Err(CliError::Refused(format!(
+            "{domain} was not one of the domains {}: --at names another time",
+            restore.source.moment_text()
+        )));
+    }
     if !restore.dry_run && !live.has_domain(domain) {
         let add = AdminRequest::DomainAdd {
             domain: domain.clone(),
@@ -101,6 +122,7 @@ fn restore_domain(
     // Present address of each account; `None` if it has none.
     let mut addresses: HashMap<Address, Option<Address>> = HashMap::new();
     let accounts = restore.directory.accounts()?;
+    let mut restored = 0;
     for record in accounts
         .iter()
         .filter(|record| record.address.domain == *domain)
@@ -110,6 +132,7 @@ fn restore_domain(
         let address = addresses.entry(key).or_default();
         match restore_account(restore, record, arguments.by_address, routes, address) {
             Ok(report) => {
+                restored += report.restored();
                 losses.add_all(&record.address, &report.losses);
                 report.print(restore.source, &Losses::default(), context);
             }
@@ -136,7 +159,8 @@ fn restore_domain(
         }
         routes.push(route);
     }
-    restore_routes(restore, routes, domain, losses)
+    restore_routes(restore, routes, domain, losses)?;
+    Ok(restored)
 }
 
 /// Restores one account, and sets `address` once it has one in the running cluster.

@@ -160,3 +160,8 @@ pub(super) fn staging_address(record: &AccountRecord) -> Result<Address, CliErro
     let address = format!("restoring-{}@{}", record.id, record.address.domain);
     Address::parse(&address).map_err(|error| CliError::Refused(format!("{address}: {error}")))
 }
+
+/// True for an address that [`staging_address`] has made.
+pub(super) fn is_staging_address(address: &Address) -> bool {
+    address.to_string().starts_with("restoring-")
+}

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Display};
 
-use mailrook_admin_cli::CliError;
+use mailrook_admin_cli::{CliError, counted};
 use serde::Serialize;
 
 /// Losses by their owner: an account, a shard, or the directory.
@@ -49,8 +49,8 @@ impl Losses {
         text
     }
 
-    /// Fails if anything is lost, which sets the exit status.
-    pub(super) fn check(&self) -> Result<(), CliError> {
+    /// Fails if anything is lost, which sets the exit status. `restored` counts the messages that came back, or would.
+    pub(super) fn check(&self, restored: usize, dry_run: bool) -> Result<(), CliError> {
         let mut owners = self.0.keys();
         let Some(first) = owners.next() else {
             return Ok(());
@@ -59,8 +59,18 @@ impl Losses {
             0 => String::new(),
             count => format!(" and {count} more"),
         };
+        let losses: usize = self.0.values().map(Vec::len).sum();
         Err(CliError::Refused(format!(
-            "the restore is incomplete for {first}{more}: see the report. Everything else is restored"
+            "the restore is incomplete for {first}{more}: {} {} restored, and the report lists {}",
+            counted(restored as u64, "message", "messages"),
+            if dry_run {
+                "would be"
+            } else if restored == 1 {
+                "was"
+            } else {
+                "were"
+            },
+            counted(losses as u64, "loss", "losses")
         )))
     }
 }

@@ -4,16 +4,16 @@
 //! `>*From ` gets one more `>`, which readers can undo.
 
 use std::{
-    fs::{DirBuilder, File, OpenOptions},
+    fs::{DirBuilder, File},
     io::{self, BufWriter, Write},
     ops::ControlFlow,
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
 };
 
 use chrono::DateTime;
 use clap::Args;
-use mailrook_admin_cli::{CliError, Context, table};
+use mailrook_admin_cli::{CliError, Context, counted, table};
 use mailrook_kv::{KeySpace, prefix_end};
 use mailrook_store_api::{
     copy_body_range,
@@ -21,10 +21,12 @@ use mailrook_store_api::{
 };
 use mailrook_types::{AccountId, Address, ShardId, Timestamp};
 use serde_json::json;
+use tempfile::NamedTempFile;
 
 use super::{
     SourceArguments,
     account_state::{AccountState, DirectoryState, PastMailbox, PastMessage},
+    live_directory::is_staging_address,
     losses::Losses,
     selection::{Selection, SelectionArguments},
     source::{GroupSource, ReadError},
@@ -69,13 +71,14 @@ pub(super) fn run(arguments: &MboxArguments, context: &Context) -> Result<(), Cl
             |(path, count): &(PathBuf, usize)| vec![path.display().to_string(), count.to_string()];
         let rows: Vec<_> = files.iter().map(row).collect();
         format!(
-            "{}{count} messages are exported from the backup {}.\n{}",
+            "{}Exported {}, as the mail was {}.\n{}",
             table(&["FILE", "MESSAGES"], &rows, ""),
+            counted(count as u64, "message", "messages"),
             source.moment_text(),
             losses.text()
         )
     });
-    losses.check()?;
+    losses.check(count, false)?;
     match count {
         0 => Err(CliError::Refused(
             "nothing was exported: no message matches. Try another --at, or --deleted-since"
@@ -144,6 +147,12 @@ impl<'a> MboxExport<'a> {
                 return self.accounts_in_shards();
             }
             directory.report(&mut self.losses)?;
+            for (removed, loss) in directory.removals_since(self.selection.deleted_since) {
+                let is_wanted = address.is_none_or(|address| address.to_lowercase() == removed);
+                if is_wanted && !is_staging_address(&removed) {
+                    self.losses.add(removed, loss);
+                }
+            }
             let records = match address {
                 Some(address) => {
                     let record = directory.account(address)?;
@@ -214,7 +223,7 @@ impl<'a> MboxExport<'a> {
         let failed = |error: io::Error| {
             CliError::Refused(format!("cannot write {}: {error}", path.display()))
         };
-        let (mut file, mut count) = (BufWriter::new(create_private(&path).map_err(failed)?), 0);
+        let (mut file, mut count) = (BufWriter::new(create_partial(&path).map_err(failed)?), 0);
         state.visit_stored(info.status.id, &messages, &mut |message, stored| {
             let body = stored.and_then(|stored| match stored.body.source {
                 BodySource::Inline(chunks) => copy_body_range(chunks, 0, 0, stored.body.size).ok(),
@@ -230,9 +239,7 @@ impl<'a> MboxExport<'a> {
             }
             Ok(ControlFlow::Continue(()))
         })?;
-        file.flush()
-            .and_then(|()| file.get_ref().sync_all())
-            .map_err(failed)?;
+        publish(file, &path).map_err(failed)?;
         self.files.push((path, count));
         Ok(())
     }
@@ -257,19 +264,34 @@ fn relative_path(account: &str, mailbox: &str) -> PathBuf {
     PathBuf::from(format!("{}.mbox", levels.join("/")))
 }
 
-/// Creates a new file, and its directories, for their owner only.
-fn create_private(path: &Path) -> io::Result<File> {
-    if let Some(parent) = path.parent() {
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(parent)?;
+/// Fails if `path` is taken.
+fn check_free(path: &Path) -> io::Result<()> {
+    match path.symlink_metadata() {
+        Ok(_) => Err(io::Error::other("it exists already, and is left as it is")),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
     }
-    OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)
+}
+
+/// Creates a temporary file beside `path`, and its directories, for their owner only. Dropping it removes it.
+fn create_partial(path: &Path) -> io::Result<NamedTempFile> {
+    check_free(path)?;
+    let parent = path.parent().unwrap_or(Path::new("."));
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(parent)?;
+    NamedTempFile::with_prefix_in(".partial-", parent)
+}
+
+/// Gives a complete file its name.
+fn publish(file: BufWriter<NamedTempFile>, path: &Path) -> io::Result<()> {
+    let file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
+    file.as_file().sync_all()?;
+    // Not `persist_noclobber`, which fails on some network file systems.
+    check_free(path)?;
+    file.persist(path).map_err(|error| error.error)?;
+    File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
 }
 
 fn write_message(out: &mut impl Write, received: Timestamp, raw: &[u8]) -> io::Result<()> {

@@ -25,6 +25,7 @@ mod moment;
 mod offline_commands;
 mod progress;
 pub mod proof;
+mod removed_accounts;
 mod repository;
 mod routes;
 mod selection;

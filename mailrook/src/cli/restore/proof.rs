@@ -4,7 +4,7 @@
 //! digests as the servers had them at that time, and what is restored must fit them. Bodies are compared with their names,
 //! which are digests, too.
 
-use mailrook_admin_cli::{CliError, Context, human_bytes};
+use mailrook_admin_cli::{CliError, Context, counted, human_bytes};
 use mailrook_store_api::meta::AccountRecord;
 use serde_json::json;
 
@@ -63,6 +63,7 @@ pub fn run(
         }
     }
     drop(progress);
+    source.warn_of_damage(context);
     let reply = json!({
         "accounts": compared.accounts,
         "messages": compared.messages,
@@ -73,9 +74,13 @@ pub fn run(
         .output
         .print(&reply, || match compared.problems.is_empty() {
             true => format!(
-                "All is as it was: {} accounts with {} messages ({}) were restored into memory, as they were {}, and compared with the digests that the servers had of them.",
-                compared.accounts,
-                compared.messages,
+                "{}: {} with {} ({}) came back into memory, as the mail was {}, and matched the digests that the servers had.",
+                match source.has_damage() {
+                    true => "Files of the backup are damaged or missing (run `mailrook backup verify`), but the sample is intact",
+                    false => "All is as it was",
+                },
+                counted(compared.accounts as u64, "account", "accounts"),
+                counted(compared.messages as u64, "message", "messages"),
                 human_bytes(compared.bytes),
                 source.moment_text(),
             ),

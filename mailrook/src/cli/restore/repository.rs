@@ -18,7 +18,7 @@ use mailrook_cluster::{ImportPosition, ImportedEntry};
 use mailrook_kv::KeySpace;
 use mailrook_types::{ShardId, Timestamp};
 
-use super::source::{EntryVisitor, GroupSource, ReadError, RecordVisitor};
+use super::source::{EntryVisitor, GroupSource, Period, ReadError, RecordVisitor};
 use crate::server::backup_cache_dir;
 
 /// Time by which some groups may be archived further than others, because a round of the archive is under way.
@@ -227,6 +227,11 @@ impl RepositorySource {
         self.until.unwrap_or(end)
     }
 
+    /// True if a damaged or missing file was met.
+    pub(super) fn has_damage(&self) -> bool {
+        !self.damage.borrow().is_empty()
+    }
+
     /// Names the damaged files that were met, also if nothing was lost through them.
     pub(super) fn warn_of_damage(&self, context: &Context) {
         let damage = self.damage.borrow();
@@ -249,6 +254,9 @@ impl RepositorySource {
                 ReadError::Damaged(text)
             }
             BackupError::LogGap { .. } => ReadError::Damaged(text),
+            BackupError::WrongKey { .. } | BackupError::OtherKey { .. } | BackupError::Key(_) => {
+                ReadError::Failed(CliError::Refused(text))
+            }
             _ => ReadError::Failed(CliError::Unreachable(text)),
         }
     }
@@ -411,5 +419,21 @@ impl GroupSource for RepositorySource {
             .map_err(|error| self.classify(error))?;
         let mut older = snapshots.iter().rev().skip_while(|of| of.id != *id);
         Ok(Some(Box::new(self.rebased(older.nth(1))?)))
+    }
+
+    fn previous_period(&self) -> Result<Option<Period>, CliError> {
+        let snapshots = self.reader.snapshots().map_err(refused)?;
+        let is_own = |of: &SnapshotSummary| Some(&of.id) == self.snapshot.as_ref();
+        let Some([previous, own]) = snapshots.windows(2).find(|pair| is_own(&pair[1])) else {
+            return Ok(None);
+        };
+        let source: Box<dyn GroupSource> = Box::new(RepositorySource {
+            until: Some(Timestamp(own.first_moment_ms())),
+            // No mail is restored from it.
+            damage: Rc::default(),
+            lost_snapshot: None,
+            ..self.rebased(Some(previous))?
+        });
+        Ok(Some((Timestamp(previous.first_moment_ms()), source)))
     }
 }

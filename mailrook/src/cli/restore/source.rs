@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use mailrook_admin_cli::CliError;
 use mailrook_cluster::{ImportPosition, ImportedEntry};
 use mailrook_kv::KeySpace;
-use mailrook_types::ShardId;
+use mailrook_types::{ShardId, Timestamp};
 
 /// Callback for each record of a range.
 pub(super) type RecordVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
@@ -13,6 +13,9 @@ pub(super) type RecordVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFl
 /// Callback for each entry of a log.
 pub(super) type EntryVisitor<'a> =
     &'a mut dyn FnMut(ImportedEntry) -> Result<ControlFlow<()>, CliError>;
+
+/// Time of a snapshot, and the backup from there up to the next one.
+pub(super) type Period = (Timestamp, Box<dyn GroupSource>);
 
 /// Failure to read from a backup.
 #[derive(Debug)]
@@ -77,6 +80,11 @@ pub(super) trait GroupSource {
 
     /// The same moment, reached from the previous snapshot. Before the oldest comes one without any records.
     fn older(&self) -> Result<Option<Box<dyn GroupSource>>, CliError> {
+        Ok(None)
+    }
+
+    /// The period that ends with this source's snapshot; `None` if that is the oldest.
+    fn previous_period(&self) -> Result<Option<Period>, CliError> {
         Ok(None)
     }
 }

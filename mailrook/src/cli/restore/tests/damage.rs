@@ -8,10 +8,10 @@ use mailrook_cluster::{DataDirImport, ImportPosition, import_folder};
 use mailrook_kv::{KeySpace, prefix_end};
 use mailrook_store_api::{
     PreparedMessage,
-    meta::AccountRecord,
+    meta::{AccountRecord, MetaCommand},
     shard::{BodySource, account_keys, check_invariants, single_chunk_key},
 };
-use mailrook_types::{AccountId, ShardId};
+use mailrook_types::{AccountId, ShardId, Timestamp};
 
 use super::{TWO, TestCluster, store_backup};
 use crate::cli::restore::{
@@ -19,6 +19,7 @@ use crate::cli::restore::{
     cluster_import::import_cluster,
     losses::Losses,
     mbox::MboxExport,
+    moment,
     repository::RepositorySource,
     selection::Selection,
     source::{EntryVisitor, GroupSource, ReadError, RecordVisitor},
@@ -28,6 +29,8 @@ use crate::cli::restore::{
 enum Damage {
     /// The chunk with this key.
     Body(Vec<u8>),
+    /// The chunk with this key cannot be read for now.
+    Outage(Vec<u8>),
     Records(AccountId),
     Entry(ShardId, u64),
 }
@@ -89,6 +92,9 @@ impl GroupSource for DamagedBackup {
     }
 
     fn bodies(&self, shard: ShardId, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, CliError> {
+        if matches!(&self.damage, Damage::Outage(key) if keys.contains(key)) {
+            return Err(CliError::Unreachable("timeout".to_owned()));
+        }
         let bodies = keys.iter().zip(self.cluster.bodies(shard, keys)?);
         let is_intact =
             |key: &Vec<u8>| self.has_snapshot && self.damage != Damage::Body(key.clone());
@@ -203,7 +209,7 @@ fn restore_cluster(source: &DamagedBackup, accounts: &[AccountRecord; 2]) -> ([S
         Ok(())
     };
     let losses = import_cluster(&import, source, &|_| {}, &mark).unwrap();
-    assert!(is_marked.get() && losses.check().is_err());
+    assert!(is_marked.get() && losses.check(0, false).is_err());
     let shard = import.group(accounts[0].shard).unwrap();
     let violations = shard.read(|view| check_invariants(view).unwrap()).unwrap();
     assert_eq!(violations, Vec::<String>::new());
@@ -307,6 +313,56 @@ fn mbox_export_skips_a_damaged_body_and_overwrites_nothing() {
         .filter_map(|line| line.strip_prefix("Subject: "))
         .collect();
     assert_eq!(subjects, ["a1", "a3", "a4"]);
+}
+
+#[test]
+fn failed_mbox_export_leaves_no_file_and_can_be_repeated() {
+    let (cluster, [a, _]) = two_accounts();
+    let mut source = with_damage(cluster, Damage::Outage(body_key("a2")));
+    let (dir, selection) = (tempfile::tempdir().unwrap(), Selection::default());
+    let failed = MboxExport::new(&source, &selection, dir.path()).run(Some(&a.address), "");
+    assert!(failed.is_err());
+    assert!(dir.path().join("a@example.test").is_dir());
+    assert!(files_below(dir.path()).is_empty());
+
+    source.damage = Damage::Outage(Vec::new());
+    let mut export = MboxExport::new(&source, &selection, dir.path());
+    export.run(Some(&a.address), "").unwrap();
+    let inbox = dir.path().join("a@example.test/INBOX.mbox");
+    assert_eq!(export.files, [(inbox, 4)]);
+}
+
+#[test]
+fn incomplete_restore_ends_with_counts() {
+    let mut losses = Losses::default();
+    losses.add("a@example.test", "all mail");
+    let error = losses.check(0, false).unwrap_err().to_string();
+    assert!(
+        error.ends_with("0 messages were restored, and the report lists 1 loss"),
+        "{error}"
+    );
+}
+
+#[test]
+fn deleted_since_reports_a_removal_of_the_account() {
+    let (mut cluster, [a, _]) = two_accounts();
+    let since = Timestamp(cluster.time_ms);
+    cluster.meta(MetaCommand::RemoveAccount(a.address.clone()));
+    let removed = cluster.time_ms;
+    cluster.add("a@example.test");
+    let dir = tempfile::tempdir().unwrap();
+    let losses = |since| {
+        let selection = Selection {
+            deleted_since: Some(since),
+            ..Selection::default()
+        };
+        let mut export = MboxExport::new(&cluster, &selection, dir.path());
+        export.run(Some(&a.address), "").unwrap();
+        export.losses.text()
+    };
+    let at = format!("--at {}", moment::argument(Timestamp(removed - 1)));
+    assert!(losses(since).contains(&at), "{}", losses(since));
+    assert_eq!(losses(Timestamp(removed + 1)), "");
 }
 
 fn files_below(folder: &Path) -> Vec<std::path::PathBuf> {
