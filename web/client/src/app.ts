@@ -1,5 +1,6 @@
 /** The signed-in client: where the user is, and what their commands do. */
 import { batch, computed, effect, signal } from "@preact/signals";
+import { failureReason } from "./failure-reason.ts";
 import type { Connection } from "./jmap/connection.ts";
 import { fetchAnswer, isSignedOut, SignedOut } from "./jmap/http.ts";
 import { newId, type Outbox, TakenBack } from "./jmap/outbox.ts";
@@ -221,7 +222,7 @@ export class App {
 
   reportFailure(error: unknown): void {
     if (error instanceof TakenBack || error instanceof SignedOut) return;
-    this.notify(t("refused", { reason: error instanceof Error ? error.message : String(error) }));
+    this.notify(t("refused", { reason: failureReason(error) }));
   }
 
   /** Emails that a command is for: the selected rows', or the open conversation's. */

@@ -76,7 +76,8 @@ const ALIASES: Record<string, string> = { Delete: "#", ArrowDown: "j", ArrowUp: 
 function isTyping(target: EventTarget | null): boolean {
   if (!(target instanceof HTMLElement)) return false;
   const isField = target.matches("input:not([type=checkbox]), textarea, select");
-  return isField || target.isContentEditable || target.closest(".composer, .menu") !== null;
+  // A picture in the editor is detached by the key that deletes it.
+  return isField || !target.isConnected || target.isContentEditable || target.closest(".composer, .menu") !== null;
 }
 
 export function listenForKeys(app: App, signal: AbortSignal): void {

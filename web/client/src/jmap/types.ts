@@ -139,6 +139,8 @@ export interface SetError {
   description?: string | null;
   properties?: string[];
   existingId?: Id;
+  /** Blobs that do not exist, with the type `blobNotFound`. */
+  notFound?: Id[];
 }
 
 export interface SetResponse<T> {

@@ -6,7 +6,7 @@ import type { Email, GetResponse, Id, Identity } from "../jmap/types.ts";
 import { patchOf } from "./changes.ts";
 import { type Attachment, type Draft, emailOf, type Picture, type SentText } from "./drafts.ts";
 import type { MailStore } from "./store.ts";
-import { createdId, Submission } from "./submission.ts";
+import { createdId, missingBlobs, Submission } from "./submission.ts";
 
 const SAVE_DELAY_MS = 2_000;
 
@@ -95,7 +95,7 @@ export class Composition {
     return this.saving;
   }
 
-  private async saveChanges(): Promise<void> {
+  private async saveChanges(mayRetry = true): Promise<void> {
     if (this.saveState.value !== "changed") return;
     this.saveState.value = "saving";
     const creationId = newId();
@@ -113,6 +113,12 @@ export class Composition {
       const responses = await this.store.outbox.send((batch) =>
         batch.call("Email/set", { create: { [creationId]: email } }),
       );
+      const missing = missingBlobs(responses, creationId);
+      if (missing.length > 0) {
+        this.forgetMissing(missing);
+        this.saveState.value = "changed";
+        if (mayRetry) return await this.saveChanges(false);
+      }
       const id = createdId(responses, "Email/set", creationId);
       if (this.emailId) this.earlierIds.push(this.emailId);
       this.emailId = id;
@@ -129,6 +135,14 @@ export class Composition {
       () => void this.removeEarlier().catch(() => {}),
       () => {},
     );
+  }
+
+  /** Pictures whose blobs are gone are uploaded again from the editor. Files cannot be, so the writer must decide. */
+  private forgetMissing(blobIds: Id[]): void {
+    const attachments = this.current.attachments.filter(({ blobId, cid }) => !cid || !blobIds.includes(blobId));
+    this.draft.value = { ...this.current, attachments };
+    const names = attachments.filter(({ blobId }) => blobIds.includes(blobId)).map(({ name }) => name);
+    if (names.length > 0) throw new MethodError("attachmentsGone", names.join(", "));
   }
 
   /** Goes on with the files as the saved draft has them: those of an earlier one go with it, and uploads expire. */

@@ -1,6 +1,7 @@
 /** Messages that are being written: new, as answers, and forwarded ones; and how JMAP takes them. */
 import type { BodyPart, Email, EmailAddress, Id, Identity } from "../jmap/types.ts";
 import { isSameAddress, withoutDuplicates } from "./addresses.ts";
+import { fileName } from "./file-names.ts";
 
 export interface Attachment {
   blobId: Id;
@@ -129,10 +130,11 @@ export function newCid(): string {
   return `${crypto.randomUUID()}@mailrook`;
 }
 
-export function attachmentOf({ blobId, name, type, size, charset }: BodyPart, cid: string | null): Attachment {
+export function attachmentOf(part: BodyPart, cid: string | null): Attachment {
+  const { blobId, type, size, charset } = part;
   // JMAP reports us-ascii also for a text that names no charset (RFC 8621 §4.1.4).
   const hasCharset = charset && charset.toLowerCase() !== "us-ascii";
-  return { blobId: blobId ?? "", name: name ?? "", type, size, cid, ...(hasCharset && { charset }) };
+  return { blobId: blobId ?? "", name: fileName(part), type, size, cid, ...(hasCharset && { charset }) };
 }
 
 export function forward(email: Email, identities: Identity[], quotation: Quotation): Draft {

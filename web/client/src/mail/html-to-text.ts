@@ -36,6 +36,24 @@ function linkSuffix(link: HTMLAnchorElement): string {
   return /^\w+:/.test(href) && !link.textContent?.includes(bare) ? ` <${href}>` : "";
 }
 
+/** True if the node or one of its ancestors is struck through. */
+function isStruck(node: Node): boolean {
+  for (let element = node.parentElement; element; element = element.parentElement) {
+    const line = element.style.textDecorationLine;
+    if (line ? line.includes("line-through") : /^(s|strike|del)$/.test(element.localName)) return true;
+  }
+  return false;
+}
+
+/** `^` for a superscript and `_` for a subscript. Signs such as ® need none. */
+function scriptMark(element: HTMLElement): string {
+  const position = element.style.verticalAlign || element.localName;
+  const mark = /^sup(er)?$/.test(position) ? "^" : position === "sub" ? "_" : "";
+  return mark && /[\p{L}\p{N}]/u.test(element.textContent ?? "") ? mark : "";
+}
+
+const STRIKE_MARK = "~~";
+
 class LineWriter {
   readonly lines: string[] = [];
   private line = "";
@@ -43,10 +61,12 @@ class LineWriter {
   private hasSpace = false;
   /** A paragraph has begun or ended: an empty line precedes the next text. */
   private hasGap = false;
+  /** The line ends within struck text, whose closing mark is still to come. */
+  private isStriking = false;
 
   addChildren(parent: Node, isPreserved: boolean): void {
     for (const node of parent.childNodes) {
-      if (node instanceof Text) this.addText(node.data.replaceAll("\u200b", ""), isPreserved);
+      if (node instanceof Text) this.addText(node.data.replaceAll("\u200b", ""), isPreserved, isStruck(node));
       else if (node instanceof HTMLElement && !isHidden(node)) this.addElement(node, preservesSpace(node, isPreserved));
     }
   }
@@ -56,6 +76,8 @@ class LineWriter {
   }
 
   private endLine(): void {
+    if (this.isStriking) this.line += STRIKE_MARK;
+    this.isStriking = false;
     if (this.hasGap && this.line.trim() && this.lines.at(-1)?.trim()) this.lines.push("");
     this.lines.push(this.line);
     this.line = "";
@@ -63,17 +85,21 @@ class LineWriter {
     this.hasGap = false;
   }
 
-  private append(text: string): void {
+  private append(text: string, isStruck = false): void {
     if (!text) return;
-    this.line += this.hasSpace && this.line ? ` ${text}` : text;
+    if (this.isStriking && !isStruck) this.line += STRIKE_MARK;
+    if (this.hasSpace && this.line) this.line += " ";
+    if (!this.isStriking && isStruck) this.line += STRIKE_MARK;
+    this.line += text;
+    this.isStriking = isStruck;
     this.hasSpace = false;
   }
 
-  private addText(text: string, isPreserved: boolean): void {
+  private addText(text: string, isPreserved: boolean, isStruck = false): void {
     for (const [index, piece] of text.split(isPreserved ? /\r?\n/ : /[ \t\r\n]+/).entries()) {
       if (index > 0 && isPreserved) this.endLine();
       else if (index > 0) this.hasSpace = true;
-      this.append(piece);
+      this.append(piece, isStruck);
     }
   }
 
@@ -100,10 +126,19 @@ class LineWriter {
       this.addChildren(element, isPreserved);
       this.endBlock();
       this.hasGap ||= hasMargin;
-    } else {
+    } else if (scriptMark(element)) this.addScript(element, isPreserved);
+    else {
       this.addChildren(element, isPreserved);
       if (element instanceof HTMLAnchorElement) this.addText(linkSuffix(element), false);
     }
+  }
+
+  private addScript(script: HTMLElement, isPreserved: boolean): void {
+    const text = script.textContent ?? "";
+    const isCompound = !/^\s*[-+−]?[\p{L}\p{N}]+\s*$/u.test(text);
+    this.append(scriptMark(script) + (isCompound ? "(" : ""), isStruck(script));
+    this.addChildren(script, isPreserved);
+    if (isCompound) this.append(")", isStruck(script));
   }
 
   private addQuote(quote: HTMLElement, isPreserved: boolean): void {

@@ -1,8 +1,10 @@
 /** Content of a message as the editor takes it: for a reply, a forward, or a draft that is continued. */
 import type { Connection } from "../jmap/connection.ts";
 import type { BodyPart, Email, GetResponse } from "../jmap/types.ts";
+import { t } from "../texts/index.ts";
 import { type Attachment, attachmentOf, escapeHtml, newCid, textToHtml } from "./drafts.ts";
 import { imagesByCid, loadImages } from "./embedded-images.ts";
+import { fileName } from "./file-names.ts";
 import { layOut, partsByCid } from "./message-parts.ts";
 import { removeHidden, sanitizeHtml, shownCids } from "./sanitized-html.ts";
 
@@ -17,25 +19,36 @@ async function withWholeText(connection: Connection, email: Email): Promise<Emai
   if (!Object.values(email.bodyValues).some((value) => value.isTruncated)) return email;
   const args = { ids: [email.id], properties: ["bodyValues"], fetchTextBodyValues: true, fetchHTMLBodyValues: true };
   const { list } = await connection.call<GetResponse<Email>>("Email/get", args);
-  if (!list[0]) throw new Error("notFound");
+  if (!list[0]) throw new Error(t("originalGone"));
   return { ...email, bodyValues: list[0].bodyValues };
 }
 
 /** Without `hasFiles`, as for a reply, only the text and the pictures within its HTML are taken. */
-export async function quotedContent(connection: Connection, shown: Email, hasFiles: boolean): Promise<QuotedContent> {
+export async function quotedContent(
+  connection: Connection,
+  shown: Email,
+  hasFiles: boolean,
+  inlineStyles: (body: HTMLElement) => Promise<void>,
+): Promise<QuotedContent> {
   const email = await withWholeText(connection, shown);
   const images = await loadImages(connection, email);
   const embedded = imagesByCid(email, images);
+  const byCid = partsByCid(email);
   const bodies = new Map<BodyPart, HTMLElement>();
   for (const segment of layOut(email, images, []).segments) {
     if (segment.kind !== "html") continue;
     const { body } = sanitizeHtml(segment.text, { embedded });
+    await inlineStyles(body);
     removeHidden(body);
+    for (const image of body.querySelectorAll("img")) {
+      const part = byCid.get(image.dataset.cid ?? "");
+      if (part) image.alt ||= fileName(part);
+    }
     for (const element of body.querySelectorAll("style, img:not([src], [data-remote-src])")) element.remove();
     bodies.set(segment.part, body);
   }
   const cids = new Set([...bodies.values()].flatMap(shownCids));
-  const pictures = [...partsByCid(email)].flatMap(([cid, part]) => (cids.has(cid) ? attachmentOf(part, cid) : []));
+  const pictures = [...byCid].flatMap(([cid, part]) => (cids.has(cid) ? attachmentOf(part, cid) : []));
   const { segments, files } = layOut(email, images, cids);
   const html = segments.map((segment) => {
     if (segment.kind === "text") return textToHtml(segment.text.replace(/\r?\n$/, ""));

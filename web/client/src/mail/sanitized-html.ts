@@ -154,21 +154,26 @@ export function sanitizeHtml(html: string, options: SanitizeOptions = {}): Sanit
 
 /** True if the element's own attributes hide it. */
 export function isHidden(element: HTMLElement): boolean {
-  return element.hasAttribute("hidden") || element.style.display === "none";
+  const { display, opacity, maxHeight, overflowY, visibility } = element.style;
+  const isClipped = Number.parseFloat(maxHeight) === 0 && overflowY === "hidden";
+  const isInvisible = visibility === "hidden" && !element.querySelector("[style*=visible]");
+  return element.hasAttribute("hidden") || display === "none" || opacity === "0" || isClipped || isInvisible;
 }
 
-function hiddenElements(root: ParentNode): HTMLElement[] {
-  return [...root.querySelectorAll<HTMLElement>("[hidden], [style]")].filter(isHidden);
+/** Style sheets count only while the element is in a frame. */
+function isShown(element: HTMLElement | null): boolean {
+  if (!element) return true;
+  return !isHidden(element) && getComputedStyle(element).display !== "none" && isShown(element.parentElement);
 }
 
 export function removeHidden(root: ParentNode): void {
-  for (const element of hiddenElements(root)) element.remove();
+  for (const element of root.querySelectorAll<HTMLElement>("[hidden], [style]")) {
+    if (isHidden(element)) element.remove();
+  }
 }
 
 /** Content-IDs of the images that a sanitized body shows. */
 export function shownCids(body: HTMLElement): string[] {
-  const hidden = hiddenElements(body);
   const images = [...body.querySelectorAll<HTMLElement>("img[src][data-cid]")];
-  const shown = images.filter((image) => !hidden.some((element) => element.contains(image)));
-  return shown.map((image) => image.dataset.cid ?? "");
+  return images.filter(isShown).map((image) => image.dataset.cid ?? "");
 }

@@ -15,6 +15,7 @@ import type {
   Thread,
 } from "../jmap/types.ts";
 import { applyChange, type EmailChange, type EmailChanges, inverseOf, patchOf } from "./changes.ts";
+import { nameAttachedMessages } from "./file-names.ts";
 
 export const SUMMARY_PROPERTIES = [
   "id",
@@ -221,6 +222,7 @@ export class MailStore {
       fetchHTMLBodyValues: true,
       maxBodyValueBytes: BODY_BYTES_MAX,
     });
+    await nameAttachedMessages(this.connection, list);
     for (const email of list) this.fullEmails.set(email.id, email);
     // Maps keep the order of insertion: the first is the oldest.
     for (const id of this.fullEmails.keys()) {

@@ -23,6 +23,11 @@ function setResponse(responses: Invocation[], name: string): Partial<SetResponse
   return responses.find((candidate) => candidate[0] === name)?.[1] ?? {};
 }
 
+/** Blobs for whose lack an email was not created (RFC 8621 §4.6). */
+export function missingBlobs(responses: Invocation[], creationId: string): Id[] {
+  return setResponse(responses, "Email/set").notCreated?.[creationId]?.notFound ?? [];
+}
+
 /** Created object of a response, or the error that stood in its way. */
 export function createdId(responses: Invocation[], name: string, creationId: string): Id {
   const { created, notCreated } = setResponse(responses, name);

@@ -119,6 +119,9 @@ export const de: Texts = {
   attachmentForgotten: "Du schreibst von einem Anhang, aber es gibt keinen.",
   sendAnyway: "Ohne senden",
   attach: "Dateien anhängen",
+  attachmentsGone:
+    "{names}: nicht mehr auf dem Server. Die ursprüngliche Nachricht wurde gelöscht, oder der Upload ist abgelaufen. Bitte den Anhang entfernen oder neu anhängen.",
+  originalGone: "Die ursprüngliche Nachricht wurde gelöscht.",
   attachmentFailed: "{name} konnte nicht hochgeladen werden.",
   attachmentTooLarge: "{name} ist größer als die {size}, die dieser Server annimmt.",
   removeItem: "{name} entfernen",

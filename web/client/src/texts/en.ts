@@ -125,6 +125,9 @@ export const en = {
   attachmentForgotten: "You write of an attachment, but there is none.",
   sendAnyway: "Send without",
   attach: "Attach files",
+  attachmentsGone:
+    "{names}: no longer on the server. The original message was deleted, or the upload has expired. Remove the attachment, or attach it again.",
+  originalGone: "The original message was deleted.",
   attachmentFailed: "{name} could not be uploaded.",
   attachmentTooLarge: "{name} is larger than the {size} that this server takes.",
   removeItem: "Remove {name}",

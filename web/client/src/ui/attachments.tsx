@@ -1,5 +1,6 @@
 /** The files of a message, each a button that saves it. */
 import type { BodyPart } from "../jmap/types.ts";
+import { fileName } from "../mail/file-names.ts";
 import { formatSize, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { saveFile } from "./download.ts";
@@ -11,7 +12,7 @@ export function Attachments({ parts }: { parts: BodyPart[] }) {
   return (
     <ul class="attachments" aria-label={t("attachments")}>
       {parts.map((part) => {
-        const name = part.name || t("unnamed");
+        const name = fileName(part, t("unnamed"));
         return (
           <li key={part.blobId}>
             <button

@@ -6,6 +6,7 @@ import { Composition } from "../mail/composition.ts";
 import { continued, type Draft, emptyDraft, escapeHtml, forward, replyTo, textToHtml } from "../mail/drafts.ts";
 import { quotedContent } from "../mail/quoted-content.ts";
 import { mediumDate, t } from "../texts/index.ts";
+import { inlineStyles } from "./inline-styles.ts";
 
 function write(app: App, draft: Draft, emailId: string | null = null): void {
   app.write(new Composition(app.store, app.identities.value, draft, emailId, app.unsaved));
@@ -40,7 +41,7 @@ export async function answer(
   email: Email,
 ): Promise<void> {
   const identities = app.identities.value;
-  const content = await quotedContent(app.connection, email, kind === "forward" || kind === "continue");
+  const content = await quotedContent(app.connection, email, kind === "forward" || kind === "continue", inlineStyles);
   if (kind === "continue") {
     write(app, continued(email, content.html, content.attachments, identities), email.id);
   } else if (kind === "forward") {

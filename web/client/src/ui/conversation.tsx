@@ -3,6 +3,7 @@ import { useSignal } from "@preact/signals";
 import { useLayoutEffect, useRef } from "preact/hooks";
 import type { Email, EmailAddress, EmailSummary, Id } from "../jmap/types.ts";
 import { displayName, formatAddress } from "../mail/addresses.ts";
+import { messageFileName } from "../mail/file-names.ts";
 import { formatSize, longDate, mediumDate, shortDate, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { saveFile } from "./download.ts";
@@ -24,7 +25,7 @@ function Addresses({ label, addresses }: { label: string; addresses: EmailAddres
 
 function Details({ email }: { email: Email }) {
   const app = useApp();
-  const name = `${email.subject?.replace(/[\\/:*?"<>|]/g, " ").slice(0, 80) || t("unnamed")}.eml`;
+  const name = messageFileName(email.subject);
   return (
     <dl class="details">
       <Addresses label={t("from")} addresses={email.from} />

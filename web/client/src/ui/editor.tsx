@@ -23,6 +23,7 @@ function sentText(root: HTMLElement): SentText {
       pictures.push({ cid, name: image.alt, data });
       image.setAttribute("src", `cid:${encodeURI(cid)}`);
     } else if (remoteSrc && !data) image.setAttribute("src", remoteSrc);
+    image.removeAttribute("tabindex");
     delete image.dataset.cid;
     delete image.dataset.remoteSrc;
   }
@@ -37,15 +38,44 @@ function shieldSpace(parent: Node, isPreserved: boolean): void {
   }
 }
 
+/** Squire unwraps elements that it does not know, which joins their lines and drops their styles. */
+function keepBlocks(root: DocumentFragment): void {
+  for (const element of root.querySelectorAll<HTMLElement>(
+    "center, details, summary, fieldset, hgroup, main, menu, nav",
+  )) {
+    const block = document.createElement("div");
+    block.style.cssText = element.style.cssText;
+    if (element.localName === "center") block.style.textAlign ||= "center";
+    block.append(...element.childNodes);
+    element.replaceWith(block);
+  }
+}
+
+/**
+ * Turns a picture with resize handles into an ordinary selection, before Squire sees the key. Squire would swallow
+ * most keys, and delete the picture's whole paragraph.
+ */
+function selectFocusedPicture(editor: Squire, { target }: KeyboardEvent): void {
+  const root = editor.getRoot();
+  if (!(target instanceof HTMLImageElement) || !root.contains(target)) return;
+  // A click beside the picture is the only public way to remove the handles.
+  root.click();
+  const range = document.createRange();
+  range.selectNode(target);
+  editor.focus();
+  editor.setSelection(range);
+}
+
 function sanitizeToFragment(html: string): DocumentFragment {
   const fragment = DOMPurify.sanitize(html, {
     USE_PROFILES: { html: true },
     FORBID_TAGS: ["style", "form", "input", "button", "select", "textarea"],
-    FORBID_ATTR: ["class", "id"],
+    FORBID_ATTR: ["class", "id", "tabindex"],
     RETURN_DOM_FRAGMENT: true,
   });
   const imported = fragment ? document.importNode(fragment, true) : document.createDocumentFragment();
   removeHidden(imported);
+  keepBlocks(imported);
   shieldSpace(imported, false);
   return imported;
 }
@@ -90,7 +120,12 @@ export function Editor({ html, signature, hasFocus, onStart, onChange, onImage, 
       for (const file of files.filter(isImage)) void insertImage(file);
       onFiles(files.filter((file) => !isImage(file)));
     });
-    return () => editor.destroy();
+    const onKeyDown = (event: KeyboardEvent) => selectFocusedPicture(editor, event);
+    addEventListener("keydown", onKeyDown, true);
+    return () => {
+      removeEventListener("keydown", onKeyDown, true);
+      editor.destroy();
+    };
   }, []);
 
   const shownSignature = useRef(signature);

@@ -3,6 +3,7 @@ import { useSignal } from "@preact/signals";
 import { useEffect, useMemo } from "preact/hooks";
 import type { Email } from "../jmap/types.ts";
 import { imagesByCid, loadImages, mentionedCids } from "../mail/embedded-images.ts";
+import { fileName } from "../mail/file-names.ts";
 import { layOut, type PartImages, partKey, type Segment } from "../mail/message-parts.ts";
 import { type TextBlock, textBlocks, textSpans } from "../mail/plain-text.ts";
 import { isReplySubject } from "../mail/quote-folding.ts";
@@ -127,7 +128,7 @@ export function MessageBody({ email }: { email: Email }) {
   const show = (segment: Segment) => {
     const key = partKey(segment.part);
     if (segment.kind === "image") {
-      return <img key={key} class="message-image" src={segment.data} alt={segment.part.name || t("unnamed")} />;
+      return <img key={key} class="message-image" src={segment.data} alt={fileName(segment.part, t("unnamed"))} />;
     }
     if (segment.kind === "text") return <PlainText key={key} text={segment.text} mayFold={mayFold} />;
     return (

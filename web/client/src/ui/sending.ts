@@ -1,5 +1,6 @@
 /** What the user is told while mail goes out, and when it is taken back. */
 import type { App } from "../app.ts";
+import { failureReason } from "../failure-reason.ts";
 import { TakenBack } from "../jmap/outbox.ts";
 import { PerhapsSent } from "../mail/submission.ts";
 import { t } from "../texts/index.ts";
@@ -43,7 +44,7 @@ export function followSending(app: App, { accepted, takeBack, doneText, onUnsent
       if (isTakenBack || error instanceof TakenBack) return;
       if (error instanceof PerhapsSent) return app.notify(t("perhapsSent"), undo);
       onUnsent();
-      app.notify(t("notSent", { reason: error instanceof Error ? error.message : String(error) }));
+      app.notify(t("notSent", { reason: failureReason(error) }));
     },
   );
 }

@@ -70,6 +70,7 @@ async function send(): Promise<{ email: Email; text: string; html: string }> {
 }
 
 async function pastePicture(): Promise<void> {
+  const count = await page.locator(".editor img").count();
   await page.locator(".editor").evaluate(
     (editor, bytes) => {
       const clipboardData = new DataTransfer();
@@ -78,7 +79,7 @@ async function pastePicture(): Promise<void> {
     },
     [...DOT],
   );
-  await page.locator(".editor img").waitFor();
+  await page.locator(".editor img").nth(count).waitFor();
 }
 
 const saved = () => page.locator(".save-note", { hasText: /^(Draft s|S)aved/ }).waitFor();
@@ -103,6 +104,83 @@ test("a deleted picture is not sent; one that is back by undo is", async () => {
     // The reply has become the latest message.
     await page.reload();
   }
+});
+
+test("a key acts on the selected picture alone, and Ctrl+Enter sends", async () => {
+  await open("Pictures", "Hello", "text/plain");
+  await answer("Reply");
+  for (const text of ["See ", " and "]) {
+    await page.keyboard.type(text);
+    await pastePicture();
+  }
+  await page.keyboard.type(" thanks");
+  await page.locator(".composer progress").first().waitFor({ state: "detached" });
+  const pictures = page.locator(".editor img");
+  const line = async () =>
+    (await page.locator(".editor > div").first().innerHTML())
+      .replace(/<img.*?>/g, "#")
+      .replace(/<br>|\u200b/g, "")
+      .replaceAll("&nbsp;", " ");
+  for (const [key, index, expected] of [
+    ["Delete", 0, "See  and # thanks"],
+    ["Backspace", 1, "See # and  thanks"],
+    ["e", 0, "See e and # thanks"],
+  ] as const) {
+    await pictures.nth(index).click();
+    await page.keyboard.press(key);
+    assert.equal(await line(), expected);
+    await page.keyboard.press("Control+z");
+    assert.equal(await line(), "See # and # thanks");
+  }
+  // No key has acted as a shortcut.
+  assert.equal(await page.locator(".row a", { hasText: "Pictures" }).count(), 1);
+  await saved();
+  await pictures.first().click();
+  await page.keyboard.press("Control+Enter");
+  await until(() => server.jmap.sent.length > 0);
+  const email = server.jmap.email(server.jmap.sent[0] ?? "") as Email;
+  assert.equal(email.attachments.length, 2);
+  assert.doesNotMatch(email.bodyValues.html?.value ?? "", /tabindex|squire/);
+});
+
+test("a forward keeps the effect of style sheets, and its text part marks what changes the meaning", async () => {
+  const sheet = `body{color:#fff;background:#000} .h{display:none} #shown{display:block} .v{visibility:hidden}
+    .old{text-decoration:line-through} @media print{p{display:none}} @media (min-width:1px){.m{display:none}}`;
+  const hidden = '<p class="h">Unseen</p><p class="v">Unseen</p><p class="m">Unseen</p>';
+  const prices = '<div class="h" id="shown"><span class="old">90 EUR</span> 70, <s>100</s> 80</div>';
+  const scripts = "<div>10<sup>3</sup> 2<sup>n+1</sup> H<sub>2</sub>O A<sup>®</sup></div>";
+  await open("Sale", `<style>${sheet}</style>${hidden}${prices}${scripts}<details><summary>S</summary>T</details>`);
+  await answer("Forward");
+  const { html, text } = await send();
+  assert.doesNotMatch(html + text, /Unseen|<style/);
+  assert.match(html, /line-through[^>]*>90 EUR/);
+  assert.match(html, /color: rgb\(255, 255, 255\); background-color: rgb\(0, 0, 0\)/);
+  assert.ok(text.endsWith("~~90 EUR~~ 70, ~~100~~ 80\n10^3 2^(n+1) H_2O A®\nS\nT\n"), text);
+});
+
+test("a file that is gone from the server is named; a picture is uploaded again", async () => {
+  await open("Gone", "Hello", "text/plain");
+  await answer("Forward");
+  await page.locator(".editor > div").first().click();
+  await pastePicture();
+  await page
+    .locator(".composer input[type=file]")
+    .setInputFiles({ name: "a.txt", mimeType: "text/plain", buffer: Buffer.from("a") });
+  await page.locator(".composer .file small").waitFor();
+  await saved();
+  server.jmap.blobs.clear();
+  await page.getByLabel("Subject", { exact: true }).fill("Changed");
+  await page.getByRole("button", { name: "Send", exact: true }).click();
+  await page.getByText("Not sent: a.txt: no longer on the server").waitFor();
+  await page.getByRole("button", { name: "Remove a.txt" }).click();
+  await saved();
+  server.jmap.blobs.clear();
+  await page.getByLabel("Subject", { exact: true }).fill("Changed again");
+  const { email } = await send();
+  assert.deepEqual(
+    email.attachments.map(({ blobId }) => [...(server.jmap.blobs.get(blobId ?? "") ?? [])]),
+    [[...DOT]],
+  );
 });
 
 test("a forward keeps images from the web without loading them, and drops hidden text", async () => {

@@ -13,6 +13,7 @@ import type { BodyPart, Email, Id, Mailbox } from "../../src/jmap/types.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { type Account, Cluster } from "../server/cluster.ts";
 import { listenInFront } from "../server/front.ts";
+import { DOT } from "../server/mail.ts";
 import { fillSignIn } from "./everyday-tasks.ts";
 import { MimeTree, markersIn } from "./mime-trees.ts";
 
@@ -157,7 +158,7 @@ async function checkTree(seed: number): Promise<void> {
   const inText = markersIn(html + embedded.map(({ content }) => content).join());
   assert.deepEqual(sorted(inText), sorted(markersIn(visible)), "sent unseen");
   assert.deepEqual(
-    files.map(({ name }) => name ?? "unnamed"),
+    files.map(({ name }) => name),
     listed,
     "sent unlisted",
   );
@@ -172,6 +173,36 @@ test("every MIME leaf is shown or listed, survives a forward, and nothing is sen
       throw new Error(`MAILROOK_MIME_SEEDS=${seed}: ${cause.message}`, { cause });
     });
   }
+});
+
+test("nameless parts are named by subject or type, and pictures in the text part by their files", {
+  skip,
+}, async () => {
+  const picture = (cid: string) =>
+    `image/png; name=${cid}.png\r\nContent-ID: <${cid}>\r\nContent-Transfer-Encoding: base64\r\n\r\n${Buffer.from(DOT).toString("base64")}`;
+  const parts = [
+    'text/html\r\n\r\n<style>.h{display:none}</style>See <img src="cid:shown"><img class="h" src="cid:hidden">',
+    picture("shown"),
+    picture("hidden"),
+    "message/rfc822\r\n\r\nSubject: =?utf-8?q?Gr=C3=BC=C3=9Fe?= 1/2\r\n\r\nx",
+    "message/rfc822\r\n\r\nFrom: a@example.org\r\n\r\nx",
+    "application/pdf\r\n\r\nx",
+    "text/calendar\r\n\r\nx",
+    "application/exe\r\n\r\nx",
+  ];
+  const body = parts.map((part) => `--b\r\nContent-Type: ${part}\r\n`).join("");
+  await open(`Subject: Nameless\r\nContent-Type: multipart/related; boundary=b\r\n\r\n${body}--b--\r\n`);
+  const names = ["hidden.png", "Grüße 1 2.eml", "message.eml", "unnamed.pdf", "unnamed.ics", "unnamed.bin"];
+  await eventually(async () => {
+    assert.deepEqual(await page.locator(".message .attachments span[dir]").allTextContents(), names);
+  });
+  await page.locator(".answers").getByText("Forward").click();
+  const draft = await saveAs("Forward of nameless parts");
+  assert.deepEqual(
+    draft.attachments.map(({ name }) => name),
+    ["shown.png", ...names],
+  );
+  assert.match(String(await download(draft.textBody[0] as BodyPart)), /See \[shown.png\]\r\n$/);
 });
 
 test("a forward has the whole of a long text, the charsets of files, CRLF and the local time", { skip }, async () => {

@@ -451,9 +451,10 @@ export class JmapServer {
     const now = new Date().toISOString().replace(/\.\d+/, "");
     const notCreated: Arguments = {};
     const created = Object.entries(create as Record<string, Email>).flatMap(([key, email]) => {
-      const isMissing = (email.attachments ?? []).some(({ blobId }) => !this.blobs.has(blobId ?? ""));
+      const notFound = (email.attachments ?? []).map(({ blobId }) => blobId ?? "").filter((id) => !this.blobs.has(id));
+      const isMissing = notFound.length > 0;
       if (this.isFull || isMissing) {
-        notCreated[key] = { type: isMissing ? "blobNotFound" : "overQuota" };
+        notCreated[key] = isMissing ? { type: "blobNotFound", notFound } : { type: "overQuota" };
         return [];
       }
       const origin = [...this.emails.values()].find((other) => email.references?.includes(other.messageId?.[0] ?? ""));
