@@ -131,18 +131,12 @@ fn addresses(value: &[u8]) -> impl Iterator<Item = String> {
 }
 
 /// Inserts the commas that are missing after complete addresses: the parser, which is made for
-/// display, skips the rest up to the next comma. A bare address among the words before `<`
-/// stays a display name, as in `bob@old.test via List <list@x.test>`.
+/// display, skips the rest up to the next comma. A bare address before `<` stays a display name.
 fn with_commas(list: &[u8]) -> Vec<u8> {
     let mut made = Vec::with_capacity(list.len());
     let (mut is_quoted, mut is_escaped, mut comment_depth) = (false, false, 0_usize);
     let (mut in_angles, mut has_domain, mut is_spaced, mut last) = (false, false, false, b',');
-    let mut angle_or_comma = (list.iter().enumerate())
-        .filter(|(_, byte)| b"<,".contains(byte))
-        .peekable();
-    for (at, &byte) in list.iter().enumerate() {
-        while angle_or_comma.next_if(|(next, _)| *next < at).is_some() {}
-        let in_name = byte != b'"' && matches!(angle_or_comma.peek(), Some((_, b'<')));
+    for &byte in list {
         match byte {
             _ if is_escaped => is_escaped = false,
             b'\\' if is_quoted || comment_depth > 0 => is_escaped = true,
@@ -153,7 +147,7 @@ fn with_commas(list: &[u8]) -> Vec<u8> {
             _ => {
                 // RFC 5322 §4.4 allows space around `@` and dots.
                 let follows_bare = has_domain && is_spaced && !in_angles && !b".@".contains(&last);
-                if (last == b'>' || (follows_bare && !in_name)) && !b",;.".contains(&byte) {
+                if (last == b'>' || (follows_bare && byte != b'<')) && !b",;.".contains(&byte) {
                     made.push(b',');
                     has_domain = false;
                 }
@@ -238,9 +232,8 @@ mod tests {
         ] {
             assert_eq!(named(list), ["a@x.test", "b@x.test"], "{list}");
         }
-        for name in ["bob@old.test via List", "Sales @ Acme Corp"] {
-            assert_eq!(named(&format!("{name} <a@x.test>")), ["a@x.test"]);
-        }
+        // An unquoted name or a missing comma: in doubt, both get the mail.
+        assert_eq!(named("a@x.test B <b@x.test>"), ["a@x.test", "b@x.test"]);
         assert_eq!(named("a@x.test root"), ["a@x.test", "root"]);
     }
 
