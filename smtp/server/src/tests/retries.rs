@@ -137,7 +137,7 @@ async fn identical_alarms_of_a_device_that_resets_its_connections_are_all_delive
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn identical_alarms_of_a_device_that_leaves_its_connections_open_are_all_delivered() {
     let (rig, alarm) = rig_and_alarm("<1@ups>").await;
     let mut open = Vec::new();
