@@ -684,6 +684,7 @@ mod tests {
     #[test]
     fn a_spool_of_root_is_taken_over_with_its_mail() {
         if !geteuid().is_root() {
+            eprintln!("skipped: only root can change a file's owner");
             return;
         }
         let folder = tempfile::tempdir().unwrap();

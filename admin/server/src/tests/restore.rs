@@ -188,6 +188,16 @@ async fn a_removed_account_has_its_passwords_again() {
     assert_eq!(shown["account"]["quota_bytes"], 9);
 }
 
+fn disabled_account() -> RestoreStep {
+    RestoreStep::Account {
+        enabled: false,
+        quota_bytes: None,
+        quota_messages: None,
+        passwords: Vec::new(),
+        second_factor: None,
+    }
+}
+
 #[tokio::test]
 async fn restored_account_is_disabled_and_found_by_its_origin() {
     let server = start();
@@ -201,14 +211,7 @@ async fn restored_account_is_disabled_and_found_by_its_origin() {
     let found = step(&server, RestoreStep::FindRestored { origin: origin() }).await;
     assert_eq!(found, RestoreReply::RestoredAs { id: None });
 
-    let account = RestoreStep::Account {
-        enabled: false,
-        quota_bytes: None,
-        quota_messages: None,
-        passwords: Vec::new(),
-        second_factor: None,
-    };
-    step(&server, account).await;
+    step(&server, disabled_account()).await;
     step(&server, RestoreStep::MarkRestored { origin: origin() }).await;
     let address = Address::parse(USER).unwrap();
     let show = AdminRequest::AccountShow { address };
@@ -227,14 +230,7 @@ async fn staged_account_is_a_problem_until_it_is_renamed() {
     server
         .ask(json!({"command": "domain-add", "domain": "example.test"}))
         .await;
-    let account = RestoreStep::Account {
-        enabled: false,
-        quota_bytes: None,
-        quota_messages: None,
-        passwords: Vec::new(),
-        second_factor: None,
-    };
-    step(&server, account).await;
+    step(&server, disabled_account()).await;
     let problems = crate::unfinished_restores(&server.twin).await;
     assert!(
         matches!(&problems[..], [problem] if problem.about == USER),
