@@ -24,6 +24,21 @@ async function take(client) {
     }
 }
 
+async function follow(client) {
+    let wake = () => {};
+    client.on('exists', () => wake());
+    await client.connect();
+    await client.mailboxOpen('INBOX');
+    while (true) {
+        const news = new Promise(resolve => (wake = resolve));
+        await take(client);
+        if (isOver()) return client.logout();
+        // The next command ends it.
+        client.idle().catch(() => {});
+        await Promise.race([news, over]);
+    }
+}
+
 async function session() {
     const client = new ImapFlow({
         host: env.HOST,
@@ -33,24 +48,10 @@ async function session() {
         auth: { user: env.USER, pass: env.PASSWORD },
         logger: false,
     });
-    let hasEnded = false;
-    let wake = () => {};
     client.on('error', error => console.error(`${new Date().toISOString()} ${error}`));
-    client.on('exists', () => wake());
-    client.on('close', () => {
-        hasEnded = true;
-        wake();
-    });
-    await client.connect();
-    await client.mailboxOpen('INBOX');
-    while (!hasEnded) {
-        const news = new Promise(resolve => (wake = resolve));
-        await take(client);
-        if (isOver()) return client.logout();
-        // The next command ends it.
-        client.idle().catch(() => {});
-        await Promise.race([news, over]);
-    }
+    // imapflow 1.0.171 never settles the command that is in flight when the connection closes.
+    const closed = new Promise(resolve => client.on('close', resolve));
+    await Promise.race([follow(client), closed]);
 }
 
 while (true) {
