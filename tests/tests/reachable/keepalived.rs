@@ -4,8 +4,6 @@ use std::fs;
 use std::io::{self, Write};
 use std::net::TcpListener;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -14,7 +12,7 @@ use mailrook_tests::cluster::{Cluster, PORTS};
 use super::moving::{
     ADDRESSES, Mover, configure, folder, holders, leave_nodes_that_fail, text, wait_for_spread,
 };
-use super::traffic::{silence, watch};
+use super::traffic::{Watcher, silence};
 use super::{World, alone};
 
 /// Machines that die in the measurement.
@@ -55,9 +53,8 @@ fn silences(world: &World) -> Vec<Duration> {
     for _ in 0..DEATHS {
         wait_for_spread(cluster, PATIENCE, [1, 1, 1]);
         let node = holders(cluster, ADDRESSES[0])[0];
-        let stop = Arc::new(AtomicBool::new(false));
-        let watcher = watch(&world.clients, &stop);
-        thread::sleep(Duration::from_secs(1));
+        let watcher = Watcher::start(&world.clients);
+        watcher.wait_for_answer_of(&cluster.member(node).name());
         let since = Instant::now();
         let link = |state| {
             let space = cluster.member(node).space();
@@ -66,8 +63,7 @@ fn silences(world: &World) -> Vec<Duration> {
         link("down");
         wait_for_spread(cluster, PATIENCE, [0, 1, 2]);
         thread::sleep(Duration::from_secs(3));
-        stop.store(true, Ordering::Relaxed);
-        let answers = watcher.join().unwrap();
+        let answers = watcher.end();
         found.push(silence(&answers, &cluster.member(node).name(), since).unwrap());
         link("up");
     }

@@ -2,8 +2,8 @@
 
 use std::io;
 use std::net::Ipv4Addr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -41,7 +41,7 @@ pub struct Traffic {
     senders: Vec<JoinHandle<()>>,
     readers: Vec<JoinHandle<()>>,
     commands: Arc<AtomicUsize>,
-    watcher: JoinHandle<Vec<Answer>>,
+    watcher: Watcher,
 }
 
 /// A new connection that was answered.
@@ -72,7 +72,7 @@ impl Traffic {
         let traffic = Self {
             senders: (0..SENDERS).map(sender).collect(),
             readers: accounts[1..].iter().map(reader).collect(),
-            watcher: watch(&world.clients, &stop),
+            watcher: Watcher::start(&world.clients),
             stop: Arc::clone(&stop),
             burst: Arc::clone(&burst),
             commands: Arc::clone(&commands),
@@ -97,6 +97,11 @@ impl Traffic {
         .unwrap();
     }
 
+    /// Waits until a new connection has been answered by this node.
+    pub fn wait_for_answer_of(&self, node: &str) {
+        self.watcher.wait_for_answer_of(node);
+    }
+
     /// Stops all clients. Checks through each node that every acknowledged message is there once. Returns when which node answered.
     pub fn end(self, world: &World) -> Vec<Answer> {
         self.burst.stop();
@@ -104,7 +109,7 @@ impl Traffic {
         for client in self.senders.into_iter().chain(self.readers) {
             client.join().unwrap();
         }
-        let answers = self.watcher.join().unwrap();
+        let answers = self.watcher.end();
         world.cluster.wait_until_whole().unwrap();
         for node in world.cluster.numbers() {
             let mut imap = world.cluster.imap(node, 0).unwrap();
@@ -183,22 +188,54 @@ fn session(
     imap.logout()
 }
 
-/// Connects again and again, and notes who greets.
-pub fn watch(clients: &Arc<Space>, stop: &Arc<AtomicBool>) -> JoinHandle<Vec<Answer>> {
-    let (clients, stop) = (Arc::clone(clients), Arc::clone(stop));
-    thread::spawn(move || {
-        set_patience(WATCHER_PATIENCE);
-        clients.enter().unwrap();
-        let mut answers = Vec::new();
-        while !stop.load(Ordering::Relaxed) {
-            if let Ok(node) = greeted_by() {
-                let at = Instant::now();
-                answers.push(Answer { at, node });
+/// Client that connects again and again, and notes who greets.
+pub struct Watcher {
+    stop: Arc<AtomicBool>,
+    answers: Arc<Mutex<Vec<Answer>>>,
+    thread: JoinHandle<()>,
+}
+
+impl Watcher {
+    /// Starts to connect from the clients' network.
+    pub fn start(clients: &Arc<Space>) -> Self {
+        let stop = Arc::new(AtomicBool::new(false));
+        let answers = Arc::new(Mutex::new(Vec::new()));
+        let shared = (Arc::clone(clients), Arc::clone(&stop), Arc::clone(&answers));
+        let thread = thread::spawn(move || {
+            let (clients, stop, answers) = shared;
+            set_patience(WATCHER_PATIENCE);
+            clients.enter().unwrap();
+            while !stop.load(Ordering::Relaxed) {
+                if let Ok(node) = greeted_by() {
+                    let at = Instant::now();
+                    answers.lock().unwrap().push(Answer { at, node });
+                }
+                thread::sleep(Duration::from_millis(5));
             }
-            thread::sleep(Duration::from_millis(5));
+        });
+        Self {
+            stop,
+            answers,
+            thread,
         }
-        answers
-    })
+    }
+
+    /// Waits for a new answer of this node. Without one, [`silence`] would count from the node's previous failure.
+    pub fn wait_for_answer_of(&self, node: &str) {
+        let since = Instant::now();
+        let has_answered = || {
+            let answers = self.answers.lock().unwrap();
+            (answers.last()).is_some_and(|last| last.at > since && last.node == node)
+        };
+        wait_until(BEGIN_WITHIN, &format!("an answer of {node}"), has_answered).unwrap();
+    }
+
+    /// Stops, and returns all answers.
+    pub fn end(self) -> Vec<Answer> {
+        self.stop.store(true, Ordering::Relaxed);
+        self.thread.join().unwrap();
+        std::mem::take(&mut self.answers.lock().unwrap())
+    }
 }
 
 /// Name of the node that greets a new SMTP connection: the first part of its host name.
