@@ -185,13 +185,7 @@ pub fn leave_nodes_that_fail(start: impl Fn(&mut Cluster, usize) -> io::Result<M
     for case in CASES {
         let cluster = &mut world.cluster;
         let node = holders(cluster, ADDRESSES[0])[0];
-        let returned = Instant::now();
         traffic.wait_for_answer_of(&cluster.member(node).name());
-        println!(
-            "before {}: the holder answers after {:?}",
-            case.name,
-            returned.elapsed()
-        );
         let since = Instant::now();
         (case.begin)(cluster, node);
         wait_for_spread(cluster, MOVED_WITHIN, [0, 1, 2]);
