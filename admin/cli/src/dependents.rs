@@ -1,6 +1,8 @@
 //! Aliases and catch-alls that depend on an address, named before and after it is removed.
 
-use mailrook_admin_api::{AliasInfo, DomainInfo};
+use std::collections::HashSet;
+
+use mailrook_admin_api::{AdminRequest, AliasInfo, DomainInfo};
 use mailrook_types::{Address, Domain};
 use serde::Serialize;
 
@@ -25,14 +27,34 @@ pub struct Dependents {
 impl Dependents {
     /// Asks the server.
     pub fn fetch(address: &Address, context: &Context) -> Result<Dependents, CliError> {
-        Ok(Dependents::find(
-            address,
-            &alias::all(None, context)?,
-            &domain::all(context)?,
-        ))
+        let (aliases, domains) = (alias::all(None, context)?, domain::all(context)?);
+        let targets = (aliases.iter().flat_map(|alias| &alias.targets))
+            .chain(domains.iter().flat_map(|domain| &domain.catch_all));
+        let at_most = Dependents::find(address, &aliases, &domains, &HashSet::new());
+        let mut registered: HashSet<Address> = (aliases.iter())
+            .map(|alias| alias.alias.to_lowercase())
+            .collect();
+        for target in targets {
+            let mut removed = at_most.sole_target_of.iter().chain([address]);
+            if removed.any(|base| is_subaddress(target, base)) && is_account(target, context)? {
+                registered.insert(target.to_lowercase());
+            }
+        }
+        Ok(Dependents::find(address, &aliases, &domains, &registered))
     }
 
-    fn find(address: &Address, aliases: &[AliasInfo], domains: &[DomainInfo]) -> Dependents {
+    /// A subaddress in `registered` (lower case) is an account or alias itself, and does not depend on its base.
+    fn find(
+        address: &Address,
+        aliases: &[AliasInfo],
+        domains: &[DomainInfo],
+        registered: &HashSet<Address>,
+    ) -> Dependents {
+        let reaches = |target: &Address, base: &Address| {
+            let target = target.to_lowercase();
+            target == base.to_lowercase()
+                || (is_subaddress(&target, base) && !registered.contains(&target))
+        };
         let mut found = Dependents::default();
         for alias in aliases {
             match alias
@@ -104,12 +126,19 @@ impl Dependents {
     }
 }
 
-/// True if `target` is `address`, or a subaddress of it.
-fn reaches(target: &Address, address: &Address) -> bool {
+fn is_account(address: &Address, context: &Context) -> Result<bool, CliError> {
+    let address = address.clone();
+    match context.ask(&AdminRequest::AccountShow { address }) {
+        Ok(_) => Ok(true),
+        Err(CliError::Refused(_)) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+fn is_subaddress(target: &Address, address: &Address) -> bool {
     let (target, address) = (target.to_lowercase(), address.to_lowercase());
     let base = target.local.split_subaddress(SUBADDRESS_SEPARATOR);
-    target.domain == address.domain
-        && (target.local == address.local || base.is_some_and(|(base, _)| base == address.local))
+    target.domain == address.domain && base.is_some_and(|(base, _)| base == address.local)
 }
 
 fn line(label: &str, items: &[impl ToString]) -> String {
@@ -133,6 +162,7 @@ mod tests {
             {"alias": "sales@a.test", "targets": ["ann+sales@a.test"]},
             {"alias": "orders@a.test", "targets": ["sales@a.test"]},
             {"alias": "other@a.test", "targets": ["ann@b.test", "anna@a.test"]},
+            {"alias": "shop@a.test", "targets": ["Ann+shop@a.test"]},
         ]))
         .unwrap();
         let domains: Vec<DomainInfo> = from_value(json!([
@@ -140,7 +170,9 @@ mod tests {
             {"domain": "b.test", "catch_all": "bob@a.test", "created": ""},
         ]))
         .unwrap();
-        let found = Dependents::find(&Address::parse("ann@a.test").unwrap(), &aliases, &domains);
+        let address = |text| Address::parse(text).unwrap();
+        let registered = HashSet::from([address("ann+shop@a.test")]);
+        let found = Dependents::find(&address("ann@a.test"), &aliases, &domains, &registered);
         assert_eq!(
             json!(found),
             json!({"aliases": ["all@a.test"], "sole_target_of": ["sales@a.test"],
