@@ -12,8 +12,15 @@ pub trait AccountDirectory: Send + Sync + 'static {
     /// Executes a command. It is committed when this returns.
     fn command(&self, command: MetaCommand) -> StoreFuture<'_, MetaReply>;
 
-    /// Answers a query. The answer reflects every command that was committed before the call.
+    /// Answers a query. The answer reflects every command that has returned before the call.
     fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer>;
+
+    /// Checks that the directory answers. Every node of a cluster calls this once a second, which
+    /// also renews its lease for local reads.
+    fn ping(&self) -> StoreFuture<'_, ()> {
+        let answer = self.query(MetaQuery::ClusterSettings);
+        Box::pin(async move { answer.await.map(drop) })
+    }
 
     /// Finds the accounts that receive mail for `address`.
     fn resolve<'a>(&'a self, address: &Address) -> StoreFuture<'a, RecipientResolution> {

@@ -9,6 +9,7 @@
 //! *Architecture Invariant:* this crate knows no RocksDB and no Raft, so that everything above it
 //! compiles and tests fast.
 
+mod body_read_ahead;
 mod cluster_broadcast;
 mod directory;
 mod domain_access;
@@ -29,6 +30,7 @@ mod thread_keys;
 mod transmission_begin;
 mod uploaded_files;
 
+pub use body_read_ahead::BodyReadAhead;
 pub use cluster_broadcast::ClusterBroadcast;
 pub use directory::AccountDirectory;
 pub use domain_access::RevokedDomainAccess;

@@ -112,6 +112,12 @@ pub trait Mailstore: Send + Sync + 'static {
     /// True if all nodes support a feature level. Its features may be used only then. A level is
     /// never lost again.
     fn has_feature_level(&self, level: u32) -> StoreFuture<'_, bool>;
+
+    /// Like [`Mailstore::has_feature_level`] by the last known level, without a call to another
+    /// node. A new level shows about a second later.
+    fn has_known_feature_level(&self, level: u32) -> StoreFuture<'_, bool> {
+        self.has_feature_level(level)
+    }
 }
 
 /// 1 MiB, which is four chunks. The reader asks again for more, so that a slow client holds no more

@@ -1,0 +1,248 @@
+//! Read-ahead of message bodies that come from another node.
+//!
+//! A command names the ranges that it is going to read, in order. A read that a local replica answers at once reads
+//! nothing else. A read that has to wait takes the next planned ranges with it, so that a window of them costs one round
+//! trip. Their failures are dropped: the command meets them again when it gets there.
+
+use std::{collections::VecDeque, ops::Range, task::Poll};
+
+use bytes::Bytes;
+use futures::future::{join_all, try_join};
+use mailrook_mailbox::BodyChunk;
+use mailrook_types::{AccountId, BlobHash};
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use crate::{Mailstore, StoreError};
+
+const CHUNK_LEN: u32 = BodyChunk::RAW_LEN as u32;
+
+/// Size of the chunks in a window: 80 MB a second at 50 ms between nodes.
+const WINDOW_KIB_MAX: u32 = 4 << 10;
+
+/// Reads in a window, each of which is a request to another node.
+const WINDOW_READS_MAX: usize = 128;
+
+/// Free memory for the windows of this process, in KiB. Slow clients hold theirs for long, so nobody waits for it: a
+/// window is smaller instead.
+static FREE_KIB: Semaphore = Semaphore::const_new(256 << 10);
+
+/// Further reads that this process may have in flight ahead of their use: half of the requests of a connection between
+/// nodes, so that deliveries get through.
+static FREE_READS: Semaphore = Semaphore::const_new(512);
+
+/// Reader of the bodies of one command, for one read at a time.
+#[derive(Default)]
+pub struct BodyReadAhead {
+    state: Mutex<ReadAheadState>,
+}
+
+#[derive(Default)]
+struct ReadAheadState {
+    /// Ranges in the order of their use, from the one that is being read.
+    plan: VecDeque<PlannedRange>,
+    /// Result of the last read that had to wait.
+    window: Vec<Piece>,
+    memory: Option<SemaphorePermit<'static>>,
+}
+
+#[derive(Clone)]
+struct PlannedRange {
+    hash: BlobHash,
+    range: Range<u32>,
+    /// Size of a chunk of this body. Chunks are sent whole, however little of them is read.
+    chunk_kib: u32,
+}
+
+struct Piece {
+    hash: BlobHash,
+    start: u32,
+    bytes: Bytes,
+}
+
+impl BodyReadAhead {
+    /// Announces a range of a body of `body_size` bytes, which is read after those announced before. Any of them may be
+    /// skipped.
+    pub fn plan(&self, hash: BlobHash, body_size: u32, range: Range<u32>) {
+        if !range.is_empty() {
+            self.state.lock().plan.push_back(PlannedRange {
+                hash,
+                range,
+                chunk_kib: body_size.min(CHUNK_LEN).div_ceil(1 << 10),
+            });
+        }
+    }
+
+    /// Reads bytes from the start of a range, planned or not: at most up to the end of their chunk, and none only
+    /// behind the end of the body.
+    ///
+    /// # Errors
+    /// Those of [`Mailstore::read_body`].
+    pub async fn read(
+        &self,
+        store: &dyn Mailstore,
+        account: AccountId,
+        hash: BlobHash,
+        range: Range<u32>,
+    ) -> Result<Bytes, StoreError> {
+        let range = first_piece(range);
+        let is_planned = {
+            let mut state = self.state.lock();
+            let is_planned = state.seek(hash, range.start);
+            if let Some(bytes) = state.find(hash, &range) {
+                return Ok(bytes);
+            }
+            is_planned
+        };
+        let mut read = store.read_body(account, hash, range.start, range.end);
+        if let Poll::Ready(result) = futures::poll!(&mut read) {
+            return result;
+        }
+        if !is_planned {
+            return read.await;
+        }
+        let slots = take_read_slots();
+        let reads_max = slots.as_ref().map_or(0, SemaphorePermit::num_permits);
+        let wanted = self.state.lock().begin_window(range.end, reads_max);
+        let _slots = slots.and_then(|mut slots| slots.split(wanted.len()));
+        let ahead = join_all(wanted.into_iter().map(|(hash, range)| async move {
+            let start = range.start;
+            let bytes = store.read_body(account, hash, start, range.end).await;
+            bytes.ok().map(|bytes| Piece { hash, start, bytes })
+        }));
+        let (bytes, ahead) = try_join(read, async { Ok(ahead.await) }).await?;
+        let own = Piece {
+            hash,
+            start: range.start,
+            bytes: bytes.clone(),
+        };
+        let window = ahead.into_iter().flatten().chain([own]);
+        self.state.lock().window = window.collect();
+        Ok(bytes)
+    }
+
+    /// Appends all bytes of a range to `out`.
+    ///
+    /// # Errors
+    /// Those of [`Mailstore::read_body`]; [`StoreError::Internal`] if the body is shorter.
+    pub async fn read_into(
+        &self,
+        store: &dyn Mailstore,
+        account: AccountId,
+        hash: BlobHash,
+        mut range: Range<u32>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), StoreError> {
+        out.reserve_exact(range.len());
+        while !range.is_empty() {
+            let read = self.read(store, account, hash, range.clone()).await?;
+            if read.is_empty() {
+                let text = format!("the body {hash} ends before its size");
+                return Err(StoreError::Internal(text));
+            }
+            // A read is not longer than its range.
+            range.start += read.len() as u32;
+            out.extend_from_slice(&read);
+        }
+        Ok(())
+    }
+}
+
+impl ReadAheadState {
+    /// Drops the planned ranges before the one that has this byte. Returns false if none has it.
+    fn seek(&mut self, hash: BlobHash, at: u32) -> bool {
+        let has_it = |planned: &PlannedRange| planned.hash == hash && planned.range.contains(&at);
+        let Some(position) = self.plan.iter().position(has_it) else {
+            return false;
+        };
+        self.plan.drain(..position);
+        true
+    }
+
+    /// Bytes of a range, if the window has all of them.
+    fn find(&self, hash: BlobHash, range: &Range<u32>) -> Option<Bytes> {
+        let mut of_body = self.window.iter().filter(|piece| piece.hash == hash);
+        of_body.find_map(|piece| {
+            let from = range.start.checked_sub(piece.start)? as usize;
+            let to = from + range.len();
+            (to <= piece.bytes.len()).then(|| piece.bytes.slice(from..to))
+        })
+    }
+
+    /// Drops the window, and takes memory for the reads that follow byte `after` of the first planned range.
+    fn begin_window(&mut self, after: u32, reads_max: usize) -> Vec<(BlobHash, Range<u32>)> {
+        self.window.clear();
+        self.memory = None;
+        let free_kib = u32::try_from(FREE_KIB.available_permits()).unwrap_or(u32::MAX);
+        let (mut wanted, mut kib) = (Vec::new(), 0);
+        'window: for (position, planned) in self.plan.iter().enumerate() {
+            let mut rest = planned.range.clone();
+            if position == 0 {
+                rest.start = after;
+            }
+            while !rest.is_empty() {
+                if wanted.len() >= reads_max
+                    || kib + planned.chunk_kib > WINDOW_KIB_MAX.min(free_kib)
+                {
+                    break 'window;
+                }
+                let piece = first_piece(rest.clone());
+                rest.start = piece.end;
+                kib += planned.chunk_kib;
+                wanted.push((planned.hash, piece));
+            }
+        }
+        self.memory = FREE_KIB.try_acquire_many(kib).ok();
+        if self.memory.is_none() {
+            wanted.clear();
+        }
+        wanted
+    }
+}
+
+/// Takes the slots for the reads of a window, as far as they are free.
+fn take_read_slots() -> Option<SemaphorePermit<'static>> {
+    let count = FREE_READS.available_permits().min(WINDOW_READS_MAX);
+    FREE_READS.try_acquire_many(count as u32).ok()
+}
+
+/// Part of a range that lies in its first chunk.
+fn first_piece(range: Range<u32>) -> Range<u32> {
+    let chunk_end = (range.start - range.start % CHUNK_LEN).saturating_add(CHUNK_LEN);
+    range.start..range.end.min(chunk_end)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hash(number: u32) -> BlobHash {
+        BlobHash(*blake3::hash(&number.to_le_bytes()).as_bytes())
+    }
+
+    #[test]
+    fn a_window_is_bounded_by_reads_and_by_chunk_sizes() {
+        let window = |count: u32, body_size: u32, range: Range<u32>| {
+            let reader = BodyReadAhead::default();
+            (0..count).for_each(|number| reader.plan(hash(number), body_size, range.clone()));
+            let mut state = reader.state.lock();
+            state.begin_window(first_piece(range).end, WINDOW_READS_MAX)
+        };
+        assert_eq!(window(1000, 3000, 0..3000).len(), WINDOW_READS_MAX);
+        // The header of a large message costs its first chunk.
+        assert_eq!(window(1000, 5 << 20, 0..500).len(), 16);
+        let large = window(1, 50 << 20, 100..50 << 20);
+        assert_eq!(large.len(), 16);
+        assert_eq!(large[0], (hash(0), CHUNK_LEN..2 * CHUNK_LEN));
+    }
+
+    #[test]
+    fn skipped_ranges_leave_the_plan_and_unplanned_reads_keep_it() {
+        let reader = BodyReadAhead::default();
+        (0..4).for_each(|number| reader.plan(hash(number), 10, 0..10));
+        let mut state = reader.state.lock();
+        assert!(state.seek(hash(2), 0));
+        assert!(!state.seek(hash(0), 0) && !state.seek(hash(3), 10));
+        assert_eq!(state.begin_window(10, 9), [(hash(3), 0..10)]);
+    }
+}
