@@ -19,6 +19,14 @@ pub const LIST_MAX: u32 = 1000;
 /// Maximum number of sender addresses of a login, and of aliases examined to find them.
 pub const SENDERS_MAX: usize = 200;
 
+/// Feature level from which nodes read the directory under a lease.
+pub const LEVEL_READ_LEASES: u32 = 13;
+
+/// Number that grows with every change of the directory; from [`LEVEL_READ_LEASES`] on also across a recovery.
+pub fn directory_revision(view: &dyn ReadView) -> Result<u64, KvError> {
+    Tables(view).counter(key::REVISION)
+}
+
 /// Answers `query` from `view` at the log time `now_ms`.
 pub fn answer_query(
     view: &dyn ReadView,

@@ -26,7 +26,7 @@ pub use account_move::{
     LEVEL_UNRECORDED_MOVES, MOVES_PER_COMMAND_MAX, PENDING_MOVES_MAX, SETTING_MOVE_RATE,
     SETTING_MOVES_PAUSED,
 };
-pub use answer::{LIST_MAX, SENDERS_MAX, answer_query};
+pub use answer::{LEVEL_READ_LEASES, LIST_MAX, SENDERS_MAX, answer_query, directory_revision};
 pub use cluster::{CaKeyPair, ClusterCaRecord, ClusterSettings, ClusterTrust, PrivateKeyPem};
 pub use command::{
     AccountRecord, AliasRecord, Credential, CredentialScope, DomainRecord, IdempotentMetaCommand,

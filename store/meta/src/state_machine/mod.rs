@@ -285,6 +285,11 @@ impl CommandHandler<'_, '_> {
                 .saturating_add(by);
             put(self.view, key::counter(key::LAST_REVOCATION), &last);
         }
+        // Caches and old replicas may have seen lost revisions, and must not pass for current.
+        if self.feature_level()? >= crate::LEVEL_READ_LEASES {
+            let revision = self.tables().counter(key::REVISION)?.saturating_add(by);
+            put(self.view, key::counter(key::REVISION), &revision);
+        }
         // Older programs do not mark moves, and neither does this one below their feature level. The lost entries may
         // have moved accounts.
         let moving = self.tables().cluster_settings()?.feature_level >= LEVEL_ACCOUNT_MOVES;

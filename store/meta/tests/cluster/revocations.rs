@@ -1,7 +1,9 @@
 //! The revocation log.
 
+use mailrook_kv::KvStore;
 use mailrook_meta::{
-    LEVEL_REVOCATIONS, MetaAnswer, MetaCommand, MetaQuery, REVOCATIONS_KEPT, Revocations,
+    LEVEL_READ_LEASES, LEVEL_REVOCATIONS, MetaAnswer, MetaCommand, MetaQuery, REVOCATIONS_KEPT,
+    Revocations, directory_revision,
 };
 use mailrook_types::AccountId;
 
@@ -44,4 +46,15 @@ fn reader_learns_of_entries_that_it_cannot_get() {
     assert_eq!(read(&group, last).accounts, Some(vec![ACCOUNT]));
     group.done(MetaCommand::SkipIds { by: 10 });
     assert_eq!(read(&group, last + 1).accounts, None, "after a recovery");
+}
+
+#[test]
+fn a_recovery_skips_revisions_from_the_level_of_leases_on() {
+    for (level, step) in [(LEVEL_READ_LEASES - 1, 1), (LEVEL_READ_LEASES, 11)] {
+        let mut group = directory(level);
+        let before = directory_revision(&group.store.snapshot()).unwrap();
+        group.done(MetaCommand::SkipIds { by: 10 });
+        let after = directory_revision(&group.store.snapshot()).unwrap();
+        assert_eq!(after - before, step);
+    }
 }
