@@ -7,6 +7,8 @@
 //! node gets its certificate with a [`JoinToken`] and [`request_join`]. [`MemoryNetwork`] connects nodes
 //! within one process for tests, which can cut its links.
 //!
+//! Where the direct path between two nodes is broken, a third node relays their connections ([`LinkRoute`]).
+//!
 //! *Architecture Invariant:* this crate knows no Raft and no mail. Requests are bytes to it.
 
 mod ca;
@@ -23,7 +25,7 @@ pub use certificate::{ClusterCertificate, ClusterCertificateError, certificate_n
 pub use join_token::{JoinToken, JoinTokenError, TOKEN_ADDRESSES_MAX};
 pub use memory_network::{MemoryNetwork, MemoryNetworkHub};
 pub use network::{
-    ClusterNetwork, ITEM_BYTES_MAX, LinkState, NodeCallError, NodeChannel, NodeRequestHandler,
+    ClusterNetwork, ITEM_BYTES_MAX, LinkRoute, LinkState, NodeCallError, NodeChannel, NodeRequestHandler,
     RequestHandlers, STREAM_ITEMS_MAX, SingleNodeNetwork, TrafficClass,
 };
 pub use node_names::{NodeName, set_node_names};

@@ -101,6 +101,19 @@ pub enum LinkState {
     Silent,
 }
 
+/// Path to a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LinkRoute {
+    /// Connected directly.
+    Direct,
+    /// Connected through this node, because the direct path is broken.
+    Relayed(NodeId),
+    /// Running, as this node reaches it, but more than one relay away.
+    OutOfRange(NodeId),
+    /// Not connected, and not known to be running.
+    Unreached,
+}
+
 /// Stream of items in both directions.
 ///
 /// Dropping `outgoing` ends that direction. `incoming` returns `None` when the other side ends it or the
@@ -138,6 +151,20 @@ pub trait ClusterNetwork: Send + Sync + 'static {
     /// State of the link to a node; [`LinkState::Down`] for an unknown one. In large clusters, silence is noticed soon
     /// only where somebody asks again and again.
     fn link_state(&self, to: NodeId) -> LinkState;
+
+    /// Path to a node. A relayed link is [`LinkState::Up`], and carries everything that a direct one does.
+    fn route(&self, to: NodeId) -> LinkRoute {
+        match self.link_state(to) {
+            LinkState::Up => LinkRoute::Direct,
+            _ => LinkRoute::Unreached,
+        }
+    }
+
+    /// Number of nodes that are [`LinkRoute::OutOfRange`] for this node itself, or for a connected one by its last
+    /// report; `None` if there is no report.
+    fn out_of_range_count(&self, _of: NodeId) -> Option<usize> {
+        None
+    }
 
     /// Subscribes to link changes. A subscriber that lags behind asks [`ClusterNetwork::link_state`].
     fn subscribe_links(&self) -> broadcast::Receiver<(NodeId, LinkState)>;

@@ -1,10 +1,11 @@
-//! Server side of the connection setup: TLS, then a hello or a join request.
+//! Server side of the connection setup: TLS, then a hello, a join request or a request to relay.
 //!
 //! Until a connection has shown a certificate and an accepted hello, it occupies one of few handshake slots
 //! for a short time.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use mailrook_types::NodeId;
 use rustls::pki_types::CertificateDer;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -20,7 +21,7 @@ use super::{
     frame::{Frame, FrameDecoder, FrameKind},
     handshake_slots::{HandshakeSlot, HandshakeSlots, HandshakeSource},
     hello::{HELLO_BYTES_MAX, NodeHello},
-    join_request,
+    join_request, relay,
     request_server::RequestServer,
     tcp,
     tls_network::NetworkState,
@@ -97,6 +98,16 @@ async fn handle_connection(
             return join_request::answer_join_request(shared, tls, from, frame.body).await;
         }
         (FrameKind::Hello, Some(certificate)) => check_hello(shared, &certificate, frame).await,
+        (FrameKind::Relay, Some(certificate)) if shared.is_relaying_enabled() => {
+            let to = NodeId(frame.id);
+            match check_hello(shared, &certificate, frame).await {
+                Ok(_) => {
+                    drop(slot);
+                    return relay::serve(shared, tls, to).await;
+                }
+                Err(rejection) => Err(rejection),
+            }
+        }
         (FrameKind::Hello, None) => {
             Err("it shows no certificate: it may join, and nothing else".into())
         }
@@ -192,11 +203,13 @@ async fn start_connection(
     let request_server = RequestServer::new(
         Arc::clone(handlers.for_class(class)),
         Arc::clone(&shared.handshake_policy),
+        Arc::downgrade(shared),
     );
     let (connection, queue) = NodeConnection::new(
         peer_hello,
         peer_certificate(tls.get_ref().1),
         Some(request_server),
+        None,
     );
     shared.add_incoming(node, class, &connection);
     let shared = Arc::clone(shared);

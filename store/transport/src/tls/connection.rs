@@ -29,6 +29,7 @@ use super::{
     frame::{Frame, FrameDecoder, FrameError, FrameKind, ReadError, printable_text},
     frame_queue::{FrameQueue, FrameWriter},
     hello::NodeHello,
+    link_report::LinkReport,
     request_server::RequestServer,
     stream::{StreamChannels, StreamRunner, StreamState},
 };
@@ -91,6 +92,10 @@ pub(crate) struct NodeConnection {
     certificate: Option<CertificateDer<'static>>,
     /// `None` on the client side, which receives no requests on this connection.
     request_server: Option<Arc<RequestServer>>,
+    /// Node through which this one has dialled the connection.
+    relay: Option<NodeId>,
+    /// Report in the peer's last pong.
+    link_report: Mutex<Option<Arc<LinkReport>>>,
     pub(super) outbox: FrameQueue,
     /// Bytes of received items that wait to be consumed.
     pub(super) buffered: AtomicUsize,
@@ -117,12 +122,15 @@ impl NodeConnection {
         hello: NodeHello,
         certificate: Option<CertificateDer<'static>>,
         request_server: Option<RequestServer>,
+        relay: Option<NodeId>,
     ) -> (Arc<NodeConnection>, FrameWriter) {
         let (outbox, queue) = FrameQueue::new();
         let connection = NodeConnection {
             hello,
             certificate,
             request_server: request_server.map(Arc::new),
+            relay,
+            link_report: Mutex::default(),
             outbox,
             buffered: AtomicUsize::new(0),
             open_requests: Mutex::default(),
@@ -147,6 +155,16 @@ impl NodeConnection {
     /// Id of the peer.
     pub(crate) fn peer(&self) -> NodeId {
         self.hello.node
+    }
+
+    /// Node through which this one has dialled the connection; `None` if it is direct.
+    pub(crate) fn relay(&self) -> Option<NodeId> {
+        self.relay
+    }
+
+    /// Broken links of the peer; `None` if it does not relay, or has answered no ping yet.
+    pub(crate) fn link_report(&self) -> Option<Arc<LinkReport>> {
+        self.link_report.lock().clone()
     }
 
     /// Time of the last received bytes.
@@ -278,16 +296,18 @@ impl NodeConnection {
                     .check_introduction(self.peer(), body)
                     .map_err(ConnectionEnd::Rejected)?;
                 // A peer that sends pings but does not read gets no more pongs.
-                if let Some(permit) = self.outbox.try_acquire_permit(0) {
-                    self.outbox
-                        .push(Frame::new(FrameKind::Pong, 0, Bytes::new()), Some(permit));
+                let pong = Frame::new(FrameKind::Pong, 0, request_server.pong_body());
+                if let Some(permit) = self.outbox.try_acquire_permit(pong.body.len()) {
+                    self.outbox.push(pong, Some(permit));
                 }
             }
             (FrameKind::Reply, None) => self.receive_response(id, CallResponse::Reply(body))?,
             (FrameKind::Failure, None) => {
                 self.receive_response(id, CallResponse::Failure(printable_text(&body)))?
             }
-            (FrameKind::Pong, None) => {}
+            (FrameKind::Pong, None) => {
+                *self.link_report.lock() = LinkReport::decode(body).map(Arc::new);
+            }
             (FrameKind::Cancel, Some(request_server)) if request_server.cancel(id) => {}
             (FrameKind::Item | FrameKind::End | FrameKind::Credit | FrameKind::Cancel, _) => {
                 self.receive_stream_frame(kind, id, body)?;

@@ -7,16 +7,22 @@
 //! time without data the link counts as silent. The peer may
 //! only be paused, so the connection is kept, and a new one is tried beside it: after a network failure TCP
 //! can take as long again to notice that the network works. The first of both that delivers data is used.
+//!
+//! A new consensus connection may go through a [`relay`], and the other classes follow it. The direct path is then
+//! probed, and used again once it has worked for a while.
 
 use std::{sync::Arc, time::Duration};
 
+use futures::future::Either;
+use mailrook_types::NodeId;
 use rand::Rng;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     connection::NodeConnection,
-    dial::dial,
+    dial::{SecureStream, connect_directly, start_connection},
     peer::{ClusterPeer, ConnectionState},
+    relay,
     tcp::ConnectError,
     tls_network::NetworkState,
 };
@@ -40,6 +46,12 @@ const DIAL_REPORT_DELAY: Duration = Duration::from_millis(250);
 
 /// Delay between attempts while the peer is silent.
 const SILENT_RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// Interval between probes of the direct path while the connections are relayed.
+const DIRECT_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Successful probes in a row after which the direct path is used again. A flapping link stays relayed.
+const DIRECT_PROBES_MIN: u32 = 3;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
@@ -124,7 +136,7 @@ impl ConnectionManager<'_> {
         let mut backoff = Backoff::default();
         loop {
             slot.wanted.notified().await;
-            let connected_at = match self.dial().await {
+            let connected_at = match self.dial(self.peer.relay()).await {
                 Ok(connection) => {
                     let connected_at = Instant::now();
                     slot.state
@@ -154,8 +166,12 @@ impl ConnectionManager<'_> {
 
     async fn stay_connected(&self) {
         let mut backoff = Backoff::default();
+        // The first attempt is direct only: a refusal starts the fail-over, which must not wait for relays.
+        let mut tries_relays = false;
         loop {
-            match self.dial_reporting_delay().await {
+            let dialled = self.dial_reporting_delay(tries_relays).await;
+            tries_relays = dialled.is_err();
+            match dialled {
                 Ok(connection) => {
                     let connected_at = Instant::now();
                     let cause = self.monitor_connection(connection).await;
@@ -181,13 +197,32 @@ impl ConnectionManager<'_> {
         }
     }
 
-    async fn dial(&self) -> Result<Arc<NodeConnection>, ConnectError> {
-        dial(self.shared, self.peer, self.class).await
+    /// Dials through this relay, or directly.
+    async fn dial(&self, through: Option<NodeId>) -> Result<Arc<NodeConnection>, ConnectError> {
+        let stream = match through {
+            Some(through) => relay::connect_through(self.shared, through, self.peer.node).await?,
+            None => connect_directly(self.shared, self.peer).await?,
+        };
+        self.start(stream).await
+    }
+
+    async fn dial_any_route(&self) -> Result<Arc<NodeConnection>, ConnectError> {
+        let stream = relay::connect_by_any_route(self.shared, self.peer).await?;
+        self.start(stream).await
+    }
+
+    async fn start(&self, stream: SecureStream) -> Result<Arc<NodeConnection>, ConnectError> {
+        start_connection(self.shared, self.peer.node, self.class, stream).await
     }
 
     /// Dials, and marks the link as down when it takes long, so that callers do not wait.
-    async fn dial_reporting_delay(&self) -> Result<Arc<NodeConnection>, ConnectError> {
-        let mut dialling = std::pin::pin!(self.dial());
+    async fn dial_reporting_delay(&self, tries_relays: bool) -> Result<Arc<NodeConnection>, ConnectError> {
+        let mut dialling = std::pin::pin!(async {
+            match tries_relays {
+                true => self.dial_any_route().await,
+                false => self.dial(None).await,
+            }
+        });
         tokio::select! {
             dialled = &mut dialling => return dialled,
             () = sleep(DIAL_REPORT_DELAY) => {}
@@ -203,6 +238,9 @@ impl ConnectionManager<'_> {
     }
 
     fn set_connected(&self, connection: &Arc<NodeConnection>) {
+        if let Some(relay) = connection.relay() {
+            tracing::warn!(peer = %NodeName(self.peer.node), relay = %NodeName(relay), "the direct link is down; using a relay");
+        }
         let state = ConnectionState::Up(Arc::clone(connection));
         self.peer.slot(self.class).state.send_replace(state);
         self.peer.set_link(LinkState::Up);
@@ -226,7 +264,24 @@ impl ConnectionManager<'_> {
     async fn monitor_connection(&self, mut connection: Arc<NodeConnection>) -> Arc<str> {
         self.set_connected(&connection);
         loop {
-            if let Some(cause) = self.ping_until_silent(&connection).await {
+            let event = tokio::select! {
+                ended = self.ping_until_silent(&connection) => Either::Left(ended),
+                direct = self.wait_for_direct_path(), if connection.relay().is_some() => Either::Right(direct),
+            };
+            let ended = match event {
+                Either::Left(ended) => ended,
+                Either::Right(direct) => {
+                    // Outside the `select`: the peer closes the relayed connection when it gets this hello.
+                    if let Ok(new) = self.start(direct).await {
+                        tracing::info!(peer = %NodeName(self.peer.node), "the direct link works again");
+                        self.peer.close_all("there is a direct connection again");
+                        self.set_connected(&new);
+                        connection = new;
+                    }
+                    continue;
+                }
+            };
+            if let Some(cause) = ended {
                 self.peer
                     .slot(self.class)
                     .state
@@ -244,6 +299,22 @@ impl ConnectionManager<'_> {
                     connection = new;
                 }
                 SilenceOutcome::Broken => {}
+            }
+        }
+    }
+
+    /// Probes the direct path until it is stable, and returns the last probe's connection.
+    async fn wait_for_direct_path(&self) -> SecureStream {
+        let mut successes = 0;
+        loop {
+            sleep(DIRECT_PROBE_INTERVAL).await;
+            match connect_directly(self.shared, self.peer).await {
+                Ok(stream) if successes + 1 >= DIRECT_PROBES_MIN => return stream,
+                Ok(_) => successes += 1,
+                Err(error) => {
+                    successes = 0;
+                    self.peer.log_connect_error(self.class, &error.cause);
+                }
             }
         }
     }
@@ -286,7 +357,7 @@ impl ConnectionManager<'_> {
         last_received.mark_unchanged();
         let reconnecting = async {
             loop {
-                match self.dial().await {
+                match self.dial_any_route().await {
                     Ok(new) => return SilenceOutcome::Replaced(new),
                     Err(error) if error.refused => {
                         old.close("nobody listens there any more");

@@ -5,8 +5,7 @@ use std::{sync::Arc, time::Duration};
 use mailrook_types::NodeId;
 use rustls::pki_types::ServerName;
 use tokio::{
-    io::{AsyncWrite, AsyncWriteExt},
-    net::TcpStream,
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt},
     time::timeout,
 };
 use tokio_rustls::client::TlsStream;
@@ -22,44 +21,75 @@ use super::{
 };
 use crate::{ITEM_BYTES_MAX, PeerRejection, TrafficClass, certificate_node_name};
 
-/// Time for TLS and hellos, which take two round trips. A stopped process accepts connections but never
+/// Time for the TLS handshake, and again for the hellos. A stopped process accepts connections but never
 /// answers.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Connects to a peer and starts the connection.
-pub(crate) async fn dial(
+/// Bytes to and from a peer: a socket, or a TLS connection with a relay.
+pub(crate) trait PeerIo: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> PeerIo for T {}
+
+/// Connection with an authenticated peer, before the hellos.
+pub(crate) struct SecureStream {
+    pub(crate) tls: TlsStream<Box<dyn PeerIo>>,
+    relay: Option<NodeId>,
+}
+
+/// Connects to a peer's address.
+pub(crate) async fn connect_directly(
     shared: &NetworkState,
     peer: &ClusterPeer,
-    class: TrafficClass,
-) -> Result<Arc<NodeConnection>, ConnectError> {
+) -> Result<SecureStream, ConnectError> {
     let address = peer.address.borrow().clone();
     let tcp = tcp::connect(&address, |addresses| peer.set_resolved_addresses(addresses)).await?;
-    let result = timeout(
-        HANDSHAKE_TIMEOUT,
-        exchange_hellos(shared, peer.node, class, tcp),
-    )
-    .await;
-    let result = result.map_err(|_| ConnectError::other("it accepts and does not answer"))?;
+    secure(shared, peer.node, Box::new(tcp), None).await
+}
+
+/// Runs the TLS handshake with the node `to`.
+pub(crate) async fn secure(
+    shared: &NetworkState,
+    to: NodeId,
+    io: Box<dyn PeerIo>,
+    relay: Option<NodeId>,
+) -> Result<SecureStream, ConnectError> {
+    // The TLS library verifies that the certificate has this name.
+    let name = ServerName::try_from(certificate_node_name(shared.cluster, to))
+        .map_err(ConnectError::other)?;
+    let connector = shared.tls().connector.clone();
+    let tls = timeout(HANDSHAKE_TIMEOUT, connector.connect(name, io)).await;
+    let tls = tls.map_err(|_| no_answer())?;
+    let tls = tls.map_err(|error| ConnectError::other(format!("TLS: {error}")))?;
+    Ok(SecureStream { tls, relay })
+}
+
+/// Exchanges the hellos and starts the connection.
+pub(crate) async fn start_connection(
+    shared: &NetworkState,
+    to: NodeId,
+    class: TrafficClass,
+    stream: SecureStream,
+) -> Result<Arc<NodeConnection>, ConnectError> {
+    let SecureStream { tls, relay } = stream;
+    let result = timeout(HANDSHAKE_TIMEOUT, exchange_hellos(shared, to, class, tls)).await;
+    let result = result.map_err(|_| no_answer())?;
     let (tls, decoder, hello) = result.map_err(ConnectError::other)?;
-    let (connection, queue) = NodeConnection::new(hello, peer_certificate(tls.get_ref().1), None);
+    let certificate = peer_certificate(tls.get_ref().1);
+    let (connection, queue) = NodeConnection::new(hello, certificate, None, relay);
     tokio::spawn(Arc::clone(&connection).run(tls, decoder, queue));
     Ok(connection)
+}
+
+fn no_answer() -> ConnectError {
+    ConnectError::other("it accepts and does not answer")
 }
 
 async fn exchange_hellos(
     shared: &NetworkState,
     to: NodeId,
     class: TrafficClass,
-    tcp: TcpStream,
-) -> Result<(TlsStream<TcpStream>, FrameDecoder, NodeHello), String> {
-    // The TLS library verifies that the certificate has this name.
-    let name = ServerName::try_from(certificate_node_name(shared.cluster, to))
-        .map_err(|e| e.to_string())?;
-    let connector = shared.tls().connector.clone();
-    let mut tls = connector
-        .connect(name, tcp)
-        .await
-        .map_err(|error| format!("TLS: {error}"))?;
+    mut tls: TlsStream<Box<dyn PeerIo>>,
+) -> Result<(TlsStream<Box<dyn PeerIo>>, FrameDecoder, NodeHello), String> {
     let own_hello = shared.hello(class);
     let hello = Frame::new(FrameKind::Hello, 0, own_hello.encode());
     write_frame(&mut tls, &hello)

@@ -13,6 +13,8 @@
 //! | 2 | reject | both | text: reason for closing the connection; the last frame |
 //! | 3 | join | client without a certificate | the request; the only frame |
 //! | 4 | joined | server | the answer |
+//! | 5 | relay | client | its hello; the id is the node to connect to; see [`super::relay`] |
+//! | 6 | relayed | server | empty: all further bytes are copied to and from that node |
 //! | 16 | request | client | the request |
 //! | 17 | reply | server | the reply |
 //! | 18 | failure | server | text: the handler's error |
@@ -22,10 +24,11 @@
 //! | 22 | credit | both | number of consumed items (4) and bytes (4); as many more may be sent |
 //! | 23 | cancel | both | empty: the sender wants no reply, or no more items |
 //! | 24 | ping | client | its introduction |
-//! | 25 | pong | server | empty |
+//! | 25 | pong | server | empty, or see [`super::link_report`] |
 //!
 //! Ids ascend with each request and stream of a connection. An unknown kind ends the connection: a newer
-//! version sends new kinds only after both hellos have agreed on that version.
+//! version sends new kinds only after both hellos have agreed on that version, or, as for relay, after the
+//! peer has announced its support.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use thiserror::Error;
@@ -41,6 +44,8 @@ pub(crate) enum FrameKind {
     Reject = 2,
     Join = 3,
     Joined = 4,
+    Relay = 5,
+    Relayed = 6,
     Request = 16,
     Reply = 17,
     Failure = 18,
@@ -54,11 +59,13 @@ pub(crate) enum FrameKind {
 }
 
 impl FrameKind {
-    const ALL: [FrameKind; 14] = [
+    const ALL: [FrameKind; 16] = [
         FrameKind::Hello,
         FrameKind::Reject,
         FrameKind::Join,
         FrameKind::Joined,
+        FrameKind::Relay,
+        FrameKind::Relayed,
         FrameKind::Request,
         FrameKind::Reply,
         FrameKind::Failure,

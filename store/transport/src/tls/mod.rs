@@ -2,7 +2,7 @@
 //!
 //! Each node opens one TCP connection to each other node for each class. Its requests and their replies use
 //! this connection; the other node's requests use the connections that it opened itself. [`frame`] describes
-//! the format, and [`hello`] the beginning of a connection.
+//! the format, [`hello`] the beginning of a connection, and [`relay`] connections through a third node.
 //!
 //! ```text
 //! TlsNetwork ─▶ ClusterPeer ─▶ ConnectionManager, one for each class ─▶ dial ──┐
@@ -21,11 +21,14 @@ mod frame_queue;
 mod handshake_slots;
 mod hello;
 mod join_request;
+mod link_report;
 mod peer;
+mod relay;
 mod request_server;
 mod stream;
 mod tcp;
 mod tls_network;
+mod topology;
 
 pub use credentials::TlsCredentials;
 pub use join_request::{JOIN_BYTES_MAX, JoinRequestError, JoinRequestHandler, request_join};

@@ -256,6 +256,23 @@ impl ClusterPeer {
             .for_each(|connection| connection.close(cause));
     }
 
+    /// Consensus connection, while the link is up.
+    pub(crate) fn live_connection(&self) -> Option<Arc<NodeConnection>> {
+        let state = self.slot(TrafficClass::Consensus).state.borrow().clone();
+        match state {
+            ConnectionState::Up(connection) if self.link() == LinkState::Up => Some(connection),
+            _ => None,
+        }
+    }
+
+    /// Relay of the consensus connection, which those of the other classes use too.
+    pub(crate) fn relay(&self) -> Option<NodeId> {
+        match &*self.slot(TrafficClass::Consensus).state.borrow() {
+            ConnectionState::Up(connection) => connection.relay(),
+            ConnectionState::Waiting | ConnectionState::Failed(_) => None,
+        }
+    }
+
     /// Open connections.
     pub(crate) fn connections(&self) -> impl Iterator<Item = Arc<NodeConnection>> {
         self.slots

@@ -4,7 +4,7 @@
 //! handler still runs to its end, as after a broken connection, so that handlers need not survive being
 //! dropped half-way.
 
-use std::{collections::HashMap, panic::AssertUnwindSafe, sync::Arc};
+use std::{collections::HashMap, panic::AssertUnwindSafe, sync::{Arc, Weak}};
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -14,7 +14,7 @@ use super::{
     connection::{NodeConnection, ProtocolViolation, REQUEST_BYTES_MAX, REQUESTS_MAX, STREAMS_MAX},
     frame::{Frame, FrameKind, TEXT_BYTES_MAX},
     stream,
-    tls_network::HandshakePolicy,
+    tls_network::{HandshakePolicy, NetworkState},
 };
 use crate::{ITEM_BYTES_MAX, NodeRequestHandler, network::too_long_message};
 
@@ -22,6 +22,7 @@ use crate::{ITEM_BYTES_MAX, NodeRequestHandler, network::too_long_message};
 pub(crate) struct RequestServer {
     pub(crate) handler: Arc<dyn NodeRequestHandler>,
     pub(crate) handshake_policy: Arc<dyn HandshakePolicy>,
+    network: Weak<NetworkState>,
     running: Mutex<RunningRequests>,
 }
 
@@ -42,11 +43,21 @@ impl RequestServer {
     pub(crate) fn new(
         handler: Arc<dyn NodeRequestHandler>,
         handshake_policy: Arc<dyn HandshakePolicy>,
+        network: Weak<NetworkState>,
     ) -> RequestServer {
         RequestServer {
             handler,
             handshake_policy,
+            network,
             running: Mutex::default(),
+        }
+    }
+
+    /// Body of a pong: this node's link report, if it relays.
+    pub(crate) fn pong_body(&self) -> Bytes {
+        match self.network.upgrade() {
+            Some(network) if network.is_relaying_enabled() => network.topology().report().encode(),
+            _ => Bytes::new(),
         }
     }
 

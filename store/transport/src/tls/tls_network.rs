@@ -1,6 +1,6 @@
 //! Public interface of the network between processes.
 
-use std::{collections::HashMap, fmt, net::IpAddr, sync::Arc};
+use std::{collections::HashMap, fmt, net::IpAddr, sync::{Arc, atomic::{AtomicBool, Ordering}}};
 
 use bytes::Bytes;
 use futures::{
@@ -23,11 +23,14 @@ use super::{
     credentials::{TlsCredentials, TlsEndpoints, check_owner},
     hello::NodeHello,
     join_request::{JOIN_REQUESTS_MAX, JoinRequestHandler},
+    link_report::BrokenLink,
     peer::{ClusterPeer, PeerStatus},
+    relay::RELAYED_CONNECTIONS_MAX,
     stream,
+    topology::Topology,
 };
 use crate::{
-    ClusterCertificateError, ClusterNetwork, ITEM_BYTES_MAX, LinkState, NodeCallError, NodeChannel,
+    ClusterCertificateError, ClusterNetwork, ITEM_BYTES_MAX, LinkRoute, LinkState, NodeCallError, NodeChannel,
     PeerRejection, RequestHandlers, TrafficClass, network::too_long_message,
 };
 
@@ -139,6 +142,8 @@ pub(crate) struct NetworkState {
     pub(crate) handshake_policy: Arc<dyn HandshakePolicy>,
     pub(crate) join_handler: Option<Arc<dyn JoinRequestHandler>>,
     pub(crate) join_permits: Semaphore,
+    pub(crate) relay_permits: Semaphore,
+    relaying_enabled: AtomicBool,
     advertise: String,
     wire_versions: WireVersionRange,
     feature_level: u32,
@@ -202,6 +207,18 @@ impl NetworkState {
             .read()
             .values()
             .any(|peer| peer.has_address(address))
+    }
+
+    pub(crate) fn known_peer(&self, node: NodeId) -> Option<Arc<ClusterPeer>> {
+        self.peers.read().get(&node).cloned()
+    }
+
+    pub(crate) fn topology(&self) -> Topology {
+        Topology::of(self.peers.read().values())
+    }
+
+    pub(crate) fn is_relaying_enabled(&self) -> bool {
+        self.relaying_enabled.load(Ordering::Relaxed)
     }
 
     /// Number of known nodes.
@@ -276,6 +293,8 @@ impl TlsNetwork {
             handshake_policy: options.handshake_policy,
             join_handler: options.join_handler,
             join_permits: Semaphore::new(JOIN_REQUESTS_MAX),
+            relay_permits: Semaphore::new(RELAYED_CONNECTIONS_MAX),
+            relaying_enabled: AtomicBool::new(false),
             advertise,
             wire_versions: options.wire_versions,
             feature_level: options.feature_level,
@@ -290,6 +309,11 @@ impl TlsNetwork {
             shared: Arc::new(shared),
             listening: Mutex::default(),
         })
+    }
+
+    /// Relays connections between other nodes from now on, and uses their relays where a direct path is broken.
+    pub fn enable_relaying(&self) {
+        self.shared.relaying_enabled.store(true, Ordering::Relaxed);
     }
 
     /// Accepts connections of other nodes on `listener`, and answers their requests with `handlers`.
@@ -402,7 +426,7 @@ impl TlsNetwork {
         if node == self.shared.node {
             return Err(unreachable("that is this node itself"));
         }
-        let peer = self.shared.peers.read().get(&node).cloned();
+        let peer = self.shared.known_peer(node);
         peer.ok_or_else(|| unreachable("its address is not known"))
     }
 }
@@ -472,6 +496,24 @@ impl ClusterNetwork for TlsNetwork {
         peers
             .get(&to)
             .map_or(LinkState::Down, |peer| peer.watch_link())
+    }
+
+    fn route(&self, to: NodeId) -> LinkRoute {
+        let peer = self.shared.known_peer(to);
+        if let Some(connection) = peer.and_then(|peer| peer.live_connection()) {
+            return connection.relay().map_or(LinkRoute::Direct, LinkRoute::Relayed);
+        }
+        let witness = self.shared.topology().out_of_range().remove(&to);
+        witness.map_or(LinkRoute::Unreached, LinkRoute::OutOfRange)
+    }
+
+    fn out_of_range_count(&self, of: NodeId) -> Option<usize> {
+        if of == self.shared.node {
+            return Some(self.shared.topology().out_of_range().len());
+        }
+        let connection = self.shared.known_peer(of)?.live_connection()?;
+        let report = connection.link_report()?;
+        Some(report.nodes(BrokenLink::OutOfRange).count())
     }
 
     fn subscribe_links(&self) -> broadcast::Receiver<(NodeId, LinkState)> {

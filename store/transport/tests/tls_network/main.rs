@@ -9,5 +9,6 @@ mod joining;
 mod links;
 mod proxy;
 mod raw;
+mod relay;
 mod rig;
 mod streams;

@@ -1,0 +1,124 @@
+//! Tests of connections through a third node.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use mailrook_transport::{ClusterCa, ClusterNetwork, LinkRoute, LinkState, TrafficClass};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::{
+    proxy::Proxy,
+    rig::{CLUSTER, Node, PATIENCE, credentials, options, soon},
+};
+
+/// Address at which nothing listens, as behind a firewall that rejects connections.
+const REJECTING: &str = "127.0.0.1:0";
+
+/// Nodes that do not know each other yet. Only those marked `true` relay, as an older program does not.
+async fn start<const N: usize>(relaying: [bool; N]) -> [Node; N] {
+    let ca = ClusterCa::generate(CLUSTER).unwrap();
+    let mut nodes = Vec::new();
+    for (id, relays) in (1..).zip(relaying) {
+        let node = Node::start(options(credentials(&ca, id, &[&ca]))).await;
+        if relays {
+            node.network.enable_relaying();
+        }
+        nodes.push(node);
+    }
+    nodes.try_into().ok().unwrap()
+}
+
+/// Connects each node with its neighbours in the list. The links to all others are broken.
+fn chain(nodes: &[Node]) {
+    for (i, node) in nodes.iter().enumerate() {
+        for (j, other) in nodes.iter().enumerate() {
+            match i.abs_diff(j) {
+                1 => node.knows(other),
+                _ => node.network.set_node_address(other.id, REJECTING),
+            }
+        }
+    }
+}
+
+async fn until(what: &str, holds: impl Fn() -> bool) {
+    let deadline = soon();
+    while !holds() {
+        assert!(Instant::now() < deadline, "not in time: {what}");
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
+async fn until_route(from: &Node, to: &Node, route: LinkRoute) {
+    let what = format!("{} to {}: {route:?}", from.id, to.id);
+    until(&what, || from.network.route(to.id) == route).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_silent_link_is_relayed_until_it_works_again() {
+    // The target needs no support for relaying.
+    let [one, two, three] = start([true, false, true]).await;
+    let proxy = Proxy::start(two.address).await;
+    let proxied = proxy.address.to_string();
+    one.network.set_node_address(two.id, &proxied);
+    three.knows(&two);
+    until_route(&one, &two, LinkRoute::Direct).await;
+    one.knows(&three);
+    until_route(&one, &three, LinkRoute::Direct).await;
+    let reply = one.ask(&two, TrafficClass::Store, "echo x").await;
+    assert_eq!(reply, Ok("x".into()));
+
+    proxy.lose();
+    until_route(&one, &two, LinkRoute::Relayed(three.id)).await;
+    assert_eq!(one.network.link_state(two.id), LinkState::Up);
+    for class in TrafficClass::ALL {
+        // The target sees the origin's certificate, not the relay's.
+        assert_eq!(one.ask(&two, class, "who").await, Ok(one.id.to_string()));
+    }
+    let echo = Bytes::from_static(b"echo");
+    let stream = one.network.open_stream(two.id, TrafficClass::Bulk, echo);
+    let mut stream = stream.unwrap();
+    let item = Bytes::from(vec![7; 1 << 20]);
+    stream.outgoing.send(item.clone()).await.unwrap();
+    let echoed = timeout(PATIENCE, stream.incoming.recv()).await.unwrap();
+    assert!(echoed == Some(item));
+
+    proxy.open();
+    until_route(&one, &two, LinkRoute::Direct).await;
+    three.network.shutdown().await;
+    let reply = one.ask(&two, TrafficClass::Store, "echo y").await;
+    assert_eq!(reply, Ok("y".into()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn relaying_goes_one_hop_and_ends_with_the_target() {
+    let nodes = start([true; 4]).await;
+    chain(&nodes);
+    let [one, two, three, four] = &nodes;
+    until_route(one, three, LinkRoute::Relayed(two.id)).await;
+    until_route(one, four, LinkRoute::OutOfRange(two.id)).await;
+    assert!(one.ask(four, TrafficClass::Store, "who").await.is_err());
+    assert_eq!(one.network.out_of_range_count(one.id), Some(1));
+    assert_eq!(one.network.out_of_range_count(two.id), Some(0));
+    until("the count is reported", || {
+        two.network.out_of_range_count(one.id) == Some(1)
+    })
+    .await;
+
+    four.network.shutdown().await;
+    until_route(two, four, LinkRoute::Unreached).await;
+    until_route(one, four, LinkRoute::Unreached).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_program_is_not_used_as_a_relay() {
+    let nodes = start([true, false, true]).await;
+    chain(&nodes);
+    let [one, two, three] = &nodes;
+    until_route(one, two, LinkRoute::Direct).await;
+    until_route(two, three, LinkRoute::Direct).await;
+    // Long enough for a pong and another attempt.
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(one.network.route(three.id), LinkRoute::Unreached);
+    two.network.enable_relaying();
+    until_route(one, three, LinkRoute::Relayed(two.id)).await;
+}
