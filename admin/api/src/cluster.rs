@@ -157,6 +157,9 @@ pub struct ClusterNodeStatus {
     #[serde(default)]
     pub client_drain: Option<ClientDrainStatus>,
     pub reachable: bool,
+    /// A node that reaches this one, if the node that was asked does not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reached_by: Option<String>,
     pub disk_full: bool,
     /// By how much its clock is ahead of that of most nodes, as the node that was asked has heard last.
     #[serde(default)]

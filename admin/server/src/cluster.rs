@@ -254,6 +254,7 @@ mod tests {
             front: None,
             client_drain: None,
             reachable: true,
+            reached_by: None,
             disk_full: false,
             clock_ahead_ms: None,
             copies: 0,

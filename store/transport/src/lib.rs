@@ -25,8 +25,8 @@ pub use certificate::{ClusterCertificate, ClusterCertificateError, certificate_n
 pub use join_token::{JoinToken, JoinTokenError, TOKEN_ADDRESSES_MAX};
 pub use memory_network::{MemoryNetwork, MemoryNetworkHub};
 pub use network::{
-    ClusterNetwork, ITEM_BYTES_MAX, LinkRoute, LinkState, NodeCallError, NodeChannel, NodeRequestHandler,
-    RequestHandlers, STREAM_ITEMS_MAX, SingleNodeNetwork, TrafficClass,
+    ClusterNetwork, ITEM_BYTES_MAX, LinkRoute, LinkState, NodeCallError, NodeChannel,
+    NodeRequestHandler, RequestHandlers, STREAM_ITEMS_MAX, SingleNodeNetwork, TrafficClass,
 };
 pub use node_names::{NodeName, set_node_names};
 pub use rejection::{PeerRejection, PeerRejectionCode};

@@ -200,6 +200,7 @@ fn node(
         },
         client_drain: None,
         reachable: report.is_some(),
+        reached_by: None,
         disk_full: report.is_some_and(|report| report.disk_full),
         clock_ahead_ms: None,
         copies: report.map_or(0, |report| report.groups.len()),

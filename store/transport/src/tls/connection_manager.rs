@@ -216,7 +216,10 @@ impl ConnectionManager<'_> {
     }
 
     /// Dials, and marks the link as down when it takes long, so that callers do not wait.
-    async fn dial_reporting_delay(&self, tries_relays: bool) -> Result<Arc<NodeConnection>, ConnectError> {
+    async fn dial_reporting_delay(
+        &self,
+        tries_relays: bool,
+    ) -> Result<Arc<NodeConnection>, ConnectError> {
         let mut dialling = std::pin::pin!(async {
             match tries_relays {
                 true => self.dial_any_route().await,

@@ -117,7 +117,8 @@ pub(crate) async fn connect_through(
         inner.map_err(|error| error.cause)
     };
     // Never `refused`: only a direct attempt shows that a process has ended.
-    let failed = |cause: String| ConnectError::other(format!("through {}: {cause}", NodeName(relay)));
+    let failed =
+        |cause: String| ConnectError::other(format!("through {}: {cause}", NodeName(relay)));
     connecting.await.map_err(failed)
 }
 

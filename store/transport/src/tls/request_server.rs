@@ -4,7 +4,11 @@
 //! handler still runs to its end, as after a broken connection, so that handlers need not survive being
 //! dropped half-way.
 
-use std::{collections::HashMap, panic::AssertUnwindSafe, sync::{Arc, Weak}};
+use std::{
+    collections::HashMap,
+    panic::AssertUnwindSafe,
+    sync::{Arc, Weak},
+};
 
 use bytes::Bytes;
 use futures::FutureExt;

@@ -1,6 +1,14 @@
 //! Public interface of the network between processes.
 
-use std::{collections::HashMap, fmt, net::IpAddr, sync::{Arc, atomic::{AtomicBool, Ordering}}};
+use std::{
+    collections::HashMap,
+    fmt,
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use bytes::Bytes;
 use futures::{
@@ -30,8 +38,8 @@ use super::{
     topology::Topology,
 };
 use crate::{
-    ClusterCertificateError, ClusterNetwork, ITEM_BYTES_MAX, LinkRoute, LinkState, NodeCallError, NodeChannel,
-    PeerRejection, RequestHandlers, TrafficClass, network::too_long_message,
+    ClusterCertificateError, ClusterNetwork, ITEM_BYTES_MAX, LinkRoute, LinkState, NodeCallError,
+    NodeChannel, PeerRejection, RequestHandlers, TrafficClass, network::too_long_message,
 };
 
 /// Wire versions of this release.
@@ -501,7 +509,9 @@ impl ClusterNetwork for TlsNetwork {
     fn route(&self, to: NodeId) -> LinkRoute {
         let peer = self.shared.known_peer(to);
         if let Some(connection) = peer.and_then(|peer| peer.live_connection()) {
-            return connection.relay().map_or(LinkRoute::Direct, LinkRoute::Relayed);
+            return connection
+                .relay()
+                .map_or(LinkRoute::Direct, LinkRoute::Relayed);
         }
         let witness = self.shared.topology().out_of_range().remove(&to);
         witness.map_or(LinkRoute::Unreached, LinkRoute::OutOfRange)
