@@ -123,6 +123,7 @@ async fn handle_connection(
     };
     drop(slot);
     shared.add_observed_address(peer_hello.node, from.ip());
+    shared.report_address(&peer_hello);
     start_connection(shared, handlers, tls, decoder, peer_hello).await
 }
 

@@ -23,7 +23,7 @@ use crate::{ITEM_BYTES_MAX, PeerRejection, TrafficClass, certificate_node_name};
 
 /// Time for the TLS handshake, and again for the hellos. A stopped process accepts connections but never
 /// answers.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Bytes to and from a peer: a socket, or a TLS connection with a relay.
 pub(crate) trait PeerIo: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -134,6 +134,7 @@ async fn exchange_hellos(
         let _ = tls.shutdown().await;
         return Err(rejection.message);
     }
+    shared.report_address(&peer_hello);
     decoder.set_body_max(ITEM_BYTES_MAX);
     Ok((tls, decoder, peer_hello))
 }

@@ -23,6 +23,7 @@ mod hello;
 mod join_request;
 mod link_report;
 mod peer;
+mod probe;
 mod relay;
 mod request_server;
 mod stream;

@@ -33,6 +33,7 @@ use super::{
     join_request::{JOIN_REQUESTS_MAX, JoinRequestHandler},
     link_report::BrokenLink,
     peer::{ClusterPeer, PeerStatus},
+    probe::probe,
     relay::RELAYED_CONNECTIONS_MAX,
     stream,
     topology::Topology,
@@ -107,6 +108,10 @@ pub trait HandshakePolicy: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<(), PeerRejection>> {
         ready(self.check_introduction(from, introduction)).boxed()
     }
+
+    /// Called with the address that a node advertises and its introduction, after its hello has passed all
+    /// checks. It must not block.
+    fn on_address(&self, _from: NodeId, _address: &str, _introduction: &[u8]) {}
 
     /// Called when another node, whose identity is verified, rejects this one. It must not block.
     fn on_rejected(&self, _by: NodeId, _rejection: &PeerRejection) {}
@@ -198,6 +203,14 @@ impl NetworkState {
             tracing::info!(peer = %connection.peer(), "closing a connection whose CA is no longer trusted");
             let message = "your certificate is of a CA that is trusted no longer".to_owned();
             connection.reject(&message.into());
+        }
+    }
+
+    /// Passes the address in an accepted hello on to the policy.
+    pub(crate) fn report_address(&self, hello: &NodeHello) {
+        if (1..=ADDRESS_BYTES_MAX).contains(&hello.address.len()) {
+            self.handshake_policy
+                .on_address(hello.node, &hello.address, &hello.introduction);
         }
     }
 
@@ -357,6 +370,28 @@ impl TlsNetwork {
             ));
         }
         peers.insert(node, peer);
+    }
+
+    /// Exchanges hellos with whichever node of the cluster listens at `address`, so that both sides get
+    /// [`HandshakePolicy::on_address`]. A node that is connected, or is being dialled there, is left alone.
+    ///
+    /// # Errors
+    /// No node of the cluster answers there, or one side rejects the other; the text is for the operator.
+    pub async fn probe(&self, address: &str) -> Result<(), String> {
+        let is_wanted = |node: NodeId| {
+            let peer = self.shared.peers.read().get(&node).cloned();
+            let is_lost = |peer: Arc<ClusterPeer>| {
+                let status = peer.status();
+                status.link != LinkState::Up && status.address != address
+            };
+            node != self.shared.node && peer.is_none_or(is_lost)
+        };
+        probe(&self.shared, address, is_wanted).await
+    }
+
+    /// Returns once the network is shut down.
+    pub async fn wait_stopped(&self) {
+        self.shared.wait_stopped().await;
     }
 
     /// Closes the connections with a node and stops connecting to it.

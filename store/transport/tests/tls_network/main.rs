@@ -7,6 +7,7 @@ mod hostile;
 mod identity;
 mod joining;
 mod links;
+mod probing;
 mod proxy;
 mod raw;
 mod relay;

@@ -132,6 +132,7 @@ impl Obedient {
 pub struct Guard {
     pub strict: AtomicBool,
     pub admitted: Mutex<Vec<(NodeId, Bytes)>>,
+    pub addresses: Mutex<Vec<(NodeId, String)>>,
     pub rejected: Mutex<Vec<(NodeId, PeerRejectionCode)>>,
 }
 
@@ -151,6 +152,10 @@ impl HandshakePolicy for Guard {
         }
         self.admitted.lock().push((from, introduction));
         Ok(())
+    }
+
+    fn on_address(&self, from: NodeId, address: &str, _introduction: &[u8]) {
+        self.addresses.lock().push((from, address.to_owned()));
     }
 
     fn on_rejected(&self, by: NodeId, rejection: &PeerRejection) {

@@ -1,0 +1,125 @@
+//! Search for nodes that have moved: one exchange of hellos with whichever node listens at an address.
+//!
+//! A first TLS handshake only reads the name in the server's certificate, and is aborted. A second connection
+//! verifies that name like any other. The hellos tell both sides the other's address; no link changes its state.
+
+use std::sync::{Arc, OnceLock};
+
+use mailrook_types::NodeId;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error as TlsError, SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    pki_types::{CertificateDer, ServerName, UnixTime},
+    version::TLS13,
+};
+use tokio::{net::TcpStream, time::timeout};
+use tokio_rustls::TlsConnector;
+
+use super::{
+    credentials::{ALPN, crypto_provider},
+    dial::{HANDSHAKE_TIMEOUT, secure, start_connection},
+    tcp,
+    tls_network::NetworkState,
+};
+use crate::{TrafficClass, certificate::certified_node, certificate_node_name};
+
+/// Exchanges hellos with the node at `address` if `is_wanted` says so.
+pub(crate) async fn probe(
+    shared: &NetworkState,
+    address: &str,
+    is_wanted: impl FnOnce(NodeId) -> bool,
+) -> Result<(), String> {
+    let too_slow = |_| "it accepts and does not answer".to_owned();
+    let tcp = connect(address).await?;
+    let claimed = timeout(HANDSHAKE_TIMEOUT, claimed_identity(shared, tcp)).await;
+    let (cluster, node) = claimed.map_err(too_slow)??;
+    if cluster != shared.cluster {
+        return Err(format!("it is a node of cluster {cluster:032x}"));
+    }
+    if !is_wanted(node) {
+        return Ok(());
+    }
+    let tcp = connect(address).await?;
+    let greeting = async {
+        let stream = secure(shared, node, Box::new(tcp), None).await?;
+        start_connection(shared, node, TrafficClass::Control, stream).await
+    };
+    let connection = greeting.await.map_err(|error| error.cause)?;
+    connection.close("the probe is over");
+    Ok(())
+}
+
+async fn connect(address: &str) -> Result<TcpStream, String> {
+    let connected = tcp::connect(address, |_| {}).await;
+    connected.map_err(|error| error.cause)
+}
+
+/// Cluster and node in the server's certificate, unverified.
+async fn claimed_identity(shared: &NetworkState, tcp: TcpStream) -> Result<(u128, NodeId), String> {
+    let reader = Arc::new(NameReader::default());
+    let mut config = ClientConfig::builder_with_provider(crypto_provider())
+        .with_protocol_versions(&[&TLS13])
+        .map_err(|error| error.to_string())?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::clone(&reader) as _)
+        .with_no_client_auth();
+    config.alpn_protocols = vec![ALPN.to_vec()];
+    // The API wants a name, which is neither sent nor checked.
+    config.enable_sni = false;
+    let name = ServerName::try_from(certificate_node_name(shared.cluster, shared.node))
+        .map_err(|error| error.to_string())?;
+    // The reader makes every handshake fail.
+    let _ = TlsConnector::from(Arc::new(config))
+        .connect(name, tcp)
+        .await;
+    let claimed = reader.0.get().copied();
+    claimed.ok_or_else(|| "it shows no certificate of a node".to_owned())
+}
+
+/// Verifier that notes the name in a certificate, and trusts none.
+#[derive(Debug, Default)]
+struct NameReader(OnceLock<(u128, NodeId)>);
+
+fn untrusted() -> TlsError {
+    CertificateError::ApplicationVerificationFailure.into()
+}
+
+impl ServerCertVerifier for NameReader {
+    fn verify_server_cert(
+        &self,
+        shown: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, TlsError> {
+        if let Some(identity) = certified_node(shown) {
+            // A handshake has one certificate.
+            let _ = self.0.set(identity);
+        }
+        Err(untrusted())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _message: &[u8],
+        _certificate: &CertificateDer<'_>,
+        _signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, TlsError> {
+        Err(untrusted())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _message: &[u8],
+        _certificate: &CertificateDer<'_>,
+        _signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, TlsError> {
+        Err(untrusted())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        let algorithms = crypto_provider().signature_verification_algorithms;
+        algorithms.supported_schemes()
+    }
+}
