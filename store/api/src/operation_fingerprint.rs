@@ -50,6 +50,7 @@ impl OperationFingerprint {
             | AccountOperation::Annotate { .. }
             | AccountOperation::UpdateEmails(_)
             | AccountOperation::IndexEmails(_)
+            | AccountOperation::ReclaimKeywords
             | AccountOperation::SetSpecialUse { .. }
             | AccountOperation::StoreFlagsWithUndelete { .. }
             | AccountOperation::RestoreNumbers { .. } => None,

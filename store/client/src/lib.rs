@@ -18,6 +18,7 @@ mod expiry;
 mod feature_level;
 mod group_client;
 mod group_routes;
+mod keyword_limit;
 mod mail_queue;
 mod maildrop;
 mod mailstore;

@@ -35,9 +35,23 @@ impl StoreClient {
             Ok(change) => change,
             Err(refusal) => return Ok(Err(refusal)),
         };
-        let Some(intent) = OperationFingerprint::from_operation(account, &change) else {
+        let outcome = self.attempt_change(sequence, account, &change).await?;
+        if self.reclaim_keywords(sequence, account, &outcome).await {
+            return self.attempt_change(sequence, account, &change).await;
+        }
+        Ok(outcome)
+    }
+
+    /// Sends an operation, or resumes an equal one that was never answered.
+    async fn attempt_change(
+        &self,
+        sequence: &mut OperationTracker,
+        account: AccountId,
+        change: &AccountOperation,
+    ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
+        let Some(intent) = OperationFingerprint::from_operation(account, change) else {
             let op = sequence.begin_operation();
-            return self.send_change(sequence, op, account, change).await;
+            return self.send_change(sequence, op, account, change.clone()).await;
         };
         loop {
             let begun = sequence.begin_or_resume(intent);
@@ -97,7 +111,7 @@ impl StoreClient {
         }))
     }
 
-    async fn send_change(
+    pub(crate) async fn send_change(
         &self,
         sequence: &mut OperationTracker,
         op: OperationId,
@@ -188,7 +202,7 @@ impl StoreClient {
         }
         let bytes = messages.iter().map(|of| of.message.stored_len()).sum();
         let mut last = CommandRefusal::NoSuchAccount;
-        for _ in 0..REPAIR_ATTEMPTS_MAX {
+        for attempt in 0..REPAIR_ATTEMPTS_MAX {
             let Some(shard) = self.shard_of(account).await? else {
                 return Ok(Err(CommandRefusal::NoSuchAccount));
             };
@@ -197,7 +211,8 @@ impl StoreClient {
             let outcome = self
                 .send_change(sequence, begun.op, account, operation(messages))
                 .await?;
-            let may_try_again = begun.should_retry_as_new(&outcome);
+            let may_try_again = begun.should_retry_as_new(&outcome)
+                || attempt == 0 && self.reclaim_keywords(sequence, account, &outcome).await;
             match outcome {
                 Ok(AccountOperationReply::Appended(appended)) => {
                     self.inner.loads.record_bytes(account, shard, bytes);

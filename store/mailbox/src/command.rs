@@ -69,6 +69,7 @@ impl ShardCommand {
                 | AccountOperation::DestroyMailbox { .. }
                 | AccountOperation::StoreFlags { .. }
                 | AccountOperation::StoreFlagsWithUndelete { .. }
+                | AccountOperation::ReclaimKeywords
                 | AccountOperation::Expunge { .. }
                 | AccountOperation::Remove { .. }
                 | AccountOperation::CloseMaildrop { .. } => true,
@@ -322,6 +323,9 @@ pub enum AccountOperation {
         /// The flags.
         flags: Flags,
     },
+    /// Drops the keywords that no message has any more from mailboxes that are near their limit. Since
+    /// [`LEVEL_KEYWORD_RECLAIM`].
+    ReclaimKeywords,
 }
 
 /// Numbers of a mailbox that is restored.
@@ -395,6 +399,9 @@ pub const LEVEL_SPECIAL_USE: u32 = 13;
 /// Feature level since which [`AccountOperation::StoreFlagsWithUndelete`] exists.
 pub const LEVEL_UNDELETE: u32 = 13;
 
+/// Feature level since which [`AccountOperation::ReclaimKeywords`] exists.
+pub const LEVEL_KEYWORD_RECLAIM: u32 = 13;
+
 impl AccountOperation {
     /// True if it contains a mailbox name that programs below [`LEVEL_TRASH_ROOM`] reject.
     pub fn has_wildcard_names(&self) -> bool {
@@ -433,6 +440,7 @@ impl AccountOperation {
             | AccountOperation::Annotate { .. }
             | AccountOperation::SetSpecialUse { .. }
             | AccountOperation::StoreFlagsWithUndelete { .. }
+            | AccountOperation::ReclaimKeywords
             | AccountOperation::UpdateEmails(_)
             | AccountOperation::IndexEmails(_) => false,
         }

@@ -60,9 +60,11 @@ impl MailboxEdit {
     pub(crate) fn commit(mut self, account: &mut AccountEdit<'_>) {
         if let Some((table, stored)) = self.keywords.take() {
             self.record.keywords = table.0.len() as u16;
+            let key = key::mailbox_entry(account.id, account_table::KEYWORDS, self.id);
             if !table.0.is_empty() {
-                let key = key::mailbox_entry(account.id, account_table::KEYWORDS, self.id);
                 account.put(key, stored.as_deref(), table.encode());
+            } else if let Some(stored) = stored {
+                account.delete(key, &stored);
             }
         }
         account.note_mailbox_change(self.id, self.record.highest_modseq);
@@ -118,8 +120,7 @@ impl MailboxEdit {
             let number = match table.iter().position(|known| known == keyword) {
                 Some(number) => number,
                 None if table.len() >= KEYWORDS_MAX => {
-                    let text = format!("{KEYWORDS_MAX} keywords in a mailbox");
-                    return Err(CommandRefusal::Limit(text).into());
+                    return Err(CommandRefusal::keyword_limit().into());
                 }
                 None => {
                     table.push(keyword.clone());

@@ -180,3 +180,16 @@ pub enum CommandRefusal {
     #[error("the mailbox has messages")]
     MailboxHasMessages,
 }
+
+impl CommandRefusal {
+    /// Refusal of a keyword for which a mailbox has no room.
+    pub(crate) fn keyword_limit() -> CommandRefusal {
+        let max = crate::limits::KEYWORDS_MAX;
+        CommandRefusal::Limit(format!("{max} keywords in a mailbox"))
+    }
+
+    /// True if [`AccountOperation::ReclaimKeywords`](crate::AccountOperation::ReclaimKeywords) may help.
+    pub fn is_keyword_limit(&self) -> bool {
+        *self == CommandRefusal::keyword_limit()
+    }
+}

@@ -8,6 +8,7 @@ mod cluster;
 mod delivery;
 mod exactly_once;
 mod expiry;
+mod keywords;
 mod log_time;
 mod maildrop;
 mod queue;

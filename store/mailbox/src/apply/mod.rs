@@ -16,6 +16,7 @@ mod expunge;
 mod index_emails;
 mod maildrop;
 mod queue;
+mod reclaim_keywords;
 mod rename_mailbox;
 mod replace;
 mod restore;
@@ -310,6 +311,7 @@ fn execute_operation(
             annotations,
         } => annotate::apply(account, *mailbox, annotations),
         AccountOperation::UpdateEmails(updates) => update_emails::apply(account, updates),
+        AccountOperation::ReclaimKeywords => reclaim_keywords::apply(account),
         AccountOperation::IndexEmails(emails) => index_emails::apply(account, emails),
     }
 }

@@ -190,8 +190,7 @@ fn require_keywords(
     for table in tables.values() {
         let new = wanted.iter().filter(|keyword| !table.contains(keyword));
         if table.len() + new.count() > KEYWORDS_MAX {
-            let text = format!("{KEYWORDS_MAX} keywords in a mailbox");
-            return Err(CommandRefusal::Limit(text).into());
+            return Err(CommandRefusal::keyword_limit().into());
         }
     }
     Ok(())

@@ -252,6 +252,7 @@ impl Reference {
             | AccountOperation::RestoreNumbers { .. }
             | AccountOperation::UpdateEmails(_)
             | AccountOperation::IndexEmails(_)
+            | AccountOperation::ReclaimKeywords
             | AccountOperation::SetSpecialUse { .. }
             | AccountOperation::StoreFlagsWithUndelete { .. }
             | AccountOperation::DestroyMailbox { .. } => {

@@ -1,0 +1,36 @@
+//! Recovery from a mailbox's limit of keywords, which also counts those that no message has any more.
+
+use mailrook_mailbox::{
+    AccountOperation, AccountOperationReply, CommandRefusal, LEVEL_KEYWORD_RECLAIM,
+};
+use mailrook_store_api::OperationTracker;
+use mailrook_types::AccountId;
+
+use crate::StoreClient;
+
+impl StoreClient {
+    /// Has the shard drop unused keywords if `outcome` met their limit. Returns true if the operation changed nothing
+    /// and is worth repeating. A failure here leaves the outcome as it is.
+    pub(crate) async fn reclaim_keywords(
+        &self,
+        sequence: &mut OperationTracker,
+        account: AccountId,
+        outcome: &Result<AccountOperationReply, CommandRefusal>,
+    ) -> bool {
+        let (met_limit, changed_nothing) = match outcome {
+            Err(refusal) => (refusal.is_keyword_limit(), true),
+            Ok(AccountOperationReply::EmailsUpdated(updated)) => {
+                let mut refusals = updated.outcomes.iter().filter_map(|of| of.as_ref().err());
+                let met_limit = refusals.any(CommandRefusal::is_keyword_limit);
+                (met_limit, updated.outcomes.iter().all(Result::is_err))
+            }
+            Ok(_) => (false, false),
+        };
+        if !met_limit || !matches!(self.is_at_level(LEVEL_KEYWORD_RECLAIM).await, Ok(true)) {
+            return false;
+        }
+        let op = sequence.begin_operation();
+        let reclaimed = self.send_change(sequence, op, account, AccountOperation::ReclaimKeywords);
+        matches!(reclaimed.await, Ok(Ok(_))) && changed_nothing
+    }
+}
