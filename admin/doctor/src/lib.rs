@@ -39,7 +39,7 @@ use mailrook_types::{Domain, Timestamp};
 pub use certificate::renewed_before;
 pub use certificate_names::OrderedName;
 pub use dkim::examine_key;
-pub use node::{CLOCK_OFF_MS, clock_off, problems};
+pub use node::{CLOCK_OFF_MS, SEEDS_ADVICE, clock_off, problems};
 pub use site::SiteFacts;
 
 /// Facts that only a running server knows of itself.

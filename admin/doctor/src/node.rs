@@ -21,6 +21,9 @@ pub const CLOCK_OFF_MS: u64 = 2_000;
 /// The archive of the log is usually less than a minute behind, and longer while it moves to another node.
 const ARCHIVE_LAG_SECONDS: u64 = 300;
 
+/// Advice for a node that reaches no other one.
+pub const SEEDS_ADVICE: &str = "If all nodes have new addresses, list them as `seeds` under [cluster] and restart: see docs/renumbering.md.";
+
 /// Findings that need an administrator; empty if all is well.
 pub fn problems(status: &ServerStatus) -> Vec<Finding> {
     let mut findings = judge(status);
@@ -76,6 +79,13 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
         format!("This node has no quorum: {}.", view.error),
         "See that a majority of the nodes runs and that they reach each other: `mailrook status`.",
     );
+    if !view.nodes.is_empty() && view.nodes.iter().all(|node| node.link != "up") {
+        notes.add(
+            Severity::Broken,
+            "No other node can be reached.",
+            SEEDS_ADVICE,
+        );
+    }
     for node in view.nodes.iter().filter(|node| node.link != "up") {
         notes.add(
             Severity::Broken,
@@ -405,6 +415,11 @@ mod tests {
             named("The node n2") && named("The node n3") && !named("n1"),
             "{found:?}"
         );
+        let names_seeds =
+            |status: &ServerStatus| format!("{:?}", problems(status)).contains("`seeds`");
+        assert!(!names_seeds(&status), "n1 tells where the others are");
+        status.cluster_unreached.as_mut().unwrap().nodes.remove(0);
+        assert!(names_seeds(&status));
     }
 
     #[test]

@@ -1,6 +1,9 @@
 //! Tables `[store]` and `[cluster]`.
 
-use std::time::Duration;
+use std::{
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
 
 use mailrook_types::Domain;
 use serde::Serialize;
@@ -42,6 +45,8 @@ pub struct ClusterConfig {
     pub listen: Vec<ListenAddress>,
     /// Address that other nodes connect to: `host:port`.
     pub advertise: String,
+    /// Addresses at which other nodes are looked for while some cannot be reached: `host:port`.
+    pub seeds: Vec<String>,
     /// Failure domain of this node.
     pub zone: String,
     /// Time that a node goes on serving for after it has announced its stop.
@@ -78,6 +83,7 @@ pub(super) fn read_cluster(section: &TableReader<'_, '_>, hostname: &Domain) -> 
     let cluster = ClusterConfig {
         name: section.get_or("name", hostname.to_string(), value::string),
         advertise: section.get_or("advertise", advertise, value::string),
+        seeds: section.get_or("seeds", Vec::new(), value::string_list(seed)),
         zone: section.get_or("zone", String::new(), value::string),
         stop_pause: section.get_or(
             "stop_pause",
@@ -88,4 +94,48 @@ pub(super) fn read_cluster(section: &TableReader<'_, '_>, hostname: &Domain) -> 
     };
     section.report_unknown_keys();
     cluster
+}
+
+/// Reads the address of a node. Without a port it has the default one.
+fn seed(text: &str) -> Result<String, String> {
+    let unbracketed = text
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'));
+    if let Ok(ip) = unbracketed.unwrap_or(text).parse::<IpAddr>() {
+        return Ok(SocketAddr::new(ip, CLUSTER_PORT).to_string());
+    }
+    let (host, port) = match text.rsplit_once(':') {
+        Some((host, port)) => (host, port.parse::<u16>().unwrap_or(0)),
+        None => (text, CLUSTER_PORT),
+    };
+    let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
+    let is_name = !host.is_empty() && host.bytes().all(is_name_byte);
+    if port > 0 && (is_name || text.parse::<SocketAddr>().is_ok()) {
+        return Ok(format!("{host}:{port}"));
+    }
+    Err(format!(
+        "a host and a port are expected, as in \"10.0.0.1:7424\" or \"node1.example.org:7424\"; {text:?} is not"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::seed;
+
+    #[test]
+    fn a_seed_is_a_host_with_an_optional_port() {
+        for (text, address) in [
+            ("10.0.0.1:25", "10.0.0.1:25"),
+            ("10.0.0.1", "10.0.0.1:7424"),
+            ("node1.example.org", "node1.example.org:7424"),
+            ("2001:db8::1", "[2001:db8::1]:7424"),
+            ("[2001:db8::1]", "[2001:db8::1]:7424"),
+            ("[2001:db8::1]:25", "[2001:db8::1]:25"),
+        ] {
+            assert_eq!(seed(text).as_deref(), Ok(address));
+        }
+        for text in ["", ":7424", "node1:0", "node1:smtp", "n1=10.0.0.1:7424"] {
+            assert!(seed(text).unwrap_err().contains("10.0.0.1:7424"), "{text}");
+        }
+    }
 }

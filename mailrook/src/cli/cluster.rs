@@ -158,7 +158,7 @@ fn join_as_node(context: &Context, token: &str) -> Result<(), CliError> {
         .map_err(|error| CliError::Refused(error.to_string()))?;
     let (store, folder) = (store_dir(&config), cluster_dir(&config));
     let member = member(&config, FEATURE_LEVELS);
-    let joining = join_cluster(&token, &member, &store, &folder);
+    let joining = join_cluster(&token, &config.cluster.seeds, &member, &store, &folder);
     let (node, joined) = runtime.block_on(joining).map_err(|error| match error {
         JoinClusterError::Unreachable(cause) => CliError::Unreachable(cause),
         other => CliError::Refused(other.to_string()),

@@ -275,7 +275,7 @@ async fn begin(members: &[ClusterProcess], at: usize) -> Result<(), String> {
     }
     let token = token(&members[0]).await?;
     let member = member(config, levels()?);
-    let joined = join_cluster(&token, &member, &store, &folder).await;
+    let joined = join_cluster(&token, &[], &member, &store, &folder).await;
     joined.map(drop).map_err(|error| error.to_string())
 }
 

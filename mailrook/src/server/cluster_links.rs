@@ -5,7 +5,7 @@ use std::{path::Path, sync::Arc};
 use mailrook_cluster::Node;
 use mailrook_config::{Config, ListenAddress};
 use mailrook_control::{
-    AccountMoveMetrics, CertificateRenewer, ClusterController, ControlService,
+    AccountMoveMetrics, AddressDiscovery, CertificateRenewer, ClusterController, ControlService,
     ControlServiceContext, MemberList, NodeConfig, NodeCredentialFiles, NodeCredentialStore,
     PeerAdmission, QuorumRecoveredGroups,
 };
@@ -30,6 +30,8 @@ pub struct ClusterLinks {
     pub book: Arc<MemberList>,
     /// Known nodes, with the state of the connections.
     pub neighbours: Arc<ClusterPeers>,
+    /// Search for nodes that have moved, which is not started yet.
+    pub discovery: AddressDiscovery,
     /// Credentials of this node.
     pub keeper: Arc<NodeCredentialStore>,
     /// Admission of nodes by the identity that they present.
@@ -90,7 +92,14 @@ impl ClusterLinks {
         let keeper = NodeCredentialStore::new(papers, Arc::clone(&tls) as _).map_err(text)?;
         let name = &config.cluster.name;
         let neighbours = ClusterPeers::new(node, name, Arc::clone(&book), Arc::clone(&tls));
+        let discovery = AddressDiscovery {
+            network: Arc::clone(&tls),
+            member_list: Arc::clone(&book),
+            own_address: config.cluster.advertise.clone(),
+            seeds: config.cluster.seeds.clone(),
+        };
         Ok(ClusterLinks {
+            discovery,
             tls,
             listeners: listeners(&config.cluster.listen).await?,
             book,
@@ -116,6 +125,7 @@ impl ClusterLinks {
             node: Arc::downgrade(node),
             directory: Arc::new(client.clone()),
             credentials: Arc::clone(&self.keeper),
+            member_list: Arc::clone(&self.book),
             recovered_groups: Arc::clone(&self.recovered),
             has_store: member.front.is_none(),
         });
@@ -131,6 +141,7 @@ impl ClusterLinks {
             }
             self.tls.listen(listener, handlers.clone());
         }
+        self.discovery.start();
         let renewal = CertificateRenewer {
             node: Arc::downgrade(node),
             directory: Arc::new(client.clone()),

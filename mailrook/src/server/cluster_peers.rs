@@ -64,6 +64,12 @@ impl ClusterPeers {
             .join("; ")
     }
 
+    /// True if there are other nodes, and none of them is connected.
+    pub fn reaches_nobody(&self) -> bool {
+        let others = self.others();
+        !others.is_empty() && others.iter().all(|node| node.link != UP)
+    }
+
     /// True if so many nodes may be alive and out of reach that they could go on without this one. A
     /// node that refuses connections is within reach, and has ended.
     pub fn may_go_on_without_this(&self) -> bool {

@@ -203,6 +203,9 @@ impl StoreServices {
                             others = troubles,
                             "waiting for the cluster's directory: too few nodes can be reached"
                         );
+                        if others.neighbours.reaches_nobody() {
+                            warn!("{}", mailrook_doctor::SEEDS_ADVICE);
+                        }
                     }
                     starting.waits_for(match troubles.is_empty() {
                         true => format!("{WAITING}: {why}"),
@@ -454,6 +457,7 @@ async fn stand_by(wires: ClusterLinks, damaged: DamagedNode) -> Result<(), Strin
             wires.tls.set(id, &known.address);
         }
     }
+    wires.discovery.start();
     let released = desk.wait_until_released();
     tokio::pin!(released);
     while timeout(STAND_BY_TOLD_EVERY, &mut released).await.is_err() {

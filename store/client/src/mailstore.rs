@@ -51,7 +51,9 @@ impl StoreClient {
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
         let Some(intent) = OperationFingerprint::from_operation(account, change) else {
             let op = sequence.begin_operation();
-            return self.send_change(sequence, op, account, change.clone()).await;
+            return self
+                .send_change(sequence, op, account, change.clone())
+                .await;
         };
         loop {
             let begun = sequence.begin_or_resume(intent);

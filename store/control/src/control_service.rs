@@ -20,6 +20,7 @@ use crate::{
     credential_store::NodeCredentialStore,
     digest,
     join_attempts::JoinAttemptLimiter,
+    member_list::MemberList,
     member_list_digest::AnnouncedMemberList,
     node_report::NodeReport,
     peer_service::PeerService,
@@ -33,6 +34,8 @@ pub struct ControlServiceContext {
     pub node: Weak<Node>,
     /// The cluster's directory.
     pub directory: Arc<dyn AccountDirectory>,
+    /// The cluster's nodes.
+    pub member_list: Arc<MemberList>,
     /// This node's credentials.
     pub credentials: Arc<NodeCredentialStore>,
     /// Groups that were recovered from this node's replicas alone.
@@ -104,6 +107,10 @@ impl ControlService {
                 self.announced_members.announce(members);
                 Ok(wire::encode_message(&NodeReport::from_node(&node)))
             }
+            ControlRequest::Addresses(nodes) => {
+                let book = self.context()?.member_list.address_book();
+                Ok(wire::encode_message(&book.claims(&nodes)))
+            }
             ControlRequest::PeerService(request) => {
                 Ok(wire::encode_message(&self.call_peer_service(request).await))
             }
@@ -165,6 +172,7 @@ impl ControlService {
             | ControlRequest::RenewCertificate(_)
             | ControlRequest::Report
             | ControlRequest::ReportToController(_)
+            | ControlRequest::Addresses(_)
             | ControlRequest::Digest(..)
             | ControlRequest::PeerService(_) => Ok(()),
         };

@@ -36,6 +36,9 @@ pub const LEVEL_SLOT_MOVES: u32 = 3;
 /// Level from which nodes remove replicas on request.
 pub(crate) const LEVEL_REPLICA_REMOVAL: u32 = 4;
 
+/// Level from which nodes ask each other for the addresses of those that they cannot reach.
+pub(crate) const LEVEL_ADDRESS_EXCHANGE: u32 = 13;
+
 /// [`FEATURE_LEVELS`] of a program without support for levels above `max`, for tests of mixed clusters.
 ///
 /// # Errors

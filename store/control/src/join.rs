@@ -117,12 +117,14 @@ pub(crate) fn check_node_id(request: &JoinRequest) -> Result<(), String> {
     }
 }
 
-/// Joins the cluster of `token`. `store` becomes the data directory, and `folder` gets the credentials.
+/// Joins the cluster of `token`. `store` becomes the data directory, and `folder` gets the credentials. The `seeds`
+/// are tried after the token's addresses, which the members may have left.
 ///
 /// # Errors
 /// Nothing has changed except for the saved key; it may be tried again with the same token.
 pub async fn join_cluster(
     token: &JoinToken,
+    seeds: &[String],
     member: &NodeConfig,
     store: &Path,
     folder: &Path,
@@ -144,7 +146,7 @@ pub async fn join_cluster(
         node: member.to_description(id),
         front: member.front,
     };
-    let joined = request_admission(token, &request).await?;
+    let joined = request_admission(token, seeds, &request).await?;
     let damaged = |error: mailrook_transport::ClusterCertificateError| {
         JoinClusterError::Rejected(format!("the member's answer cannot be used: {error}"))
     };
@@ -181,11 +183,12 @@ fn load_or_create_joining_key(folder: &Path) -> Result<NodePrivateKey, FileError
 /// Asks the token's members in turn. The first refusal is final, as the others would refuse, too.
 async fn request_admission(
     token: &JoinToken,
+    seeds: &[String],
     request: &JoinRequest,
 ) -> Result<JoinResponse, JoinClusterError> {
     let bytes = request.write();
     let mut failures = Vec::new();
-    for address in token.addresses() {
+    for address in token.addresses().iter().chain(seeds) {
         match request_join(address, token.ca_fingerprint(), bytes.clone()).await {
             Ok(reply) => {
                 let joined: JoinResponse =
@@ -200,6 +203,7 @@ async fn request_admission(
             Err(error) => return Err(JoinClusterError::Rejected(error.to_string())),
         }
     }
+    failures.push("if the members have new addresses, make a new token".to_owned());
     Err(JoinClusterError::Unreachable(failures.join("; ")))
 }
 

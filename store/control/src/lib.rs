@@ -4,6 +4,7 @@
 //!   in a folder beside the store.
 //! - [`join_cluster`] asks a member to admit a new machine; [`ControlService`] answers that request, and those of other
 //!   nodes' controllers.
+//! - [`AddressDiscovery`] runs on every node and finds the others after they have changed their addresses.
 //! - [`CertificateRenewer`] runs on every node and keeps its certificate and its trusted CAs current;
 //!   [`NodeCredentialStore`] puts both to use.
 //! - [`ClusterController`] runs on every node and acts on the leader of the meta group: it collects the state of all
@@ -13,6 +14,8 @@
 //! remembers.
 
 mod account_mover;
+mod address_book;
+mod address_discovery;
 mod ca_rotation;
 mod certificate_renewer;
 mod cluster_state;
@@ -43,6 +46,7 @@ mod slot_mover;
 mod wire;
 
 pub use account_mover::{AccountMoveThrottle, AccountMover, MOVED_ACCOUNT_RETENTION};
+pub use address_discovery::AddressDiscovery;
 pub use ca_rotation::{
     MemberCredentialStatuses, begin_ca_rotation, cluster_trust, fetch_credential_statuses,
     members_awaited,

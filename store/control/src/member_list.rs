@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    address_book::{ADDRESS_BOOK_FILE, AddressBook},
     files::{self, FileError, damaged},
     peer_generations::{NodeStart, PeerGenerations},
 };
@@ -114,6 +115,7 @@ pub struct MemberList {
     /// Serialises writes of the file.
     saving: Mutex<()>,
     generations: Arc<PeerGenerations>,
+    address_book: AddressBook,
     /// Called with the names of all nodes whenever they change.
     name_observer: fn(BTreeMap<NodeId, String>),
 }
@@ -171,7 +173,9 @@ impl MemberList {
             feature_level,
             is_unsaved: false,
         });
+        let book_path = path.with_file_name(ADDRESS_BOOK_FILE);
         Ok(MemberList {
+            address_book: AddressBook::open(book_path, Arc::clone(&generations)),
             path,
             own,
             nodes,
@@ -256,10 +260,26 @@ impl MemberList {
         nodes.members.get(&node).map(|known| known.name.clone())
     }
 
-    /// All known nodes except this one, removed ones included.
+    /// Addresses that the other nodes have advertised.
+    pub(crate) fn address_book(&self) -> &AddressBook {
+        &self.address_book
+    }
+
+    /// Address in the directory's record of a node, which may have moved since.
+    pub(crate) fn registered_address(&self, node: NodeId) -> Option<String> {
+        let nodes = self.nodes.lock();
+        nodes.members.get(&node).map(|known| known.address.clone())
+    }
+
+    /// All known nodes except this one, removed ones included, with the addresses that they have advertised last.
     pub fn others(&self) -> BTreeMap<NodeId, MemberInfo> {
         let mut known = self.nodes.lock().members.clone();
         known.remove(&self.own);
+        for (id, known) in &mut known {
+            if let Some(address) = self.address_book.address(*id) {
+                known.address = address;
+            }
+        }
         known
     }
 
@@ -342,12 +362,13 @@ impl MemberList {
         Arc::clone(&self.generations).wait_until_run_saved(node)
     }
 
-    /// Writes the generations of other nodes that are not on the disk yet, and waits for the disk.
+    /// Writes the generations and addresses of other nodes that are not on the disk yet, and waits for the disk.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// A file cannot be written.
     pub fn save_generations(&self) -> Result<(), FileError> {
-        self.generations.save().map(drop)
+        self.generations.save()?;
+        self.address_book.save()
     }
 
     /// Rejects removed nodes. An unknown node has joined a moment ago: its certificate is proof enough.

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use self::clocks::ClusterClocks;
-use crate::{member_list::MemberList, peer_generations::NodeStart};
+use crate::{address_book::AddressClaim, member_list::MemberList, peer_generations::NodeStart};
 
 #[derive(Serialize, Deserialize)]
 enum Introduction {
@@ -227,6 +227,16 @@ impl HandshakePolicy for PeerAdmission {
         self.member_list.record_generation(from, generation)?;
         self.record_clock(from, wall_ms);
         Ok(())
+    }
+
+    fn on_address(&self, from: NodeId, address: &str, introduction: &[u8]) {
+        if let Ok(Introduction::V1 { generation, .. }) = decode(introduction) {
+            let claim = AddressClaim {
+                address: address.to_owned(),
+                generation,
+            };
+            self.member_list.address_book().record_hello(from, claim);
+        }
     }
 
     /// Stops serving if the rejection is final. Another node may know more about this one than it does itself: a

@@ -154,6 +154,12 @@ impl PeerGenerations {
         Ok(())
     }
 
+    /// Highest generation received from a node; 0 if it was never heard.
+    pub(crate) fn generation(&self, node: NodeId) -> u64 {
+        let current = self.current.lock();
+        current.get(&node).map_or(0, |last| last.generation)
+    }
+
     fn schedule_save(self: &Arc<Self>) {
         if simulation::is_active() {
             return drop(self.save());

@@ -41,6 +41,9 @@ pub(crate) enum ControlRequest {
     PeerService(Vec<u8>),
     /// Like [`ControlRequest::Report`], from the controller, with the digest of the present member list.
     ReportToController(MemberListDigest),
+    /// Addresses of these nodes; answered by [`AddressClaims`](crate::address_book::AddressClaims). Used from
+    /// [`LEVEL_ADDRESS_EXCHANGE`](crate::feature_levels::LEVEL_ADDRESS_EXCHANGE) on.
+    Addresses(Vec<NodeId>),
 }
 
 #[derive(Serialize, Deserialize)]

@@ -181,6 +181,7 @@ mod tests {
         credential_files::NodeCredentialFiles,
         credential_store::{CredentialPresenter, NodeCredentialStore},
         join::node_id_from_key,
+        member_list::MemberList,
         recovered_groups::QuorumRecoveredGroups,
     };
 
@@ -245,6 +246,7 @@ mod tests {
         let service = ControlService::default();
         service.start(ControlServiceContext {
             node: Weak::new(),
+            member_list: Arc::new(MemberList::open(dir.path().join("nodes"), NodeId(1)).unwrap()),
             directory: Arc::clone(&directory) as _,
             credentials: Arc::new(NodeCredentialStore::new(files, Arc::new(Shown)).unwrap()),
             recovered_groups: Arc::new(QuorumRecoveredGroups::open(dir.path()).unwrap()),

@@ -133,9 +133,14 @@ impl ClusterController {
         let level = settings.feature_level;
         let records = self.save_member_list(level, records).await;
         for record in &records {
+            let book = self.member_list.address_book();
             if record.is_member() {
-                self.addresses.set(record.id, &record.address);
+                // A node that has moved may not have registered yet.
+                let advertised = book.address(record.id);
+                let address = advertised.as_ref().unwrap_or(&record.address);
+                self.addresses.set(record.id, address);
             } else {
+                book.forget(record.id);
                 self.addresses.forget(record.id);
             }
         }

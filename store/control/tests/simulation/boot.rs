@@ -136,6 +136,7 @@ pub async fn boot(boot: Boot) {
         node: Arc::downgrade(&node),
         directory: Arc::new(client.clone()),
         credentials: Arc::clone(&credentials),
+        member_list: Arc::clone(&member_list),
         recovered_groups: Arc::clone(&recovered),
         has_store: true,
     });

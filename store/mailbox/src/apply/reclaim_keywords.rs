@@ -83,7 +83,11 @@ fn compact(
     for (old, new) in &mut new_numbers {
         *new = kept.len() as u16;
         let keyword = table.get(usize::from(*old));
-        kept.push(keyword.ok_or(Damage("a message has an unknown keyword"))?.clone());
+        kept.push(
+            keyword
+                .ok_or(Damage("a message has an unknown keyword"))?
+                .clone(),
+        );
     }
     *table = kept;
     for (uid, stored, mut entry) in entries {
@@ -140,7 +144,10 @@ mod tests {
         world.change(AccountOperation::ReclaimKeywords).unwrap();
         let status = world.status(INBOX);
         assert_eq!((world.index(INBOX), status.highest_modseq), before);
-        assert_eq!(status.keywords, [keywords(7..8), keywords(500..502)].concat());
+        assert_eq!(
+            status.keywords,
+            [keywords(7..8), keywords(500..502)].concat()
+        );
         label(&mut world, "2", 600..601).unwrap();
     }
 

@@ -1,0 +1,173 @@
+//! Task that finds nodes at their new addresses, without a quorum.
+//!
+//! The network dials the addresses in the [`AddressBook`](crate::address_book::AddressBook). While a member cannot be
+//! reached, this node asks one that can, and probes the addresses at which a member may be. A cluster in which all
+//! reach each other sends nothing for it.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use mailrook_cluster::{WarningRateLimit, simulation::run_blocking};
+use mailrook_transport::{ClusterNetwork, LinkState, PeerStatus, TlsNetwork, TrafficClass};
+use mailrook_types::NodeId;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::{
+    address_book::AddressClaims,
+    feature_levels::LEVEL_ADDRESS_EXCHANGE,
+    member_list::MemberList,
+    wire::{self, ControlRequest},
+};
+
+/// Pause between searches, as between the network's own attempts to connect.
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Timeout of a question to another node, which answers from memory.
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Probes in one round, so that a node which is cut off from a thousand others stays quiet.
+const PROBES_PER_ROUND: usize = 16;
+
+/// Dependencies of the search for nodes that have moved.
+pub struct AddressDiscovery {
+    /// Network whose addresses are kept current.
+    pub network: Arc<TlsNetwork>,
+    /// The cluster's nodes.
+    pub member_list: Arc<MemberList>,
+    /// Address that this node advertises.
+    pub own_address: String,
+    /// Further addresses to probe, from the configuration.
+    pub seeds: Vec<String>,
+}
+
+impl AddressDiscovery {
+    /// Starts the task, which ends when the network is shut down.
+    pub fn start(self) {
+        tokio::spawn(async move {
+            tokio::select! {
+                () = self.network.wait_stopped() => {}
+                () = self.follow_address_book() => {}
+                () = self.save_address_book() => {}
+                () = self.search() => {}
+            }
+        });
+    }
+
+    /// Passes new addresses to the network. Also once a round, as the controller sets addresses concurrently.
+    async fn follow_address_book(&self) {
+        let book = self.member_list.address_book();
+        loop {
+            let _ = timeout(ROUND_INTERVAL, book.wait_for_move()).await;
+            for peer in self.network.peers() {
+                if let Some(address) = book.address(peer.node)
+                    && address != peer.address
+                {
+                    self.network.set_node_address(peer.node, &address);
+                }
+            }
+        }
+    }
+
+    async fn save_address_book(&self) {
+        loop {
+            sleep(ROUND_INTERVAL).await;
+            if !self.member_list.address_book().is_unsaved() {
+                continue;
+            }
+            let member_list = Arc::clone(&self.member_list);
+            // Limited: a full disk would cause one every second.
+            static UNSAVED: WarningRateLimit = WarningRateLimit::new();
+            if let Ok(Err(error)) = run_blocking(move || member_list.address_book().save()).await
+                && UNSAVED.is_due()
+            {
+                tracing::warn!(%error, "cannot save the addresses of other nodes");
+            }
+        }
+    }
+
+    async fn search(&self) {
+        for round in 0_usize.. {
+            sleep(ROUND_INTERVAL).await;
+            let peers = self.network.peers().into_iter();
+            let (reached, lost): (Vec<_>, Vec<_>) =
+                peers.partition(|peer| peer.link == LinkState::Up);
+            if lost.is_empty() {
+                continue;
+            }
+            let candidates = self.candidates(&reached, &lost);
+            let probes = take_turns(&candidates, round, PROBES_PER_ROUND);
+            let probes: Vec<_> = probes.into_iter().map(|at| self.probe(at)).collect();
+            let informant = take_turns(&reached, round, 1).pop().map(|peer| peer.node);
+            tokio::join!(join_all(probes), self.ask(informant, &lost));
+        }
+    }
+
+    /// The seeds, and all addresses that lost nodes or this one had: nodes may have swapped them.
+    fn candidates(&self, reached: &[PeerStatus], lost: &[PeerStatus]) -> Vec<String> {
+        let nodes = lost.iter().map(|peer| peer.node);
+        let nodes = nodes.chain([self.network.node_id()]);
+        let registered = nodes.filter_map(|node| self.member_list.registered_address(node));
+        let mut candidates: BTreeSet<String> = registered.collect();
+        candidates.extend(lost.iter().map(|peer| peer.address.clone()));
+        candidates.extend(self.seeds.iter().cloned());
+        candidates.remove(&self.own_address);
+        for peer in reached {
+            candidates.remove(&peer.address);
+        }
+        candidates.into_iter().collect()
+    }
+
+    async fn probe(&self, address: &str) {
+        let Err(cause) = self.network.probe(address).await else {
+            return;
+        };
+        // The network logs failures at the addresses that it dials.
+        static FAILED: WarningRateLimit = WarningRateLimit::new();
+        if self.seeds.iter().any(|seed| seed == address) && FAILED.is_due() {
+            tracing::warn!(address, %cause, "no node found at an address in cluster.seeds");
+        }
+    }
+
+    async fn ask(&self, informant: Option<NodeId>, lost: &[PeerStatus]) {
+        let is_known = self.member_list.feature_level() >= LEVEL_ADDRESS_EXCHANGE;
+        let Some(informant) = informant.filter(|_| is_known) else {
+            return;
+        };
+        let lost = lost.iter().map(|peer| peer.node).collect();
+        let request = wire::encode_message(&ControlRequest::Addresses(lost));
+        let deadline = Instant::now() + ASK_TIMEOUT;
+        let reply = self
+            .network
+            .call(informant, TrafficClass::Control, request, deadline)
+            .await;
+        let reply = reply.map_err(|error| error.to_string());
+        match reply.and_then(|reply| wire::decode_message::<AddressClaims>(&reply)) {
+            Ok(claims) => {
+                for (node, claim) in claims {
+                    self.member_list.address_book().record_report(node, claim);
+                }
+            }
+            Err(error) => tracing::debug!(%error, "cannot ask for the addresses of other nodes"),
+        }
+    }
+}
+
+/// Up to `count` items, beginning where the last round ended.
+fn take_turns<T>(items: &[T], round: usize, count: usize) -> Vec<&T> {
+    let first = round.wrapping_mul(count) % items.len().max(1);
+    let (before, from) = items.split_at(first);
+    from.iter().chain(before).take(count).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::take_turns;
+
+    #[test]
+    fn every_item_gets_its_turn() {
+        let rounds = [0, 1, 2].map(|round| take_turns(&[1, 2, 3], round, 2));
+        assert_eq!(rounds, [[&1, &2], [&3, &1], [&2, &3]]);
+        assert_eq!(take_turns(&[1], 5, 2), [&1]);
+        assert!(take_turns::<u8>(&[], 5, 2).is_empty());
+    }
+}
