@@ -53,7 +53,7 @@ pub enum Subsystem {
     Clock,
     /// Settings that must agree on all nodes.
     Configuration,
-    /// Free space.
+    /// Free space, and damage that the scrub finds.
     Disk,
     /// Milters and rspamd.
     Filter,

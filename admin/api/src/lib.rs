@@ -25,6 +25,7 @@ mod queue;
 mod reply;
 mod request;
 mod restore;
+mod scrub;
 mod secret;
 mod session;
 mod shards;
@@ -66,6 +67,7 @@ pub use restore::{
     RESTORE_BYTES_MAX, RestoreBatch, RestoreReply, RestoreStep, RestoredPassword,
     RestoredSecondFactor, StoredMessageInfo,
 };
+pub use scrub::{DamagedMessage, ReplicaDamage, ScrubStatus};
 pub use secret::Secret;
 pub use session::{
     BrowserSessionInfo, SessionDetail, SessionInfo, SessionPage, SessionProtocol, SessionStall,

@@ -240,6 +240,8 @@ pub enum AdminRequest {
     },
     /// Compares all copies.
     ClusterVerify,
+    /// Starts a scrub of all replicas on all nodes.
+    ClusterScrub,
     /// Learns what messages are: for all, and for a user.
     BayesLearn {
         #[serde(default)]
@@ -426,6 +428,7 @@ impl AdminRequest {
             AdminRequest::ClusterUpgrade => "cluster-upgrade",
             AdminRequest::ClusterSet { .. } => "cluster-set",
             AdminRequest::ClusterVerify => "cluster-verify",
+            AdminRequest::ClusterScrub => "cluster-scrub",
             AdminRequest::BayesLearn { .. } => "bayes-learn",
             AdminRequest::BayesLearnMailbox { .. } => "bayes-learn-mailbox",
             AdminRequest::BayesStats { .. } => "bayes-stats",

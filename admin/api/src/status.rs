@@ -42,6 +42,9 @@ pub struct ServerStatus {
     /// Backups; none if they are not configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,
+    /// Scrub of this node's replicas; none if it has no replicas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scrub: Option<crate::ScrubStatus>,
     /// Problems that do not follow from the other fields: logged errors, unresponsive filters,
     /// settings that differ between nodes, and the local problems of the other nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

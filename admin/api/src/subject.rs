@@ -130,6 +130,7 @@ impl AdminRequest {
             | AdminRequest::ClusterRotateCa
             | AdminRequest::ClusterUpgrade
             | AdminRequest::ClusterVerify
+            | AdminRequest::ClusterScrub
             | AdminRequest::SessionList { .. }
             | AdminRequest::QueueList { .. }
             | AdminRequest::QueueSummary

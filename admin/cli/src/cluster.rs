@@ -44,6 +44,11 @@ same entry of its log, also while mail comes in. Ends with 1 if copies differ, c
 entry: it says which."
     )]
     Verify,
+    /// Check the disks of all nodes for damage now, and repair it
+    #[command(
+        after_help = "Example:\n  mailrook cluster scrub\n  mailrook status --watch\n\nEach node reads its replicas in the background, at store.scrub_rate_max, as it does every store.scrub_every.\nA pass that is running starts over. This also works on a single node."
+    )]
+    Scrub,
     /// Replace the CA that the nodes' certificates are signed with
     #[command(
         after_help = "Example:\n  mailrook cluster rotate-ca\n  mailrook status --watch\n\nFirst all nodes trust the new CA beside the old one, then each gets a certificate of the new one, then the old one is\ntrusted no longer. Each step waits for every node, also for one that is switched off. No connection is dropped; those\nthat are open stay open. Join tokens that were made before are of no more use afterwards."
@@ -166,6 +171,10 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
             done(context, &request, "The cluster is changed.".to_owned())
         }
         ClusterCommand::Verify => verify(context),
+        ClusterCommand::Scrub => {
+            let said = "The scrub has started; `mailrook status` on each node shows its progress.";
+            done(context, &AdminRequest::ClusterScrub, said.to_owned())
+        }
         ClusterCommand::RotateCa => {
             let said = "The CA is being rotated; `mailrook status` shows how far it is.";
             done(context, &AdminRequest::ClusterRotateCa, said.to_owned())

@@ -9,7 +9,7 @@ use clap::Args;
 use mailrook_admin_api::{
     AdminReply, AdminRequest, BackupStatus, ClusterStatus, Finding, ListenerInfo, LocalClusterView,
     LocalReplicaStatus, NodeLossImpact, PeerNodeStatus, QueueOverview, RaftGroupStatus,
-    ServerStatus,
+    ScrubStatus, ServerStatus,
 };
 use mailrook_config::TimeSpan;
 use mailrook_doctor::problems;
@@ -183,6 +183,7 @@ fn own(status: &ServerStatus) -> String {
             .as_u64()
             .map_or("-".to_owned(), human_bytes)
     };
+    let scrub = status.scrub.as_ref().map_or(String::new(), scrub_line);
     let backup = status.backup.as_ref().map_or(String::new(), backup_line);
     let certificates = status.certificates.iter();
     let certificates: String = certificates
@@ -194,13 +195,34 @@ fn own(status: &ServerStatus) -> String {
         })
         .collect();
     format!(
-        "{}store: {groups} groups, log {}, free disk {}\n{backup}{certificates}program: mailrook {}, process {}, up {uptime}",
+        "{}store: {groups} groups, log {}, free disk {}\n{scrub}{backup}{certificates}program: mailrook {}, process {}, up {uptime}",
         status.queue.as_ref().map_or(String::new(), queue_lines),
         number("log_bytes"),
         number("disk_free_bytes"),
         status.version,
         status.pid,
     )
+}
+
+/// Describes the last full pass of the scrub, and the present one.
+fn scrub_line(scrub: &ScrubStatus) -> String {
+    let mut line = match &scrub.last_pass {
+        Some(time) => format!("scrub: last full pass at {time}"),
+        None => "scrub: no full pass yet".to_owned(),
+    };
+    if scrub.pending_replicas > 0 {
+        line += &format!(
+            ", {} of {} replicas to go",
+            scrub.pending_replicas, scrub.replicas
+        );
+    }
+    if scrub.repaired_chunks > 0 {
+        line += &format!(
+            ", {} repaired",
+            counted(scrub.repaired_chunks, "chunk", "chunks")
+        );
+    }
+    line + "\n"
 }
 
 /// Says how old the last backup is, how far the archive is behind, when all was last verified, and how far the next one is.

@@ -23,6 +23,7 @@ mod ports;
 mod queue;
 mod relay;
 mod reports;
+mod scrub;
 mod site;
 mod spf;
 #[cfg(test)]

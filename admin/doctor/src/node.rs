@@ -53,6 +53,9 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
     if let Some(cluster) = &status.cluster {
         notes.subsystem(Subsystem::Replica, |notes| judge_cluster(notes, cluster));
     }
+    if let Some(scrub) = &status.scrub {
+        notes.subsystem(Subsystem::Disk, |notes| super::scrub::judge(notes, scrub));
+    }
     if let Some(overview) = &status.queue {
         notes.subsystem(Subsystem::Queue, |notes| queue::judge(notes, overview));
     }

@@ -125,6 +125,7 @@ pub(super) fn status() -> ServerStatus {
         cluster: None,
         cluster_unreached: None,
         backup: None,
+        scrub: None,
         reported_problems: Vec::new(),
     }
 }

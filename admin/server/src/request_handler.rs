@@ -45,6 +45,10 @@ pub trait ServerHost: Send + Sync + 'static {
     fn reload(&self) -> Result<ReloadResult, String>;
     /// Removes the logged errors from the status.
     fn clear_errors(&self);
+    /// Starts a scrub on all nodes, and returns a note for the administrator.
+    fn start_scrub(&self) -> BoxFuture<'_, Result<String, AdminError>> {
+        Box::pin(async { Err(AdminError::Refused("this server has no store".to_owned())) })
+    }
     /// Requests the renewal of ACME certificates, and returns a note for the administrator.
     fn renew_certificates(
         &self,
@@ -249,6 +253,10 @@ impl RequestHandler {
             AdminRequest::Doctor { domain, try_out } => self.diagnose(domain, try_out).await,
             AdminRequest::CertificateRenew { name, new_key } => {
                 let note = self.host.renew_certificates(name, new_key).await?;
+                Ok(AdminReply::Noted { done: true, note })
+            }
+            AdminRequest::ClusterScrub => {
+                let note = self.host.start_scrub().await?;
                 Ok(AdminReply::Noted { done: true, note })
             }
             AdminRequest::Reload => match self.host.reload() {

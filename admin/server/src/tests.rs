@@ -46,6 +46,7 @@ fn status(not_ready_because: Vec<String>) -> ServerStatus {
         cluster: None,
         cluster_unreached: None,
         backup: None,
+        scrub: None,
         reported_problems: Vec::new(),
     }
 }

@@ -17,6 +17,12 @@ use super::{
 /// Default port between nodes.
 const CLUSTER_PORT: u16 = 7424;
 
+/// Default interval of the scrub: between Ceph's week and ZFS's month.
+const SCRUB_EVERY: TimeSpan = TimeSpan(Duration::from_secs(14 * 86_400));
+
+/// Default rate of the scrub: 12 TB within the default interval.
+const SCRUB_RATE: ByteSize = ByteSize(10_000_000);
+
 /// Settings of the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct StoreConfig {
@@ -34,6 +40,10 @@ pub struct StoreConfig {
     pub log_max: ByteSize,
     /// Free space below which no new mail is accepted.
     pub disk_reserve: ByteSize,
+    /// Interval between scrubs of each replica; zero for none.
+    pub scrub_every: TimeSpan,
+    /// Bytes per second that the scrub reads; zero for no limit.
+    pub scrub_rate_max: ByteSize,
 }
 
 /// Connection with other nodes. A node without `listen` is alone.
@@ -63,6 +73,8 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> StoreConfig {
         log_cache: section.get_or("log_cache", mebibytes(64), value::size("1MiB", "1TiB")),
         log_max: section.get_or("log_max", mebibytes(1024), value::size("64MiB", "100TiB")),
         disk_reserve: section.get_or("disk_reserve", mebibytes(512), value::size("0B", "100TiB")),
+        scrub_every: section.get_or("scrub_every", SCRUB_EVERY, value::span("0s", "365d")),
+        scrub_rate_max: section.get_or("scrub_rate_max", SCRUB_RATE, value::size("0B", "1TiB")),
     };
     section.report_unknown_keys();
     store

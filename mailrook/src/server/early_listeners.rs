@@ -98,6 +98,7 @@ impl EarlyListeners {
             cluster: None,
             cluster_unreached: None,
             backup: None,
+            scrub: None,
             reported_problems: Vec::new(),
         }
     }

@@ -15,6 +15,7 @@ mod annotation;
 mod apply;
 mod body;
 mod check;
+mod chunk_owners;
 mod command;
 mod deduplication;
 mod delivery;
@@ -58,6 +59,7 @@ pub use account_move::{
     MoveFencingToken, MovedKeyValue, MovedKeyValues, MovedMessageDetail,
 };
 pub use check::{check_account_digests, check_invariants};
+pub use chunk_owners::{ChunkOwner, find_chunk_owners};
 pub use command::{
     AccountAdminOperation, AccountCommand, AccountOperation, AnnotationUpdate, AppendBatch,
     BodyChunk, BodyChunkCodec, BodySource, LEVEL_KEYWORD_RECLAIM, LEVEL_LATE_TRANSMISSIONS,

@@ -1,0 +1,50 @@
+//! Status of a node's background scrub.
+
+use serde::{Deserialize, Serialize};
+
+/// Progress and findings of the scrub of one node's replicas.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ScrubStatus {
+    /// Interval between passes; 0 if passes run only on request.
+    pub every_seconds: u64,
+    /// Time since which every replica was read in full (RFC 3339); none until all were read once.
+    pub last_pass: Option<String>,
+    /// Longest time for which a replica has not been read in full.
+    pub unverified_seconds: u64,
+    /// Number of replicas on the node.
+    pub replicas: usize,
+    /// Number of replicas with a pass that is due or running.
+    pub pending_replicas: usize,
+    /// Bytes read since the server started.
+    pub read_bytes: u64,
+    /// Chunks of message bodies that were repaired since the server started.
+    pub repaired_chunks: u64,
+    /// Damage that is not repaired yet.
+    pub damage: Vec<ReplicaDamage>,
+}
+
+/// Unrepaired damage in one replica.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReplicaDamage {
+    /// Shard of the replica.
+    pub shard: u32,
+    /// Error of the storage engine.
+    pub cause: String,
+    /// Reason why it is not repaired.
+    pub obstacle: String,
+    /// The first of the messages whose bodies cannot be read.
+    pub messages: Vec<DamagedMessage>,
+}
+
+/// Message with a damaged body.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DamagedMessage {
+    /// Address of the account, or its id if the directory has no address for it.
+    pub account: String,
+    /// Name of the mailbox.
+    pub mailbox: String,
+    /// UID in that mailbox.
+    pub uid: u32,
+}

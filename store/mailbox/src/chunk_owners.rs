@@ -1,0 +1,185 @@
+//! Reverse lookup from stored chunks to messages, to name the mail that damage affects.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::ControlFlow,
+};
+
+use mailrook_kv::{KeySpace, KvError, ReadView, prefix_end};
+use mailrook_types::{AccountId, BlobHash, MailboxId, UploadId};
+
+use crate::{
+    field_reader::Damage,
+    key::{self, account_table},
+    record::{IndexRecord, MessageRecord, NameRecord, UploadRecord},
+    scan::{all_key_values, continue_if, first_keys, scan},
+};
+
+/// Message whose body contains one of the chunks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChunkOwner {
+    /// Account of the message.
+    pub account: AccountId,
+    /// Name of its mailbox.
+    pub mailbox: String,
+    /// Its UID there.
+    pub uid: u32,
+}
+
+/// Finds up to `limit` messages in mailboxes that need any of the chunks. Reads the record of every
+/// message in the shard, and no chunk.
+///
+/// # Errors
+/// Reading fails, or a record is damaged.
+pub fn find_chunk_owners(
+    view: &dyn ReadView,
+    chunk_keys: &[Vec<u8>],
+    limit: usize,
+) -> Result<Vec<ChunkOwner>, KvError> {
+    let mut hashes = Vec::new();
+    for chunk_key in chunk_keys {
+        hashes.extend(body_of_chunk(view, chunk_key)?);
+    }
+    let mut owners = Vec::new();
+    let mut start = vec![key::ACCOUNT];
+    while !hashes.is_empty()
+        && owners.len() < limit
+        && let Some(first) = first_keys(view, &start, &[key::ACCOUNT + 1], 1)?.pop()
+    {
+        let id = first[1..].first_chunk();
+        let id = id.ok_or(Damage("an account's key is cut short"))?;
+        let account = AccountId(u64::from_be_bytes(*id));
+        let messages = messages_with_bodies(view, account, &hashes)?;
+        if !messages.is_empty() {
+            owners.extend(locate(view, account, &messages, limit - owners.len())?);
+        }
+        start = prefix_end(&key::account_prefix(account));
+    }
+    Ok(owners)
+}
+
+/// Returns `None` for a chunk of an unfinished upload.
+fn body_of_chunk(view: &dyn ReadView, chunk_key: &[u8]) -> Result<Option<BlobHash>, KvError> {
+    let upload = match chunk_key {
+        [key::CHUNK_BY_HASH, rest @ ..] => return Ok(rest.first_chunk().copied().map(BlobHash)),
+        [key::CHUNK_BY_UPLOAD, rest @ ..] => rest.first_chunk().copied().map(u128::from_be_bytes),
+        _ => None,
+    };
+    let Some(upload) = upload else {
+        return Ok(None);
+    };
+    let record = view.get(KeySpace::Index, &key::upload(UploadId(upload)))?;
+    Ok(
+        match record.as_deref().map(UploadRecord::decode).transpose()? {
+            Some(UploadRecord::Used(hash)) => Some(hash),
+            _ => None,
+        },
+    )
+}
+
+fn messages_with_bodies(
+    view: &dyn ReadView,
+    account: AccountId,
+    hashes: &[BlobHash],
+) -> Result<BTreeSet<u64>, KvError> {
+    let prefix = key::account_table_prefix(account, account_table::MESSAGE);
+    let mut messages = BTreeSet::new();
+    scan(
+        view,
+        KeySpace::Index,
+        &prefix,
+        &prefix_end(&prefix),
+        |key, value| {
+            if hashes.contains(&MessageRecord::decode(value)?.hash) {
+                messages.extend(key.last_chunk().copied().map(u64::from_be_bytes));
+            }
+            Ok(ControlFlow::Continue(()))
+        },
+    )?;
+    Ok(messages)
+}
+
+/// Finds the mailboxes and UIDs of messages. Deleted mailboxes have no name, and are skipped.
+fn locate(
+    view: &dyn ReadView,
+    account: AccountId,
+    messages: &BTreeSet<u64>,
+    limit: usize,
+) -> Result<Vec<ChunkOwner>, KvError> {
+    let prefix = key::account_table_prefix(account, account_table::NAME);
+    let mut names: BTreeMap<MailboxId, String> = BTreeMap::new();
+    for (key, value) in all_key_values(view, KeySpace::Index, &prefix)? {
+        let name = String::from_utf8_lossy(&key[prefix.len()..]).into_owned();
+        names.insert(NameRecord::decode(&value)?.mailbox, name);
+    }
+    let prefix = key::account_table_prefix(account, account_table::INDEX);
+    let mut owners = Vec::new();
+    scan(
+        view,
+        KeySpace::Index,
+        &prefix,
+        &prefix_end(&prefix),
+        |key, value| {
+            if messages.contains(&IndexRecord::decode(value)?.message) {
+                let (mailbox, uid) = key::mailbox_and_uid(account, key)?;
+                owners.extend(names.get(&mailbox).map(|name| ChunkOwner {
+                    account,
+                    mailbox: name.clone(),
+                    uid,
+                }));
+            }
+            Ok(continue_if(owners.len() < limit))
+        },
+    )?;
+    Ok(owners)
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_kv::KvStore;
+    use mailrook_types::{BlobHash, Timestamp, UploadId};
+
+    use super::{ChunkOwner, find_chunk_owners};
+    use crate::{
+        AccountOperation, BodyChunk, BodyChunkCodec, BodySource, MailboxRef, ShardCommand,
+        UploadChunkCommand, key,
+        testing::{ACCOUNT, World, append},
+    };
+
+    #[test]
+    fn chunks_lead_to_every_message_with_their_body() {
+        let mut world = World::new();
+        world.append(3);
+        let archive = MailboxRef::Id(world.create("Archive").unwrap());
+        world.change(append(archive.clone(), 2)).unwrap();
+        let chunk = BodyChunk {
+            codec: BodyChunkCodec::Raw,
+            bytes: b"text".to_vec(),
+        };
+        let upload = UploadId(7);
+        world.apply(&ShardCommand::Upload(UploadChunkCommand {
+            upload,
+            index: 0,
+            expires: Timestamp(world.now + 60_000),
+            chunk,
+        }));
+        let AccountOperation::Append(mut uploaded) = append(archive, 1) else {
+            unreachable!()
+        };
+        let digests = vec![*blake3::hash(b"text").as_bytes()];
+        uploaded.messages[0].body.hash = BlobHash([9; 32]);
+        uploaded.messages[0].body.source = BodySource::Uploaded { upload, digests };
+        world.change(AccountOperation::Append(uploaded)).unwrap();
+
+        let chunks = [None, Some(upload)].map(|place| key::chunk(&BlobHash([1; 32]), place, 0));
+        let owners = |limit| find_chunk_owners(&world.store.snapshot(), &chunks, limit).unwrap();
+        let expected =
+            [("INBOX", 2), ("Archive", 2), ("Archive", 3)].map(|(name, uid)| ChunkOwner {
+                account: ACCOUNT,
+                mailbox: name.to_owned(),
+                uid,
+            });
+        assert_eq!(owners(10), expected);
+        assert_eq!(owners(1), expected[..1]);
+    }
+}
