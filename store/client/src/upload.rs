@@ -27,8 +27,9 @@ const APPEND_INLINE_MAX: usize = 384 << 10;
 /// stored in some ten milliseconds, for which others wait. Further bodies are uploaded each by itself.
 const UPLOADED_BODIES_MAX: usize = 1 << 20;
 
-/// Concurrent chunks per upload: enough to keep the log busy, and at most 1 MiB ahead of other commands.
-const CHUNKS_UNDER_WAY: usize = 4;
+/// Concurrent chunks per upload: 4 MiB for each round trip to the leader and its followers, and no more than that ahead
+/// of other commands.
+const CHUNKS_UNDER_WAY: usize = 16;
 
 /// Lifetime of an unused upload: longer than any call with all retries.
 const UPLOAD_LIFE: Duration = Duration::from_secs(3600);
