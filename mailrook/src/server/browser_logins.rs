@@ -2,21 +2,20 @@
 
 use std::sync::Arc;
 
-use mailrook_admin_server::RequestHandler;
 use mailrook_auth::{AppPasswordUses, BrowserLogins, LoginServices, RevocationWatcher};
 use mailrook_net::{SessionRegistry, ShutdownSignal};
-use mailrook_store_api::SharedTables;
+use mailrook_store_api::{AccountDirectory, SharedTables};
 use tokio::task::JoinSet;
 
 /// Logins at the site of this node. Starts the task that ends revoked sessions of all protocols.
 pub(super) fn start(
     logins: LoginServices,
-    admin: &RequestHandler,
+    directory: Arc<dyn AccountDirectory>,
+    tables: Arc<dyn SharedTables>,
     registry: &Arc<SessionRegistry>,
     shutdown: &ShutdownSignal,
     tasks: &mut JoinSet<()>,
 ) -> Arc<BrowserLogins> {
-    let (directory, tables) = (Arc::clone(&admin.directory), Arc::clone(&admin.tables));
     let watcher = Arc::<RevocationWatcher>::default();
     let users = BrowserLogins::new(logins, Arc::clone(&directory), tables, Arc::clone(&watcher));
     let (registry, mut shutdown) = (Arc::clone(registry), shutdown.clone());

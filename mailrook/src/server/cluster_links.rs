@@ -144,7 +144,7 @@ impl ClusterLinks {
         self.discovery.start();
         let renewal = CertificateRenewer {
             node: Arc::downgrade(node),
-            directory: Arc::new(client.clone()),
+            directory: Arc::new(client.cached_directory()),
             network: Arc::clone(&self.tls) as _,
             member_list: Arc::clone(&self.book),
             control_service: Arc::clone(&self.desk),

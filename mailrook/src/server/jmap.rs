@@ -51,7 +51,7 @@ pub(super) fn router(
     );
     let submission: Arc<dyn Methods> = Arc::new(SubmissionMethods {
         mailstore: Arc::clone(&store) as _,
-        directory: Arc::clone(&store) as _,
+        directory: Arc::new(client.cached_directory()),
         tables: Arc::clone(&store) as _,
         queue: Arc::clone(&store) as _,
         submitter: Arc::new(CurrentSmtpServer(Arc::clone(running))),

@@ -187,7 +187,7 @@ impl Server {
         };
 
         let client = store.client.clone();
-        let directory: Arc<dyn AccountDirectory> = Arc::new(client.clone());
+        let directory: Arc<dyn AccountDirectory> = Arc::new(client.cached_directory());
         let mailstore: Arc<dyn Mailstore> = Arc::new(client.clone());
         let bayes = JunkClassifier::new(Arc::new(client.clone()));
         let entrance = outgoing.as_ref();
@@ -252,7 +252,8 @@ impl Server {
         });
         health.attach(&running);
         let admin = RequestHandler {
-            directory,
+            // Administrators also read where accounts are, which no lease covers.
+            directory: Arc::new(client.clone()),
             mailstore,
             tables: Arc::clone(&shared),
             queue: Arc::new(client.clone()),
@@ -262,7 +263,7 @@ impl Server {
         };
         shared_limits::share(&running, &ports.mail, &client, &shutdown, &mut tasks);
         if let Some(node) = own {
-            let (running, directory) = (Arc::clone(&running), Arc::clone(&admin.directory));
+            let (running, directory) = (Arc::clone(&running), Arc::clone(&directory));
             tasks.spawn(client_drain::follow(
                 running,
                 directory,
@@ -284,17 +285,18 @@ impl Server {
         tasks.spawn(browser_logins::record_uses(uses, tables, shutdown.clone()));
         tasks.spawn(failed_logins::exchange(throttle, shared, shutdown.clone()));
         if running.config.read().has_role(NodeRole::Front) {
-            let pickup = SpoolPickup::new(&running, Arc::clone(&admin.directory), &shutdown);
+            let pickup = SpoolPickup::new(&running, Arc::clone(&directory), &shutdown);
             tasks.spawn(pickup.run());
         }
-        let orders = acme::start(&running, &admin.tables, &admin.directory, dns.as_ref()).await?;
+        let orders = acme::start(&running, &admin.tables, &directory, dns.as_ref()).await?;
         if let Some(orders) = &orders {
             let _ = running.certificate_orders.set(Arc::clone(orders));
             tasks.spawn(acme::run(Arc::clone(orders), shutdown.clone()));
         }
-        let site = NodeSite::new(Arc::clone(&running), Arc::clone(&admin.directory));
+        let site = NodeSite::new(Arc::clone(&running), Arc::clone(&directory));
         let registry = running.acceptors.door.registry();
-        let users = browser_logins::start(logins, &admin, registry, &shutdown, &mut tasks);
+        let tables = Arc::clone(&admin.tables);
+        let users = browser_logins::start(logins, directory, tables, registry, &shutdown, &mut tasks);
         let site = mailrook_web::router(site)
             .merge(mailrook_web::auth_router(Arc::clone(&users)))
             .merge(web::image_router(&running, dns.as_ref(), &users)?)

@@ -85,6 +85,10 @@ impl AccountDirectory for ObservedDirectory {
     fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
         self.note(self.directory.query(query)).boxed()
     }
+
+    fn ping(&self) -> StoreFuture<'_, ()> {
+        self.note(self.directory.ping()).boxed()
+    }
 }
 
 #[cfg(test)]

@@ -164,7 +164,7 @@ impl StoreServices {
         };
         let client = StoreClient::new(reach.clone(), random()?, StoreClientOptions::default());
         let deadline = LOOK_MAX;
-        let looking = StoreClient::new(reach, random()?, StoreClientOptions { deadline });
+        let looking = client.sibling(reach, random()?, StoreClientOptions { deadline });
         let member = member(config, levels);
         let store = StoreServices {
             others: wires.map(|wires| ClusterServices::join(wires, &node, &client, member)),

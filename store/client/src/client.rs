@@ -19,7 +19,7 @@ use tokio::sync::OnceCell;
 
 use crate::{
     account_load::AccountLoadTracker, account_placement::AccountPlacementCache,
-    confirmation_queue::ConfirmationQueue, email_index::EmailIndexQueue,
+    confirmation_queue::ConfirmationQueue, directory_leases::DirectoryLeases, email_index::EmailIndexQueue,
     feature_level::FeatureLevelCache, group_client::GroupClient,
     group_routes::StoreClientDependencies, operation_sequences::OperationSequencePool,
     slot_map::SlotMapCache, watches::AccountWatches,
@@ -57,6 +57,7 @@ pub struct StoreClient {
 
 pub(crate) struct Inner {
     pub(crate) groups: GroupClient,
+    pub(crate) leases: Arc<DirectoryLeases>,
     pub(crate) placement: AccountPlacementCache,
     pub(crate) watches: AccountWatches,
     pub(crate) confirmations: ConfirmationQueue,
@@ -83,8 +84,30 @@ impl StoreClient {
         nonce: [u8; 16],
         options: StoreClientOptions,
     ) -> StoreClient {
+        let leases = DirectoryLeases::new(Arc::clone(&connectivity.network));
+        StoreClient::with_leases(connectivity, nonce, options, Arc::new(leases))
+    }
+
+    /// Further client of the same node, with other options. Unlike a new one it knows the leases on the directory that
+    /// the node has granted, which its commands have to reach.
+    pub fn sibling(
+        &self,
+        connectivity: StoreClientDependencies,
+        nonce: [u8; 16],
+        options: StoreClientOptions,
+    ) -> StoreClient {
+        StoreClient::with_leases(connectivity, nonce, options, Arc::clone(&self.inner.leases))
+    }
+
+    fn with_leases(
+        connectivity: StoreClientDependencies,
+        nonce: [u8; 16],
+        options: StoreClientOptions,
+        leases: Arc<DirectoryLeases>,
+    ) -> StoreClient {
         StoreClient {
             inner: Arc::new(Inner {
+                leases,
                 groups: GroupClient::new(connectivity, options.deadline),
                 placement: AccountPlacementCache::default(),
                 watches: AccountWatches::default(),

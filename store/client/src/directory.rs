@@ -69,8 +69,10 @@ impl StoreClient {
                     self.inner.placement.removal_incomplete.notify_one();
                 }
             }
+            (MetaCommand::RaiseFeatureLevel { to }, MetaReply::Done) => self.record_level(*to),
             _ => {}
         }
+        self.publish_command(&operation.command).await;
         Ok(reply)
     }
 }
@@ -89,8 +91,15 @@ impl AccountDirectory for StoreClient {
                     self.cache_shard(target.account, target.shard);
                 }
             }
+            if let MetaAnswer::ClusterSettings(settings) = &answer {
+                self.record_level(settings.feature_level);
+            }
             Ok(answer)
         }
         .boxed()
+    }
+
+    fn ping(&self) -> StoreFuture<'_, ()> {
+        self.renew_lease().boxed()
     }
 }

@@ -31,6 +31,11 @@ impl StoreClient {
         self.inner.level.reached.load(Ordering::Relaxed) >= level
     }
 
+    /// Notes a level that the cluster has reached.
+    pub(crate) fn record_level(&self, level: u32) {
+        self.inner.level.reached.fetch_max(level, Ordering::Relaxed);
+    }
+
     /// True if the cluster has reached this feature level.
     pub(crate) async fn is_at_level(&self, level: u32) -> Result<bool, StoreError> {
         let known = &self.inner.level.reached;

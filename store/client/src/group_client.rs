@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use mailrook_cluster::{ConsensusGroup, GroupError};
+use mailrook_cluster::{ConsensusGroup, GroupError, RaftRole};
 use mailrook_kv::{KvError, ReadView, decode, encode};
 use mailrook_mailbox::{ShardAnswer, ShardCommand, ShardQuery, ShardReply};
 use mailrook_meta::{IdempotentMetaCommand, MetaAnswer, MetaCommand, MetaQuery, MetaReply};
@@ -134,6 +134,9 @@ impl GroupClient {
         shard: ShardId,
         query: &ShardQuery,
     ) -> Result<ShardAnswer, StoreError> {
+        if let Some(answer) = read_local_chunks(self, shard, query).await {
+            return Ok(answer);
+        }
         // Log time decides about expiries: this machine's clock may be wrong.
         let here = |group| async move { answer_shard_query(self, &group, query).await };
         let there = || wire::encode_request(shard, StoreRequestKind::Query, &query.encode());
@@ -196,7 +199,7 @@ impl GroupClient {
 
     /// Sends a query to the group's leader: by `here` to this process's replica, or to another node with the request of
     /// `there`.
-    async fn query_leader<A, E: std::fmt::Display, F>(
+    pub(crate) async fn query_leader<A, E: std::fmt::Display, F>(
         &self,
         shard: ShardId,
         here: impl Fn(Arc<dyn ConsensusGroup>) -> F,
@@ -395,6 +398,13 @@ pub(crate) async fn answer_shard_query(
     group: &Arc<dyn ConsensusGroup>,
     query: &ShardQuery,
 ) -> Result<Result<ShardAnswer, KvError>, GroupError> {
+    // A follower must refuse, or the caller would take it for the leader.
+    if matches!(query, ShardQuery::Chunks { .. })
+        && group.status().role == RaftRole::Leader
+        && let Some(answer) = read_local_chunks(calls, group.shard(), query).await
+    {
+        return Ok(Ok(answer));
+    }
     read_group(
         &calls.slow_reads,
         group,
@@ -421,7 +431,25 @@ pub(crate) async fn answer_meta_query(
     .await
 }
 
-/// Answers a query from the group's state: on this thread if that is quick, else in the [`SlowReadPool`].
+/// Answers a query for chunks from this process's replica, without a read barrier: a hash names the same bytes on every
+/// replica and at all times. Returns `None` for other queries, and if the replica lacks the body, which proves nothing.
+async fn read_local_chunks(
+    calls: &GroupClient,
+    shard: ShardId,
+    query: &ShardQuery,
+) -> Option<ShardAnswer> {
+    if !matches!(query, ShardQuery::Chunks { .. }) {
+        return None;
+    }
+    let replica = calls.local_replica(shard)?;
+    let execute = mailrook_mailbox::execute_query;
+    match read_replica(&calls.slow_reads, &replica, query, false, execute).await {
+        Ok(Ok(answer @ ShardAnswer::Chunks(_))) => Some(answer),
+        _ => None,
+    }
+}
+
+/// Answers a query from the group's state after a read barrier.
 async fn read_group<Q, A>(
     beside: &SlowReadPool,
     group: &Arc<dyn ConsensusGroup>,
@@ -434,6 +462,21 @@ where
     A: Send + 'static,
 {
     group.read_barrier().await?;
+    read_replica(beside, group, query, is_long, answer).await
+}
+
+/// Answers a query from a replica's present state: on this thread if that is quick, else in the [`SlowReadPool`].
+pub(crate) async fn read_replica<Q, A>(
+    beside: &SlowReadPool,
+    group: &Arc<dyn ConsensusGroup>,
+    query: &Q,
+    is_long: bool,
+    answer: impl Fn(&dyn ReadView, i64, &Q) -> Result<A, KvError> + Copy + Send + 'static,
+) -> Result<Result<A, KvError>, GroupError>
+where
+    Q: Clone + Send + 'static,
+    A: Send + 'static,
+{
     if !is_long
         && let Some(answer) = group.read_with_time(|state, time_ms| {
             read_within_cost(state, |state| answer(state, time_ms, query))

@@ -7,12 +7,14 @@
 
 mod account_load;
 mod account_placement;
+mod cached_directory;
 mod change_stream;
 mod client;
 mod confirmation_queue;
 mod confirmations;
 mod deliver;
 mod directory;
+mod directory_leases;
 mod email_index;
 mod expiry;
 mod feature_level;
@@ -39,6 +41,7 @@ mod watches;
 mod wire;
 
 pub use account_load::{AccountLoad, LOAD_HALF_LIFE};
+pub use cached_directory::CachedDirectory;
 pub use client::{StoreClient, StoreClientOptions, state_machine_factory};
 pub use group_routes::{KnownPeers, LocalReplicas, StoreClientDependencies};
 pub use shard_client::ShardClient;

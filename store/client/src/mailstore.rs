@@ -495,4 +495,8 @@ impl Mailstore for StoreClient {
     fn has_feature_level(&self, level: u32) -> StoreFuture<'_, bool> {
         self.is_at_level(level).boxed()
     }
+
+    fn has_known_feature_level(&self, level: u32) -> StoreFuture<'_, bool> {
+        futures::future::ok(self.has_reached(level)).boxed()
+    }
 }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_kv::encode;
+use mailrook_cluster::ConsensusGroup;
+use mailrook_kv::{decode, encode};
 use mailrook_mailbox::ShardQuery;
 use mailrook_meta::MetaQuery;
 use mailrook_transport::{NodeChannel, NodeRequestHandler};
@@ -28,6 +29,9 @@ impl StoreClient {
     async fn handle_request(&self, request: Bytes) -> Result<Bytes, GroupFailure> {
         let (shard, kind, body) = decode_request(request).map_err(GroupFailure::Internal)?;
         let Some(group) = self.inner.groups.local_replica(shard) else {
+            if kind == StoreRequestKind::Lease {
+                return self.handle_lease_request(None, &body).await;
+            }
             // Names another node as leader, if one is known. It never names this node, which would only be asked again.
             let leader = self.inner.groups.remote_leader(shard).map(|node| node.0);
             return Err(GroupFailure::NotLeader { leader });
@@ -52,7 +56,18 @@ impl StoreClient {
             StoreRequestKind::Watch => Err(GroupFailure::Internal(
                 "changes must be requested on a stream".into(),
             )),
+            StoreRequestKind::Lease => self.handle_lease_request(Some(group), &body).await,
         }
+    }
+
+    async fn handle_lease_request(
+        &self,
+        group: Option<Arc<dyn ConsensusGroup>>,
+        body: &[u8],
+    ) -> Result<Bytes, GroupFailure> {
+        let request = decode(body).map_err(internal)?;
+        let answer = self.serve_lease_request(group, &request).await?;
+        Ok(encode(&answer.map_err(internal)?).into())
     }
 }
 

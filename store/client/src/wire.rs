@@ -35,14 +35,17 @@ pub(crate) enum StoreRequestKind {
     Time,
     /// Stream of changes.
     Watch,
+    /// Request about leases on the directory. Since feature level 13.
+    Lease,
 }
 
 impl StoreRequestKind {
-    const ALL: [StoreRequestKind; 4] = [
+    const ALL: [StoreRequestKind; 5] = [
         StoreRequestKind::Propose,
         StoreRequestKind::Query,
         StoreRequestKind::Time,
         StoreRequestKind::Watch,
+        StoreRequestKind::Lease,
     ];
 }
 

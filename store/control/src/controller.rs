@@ -190,14 +190,13 @@ impl RunningController {
     }
 
     async fn refresh_member_list(&mut self) -> Result<(), StoreError> {
+        self.context.directory.ping().await?;
         let announced = self.context.control_service.announced_members();
         if self
             .known_members
             .is_some_and(|known| announced.confirms(known))
         {
-            // A small question, as its answer shows that the directory can be reached.
-            let settings = cluster_state::cluster_settings(&*self.context.directory);
-            return settings.await.map(drop);
+            return Ok(());
         }
         let refreshed = self.context.refresh_member_list().await?;
         self.known_members = refreshed.digest;

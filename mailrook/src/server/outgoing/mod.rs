@@ -57,8 +57,9 @@ impl OutgoingMail {
         let wants_reports = wants_reports && config.reports.from.is_some();
         let reports = wants_reports.then(|| TlsReportCounter::start(client, &resolver, id));
         let counted = reports.as_ref().map(|reports| Arc::clone(&reports.counted));
-        let returns = SrsRewriter::new(Arc::clone(&store) as _, Arc::clone(&store) as _);
-        let local = LocalTransport::new(Arc::clone(&store) as _, Arc::clone(&store) as _);
+        let directory = Arc::new(client.cached_directory());
+        let returns = SrsRewriter::new(Arc::clone(&directory) as _, Arc::clone(&store) as _);
+        let local = LocalTransport::new(Arc::clone(&directory) as _, Arc::clone(&store) as _);
         let local = local.with_system_mail_to(config.local.mail_to.clone());
         let courier = RoutingTransport {
             local: local.with_forwarding(Arc::clone(&store) as _, Arc::new(returns)),
@@ -71,7 +72,7 @@ impl OutgoingMail {
             info!("mail for other systems stays in the queue: outgoing.send = false");
         }
         let mut settings = settings::sender(config)?;
-        let signers = DomainSigners::new(Arc::clone(&store) as _, config.hostname.clone());
+        let signers = DomainSigners::new(directory, config.hostname.clone());
         settings.dsn_signer = Some(Arc::new(signers));
         Ok(OutgoingMail {
             runner: QueueRunner::start(store, Arc::new(courier), id, settings),
@@ -91,7 +92,7 @@ impl OutgoingMail {
             runner: Some(self.handle()),
             lifetime: config.outgoing.expire_after.0,
             signers: Some(Arc::new(DomainSigners::new(
-                Arc::clone(&store) as _,
+                Arc::new(client.cached_directory()),
                 config.hostname.clone(),
             ))),
             tables: store,
