@@ -2,11 +2,12 @@
 //!
 //! A session locks the maildrop, lists INBOX once, and removes the deleted messages at once at
 //! QUIT. `maildrop` has that list, `lock` the lock, `authorization` the commands before the login,
-//! `transaction` those after it, and `retrieve` sends messages.
+//! `transaction` those after it, `retrieve` sends messages, and `pipeline` reads them ahead.
 
 mod authorization;
 mod lock;
 mod maildrop;
+mod pipeline;
 mod retrieve;
 mod transaction;
 
@@ -50,6 +51,7 @@ struct Pop3Session {
 struct TransactionState {
     account: LoggedInAccount,
     maildrop: Maildrop,
+    pipeline: pipeline::Pipeline,
 }
 
 /// Reason why a session ends.

@@ -3,7 +3,7 @@
 use std::{borrow::Cow, ops::Range, time::Duration};
 
 use bytes::Bytes;
-use mailrook_store_api::{Mailstore, StoreError};
+use mailrook_store_api::{BodyReadAhead, Mailstore, StoreError};
 use mailrook_types::{AccountId, BlobHash};
 use tokio::time::{Instant, sleep};
 
@@ -23,6 +23,7 @@ pub(crate) fn replace_nul(bytes: &[u8]) -> Cow<'_, [u8]> {
 #[derive(Clone, Copy)]
 pub(crate) struct StoredBody<'s> {
     pub(crate) store: &'s dyn Mailstore,
+    pub(crate) read_ahead: &'s BodyReadAhead,
     pub(crate) account: AccountId,
     pub(crate) hash: BlobHash,
 }
@@ -45,7 +46,7 @@ impl StoredBody<'_> {
         let begun = Instant::now();
         let (account, hash) = (self.account, self.hash);
         loop {
-            let read = self.store.read_body(account, hash, range.start, range.end);
+            let read = self.read_ahead.read(self.store, account, hash, range.clone());
             match read.await {
                 Ok(bytes) if bytes.is_empty() => return Err(self.truncated_error()),
                 // A back end that died has a successor soon, so that the client need not notice.
@@ -61,8 +62,7 @@ impl StoredBody<'_> {
         }
     }
 
-    /// Reads all bytes of a range, which is neither empty nor longer than
-    /// [`BODY_READ_MAX`](mailrook_store_api::BODY_READ_MAX).
+    /// Reads all bytes of a range, which is not empty and lies within one chunk.
     pub(crate) async fn read_all(
         self,
         range: Range<u32>,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use mailrook_imap_proto::{command::MessageUrl, response::ImapResponseCode};
+use mailrook_store_api::BodyReadAhead;
 use mailrook_types::{AccountId, MailboxId, MailboxName, Rights, UidSet};
 
 use super::{
@@ -32,7 +33,8 @@ pub(super) async fn append_url(
     let found = context.store.details(account, mailbox, uids, 1).await?;
     let detail = found.unwrap_or_default().pop().ok_or_else(bad_url)?;
     let retry_timeout = context.settings.literal_retry_timeout;
-    let mut message = FetchedMessage::new(&*context.store, account, detail, retry_timeout);
+    let (store, read_ahead) = (&*context.store, BodyReadAhead::default());
+    let mut message = FetchedMessage::new(store, &read_ahead, account, detail, retry_timeout);
     match message.octets(&parsed.section, parsed.partial).await? {
         None => Err(bad_url()),
         Some(SectionBytes::Generated(bytes)) => {
@@ -41,6 +43,7 @@ pub(super) async fn append_url(
         }
         Some(SectionBytes::Stored(span)) => {
             append.announce(span.len())?;
+            message.plan_span(span);
             let mut at = 0;
             while at < span.len() {
                 let piece = message.piece(span, at).await?;

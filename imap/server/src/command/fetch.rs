@@ -1,7 +1,8 @@
 //! FETCH (RFC 9051 §6.4.5, RFC 7162 §3.1.4 and §3.2.6).
 //!
 //! Messages are read in pages: only index entries if they suffice, else with envelope and
-//! structure. Bodies are read in pieces and sent at once, so that no response is held in memory.
+//! structure. Bodies are read in pieces and sent at once, so that no response is held in memory;
+//! only those from another node are read ahead.
 
 mod binary;
 mod body;
@@ -15,9 +16,9 @@ use mailrook_imap_proto::{
     writer::{FetchResponseWriter, ImapResponseWriter},
 };
 use mailrook_store_api::{
-    Mailstore, StoreError,
+    BodyReadAhead, Mailstore, StoreError,
     shard::{
-        AccountOperation, AccountOperationReply, LEVEL_EMAILS, MessageDetail, MessageIndexEntry,
+        AccountOperation, AccountOperationReply, LEVEL_EMAILS, MessageIndexEntry,
         StoreFlagsResult,
     },
 };
@@ -41,9 +42,13 @@ use crate::{
     uid_pages::uid_pages,
 };
 
-/// Number of messages whose envelopes and structures are read at a time: usually a few hundred KB,
-/// and never more than the store returns at once.
-const DETAIL_PAGE: u32 = 128;
+/// Number of messages whose envelopes and structures are read at a time: usually a megabyte, and
+/// never more than the store returns at once. Each page costs four round trips between nodes.
+const DETAIL_PAGE: u32 = 1024;
+
+/// Number of messages that are marked as seen before they are sent. They stay marked if the
+/// connection breaks.
+const SEEN_PAGE: u32 = 128;
 
 /// Number of messages of which only flags are read at a time: sixteen of the store's records, and
 /// half a megabyte here.
@@ -228,7 +233,9 @@ impl Fetcher<'_> {
     }
 
     fn page_len(&self) -> u32 {
-        if self.plan.needs_detail {
+        if self.plan.sets_seen && self.may_mark_seen() {
+            SEEN_PAGE
+        } else if self.plan.needs_detail {
             DETAIL_PAGE
         } else {
             INDEX_PAGE
@@ -347,6 +354,8 @@ impl Fetcher<'_> {
         let mut entries = entries.iter().peekable();
         let mut missing = false;
         while let Some(details) = pages.next(self.store).await? {
+            let read_ahead = BodyReadAhead::default();
+            let mut messages = Vec::with_capacity(details.len());
             for detail in details {
                 while entries.next_if(|entry| entry.uid < detail.uid).is_some() {
                     missing = true;
@@ -354,8 +363,16 @@ impl Fetcher<'_> {
                 let Some(entry) = entries.next_if(|entry| entry.uid == detail.uid) else {
                     continue;
                 };
+                let (account, timeout) = (self.selected.account, self.literal_retry_timeout);
+                let message = FetchedMessage::new(self.store, &read_ahead, account, detail, timeout);
+                message.plan_items(&self.plan.fetch.items);
+                messages.push((entry, message));
+            }
+            for (entry, message) in messages {
+                // A page of large messages takes long.
+                self.selected.refresh_rights(self.store).await?;
                 let marked = marked.is_some_and(|marked| marked.changed.contains(entry.uid));
-                self.print_detail_response(entry, detail, marked).await?;
+                self.print_detail_response(entry, message, marked).await?;
                 self.flush_if_large().await?;
             }
         }
@@ -410,7 +427,7 @@ impl Fetcher<'_> {
                 self.selected.account,
                 self.selected.id,
                 stored.changed.clone(),
-                DETAIL_PAGE,
+                SEEN_PAGE,
             )
             .await?
             .ok_or(MAILBOX_GONE)?;
@@ -467,18 +484,12 @@ impl Fetcher<'_> {
     async fn print_detail_response(
         &mut self,
         entry: &MessageIndexEntry,
-        detail: MessageDetail,
+        message: FetchedMessage<'_>,
         marked: bool,
     ) -> Result<(), CommandError> {
         let Some(sequence) = self.selected.sequence_map.sequence_number(entry.uid) else {
             return Ok(());
         };
-        let message = FetchedMessage::new(
-            self.store,
-            self.selected.account,
-            detail,
-            self.literal_retry_timeout,
-        );
         if self.plan.needs_structure
             && let Err(failure) = message.detail()
         {

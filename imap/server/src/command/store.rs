@@ -95,10 +95,10 @@ async fn change(
         FlagUpdate::Replace => !names_deleted,
     };
     let mailstore = Arc::clone(&session.context.store);
-    // STORE must not depend on the meta group, which knows the level.
+    // STORE must not wait for the meta group, which knows the level.
     let tracks_undelete = may_undelete
         && mailstore
-            .has_feature_level(LEVEL_UNDELETE)
+            .has_known_feature_level(LEVEL_UNDELETE)
             .await
             .unwrap_or(false);
     let change = match tracks_undelete {

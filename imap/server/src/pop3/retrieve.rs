@@ -11,7 +11,7 @@ use mailrook_store_api::{
 };
 use mailrook_types::UidSet;
 
-use super::{ErrorReply, Pop3Session, SessionEnd};
+use super::{ErrorReply, Pop3Session, SessionEnd, pipeline::Retrieval};
 use crate::{
     buffered_stream::FLUSH_LEN,
     stored_body::{StoredBody, replace_nul},
@@ -43,7 +43,20 @@ impl Pop3Session {
         number: NonZeroU32,
         lines: Option<u32>,
     ) -> Result<(), SessionEnd> {
-        let (size, detail, first) = match self.open_message(number).await {
+        let sent = self.send_message(number, lines).await;
+        if let Some(open) = &mut self.transaction {
+            open.pipeline.end_command();
+        }
+        sent
+    }
+
+    async fn send_message(
+        &mut self,
+        number: NonZeroU32,
+        lines: Option<u32>,
+    ) -> Result<(), SessionEnd> {
+        let is_top = lines.is_some();
+        let (size, detail, first) = match self.open_message(Retrieval { number, is_top }).await {
             Ok(found) => found,
             Err(refused) => {
                 self.refuse(&refused);
@@ -74,19 +87,24 @@ impl Pop3Session {
     /// Reads the size, details and first piece of a message. Errors can still be reported at this
     /// point, as nothing is sent yet.
     async fn open_message(
-        &self,
-        number: NonZeroU32,
+        &mut self,
+        command: Retrieval,
     ) -> Result<(u32, MessageDetail, Bytes), ErrorReply> {
-        let Some(open) = &self.transaction else {
+        let Some(open) = self.transaction.as_deref_mut() else {
             return Err(ErrorReply::new("log in first"));
         };
-        let message = open.maildrop.require(number)?;
-        let uids: UidSet = [message.uid].into_iter().collect();
-        let found = (*self.context.store)
-            .details(open.account.id, open.maildrop.mailbox(), uids, 1)
-            .await
-            .map_err(|error| ErrorReply::from_store_error(&error))?;
-        let detail = found.and_then(|details| details.into_iter().next());
+        let (store, account) = (&*self.context.store, open.account.id);
+        let refused = |error| ErrorReply::from_store_error(&error);
+        let input = self.stream.input();
+        let begun = (open.pipeline).begin_command(store, (account, &open.maildrop), command, input);
+        begun.await.map_err(refused)?;
+        let message = open.maildrop.require(command.number)?;
+        let mut detail = open.pipeline.detail(message.uid).cloned();
+        if detail.is_none() {
+            let uids: UidSet = [message.uid].into_iter().collect();
+            let found = store.details(account, open.maildrop.mailbox(), uids, 1);
+            detail = found.await.map_err(refused)?.unwrap_or_default().pop();
+        }
         let detail = detail.ok_or(ErrorReply::with_code(
             Pop3ResponseCode::SysPerm,
             "the message was removed by another client",
@@ -107,6 +125,7 @@ impl Pop3Session {
         }
         let body = StoredBody {
             store: &*self.context.store,
+            read_ahead: &open.pipeline.bodies,
             account: open.account.id,
             hash: detail.hash,
         };
@@ -129,15 +148,16 @@ impl Pop3Session {
             }
             // The next piece is read while this one is sent.
             let next = end..end.saturating_add(STEP).min(size);
-            let (account, hash) = match &self.transaction {
-                Some(open) => (open.account.id, outgoing.detail.hash),
+            let (account, read_ahead) = match &self.transaction {
+                Some(open) => (open.account.id, Arc::clone(&open.pipeline.bodies)),
                 None => return Ok(()),
             };
             let store = Arc::clone(&self.context.store);
             let body = StoredBody {
                 store: &*store,
+                read_ahead: &read_ahead,
                 account,
-                hash,
+                hash: outgoing.detail.hash,
             };
             let retry_timeout = self.context.settings.literal_retry_timeout;
             let reading = body.read_all(next, retry_timeout);

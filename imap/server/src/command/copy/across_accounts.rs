@@ -16,7 +16,7 @@ use std::{sync::Arc, time::Duration};
 
 use mailrook_imap_proto::response::ImapResponseCode;
 use mailrook_store_api::{
-    AppendRequest, BODY_READ_MAX, Mailstore, PreparedMessage, StoreError,
+    AppendRequest, BodyReadAhead, Mailstore, PreparedMessage, StoreError,
     shard::{
         AccountOperation, AccountOperationReply, CopyResult, MailboxRef, MessageDetail,
         MessageIndexEntry,
@@ -33,7 +33,6 @@ use crate::{
     progress::Progress,
     session::SelectedMailbox,
     shared_mailboxes::{MailboxTarget, REMOVAL_RIGHTS, permitted_flags, require_rights},
-    stored_body::StoredBody,
 };
 
 /// Maximum number of messages in a batch: their details are read at once.
@@ -112,6 +111,10 @@ impl CrossAccountCopier<'_> {
             let page: UidSet = details.iter().map(|detail| detail.uid).collect();
             let entries = store.index(account, mailbox, page, MESSAGES_AT_ONCE);
             let entries = entries.await?.ok_or(MAILBOX_GONE)?;
+            let read_ahead = BodyReadAhead::default();
+            for detail in &details {
+                read_ahead.plan(detail.hash, detail.body_size, 0..detail.body_size);
+            }
             let mut batch = Batch::new(context, account);
             for detail in details {
                 // Expunged after its details were read: treated as if expunged before.
@@ -132,7 +135,7 @@ impl CrossAccountCopier<'_> {
                         batch.wait_for_memory(entry).await?
                     }
                 };
-                batch.read(entry, detail, memory).await?;
+                batch.read(entry, detail, &read_ahead, memory).await?;
             }
             batch.append(self.account, to, all).await?;
             self.progress.update(all.from.len(), uids.len());
@@ -365,22 +368,13 @@ impl<'c> Batch<'c> {
         &mut self,
         entry: &MessageIndexEntry,
         detail: MessageDetail,
+        read_ahead: &BodyReadAhead,
         mut memory: OwnedSemaphorePermit,
     ) -> Result<(), CommandError> {
-        let body = StoredBody {
-            store: &*self.context.store,
-            account: self.account,
-            hash: detail.hash,
-        };
-        let mut raw = detail.prefix;
-        raw.reserve_exact(detail.body_size as usize);
-        let mut start = 0;
-        while start < detail.body_size {
-            let end = detail.body_size.min(start.saturating_add(BODY_READ_MAX));
-            let read = body.read_all(start..end, Duration::ZERO).await?;
-            raw.extend_from_slice(&read);
-            start = end;
-        }
+        let (store, mut raw) = (&*self.context.store, detail.prefix);
+        read_ahead
+            .read_into(store, self.account, detail.hash, 0..detail.body_size, &mut raw)
+            .await?;
         let prepare = move || PreparedMessage::new(&raw);
         let message = match self.context.blocking_pool.run(prepare).await {
             Ok(message) => message?,

@@ -4,15 +4,15 @@
 //! The stored structure has offsets from the body's first byte. Sections that include the message's
 //! own header begin with the prefix; parts do not have it.
 
-use std::{cell::OnceCell, num::NonZeroU32, time::Duration};
+use std::{cell::OnceCell, num::NonZeroU32, ops::Range, time::Duration};
 
 use bytes::Bytes;
-use mailrook_imap_proto::command::{BodySection, ByteRange, SectionText};
+use mailrook_imap_proto::command::{BodySection, ByteRange, FetchItem, SectionText};
 use mailrook_mime::{
     PREVIEW_BODY_BYTES_MAX, PartRef, body_range, part_preview, preview_candidates,
 };
 use mailrook_store_api::{
-    BODY_READ_MAX, Mailstore, ParsedMessageDetail, StoreError,
+    BODY_READ_MAX, BodyReadAhead, Mailstore, ParsedMessageDetail, StoreError,
     shard::{BodyChunk, MessageDetail},
 };
 use mailrook_types::AccountId;
@@ -78,6 +78,7 @@ impl Span {
 impl<'s> FetchedMessage<'s> {
     pub(in crate::command) fn new(
         store: &'s dyn Mailstore,
+        read_ahead: &'s BodyReadAhead,
         account: AccountId,
         stored: MessageDetail,
         under_way_patience: Duration,
@@ -85,6 +86,7 @@ impl<'s> FetchedMessage<'s> {
         FetchedMessage {
             body: StoredBody {
                 store,
+                read_ahead,
                 account,
                 hash: stored.hash,
             },
@@ -95,6 +97,54 @@ impl<'s> FetchedMessage<'s> {
             detail: OnceCell::new(),
             cached: None,
         }
+    }
+
+    /// Announces the reads for the items of a FETCH.
+    pub(super) fn plan_items(&self, items: &[FetchItem]) {
+        if self.body_size <= CACHED_MAX {
+            if items.iter().any(FetchItem::needs_bytes) {
+                self.plan_range(0..self.body_size);
+            }
+            return;
+        }
+        // An error is met again when the item is printed.
+        let spans = items.iter().filter_map(|item| self.item_span(item).ok()?);
+        spans.for_each(|span| self.plan_span(span));
+    }
+
+    /// Announces the reads of a range.
+    pub(in crate::command) fn plan_span(&self, span: Span) {
+        // Offsets are within a body, whose size has 32 bits.
+        let in_body = |at: u64| at.saturating_sub(self.prefix.len() as u64) as u32;
+        self.plan_range(in_body(span.start)..in_body(span.end));
+    }
+
+    fn plan_range(&self, range: Range<u32>) {
+        let body = self.body;
+        body.read_ahead.plan(body.hash, self.body_size, range);
+    }
+
+    /// Range of the bytes that an item reads, if any.
+    fn item_span(&self, item: &FetchItem) -> Result<Option<Span>, CommandError> {
+        Ok(match item {
+            FetchItem::Rfc822 => Some(self.whole()),
+            FetchItem::Rfc822Header => Some(self.header()?),
+            FetchItem::Rfc822Text => Some(self.text()?),
+            FetchItem::Section {
+                section, partial, ..
+            } => {
+                let partial = partial.filter(|_| FetchedMessage::fields_of(section).is_none());
+                let span = self.section(section)?;
+                span.map(|span| partial.map_or(span, |partial| span.cut(partial)))
+            }
+            FetchItem::Binary { part, .. } | FetchItem::BinarySize { part } => {
+                match part.is_empty() {
+                    true => Some(self.whole()),
+                    false => self.part(part)?.map(|part| self.range(part.body())),
+                }
+            }
+            _ => None,
+        })
     }
 
     /// Decodes envelope and structure.
@@ -172,7 +222,7 @@ impl<'s> FetchedMessage<'s> {
     }
 
     /// Converts a range of the structure to one of the message.
-    pub(super) fn range(&self, range: std::ops::Range<usize>) -> Span {
+    pub(super) fn range(&self, range: Range<usize>) -> Span {
         Span {
             start: self.of_body(range.start),
             end: self.of_body(range.end),

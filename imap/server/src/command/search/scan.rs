@@ -33,13 +33,15 @@ pub(super) const INDEX_PAGE: u32 = if cfg!(test) { 64 } else { 4_096 };
 /// Number of signatures in a page: 2 MiB of the largest ones.
 const SIGNATURE_PAGE: u32 = if cfg!(test) { 16 } else { 256 };
 
-/// Number of details in a page: usually a hundred kilobytes, and never more than the store returns
-/// at once.
-const DETAIL_PAGE: u32 = if cfg!(test) { 5 } else { 64 };
+/// Number of details in a page: usually half a megabyte, and never more than the store returns at
+/// once.
+const DETAIL_PAGE: u32 = if cfg!(test) { 5 } else { 512 };
 
-/// Maximum number of messages that are read or verified at a time: enough to hide the latency of
-/// the store, and no more than a fair share.
-const IN_FLIGHT_MAX: usize = 8;
+/// Maximum number of messages that are read at a time, and thus in one round trip to another node.
+const IN_FLIGHT_MAX: usize = 64;
+
+/// Maximum number of messages on the blocking pool at a time: a fair share.
+const POOL_JOBS_MAX: usize = 8;
 
 /// Number of tests to run before other tasks may run: about a millisecond.
 const TESTS_PER_TURN: usize = 64 << 10;
@@ -199,6 +201,7 @@ impl MailboxScan {
         if self.program.tests().any(is_text) {
             self.run_signature_tests(&mut pending, hits).await?;
         }
+        let pool_share = Arc::new(tokio::sync::Semaphore::new(POOL_JOBS_MAX));
         let mut verifying = FuturesUnordered::new();
         let uids = pending.iter().map(|pending| pending.uid).collect();
         let mut pages = DetailPages::new(self.account, self.mailbox, uids, DETAIL_PAGE);
@@ -230,6 +233,7 @@ impl MailboxScan {
                     detail,
                     structure: decoded.structure,
                     results: pending.results,
+                    pool_share: Arc::clone(&pool_share),
                 };
                 let (context, program) = (Arc::clone(&self.context), Arc::clone(&self.program));
                 verifying.push(verify::verify(context, program, candidate));

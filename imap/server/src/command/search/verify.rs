@@ -7,7 +7,7 @@ use std::{ops::Range, sync::Arc};
 use mailrook_mime::{SearchedParts, TextTest, header_range, limits::SEARCHED_HEADER_BYTES_MAX};
 use mailrook_store_api::{BODY_READ_MAX, StoreError, shard::MessageDetail};
 use mailrook_types::{AccountId, BodyPart, MailboxId, UidSet};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{
     program::{SearchProgram, SearchTest, TestResult},
@@ -28,6 +28,8 @@ pub(super) struct Candidate {
     pub(super) detail: MessageDetail,
     pub(super) structure: BodyPart,
     pub(super) results: Box<[TestResult]>,
+    /// Places of the search on the blocking pool; never closed.
+    pub(super) pool_share: Arc<Semaphore>,
 }
 
 /// Tests on the searched bytes of a message.
@@ -94,6 +96,7 @@ async fn decide(
         tokio::task::yield_now().await;
         return Ok(hit);
     }
+    let _place = candidate.pool_share.acquire().await;
     run_on_blocking_pool(context, work, MessageTests::run).await
 }
 
@@ -121,6 +124,7 @@ async fn run_header_field_tests(
         tokio::task::yield_now().await;
         results
     } else {
+        let _place = candidate.pool_share.acquire().await;
         run_on_blocking_pool(context, work, HeaderFieldTests::run).await?
     };
     Ok(())

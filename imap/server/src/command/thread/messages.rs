@@ -47,8 +47,8 @@ const REFERENCES_MAX: usize = 2_000_000;
 /// next commands read the others.
 const HEADERS_MAX: usize = if cfg!(test) { 3 } else { 20_000 };
 
-/// Maximum number of headers that are read at a time.
-const IN_FLIGHT_MAX: usize = 8;
+/// Maximum number of headers that are read at a time, and thus in one round trip to another node.
+const IN_FLIGHT_MAX: usize = 64;
 
 /// Maximum number of bytes to read of a header: RFC 5322 §3.6 prescribes no order, but nobody
 /// writes `References` after so much.
