@@ -46,7 +46,9 @@ impl StoredBody<'_> {
         let begun = Instant::now();
         let (account, hash) = (self.account, self.hash);
         loop {
-            let read = self.read_ahead.read(self.store, account, hash, range.clone());
+            let read = self
+                .read_ahead
+                .read(self.store, account, hash, range.clone());
             match read.await {
                 Ok(bytes) if bytes.is_empty() => return Err(self.truncated_error()),
                 // A back end that died has a successor soon, so that the client need not notice.

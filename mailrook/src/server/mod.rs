@@ -296,7 +296,8 @@ impl Server {
         let site = NodeSite::new(Arc::clone(&running), Arc::clone(&directory));
         let registry = running.acceptors.door.registry();
         let tables = Arc::clone(&admin.tables);
-        let users = browser_logins::start(logins, directory, tables, registry, &shutdown, &mut tasks);
+        let users =
+            browser_logins::start(logins, directory, tables, registry, &shutdown, &mut tasks);
         let site = mailrook_web::router(site)
             .merge(mailrook_web::auth_router(Arc::clone(&users)))
             .merge(web::image_router(&running, dns.as_ref(), &users)?)

@@ -1,18 +1,22 @@
 //! Reader for the bytes of a queued message, in chunks, so that a large one is never completely in memory.
 
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use mailrook_store_api::{
     MailQueue, PreparedMessage, StoreError, decompress_chunk,
     shard::{BodyChunk, ClaimedDeliveryJob},
 };
 use mailrook_types::{BlobHash, ShardId};
+use parking_lot::Mutex;
 
 use crate::{DeliveryDiagnostic, DeliveryResult};
 
 /// Size up to which a message is kept in memory while it is sent: 32 KiB, which covers most mail. With the largest
 /// number of active jobs this is 64 MB.
 const CACHED_LEN_MAX: usize = 32 << 10;
+
+/// Chunks that are read at a time from another node: a megabyte for each round trip, and for each message in transit.
+const REMOTE_CHUNKS: u32 = 4;
 
 /// Reason why a message could not be read.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -44,6 +48,8 @@ pub struct QueuedBodyReader {
     prefix: Arc<[u8]>,
     /// The message, if it was queued here a moment ago.
     cached: Option<Arc<PreparedMessage>>,
+    /// Chunks that were read with an earlier one, by their numbers.
+    ahead: Arc<Mutex<BTreeMap<u32, BodyChunk>>>,
 }
 
 impl fmt::Debug for QueuedBodyReader {
@@ -69,6 +75,7 @@ impl QueuedBodyReader {
             size: job.size,
             prefix: job.envelope.prefix.clone().into(),
             cached: None,
+            ahead: Arc::default(),
         }
     }
 
@@ -105,16 +112,27 @@ impl QueuedBodyReader {
         }
         let chunk = match &self.cached {
             Some(message) => message.chunks().get(number as usize).cloned(),
-            None => {
-                let chunks = self
-                    .queue
-                    .read_body_chunks(self.shard, self.hash, number, 1)
-                    .await?;
-                chunks.and_then(|mut chunks| chunks.pop())
-            }
+            None => self.read_stored_chunk(number).await?,
         };
         // An incomplete message must never be sent as a complete one.
         Ok(Some(decompress_chunk(chunk.ok_or(BodyReadError::Gone)?)?))
+    }
+
+    async fn read_stored_chunk(&self, number: u32) -> Result<Option<BodyChunk>, StoreError> {
+        let known = self.ahead.lock().remove(&number);
+        if known.is_some() {
+            return Ok(known);
+        }
+        let is_short = self.size as usize <= BodyChunk::RAW_LEN;
+        let count = match is_short || self.queue.has_replica(self.shard) {
+            true => 1,
+            false => REMOTE_CHUNKS,
+        };
+        let chunks = (self.queue).read_body_chunks(self.shard, self.hash, number, count);
+        let mut chunks = chunks.await?.unwrap_or_default().into_iter();
+        let first = chunks.next();
+        *self.ahead.lock() = (number + 1..).zip(chunks).collect();
+        Ok(first)
     }
 
     /// The added header fields and the message, up to `limit` bytes together.

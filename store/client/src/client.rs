@@ -19,8 +19,8 @@ use tokio::sync::OnceCell;
 
 use crate::{
     account_load::AccountLoadTracker, account_placement::AccountPlacementCache,
-    confirmation_queue::ConfirmationQueue, directory_leases::DirectoryLeases, email_index::EmailIndexQueue,
-    feature_level::FeatureLevelCache, group_client::GroupClient,
+    confirmation_queue::ConfirmationQueue, directory_leases::DirectoryLeases,
+    email_index::EmailIndexQueue, feature_level::FeatureLevelCache, group_client::GroupClient,
     group_routes::StoreClientDependencies, operation_sequences::OperationSequencePool,
     slot_map::SlotMapCache, watches::AccountWatches,
 };

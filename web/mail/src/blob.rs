@@ -6,7 +6,9 @@ use bytes::Bytes;
 use futures::{StreamExt, future::BoxFuture, stream, stream::BoxStream};
 use mailrook_jmap::Id;
 use mailrook_mime::{TransferDecoder, find_part, parse_structure, slice_range};
-use mailrook_store_api::{BODY_READ_MAX, Mailstore, StoreError, StoreFuture, UploadError};
+use mailrook_store_api::{
+    BODY_READ_MAX, BodyReadAhead, Mailstore, StoreError, StoreFuture, UploadError,
+};
 use mailrook_types::{AccountId, BlobHash, BodyPart};
 use std::sync::Arc;
 
@@ -14,7 +16,6 @@ use crate::{
     MailMethods,
     blob_id::{BlobId, BlobSource},
     email::decode_detail,
-    stored_body::read_range,
 };
 
 /// Files that users have uploaded to make emails of them.
@@ -150,7 +151,8 @@ impl Blob {
         Ok(all)
     }
 
-    /// The bytes in pieces of at most a megabyte, each read when the one before was taken.
+    /// The bytes in pieces of at most a megabyte, each read when the one before was taken; those from another node some
+    /// at a time.
     pub fn into_stream(self) -> BoxStream<'static, Result<Bytes, StoreError>> {
         let Blob {
             store,
@@ -168,9 +170,11 @@ impl Blob {
         };
         let decoder =
             TransferDecoder::new(&encoding).unwrap_or_else(|_| TransferDecoder::identity());
+        let read_ahead = Arc::new(BodyReadAhead::default());
+        read_ahead.plan(hash, range.end, range.clone());
         let state = (range, Some(decoder));
         let pieces = stream::try_unfold(state, move |(range, decoder)| {
-            let store = Arc::clone(&store);
+            let (store, read_ahead) = (Arc::clone(&store), Arc::clone(&read_ahead));
             async move {
                 let Some(mut decoder) = decoder else {
                     return Ok(None);
@@ -181,7 +185,10 @@ impl Blob {
                     return Ok(Some((Bytes::from(decoded), (range, None))));
                 }
                 let end = range.end.min(range.start.saturating_add(BODY_READ_MAX));
-                let read = read_range(&*store, account, hash, range.start..end).await?;
+                let mut read = Vec::new();
+                read_ahead
+                    .read_into(&*store, account, hash, range.start..end, &mut read)
+                    .await?;
                 match decoder.is_identity() {
                     true => decoded = read,
                     false => decoder.push(&read, &mut decoded),

@@ -31,8 +31,8 @@ use crate::{
 /// Emails whose details are read at a time.
 const DETAIL_PAGE: usize = 64;
 
-/// Emails that are searched at a time.
-const IN_FLIGHT_MAX: usize = 4;
+/// Emails that are searched at a time, and thus in one round trip to another node.
+const IN_FLIGHT_MAX: usize = 16;
 
 /// Bytes of each text that are searched for a snippet.
 const TEXT_BYTES_MAX: usize = 256 << 10;

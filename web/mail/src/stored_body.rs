@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use mailrook_store_api::{BODY_READ_MAX, Mailstore, StoreError};
+use mailrook_store_api::{BodyReadAhead, Mailstore, StoreError};
 use mailrook_types::{AccountId, BlobHash};
 
 /// Reads a range of a body.
@@ -15,17 +15,12 @@ pub async fn read_range(
     hash: BlobHash,
     range: Range<u32>,
 ) -> Result<Vec<u8>, StoreError> {
-    let mut bytes = Vec::with_capacity(range.len());
-    let mut start = range.start;
-    while start < range.end {
-        let end = range.end.min(start.saturating_add(BODY_READ_MAX));
-        let read = store.read_body(account, hash, start, end).await?;
-        if read.is_empty() {
-            let text = format!("the body {hash} ends before its size");
-            return Err(StoreError::Internal(text));
-        }
-        start = start.saturating_add(u32::try_from(read.len()).unwrap_or(u32::MAX));
-        bytes.extend_from_slice(&read);
-    }
+    let read_ahead = BodyReadAhead::default();
+    // The body is at least as long as the range's end.
+    read_ahead.plan(hash, range.end, range.clone());
+    let mut bytes = Vec::new();
+    read_ahead
+        .read_into(store, account, hash, range, &mut bytes)
+        .await?;
     Ok(bytes)
 }

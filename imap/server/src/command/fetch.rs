@@ -18,8 +18,7 @@ use mailrook_imap_proto::{
 use mailrook_store_api::{
     BodyReadAhead, Mailstore, StoreError,
     shard::{
-        AccountOperation, AccountOperationReply, LEVEL_EMAILS, MessageIndexEntry,
-        StoreFlagsResult,
+        AccountOperation, AccountOperationReply, LEVEL_EMAILS, MessageIndexEntry, StoreFlagsResult,
     },
 };
 use mailrook_types::{
@@ -364,7 +363,8 @@ impl Fetcher<'_> {
                     continue;
                 };
                 let (account, timeout) = (self.selected.account, self.literal_retry_timeout);
-                let message = FetchedMessage::new(self.store, &read_ahead, account, detail, timeout);
+                let message =
+                    FetchedMessage::new(self.store, &read_ahead, account, detail, timeout);
                 message.plan_items(&self.plan.fetch.items);
                 messages.push((entry, message));
             }

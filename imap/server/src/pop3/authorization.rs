@@ -229,7 +229,11 @@ impl Pop3Session {
                 tracing::info!(user = address, "logged in");
                 let text = format!("{} messages", maildrop.count());
                 let account = LoggedInAccount::new(&login.record);
-                self.transaction = Some(Box::new(TransactionState { account, maildrop, pipeline: super::pipeline::Pipeline::default() }));
+                self.transaction = Some(Box::new(TransactionState {
+                    account,
+                    maildrop,
+                    pipeline: super::pipeline::Pipeline::default(),
+                }));
                 self.writer().ok(&text);
             }
             Err(refused) => {

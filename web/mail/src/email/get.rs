@@ -32,8 +32,8 @@ use crate::{
 /// Emails whose details are read at a time.
 const DETAIL_PAGE: usize = 64;
 
-/// Emails whose bodies are read at a time: enough to hide the latency of the store.
-const IN_FLIGHT_MAX: usize = 8;
+/// Emails whose bodies are read at a time: a page, so that it takes one round trip to another node.
+const IN_FLIGHT_MAX: usize = DETAIL_PAGE;
 
 /// Bytes of bodies that one call reads for several emails.
 const BODY_BYTES_MAX: u64 = 64 << 20;

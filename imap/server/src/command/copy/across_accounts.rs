@@ -373,7 +373,13 @@ impl<'c> Batch<'c> {
     ) -> Result<(), CommandError> {
         let (store, mut raw) = (&*self.context.store, detail.prefix);
         read_ahead
-            .read_into(store, self.account, detail.hash, 0..detail.body_size, &mut raw)
+            .read_into(
+                store,
+                self.account,
+                detail.hash,
+                0..detail.body_size,
+                &mut raw,
+            )
             .await?;
         let prepare = move || PreparedMessage::new(&raw);
         let message = match self.context.blocking_pool.run(prepare).await {
