@@ -14,6 +14,7 @@
 mod account;
 mod backup;
 mod bayes;
+mod catch_up;
 mod client;
 mod cluster;
 mod dkim;
@@ -42,6 +43,7 @@ pub use backup::{
     S3Access,
 };
 pub use bayes::{BayesClassification, BayesStatistics, BayesTrainingMessage};
+pub use catch_up::ReplicaCatchUp;
 pub use client::{AdminClient, AdminClientError};
 pub use cluster::{
     BlockedReplicaMoves, ClientDrainStatus, ClusterCaStatus, ClusterNodeStatus, ClusterStatus,

@@ -39,6 +39,9 @@ pub struct ServerStatus {
     /// Replacement for `cluster` while the cluster's directory cannot be reached.
     #[serde(default)]
     pub cluster_unreached: Option<LocalClusterView>,
+    /// Replicas on any node that are catching up beyond the log's reach.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub catch_ups: Vec<crate::ReplicaCatchUp>,
     /// Backups; none if they are not configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,

@@ -124,6 +124,7 @@ pub(super) fn status() -> ServerStatus {
         queue: None,
         cluster: None,
         cluster_unreached: None,
+        catch_ups: Vec::new(),
         backup: None,
         scrub: None,
         reported_problems: Vec::new(),

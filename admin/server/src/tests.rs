@@ -45,6 +45,7 @@ fn status(not_ready_because: Vec<String>) -> ServerStatus {
         queue: None,
         cluster: None,
         cluster_unreached: None,
+        catch_ups: Vec::new(),
         backup: None,
         scrub: None,
         reported_problems: Vec::new(),

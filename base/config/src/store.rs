@@ -38,6 +38,8 @@ pub struct StoreConfig {
     pub log_cache: ByteSize,
     /// Size of the log from which old files are removed.
     pub log_max: ByteSize,
+    /// Bytes per second that the node sends and receives for replicas that catch up.
+    pub catch_up_rate_max: ByteSize,
     /// Free space below which no new mail is accepted.
     pub disk_reserve: ByteSize,
     /// Interval between scrubs of each replica; zero for none.
@@ -72,6 +74,11 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> StoreConfig {
         write_buffer: section.get_or("write_buffer", mebibytes(256), value::size("16MiB", "1TiB")),
         log_cache: section.get_or("log_cache", mebibytes(64), value::size("1MiB", "1TiB")),
         log_max: section.get_or("log_max", mebibytes(1024), value::size("64MiB", "100TiB")),
+        catch_up_rate_max: section.get_or(
+            "catch_up_rate_max",
+            mebibytes(64),
+            value::size("1MiB", "1TiB"),
+        ),
         disk_reserve: section.get_or("disk_reserve", mebibytes(512), value::size("0B", "100TiB")),
         scrub_every: section.get_or("scrub_every", SCRUB_EVERY, value::span("0s", "365d")),
         scrub_rate_max: section.get_or("scrub_rate_max", SCRUB_RATE, value::size("0B", "1TiB")),

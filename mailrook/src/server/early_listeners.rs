@@ -97,6 +97,7 @@ impl EarlyListeners {
             queue: None,
             cluster: None,
             cluster_unreached: None,
+            catch_ups: Vec::new(),
             backup: None,
             scrub: None,
             reported_problems: Vec::new(),

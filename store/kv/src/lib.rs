@@ -23,7 +23,7 @@ pub use answer_budget::{ANSWER_BYTES_MAX, AnswerBudget};
 pub use memory::{MemorySnapshot, MemoryStore};
 pub use overlay::{KvWriteBatch, WriteOp, WriteOverlay};
 pub use record::{RecordError, decode, encode};
-pub use state_machine::{ApplyError, ApplyResult, StateMachine, StateView};
+pub use state_machine::{ApplyError, ApplyResult, BodyKeyDecoder, StateMachine, StateView};
 #[doc(hidden)]
 pub use wire::Versioned;
 

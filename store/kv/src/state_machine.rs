@@ -7,6 +7,9 @@ use crate::{KvError, ReadView, RecordError, WriteOverlay};
 /// State of a group, including the uncommitted changes of the commands being applied.
 pub type StateView<'a> = WriteOverlay<'a, dyn ReadView + 'a>;
 
+/// Returns the keys of the bodies that an index record names, given its key and value.
+pub type BodyKeyDecoder = fn(&[u8], &[u8]) -> Result<Vec<Vec<u8>>, KvError>;
+
 /// Deterministic state machine: the same commands at the same log times give the same state and the
 /// same replies on every replica, in this version and every later one. It has no clock, no
 /// randomness and no floating-point numbers, and it parses no mail.
@@ -27,6 +30,13 @@ pub trait StateMachine: Send + Sync + 'static {
     /// such commands are accepted while the disk is nearly full; without them it would stay full.
     /// The answer is not replicated, so it may differ between versions.
     fn frees_space(&self, command: &[u8]) -> bool;
+
+    /// Function that finds all keys of [`KeySpace::Body`](crate::KeySpace::Body) in the index, so
+    /// that replicas can be compared without reading their bodies. It may be provided if every body
+    /// is named by an index record, and never changes its meaning unless such a record changes too.
+    fn body_key_decoder(&self) -> Option<BodyKeyDecoder> {
+        None
+    }
 }
 
 /// Result of applying a command, apart from its writes.

@@ -69,7 +69,7 @@ pub fn body_chunk_keys(view: &dyn ReadView, hash: &BlobHash) -> Result<Vec<Vec<u
 }
 
 /// Keys of the chunks that a record of a body or an upload stands for.
-fn chunk_keys(key: &[u8], value: &[u8]) -> Result<Vec<Vec<u8>>, KvError> {
+pub(crate) fn chunk_keys(key: &[u8], value: &[u8]) -> Result<Vec<Vec<u8>>, KvError> {
     const ID_LEN: usize = size_of::<u128>();
     match key {
         [BODY, hash @ ..] => {

@@ -1,6 +1,6 @@
 //! Entry point of the state machine.
 
-use mailrook_kv::{ApplyError, ApplyResult, StateMachine, StateView};
+use mailrook_kv::{ApplyError, ApplyResult, BodyKeyDecoder, StateMachine, StateView};
 
 use crate::{ShardCommand, apply};
 
@@ -27,5 +27,9 @@ impl StateMachine for ShardStateMachine {
         // A command that cannot be decoded is refused here for lack of space, or fails when it is
         // applied.
         ShardCommand::decode(command).is_ok_and(|command| command.frees_space())
+    }
+
+    fn body_key_decoder(&self) -> Option<BodyKeyDecoder> {
+        Some(crate::export::chunk_keys)
     }
 }
