@@ -38,6 +38,10 @@ const INDEX_BUFFER_BLOOM_SHARE: f64 = 0.01;
 /// Size of each group's RocksDB info log, enough to report an error.
 const INFO_LOG_BYTES: usize = 1 << 20;
 
+/// Size from which on a group's MANIFEST, the history of its files, is rewritten. RocksDB waits longer if the list of
+/// present files is large. Its default lets each group's grow to 1 GiB between restarts.
+const MANIFEST_BYTES: usize = 4 << 20;
+
 /// Name of the column family of a key space.
 pub(super) fn column_family_name(space: KeySpace) -> &'static str {
     match space {
@@ -106,6 +110,7 @@ impl RocksDbEngine {
         options.set_log_level(LogLevel::Warn);
         options.set_max_log_file_size(INFO_LOG_BYTES);
         options.set_keep_log_file_num(2);
+        options.set_max_manifest_file_size(MANIFEST_BYTES);
         // Nobody reads the statistics, which would wake a thread for every group.
         options.set_stats_dump_period_sec(0);
         options.set_stats_persist_period_sec(0);
@@ -192,4 +197,31 @@ fn open_files_max(groups: usize) -> i32 {
     let each = limit / 2 / groups.max(1) as u64;
     // At most 4096.
     each.clamp(FEW, MANY) as i32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::data_dir::DataDir;
+
+    #[test]
+    fn the_manifest_does_not_grow_with_the_flushes() {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let lock = DataDir::open(dirs[0].path(), &[]).unwrap().lock();
+        let engine = RocksDbEngine::new(8 << 20, 8 << 20, 1, &lock).unwrap();
+        let database = rocksdb::DB::open(&engine.database_options(true), dirs[1].path()).unwrap();
+        // The manifest records the first and last key of each table: 128 KiB for each flush, and again for each
+        // compaction, as much as a day of flushes with usual keys.
+        let key = vec![7; 64 << 10];
+        for _ in 0..40 {
+            database.put(&key, b"value").unwrap();
+            database.flush().unwrap();
+            database.compact_range(None::<&[u8]>, None::<&[u8]>);
+        }
+        drop(database);
+        let files = std::fs::read_dir(dirs[1].path()).unwrap().flatten();
+        let manifests = files.filter(|file| file.file_name().to_string_lossy().starts_with("MANIFEST"));
+        let bytes: u64 = manifests.map(|file| file.metadata().unwrap().len()).sum();
+        assert!((1..5 << 20).contains(&bytes), "{bytes}");
+    }
 }
