@@ -11,7 +11,7 @@ use mailrook_cluster::{Node, NodeOpenError};
 use mailrook_kv::{decode, encode};
 use mailrook_meta::{NodeDescription, NodeRecord, StorelessNodeRoles};
 use mailrook_transport::{
-    ClusterCertificate, JoinRequestError, JoinToken, NodePrivateKey, request_join,
+    ClusterCertificate, JOIN_BYTES_MAX, JoinRequestError, JoinToken, NodePrivateKey, request_join,
 };
 use mailrook_types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -76,8 +76,23 @@ pub struct JoinResponse {
     pub certificate: String,
     /// Certificates of the cluster's CAs, PEM.
     pub trusted: Vec<String>,
-    /// The cluster's nodes, including the new one.
+    /// The cluster's nodes, including the new one, as far as they fit.
     pub nodes: Vec<NodeRecord>,
+}
+
+/// Room for nodes in a [`JoinResponse`]; the rest is for its certificates.
+const NODE_LIST_BYTES_MAX: usize = JOIN_BYTES_MAX * 3 / 4;
+
+/// Selects the records for a [`JoinResponse`], as those of removed nodes accumulate without end. The new node comes
+/// first, then those that lead to the directory, where it reads the rest.
+pub(crate) fn nodes_that_fit(mut nodes: Vec<NodeRecord>, new: NodeId) -> Vec<NodeRecord> {
+    nodes.sort_by_key(|node| (node.id != new, !node.has_store(), !node.is_member()));
+    let mut bytes = 0;
+    nodes.retain(|node| {
+        bytes += encode(node).len();
+        bytes <= NODE_LIST_BYTES_MAX
+    });
+    nodes
 }
 
 /// Failure to join a cluster.
@@ -209,7 +224,8 @@ async fn request_admission(
 
 #[cfg(test)]
 mod tests {
-    use mailrook_meta::FeatureLevels;
+    use mailrook_meta::{FeatureLevels, NodeState};
+    use mailrook_types::Timestamp;
 
     use super::*;
 
@@ -229,6 +245,28 @@ mod tests {
             },
             front,
         }
+    }
+
+    #[test]
+    fn years_of_removed_nodes_do_not_overflow_the_answer() {
+        let at = Timestamp(1 << 40);
+        let record = |id: u64| NodeRecord {
+            id: NodeId(id),
+            name: format!("front{id}.example.test"),
+            address: format!("front{id}.example.test:7424"),
+            zone: String::new(),
+            state: match id {
+                3650.. => NodeState::Active,
+                _ => NodeState::Removed { at },
+            },
+            joined: at,
+            levels: request(None).node.levels,
+        };
+        let all: Vec<_> = (1..=3652).map(record).collect();
+        assert!(encode(&all).len() > JOIN_BYTES_MAX);
+        let sent = nodes_that_fit(all, NodeId(3652));
+        assert!(encode(&sent).len() < JOIN_BYTES_MAX - 8192);
+        assert_eq!(sent[..4], [3652, 3650, 3651, 1].map(record));
     }
 
     #[test]

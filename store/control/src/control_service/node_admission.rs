@@ -15,7 +15,7 @@ use mailrook_types::NodeId;
 use super::{ControlService, STARTING_MESSAGE};
 use crate::{
     cluster_state::{self, unexpected_reply},
-    join::{JoinRequest, JoinResponse, check_node_id},
+    join::{JoinRequest, JoinResponse, check_node_id, nodes_that_fit},
     wire,
 };
 
@@ -106,7 +106,7 @@ impl ControlService {
             cluster,
             certificate: signed,
             trusted: now.trusted,
-            nodes,
+            nodes: nodes_that_fit(nodes, id),
         })
     }
 
