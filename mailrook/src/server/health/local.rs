@@ -8,9 +8,10 @@ use mailrook_doctor::clock_off;
 use mailrook_hooks::HookStatus;
 use mailrook_types::{Domain, Timestamp};
 
+use super::quarantine::forgotten_quarantine;
 use crate::{
     logging::LoggedError,
-    server::{acme, certificates, running_server::RunningServer},
+    server::{acme, certificates, running_server::RunningServer, store_dir},
     spool::SpoolHealth,
 };
 
@@ -36,6 +37,8 @@ impl RunningServer {
         problems.extend(node.and_then(|node| clock_behind_log(host, &node)));
         let spool = self.config.read().local.spool.clone();
         problems.extend(spool_problems(host, &spool, &self.spool_health.read()));
+        let store_dir = store_dir(&self.config.read());
+        problems.extend(forgotten_quarantine(host, &store_dir, Timestamp::now()));
         let errors = self.log.errors.list();
         problems.extend(errors.iter().map(|error| logged_error(host, error)));
         status.reported_problems = problems;

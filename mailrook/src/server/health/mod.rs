@@ -7,6 +7,7 @@
 mod local;
 mod metrics;
 mod peers;
+mod quarantine;
 mod settings;
 
 use std::time::Duration;
