@@ -24,6 +24,7 @@ mod mail;
 mod package;
 mod released;
 mod reload;
+mod renumbering;
 mod rescue;
 mod secrets;
 mod serve;
