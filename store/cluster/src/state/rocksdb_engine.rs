@@ -220,7 +220,8 @@ mod tests {
         }
         drop(database);
         let files = std::fs::read_dir(dirs[1].path()).unwrap().flatten();
-        let manifests = files.filter(|file| file.file_name().to_string_lossy().starts_with("MANIFEST"));
+        let manifests =
+            files.filter(|file| file.file_name().to_string_lossy().starts_with("MANIFEST"));
         let bytes: u64 = manifests.map(|file| file.metadata().unwrap().len()).sum();
         assert!((1..5 << 20).contains(&bytes), "{bytes}");
     }
