@@ -102,6 +102,22 @@ pub fn roles(config: &Config, root: &TableReader<'_, '_>, listen: &TableReader<'
     }
 }
 
+/// A witness belongs to a cluster, holds replicas, and serves no clients.
+pub fn witness(config: &Config, cluster: &TableReader<'_, '_>) {
+    let text = if !config.cluster.witness {
+        return;
+    } else if config.roles != [NodeRole::Store] {
+        "cluster.witness: a witness holds replicas and serves no clients: remove roles, or write roles = [\"store\"]"
+    } else if !config.listen.https.is_empty() {
+        "cluster.witness: a witness serves no clients: remove listen.https"
+    } else if config.cluster.listen.is_empty() {
+        "cluster.witness: a witness joins a cluster: set cluster.listen, as in listen = [\"10.0.0.1:7424\"]"
+    } else {
+        return;
+    };
+    cluster.reader.report(cluster.line_of("witness"), text);
+}
+
 /// TLS from the first byte needs a certificate; logins without TLS need `login.plaintext`.
 pub fn tls(config: &Config, listen: &TableReader<'_, '_>) {
     if !config.tls.certificate.is_empty() || config.acme.is_some() {

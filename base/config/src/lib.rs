@@ -244,7 +244,7 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
     let data_dir = root.get_or("data_dir", PathBuf::from(DEFAULT_DATA_DIR), value::path);
     let hostname = read_hostname(root);
     let user = root.get("user", value::string);
-    let roles = root.get_or("roles", NodeRole::ALL.to_vec(), value::roles);
+    let roles = root.get("roles", value::roles);
     let acme = acme::read(&root.table("acme"));
     let listen = root.table("listen");
     let smtp = root.table("smtp");
@@ -256,6 +256,11 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
     let cluster = root.table("cluster");
     // A missing name is reported; the rest is checked all the same.
     let hostname = hostname.or_else(|| value::hostname("localhost").ok())?;
+    let node = store::read_cluster(&cluster, &hostname);
+    let roles = roles.unwrap_or_else(|| match node.witness {
+        true => vec![NodeRole::Store],
+        false => NodeRole::ALL.to_vec(),
+    });
     let config = Config {
         user,
         listen: listen::read(&listen, &roles, acme.is_some()),
@@ -279,7 +284,7 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
         web: web::read(&root.table("web")),
         connections: bounds,
         store: store::read(&root.table("store")),
-        cluster: store::read_cluster(&cluster, &hostname),
+        cluster: node,
         backup: backup::read(&root.table("backup")),
         log: log::read(&root.table("log")),
         admin: admin::read(&admin, &data_dir),
@@ -288,6 +293,7 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
     };
     root.report_unknown_keys();
     checks::roles(&config, root, &listen);
+    checks::witness(&config, &cluster);
     checks::tls(&config, &listen);
     checks::plaintext(&config, &login);
     checks::admin(&config, &admin);

@@ -61,6 +61,8 @@ pub struct ClusterConfig {
     pub seeds: Vec<String>,
     /// Failure domain of this node.
     pub zone: String,
+    /// True if this node only votes: it serves no clients, and keeps no leadership.
+    pub witness: bool,
     /// Time that a node goes on serving for after it has announced its stop.
     pub stop_pause: TimeSpan,
 }
@@ -104,6 +106,7 @@ pub(super) fn read_cluster(section: &TableReader<'_, '_>, hostname: &Domain) -> 
         advertise: section.get_or("advertise", advertise, value::string),
         seeds: section.get_or("seeds", Vec::new(), value::string_list(seed)),
         zone: section.get_or("zone", String::new(), value::string),
+        witness: section.get_or("witness", false, value::boolean),
         stop_pause: section.get_or(
             "stop_pause",
             TimeSpan(Duration::ZERO),

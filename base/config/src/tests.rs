@@ -765,3 +765,28 @@ fn another_encoding_is_named_with_its_line() {
         load(LEAST.as_bytes()).unwrap()
     );
 }
+
+#[test]
+fn a_witness_serves_no_clients() {
+    let witness = format!("{CLUSTER}witness = true\n");
+    let config = parse(&format!("hostname = \"m.test\"\n{witness}")).unwrap();
+    assert_eq!(config.roles, [NodeRole::Store]);
+    assert!(config.listen.smtp.is_empty() && config.listen.imaps.is_empty());
+    for (text, expected) in [
+        (
+            format!("roles = [\"store\", \"proxy\"]\n{witness}"),
+            "remove roles",
+        ),
+        (
+            format!("[listen]\nhttps = [\"*:443\"]\n{witness}"),
+            "remove listen.https",
+        ),
+        (
+            "[cluster]\nwitness = true\n".to_owned(),
+            "set cluster.listen",
+        ),
+    ] {
+        let said = problems(&format!("hostname = \"m.test\"\n{text}"));
+        assert!(said.contains(expected), "{said}");
+    }
+}

@@ -141,7 +141,7 @@ pub(super) fn start(inner: &Arc<NodeInner>) -> JoinHandle<()> {
                         group.may_lead();
                     }
                     // A transfer may take longer than the interval, and is not started twice.
-                    if last_hand_over.elapsed() >= HAND_OVER_INTERVAL
+                    if (inner.is_witness || last_hand_over.elapsed() >= HAND_OVER_INTERVAL)
                         && hand_over.as_ref().is_none_or(JoinHandle::is_finished)
                     {
                         last_hand_over = Instant::now();

@@ -11,7 +11,10 @@ use mailrook_types::{NodeId, ShardId};
 use tokio::{task::JoinHandle, time::Instant};
 
 use super::NodeInner;
-use crate::group::raft::wire;
+use crate::{
+    ConsensusGroup,
+    group::raft::{RaftGroup, wire},
+};
 
 /// Duration of a write from which on the disk is too slow for a leader. A busy ordinary disk takes 3 ms.
 const SLOW_WRITE_MIN: Duration = Duration::from_millis(1500);
@@ -19,8 +22,11 @@ const SLOW_WRITE_MIN: Duration = Duration::from_millis(1500);
 /// Time for asking a node whether it would lead.
 const CAN_LEAD_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Most uncommitted entries that the successor of a witness may lack: those that are being written.
+const SUCCESSOR_LAG_MAX: u64 = 1000;
+
 impl NodeInner {
-    /// Transfers this node's leaderships while its disk is full or too slow.
+    /// Transfers this node's leaderships while its disk is full or too slow, or if it is a witness.
     pub(super) fn hand_over_if_unfit(
         self: &Arc<Self>,
         weak: &Weak<NodeInner>,
@@ -28,6 +34,7 @@ impl NodeInner {
         let cause = match (self.reserve.is_full(), self.is_slow()) {
             (true, _) => "the disk is nearly full",
             (false, true) => "the disk does not answer",
+            (false, false) if self.is_witness => "this node is a witness",
             (false, false) => return None,
         };
         let weak = weak.clone();
@@ -36,6 +43,24 @@ impl NodeInner {
                 inner.transfer_leaderships(cause).await;
             }
         }))
+    }
+
+    /// Voters that may succeed this node as leader, the best first. A group accepts no commands during a
+    /// transfer, so a witness, which is in no hurry, waits until a voter has caught up, and is reached by as
+    /// many nodes.
+    pub(super) fn successors(&self, group: &RaftGroup) -> Vec<NodeId> {
+        let mut candidates = group.leadership_candidates();
+        if self.is_witness && self.can_lead() {
+            let status = group.status();
+            let needed = status.last_index.saturating_sub(SUCCESSOR_LAG_MAX);
+            let needed = needed.max(status.committed_index).max(1);
+            candidates.retain(|node| !self.reaches_more_than(*node));
+            candidates.retain(|node| {
+                let mut progress = status.progress.iter();
+                progress.any(|voter| voter.node == node.0 && voter.matched_index >= needed)
+            });
+        }
+        candidates
     }
 
     /// Candidates that would accept the leadership, in the given order.
@@ -63,7 +88,7 @@ impl NodeInner {
 
     /// True if this node would accept the leadership from a running leader.
     pub(super) fn can_take_over(&self) -> bool {
-        self.can_lead() && !self.is_slow()
+        self.can_lead() && !self.is_slow() && !self.is_witness
     }
 
     /// True if this node may lead.

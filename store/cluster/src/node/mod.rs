@@ -86,6 +86,8 @@ struct NodeInner {
     leader_reports: leader_reports::LeaderReports,
     /// True while the node transfers its leaderships and takes no new ones.
     is_leaving: AtomicBool,
+    /// See [`NodeOptions::is_witness`].
+    is_witness: bool,
     /// Other nodes that were known at the start.
     known_nodes: Vec<NodeId>,
     peer_contact: PeerContactGate,

@@ -34,6 +34,9 @@ pub struct NodeOptions {
     /// has accepted its hello, or some seconds have passed, because one of them may know that the data
     /// directory is an old copy.
     pub known_nodes: Vec<NodeId>,
+    /// True if the node leads a group only when it wins an election, and only until another voter has its
+    /// log.
+    pub is_witness: bool,
     /// Fault that a test injects, to prove that it would be detected.
     pub fault_injection: Option<FaultInjection>,
 }
@@ -64,6 +67,7 @@ impl NodeOptions {
             runtime: None,
             network: None,
             known_nodes: Vec::new(),
+            is_witness: false,
             fault_injection: None,
         }
     }

@@ -131,6 +131,7 @@ async fn start_groups(
         replica_changes: tokio::sync::Mutex::default(),
         leader_reports: leader_reports::LeaderReports::default(),
         is_leaving: AtomicBool::new(false),
+        is_witness: options.is_witness,
         peer_contact: PeerContactGate::new(!known_nodes.is_empty()),
         known_nodes,
         fence_cause: Mutex::default(),

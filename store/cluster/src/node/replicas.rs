@@ -361,7 +361,7 @@ impl NodeInner {
         let is_led = |group: &Arc<RaftGroup>| group.status().role == RaftRole::Leader;
         let groups: Vec<_> = self.groups().into_iter().filter(is_led).collect();
         let transfers = groups.iter().map(|group| async move {
-            let candidates = group.leadership_candidates();
+            let candidates = self.successors(group);
             let to = *self.willing_leaders(group.shard(), candidates).await.first()?;
             tracing::info!(shard = %group.shard(), to = %NodeName(to), why, "transferring the leadership");
             let result = tokio::time::timeout(HAND_OVER_TIMEOUT, group.transfer_leader(to)).await;
