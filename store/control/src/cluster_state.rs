@@ -13,6 +13,7 @@ use mailrook_meta::{
     ClusterSettings, MetaAnswer, MetaQuery, NodeRecord, NodeState, ShardPlacement,
 };
 use mailrook_placement::{
+    LeaderPreference,
     NodePlacementState as PlanState, PlacementGroup, PlacementInput, PlacementLearner,
     PlacementNode,
 };
@@ -111,6 +112,14 @@ impl ClusterState {
             && record.is_some_and(|record| !allows_replica(record, node))
     }
 
+    /// True if the node has reported, and its replica of the group is stopped or missing.
+    fn has_no_running_replica(&self, shard: ShardId, node: NodeId) -> bool {
+        self.reports.get(&node).is_some_and(|report| {
+            let replica = report.groups.iter().find(|replica| replica.shard == shard);
+            replica.is_none_or(|replica| matches!(replica.role, RaftRole::Stopped { .. }))
+        })
+    }
+
     /// Input for the planner. `absent` returns for how long a node has not reported. Nodes without a store are left
     /// out, as they hold no replicas.
     pub fn to_planner_view(&self, absent: impl Fn(NodeId) -> Duration) -> PlacementInput {
@@ -136,6 +145,7 @@ impl ClusterState {
             replicas_wanted: self.settings.copies,
             heal_after_ms: self.settings.heal_after_ms,
             groups_per_node_max: SHARDS_MAX + 1,
+            leader_preference: LeaderPreference::default(),
             nodes: self.nodes.iter().filter_map(node).collect(),
             groups: self
                 .groups
@@ -165,11 +175,15 @@ impl ClusterState {
         let lagging = voters.iter().copied();
         let lagging =
             lagging.filter(|node| Some(*node) != group.leader && !caught_up.contains(node));
+        let members = voters.iter().chain(&learners).copied();
+        let stopped = members.filter(|node| self.has_no_running_replica(group.shard, *node));
+        let stopped_replicas = stopped.collect();
         Some(PlacementGroup {
             shard: group.shard,
             leader: group.leader,
             led_for_ms: status.and_then(|status| status.led_for_ms).unwrap_or(0),
             lagging_voters: lagging.collect(),
+            stopped_replicas,
             learners: (learners.into_iter())
                 .map(|node| PlacementLearner {
                     node,
@@ -445,6 +459,19 @@ mod tests {
         whole.records[0].replicas = [1, 2, 3].map(NodeId).to_vec();
         whole.groups = groups(&whole.records, &whole.reports);
         assert_eq!(chosen(&whole), BTreeSet::new());
+    }
+
+    #[test]
+    fn stopped_and_missing_replicas_are_named_to_the_planner() {
+        let mut view = with_fronts();
+        view.groups[0].status.as_mut().unwrap().voters = vec![1, 2, 3];
+        let mut damaged = leads(1);
+        damaged.groups[0].role = RaftRole::Stopped {
+            cause: "a table is damaged".to_owned(),
+        };
+        view.reports.insert(NodeId(2), damaged);
+        let input = view.to_planner_view(|_| Duration::ZERO);
+        assert_eq!(input.groups[0].stopped_replicas, [NodeId(2), NodeId(3)]);
     }
 
     #[test]

@@ -35,6 +35,7 @@ use crate::{
     move_metrics::AccountMoveMetrics,
     node_config::NodeConfig,
     recovered_groups::QuorumRecoveredGroups,
+    site_settings::LeaderPreferenceTracker,
 };
 
 /// Interval between looks at the cluster.
@@ -107,6 +108,7 @@ struct RunningController {
     /// Start of each unreachable node's silence.
     unreachable_since: BTreeMap<NodeId, Instant>,
     replica_steps: ReplicaSteps,
+    leader_preference: LeaderPreferenceTracker,
     movers: Movers,
     upgrade: FeatureLevelUpgrade,
 }
@@ -127,6 +129,7 @@ impl ClusterController {
             rotation_checked: None,
             unreachable_since: BTreeMap::new(),
             replica_steps: ReplicaSteps::default(),
+            leader_preference: LeaderPreferenceTracker::default(),
             movers: Movers::default(),
             upgrade: FeatureLevelUpgrade::default(),
         };
@@ -208,6 +211,7 @@ impl RunningController {
     fn step_down(&mut self) {
         self.unreachable_since.clear();
         self.replica_steps.forget_logged_reasons();
+        self.leader_preference = LeaderPreferenceTracker::default();
         self.movers.stop_account_movers();
         self.upgrade = FeatureLevelUpgrade::default();
     }
@@ -225,6 +229,9 @@ impl RunningController {
                 since.or_insert_with(Instant::now);
             }
         }
+        self.leader_preference
+            .refresh(&*context.directory, &cluster.nodes)
+            .await?;
         // Damaged replicas first: the plan counts on the others.
         self.replica_steps
             .remove_damaged_replicas(context, &cluster);
@@ -232,7 +239,7 @@ impl RunningController {
             let since = self.unreachable_since.get(&node);
             since.map_or(Duration::ZERO, Instant::elapsed)
         };
-        let steps = plan(&cluster.to_planner_view(absent));
+        let steps = plan(&self.leader_preference.apply(cluster.to_planner_view(absent)));
         self.replica_steps.start_plan(context, &cluster, steps);
         self.replica_steps.drop_stray_replicas(context, &cluster);
         self.enable_new_shards(&cluster).await?;

@@ -4,11 +4,12 @@
 
 use std::time::Duration;
 
+use mailrook_cluster::RaftRole;
 use tokio::time::Instant;
 
 use crate::cluster_state::ClusterState;
 
-/// Time for which all nodes must have been reachable and have supported the higher level.
+/// Time for which all nodes must have been able to write, and have supported the higher level.
 pub const FEATURE_LEVEL_DELAY: Duration = Duration::from_secs(10 * 60);
 
 /// Next level, and the time since which it has been possible.
@@ -20,7 +21,7 @@ pub(crate) struct FeatureLevelUpgrade {
 impl FeatureLevelUpgrade {
     /// Returns the level to raise the cluster to, if the time has come.
     pub(crate) fn due_level(&mut self, view: &ClusterState) -> Option<u32> {
-        let Some(to) = highest_common_level(view).filter(|_| are_all_members_reachable(view))
+        let Some(to) = highest_common_level(view).filter(|_| can_all_members_write(view))
         else {
             self.possible = None;
             return None;
@@ -44,9 +45,14 @@ pub fn highest_common_level(view: &ClusterState) -> Option<u32> {
     (common > view.settings.feature_level).then_some(common)
 }
 
-fn are_all_members_reachable(view: &ClusterState) -> bool {
+fn can_all_members_write(view: &ClusterState) -> bool {
     let mut members = view.nodes.iter().filter(|node| node.is_member());
-    members.all(|node| view.reports.contains_key(&node.id))
+    members.all(|node| {
+        view.reports.get(&node.id).is_some_and(|report| {
+            let mut replicas = report.groups.iter();
+            !report.disk_full && !replicas.any(|replica| matches!(replica.role, RaftRole::Stopped { .. }))
+        })
+    })
 }
 
 #[cfg(test)]
@@ -103,6 +109,9 @@ mod tests {
         assert_eq!(upgrade.due_level(&all), None, "it begins anew");
         tokio::time::advance(FEATURE_LEVEL_DELAY).await;
         assert_eq!(upgrade.due_level(&all), Some(2));
+        let mut one_full = all.clone();
+        one_full.reports.get_mut(&NodeId(2)).unwrap().disk_full = true;
+        assert_eq!(upgrade.due_level(&one_full), None);
         assert_eq!(upgrade.due_level(&view(&[1, 1])), None);
     }
 }

@@ -42,6 +42,7 @@ mod recovered_groups;
 mod repair_service;
 mod replica_comparison;
 mod replica_repair;
+mod site_settings;
 mod slot_mover;
 mod wire;
 
@@ -73,4 +74,5 @@ pub use peer_service::{PeerCallError, PeerService, call_peer};
 pub use recovered_groups::QuorumRecoveredGroups;
 pub use repair_service::RepairService;
 pub use replica_comparison::{ReplicaCheck, ReplicaChecks, ReplicaComparison, compare_replicas};
+pub use site_settings::fetch_leader_preference;
 pub use slot_mover::{SLOTS_PER_MOVE, SlotMover, describe_slot_moves};

@@ -12,6 +12,8 @@ pub struct NodeConfig {
     pub address: String,
     /// Failure domain, as a rack or site; may be empty.
     pub zone: String,
+    /// True if the node votes and keeps no leadership.
+    pub is_witness: bool,
     /// Feature levels that the program supports.
     pub levels: FeatureLevels,
     /// Roles of a node without a store; `None` for one with a store.

@@ -6,6 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{HEAL_AFTER_MAX, HEAL_AFTER_MIN, LEVEL_STORELESS_NODES, MetaRefusal};
 
+/// Feature level from which controllers know a preferred zone, and accounts are rebalanced automatically.
+pub const LEVEL_SITES: u32 = 13;
+
+/// Setting with the name of the zone that is preferred for leaders.
+pub const SETTING_PREFERRED_ZONE: &str = "preferred-zone";
+
 /// Replication, repair and feature level of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSettings {

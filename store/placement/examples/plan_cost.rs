@@ -4,7 +4,7 @@
 
 use std::time::Instant;
 
-use mailrook_placement::{
+use mailrook_placement::{LeaderPreference, 
     NodePlacementState, PlacementGroup, PlacementInput, PlacementNode, node_loss_impacts, plan,
 };
 use mailrook_types::{NodeId, ShardId};
@@ -30,6 +30,7 @@ fn view(nodes: u64, shards: u32) -> PlacementInput {
             voters,
             learners: Vec::new(),
             lagging_voters: Vec::new(),
+stopped_replicas: Vec::new(),
             in_joint_config: false,
         }
     };
@@ -37,6 +38,7 @@ fn view(nodes: u64, shards: u32) -> PlacementInput {
         replicas_wanted: 3,
         heal_after_ms: 600_000,
         groups_per_node_max: 64,
+leader_preference: LeaderPreference::default(),
         nodes: (1..=nodes + 1).map(node).collect(),
         groups: (0..shards).map(group).collect(),
     }

@@ -156,6 +156,30 @@ pub fn plan_account_moves(
     accounts: &[AccountUsage],
     moves_max: usize,
 ) -> Vec<PlannedAccountMove> {
+    let rules = MoveRules {
+        start_ratio: REBALANCE_START_RATIO,
+        resumed: &BTreeSet::new(),
+        fixed: &BTreeSet::new(),
+    };
+    plan_moves_by_rules(shards, accounts, moves_max, &rules)
+}
+
+/// Conditions under which shards give accounts.
+pub(crate) struct MoveRules<'a> {
+    /// Load ratio above which a shard starts to give.
+    pub(crate) start_ratio: f64,
+    /// Shards that have started to give in an earlier plan.
+    pub(crate) resumed: &'a BTreeSet<ShardId>,
+    /// Accounts that count, and do not move.
+    pub(crate) fixed: &'a BTreeSet<AccountId>,
+}
+
+pub(crate) fn plan_moves_by_rules(
+    shards: &BTreeSet<ShardId>,
+    accounts: &[AccountUsage],
+    moves_max: usize,
+    rules: &MoveRules<'_>,
+) -> Vec<PlannedAccountMove> {
     let mut after: BTreeMap<AccountId, AccountUsage> = accounts
         .iter()
         .map(|account| (account.account, *account))
@@ -163,7 +187,7 @@ pub fn plan_account_moves(
     let mut planned: Vec<PlannedAccountMove> = Vec::new();
     for _ in 0..PLANNING_PASSES_MAX {
         let present: Vec<AccountUsage> = after.values().copied().collect();
-        let further = plan_pass(shards, &present, moves_max);
+        let further = plan_pass(shards, &present, moves_max, rules);
         for planned_move in &further {
             if let Some(account) = after.get_mut(&planned_move.account) {
                 account.shard = planned_move.to;
@@ -217,17 +241,21 @@ fn plan_pass(
     shards: &BTreeSet<ShardId>,
     accounts: &[AccountUsage],
     moves_max: usize,
+    rules: &MoveRules<'_>,
 ) -> Vec<PlannedAccountMove> {
     let mut balance = ShardBalance::new(shards, accounts);
+    for movable in balance.movable_accounts.values_mut() {
+        movable.retain(|account| !rules.fixed.contains(&account.account));
+    }
     let mut planned: Vec<PlannedAccountMove> = Vec::new();
-    let (mut giving, mut settled) = (BTreeSet::new(), BTreeSet::new());
+    let (mut giving, mut settled) = (rules.resumed.clone(), BTreeSet::new());
     while planned.len() < moves_max {
         let Some((from, load_ratio, metric)) = balance.most_loaded_shard(&settled) else {
             break;
         };
         let is_new = !giving.contains(&from);
         let enough = if is_new {
-            REBALANCE_START_RATIO
+            rules.start_ratio
         } else {
             REBALANCE_STOP_RATIO
         };

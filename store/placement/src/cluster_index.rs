@@ -90,6 +90,8 @@ impl<'v> ClusterIndex<'v> {
             NodePlacementState::Removed => NodeAvailability::Removed,
             _ if node.unreachable_for_ms.is_some_and(gone) => NodeAvailability::Lost,
             NodePlacementState::Draining => NodeAvailability::Draining,
+            // The only replica of a group would have to lead it.
+            _ if self.is_witness(id) && self.replicas_wanted() == 1 => NodeAvailability::Draining,
             NodePlacementState::Active => NodeAvailability::Available,
         }
     }
@@ -123,6 +125,27 @@ impl<'v> ClusterIndex<'v> {
     pub(crate) fn has_quorum(&self, voters: &[NodeId]) -> bool {
         let reachable = voters.iter().filter(|id| self.is_reachable(**id)).count();
         !voters.is_empty() && reachable >= quorum_size(voters.len())
+    }
+
+    /// True if the node's replica is not stopped, and is no voter that is far behind. Without a leader nobody
+    /// knows which voters are behind.
+    pub(crate) fn is_up_to_date(&self, group: &PlacementGroup, id: NodeId) -> bool {
+        let is_behind = group.leader.is_some() && group.lagging_voters.contains(&id);
+        !is_behind && !group.stopped_replicas.contains(&id)
+    }
+
+    /// True if the node could acknowledge the group's next entry as a voter.
+    pub(crate) fn can_write(&self, group: &PlacementGroup, id: NodeId) -> bool {
+        self.is_reachable(id) && !self.is_full(id) && self.is_up_to_date(group, id)
+    }
+
+    /// True if a majority of the group's voters can write, and a majority of `voters` cannot.
+    pub(crate) fn would_stop_writes(&self, group: &PlacementGroup, voters: &[NodeId]) -> bool {
+        let can_commit = |voters: &[NodeId]| {
+            let writers = voters.iter().filter(|id| self.can_write(group, **id));
+            writers.count() >= quorum_size(voters.len())
+        };
+        can_commit(&group.voters) && !can_commit(voters)
     }
 
     /// True if the group can commit, or will be able to after an election. During a joint change without a

@@ -41,6 +41,7 @@ impl LeaderAssignment {
                 .voters
                 .iter()
                 .filter(|id| can_take_leadership(cluster, group, **id))
+                .filter(|id| keeps_preference(cluster, group, **id))
             {
                 open.entry(*id).or_default().push(*shard);
             }
@@ -130,8 +131,16 @@ fn is_movable(group: &PlacementGroup) -> bool {
         && group.led_for_ms >= LEADER_SETTLE_MS
 }
 
-fn can_take_leadership(cluster: &ClusterIndex<'_>, group: &PlacementGroup, id: NodeId) -> bool {
+/// True if a transfer to the node neither enters nor leaves the preferred zone.
+fn keeps_preference(cluster: &ClusterIndex<'_>, group: &PlacementGroup, id: NodeId) -> bool {
+    match group.leader.is_some_and(|leader| cluster.is_in_preferred_zone(leader)) {
+        true => cluster.is_preferred_leader(id),
+        false => !cluster.is_in_preferred_zone(id),
+    }
+}
+
+pub(crate) fn can_take_leadership(cluster: &ClusterIndex<'_>, group: &PlacementGroup, id: NodeId) -> bool {
     could_lead(cluster, group, id)
-        && !group.lagging_voters.contains(&id)
+        && cluster.is_up_to_date(group, id)
         && cluster.has_quorum(&group.voters)
 }

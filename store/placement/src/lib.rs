@@ -15,10 +15,12 @@
 //!    them is lost, until another takes its place.
 //! 3. The replicas of a group are in as many zones as possible, and nodes have about the same number of
 //!    replicas.
-//! 4. Nodes lead about the same number of groups.
+//! 4. Leaders are in the preferred zone, if there is one, and on no witness.
+//! 5. Nodes lead about the same number of groups.
 //!
 //! [`plan_slot_move`] distributes the slots of the cluster-wide tables over the shards, and
-//! [`plan_account_moves`] distributes accounts when an administrator asks for it.
+//! [`plan_account_moves`] distributes accounts when an administrator asks for it, and [`AutoBalancer`] when
+//! nobody does.
 //!
 //! Each plan improves one of these goals and worsens none before it. Plans end when nothing can be improved
 //! (`tests/simulation`).
@@ -28,8 +30,11 @@
 
 mod account_balance;
 mod action;
+mod auto_balance;
 mod cluster_index;
 mod leader_balance;
+mod leader_preference;
+mod loss_forecast;
 mod placement_input;
 mod plan;
 mod replica_balance;
@@ -42,7 +47,10 @@ pub use account_balance::{
     AccountUsage, PlannedAccountMove, ShardBalanceMetric, max_load_ratio, plan_account_moves,
 };
 pub use action::{PlacementAction, PlannedAction};
+pub use auto_balance::AutoBalancer;
 pub use leader_balance::LEADER_SETTLE_MS;
+pub use leader_preference::{LeaderPreference, fail_back_delay_ms};
+pub use loss_forecast::{LossImpact, groups_unwritable_without, node_loss_impacts, zone_loss_impacts};
 pub use placement_input::{
     NodePlacementState, PlacementGroup, PlacementInput, PlacementLearner, PlacementNode,
 };
@@ -52,6 +60,6 @@ pub use plan::{
 pub use replica_balance::REPLICA_MOVES_MAX;
 pub use slot_balance::{PlannedSlotMove, count_misplaced_slots, plan_slot_move};
 pub use status::{
-    NodeLossImpact, StuckReplica, UnderReplicatedGroup, node_loss_impacts, stuck_replicas,
+    StuckReplica, UnderReplicatedGroup, stuck_replicas,
     under_replicated_groups,
 };

@@ -2,6 +2,8 @@
 
 use mailrook_types::{NodeId, ShardId};
 
+use crate::LeaderPreference;
+
 /// State of the cluster at one moment, as the controller sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlacementInput {
@@ -11,6 +13,8 @@ pub struct PlacementInput {
     pub heal_after_ms: u64,
     /// Most groups on a node. The store supports 64, a bound set by the idle cost of a Raft group.
     pub groups_per_node_max: u32,
+    /// Preferred zone and witnesses.
+    pub leader_preference: LeaderPreference,
     /// All nodes, including removed ones that a group still names. Of two nodes with the same id the last
     /// counts.
     pub nodes: Vec<PlacementNode>,
@@ -61,6 +65,8 @@ pub struct PlacementGroup {
     pub learners: Vec<PlacementLearner>,
     /// Voters whose log is too far behind to lead soon.
     pub lagging_voters: Vec<NodeId>,
+    /// Members that are reachable, and whose replica is stopped, damaged or missing.
+    pub stopped_replicas: Vec<NodeId>,
     /// True during a change of the membership.
     pub in_joint_config: bool,
     /// Nodes in the meta group's record, which may have a replica. Empty only if the group was never placed.

@@ -8,6 +8,7 @@ use crate::{
     PlacementAction, PlacementGroup, PlacementInput, PlannedAction,
     cluster_index::{ClusterIndex, CountsByNode, count_of},
     leader_balance::LeaderAssignment,
+    leader_preference::next_fail_back,
     replica_balance::balance_replicas,
     step::{self, LearnerSyncBudget, PlacementStep, StepPriority},
     target::{self, TargetPlacement},
@@ -45,11 +46,13 @@ pub fn plan(input: &PlacementInput) -> Vec<PlannedAction> {
         .map(|step| step.planned.action.shard())
         .collect();
     let mut actions: Vec<PlannedAction> = steps.into_iter().map(|step| step.planned).collect();
-    for _ in transfers..LEADER_TRANSFERS_MAX {
+    for planned_transfers in transfers..LEADER_TRANSFERS_MAX {
         if actions.len() >= ACTIONS_MAX {
             break;
         }
-        match leaders.next_balancing_transfer(&cluster, &mut busy) {
+        let transfer = next_fail_back(&cluster, &mut leaders, &mut busy, planned_transfers > 0)
+            .or_else(|| leaders.next_balancing_transfer(&cluster, &mut busy));
+        match transfer {
             Some(planned) => actions.push(planned),
             None => break,
         }
@@ -144,7 +147,7 @@ fn create_group_step(
     let fit = cluster.nodes().map(|node| node.id);
     let fit =
         fit.filter(|id| cluster.is_eligible(*id) && cluster.has_replica_capacity(*id, planned));
-    let node: NodeId = fit.min_by_key(|id| (count_of(counts, *id), *id))?;
+    let node: NodeId = fit.min_by_key(|id| (cluster.is_witness(*id), count_of(counts, *id), *id))?;
     *counts.entry(node).or_default() += 1;
     *planned.entry(node).or_default() += 1;
     let shard = group.shard;

@@ -1,6 +1,4 @@
-//! Reports for the operator: missing replicas, stuck replicas, and the impact of the next failure.
-
-use std::collections::BTreeMap;
+//! Reports for the operator: missing replicas and stuck replicas.
 
 use mailrook_types::{NodeId, ShardId};
 
@@ -12,91 +10,14 @@ use crate::{
     target::{self, TargetPlacement, can_take_replica},
 };
 
-/// Impact of losing a node now.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeLossImpact {
-    /// Node id.
-    pub node: NodeId,
-    /// Groups that would lose their quorum.
-    pub without_quorum: Vec<ShardId>,
-    /// Groups that would keep their quorum but soon refuse new mail, because too few voters with free disk
-    /// space would be left.
-    pub without_room: Vec<ShardId>,
-    /// Groups without another reachable, complete replica. Their data would be unavailable, and lost if the
-    /// node never comes back.
-    pub without_copy: Vec<ShardId>,
-    /// Number of groups that would elect another leader.
-    pub elections: usize,
-    /// Number of groups that would lose a replica.
-    pub replicas_lost: usize,
-}
-
-/// Impact of each reachable node's loss, one at a time. Unreachable nodes count as lost already.
-pub fn node_loss_impacts(input: &PlacementInput) -> Vec<NodeLossImpact> {
-    let cluster = ClusterIndex::new(input);
-    // A node matters to few of the groups, and a large cluster has thousands.
-    let mut of_node: BTreeMap<NodeId, Vec<&PlacementGroup>> = BTreeMap::new();
-    for group in cluster.groups.values() {
-        for node in group.possible_hosts() {
-            of_node.entry(node).or_default().push(group);
-        }
-    }
-    let groups = |node| of_node.get(&node).map_or(&[][..], Vec::as_slice);
-    cluster
-        .nodes()
-        .filter(|node| cluster.is_reachable(node.id))
-        .map(|node| node_loss_impact(&cluster, node.id, groups(node.id)))
-        .collect()
-}
-
-/// Impact of a node's loss on the groups that it takes part in.
-fn node_loss_impact(
-    cluster: &ClusterIndex<'_>,
-    node: NodeId,
-    groups: &[&PlacementGroup],
-) -> NodeLossImpact {
-    let mut found = NodeLossImpact {
-        node,
-        without_quorum: Vec::new(),
-        without_room: Vec::new(),
-        without_copy: Vec::new(),
-        elections: 0,
-        replicas_lost: 0,
-    };
-    for group in groups {
-        let shard = group.shard;
-        let left = |id: &&NodeId| **id != node && cluster.is_reachable(**id);
-        let voters_left = group.voters.iter().filter(left).count();
-        let votes = group.voters.contains(&node);
-        let leads = group.leader == Some(node);
-        let needed = quorum_size(group.voters.len());
-        if votes && cluster.has_quorum(&group.voters) && voters_left < needed {
-            found.without_quorum.push(shard);
-        } else {
-            found.elections += usize::from(leads);
-            let has_room = |id: &&NodeId| cluster.is_reachable(**id) && !cluster.is_full(**id);
-            let with_room = group.voters.iter().filter(has_room);
-            let left = with_room.clone().filter(left).count();
-            if with_room.count() >= needed && left < needed {
-                found.without_room.push(shard);
-            }
-        }
-        let has_copy = up_to_date_replicas(group).any(|id| id == node);
-        if has_copy && !up_to_date_replicas(group).any(|id| id != node && cluster.is_reachable(id))
-        {
-            found.without_copy.push(shard);
-        }
-        found.replicas_lost += usize::from(has_copy);
-    }
-    found
-}
-
-/// Nodes with a complete replica: voters that are not far behind, and learners that have caught up.
-fn up_to_date_replicas(group: &PlacementGroup) -> impl Iterator<Item = NodeId> {
+/// Nodes with a complete replica: voters that are not far behind, and learners that have caught up,
+/// unless their replica is stopped.
+pub(crate) fn up_to_date_replicas(group: &PlacementGroup) -> impl Iterator<Item = NodeId> {
     let voters = group.voters.iter().copied();
     let voters = voters.filter(|id| !group.lagging_voters.contains(id));
     let learners = group.learners.iter().filter(|learner| learner.caught_up);
-    voters.chain(learners.map(|learner| learner.node))
+    let all = voters.chain(learners.map(|learner| learner.node));
+    all.filter(|id| !group.stopped_replicas.contains(id))
 }
 
 /// Group with fewer complete replicas than configured.
@@ -196,6 +117,9 @@ fn replica_problem(
             false => format!("{name} cannot be reached, and no other node can take its copy"),
         });
     }
+    if group.stopped_replicas.contains(&id) {
+        return Some(format!("the replica on {name} is stopped or missing"));
+    }
     if group.lagging_voters.contains(&id) {
         return Some(match cluster.is_full(id) {
             true => format!("{name} is behind, as its disk is full"),
@@ -235,11 +159,13 @@ pub fn stuck_replicas(input: &PlacementInput) -> Vec<StuckReplica> {
     let mut found = Vec::new();
     for (shard, target) in &targets {
         let group = cluster.groups.get(shard);
-        if !group.is_some_and(|group| cluster.can_make_progress(group)) {
+        let Some(group) = group.filter(|group| cluster.can_make_progress(group)) else {
             continue;
-        }
-        let stay = |id: &&NodeId| !target.replica_nodes.contains(id);
-        found.extend(target.voters.iter().filter(stay).map(|node| StuckReplica {
+        };
+        let is_held_up = cluster.would_stop_writes(group, &target.voters);
+        let voters = if is_held_up { &group.voters } else { &target.voters };
+        let stay = |id: &&NodeId| !target.replica_nodes.contains(id) && !cluster.can_keep_replicas(**id);
+        found.extend(voters.iter().filter(stay).map(|node| StuckReplica {
             shard: *shard,
             node: *node,
             reason: stuck_reason(&cluster, *node),

@@ -67,13 +67,14 @@ fn transfer_leader_if_unfit(
 ) -> Option<PlacementStep> {
     let leader = group.leader?;
     let votes = group.voters.contains(&leader);
-    if votes && cluster.is_eligible(leader) {
+    if votes && cluster.is_eligible(leader) && !cluster.is_witness(leader) {
         return None;
     }
     let to = successor(cluster, group, &target.voters, leads)
         .or_else(|| successor(cluster, group, &group.voters, leads))?;
     let name = cluster.name(leader);
     let why = match cluster.availability(leader) {
+        _ if cluster.is_witness(leader) => format!("{name} is a witness"),
         // A leader elected during the voter change: the consensus engine lets it lead on as a learner.
         NodeAvailability::Available if !votes => format!("{name} leads and has no vote"),
         NodeAvailability::Available => format!("the disk of {name} is full"),
@@ -98,13 +99,13 @@ fn successor(
         .iter()
         .copied()
         .filter(|id| group.leader != Some(*id) && could_lead(cluster, group, *id))
-        .filter(|id| !group.lagging_voters.contains(id))
-        .min_by_key(|id| (count_of(leads, *id), *id))
+        .filter(|id| cluster.is_up_to_date(group, *id))
+        .min_by_key(|id| (!cluster.is_preferred_leader(*id), count_of(leads, *id), *id))
 }
 
 /// True if the node can get the group's leadership once it has the latest entries.
 pub(crate) fn could_lead(cluster: &ClusterIndex<'_>, group: &PlacementGroup, id: NodeId) -> bool {
-    group.voters.contains(&id) && cluster.is_eligible(id)
+    group.voters.contains(&id) && cluster.is_eligible(id) && !cluster.is_witness(id)
 }
 
 /// Changes the voters as far towards the target as possible now.
@@ -117,7 +118,7 @@ fn change_voters(
     let voters = next_voters(cluster, group, target);
     let mut present = group.voters.clone();
     present.sort();
-    if voters == present || !cluster.has_quorum(&voters) {
+    if voters == present || !cluster.has_quorum(&voters) || cluster.would_stop_writes(group, &voters) {
         return None;
     }
     let shard = group.shard;

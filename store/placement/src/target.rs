@@ -117,6 +117,7 @@ fn least_useful_holder(
         (
             !leads,
             !cluster.is_reachable(*id),
+            !cluster.can_write(group, *id),
             same_zone,
             count_of(counts, *id),
             *id,
@@ -262,7 +263,8 @@ pub(crate) fn fallback_voters(
     });
     left.sort_by_key(|id| {
         let leads = group.leader == Some(*id);
-        (Reverse((cluster.is_reachable(*id), leads)), *id)
+        let health = (cluster.is_reachable(*id), cluster.can_write(group, *id));
+        (Reverse((health, leads)), *id)
     });
     left
 }

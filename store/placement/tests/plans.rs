@@ -4,7 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests may")]
 
-use mailrook_placement::{
+use mailrook_placement::{groups_unwritable_without, zone_loss_impacts, LeaderPreference, 
     NodePlacementState, PlacementAction, PlacementGroup, PlacementInput, PlacementLearner,
     PlacementNode, node_loss_impacts, plan, stuck_replicas, under_replicated_groups,
 };
@@ -27,6 +27,7 @@ fn view(count: u64, groups: &[&str]) -> PlacementInput {
         replicas_wanted: 3,
         heal_after_ms: HEAL_AFTER_MS,
         groups_per_node_max: 64,
+leader_preference: LeaderPreference::default(),
         nodes: (1..=count).map(node).collect(),
         groups: groups
             .map(|(at, text)| group(u32::try_from(at).unwrap() + 1, text))
@@ -42,6 +43,7 @@ fn group(shard: u32, text: &str) -> PlacementGroup {
         voters: Vec::new(),
         learners: Vec::new(),
         lagging_voters: Vec::new(),
+stopped_replicas: Vec::new(),
         in_joint_config: false,
         assigned_nodes: Vec::new(),
     };
@@ -352,9 +354,9 @@ fn status_reports_the_effect_of_the_next_failure() {
     let mut cluster = view(3, &["1* 2 3", "1*", "1* + 2"]);
     let losing: Vec<_> = node_loss_impacts(&cluster)
         .into_iter()
-        .map(|c| {
+        .map(|(node, c)| {
             (
-                c.node.0,
+                node.0,
                 c.without_quorum.len(),
                 c.without_copy.len(),
                 c.elections,
@@ -365,7 +367,7 @@ fn status_reports_the_effect_of_the_next_failure() {
     node(&mut cluster, 3).unreachable_for_ms = Some(1);
     let losing: Vec<_> = node_loss_impacts(&cluster)
         .into_iter()
-        .map(|c| (c.node.0, c.without_quorum.len()))
+        .map(|(node, c)| (node.0, c.without_quorum.len()))
         .collect();
     assert_eq!(losing, [(1, 3), (2, 1)], "3 is lost already");
 }
@@ -376,7 +378,7 @@ fn nodes_without_space_do_not_count_for_new_mail() {
     node(&mut cluster, 3).disk_full = true;
     let losing = |cluster: &PlacementInput| -> Vec<_> {
         let all = node_loss_impacts(cluster).into_iter();
-        all.map(|c| (c.node.0, c.without_quorum.len(), c.without_room.len()))
+        all.map(|(node, c)| (node.0, c.without_quorum.len(), c.without_room.len()))
             .collect()
     };
     assert_eq!(losing(&cluster), [(1, 0, 1), (2, 0, 1), (3, 0, 0)]);
@@ -385,7 +387,127 @@ fn nodes_without_space_do_not_count_for_new_mail() {
         under_replicated_groups(&cluster)[0].reason,
         "mail3 is behind, as its disk is full"
     );
+    // Once it is behind, it does not count for the quorum either.
+    assert_eq!(losing(&cluster), [(1, 1, 0), (2, 1, 0), (3, 0, 0)]);
     // A loss is not blamed for what is already so.
+    cluster.groups[0].lagging_voters.clear();
     node(&mut cluster, 2).disk_full = true;
     assert_eq!(losing(&cluster), [(1, 0, 0), (2, 0, 0), (3, 0, 0)]);
+}
+
+/// Builds nodes in these zones; those in zone `far` are witnesses.
+fn sites(zones: &[&str], groups: &[&str]) -> PlacementInput {
+    let mut cluster = view(zones.len() as u64, groups);
+    for (node, zone) in cluster.nodes.iter_mut().zip(zones) {
+        node.zone = (*zone).to_owned();
+        if *zone == "far" {
+            cluster.leader_preference.witnesses.insert(node.id);
+        }
+    }
+    cluster
+}
+
+fn fatal_zones(cluster: &PlacementInput) -> Vec<&str> {
+    let all = zone_loss_impacts(cluster).into_iter();
+    all.filter(|(_, lost)| !lost.without_quorum.is_empty() || !lost.without_room.is_empty())
+        .map(|(zone, _)| zone)
+        .collect()
+}
+
+#[test]
+fn a_zone_with_a_majority_is_forecast() {
+    let groups = ["1* 2 3"];
+    assert_eq!(fatal_zones(&sites(&["east", "east", "west"], &groups)), ["east"]);
+    assert!(fatal_zones(&sites(&["east", "west", "far"], &groups)).is_empty());
+    assert!(zone_loss_impacts(&sites(&["", "", ""], &groups)).is_empty());
+    assert!(zone_loss_impacts(&sites(&["east"], &["1*"])).is_empty());
+    let mut five = sites(&["east", "east", "west", "west", "far"], &["1* 2 3 4 5"]);
+    assert!(fatal_zones(&five).is_empty());
+    node(&mut five, 4).disk_full = true;
+    assert_eq!(fatal_zones(&five), ["east"]);
+}
+
+#[test]
+fn a_replica_that_cannot_write_counts_as_lost() {
+    let faults: [fn(&mut PlacementInput); 4] = [
+        |cluster| node(cluster, 3).unreachable_for_ms = Some(1),
+        |cluster| node(cluster, 3).disk_full = true,
+        |cluster| cluster.groups[0].lagging_voters = vec![NodeId(3)],
+        |cluster| cluster.groups[0].stopped_replicas = vec![NodeId(3)],
+    ];
+    let healthy = view(3, &["1* 2 3"]);
+    assert!(groups_unwritable_without(&healthy, NodeId(2)).is_empty());
+    for (at, fault) in faults.into_iter().enumerate() {
+        let mut cluster = healthy.clone();
+        fault(&mut cluster);
+        let fatal: Vec<u64> = (node_loss_impacts(&cluster).into_iter())
+            .filter(|(_, lost)| lost.without_quorum.len() + lost.without_room.len() == 1)
+            .map(|(node, _)| node.0)
+            .collect();
+        assert_eq!(fatal, [1, 2], "fault {at}");
+        assert_eq!(fatal_zones(&cluster), ["rack-1", "rack-2"], "fault {at}");
+        assert_eq!(groups_unwritable_without(&cluster, NodeId(2)), [ShardId(1)], "fault {at}");
+        assert!(groups_unwritable_without(&cluster, NodeId(3)).is_empty());
+    }
+}
+
+#[test]
+fn a_drain_does_not_leave_a_majority_of_full_disks() {
+    let mut cluster = view(5, &["1* 2 3 4 5"]);
+    cluster.replicas_wanted = 5;
+    for id in [4, 5] {
+        node(&mut cluster, id).state = NodePlacementState::Draining;
+    }
+    assert_eq!(planned(&cluster), ["1: vote 1 2 3"]);
+    for id in [2, 3] {
+        node(&mut cluster, id).disk_full = true;
+    }
+    assert!(planned(&cluster).is_empty());
+    let stuck: Vec<u64> = stuck_replicas(&cluster).iter().map(|stuck| stuck.node.0).collect();
+    assert_eq!(stuck, [4, 5]);
+}
+
+#[test]
+fn fewer_replicas_keep_those_that_can_write() {
+    let mut cluster = view(5, &["1* 2 3 4 5"]);
+    node(&mut cluster, 2).disk_full = true;
+    cluster.groups[0].stopped_replicas = vec![NodeId(3)];
+    assert_eq!(planned(&cluster), ["1: vote 1 4 5"]);
+}
+
+#[test]
+fn a_witness_leads_only_while_no_other_voter_can() {
+    let zones = ["east", "west", "far"];
+    let balanced = sites(&zones, &["1* 2 3", "1* 2 3", "2* 1 3", "2* 1 3"]);
+    assert!(planned(&balanced).is_empty());
+    let mut elected = sites(&zones, &["3* 1 2"]);
+    elected.groups[0].led_for_ms = 0;
+    node(&mut elected, 1).unreachable_for_ms = Some(1);
+    assert_eq!(planned(&elected), ["1: lead 2"]);
+    elected.groups[0].lagging_voters = vec![NodeId(2)];
+    assert!(planned(&elected).is_empty(), "it has the longest log");
+    let mut unreplicated = sites(&["far", "east"], &["1*"]);
+    unreplicated.replicas_wanted = 1;
+    assert_eq!(planned(&unreplicated), ["1: add 2"]);
+}
+
+#[test]
+fn leaders_return_to_the_preferred_zone_once_it_is_stable() {
+    let mut cluster = sites(&["east", "west", "far"], &["2* 1 3", "2* 1 3", "1* 2 3"]);
+    cluster.groups[0].shard = ShardId::META;
+    cluster.leader_preference.zone = Some("east".to_owned());
+    assert_eq!(planned(&cluster), ["2: lead 1"], "the meta group goes last");
+    let mut flapping = cluster.clone();
+    flapping.leader_preference.recently_returned.insert(NodeId(1));
+    assert!(planned(&flapping).is_empty());
+    cluster.groups[1].leader = Some(NodeId(1));
+    assert_eq!(planned(&cluster), ["0: lead 1"]);
+    let mut young = cluster.clone();
+    young.groups[0].led_for_ms = 59_000;
+    assert!(planned(&young).is_empty());
+    let mut behind = cluster.clone();
+    behind.groups[0].lagging_voters = vec![NodeId(1)];
+    assert!(planned(&behind).is_empty());
+    cluster.groups[0].leader = Some(NodeId(1));
+    assert!(planned(&cluster).is_empty(), "balance takes no leader out of the zone");
 }

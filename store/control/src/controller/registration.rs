@@ -15,6 +15,7 @@ use crate::{
     ca_rotation::to_ca_key_pair,
     cluster_state::{self, unexpected_reply},
     member_list_digest::MemberListDigest,
+    site_settings::register_witness,
 };
 
 /// Result of reading the list of nodes.
@@ -39,7 +40,9 @@ impl ClusterController {
         }
         self.upload_first_ca().await?;
         self.record_first_groups(node).await?;
-        self.record_recovered_groups(node).await
+        self.record_recovered_groups(node).await?;
+        let is_witness = self.node_config.is_witness;
+        register_witness(&*self.directory, node.node_id(), is_witness).await
     }
 
     async fn announce_self(&self, own: NodeId) -> Result<MetaReply, StoreError> {

@@ -85,6 +85,7 @@ pub fn member(id: NodeId) -> NodeConfig {
         name: format!("node-{}", id.0),
         address: format!("node-{}:2300", id.0),
         zone: String::new(),
+        is_witness: false,
         levels: FEATURE_LEVELS,
         front: None,
     }

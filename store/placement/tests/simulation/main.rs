@@ -5,17 +5,19 @@
 
 #![allow(clippy::unwrap_used, reason = "tests may")]
 
+mod accounts;
 mod model;
 mod rules;
 mod settled;
 
-use model::{Event, Model};
+use model::{Event, Model, WITNESS_ZONE};
 use proptest::prelude::*;
 
 fn any_event() -> impl Strategy<Value = Event> {
     let node = 0usize..8;
     prop_oneof![
-        3 => (0u8..4).prop_map(Event::Join),
+        4 => (0..=WITNESS_ZONE).prop_map(Event::Join),
+        1 => prop::option::of(0..=WITNESS_ZONE).prop_map(Event::Prefer),
         3 => node.clone().prop_map(Event::Fail),
         4 => node.clone().prop_map(Event::Return),
         2 => node.clone().prop_map(Event::Drain),
@@ -91,4 +93,29 @@ fn dead_nodes_are_replaced_and_may_return() {
     model.happen(&Event::Return(2));
     model = settled::check(model);
     assert!(model.hosts_of(2) > 0, "it takes its share again");
+}
+
+/// Fails the preferred site of two with a witness, lets it flap, and brings it back.
+#[test]
+fn leaders_fail_over_and_back_without_flapping() {
+    let mut model = Model::new(8);
+    for event in [Event::Join(1), Event::Join(WITNESS_ZONE), Event::Prefer(Some(1))] {
+        model.happen(&event);
+    }
+    let leads = |model: &Model| model.leads().into_values().collect::<Vec<_>>();
+    model = settled::check(model);
+    assert_eq!(leads(&model), [0, 9, 0]);
+    model.happen(&Event::Fail(1));
+    model = settled::check(model);
+    assert_eq!(leads(&model), [9, 0]);
+    for _ in 0..10 {
+        model.happen(&Event::Return(1));
+        for _ in 0..5 {
+            assert_eq!(mailrook_placement::plan(&model.view()), []);
+            model.step(&[], 0);
+        }
+        model.happen(&Event::Fail(1));
+    }
+    model.happen(&Event::Return(1));
+    assert_eq!(leads(&settled::check(model)), [0, 9, 0]);
 }

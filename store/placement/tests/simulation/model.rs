@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mailrook_placement::{
+use mailrook_placement::{fail_back_delay_ms, LeaderPreference, 
     NodePlacementState, PlacementAction, PlacementGroup, PlacementInput, PlacementLearner,
     PlacementNode, PlannedAction,
 };
@@ -13,12 +13,16 @@ pub const STEP_MS: u64 = 5_000;
 pub const HEAL_AFTER_MS: u64 = 30_000;
 /// Steps until a learner is filled.
 const FILL_STEPS: u32 = 2;
+/// Zone whose nodes are witnesses.
+pub const WITNESS_ZONE: u8 = 4;
 
 pub struct Node {
     pub zone: u8,
     pub state: NodePlacementState,
     pub down_since_ms: Option<u64>,
     pub full: bool,
+    pub is_witness: bool,
+    pub up_since_ms: u64,
 }
 
 #[derive(Default)]
@@ -45,12 +49,14 @@ pub enum Event {
     Full(usize),
     Room(usize),
     Copies(u8),
+    Prefer(Option<u8>),
     AddShard,
 }
 
 pub struct Model {
     pub now_ms: u64,
     pub copies: u8,
+    pub preferred_zone: Option<u8>,
     pub nodes: BTreeMap<NodeId, Node>,
     pub groups: BTreeMap<ShardId, Group>,
 }
@@ -61,6 +67,7 @@ impl Model {
         let mut model = Model {
             now_ms: 0,
             copies: 3,
+            preferred_zone: None,
             nodes: BTreeMap::new(),
             groups: BTreeMap::new(),
         };
@@ -87,6 +94,8 @@ impl Model {
                     state: NodePlacementState::Active,
                     down_since_ms: None,
                     full: false,
+                    is_witness: *zone == WITNESS_ZONE,
+                    up_since_ms: now_ms,
                 };
                 self.nodes.insert(id, node);
             }
@@ -96,7 +105,12 @@ impl Model {
                 node.down_since_ms.get_or_insert(now_ms);
                 self.fall(id);
             }
-            Event::Return(n) => self.nth(*n).1.down_since_ms = None,
+            Event::Return(n) => {
+                let (_, node) = self.nth(*n);
+                if node.down_since_ms.take().is_some() {
+                    node.up_since_ms = now_ms;
+                }
+            }
             Event::Drain(n) => self.set_state(*n, NodePlacementState::Draining),
             Event::Undrain(n) => self.set_state(*n, NodePlacementState::Active),
             Event::Remove(n) => {
@@ -113,6 +127,7 @@ impl Model {
             Event::Full(n) => self.nth(*n).1.full = true,
             Event::Room(n) => self.nth(*n).1.full = false,
             Event::Copies(copies) => self.copies = *copies,
+            Event::Prefer(zone) => self.preferred_zone = *zone,
             Event::AddShard => {
                 let next = ShardId(self.groups.len() as u32);
                 self.groups.insert(next, Group::default());
@@ -159,6 +174,15 @@ impl Model {
         there.filter(|group| group.recorded.contains(&id)).count()
     }
 
+    fn nodes_that(&self, is_wanted: impl Fn(&Node) -> bool) -> BTreeSet<NodeId> {
+        let nodes = self.nodes.iter().filter(|(_, node)| is_wanted(node));
+        nodes.map(|(id, _)| *id).collect()
+    }
+
+    pub fn is_preferred(&self, id: NodeId) -> bool {
+        self.preferred_zone == Some(self.nodes[&id].zone)
+    }
+
     pub fn view(&self) -> PlacementInput {
         let nodes = self.nodes.iter().map(|(id, node)| PlacementNode {
             id: *id,
@@ -182,6 +206,7 @@ impl Model {
                 })
                 .collect(),
             lagging_voters: Vec::new(),
+stopped_replicas: Vec::new(),
             in_joint_config: group.next.is_some(),
             assigned_nodes: group.recorded.iter().copied().collect(),
         });
@@ -189,6 +214,11 @@ impl Model {
             replicas_wanted: self.copies,
             heal_after_ms: HEAL_AFTER_MS,
             groups_per_node_max: 64,
+leader_preference: LeaderPreference {
+                zone: self.preferred_zone.map(|zone| format!("zone-{zone}")),
+                witnesses: self.nodes_that(|node| node.is_witness),
+                recently_returned: self.nodes_that(|node| self.now_ms - node.up_since_ms < fail_back_delay_ms(HEAL_AFTER_MS)),
+            },
             nodes: nodes.collect(),
             groups: groups.collect(),
         }

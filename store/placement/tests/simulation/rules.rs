@@ -63,6 +63,7 @@ fn check_one(model: &Model, action: &PlacementAction) {
         }
         PlacementAction::TransferLeader { to, .. } => {
             assert!(group.voters.contains(to) && *to != leader);
+            assert!(!model.nodes[to].is_witness, "{action:?}");
             assert!(is_fit(model, *to), "{action:?}");
         }
     }
@@ -72,6 +73,11 @@ fn check_vote(model: &Model, group: &Group, voters: &[NodeId]) {
     let voters: BTreeSet<NodeId> = voters.iter().copied().collect();
     assert!(model.has_quorum(&voters), "{voters:?} have no quorum");
     assert_ne!(voters, group.voters);
+    let can_commit = |voters: &BTreeSet<NodeId>| {
+        let writers = voters.iter().filter(|id| model.up(**id) && !model.nodes[*id].full);
+        writers.count() > voters.len() / 2
+    };
+    assert!(can_commit(&voters) || !can_commit(&group.voters), "{voters:?} cannot write");
     for new in voters.difference(&group.voters) {
         assert_eq!(
             group.learners.get(new),
@@ -127,7 +133,7 @@ pub fn stays(model: &Model, id: NodeId) -> bool {
     let gone = node
         .down_since_ms
         .is_some_and(|since| model.now_ms - since >= HEAL_AFTER_MS);
-    node.state == NodePlacementState::Active && !gone
+    node.state == NodePlacementState::Active && !gone && !(node.is_witness && model.copies == 1)
 }
 
 /// True if the node can get new replicas and votes.

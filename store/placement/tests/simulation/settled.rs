@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mailrook_placement::{plan, stuck_replicas, under_replicated_groups};
+use mailrook_placement::{StuckReplica, plan, stuck_replicas, under_replicated_groups};
 use mailrook_types::{NodeId, ShardId};
 
 use crate::{
@@ -34,7 +34,14 @@ pub fn check(mut model: Model) -> Model {
         model.step(&planned, 0);
     }
     let counts = counts(&model);
+    let stuck = stuck_replicas(&model.view());
     for (shard, group) in &model.groups {
+        let has_full_voter = group.voters.iter().any(|id| model.nodes[id].full);
+        let is_kept_to_write = |stuck: &StuckReplica| stuck.shard == *shard && model.up(stuck.node);
+        if has_full_voter && stuck.iter().any(is_kept_to_write) {
+            // Leaving voters stay while a majority of the others cannot write.
+            continue;
+        }
         if group.leader.is_some() {
             check_copies(&model, *shard, group);
             check_spread(&model, *shard, group, &counts);
@@ -124,10 +131,13 @@ fn check_leaders(model: &Model) {
         let Some(leader) = group.leader else {
             continue;
         };
-        for to in group.voters.iter().filter(|id| is_fit(model, **id)) {
-            assert!(is_fit(model, leader), "{shard}: {to} could lead");
+        let may_lead = |id: NodeId| is_fit(model, id) && !model.nodes[&id].is_witness;
+        for to in group.voters.iter().filter(|id| may_lead(**id)) {
+            assert!(may_lead(leader), "{shard}: {to} could lead");
+            let (is_in, would_be_in) = (model.is_preferred(leader), model.is_preferred(*to));
+            assert!(is_in || !would_be_in, "{shard}: {to} is in the preferred zone");
             assert!(
-                *shard == ShardId::META || leads[&leader] < leads[to] + 2,
+                *shard == ShardId::META || is_in != would_be_in || leads[&leader] < leads[to] + 2,
                 "{shard}: {leader} leads {}, {to} {}",
                 leads[&leader],
                 leads[to]

@@ -1,0 +1,159 @@
+//! Preferred zone and witnesses: their settings in the directory, and the controller's view of them.
+//!
+//! Both are plain settings, which programs of every version store. Each witness has its own, so that nodes
+//! that register at the same time do not overwrite each other.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures::future::try_join_all;
+use mailrook_meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply, NodeRecord, SETTING_PREFERRED_ZONE};
+use mailrook_placement::{LeaderPreference, PlacementInput, fail_back_delay_ms};
+use mailrook_store_api::{AccountDirectory, StoreError, unexpected_reply};
+use mailrook_types::NodeId;
+use tokio::time::Instant;
+
+/// Interval at which the controller reads the settings again, at one read for each node.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Reads the preferred zone, and the witnesses among `nodes`.
+///
+/// # Errors
+/// The meta group cannot be reached.
+pub async fn fetch_leader_preference(
+    directory: &dyn AccountDirectory,
+    nodes: &[NodeRecord],
+) -> Result<LeaderPreference, StoreError> {
+    let stores: Vec<NodeId> = (nodes.iter().filter(|node| node.has_store()))
+        .map(|node| node.id)
+        .collect();
+    let marks = try_join_all(stores.iter().map(|id| setting(directory, witness_setting(*id))));
+    let zone = setting(directory, SETTING_PREFERRED_ZONE.to_owned());
+    let (marks, zone) = futures::future::try_join(marks, zone).await?;
+    Ok(LeaderPreference {
+        zone: zone.and_then(|zone| String::from_utf8(zone).ok()),
+        witnesses: (stores.into_iter().zip(marks))
+            .filter_map(|(id, mark)| mark.map(|_| id))
+            .collect(),
+        ..LeaderPreference::default()
+    })
+}
+
+/// Records in the directory whether a node is a witness.
+pub(crate) async fn register_witness(
+    directory: &dyn AccountDirectory,
+    node: NodeId,
+    is_witness: bool,
+) -> Result<(), StoreError> {
+    let name = witness_setting(node);
+    if setting(directory, name.clone()).await?.is_some() == is_witness {
+        return Ok(());
+    }
+    let value = is_witness.then(|| b"1".to_vec());
+    match directory.command(MetaCommand::PutSetting { name, value }).await? {
+        MetaReply::Done => Ok(()),
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+/// Name of the setting that marks a witness. Stored: never changed.
+fn witness_setting(node: NodeId) -> String {
+    format!("witness-node-{}", node.0)
+}
+
+async fn setting(
+    directory: &dyn AccountDirectory,
+    name: String,
+) -> Result<Option<Vec<u8>>, StoreError> {
+    match directory.query(MetaQuery::Setting(name)).await? {
+        MetaAnswer::Setting(value) => Ok(value),
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+/// The controller's copy of the settings, and its record of the nodes' health.
+#[derive(Default)]
+pub(crate) struct LeaderPreferenceTracker {
+    preference: LeaderPreference,
+    fetched_at: Option<Instant>,
+    /// Start of each node's present run of good reports. A new controller knows of none.
+    healthy_since: BTreeMap<NodeId, Instant>,
+}
+
+impl LeaderPreferenceTracker {
+    /// Reads the settings if they are due.
+    pub(crate) async fn refresh(
+        &mut self,
+        directory: &dyn AccountDirectory,
+        nodes: &[NodeRecord],
+    ) -> Result<(), StoreError> {
+        if self.fetched_at.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL) {
+            self.preference = fetch_leader_preference(directory, nodes).await?;
+            self.fetched_at = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    /// Records the nodes' health in the planner's input, and adds the preference to it.
+    pub(crate) fn apply(&mut self, mut input: PlacementInput) -> PlacementInput {
+        let delay = Duration::from_millis(fail_back_delay_ms(input.heal_after_ms));
+        input.leader_preference = self.preference.clone();
+        for node in &input.nodes {
+            if node.unreachable_for_ms.is_some() || node.disk_full {
+                self.healthy_since.remove(&node.id);
+                continue;
+            }
+            let since = self.healthy_since.entry(node.id).or_insert_with(Instant::now);
+            if since.elapsed() < delay {
+                input.leader_preference.recently_returned.insert(node.id);
+            }
+        }
+        input
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_meta::{ClusterSettings, NodeState};
+    use mailrook_types::Timestamp;
+
+    use super::*;
+    use crate::{ClusterState, FEATURE_LEVELS};
+
+    #[test]
+    fn stored_names_do_not_change() {
+        assert_eq!(witness_setting(NodeId(7)), "witness-node-7");
+        assert_eq!(SETTING_PREFERRED_ZONE, "preferred-zone");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flapping_node_never_counts_as_returned() {
+        let record = NodeRecord {
+            id: NodeId(1),
+            name: "east".to_owned(),
+            address: String::new(),
+            zone: "east".to_owned(),
+            state: NodeState::Active,
+            joined: Timestamp(0),
+            levels: FEATURE_LEVELS,
+        };
+        let settings = ClusterSettings::default();
+        let state = ClusterState::new(settings, vec![record], [].into(), Vec::new(), [].into());
+        let down = state.to_planner_view(|_| Duration::ZERO);
+        let mut up = down.clone();
+        up.nodes[0].unreachable_for_ms = None;
+        let mut tracker = LeaderPreferenceTracker::default();
+        let mut waits = |input: &PlacementInput| {
+            let preference = tracker.apply(input.clone()).leader_preference;
+            preference.recently_returned.contains(&NodeId(1))
+        };
+        for _ in 0..5 {
+            assert!(waits(&up));
+            tokio::time::advance(Duration::from_secs(59)).await;
+            assert!(waits(&up));
+            waits(&down);
+        }
+        assert!(waits(&up));
+        tokio::time::advance(Duration::from_secs(60)).await;
+        assert!(!waits(&up));
+    }
+}
