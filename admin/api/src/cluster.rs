@@ -88,9 +88,30 @@ pub struct ClusterStatus {
     pub stuck: Vec<BlockedReplicaMoves>,
     /// Effects that the loss of each node would have at this moment.
     pub losing: Vec<NodeLossImpact>,
+    /// The same for each zone; empty unless the nodes with replicas are in several.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losing_zones: Vec<ZoneLossImpact>,
+    /// Zone whose nodes lead the groups while they can.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preferred_zone: Option<String>,
+    /// Automatic rebalancing; none while it is off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auto_rebalance: Option<AutoRebalanceStatus>,
 }
 
 impl ClusterStatus {
+    /// Named zones with an active node that may keep a leadership, in order.
+    pub fn zones_for_leaders(&self) -> Vec<&str> {
+        let nodes = self.nodes.iter();
+        let able =
+            nodes.filter(|node| node.state == "active" && node.front.is_none() && !node.witness);
+        let mut zones: Vec<&str> = able.map(|node| node.zone.as_str()).collect();
+        zones.retain(|zone| !zone.is_empty());
+        zones.sort_unstable();
+        zones.dedup();
+        zones
+    }
+
     /// Lists what lacks copies, each reason once.
     pub fn few_copies_in_words(&self) -> Vec<String> {
         // Servers of before say it for each shard.
@@ -153,6 +174,15 @@ pub struct ClusterNodeStatus {
     /// Roles of a node without a store: `front`, `proxy`. None for a node that has one, whatever else it does.
     #[serde(default)]
     pub front: Option<Vec<String>>,
+    /// True if it votes and serves no clients.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
+    /// Highest feature level that its program supports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub feature_level_max: Option<u32>,
+    /// Free space for replicas; none if it cannot be reached or has no store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_free_bytes: Option<u64>,
     /// Present while its clients are to leave, whatever its state.
     #[serde(default)]
     pub client_drain: Option<ClientDrainStatus>,
@@ -176,10 +206,12 @@ pub struct ClusterNodeStatus {
 }
 
 impl ClusterNodeStatus {
-    /// True if it stays and may serve in this role. Nodes with a store do not tell their other roles, and count as having all.
+    /// True if it stays and may serve in this role. Nodes with a store do not tell their other roles, and count as having all,
+    /// unless they are witnesses.
     pub fn has_role(&self, role: NodeRole) -> bool {
         let named = |roles: &Vec<String>| roles.iter().any(|known| known == role.name());
-        self.state == "active" && self.front.as_ref().is_none_or(named)
+        let is_possible = !self.witness || role == NodeRole::Store;
+        self.state == "active" && is_possible && self.front.as_ref().is_none_or(named)
     }
 }
 
@@ -219,6 +251,38 @@ pub struct NodeLossImpact {
     pub without_copy: Vec<u32>,
     /// Groups that would elect another leader.
     pub elections: usize,
+}
+
+/// Effects of the loss of all nodes of a zone.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ZoneLossImpact {
+    /// Name of the zone; empty for the nodes without one.
+    pub zone: String,
+    /// Shards that would lose their quorum.
+    pub without_quorum: Vec<u32>,
+    /// Shards that would take no new mail, or soon none, as too few disks would have room.
+    pub without_room: Vec<u32>,
+    /// Shards without a complete replica in another zone.
+    pub without_copy: Vec<u32>,
+}
+
+impl ZoneLossImpact {
+    /// `zone east`
+    pub fn in_words(&self) -> String {
+        match self.zone.as_str() {
+            "" => "the nodes without a zone".to_owned(),
+            zone => format!("zone {zone}"),
+        }
+    }
+}
+
+/// State of automatic rebalancing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AutoRebalanceStatus {
+    /// Limit on the average rate of its moves.
+    pub bytes_per_second: u64,
+    /// Its last reported activity, in words.
+    pub activity: String,
 }
 
 /// The copies of one group.

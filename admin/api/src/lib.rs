@@ -46,9 +46,10 @@ pub use bayes::{BayesClassification, BayesStatistics, BayesTrainingMessage};
 pub use catch_up::ReplicaCatchUp;
 pub use client::{AdminClient, AdminClientError};
 pub use cluster::{
-    BlockedReplicaMoves, ClientDrainStatus, ClusterCaStatus, ClusterNodeStatus, ClusterStatus,
-    LocalClusterView, LocalReplicaStatus, MissingReplicas, NodeLossImpact, PeerNodeStatus,
-    RaftGroupStatus, ReplicaDigest, ShardVerification, VerificationVerdict,
+    AutoRebalanceStatus, BlockedReplicaMoves, ClientDrainStatus, ClusterCaStatus,
+    ClusterNodeStatus, ClusterStatus, LocalClusterView, LocalReplicaStatus, MissingReplicas,
+    NodeLossImpact, PeerNodeStatus, RaftGroupStatus, ReplicaDigest, ShardVerification,
+    VerificationVerdict, ZoneLossImpact,
 };
 pub use dkim::{DkimKey, DkimKeyKind};
 pub use dns_record::{DnsRecord, quoted, zone_text};

@@ -237,6 +237,12 @@ pub enum AdminRequest {
         heal_after_ms: Option<u64>,
         #[serde(default)]
         shards: Option<u32>,
+        /// Zone for leaders; empty removes the preference.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        preferred_zone: Option<String>,
+        /// Rate limit of automatic rebalancing; 0 turns it off.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        auto_rebalance_bytes_per_second: Option<u64>,
     },
     /// Compares all copies.
     ClusterVerify,

@@ -85,11 +85,16 @@ impl AdminRequest {
                 copies,
                 heal_after_ms,
                 shards,
+                preferred_zone,
+                auto_rebalance_bytes_per_second,
             } => Some(
                 [
                     copies.map(|copies| format!("copies {copies}")),
                     heal_after_ms.map(|ms| format!("heal-after {ms} ms")),
                     shards.map(|shards| format!("shards {shards}")),
+                    (preferred_zone.as_ref()).map(|zone| format!("preferred-zone {zone:?}")),
+                    auto_rebalance_bytes_per_second
+                        .map(|rate| format!("auto-rebalance {rate} B/s")),
                 ]
                 .into_iter()
                 .flatten()

@@ -11,7 +11,7 @@ use mailrook_admin_api::{
     AdminReply, AdminRequest, ClientDrainStatus, ClusterNodeStatus, ShardVerification,
     VerificationVerdict,
 };
-use mailrook_config::TimeSpan;
+use mailrook_config::{ByteSize, TimeSpan};
 use mailrook_doctor::{CLOCK_OFF_MS, clock_off};
 use mailrook_types::ShardId;
 use serde_json::json;
@@ -27,7 +27,7 @@ use super::{
 pub enum ClusterCommand {
     /// Change how the cluster is kept
     #[command(
-        after_help = "Examples:\n  mailrook cluster set --copies 5\n  mailrook cluster set --heal-after 30m\n  mailrook cluster set --shards 16\n\nShards can be added, and not taken away."
+        after_help = "Examples:\n  mailrook cluster set --copies 5\n  mailrook cluster set --heal-after 30m\n  mailrook cluster set --shards 16\n  mailrook cluster set --preferred-zone east\n  mailrook cluster set --auto-rebalance on\n\nShards can be added, and not taken away."
     )]
     Set {
         /// Settings to change.
@@ -78,6 +78,26 @@ pub struct SetArguments {
     /// Number of shards
     #[arg(long)]
     pub shards: Option<u32>,
+    /// Zone whose nodes lead all shards while they can; "none" spreads the leaders again
+    #[arg(long, value_name = "ZONE|none", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub preferred_zone: Option<String>,
+    /// Move accounts automatically to even out the shards, at most SIZE a second on average; "on" is 2MiB
+    #[arg(long, value_name = "on|off|SIZE", value_parser = parse_auto_rebalance)]
+    pub auto_rebalance: Option<u64>,
+}
+
+/// Rate of `--auto-rebalance on`: 180 GB a day, and a sixtieth of a gigabit link.
+const AUTO_REBALANCE_BYTES_PER_SECOND: u64 = 2 << 20;
+
+/// Parses the switch of automatic rebalancing into bytes per second; 0 is off.
+fn parse_auto_rebalance(text: &str) -> Result<u64, String> {
+    match text {
+        "on" => Ok(AUTO_REBALANCE_BYTES_PER_SECOND),
+        "off" => Ok(0),
+        size => ByteSize::parse(size)
+            .map(|size| size.0)
+            .map_err(|_| "expected on, off, or a size per second such as 5MB".to_owned()),
+    }
 }
 
 /// The machines that the cluster is made of.
@@ -128,7 +148,7 @@ pub enum NodeCommand {
     Replace {
         /// Its name
         name: String,
-        /// Even if it can be reached
+        /// Even if it can be reached, or too few other replicas can write
         #[arg(long)]
         force: bool,
         /// Do not ask
@@ -167,6 +187,11 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
                 heal_after_ms: (arguments.heal_after)
                     .map(|TimeSpan(time)| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
                 shards: arguments.shards,
+                preferred_zone: (arguments.preferred_zone).map(|zone| match zone.as_str() {
+                    "none" => String::new(),
+                    _ => zone,
+                }),
+                auto_rebalance_bytes_per_second: arguments.auto_rebalance,
             };
             done(context, &request, "The cluster is changed.".to_owned())
         }
@@ -325,7 +350,11 @@ pub fn node_table(nodes: &[ClusterNodeStatus], all: bool) -> String {
         vec![
             node.name.clone(),
             state,
-            (node.front.as_ref()).map_or("store".to_owned(), |roles| roles.join(", ")),
+            match &node.front {
+                Some(roles) => roles.join(", "),
+                None if node.witness => "witness".to_owned(),
+                None => "store".to_owned(),
+            },
             node.copies.to_string(),
             node.leads.to_string(),
             node.lag.to_string(),

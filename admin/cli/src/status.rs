@@ -129,8 +129,7 @@ fn text(status: &ServerStatus) -> String {
 
 /// Says whether mail is taken and served, and what has to be done.
 fn headline(status: &ServerStatus) -> String {
-    let mut lines: Vec<String> = problems(status).iter().map(trouble).collect();
-    lines.extend(status.cluster.as_ref().and_then(next_loss));
+    let lines: Vec<String> = problems(status).iter().map(trouble).collect();
     let host = &status.hostname;
     let refuses = status.refuses.join("; ");
     let state = match (status.ready, refuses.is_empty(), lines.is_empty()) {
@@ -154,24 +153,6 @@ fn trouble(finding: &Finding) -> String {
         text += &format!("    -> {}\n", one_line(advice, FOUND_CHARS_MAX));
     }
     text
-}
-
-/// Says what the loss of one more node would cost, while one is away.
-fn next_loss(cluster: &ClusterStatus) -> Option<String> {
-    let members = || cluster.nodes.iter().filter(|node| node.state != "removed");
-    let is_reached = |name: &str| members().any(|node| node.name == name && node.reachable);
-    let stops = cluster
-        .losing
-        .iter()
-        .filter(|losing| is_reached(&losing.node) && !losing.without_quorum.is_empty());
-    let names: Vec<&str> = stops.map(|losing| losing.node.as_str()).collect();
-    let is_one_away = members().any(|node| !node.reachable);
-    (is_one_away && !names.is_empty()).then(|| {
-        format!(
-            "  If another node is lost, mail stands still: {}.\n",
-            names.join(" or ")
-        )
-    })
 }
 
 /// The process, and what it keeps.
@@ -342,6 +323,13 @@ fn cluster(cluster: &ClusterStatus) -> Vec<String> {
         ));
     }
     parts.push(format!("Losing a node now:{}", losses(&cluster.losing)));
+    if !cluster.losing_zones.is_empty() {
+        let lines = cluster.losing_zones.iter().map(|zone| {
+            let text = consequence(&zone.without_quorum, &zone.without_room, &zone.without_copy);
+            format!("\n  {}: {text}", zone.in_words())
+        });
+        parts.push(format!("Losing a zone now:{}", lines.collect::<String>()));
+    }
     parts.push(upkeep(cluster));
     parts.push(groups(&cluster.groups));
     parts
@@ -374,6 +362,16 @@ fn upkeep(cluster: &ClusterStatus) -> String {
             "; all nodes know {possible}: `mailrook cluster upgrade`, or it is raised by itself in some minutes"
         );
     }
+    if let Some(zone) = &cluster.preferred_zone {
+        text += &format!("\nPreferred zone for leaders: {zone}");
+    }
+    if let Some(auto) = &cluster.auto_rebalance {
+        let rate = human_bytes(auto.bytes_per_second);
+        text += &format!(
+            "\nAutomatic rebalancing, up to {rate} a second: {}",
+            auto.activity
+        );
+    }
     if let Some(ca) = &cluster.ca {
         text += &format!("\nCA {}", &ca.fingerprint[..16.min(ca.fingerprint.len())]);
         if let Some(rotation) = &ca.rotation {
@@ -392,7 +390,11 @@ fn named(numbers: &[u32]) -> String {
 fn losses(all: &[NodeLossImpact]) -> String {
     let mut lines: Vec<(String, Vec<&str>)> = Vec::new();
     for losing in all {
-        let text = consequence(losing);
+        let text = consequence(
+            &losing.without_quorum,
+            &losing.without_room,
+            &losing.without_copy,
+        );
         match lines.iter_mut().find(|(known, _)| *known == text) {
             Some((_, nodes)) => nodes.push(&losing.node),
             None => lines.push((text, vec![&losing.node])),
@@ -402,22 +404,22 @@ fn losses(all: &[NodeLossImpact]) -> String {
     lines.iter().map(line).collect()
 }
 
-fn consequence(losing: &NodeLossImpact) -> String {
+fn consequence(without_quorum: &[u32], without_room: &[u32], without_copy: &[u32]) -> String {
     let mut parts = Vec::new();
-    if !losing.without_quorum.is_empty() {
+    if !without_quorum.is_empty() {
         parts.push(format!(
             "too few copies are left to go on with {}",
-            named(&losing.without_quorum)
+            named(without_quorum)
         ));
     }
-    if !losing.without_room.is_empty() {
+    if !without_room.is_empty() {
         parts.push(format!(
             "no new mail is taken by {}, as too few of the other disks have room",
-            named(&losing.without_room)
+            named(without_room)
         ));
     }
-    if !losing.without_copy.is_empty() {
-        parts.push(format!("nobody else has {}", named(&losing.without_copy)));
+    if !without_copy.is_empty() {
+        parts.push(format!("nobody else has {}", named(without_copy)));
     }
     if parts.is_empty() {
         parts.push("nothing is lost, all goes on".to_owned());
@@ -501,7 +503,7 @@ mod tests {
         let first: Vec<&str> = shown.lines().take(7).collect();
         assert!(first[1].contains("n2 cannot be reached"), "{shown}");
         assert!(
-            first.contains(&"  If another node is lost, mail stands still: n1 or n3."),
+            first.contains(&"  Losing n1 or n3 stops all mail."),
             "{shown}"
         );
         assert!(

@@ -15,6 +15,7 @@ mod dkim;
 mod dmarc;
 mod findings_builder;
 mod host_names;
+mod loss_forecast;
 mod mta_sts;
 mod mx;
 mod node;
@@ -40,6 +41,7 @@ use mailrook_types::{Domain, Timestamp};
 pub use certificate::renewed_before;
 pub use certificate_names::OrderedName;
 pub use dkim::examine_key;
+pub use loss_forecast::stopped_mail;
 pub use node::{CLOCK_OFF_MS, SEEDS_ADVICE, clock_off, problems};
 pub use site::SiteFacts;
 

@@ -9,7 +9,7 @@ use mailrook_admin_api::{
 };
 use mailrook_types::ShardId;
 
-use super::{certificate::renewed_before, findings_builder::FindingsBuilder, queue};
+use super::{certificate::renewed_before, findings_builder::FindingsBuilder, loss_forecast, queue};
 
 /// Half as much again as must stay free: time to do something.
 const ROOM: (u64, u64) = (3, 2);
@@ -284,6 +284,7 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
             "An election takes seconds. If it lasts, start the missing nodes, or see docs/repair.md.",
         );
     }
+    loss_forecast::judge(notes, cluster);
     for blocked in &cluster.stuck {
         notes.add(
             Severity::Warning,

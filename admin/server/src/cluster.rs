@@ -8,11 +8,13 @@ use mailrook_admin_api::{
 };
 use mailrook_cluster::SHARDS_MAX;
 use mailrook_store_api::meta::{
-    ClusterSettings, MetaAnswer, MetaCommand, MetaQuery, NodeRecord, NodeState,
+    ClusterSettings, LEVEL_SITES, MetaAnswer, MetaCommand, MetaQuery, NodeRecord, NodeState,
+    SETTING_PREFERRED_ZONE,
 };
 use mailrook_types::Timestamp;
 
 use super::{
+    auto_rebalance::auto_rebalance_commands,
     client_drain::ClientDrain,
     node_name::find_node,
     request_handler::{
@@ -45,8 +47,9 @@ impl RequestHandler {
                 end_sessions_after_seconds,
             } => {
                 let node = self.node_named(name).await?;
-                let nodes = cluster.status().await.map_err(unreached)?.nodes;
-                if !nodes
+                let status = cluster.status().await.map_err(unreached)?;
+                if !status
+                    .nodes
                     .iter()
                     .any(|other| other.id != node.id.0 && takes_clients(other))
                 {
@@ -61,7 +64,8 @@ impl RequestHandler {
                     self.set_draining(&node, false).await?;
                 }
                 if keep_copies || !node.has_store() {
-                    return self.change(clients).await;
+                    let done = self.change(clients).await?;
+                    return Ok(with_loss_warning(done, &status, &node.name));
                 }
                 // First what may be refused.
                 let done = self.set_draining(&node, true).await?;
@@ -97,6 +101,8 @@ impl RequestHandler {
                 copies,
                 heal_after_ms,
                 shards,
+                preferred_zone,
+                auto_rebalance_bytes_per_second: rate,
             } => {
                 let asked = ClusterSettingsChange {
                     copies,
@@ -104,13 +110,20 @@ impl RequestHandler {
                     shards,
                 };
                 // All of it before the first change: half of what was asked for is worse than nothing.
-                asked.check(&cluster.status().await.map_err(unreached)?)?;
+                let now = cluster.status().await.map_err(unreached)?;
+                asked.check(&now)?;
+                let preferred_zone = preferred_zone.map(|zone| preferred_zone_command(&now, zone));
+                if rate.is_some_and(|rate| rate > 0) {
+                    require_sites_level(&now, "--auto-rebalance")?;
+                }
                 let commands = [
                     copies.map(MetaCommand::SetCopies),
                     heal_after_ms.map(|ms| MetaCommand::SetHealAfter { ms }),
                     shards.map(|to| MetaCommand::AddShards { to }),
+                    preferred_zone.transpose()?,
                 ];
-                for command in commands.into_iter().flatten() {
+                let rebalancing = rate.map(auto_rebalance_commands).unwrap_or_default();
+                for command in commands.into_iter().flatten().chain(rebalancing) {
                     self.change(command).await?;
                 }
                 Ok(DONE)
@@ -163,7 +176,7 @@ fn alone() -> AdminError {
 /// Explains why the nodes are not known, and names those that were known last.
 /// True if balancers send new clients to the node.
 fn takes_clients(node: &ClusterNodeStatus) -> bool {
-    node.reachable && node.state != "removed" && node.client_drain.is_none()
+    node.reachable && node.state != "removed" && node.client_drain.is_none() && !node.witness
 }
 
 fn unreached(cluster: LocalClusterView) -> AdminError {
@@ -188,6 +201,51 @@ async fn with_stuck_copies(done: AdminReply, cluster: &dyn ClusterHost, name: &s
         },
         None => done,
     }
+}
+
+/// Warns against stopping a node that the cluster cannot do without now.
+fn with_loss_warning(done: AdminReply, status: &ClusterStatus, name: &str) -> AdminReply {
+    let impact = status.losing.iter().find(|impact| impact.node == name);
+    let stopped = impact.and_then(|impact| {
+        mailrook_doctor::stopped_mail(status, &impact.without_quorum, &impact.without_room)
+    });
+    match stopped {
+        Some(mail) => AdminReply::Noted {
+            done: true,
+            note: format!("Stopping {name} now would stop {mail}: `mailrook status` says why."),
+        },
+        None => done,
+    }
+}
+
+fn require_sites_level(now: &ClusterStatus, option: &str) -> Result<(), AdminError> {
+    if now.feature_level >= LEVEL_SITES {
+        return Ok(());
+    }
+    Err(AdminError::Refused(format!(
+        "{option} needs feature level {LEVEL_SITES}, and the cluster is at {}: upgrade every node, then run `mailrook cluster upgrade`",
+        now.feature_level
+    )))
+}
+
+/// Command that prefers a zone for leaders, or none if `zone` is empty.
+fn preferred_zone_command(now: &ClusterStatus, zone: String) -> Result<MetaCommand, AdminError> {
+    let name = SETTING_PREFERRED_ZONE.to_owned();
+    if zone.is_empty() {
+        return Ok(MetaCommand::PutSetting { name, value: None });
+    }
+    require_sites_level(now, "--preferred-zone")?;
+    let zones = now.zones_for_leaders();
+    if !zones.contains(&zone.as_str()) {
+        let choice = match zones.is_empty() {
+            true => "set cluster.zone on the nodes first".to_owned(),
+            false => format!("choose one of {}, or none", zones.join(", ")),
+        };
+        let text = format!("no node in zone {zone:?} can lead: {choice}");
+        return Err(AdminError::Refused(text));
+    }
+    let value = Some(zone.into_bytes());
+    Ok(MetaCommand::PutSetting { name, value })
 }
 
 /// Settings that are to be changed.
@@ -252,6 +310,9 @@ mod tests {
             zone: String::new(),
             state: "active".to_owned(),
             front: None,
+            witness: false,
+            feature_level_max: None,
+            disk_free_bytes: None,
             client_drain: None,
             reachable: true,
             reached_by: None,
@@ -284,6 +345,9 @@ mod tests {
             healing: Vec::new(),
             stuck: Vec::new(),
             losing: Vec::new(),
+            losing_zones: Vec::new(),
+            preferred_zone: None,
+            auto_rebalance: None,
         }
     }
 
@@ -301,6 +365,25 @@ mod tests {
         asked
             .check(now)
             .map_or_else(|error| error.to_string(), |()| "ok".to_owned())
+    }
+
+    #[test]
+    fn a_preferred_zone_needs_a_node_that_can_lead() {
+        let mut now = status(3, 1);
+        for (node, zone) in now.nodes.iter_mut().zip(["east", "west", "far"]) {
+            (node.zone, node.witness) = (zone.to_owned(), zone == "far");
+        }
+        let said = |now: &ClusterStatus, zone: &str| {
+            preferred_zone_command(now, zone.to_owned())
+                .map_or_else(|error| error.to_string(), |_| "ok".to_owned())
+        };
+        assert!(said(&now, "east").contains("needs feature level 13"));
+        now.feature_level = LEVEL_SITES;
+        assert_eq!([said(&now, "east"), said(&now, "")], ["ok", "ok"]);
+        for zone in ["far", "East"] {
+            let refusal = said(&now, zone);
+            assert!(refusal.ends_with("one of east, west, or none"), "{refusal}");
+        }
     }
 
     #[test]

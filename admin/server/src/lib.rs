@@ -4,9 +4,11 @@
 //! *Architecture Invariant:* requests are carried out against the traits of the store and of the host process. This crate starts
 //! nothing and knows no database.
 
+mod account_pins;
 mod admin_listener;
 mod admin_service;
 mod app_passwords;
+mod auto_rebalance;
 mod backup;
 mod bayes;
 mod browser_sessions;
@@ -32,6 +34,7 @@ mod tests;
 
 pub use admin_listener::AdminListener;
 pub use admin_service::{AdminEntryPoint, StartupHost};
+pub use auto_rebalance::{AUTO_REBALANCE_TICK, AutoRebalancer, fetch_auto_rebalance};
 pub use backup::BackupHost;
 pub use client_drain::ClientDrain;
 pub use doctor::ExaminationInput;

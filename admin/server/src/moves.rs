@@ -14,6 +14,7 @@ use mailrook_store_api::meta::{
 use mailrook_types::{AccountId, Address, ShardId};
 
 use super::{
+    account_pins::PlacedBy,
     node_name::find_node,
     request_handler::{AdminError, AdminResult, DONE, PAGE, RequestHandler, unexpected_answer},
 };
@@ -45,7 +46,7 @@ impl RequestHandler {
         for (to, records) in wanted {
             asked.extend(match dry_run {
                 true => self.would_move(records, to).await?,
-                false => self.ask_for_moves(records, to).await?,
+                false => self.place(records, to, PlacedBy::Administrator).await?,
             });
         }
         asked.sort_by(|a, b| a.user.cmp(&b.user));
@@ -132,7 +133,19 @@ impl RequestHandler {
         Ok(all)
     }
 
-    pub(super) async fn ask_for_moves(
+    /// Records who places the accounts, and requests their moves.
+    pub(super) async fn place(
+        &self,
+        records: Vec<AccountRecord>,
+        to: ShardId,
+        placed_by: PlacedBy,
+    ) -> Result<Vec<AccountMoveRequest>, AdminError> {
+        let accounts = records.iter().map(|record| record.id).collect();
+        self.record_placed_by(accounts, placed_by).await?;
+        self.ask_for_moves(records, to).await
+    }
+
+    async fn ask_for_moves(
         &self,
         records: Vec<AccountRecord>,
         to: ShardId,
@@ -225,15 +238,18 @@ impl RequestHandler {
     }
 
     async fn setting_number(&self, name: &str) -> Result<Option<u64>, AdminError> {
+        let value = self.setting(name).await?;
+        let text = value.and_then(|value| String::from_utf8(value).ok());
+        Ok(text.and_then(|text| text.parse().ok()))
+    }
+
+    pub(super) async fn setting(&self, name: &str) -> Result<Option<Vec<u8>>, AdminError> {
         match self
             .directory
             .query(MetaQuery::Setting(name.to_owned()))
             .await?
         {
-            MetaAnswer::Setting(value) => {
-                let text = value.and_then(|value| String::from_utf8(value).ok());
-                Ok(text.and_then(|text| text.parse().ok()))
-            }
+            MetaAnswer::Setting(value) => Ok(value),
             other => Err(unexpected_answer(&other)),
         }
     }

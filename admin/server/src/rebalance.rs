@@ -13,6 +13,7 @@ use mailrook_store_api::meta::{AccountRecord, MOVES_PER_COMMAND_MAX, MetaAnswer,
 use mailrook_types::{AccountId, ShardId};
 
 use super::{
+    account_pins::PlacedBy,
     request_handler::{AdminError, AdminResult, PAGE, RequestHandler, unexpected_answer},
     sessions::AccountLoads,
 };
@@ -21,9 +22,9 @@ use super::{
 const ASKED_AT_ONCE: usize = 16;
 
 /// All accounts, and the shards that they may be on.
-struct AccountLoadView {
-    shards: BTreeSet<ShardId>,
-    accounts: Vec<AccountUsage>,
+pub(super) struct AccountLoadView {
+    pub(super) shards: BTreeSet<ShardId>,
+    pub(super) accounts: Vec<AccountUsage>,
     records: HashMap<AccountId, AccountRecord>,
 }
 
@@ -77,7 +78,7 @@ impl RequestHandler {
         for (to, (records, whys)) in by_target {
             let asked = match plan_only {
                 true => self.would_move(records, to).await?,
-                false => self.ask_for_moves(records, to).await?,
+                false => self.place(records, to, PlacedBy::Balancer).await?,
             };
             moves.extend(asked.into_iter().zip(whys).map(|(mut asked, why)| {
                 asked.why = Some(why);
@@ -87,7 +88,7 @@ impl RequestHandler {
         Ok(moves)
     }
 
-    async fn moves_pending(&self) -> Result<bool, AdminError> {
+    pub(super) async fn moves_pending(&self) -> Result<bool, AdminError> {
         let mut after = 0;
         loop {
             let query = MetaQuery::AccountMoves {
@@ -110,7 +111,7 @@ impl RequestHandler {
     }
 
     /// All accounts, with what each holds and asks for.
-    async fn weigh_all(
+    pub(super) async fn weigh_all(
         &self,
         counted: Option<&AccountLoads>,
     ) -> Result<AccountLoadView, AdminError> {

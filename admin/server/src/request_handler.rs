@@ -315,7 +315,16 @@ impl RequestHandler {
                 })
             }
             AdminRequest::AccountRemove { address } => {
-                self.change(MetaCommand::RemoveAccount(address)).await
+                let known = self
+                    .directory
+                    .query(MetaQuery::Account(address.clone()))
+                    .await?;
+                let removed = self.change(MetaCommand::RemoveAccount(address)).await?;
+                if let MetaAnswer::Account(Some(record)) = known {
+                    // The account is gone either way, and a record that stays takes a few bytes.
+                    let _ = self.forget_placed_by(record.id).await;
+                }
+                Ok(removed)
             }
             AdminRequest::AccountRename { from, to } => self.rename_account(from, to).await,
             AdminRequest::AccountEnable { address, enabled } => {

@@ -2,9 +2,12 @@
 
 use std::{convert::Infallible, fmt::Display, sync::Arc, time::Duration};
 
+use mailrook_admin_server::{AUTO_REBALANCE_TICK, AutoRebalancer, RequestHandler};
+use mailrook_cluster::RaftRole;
 use mailrook_jmap_submission::complete_interrupted_undos;
 use mailrook_net::ShutdownSignal;
 use mailrook_store_client::StoreClient;
+use mailrook_types::ShardId;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
@@ -48,6 +51,7 @@ impl Failures {
 pub(super) async fn run(
     running: Arc<RunningServer>,
     client: StoreClient,
+    admin: RequestHandler,
     mut shutdown: ShutdownSignal,
 ) {
     tokio::select! {
@@ -55,6 +59,23 @@ pub(super) async fn run(
         _ = remove_mail_of_removed(&client) => {}
         _ = sweep(&running, &client) => {}
         _ = complete_undos(&client) => {}
+        _ = rebalance(&running, &admin) => {}
+    }
+}
+
+/// Rebalances accounts automatically while this node leads the meta group of a cluster.
+async fn rebalance(running: &RunningServer, admin: &RequestHandler) -> Infallible {
+    let (mut rebalancer, mut failures) = (AutoRebalancer::default(), Failures::default());
+    loop {
+        sleep(AUTO_REBALANCE_TICK).await;
+        let store = running.store.read().clone();
+        let meta = (store.filter(|store| store.others.is_some()))
+            .and_then(|store| Some(store.node.group(ShardId::META)?.status().role));
+        if meta == Some(RaftRole::Leader) {
+            failures.record("automatic rebalancing", rebalancer.tick(admin).await);
+        } else {
+            (rebalancer, failures) = Default::default();
+        }
     }
 }
 

@@ -272,7 +272,12 @@ impl Server {
             ));
         }
         let (house, store_client) = (Arc::clone(&running), client.clone());
-        tasks.spawn(housekeeping::run(house, client, shutdown.clone()));
+        tasks.spawn(housekeeping::run(
+            house,
+            client,
+            admin.clone(),
+            shutdown.clone(),
+        ));
         tasks.spawn(backups.run_schedule(shutdown.clone()));
         tasks.spawn(certificates::watch(Arc::clone(&running), shutdown.clone()));
         if let Some(tls) = &running.tls {

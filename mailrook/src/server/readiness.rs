@@ -18,6 +18,9 @@ use crate::{
 /// Reason of a server that is about to stop.
 const STOPPING: &str = "stopping";
 
+/// Reason of a witness, which never takes clients.
+const WITNESS: &str = "a witness serves no clients";
+
 /// Time without an answer of the directory after which a node that reaches too few others counts as
 /// cut off: the directory is called twice a second, and silent nodes are noticed after 1.5 seconds.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
@@ -35,7 +38,7 @@ impl RunningServer {
     /// Health for whoever moves an address between nodes.
     pub fn health(&self) -> ServerHealth {
         let readiness = self.readiness();
-        let stops = readiness == Readiness::Leaving(STOPPING);
+        let stops = readiness == Readiness::Leaving(STOPPING) || self.config.read().cluster.witness;
         let not_ready_because = match readiness {
             Readiness::Ready => Vec::new(),
             Readiness::Leaving(why) => vec![why.to_owned()],
@@ -88,8 +91,10 @@ impl HealthSource for RunningServer {
             return Readiness::Leaving(STOPPING);
         }
         let troubles = self.store_troubles();
+        let is_witness = self.config.read().cluster.witness;
         match (troubles.is_empty(), *self.client_drain.read()) {
             (false, _) => Readiness::NotReady(troubles),
+            (true, _) if is_witness => Readiness::Leaving(WITNESS),
             (true, Some(_)) => Readiness::Leaving("draining"),
             (true, None) => Readiness::Ready,
         }

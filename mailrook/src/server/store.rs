@@ -112,6 +112,7 @@ pub fn member(config: &Config, levels: FeatureLevels) -> NodeConfig {
         name: config.cluster.name.clone(),
         address: config.cluster.advertise.clone(),
         zone: config.cluster.zone.clone(),
+        is_witness: config.cluster.witness,
         levels,
         front: (!config.has_role(NodeRole::Store)).then_some(front),
     }
@@ -425,6 +426,7 @@ impl NodeOpenOptions<'_> {
             log_bytes_max: store.log_max.0,
             disk_reserve_bytes: store.disk_reserve.0,
             fault_injection: self.plant,
+            is_witness: self.config.cluster.witness,
             runtime: Some(tokio::runtime::Handle::current()),
             network: wires.map(|wires| Arc::clone(&wires.tls) as _),
             known_nodes: wires.map_or_else(Vec::new, |wires| wires.book.other_members()),

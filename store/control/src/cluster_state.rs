@@ -13,9 +13,8 @@ use mailrook_meta::{
     ClusterSettings, MetaAnswer, MetaQuery, NodeRecord, NodeState, ShardPlacement,
 };
 use mailrook_placement::{
-    LeaderPreference,
-    NodePlacementState as PlanState, PlacementGroup, PlacementInput, PlacementLearner,
-    PlacementNode,
+    LeaderPreference, NodePlacementState as PlanState, PlacementGroup, PlacementInput,
+    PlacementLearner, PlacementNode,
 };
 pub(crate) use mailrook_store_api::unexpected_reply;
 use mailrook_store_api::{AccountDirectory, StoreError};

@@ -239,7 +239,11 @@ impl RunningController {
             let since = self.unreachable_since.get(&node);
             since.map_or(Duration::ZERO, Instant::elapsed)
         };
-        let steps = plan(&self.leader_preference.apply(cluster.to_planner_view(absent)));
+        let steps = plan(
+            &self
+                .leader_preference
+                .apply(cluster.to_planner_view(absent)),
+        );
         self.replica_steps.start_plan(context, &cluster, steps);
         self.replica_steps.drop_stray_replicas(context, &cluster);
         self.enable_new_shards(&cluster).await?;

@@ -21,8 +21,7 @@ pub(crate) struct FeatureLevelUpgrade {
 impl FeatureLevelUpgrade {
     /// Returns the level to raise the cluster to, if the time has come.
     pub(crate) fn due_level(&mut self, view: &ClusterState) -> Option<u32> {
-        let Some(to) = highest_common_level(view).filter(|_| can_all_members_write(view))
-        else {
+        let Some(to) = highest_common_level(view).filter(|_| can_all_members_write(view)) else {
             self.possible = None;
             return None;
         };
@@ -50,7 +49,8 @@ fn can_all_members_write(view: &ClusterState) -> bool {
     members.all(|node| {
         view.reports.get(&node.id).is_some_and(|report| {
             let mut replicas = report.groups.iter();
-            !report.disk_full && !replicas.any(|replica| matches!(replica.role, RaftRole::Stopped { .. }))
+            !report.disk_full
+                && !replicas.any(|replica| matches!(replica.role, RaftRole::Stopped { .. }))
         })
     })
 }

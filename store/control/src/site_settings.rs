@@ -6,7 +6,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::try_join_all;
-use mailrook_meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply, NodeRecord, SETTING_PREFERRED_ZONE};
+use mailrook_meta::{
+    MetaAnswer, MetaCommand, MetaQuery, MetaReply, NodeRecord, SETTING_PREFERRED_ZONE,
+};
 use mailrook_placement::{LeaderPreference, PlacementInput, fail_back_delay_ms};
 use mailrook_store_api::{AccountDirectory, StoreError, unexpected_reply};
 use mailrook_types::NodeId;
@@ -26,7 +28,11 @@ pub async fn fetch_leader_preference(
     let stores: Vec<NodeId> = (nodes.iter().filter(|node| node.has_store()))
         .map(|node| node.id)
         .collect();
-    let marks = try_join_all(stores.iter().map(|id| setting(directory, witness_setting(*id))));
+    let marks = try_join_all(
+        stores
+            .iter()
+            .map(|id| setting(directory, witness_setting(*id))),
+    );
     let zone = setting(directory, SETTING_PREFERRED_ZONE.to_owned());
     let (marks, zone) = futures::future::try_join(marks, zone).await?;
     Ok(LeaderPreference {
@@ -49,7 +55,10 @@ pub(crate) async fn register_witness(
         return Ok(());
     }
     let value = is_witness.then(|| b"1".to_vec());
-    match directory.command(MetaCommand::PutSetting { name, value }).await? {
+    match directory
+        .command(MetaCommand::PutSetting { name, value })
+        .await?
+    {
         MetaReply::Done => Ok(()),
         other => Err(unexpected_reply(&other)),
     }
@@ -86,7 +95,10 @@ impl LeaderPreferenceTracker {
         directory: &dyn AccountDirectory,
         nodes: &[NodeRecord],
     ) -> Result<(), StoreError> {
-        if self.fetched_at.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL) {
+        if self
+            .fetched_at
+            .is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL)
+        {
             self.preference = fetch_leader_preference(directory, nodes).await?;
             self.fetched_at = Some(Instant::now());
         }
@@ -102,7 +114,10 @@ impl LeaderPreferenceTracker {
                 self.healthy_since.remove(&node.id);
                 continue;
             }
-            let since = self.healthy_since.entry(node.id).or_insert_with(Instant::now);
+            let since = self
+                .healthy_since
+                .entry(node.id)
+                .or_insert_with(Instant::now);
             if since.elapsed() < delay {
                 input.leader_preference.recently_returned.insert(node.id);
             }

@@ -27,7 +27,10 @@ pub use account_move::{
     SETTING_MOVES_PAUSED,
 };
 pub use answer::{LEVEL_READ_LEASES, LIST_MAX, SENDERS_MAX, answer_query, directory_revision};
-pub use cluster::{LEVEL_SITES, SETTING_PREFERRED_ZONE, CaKeyPair, ClusterCaRecord, ClusterSettings, ClusterTrust, PrivateKeyPem};
+pub use cluster::{
+    CaKeyPair, ClusterCaRecord, ClusterSettings, ClusterTrust, LEVEL_SITES, PrivateKeyPem,
+    SETTING_PREFERRED_ZONE,
+};
 pub use command::{
     AccountRecord, AliasRecord, Credential, CredentialScope, DomainRecord, IdempotentMetaCommand,
     LEVEL_APP_PASSWORDS, MetaCommand, NewAccount, PendingAccountRemoval,

@@ -4,8 +4,9 @@
 
 use std::time::Instant;
 
-use mailrook_placement::{LeaderPreference, 
-    NodePlacementState, PlacementGroup, PlacementInput, PlacementNode, node_loss_impacts, plan,
+use mailrook_placement::{
+    LeaderPreference, NodePlacementState, PlacementGroup, PlacementInput, PlacementNode,
+    node_loss_impacts, plan,
 };
 use mailrook_types::{NodeId, ShardId};
 
@@ -30,7 +31,7 @@ fn view(nodes: u64, shards: u32) -> PlacementInput {
             voters,
             learners: Vec::new(),
             lagging_voters: Vec::new(),
-stopped_replicas: Vec::new(),
+            stopped_replicas: Vec::new(),
             in_joint_config: false,
         }
     };
@@ -38,7 +39,7 @@ stopped_replicas: Vec::new(),
         replicas_wanted: 3,
         heal_after_ms: 600_000,
         groups_per_node_max: 64,
-leader_preference: LeaderPreference::default(),
+        leader_preference: LeaderPreference::default(),
         nodes: (1..=nodes + 1).map(node).collect(),
         groups: (0..shards).map(group).collect(),
     }

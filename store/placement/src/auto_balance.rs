@@ -32,8 +32,10 @@ impl AutoBalancer {
     /// Starts a round: records the load of each account, and replaces it with the lowest of the last rounds.
     pub fn smooth_loads(&mut self, accounts: &mut [AccountUsage]) {
         let busy = accounts.iter().filter(|account| account.load > 0);
-        self.loads
-            .push_back(busy.map(|account| (account.account, account.load)).collect());
+        self.loads.push_back(
+            busy.map(|account| (account.account, account.load))
+                .collect(),
+        );
         if self.loads.len() > LOAD_ROUNDS {
             self.loads.pop_front();
         }

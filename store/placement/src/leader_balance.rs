@@ -133,13 +133,20 @@ fn is_movable(group: &PlacementGroup) -> bool {
 
 /// True if a transfer to the node neither enters nor leaves the preferred zone.
 fn keeps_preference(cluster: &ClusterIndex<'_>, group: &PlacementGroup, id: NodeId) -> bool {
-    match group.leader.is_some_and(|leader| cluster.is_in_preferred_zone(leader)) {
+    match group
+        .leader
+        .is_some_and(|leader| cluster.is_in_preferred_zone(leader))
+    {
         true => cluster.is_preferred_leader(id),
         false => !cluster.is_in_preferred_zone(id),
     }
 }
 
-pub(crate) fn can_take_leadership(cluster: &ClusterIndex<'_>, group: &PlacementGroup, id: NodeId) -> bool {
+pub(crate) fn can_take_leadership(
+    cluster: &ClusterIndex<'_>,
+    group: &PlacementGroup,
+    id: NodeId,
+) -> bool {
     could_lead(cluster, group, id)
         && cluster.is_up_to_date(group, id)
         && cluster.has_quorum(&group.voters)

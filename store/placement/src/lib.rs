@@ -50,7 +50,9 @@ pub use action::{PlacementAction, PlannedAction};
 pub use auto_balance::AutoBalancer;
 pub use leader_balance::LEADER_SETTLE_MS;
 pub use leader_preference::{LeaderPreference, fail_back_delay_ms};
-pub use loss_forecast::{LossImpact, groups_unwritable_without, node_loss_impacts, zone_loss_impacts};
+pub use loss_forecast::{
+    LossImpact, groups_unwritable_without, node_loss_impacts, zone_loss_impacts,
+};
 pub use placement_input::{
     NodePlacementState, PlacementGroup, PlacementInput, PlacementLearner, PlacementNode,
 };
@@ -59,7 +61,4 @@ pub use plan::{
 };
 pub use replica_balance::REPLICA_MOVES_MAX;
 pub use slot_balance::{PlannedSlotMove, count_misplaced_slots, plan_slot_move};
-pub use status::{
-    StuckReplica, UnderReplicatedGroup, stuck_replicas,
-    under_replicated_groups,
-};
+pub use status::{StuckReplica, UnderReplicatedGroup, stuck_replicas, under_replicated_groups};

@@ -147,7 +147,8 @@ fn create_group_step(
     let fit = cluster.nodes().map(|node| node.id);
     let fit =
         fit.filter(|id| cluster.is_eligible(*id) && cluster.has_replica_capacity(*id, planned));
-    let node: NodeId = fit.min_by_key(|id| (cluster.is_witness(*id), count_of(counts, *id), *id))?;
+    let node: NodeId =
+        fit.min_by_key(|id| (cluster.is_witness(*id), count_of(counts, *id), *id))?;
     *counts.entry(node).or_default() += 1;
     *planned.entry(node).or_default() += 1;
     let shard = group.shard;

@@ -118,7 +118,10 @@ fn change_voters(
     let voters = next_voters(cluster, group, target);
     let mut present = group.voters.clone();
     present.sort();
-    if voters == present || !cluster.has_quorum(&voters) || cluster.would_stop_writes(group, &voters) {
+    if voters == present
+        || !cluster.has_quorum(&voters)
+        || cluster.would_stop_writes(group, &voters)
+    {
         return None;
     }
     let shard = group.shard;

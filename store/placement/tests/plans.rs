@@ -4,9 +4,10 @@
 
 #![allow(clippy::unwrap_used, reason = "tests may")]
 
-use mailrook_placement::{groups_unwritable_without, zone_loss_impacts, LeaderPreference, 
-    NodePlacementState, PlacementAction, PlacementGroup, PlacementInput, PlacementLearner,
-    PlacementNode, node_loss_impacts, plan, stuck_replicas, under_replicated_groups,
+use mailrook_placement::{
+    LeaderPreference, NodePlacementState, PlacementAction, PlacementGroup, PlacementInput,
+    PlacementLearner, PlacementNode, groups_unwritable_without, node_loss_impacts, plan,
+    stuck_replicas, under_replicated_groups, zone_loss_impacts,
 };
 use mailrook_types::{NodeId, ShardId};
 
@@ -27,7 +28,7 @@ fn view(count: u64, groups: &[&str]) -> PlacementInput {
         replicas_wanted: 3,
         heal_after_ms: HEAL_AFTER_MS,
         groups_per_node_max: 64,
-leader_preference: LeaderPreference::default(),
+        leader_preference: LeaderPreference::default(),
         nodes: (1..=count).map(node).collect(),
         groups: groups
             .map(|(at, text)| group(u32::try_from(at).unwrap() + 1, text))
@@ -43,7 +44,7 @@ fn group(shard: u32, text: &str) -> PlacementGroup {
         voters: Vec::new(),
         learners: Vec::new(),
         lagging_voters: Vec::new(),
-stopped_replicas: Vec::new(),
+        stopped_replicas: Vec::new(),
         in_joint_config: false,
         assigned_nodes: Vec::new(),
     };
@@ -417,7 +418,10 @@ fn fatal_zones(cluster: &PlacementInput) -> Vec<&str> {
 #[test]
 fn a_zone_with_a_majority_is_forecast() {
     let groups = ["1* 2 3"];
-    assert_eq!(fatal_zones(&sites(&["east", "east", "west"], &groups)), ["east"]);
+    assert_eq!(
+        fatal_zones(&sites(&["east", "east", "west"], &groups)),
+        ["east"]
+    );
     assert!(fatal_zones(&sites(&["east", "west", "far"], &groups)).is_empty());
     assert!(zone_loss_impacts(&sites(&["", "", ""], &groups)).is_empty());
     assert!(zone_loss_impacts(&sites(&["east"], &["1*"])).is_empty());
@@ -446,7 +450,11 @@ fn a_replica_that_cannot_write_counts_as_lost() {
             .collect();
         assert_eq!(fatal, [1, 2], "fault {at}");
         assert_eq!(fatal_zones(&cluster), ["rack-1", "rack-2"], "fault {at}");
-        assert_eq!(groups_unwritable_without(&cluster, NodeId(2)), [ShardId(1)], "fault {at}");
+        assert_eq!(
+            groups_unwritable_without(&cluster, NodeId(2)),
+            [ShardId(1)],
+            "fault {at}"
+        );
         assert!(groups_unwritable_without(&cluster, NodeId(3)).is_empty());
     }
 }
@@ -463,7 +471,10 @@ fn a_drain_does_not_leave_a_majority_of_full_disks() {
         node(&mut cluster, id).disk_full = true;
     }
     assert!(planned(&cluster).is_empty());
-    let stuck: Vec<u64> = stuck_replicas(&cluster).iter().map(|stuck| stuck.node.0).collect();
+    let stuck: Vec<u64> = stuck_replicas(&cluster)
+        .iter()
+        .map(|stuck| stuck.node.0)
+        .collect();
     assert_eq!(stuck, [4, 5]);
 }
 
@@ -498,7 +509,10 @@ fn leaders_return_to_the_preferred_zone_once_it_is_stable() {
     cluster.leader_preference.zone = Some("east".to_owned());
     assert_eq!(planned(&cluster), ["2: lead 1"], "the meta group goes last");
     let mut flapping = cluster.clone();
-    flapping.leader_preference.recently_returned.insert(NodeId(1));
+    flapping
+        .leader_preference
+        .recently_returned
+        .insert(NodeId(1));
     assert!(planned(&flapping).is_empty());
     cluster.groups[1].leader = Some(NodeId(1));
     assert_eq!(planned(&cluster), ["0: lead 1"]);
@@ -509,5 +523,8 @@ fn leaders_return_to_the_preferred_zone_once_it_is_stable() {
     behind.groups[0].lagging_voters = vec![NodeId(1)];
     assert!(planned(&behind).is_empty());
     cluster.groups[0].leader = Some(NodeId(1));
-    assert!(planned(&cluster).is_empty(), "balance takes no leader out of the zone");
+    assert!(
+        planned(&cluster).is_empty(),
+        "balance takes no leader out of the zone"
+    );
 }

@@ -11,7 +11,12 @@ const BY_HAND: &str = "name this node's address with --node, and each other one'
 
 /// Asks the server for its cluster. Returns this node and the others.
 pub fn of_cluster(context: &Context) -> Result<(FrontEnd, Vec<FrontEnd>), CliError> {
-    let own = context.config()?.cluster.name;
+    let config = context.config()?.cluster;
+    if config.witness {
+        let text = "this node is a witness and serves no clients: run this on the other nodes";
+        return Err(CliError::Refused(text.to_owned()));
+    }
+    let own = config.name;
     let status = match context.ask(&AdminRequest::Status) {
         Ok(AdminReply::Status(status)) => *status,
         Ok(other) => return Err(unexpected_reply(&other)),
@@ -48,7 +53,10 @@ fn front_ends(status: ServerStatus) -> Result<Vec<FrontEnd>, CliError> {
             )));
         }
     };
-    let present = cluster.nodes.iter().filter(|node| node.state != "removed");
+    let present = cluster
+        .nodes
+        .iter()
+        .filter(|node| node.state != "removed" && !node.witness);
     present.map(front_end).collect()
 }
 

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use mailrook_admin_api::{
     BlockedReplicaMoves, ClusterCaStatus, ClusterNodeStatus, ClusterStatus, MissingReplicas,
     NodeLossImpact, RaftGroupStatus, ReplicaDigest, ShardVerification, VerificationVerdict,
+    ZoneLossImpact,
 };
 use mailrook_cluster::RaftRole;
 use mailrook_control::{
@@ -12,8 +13,8 @@ use mailrook_control::{
     highest_common_level, members_awaited,
 };
 use mailrook_placement::{
-    PlacementInput, UnderReplicatedGroup, node_loss_impacts, plan, stuck_replicas,
-    under_replicated_groups,
+    LeaderPreference, LossImpact, PlacementInput, UnderReplicatedGroup, node_loss_impacts, plan,
+    stuck_replicas, under_replicated_groups, zone_loss_impacts,
 };
 use mailrook_store_api::meta::{ClusterTrust, NodeRecord, NodeState, StorelessNodeRoles};
 use mailrook_transport::ClusterCertificate;
@@ -55,11 +56,14 @@ pub fn status(
     view: &ClusterState,
     trust: Option<&ClusterTrust>,
     papers: &MemberCredentialStatuses,
+    leader_preference: LeaderPreference,
 ) -> ClusterStatus {
     let names = names(view);
     // Only the controller knows how long a node has been away: its plans are shown once it has
     // begun them.
-    let plans = view.to_planner_view(|_| Duration::ZERO);
+    let mut plans = view.to_planner_view(|_| Duration::ZERO);
+    plans.leader_preference = leader_preference;
+    let witnesses = &plans.leader_preference.witnesses;
     let missing = under_replicated_groups(&plans);
     ClusterStatus {
         copies: view.settings.copies,
@@ -68,7 +72,10 @@ pub fn status(
         feature_level_possible: highest_common_level(view),
         ca: trust.and_then(|trust| ca(trust, papers, &names)),
         nodes: (view.nodes.iter())
-            .map(|record| node(view, record, papers))
+            .map(|record| ClusterNodeStatus {
+                witness: witnesses.contains(&record.id),
+                ..node(view, record, papers)
+            })
             .collect(),
         groups: groups(view, &names),
         few_copies: few_copies(&missing),
@@ -86,6 +93,9 @@ pub fn status(
         healing: steps(&plans),
         stuck: stuck_copies(&plans, &names),
         losing: losing(&plans, &names),
+        losing_zones: losing_zones(&plans),
+        preferred_zone: plans.leader_preference.zone.clone(),
+        auto_rebalance: None,
     }
 }
 
@@ -198,6 +208,10 @@ fn node(
             NodeState::Storeless(roles) => Some(front_roles(roles)),
             NodeState::Active | NodeState::Draining | NodeState::Removed { .. } => None,
         },
+        witness: false,
+        feature_level_max: Some(record.levels.highest),
+        disk_free_bytes: (report.filter(|_| record.has_store()))
+            .map(|report| report.disk_free_bytes),
         client_drain: None,
         reachable: report.is_some(),
         reached_by: None,
@@ -263,10 +277,23 @@ fn stuck_copies(plans: &PlacementInput, names: &NodeNames) -> Vec<BlockedReplica
     found.into_values().collect()
 }
 
+fn numbers(shards: Vec<ShardId>) -> Vec<u32> {
+    shards.into_iter().map(|shard| shard.0).collect()
+}
+
+fn losing_zones(plans: &PlacementInput) -> Vec<ZoneLossImpact> {
+    let losing = |(zone, lost): (&str, LossImpact)| ZoneLossImpact {
+        zone: zone.to_owned(),
+        without_quorum: numbers(lost.without_quorum),
+        without_room: numbers(lost.without_room),
+        without_copy: numbers(lost.without_copy),
+    };
+    zone_loss_impacts(plans).into_iter().map(losing).collect()
+}
+
 fn losing(plans: &PlacementInput, names: &NodeNames) -> Vec<NodeLossImpact> {
-    let numbers = |shards: Vec<ShardId>| shards.iter().map(|shard| shard.0).collect();
-    let losing = |lost: mailrook_placement::NodeLossImpact| NodeLossImpact {
-        node: name_of(names, lost.node),
+    let losing = |(node, lost): (NodeId, LossImpact)| NodeLossImpact {
+        node: name_of(names, node),
         without_quorum: numbers(lost.without_quorum),
         without_room: numbers(lost.without_room),
         without_copy: numbers(lost.without_copy),

@@ -14,13 +14,16 @@ use mail_refusals::{needs_level, nothing_to_raise, without};
 use mailrook_admin_api::{
     ClientDrainStatus, ClusterStatus, LocalClusterView, Secret, ShardVerification,
 };
-use mailrook_admin_server::{AdminError, ClientDrain, ClusterHost, find_node};
+use mailrook_admin_server::{
+    AdminError, ClientDrain, ClusterHost, fetch_auto_rebalance, find_node,
+};
 use mailrook_cluster::Node;
 use mailrook_control::{
     ClusterState, LEVEL_CA_ROTATION, LEVEL_LOST_NODES, LEVEL_SLOT_MOVES, NodeCredentialStore,
     PeerAdmission, begin_ca_rotation, cluster_trust, compare_replicas, describe_slot_moves,
-    fetch_cluster_state, fetch_credential_statuses, highest_common_level,
+    fetch_cluster_state, fetch_credential_statuses, fetch_leader_preference, highest_common_level,
 };
+use mailrook_placement::groups_unwritable_without;
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply, NodeRecord},
@@ -124,6 +127,15 @@ impl ClusterAdministration {
             );
             return Err(AdminError::Refused(text));
         }
+        let unwritable =
+            groups_unwritable_without(&view.to_planner_view(|_| Duration::ZERO), record.id);
+        if !unwritable.is_empty() && !force {
+            let text = format!(
+                "without {name} too few replicas of {} can write, as others are on a full disk, stopped or catching up: see `mailrook status` and fix that first, or add --force",
+                mailrook_admin_api::list_shards(&unwritable)
+            );
+            return Err(AdminError::Refused(text));
+        }
         let command = MetaCommand::RemoveLostNode(record.id);
         match self.directory.command(command).await? {
             MetaReply::Node(_) => Ok(()),
@@ -163,7 +175,12 @@ impl ClusterAdministration {
         let papers =
             fetch_credential_statuses(&view, self.node.node_id(), &self.keeper, &self.network)
                 .await;
-        let mut status = status(&view, trust.as_ref(), &papers);
+        let (preference, auto_rebalance) = futures::try_join!(
+            fetch_leader_preference(&*self.looking, &view.nodes),
+            fetch_auto_rebalance(&*self.looking),
+        )?;
+        let mut status = status(&view, trust.as_ref(), &papers, preference);
+        status.auto_rebalance = auto_rebalance;
         for node in &mut status.nodes {
             node.clock_ahead_ms = self.introductions.clock_offset_ms(NodeId(node.id));
         }

@@ -99,7 +99,11 @@ fn dead_nodes_are_replaced_and_may_return() {
 #[test]
 fn leaders_fail_over_and_back_without_flapping() {
     let mut model = Model::new(8);
-    for event in [Event::Join(1), Event::Join(WITNESS_ZONE), Event::Prefer(Some(1))] {
+    for event in [
+        Event::Join(1),
+        Event::Join(WITNESS_ZONE),
+        Event::Prefer(Some(1)),
+    ] {
         model.happen(&event);
     }
     let leads = |model: &Model| model.leads().into_values().collect::<Vec<_>>();

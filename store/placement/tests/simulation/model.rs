@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mailrook_placement::{fail_back_delay_ms, LeaderPreference, 
-    NodePlacementState, PlacementAction, PlacementGroup, PlacementInput, PlacementLearner,
-    PlacementNode, PlannedAction,
+use mailrook_placement::{
+    LeaderPreference, NodePlacementState, PlacementAction, PlacementGroup, PlacementInput,
+    PlacementLearner, PlacementNode, PlannedAction, fail_back_delay_ms,
 };
 use mailrook_types::{NodeId, ShardId};
 
@@ -206,7 +206,7 @@ impl Model {
                 })
                 .collect(),
             lagging_voters: Vec::new(),
-stopped_replicas: Vec::new(),
+            stopped_replicas: Vec::new(),
             in_joint_config: group.next.is_some(),
             assigned_nodes: group.recorded.iter().copied().collect(),
         });
@@ -214,10 +214,12 @@ stopped_replicas: Vec::new(),
             replicas_wanted: self.copies,
             heal_after_ms: HEAL_AFTER_MS,
             groups_per_node_max: 64,
-leader_preference: LeaderPreference {
+            leader_preference: LeaderPreference {
                 zone: self.preferred_zone.map(|zone| format!("zone-{zone}")),
                 witnesses: self.nodes_that(|node| node.is_witness),
-                recently_returned: self.nodes_that(|node| self.now_ms - node.up_since_ms < fail_back_delay_ms(HEAL_AFTER_MS)),
+                recently_returned: self.nodes_that(|node| {
+                    self.now_ms - node.up_since_ms < fail_back_delay_ms(HEAL_AFTER_MS)
+                }),
             },
             nodes: nodes.collect(),
             groups: groups.collect(),

@@ -74,10 +74,15 @@ fn check_vote(model: &Model, group: &Group, voters: &[NodeId]) {
     assert!(model.has_quorum(&voters), "{voters:?} have no quorum");
     assert_ne!(voters, group.voters);
     let can_commit = |voters: &BTreeSet<NodeId>| {
-        let writers = voters.iter().filter(|id| model.up(**id) && !model.nodes[*id].full);
+        let writers = voters
+            .iter()
+            .filter(|id| model.up(**id) && !model.nodes[*id].full);
         writers.count() > voters.len() / 2
     };
-    assert!(can_commit(&voters) || !can_commit(&group.voters), "{voters:?} cannot write");
+    assert!(
+        can_commit(&voters) || !can_commit(&group.voters),
+        "{voters:?} cannot write"
+    );
     for new in voters.difference(&group.voters) {
         assert_eq!(
             group.learners.get(new),

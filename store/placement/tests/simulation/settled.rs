@@ -135,7 +135,10 @@ fn check_leaders(model: &Model) {
         for to in group.voters.iter().filter(|id| may_lead(**id)) {
             assert!(may_lead(leader), "{shard}: {to} could lead");
             let (is_in, would_be_in) = (model.is_preferred(leader), model.is_preferred(*to));
-            assert!(is_in || !would_be_in, "{shard}: {to} is in the preferred zone");
+            assert!(
+                is_in || !would_be_in,
+                "{shard}: {to} is in the preferred zone"
+            );
             assert!(
                 *shard == ShardId::META || is_in != would_be_in || leads[&leader] < leads[to] + 2,
                 "{shard}: {leader} leads {}, {to} {}",

@@ -1,0 +1,346 @@
+//! Automatic rebalancing: the leader of the meta group plans account moves about once an hour, and requests them a
+//! few at a time.
+//!
+//! The plan is in memory only, and the cluster's health is checked before each batch. So a failure, the switch or
+//! another leader ends the plan, and leaves at most one batch to finish.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    time::Duration,
+};
+
+use futures::{StreamExt, TryStreamExt, stream};
+use mailrook_admin_api::{
+    AutoRebalanceStatus, ClusterNodeStatus, ClusterStatus, ServerStatus, Subsystem,
+};
+use mailrook_placement::{AccountUsage, AutoBalancer, PlannedAccountMove};
+use mailrook_store_api::{
+    AccountDirectory, StoreError,
+    meta::{
+        AccountRecord, MOVES_PER_COMMAND_MAX, MetaAnswer, MetaCommand, MetaQuery,
+        SETTING_MOVES_PAUSED,
+    },
+    unexpected_reply,
+};
+use mailrook_types::{AccountId, ShardId};
+use tokio::time::Instant;
+
+use super::{
+    account_pins::{PlacedBy, RECORDS_AT_ONCE},
+    request_handler::{AdminError, RequestHandler, unexpected_answer},
+};
+
+/// Interval at which [`AutoRebalancer::tick`] is to be called.
+pub const AUTO_REBALANCE_TICK: Duration = Duration::from_secs(5);
+
+/// Setting that turns it on: the rate limit in bytes per second, as decimal digits. Stored: never changed.
+const SETTING_RATE: &str = "auto-rebalance-rate";
+/// Setting with its last activity in words, for `status` at any node. Stored: never changed.
+const SETTING_ACTIVITY: &str = "auto-rebalance-activity";
+
+/// Time between plans, and the lifetime of one. Planning reads the size of every account.
+const PLAN_INTERVAL: Duration = Duration::from_secs(50 * 60);
+
+/// Time for which the cluster must have been healthy, unless `heal_after` is shorter: longer than the pause between
+/// two nodes of a rolling restart.
+const HEALTHY_FOR: Duration = Duration::from_secs(10 * 60);
+
+/// Most accounts in a batch.
+const BATCH_ACCOUNTS_MAX: usize = 8;
+
+/// A batch takes at most this fraction, as a divisor, of any node's free space. Log and tables may hold it twice,
+/// which leaves a disk that is not nearly full (1.5 times its reserve) above its reserve.
+const FREE_SPACE_PARTS: u64 = 10;
+
+/// State of automatic rebalancing on the leader of the meta group.
+#[derive(Default)]
+pub struct AutoRebalancer {
+    balancer: AutoBalancer,
+    /// Moves that are not requested yet, with the bytes of each account.
+    plan: VecDeque<(PlannedAccountMove, u64)>,
+    planned_at: Option<Instant>,
+    has_failed_to_plan: bool,
+    healthy_since: Option<Instant>,
+    /// Time and bytes of the last batch, which the rate limit makes up for before the next.
+    last_batch: Option<(Instant, u64)>,
+}
+
+impl AutoRebalancer {
+    /// Takes the next step, if automatic rebalancing is on and one is due.
+    ///
+    /// # Errors
+    /// The directory or a shard cannot be reached. The next call goes on.
+    pub async fn tick(&mut self, admin: &RequestHandler) -> Result<(), AdminError> {
+        let Some(known) = fetch_auto_rebalance(&*admin.directory).await? else {
+            *self = AutoRebalancer::default();
+            return Ok(());
+        };
+        if !self.is_due(known.bytes_per_second) {
+            return Ok(());
+        }
+        let status = admin.host.status().await;
+        let result = self.step(admin, &status, known.bytes_per_second).await;
+        let activity = match &result {
+            Ok(activity) => activity.clone(),
+            Err(error) => format!("failed, and will try again: {error}"),
+        };
+        if activity != known.activity {
+            let (name, value) = (SETTING_ACTIVITY.to_owned(), Some(activity.into_bytes()));
+            admin
+                .change(MetaCommand::PutSetting { name, value })
+                .await?;
+        }
+        result.map(drop)
+    }
+
+    pub(super) fn is_due(&self, bytes_per_second: u64) -> bool {
+        let is_paid_for = self.last_batch.is_none_or(|(at, bytes)| {
+            at.elapsed() >= Duration::from_secs(bytes.div_ceil(bytes_per_second))
+        });
+        is_paid_for && (!self.plan.is_empty() || self.is_plan_due())
+    }
+
+    fn is_plan_due(&self) -> bool {
+        self.planned_at
+            .is_none_or(|at| at.elapsed() >= PLAN_INTERVAL)
+    }
+
+    /// Plans if that is due, and requests the next batch. Returns the activity in words.
+    pub(super) async fn step(
+        &mut self,
+        admin: &RequestHandler,
+        status: &ServerStatus,
+        bytes_per_second: u64,
+    ) -> Result<String, AdminError> {
+        let cluster = match healthy_cluster(status) {
+            Ok(cluster) => cluster,
+            Err(obstacle) => {
+                (self.healthy_since, self.planned_at) = (None, None);
+                self.plan.clear();
+                return Ok(format!("waiting, as {obstacle}"));
+            }
+        };
+        let healthy_for = self
+            .healthy_since
+            .get_or_insert_with(Instant::now)
+            .elapsed();
+        if healthy_for < HEALTHY_FOR.min(Duration::from_millis(cluster.heal_after_ms)) {
+            return Ok("checking that the cluster stays healthy".to_owned());
+        }
+        if admin.setting(SETTING_MOVES_PAUSED).await?.is_some() {
+            return Ok("waiting, as moves are paused".to_owned());
+        }
+        if admin.moves_pending().await? {
+            return Ok("waiting for the moves that are under way".to_owned());
+        }
+        let room = room_bytes(cluster);
+        if self.is_plan_due() {
+            let planned = self.make_plan(admin, room).await;
+            let failed_before = std::mem::replace(&mut self.has_failed_to_plan, planned.is_err());
+            if let Err(error) = planned {
+                self.healthy_since = None;
+                if failed_before {
+                    // An error in the log is a problem in `status`.
+                    tracing::error!(%error, "automatic rebalancing keeps failing to plan");
+                }
+                return Err(error);
+            }
+            if !self.plan.is_empty() {
+                // Planning may take minutes: the next step checks the health again.
+                return Ok(format!("planned {} moves", self.plan.len()));
+            }
+        }
+        let wanted = bytes_per_second.saturating_mul(AUTO_REBALANCE_TICK.as_secs());
+        self.request_batch(admin, wanted, room).await?;
+        if self.plan.is_empty() {
+            // The health is not watched until the next plan is due.
+            self.healthy_since = None;
+            return Ok("nothing more to move until the next check, in an hour".to_owned());
+        }
+        Ok(format!("moving accounts, {} to go", self.plan.len()))
+    }
+
+    async fn make_plan(&mut self, admin: &RequestHandler, room: u64) -> Result<(), AdminError> {
+        // Planning is costly, so a failure is not retried before the next plan is due.
+        self.planned_at = Some(Instant::now());
+        self.plan.clear();
+        let counted = admin.host.sessions().loads().await;
+        let complete = counted.unreached.is_empty().then_some(&counted);
+        let weighed = admin.weigh_all(complete).await?;
+        let (shards, mut accounts) = (weighed.shards, weighed.accounts);
+        self.balancer.smooth_loads(&mut accounts);
+        if !self.balancer.has_work(&shards, &accounts) {
+            return Ok(());
+        }
+        let fixed = fixed_accounts(admin, accounts.clone(), room).await?;
+        let bytes: BTreeMap<AccountId, u64> = (accounts.iter())
+            .map(|account| (account.account, account.bytes))
+            .collect();
+        let mut balancer = std::mem::take(&mut self.balancer);
+        let planning = tokio::task::spawn_blocking(move || {
+            let planned = balancer.plan(&shards, &accounts, &fixed, MOVES_PER_COMMAND_MAX);
+            (balancer, planned)
+        });
+        let (balancer, planned) = planning
+            .await
+            .map_err(|error| AdminError::Internal(error.to_string()))?;
+        self.balancer = balancer;
+        self.plan.extend(planned.into_iter().filter_map(|planned| {
+            let bytes = *bytes.get(&planned.account)?;
+            Some((planned, bytes))
+        }));
+        Ok(())
+    }
+
+    /// Requests moves of about `wanted` bytes, and of at most `room`.
+    async fn request_batch(
+        &mut self,
+        admin: &RequestHandler,
+        wanted: u64,
+        room: u64,
+    ) -> Result<(), AdminError> {
+        let mut batch_bytes = 0;
+        for _ in 0..BATCH_ACCOUNTS_MAX {
+            let Some((planned, bytes)) = self.plan.pop_front() else {
+                break;
+            };
+            if batch_bytes > 0 && batch_bytes + bytes > wanted.min(room) {
+                self.plan.push_front((planned, bytes));
+                break;
+            }
+            let Some(record) = still_movable(admin, planned.account, planned.from).await? else {
+                continue;
+            };
+            let usage = admin.mailstore.quota(record.id).await?.unwrap_or_default();
+            if batch_bytes + usage.storage_bytes > room {
+                continue;
+            }
+            batch_bytes += usage.storage_bytes;
+            self.last_batch = Some((Instant::now(), batch_bytes));
+            tracing::info!(user = %record.address, to = %planned.to, reason = planned.reason, "rebalancing: moving an account");
+            admin
+                .place(vec![record], planned.to, PlacedBy::Balancer)
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+/// Reads the state of automatic rebalancing; `None` if it is off.
+///
+/// # Errors
+/// The directory cannot be reached.
+pub async fn fetch_auto_rebalance(
+    directory: &dyn AccountDirectory,
+) -> Result<Option<AutoRebalanceStatus>, StoreError> {
+    let rate = text_setting(directory, SETTING_RATE).await?;
+    let rate = rate.and_then(|rate| rate.parse::<u64>().ok());
+    let Some(bytes_per_second) = rate.filter(|rate| *rate > 0) else {
+        return Ok(None);
+    };
+    let activity = text_setting(directory, SETTING_ACTIVITY).await?;
+    Ok(Some(AutoRebalanceStatus {
+        bytes_per_second,
+        activity: activity.unwrap_or_else(|| "starting".to_owned()),
+    }))
+}
+
+async fn text_setting(
+    directory: &dyn AccountDirectory,
+    name: &str,
+) -> Result<Option<String>, StoreError> {
+    match directory.query(MetaQuery::Setting(name.to_owned())).await? {
+        MetaAnswer::Setting(value) => Ok(value.and_then(|value| String::from_utf8(value).ok())),
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+/// Commands that set the rate limit; 0 turns automatic rebalancing off.
+pub(super) fn auto_rebalance_commands(bytes_per_second: u64) -> Vec<MetaCommand> {
+    let put = |name: &str, value| MetaCommand::PutSetting {
+        name: name.to_owned(),
+        value,
+    };
+    match bytes_per_second {
+        0 => vec![put(SETTING_RATE, None), put(SETTING_ACTIVITY, None)],
+        rate => vec![put(SETTING_RATE, Some(rate.to_string().into_bytes()))],
+    }
+}
+
+/// Returns the cluster if accounts may move, or else the reason why not.
+fn healthy_cluster(status: &ServerStatus) -> Result<&ClusterStatus, String> {
+    let cluster = status
+        .cluster
+        .as_ref()
+        .ok_or("the cluster cannot be seen")?;
+    for node in cluster.nodes.iter().filter(|node| node.state != "removed") {
+        let obstacle = if !node.reachable {
+            "cannot be reached"
+        } else if node.disk_full {
+            "has a full disk"
+        } else if node.state == "draining" || node.client_drain.is_some() {
+            "is drained"
+        } else if node.feature_level_max > Some(cluster.feature_level) {
+            "is being upgraded"
+        } else {
+            continue;
+        };
+        return Err(format!("{} {obstacle}", node.name));
+    }
+    let is_changing = cluster.groups.iter().any(|group| {
+        let has_spare_replica =
+            group.voters.len() + group.learners.len() > usize::from(cluster.copies);
+        group.leader.is_none() || group.changing || has_spare_replica
+    });
+    if is_changing || !cluster.under_replicated.is_empty() {
+        return Err("replicas are missing or moving".to_owned());
+    }
+    let problems = mailrook_doctor::problems(status);
+    match (problems.iter()).any(|problem| problem.subsystem == Some(Subsystem::Disk)) {
+        true => Err("a disk is short of space or has another problem".to_owned()),
+        false => Ok(cluster),
+    }
+}
+
+/// Bytes that one batch may add to any node.
+fn room_bytes(cluster: &ClusterStatus) -> u64 {
+    let has_replicas = |node: &&ClusterNodeStatus| node.copies > 0;
+    let nodes = cluster.nodes.iter().filter(has_replicas);
+    let free = nodes.map(|node| node.disk_free_bytes.unwrap_or(0)).min();
+    free.unwrap_or(0) / FREE_SPACE_PARTS
+}
+
+/// Accounts that are pinned, have moved lately, or are larger than `room`.
+async fn fixed_accounts(
+    admin: &RequestHandler,
+    accounts: Vec<AccountUsage>,
+    room: u64,
+) -> Result<BTreeSet<AccountId>, AdminError> {
+    let checks = stream::iter(accounts).map(|usage: AccountUsage| async move {
+        let may_move = usage.bytes <= room && admin.may_move_automatically(usage.account).await?;
+        Ok::<_, AdminError>((!may_move).then_some(usage.account))
+    });
+    let fixed: Vec<Option<AccountId>> = checks
+        .buffer_unordered(RECORDS_AT_ONCE)
+        .try_collect()
+        .await?;
+    Ok(fixed.into_iter().flatten().collect())
+}
+
+/// Record of an account that has not been removed, moved or pinned since the plan.
+async fn still_movable(
+    admin: &RequestHandler,
+    account: AccountId,
+    from: ShardId,
+) -> Result<Option<AccountRecord>, AdminError> {
+    let record = match admin
+        .directory
+        .query(MetaQuery::AccountById(account))
+        .await?
+    {
+        MetaAnswer::Account(record) => record.filter(|record| record.shard == from),
+        other => return Err(unexpected_answer(&other)),
+    };
+    let may_move = admin.may_move_automatically(account).await?;
+    Ok(record.filter(|_| may_move).map(|record| *record))
+}
