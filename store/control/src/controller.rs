@@ -19,7 +19,7 @@ use mailrook_meta::{MetaCommand, MetaReply};
 use mailrook_placement::plan;
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_store_client::ShardClient;
-use mailrook_transport::{ClusterNetwork, TlsNetwork};
+use mailrook_transport::{ClusterNetwork, LinkRoute, TlsNetwork};
 use mailrook_types::{NodeId, ShardId};
 use tokio::{task::JoinHandle, time::Instant};
 
@@ -221,8 +221,12 @@ impl RunningController {
         let context = &self.context;
         let cluster =
             cluster_state::fetch_as_controller(&*context.directory, node, &context.network).await?;
-        self.unreachable_since
-            .retain(|node, _| !cluster.reports.contains_key(node));
+        // A node that others reach is not lost: the link needs repair, not its replicas.
+        let is_running = |node: NodeId| {
+            cluster.reports.contains_key(&node)
+                || matches!(context.network.route(node), LinkRoute::OutOfRange(_))
+        };
+        self.unreachable_since.retain(|node, _| !is_running(*node));
         for record in &cluster.nodes {
             if !cluster.reports.contains_key(&record.id) {
                 let since = self.unreachable_since.entry(record.id);

@@ -7,8 +7,8 @@
 //! broken connection replaces no leader. If several nodes start an election, or the leader is alive after
 //! all, Raft's own rules still hold; only the election comes sooner.
 //!
-//! A leader that restarted before its replacement reports itself, as does a node whose replica has stopped.
-//! The others accept that, and do the same.
+//! A leader that restarted before its replacement reports itself, as does a node whose replica has stopped,
+//! or that has lost its quorum. The others accept that, and do the same.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,6 +28,7 @@ use tokio::{
 
 use super::{
     NodeInner,
+    leader_reach::LeaderReach,
     leader_reports::{LeaderReport, LeaderlessGroup},
 };
 use crate::group::raft::{
@@ -85,7 +86,9 @@ pub(crate) fn report_lost_leadership(group: &RaftGroup, network: &Arc<dyn Cluste
         node: own.0,
         groups: vec![leaderless],
     };
-    for voter in group.voters().into_iter().filter(|voter| *voter != own) {
+    // A silent connection would deliver the report once the link is back, when it may no longer hold.
+    let hears = |voter: &NodeId| *voter != own && network.link_state(*voter) != LinkState::Silent;
+    for voter in group.voters().into_iter().filter(hears) {
         tokio::spawn(send_report(&**network, voter, &report));
     }
 }
@@ -117,6 +120,7 @@ pub(super) fn start(inner: &Arc<NodeInner>) -> JoinHandle<()> {
         let mut hand_over: Option<JoinHandle<()>> = None;
         let mut unreachable = UnreachableLeaders::default();
         let mut stalled = StalledElections::default();
+        let mut reach = LeaderReach::default();
         loop {
             let event = tokio::select! {
                 biased;
@@ -134,6 +138,7 @@ pub(super) fn start(inner: &Arc<NodeInner>) -> JoinHandle<()> {
                 None => {
                     inner.report_unreachable_leaders(&mut unreachable);
                     inner.disclaim_leaderships();
+                    reach.check(&inner);
                     inner.retry_stalled_elections(&mut stalled);
                     inner.finish_voter_changes();
                     // Allows elections for replicas that have reached their leadership floor.
@@ -273,7 +278,8 @@ impl NodeInner {
         }
     }
 
-    fn reaches_majority(&self, group: &RaftGroup) -> bool {
+    /// True if this node votes in the group, and is connected with a majority of its voters.
+    pub(super) fn reaches_majority(&self, group: &RaftGroup) -> bool {
         let own = self.network.node_id();
         let voters = group.voters();
         let reached =

@@ -6,6 +6,7 @@ mod error;
 mod export;
 mod import;
 mod leader_failover;
+mod leader_reach;
 mod leader_reports;
 mod leadership_fitness;
 mod maintenance;

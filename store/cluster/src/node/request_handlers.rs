@@ -44,14 +44,14 @@ impl NodeRequestHandler for ConsensusRequestHandler {
             }
             let (shard, body) = wire::split_shard(request).map_err(|error| error.to_string())?;
             match inner.group(shard) {
-                Some(_)
+                Some(group)
                     if matches!(
                         wire::decode_request(&body),
                         Ok((wire::RaftRequest::CanLead, _))
                     ) =>
                 {
                     Ok(wire::encode_response(&wire::RaftResponse::CanLead(
-                        inner.can_take_over(),
+                        inner.can_take_over() && inner.reaches_majority(&group),
                     )))
                 }
                 Some(group) => group.handle_request(from, body).await,

@@ -439,6 +439,11 @@ impl RaftGroup {
         true
     }
 
+    /// Turns the periodic heartbeats of a leader on or off.
+    pub(crate) fn set_heartbeats(&self, enabled: bool) {
+        self.raft.runtime_config().heartbeat(enabled);
+    }
+
     /// True if the group has no other replica.
     pub(crate) fn is_only_replica(&self) -> bool {
         let metrics = self.raft.metrics();
