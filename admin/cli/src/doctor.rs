@@ -85,6 +85,16 @@ async fn ask(
     arguments: &DoctorArguments,
 ) -> Result<Vec<Finding>, ExaminationError> {
     let mut findings = examine(client, None, arguments.try_out.clone()).await?;
+    let is_broken = findings.iter().any(|finding| finding.severity == Severity::Broken);
+    if is_broken
+        && arguments.domain.is_none()
+        && let AdminReply::Status(status) = client.call(&AdminRequest::Status).await?
+        && let Some(unreached) = status.cluster_unreached
+    {
+        // Listing the domains would only wait for its timeout.
+        findings.push(not_examined("the domains", &unreached.error));
+        return Ok(findings);
+    }
     let (domains, more) = match &arguments.domain {
         Some(domain) => (vec![domain.clone()], false),
         None => match domains(client).await {

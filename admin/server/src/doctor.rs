@@ -56,9 +56,11 @@ impl RequestHandler {
             },
             None => {
                 let status = self.host.status().await;
+                // Without a quorum, each query would wait for its whole timeout.
+                let has_directory = status.cluster_unreached.is_none();
                 let reporter = match &examined.site.reports_from {
-                    Some(domain) => self.registered(domain).await.ok(),
-                    None => None,
+                    Some(domain) if has_directory => self.registered(domain).await.ok(),
+                    _ => None,
                 };
                 let running = RunningServerFacts {
                     status: &status,
@@ -68,7 +70,9 @@ impl RequestHandler {
                 let mut findings =
                     examine_host(&examined.site, Some(&running), try_out.as_ref()).await;
                 let hostname = &examined.site.hostname;
-                findings.extend(self.local_mail(hostname, examined.local_mail_to).await?);
+                if has_directory {
+                    findings.extend(self.local_mail(hostname, examined.local_mail_to).await?);
+                }
                 findings
             }
         };
