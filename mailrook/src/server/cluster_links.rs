@@ -6,7 +6,7 @@ use mailrook_cluster::Node;
 use mailrook_config::{Config, ListenAddress};
 use mailrook_control::{
     AccountMoveMetrics, AddressDiscovery, CertificateRenewer, ClusterController, ControlService,
-    ControlServiceContext, MemberList, NodeConfig, NodeCredentialFiles, NodeCredentialStore,
+    ControlServiceContext, LEVEL_RELAYING, MemberList, NodeConfig, NodeCredentialFiles, NodeCredentialStore,
     PeerAdmission, QuorumRecoveredGroups,
 };
 use mailrook_store_api::{AccountDirectory, meta::FeatureLevels};
@@ -89,6 +89,9 @@ impl ClusterLinks {
             join_handler: Some(desk.join_handler()),
         };
         let tls = Arc::new(TlsNetwork::new(options).map_err(|error| error.to_string())?);
+        if levels.highest >= LEVEL_RELAYING {
+            tls.enable_relaying();
+        }
         let keeper = NodeCredentialStore::new(papers, Arc::clone(&tls) as _).map_err(text)?;
         let name = &config.cluster.name;
         let neighbours = ClusterPeers::new(node, name, Arc::clone(&book), Arc::clone(&tls));

@@ -26,6 +26,7 @@ mod leaderless;
 mod listen;
 mod observed_directory;
 mod outgoing;
+mod partial_partition;
 mod peer_requests;
 mod queue_metrics;
 mod readiness;
@@ -248,6 +249,7 @@ impl Server {
             spool_health: RwLock::default(),
             health_metrics: health::HealthMetrics::default(),
             leaderless: leaderless::LeaderlessGroups::default(),
+            unreached_shard: RwLock::default(),
             close,
         });
         health.attach(&running);
@@ -279,6 +281,7 @@ impl Server {
             shutdown.clone(),
         ));
         tasks.spawn(backups.run_schedule(shutdown.clone()));
+        tasks.spawn(partial_partition::probe_shards(Arc::clone(&running), shutdown.clone()));
         tasks.spawn(certificates::watch(Arc::clone(&running), shutdown.clone()));
         if let Some(tls) = &running.tls {
             let (keys, nodes) = (tls.ticket_keys().clone(), running.sessions.fellows.clone());

@@ -9,7 +9,7 @@ use futures::future::{BoxFuture, FutureExt};
 use mailrook_admin_api::ServerHealth;
 use mailrook_cluster::{GroupStatus, RaftRole};
 
-use super::{cluster::group_name, running_server::RunningServer};
+use super::{cluster::group_name, partial_partition::is_cut_off_from_leader, running_server::RunningServer};
 use crate::{
     http::{HealthSource, Readiness},
     metrics::MetricsPage,
@@ -72,15 +72,23 @@ impl RunningServer {
             RaftRole::Stopped { cause } => {
                 Some(format!("{} is stopped: {cause}", group_name(group.shard)))
             }
-            _ => (self.leaderless)
-                .look(group.shard, group.leader.is_some(), now)
-                .then(|| format!("{} has no leader", group_name(group.shard))),
+            _ => {
+                let is_cut_off = is_cut_off_from_leader(group, &*store.network);
+                let is_led = group.leader.is_some() && !is_cut_off;
+                let is_late = self.leaderless.look(group.shard, is_led, now);
+                let name = || group_name(group.shard);
+                is_late.then(|| match is_cut_off {
+                    true => format!("the leader of {} cannot be reached", name()),
+                    false => format!("{} has no leader", name()),
+                })
+            }
         };
         let status = store.node.status();
         let own = status.groups.iter().filter_map(waits);
         // A node with few or no replicas is useless without the others, too.
         let others = store.others.as_ref();
         own.chain(others.and_then(|others| others.reached.trouble()))
+            .chain(self.unreached_shard.read().clone())
             .collect()
     }
 }

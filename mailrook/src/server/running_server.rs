@@ -78,6 +78,8 @@ pub struct RunningServer {
     pub(super) health_metrics: HealthMetrics,
     /// Groups without a leader, with the time of its loss.
     pub(super) leaderless: LeaderlessGroups,
+    /// Reason why a shard does not answer, while a running node is out of range.
+    pub(super) unreached_shard: RwLock<Option<String>>,
     /// Closes the ports.
     pub(super) close: ShutdownTrigger,
 }

@@ -39,6 +39,9 @@ pub(crate) const LEVEL_REPLICA_REMOVAL: u32 = 4;
 /// Level from which nodes ask each other for the addresses of those that they cannot reach.
 pub(crate) const LEVEL_ADDRESS_EXCHANGE: u32 = 13;
 
+/// Level from which a program relays connections between other nodes. Its own level counts, not the cluster's.
+pub const LEVEL_RELAYING: u32 = 13;
+
 /// [`FEATURE_LEVELS`] of a program without support for levels above `max`, for tests of mixed clusters.
 ///
 /// # Errors

@@ -28,7 +28,7 @@ use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply, NodeRecord},
 };
-use mailrook_transport::{ClusterCertificate, ClusterNetwork, JoinToken};
+use mailrook_transport::{ClusterCertificate, ClusterNetwork, JoinToken, LinkRoute};
 use mailrook_types::{NodeId, Timestamp};
 
 use super::cluster_peers::ClusterPeers;
@@ -59,6 +59,14 @@ pub struct ClusterAdministration {
 impl ClusterAdministration {
     async fn view(&self) -> Result<ClusterState, StoreError> {
         fetch_cluster_state(&*self.directory, &self.node, &self.network).await
+    }
+
+    /// Name of a node that reaches `node`, if this one does not.
+    fn reached_by(&self, node: NodeId) -> Option<String> {
+        match self.network.route(node) {
+            LinkRoute::OutOfRange(by) => Some(self.neighbours.name(by.0)),
+            LinkRoute::Direct | LinkRoute::Relayed(_) | LinkRoute::Unreached => None,
+        }
     }
 
     async fn make_token(&self, lifetime: Duration) -> Result<(Secret, Timestamp), AdminError> {
@@ -116,6 +124,12 @@ impl ClusterAdministration {
         if view.reports.contains_key(&record.id) && !force {
             let text = format!(
                 "{name} can be reached: `mailrook node drain {name}` moves what it has, and loses nothing; only one that is lost for good is replaced (--force does it all the same)"
+            );
+            return Err(AdminError::Refused(text));
+        }
+        if let Some(by) = self.reached_by(record.id).filter(|_| !force) {
+            let text = format!(
+                "{name} is running, and {by} reaches it: repair the network that `mailrook status` names (--force replaces it all the same)"
             );
             return Err(AdminError::Refused(text));
         }
@@ -182,6 +196,7 @@ impl ClusterAdministration {
         let mut status = status(&view, trust.as_ref(), &papers, preference);
         status.auto_rebalance = auto_rebalance;
         for node in &mut status.nodes {
+            node.reached_by = self.reached_by(NodeId(node.id));
             node.clock_ahead_ms = self.introductions.clock_offset_ms(NodeId(node.id));
         }
         self.add_client_drains(&mut status).await?;

@@ -11,7 +11,7 @@ use mailrook_types::{Domain, Timestamp};
 use super::quarantine::forgotten_quarantine;
 use crate::{
     logging::LoggedError,
-    server::{acme, certificates, running_server::RunningServer, store_dir},
+    server::{acme, certificates, partial_partition::link_problems, running_server::RunningServer, store_dir},
     spool::SpoolHealth,
 };
 
@@ -39,6 +39,8 @@ impl RunningServer {
         problems.extend(spool_problems(host, &spool, &self.spool_health.read()));
         let store_dir = store_dir(&self.config.read());
         problems.extend(forgotten_quarantine(host, &store_dir, Timestamp::now()));
+        let store = self.store.read().clone();
+        problems.extend(store.iter().flat_map(|store| link_problems(store)));
         let errors = self.log.errors.list();
         problems.extend(errors.iter().map(|error| logged_error(host, error)));
         status.reported_problems = problems;
