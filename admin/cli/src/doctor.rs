@@ -85,7 +85,9 @@ async fn ask(
     arguments: &DoctorArguments,
 ) -> Result<Vec<Finding>, ExaminationError> {
     let mut findings = examine(client, None, arguments.try_out.clone()).await?;
-    let is_broken = findings.iter().any(|finding| finding.severity == Severity::Broken);
+    let is_broken = findings
+        .iter()
+        .any(|finding| finding.severity == Severity::Broken);
     if is_broken
         && arguments.domain.is_none()
         && let AdminReply::Status(status) = client.call(&AdminRequest::Status).await?

@@ -244,8 +244,12 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
         let name = &node.name;
         if !node.reachable {
             let advice = match &node.reached_by {
-                Some(by) => format!("It is running, and {by} reaches it: check the network between the nodes."),
-                None => format!("Start it again. If it is lost for good: mailrook node replace {name}"),
+                Some(by) => format!(
+                    "It is running, and {by} reaches it: check the network between the nodes."
+                ),
+                None => {
+                    format!("Start it again. If it is lost for good: mailrook node replace {name}")
+                }
             };
             notes.add(
                 Severity::Warning,
@@ -453,7 +457,8 @@ mod tests {
             "The clock of the node n1 is 9 s behind the other nodes'."
         );
         assert_eq!(texts[1], "The node n3 cannot be reached.");
-        let advises_replacement = |status: &ServerStatus| format!("{:?}", judge(status)).contains("node replace");
+        let advises_replacement =
+            |status: &ServerStatus| format!("{:?}", judge(status)).contains("node replace");
         assert!(advises_replacement(&status));
         cluster.nodes[1].reached_by = Some("n1".to_owned());
         status.cluster = Some(cluster.clone());

@@ -6,8 +6,8 @@ use mailrook_cluster::Node;
 use mailrook_config::{Config, ListenAddress};
 use mailrook_control::{
     AccountMoveMetrics, AddressDiscovery, CertificateRenewer, ClusterController, ControlService,
-    ControlServiceContext, LEVEL_RELAYING, MemberList, NodeConfig, NodeCredentialFiles, NodeCredentialStore,
-    PeerAdmission, QuorumRecoveredGroups,
+    ControlServiceContext, LEVEL_RELAYING, MemberList, NodeConfig, NodeCredentialFiles,
+    NodeCredentialStore, PeerAdmission, QuorumRecoveredGroups,
 };
 use mailrook_store_api::{AccountDirectory, meta::FeatureLevels};
 use mailrook_store_client::StoreClient;

@@ -281,7 +281,10 @@ impl Server {
             shutdown.clone(),
         ));
         tasks.spawn(backups.run_schedule(shutdown.clone()));
-        tasks.spawn(partial_partition::probe_shards(Arc::clone(&running), shutdown.clone()));
+        tasks.spawn(partial_partition::probe_shards(
+            Arc::clone(&running),
+            shutdown.clone(),
+        ));
         tasks.spawn(certificates::watch(Arc::clone(&running), shutdown.clone()));
         if let Some(tls) = &running.tls {
             let (keys, nodes) = (tls.ticket_keys().clone(), running.sessions.fellows.clone());

@@ -87,8 +87,12 @@ async fn unreached_shard(client: &StoreClient) -> Option<String> {
     let shards: Vec<ShardId> = shards.into_iter().map(|(shard, _)| shard).collect();
     let probe = |shard: ShardId| async move {
         let answer = client.log_time(shard).await;
-        (answer.map(drop)).map_err(|error| format!("{} does not answer: {error}", group_name(shard)))
+        (answer.map(drop))
+            .map_err(|error| format!("{} does not answer: {error}", group_name(shard)))
     };
     let probes = stream::iter(shards).map(Ok);
-    probes.try_for_each_concurrent(PROBES_MAX, probe).await.err()
+    probes
+        .try_for_each_concurrent(PROBES_MAX, probe)
+        .await
+        .err()
 }

@@ -9,7 +9,9 @@ use futures::future::{BoxFuture, FutureExt};
 use mailrook_admin_api::ServerHealth;
 use mailrook_cluster::{GroupStatus, RaftRole};
 
-use super::{cluster::group_name, partial_partition::is_cut_off_from_leader, running_server::RunningServer};
+use super::{
+    cluster::group_name, partial_partition::is_cut_off_from_leader, running_server::RunningServer,
+};
 use crate::{
     http::{HealthSource, Readiness},
     metrics::MetricsPage,

@@ -61,7 +61,8 @@ pub use credential_store::{CredentialPresenter, NodeCredentialStatus, NodeCreden
 pub use digest::ReplicaDigest;
 pub use feature_level_upgrade::{FEATURE_LEVEL_DELAY, highest_common_level};
 pub use feature_levels::{
-    FEATURE_LEVELS, LEVEL_CA_ROTATION, LEVEL_LOST_NODES, LEVEL_RELAYING, LEVEL_SLOT_MOVES, feature_levels_up_to,
+    FEATURE_LEVELS, LEVEL_CA_ROTATION, LEVEL_LOST_NODES, LEVEL_RELAYING, LEVEL_SLOT_MOVES,
+    feature_levels_up_to,
 };
 pub use files::FileError;
 pub use join::{JoinClusterError, JoinResponse, join_cluster};

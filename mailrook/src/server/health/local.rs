@@ -11,7 +11,10 @@ use mailrook_types::{Domain, Timestamp};
 use super::quarantine::forgotten_quarantine;
 use crate::{
     logging::LoggedError,
-    server::{acme, certificates, partial_partition::link_problems, running_server::RunningServer, store_dir},
+    server::{
+        acme, certificates, partial_partition::link_problems, running_server::RunningServer,
+        store_dir,
+    },
     spool::SpoolHealth,
 };
 

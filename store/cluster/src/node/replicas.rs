@@ -164,7 +164,10 @@ impl Node {
     pub async fn transfer_leader(&self, shard: ShardId, to: NodeId) -> Result<(), GroupError> {
         let group = self.replica(shard)?;
         if self.inner.reaches_more_than(to) {
-            let cause = format!("some nodes that reach the leader do not reach {}", NodeName(to));
+            let cause = format!(
+                "some nodes that reach the leader do not reach {}",
+                NodeName(to)
+            );
             return Err(refusal(cause));
         }
         if self.inner.willing_leaders(shard, vec![to]).await.is_empty() {

@@ -17,6 +17,7 @@ mod host;
 mod invariants;
 mod ledger;
 mod network;
+mod partial_partitions;
 mod run;
 mod tables;
 mod watch;

@@ -3,6 +3,7 @@
 
 mod growth;
 mod old_copy;
+mod partial_partition;
 
 use std::{
     collections::BTreeMap,
@@ -34,6 +35,7 @@ use crate::{
 };
 pub use growth::{NodeTraffic, measure_traffic};
 pub use old_copy::run_old_copy;
+pub use partial_partition::{Layout, run_partial_partition};
 
 /// Maximum time for the cluster's setup, and for each node of it.
 const MADE_MAX_MS: u64 = 60_000;
@@ -85,6 +87,8 @@ struct Run {
     scenario: Scenario,
     /// Number of accounts.
     accounts: u64,
+    /// Replicas that each group should have.
+    copies: usize,
     ledger: Arc<Mutex<Ledger>>,
     watch: Watch,
     next_look_ms: u64,
@@ -95,7 +99,12 @@ impl Run {
         // Three nodes leave no room to move replicas, four do, and five offer a choice.
         let nodes = [3, 4, 3, 5][(scenario.seed % 4) as usize];
         let shards = [1, 2][(scenario.seed / 4 % 2) as usize];
-        Run::with_size(scenario, (nodes, shards), 3)
+        let run = Run::with_size(scenario, (nodes, shards), 3);
+        run.world
+            .shared
+            .net
+            .set_relaying(!scenario.seed.is_multiple_of(3));
+        run
     }
 
     fn with_size(scenario: Scenario, (nodes, shards): (u64, u32), accounts: u64) -> Run {
@@ -103,6 +112,7 @@ impl Run {
             world: World::new(scenario.seed, (nodes, shards), scenario.injected_fault),
             scenario,
             accounts,
+            copies: 3,
             ledger: Arc::default(),
             watch: Watch::default(),
             next_look_ms: 0,
@@ -225,7 +235,9 @@ impl Run {
                     && status.learners.is_empty()
                     && !status.changing
             };
-            copies.len() == 3 && copies.iter().all(runs) && copies.iter().filter(leads).count() == 1
+            copies.len() == self.copies
+                && copies.iter().all(runs)
+                && copies.iter().filter(leads).count() == 1
         })
     }
 

@@ -76,7 +76,7 @@ impl Inner {
     }
 
     fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
-        self.cut.contains(&(from, to)) || self.paused.contains(&to)
+        self.is_severed(from, to) || self.paused.contains(&to)
     }
 
     /// Adds a message to the trace.
@@ -131,6 +131,7 @@ impl SimNet {
         let due = {
             let mut inner = self.inner.lock();
             inner.now_ms = now_ms;
+            inner.update_relays();
             inner.look_at_links();
             inner.ping();
             inner.due()

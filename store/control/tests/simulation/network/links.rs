@@ -78,7 +78,7 @@ impl SimNet {
             inner.connect(node, other);
             inner.links.remove(&(node, other));
             // A cut connection hides the end, too.
-            if !inner.cut.contains(&(node, other)) {
+            if !inner.is_severed(node, other) {
                 inner.send(node, other, What::Notice(LinkState::Refused));
             }
         }
@@ -94,8 +94,8 @@ impl SimNet {
         let mut inner = self.inner.lock();
         let cut = std::mem::take(&mut inner.cut);
         for (from, to) in cut {
-            // TCP continues, unless one side has given up.
-            if inner.chance.percent(50) {
+            // TCP continues, unless one side has given up, or returns from a relay.
+            if inner.relays.remove(&pair(from, to)).is_some() || inner.chance.percent(50) {
                 inner.reconnect(from, to);
             }
         }
@@ -121,7 +121,7 @@ impl SimNet {
 
 impl Inner {
     /// Makes a new connection; messages under way on the earlier one are lost.
-    fn connect(&mut self, one: NodeId, other: NodeId) {
+    pub(super) fn connect(&mut self, one: NodeId, other: NodeId) {
         *self.connections.entry(pair(one, other)).or_insert(0) += 1;
         let concerns = |a: NodeId, b: NodeId| pair(a, b) == pair(one, other);
         self.calls.retain(|_, call| !concerns(call.from, call.to));
@@ -205,7 +205,7 @@ impl Inner {
 
     fn look_at_link(&mut self, node: NodeId, of: NodeId) {
         // A lost ping gets no answer.
-        let cut = self.cut.contains(&(node, of)) || self.cut.contains(&(of, node));
+        let cut = self.is_severed(node, of) || self.is_severed(of, node);
         let key = (node, of);
         if !cut && !self.paused.contains(&of) {
             if self.blocked.remove(&key).is_some() {

@@ -6,6 +6,7 @@
 
 mod carry;
 mod links;
+mod relays;
 mod streams;
 
 use std::{
@@ -16,8 +17,8 @@ use std::{
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_transport::{
-    ClusterNetwork, HandshakePolicy, LinkState, NodeCallError, NodeChannel, RequestHandlers,
-    TrafficClass,
+    ClusterNetwork, HandshakePolicy, LinkRoute, LinkState, NodeCallError, NodeChannel,
+    RequestHandlers, TrafficClass,
 };
 use mailrook_types::NodeId;
 use parking_lot::Mutex;
@@ -28,6 +29,7 @@ use tokio::{
 };
 
 use crate::chance::Chance;
+use relays::{REPORTED_AFTER_MS, Relay};
 use streams::Stream;
 
 /// Link changes that a subscriber may lag behind.
@@ -69,6 +71,9 @@ struct Inner {
     /// Number of the last ping per direction.
     pinged: BTreeMap<(NodeId, NodeId), u64>,
     cut: BTreeSet<(NodeId, NodeId)>,
+    is_relaying: bool,
+    /// Relays of pairs whose link is cut.
+    relays: BTreeMap<(NodeId, NodeId), Relay>,
     paused: BTreeSet<NodeId>,
     /// Pairs in which the first node rejects the second.
     refused: BTreeSet<(NodeId, NodeId)>,
@@ -136,6 +141,8 @@ impl SimNet {
                 next_ping_ms: 0,
                 pinged: BTreeMap::new(),
                 cut: BTreeSet::new(),
+                is_relaying: false,
+                relays: BTreeMap::new(),
                 paused: BTreeSet::new(),
                 refused: BTreeSet::new(),
                 connections: BTreeMap::new(),
@@ -244,6 +251,17 @@ impl ClusterNetwork for SimNetwork {
         let inner = self.net.inner.lock();
         let link = inner.links.get(&(self.node, to));
         link.copied().unwrap_or(LinkState::Down)
+    }
+
+    fn route(&self, to: NodeId) -> LinkRoute {
+        self.net
+            .inner
+            .lock()
+            .route(self.node, to, REPORTED_AFTER_MS)
+    }
+
+    fn out_of_range_count(&self, of: NodeId) -> Option<usize> {
+        self.net.inner.lock().out_of_range_count(self.node, of)
     }
 
     fn subscribe_links(&self) -> broadcast::Receiver<(NodeId, LinkState)> {

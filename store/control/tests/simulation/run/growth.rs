@@ -81,7 +81,7 @@ pub fn measure_traffic(seed: u64, nodes: u64) -> Result<NodeTraffic, String> {
 
 impl Run {
     /// Waits until neither replicas nor leaders move.
-    fn wait_until_spread(&mut self) -> Result<(), String> {
+    pub(super) fn wait_until_spread(&mut self) -> Result<(), String> {
         let (mut last, mut since_ms) = (Vec::new(), 0);
         let spread = self.until(SPREAD_MAX_MS, |run| {
             let now_ms = run.world.shared.now_ms();
