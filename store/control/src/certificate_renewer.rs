@@ -1,5 +1,5 @@
-//! Task on every node that follows the cluster's trusted CAs, and renews the node's certificate before it expires or
-//! when another CA signs.
+//! Task on every node that follows the cluster's trusted CAs, and renews the node's certificate before it expires, when
+//! its dates are wrong, or when another CA signs.
 
 use std::{
     sync::{Arc, Weak},
@@ -28,6 +28,10 @@ const LOOK_EVERY: Duration = Duration::from_secs(3);
 /// Maximum wait for another node to sign.
 const SIGN_MAX: Duration = Duration::from_secs(10);
 
+/// Pause after a new certificate whose dates are wrong by this node's clock: the signer's clock differs, and the next
+/// certificate would be no better.
+const CLOCK_MISMATCH_PAUSE: Duration = Duration::from_secs(3600);
+
 /// Dependencies of the renewal task.
 pub struct CertificateRenewer {
     /// The node, while it is open.
@@ -48,9 +52,10 @@ impl CertificateRenewer {
     /// Starts the task, which ends with the node.
     pub fn start(self) -> JoinHandle<()> {
         tokio::spawn(async move {
+            let mut paused_until = Instant::now();
             while self.node.strong_count() > 0 {
                 match ca_rotation::cluster_trust(&*self.directory).await {
-                    Ok(Some(trust)) => self.apply_trust(&trust).await,
+                    Ok(Some(trust)) => self.apply_trust(&trust, &mut paused_until).await,
                     Ok(None) => {}
                     Err(error) => {
                         tracing::debug!(%error, "cannot read the cluster's CA certificates; trying again");
@@ -61,7 +66,7 @@ impl CertificateRenewer {
         })
     }
 
-    async fn apply_trust(&self, trust: &ClusterTrust) {
+    async fn apply_trust(&self, trust: &ClusterTrust, paused_until: &mut Instant) {
         match self.credentials.replace_trusted_cas(&trust.trusted) {
             Ok(false) => {}
             Ok(true) => tracing::info!(
@@ -76,12 +81,21 @@ impl CertificateRenewer {
         let Ok(signer) = fingerprint(&trust.signer) else {
             return;
         };
-        let now = UNIX_EPOCH + Timestamp::now().since_epoch();
-        if !self.credentials.status().needs_renewal(signer, now) {
+        let needs_renewal = || {
+            let now = UNIX_EPOCH + Timestamp::now().since_epoch();
+            self.credentials.status().needs_renewal(signer, now)
+        };
+        let has_signer = self.credentials.status().issuer == Some(signer);
+        if !needs_renewal() || has_signer && Instant::now() < *paused_until {
             return;
         }
         match self.renew_certificate().await {
-            Ok(()) => tracing::info!("this node has a new certificate"),
+            Ok(()) => {
+                tracing::info!("this node has a new certificate");
+                if needs_renewal() {
+                    *paused_until = Instant::now() + CLOCK_MISMATCH_PAUSE;
+                }
+            }
             Err(cause) => {
                 tracing::warn!(cause, "cannot renew this node's certificate; trying again")
             }

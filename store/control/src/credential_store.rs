@@ -18,6 +18,10 @@ use crate::{credential_files::NodeCredentialFiles, files::FileError};
 /// signs.
 const RENEW_BEFORE: Duration = Duration::from_secs(NODE_VALIDITY.as_secs() / 3);
 
+/// Remaining validity beyond which a certificate was signed by a clock that was ahead. It is not valid yet then, so
+/// nodes of older versions refuse it.
+const FUTURE_DATED_BEYOND: Duration = Duration::from_secs(NODE_VALIDITY.as_secs() + 24 * 3600);
+
 /// Public facts about a node's credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeCredentialStatus {
@@ -46,11 +50,12 @@ impl NodeCredentialStatus {
         }
     }
 
-    /// True if the certificate expires soon, or was not signed by the CA with the fingerprint `signer`.
-    pub(crate) fn needs_renewal(&self, signer: [u8; 32], now: SystemTime) -> bool {
+    /// True if the certificate expires soon, is dated in the future, or was not signed by the CA with the fingerprint
+    /// `signer`.
+    pub fn needs_renewal(&self, signer: [u8; 32], now: SystemTime) -> bool {
         let expires = UNIX_EPOCH + Duration::from_secs(self.expires_s);
         let left = expires.duration_since(now).unwrap_or_default();
-        self.issuer != Some(signer) || left < RENEW_BEFORE
+        self.issuer != Some(signer) || !(RENEW_BEFORE..=FUTURE_DATED_BEYOND).contains(&left)
     }
 }
 
@@ -199,6 +204,9 @@ mod tests {
         assert!(store.status().needs_renewal(new.fingerprint(), now));
         let later = now + NODE_VALIDITY - RENEW_BEFORE + Duration::from_secs(1);
         assert!(store.status().needs_renewal(old.fingerprint(), later));
+        let hours_ago = |hours: u64| now - Duration::from_secs(hours * 3600);
+        assert!(!store.status().needs_renewal(old.fingerprint(), hours_ago(23)));
+        assert!(store.status().needs_renewal(old.fingerprint(), hours_ago(25)));
 
         let key = NodePrivateKey::generate().unwrap();
         let signed = new.sign(NodeId(3), &key.public_key_der(), NODE_VALIDITY);

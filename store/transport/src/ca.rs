@@ -23,10 +23,12 @@ use crate::{ClusterCertificate, ClusterCertificateError, certificate};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Validity of a CA's certificate. The CA is rotated long before, and nodes do not check its expiry.
+/// Validity of a CA's certificate. It is nominal: a CA is trusted until it is rotated out, as a trust anchor
+/// is only a name and a key (RFC 5280 §6.1.1).
 pub const CA_VALIDITY: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 
-/// Validity of a node's certificate. A node that was switched off for half a year can still come back.
+/// Validity of a node's certificate. It sets the pace at which keys are replaced. Peers accept an expired
+/// certificate, so that its node can renew it.
 pub const NODE_VALIDITY: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// Bytes before the point in the SubjectPublicKeyInfo of an ECDSA P-256 key (RFC 5480 §2).
@@ -126,9 +128,14 @@ pub struct ClusterCa {
 impl ClusterCa {
     /// Generates a CA for a new cluster, valid for [`CA_VALIDITY`].
     pub fn generate(cluster: u128) -> Result<ClusterCa, ClusterCertificateError> {
+        ClusterCa::generate_at(cluster, Timestamp::now())
+    }
+
+    /// Like [`ClusterCa::generate`], with a validity that counts from `now`.
+    pub fn generate_at(cluster: u128, now: Timestamp) -> Result<ClusterCa, ClusterCertificateError> {
         let key = NodePrivateKey::generate()?;
         let mut params = ca_params(cluster, &key)?;
-        set_validity(&mut params, CA_VALIDITY);
+        set_validity(&mut params, now, CA_VALIDITY);
         let signed = params.self_signed(&key.pair).map_err(creation_error)?;
         Ok(ClusterCa {
             cluster,
@@ -188,6 +195,17 @@ impl ClusterCa {
         public_key_der: &[u8],
         validity: Duration,
     ) -> Result<ClusterCertificate, ClusterCertificateError> {
+        self.sign_at(node, public_key_der, validity, Timestamp::now())
+    }
+
+    /// Like [`ClusterCa::sign`], with a validity that counts from `now`.
+    pub fn sign_at(
+        &self,
+        node: NodeId,
+        public_key_der: &[u8],
+        validity: Duration,
+        now: Timestamp,
+    ) -> Result<ClusterCertificate, ClusterCertificateError> {
         let public_key = PublicKey::from_der(public_key_der)?;
         let name = certificate::certificate_node_name(self.cluster, node);
         let mut params = CertificateParams::new(vec![name]).map_err(creation_error)?;
@@ -201,7 +219,7 @@ impl ClusterCa {
         ];
         params.use_authority_key_identifier_extension = true;
         params.serial_number = Some(serial_number());
-        set_validity(&mut params, validity);
+        set_validity(&mut params, now, validity);
         let issuer = Issuer::new(ca_params(self.cluster, &self.key)?, &self.key.pair);
         let signed = params
             .signed_by(&public_key, &issuer)
@@ -260,10 +278,8 @@ fn serial_number() -> SerialNumber {
     SerialNumber::from(bytes.to_vec())
 }
 
-fn set_validity(params: &mut CertificateParams, validity: Duration) {
-    // The cluster's common time: a node whose clock is behind would reject a certificate that is not valid
-    // yet.
-    let now = Timestamp::now().since_epoch();
+fn set_validity(params: &mut CertificateParams, now: Timestamp, validity: Duration) {
+    let now = now.since_epoch();
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
     params.not_before = epoch + now.saturating_sub(DAY);
     params.not_after = epoch + now + validity;

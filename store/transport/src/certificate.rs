@@ -15,7 +15,6 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use mailrook_net::TlsClock;
 use mailrook_types::{Date, NodeId};
 use rustls::{
     crypto::ring,
@@ -154,21 +153,8 @@ impl ClusterCertificate {
         certified_node(&self.der)
     }
 
-    /// True if the CA signed the certificate for a node and it is valid now.
+    /// True if the CA signed the certificate for a node, whatever the dates of either.
     pub fn is_signed_by(&self, ca: &ClusterCertificate) -> bool {
-        self.is_signed_by_at(ca, TlsClock::now())
-    }
-
-    /// True if the CA signed the certificate for a node, even if it has expired.
-    pub(crate) fn was_signed_by(&self, ca: &ClusterCertificate) -> bool {
-        let expires = self.expires().duration_since(UNIX_EPOCH);
-        let before = expires
-            .unwrap_or_default()
-            .saturating_sub(Duration::from_secs(1));
-        self.is_signed_by_at(ca, UnixTime::since_unix_epoch(before))
-    }
-
-    fn is_signed_by_at(&self, ca: &ClusterCertificate, at: UnixTime) -> bool {
         let Ok(anchor) = anchor_from_trusted_cert(&ca.der) else {
             return false;
         };
@@ -183,7 +169,7 @@ impl ClusterCertificate {
             &anchors,
             // No intermediate certificates: the CA signs nodes directly.
             &[],
-            at,
+            time_within_validity(&self.der),
             KeyUsage::server_auth(),
             None,
             None,
@@ -216,6 +202,13 @@ impl fmt::Debug for ClusterCertificate {
 /// Cluster and node in a certificate, without verification.
 pub(crate) fn certified_node(der: &CertificateDer<'_>) -> Option<(u128, NodeId)> {
     parse_node_name(&single_dns_name(der)?)
+}
+
+/// Last second of a certificate's validity, at which it is verified so that its dates do not matter. A malformed
+/// certificate gets 1970, and fails.
+pub(crate) fn time_within_validity(der: &CertificateDer<'_>) -> UnixTime {
+    let seconds = not_after(der).unwrap_or_default().saturating_sub(1);
+    UnixTime::since_unix_epoch(Duration::from_secs(seconds))
 }
 
 fn single_dns_name(der: &CertificateDer<'_>) -> Option<String> {

@@ -9,7 +9,7 @@ use mailrook_net::TlsClock;
 use mailrook_types::NodeId;
 use rustls::{
     ClientConfig, CommonState, RootCertStore, ServerConfig,
-    client::Resumption,
+    client::{Resumption, WebPkiServerVerifier, danger::ServerCertVerifier},
     crypto::{CryptoProvider, ring},
     pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer},
     server::{NoServerSessionStorage, WebPkiClientVerifier},
@@ -18,6 +18,7 @@ use rustls::{
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use super::peer_verifier::IgnoreDates;
 use crate::{
     ClusterCertificate, ClusterCertificateError, NodePrivateKey, ca, certificate_node_name,
 };
@@ -91,10 +92,17 @@ impl TlsCredentials {
 
     pub(crate) fn build_tls(&self) -> Result<TlsEndpoints, ClusterCertificateError> {
         let resolver = Arc::new(SingleCertAndKey::from(Arc::clone(&self.key)));
+        let verifier: Arc<dyn ServerCertVerifier> = WebPkiServerVerifier::builder_with_provider(
+            Arc::clone(&self.trusted),
+            crypto_provider(),
+        )
+        .build()
+        .map_err(|error| ClusterCertificateError::Unusable(error.to_string()))?;
         let mut client = ClientConfig::builder_with_details(crypto_provider(), Arc::new(TlsClock))
             .with_protocol_versions(&[&TLS13])
             .map_err(unusable)?
-            .with_root_certificates(Arc::clone(&self.trusted))
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(IgnoreDates(verifier)))
             .with_client_cert_resolver(resolver.clone());
         client.alpn_protocols = vec![ALPN.to_vec()];
         client.resumption = Resumption::disabled();
@@ -109,7 +117,7 @@ impl TlsCredentials {
         let mut server = ServerConfig::builder_with_details(crypto_provider(), Arc::new(TlsClock))
             .with_protocol_versions(&[&TLS13])
             .map_err(unusable)?
-            .with_client_cert_verifier(verifier)
+            .with_client_cert_verifier(Arc::new(IgnoreDates(verifier)))
             .with_cert_resolver(resolver);
         server.alpn_protocols = vec![ALPN.to_vec()];
         server.session_storage = Arc::new(NoServerSessionStorage {});
@@ -139,10 +147,10 @@ pub(crate) struct TlsEndpoints {
 }
 
 impl TlsEndpoints {
-    /// True if a trusted CA signed the certificate, even if it has expired since the connection began.
+    /// True if a trusted CA signed the certificate.
     pub(crate) fn is_trusted(&self, certificate: &CertificateDer<'static>) -> bool {
         let certificate = ClusterCertificate::from_der(certificate.to_vec());
-        certificate.is_ok_and(|certificate| self.cas.iter().any(|ca| certificate.was_signed_by(ca)))
+        certificate.is_ok_and(|certificate| self.cas.iter().any(|ca| certificate.is_signed_by(ca)))
     }
 }
 

@@ -34,7 +34,7 @@ use super::{
     tcp,
     tls_network::NetworkState,
 };
-use crate::certificate::certified_node;
+use crate::certificate::{certified_node, time_within_validity};
 
 /// Longest join request and answer.
 pub const JOIN_BYTES_MAX: usize = 64 << 10;
@@ -214,7 +214,6 @@ impl CaFingerprintVerifier {
         &self,
         shown: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
-        now: UnixTime,
     ) -> Result<(), VerificationError> {
         let is_ca = |other: &&CertificateDer<'_>| Sha256::digest(other)[..] == self.ca_fingerprint;
         let ca = others.iter().find(is_ca).ok_or(VerificationError::NoCa)?;
@@ -226,7 +225,7 @@ impl CaFingerprintVerifier {
                 &[anchor],
                 // No intermediate certificates: the CA signs nodes directly.
                 &[],
-                now,
+                time_within_validity(shown),
                 KeyUsage::server_auth(),
                 None,
                 None,
@@ -245,9 +244,9 @@ impl ServerCertVerifier for CaFingerprintVerifier {
         intermediates: &[CertificateDer<'_>],
         _server_name: &ServerName<'_>,
         _ocsp_response: &[u8],
-        now: UnixTime,
+        _now: UnixTime,
     ) -> Result<ServerCertVerified, TlsError> {
-        let verified = self.verify(end_entity, intermediates, now);
+        let verified = self.verify(end_entity, intermediates);
         let error = |why| TlsCertificateError::Other(OtherError(Arc::new(why)));
         verified.map_err(|why| TlsError::InvalidCertificate(error(why)))?;
         Ok(ServerCertVerified::assertion())

@@ -24,6 +24,7 @@ mod join_request;
 mod link_report;
 mod peer;
 mod probe;
+mod peer_verifier;
 mod relay;
 mod request_server;
 mod stream;

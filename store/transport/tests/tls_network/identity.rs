@@ -7,9 +7,9 @@ use std::{
 
 use mailrook_transport::{
     ClusterCa, ClusterCertificateError, ClusterNetwork, LinkState, NODE_VALIDITY,
-    PeerRejectionCode, TlsCredentials, TlsNetwork, TrafficClass, WireVersionRange,
+    NodePrivateKey, PeerRejectionCode, TlsCredentials, TlsNetwork, TrafficClass, WireVersionRange,
 };
-use mailrook_types::NodeId;
+use mailrook_types::{NodeId, Timestamp};
 
 use crate::{
     raw::{HELLO, JOIN, PING, PONG, REPLY, REQUEST, Raw, Said},
@@ -105,20 +105,33 @@ async fn wrong_node_at_the_address_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn expired_certificate_is_refused() {
-    let ca = ClusterCa::generate(CLUSTER).unwrap();
-    let one = node(&ca, 1).await;
-    // Valid since yesterday, and until now.
-    let (expired, key) = certificate(&ca, 2, Duration::ZERO);
-    assert!(expired.expires() <= std::time::SystemTime::now());
-    let theirs = TlsCredentials::new(expired, &key, &[ca.certificate().clone()]).unwrap();
-    // The certificate is still valid in the second of its expiry.
-    tokio::time::sleep(Duration::from_millis(1100)).await;
-    let two = Node::start(options(theirs)).await;
-    one.knows(&two);
-    two.knows(&one);
-    one.trouble(two.id, "certificate expired").await;
-    two.trouble(one.id, "CertificateExpired").await;
+async fn dates_of_certificates_and_ca_do_not_matter() {
+    const DAY_MS: i64 = 86_400_000;
+    let days_from_now = |days: i64| Timestamp(Timestamp::now().0 + days * DAY_MS);
+    let dated = |signer: &ClusterCa, trusted: &ClusterCa, id, days| {
+        let key = NodePrivateKey::generate().unwrap();
+        let (public, at) = (key.public_key_der(), days_from_now(days));
+        let signed = signer.sign_at(NodeId(id), &public, NODE_VALIDITY, at);
+        let trusted = [signer, trusted].map(|ca| ca.certificate().clone());
+        options(TlsCredentials::new(signed.unwrap(), &key, &trusted).unwrap())
+    };
+    for ca_days in [-30 * 365, 300] {
+        let ca = ClusterCa::generate_at(CLUSTER, days_from_now(ca_days)).unwrap();
+        let expired = Node::start(dated(&ca, &ca, 1, -500)).await;
+        let future = Node::start(dated(&ca, &ca, 2, 300)).await;
+        expired.knows(&future);
+        future.knows(&expired);
+        expired.until(future.id, LinkState::Up).await;
+        future.until(expired.id, LinkState::Up).await;
+
+        // A CA that is no longer trusted proves nothing, at any date.
+        let retired = ClusterCa::generate_at(CLUSTER, days_from_now(-600)).unwrap();
+        let stranger = Node::start(dated(&retired, &ca, 3, -500)).await;
+        expired.knows(&stranger);
+        stranger.knows(&expired);
+        expired.trouble(stranger.id, "invalid peer certificate").await;
+        assert_ne!(stranger.network.link_state(expired.id), LinkState::Up);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

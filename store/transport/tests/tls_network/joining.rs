@@ -197,9 +197,9 @@ async fn impostor(
         let (tcp, _) = listener.accept().await.unwrap();
         match TlsAcceptor::from(Arc::new(config)).accept(tcp).await {
             Ok(mut tls) => {
-                let mut heard = vec![];
-                let _ = tokio::io::AsyncReadExt::read_to_end(&mut tls, &mut heard).await;
-                heard.len()
+                let mut heard = [0; 64];
+ let read = tokio::io::AsyncReadExt::read(&mut tls, &mut heard).await;
+                read.unwrap_or(0)
             }
             Err(_) => 0,
         }
@@ -252,20 +252,16 @@ async fn man_in_the_middle_learns_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn expired_member_or_ca_certificate_is_refused() {
+async fn member_with_an_expired_certificate_gets_the_request() {
     let ca = ClusterCa::generate(CLUSTER).unwrap();
     let (expired, key) = certificate(&ca, 1, Duration::ZERO);
     tokio::time::sleep(Duration::from_millis(1100)).await;
-    let (address, _) = impostor(vec![expired, ca.certificate().clone()], key).await;
-    let error = request_join(&address, ca.fingerprint(), Bytes::new())
-        .await
-        .unwrap_err();
-    assert!(
-        error
-            .to_string()
-            .contains("was not signed by the CA with the token's fingerprint")
-    );
-    assert!(error.to_string().contains("CertExpired"), "{error}");
+    let (address, heard) = impostor(vec![expired, ca.certificate().clone()], key).await;
+    let request = request_join(&address, ca.fingerprint(), Bytes::from_static(b"join"));
+    // The server does not answer, so the request fails later than the handshake.
+    let error = request.await.unwrap_err();
+    assert!(matches!(error, JoinRequestError::Unreachable { .. }), "{error}");
+    assert!(heard.await.unwrap() > 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
