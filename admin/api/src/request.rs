@@ -227,6 +227,8 @@ pub enum AdminRequest {
     },
     /// Begins to rotate the CA.
     ClusterRotateCa,
+    /// Sets the time of the Raft logs back to the clock.
+    ClusterRewindTime,
     /// Raises the feature level.
     ClusterUpgrade,
     /// Changes how the cluster is kept.
@@ -431,6 +433,7 @@ impl AdminRequest {
             AdminRequest::NodeRemove { .. } => "node-remove",
             AdminRequest::NodeReplace { .. } => "node-replace",
             AdminRequest::ClusterRotateCa => "cluster-rotate-ca",
+            AdminRequest::ClusterRewindTime => "cluster-rewind-time",
             AdminRequest::ClusterUpgrade => "cluster-upgrade",
             AdminRequest::ClusterSet { .. } => "cluster-set",
             AdminRequest::ClusterVerify => "cluster-verify",

@@ -133,6 +133,7 @@ impl AdminRequest {
             | AdminRequest::NodeToken { .. }
             | AdminRequest::NodeList
             | AdminRequest::ClusterRotateCa
+            | AdminRequest::ClusterRewindTime
             | AdminRequest::ClusterUpgrade
             | AdminRequest::ClusterVerify
             | AdminRequest::ClusterScrub

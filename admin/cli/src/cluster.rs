@@ -54,6 +54,11 @@ entry: it says which."
         after_help = "Example:\n  mailrook cluster rotate-ca\n  mailrook status --watch\n\nFirst all nodes trust the new CA beside the old one, then each gets a certificate of the new one, then the old one is\ntrusted no longer. Each step waits for every node, also for one that is switched off. No connection is dropped; those\nthat are open stay open. Join tokens that were made before are of no more use afterwards."
     )]
     RotateCa,
+    /// Set the time of the Raft logs back, after a clock ran ahead
+    #[command(
+        after_help = "Example:\n  mailrook cluster rewind-time\n\nCorrect the clocks of all nodes first. It also works on a single server, and happens by itself after five minutes if the\nclocks agree. Pending deadlines move back with the time, deferred mail is retried, and unused join tokens are revoked."
+    )]
+    RewindTime,
     /// Use what a new version brings, once all nodes run it
     #[command(
         after_help = "Example:\n  mailrook cluster upgrade\n\nIt happens by itself when all nodes have run the new version for ten minutes. From then on the former version cannot be\nput back: at a terminal it asks first."
@@ -203,6 +208,14 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
         ClusterCommand::RotateCa => {
             let said = "The CA is being rotated; `mailrook status` shows how far it is.";
             done(context, &AdminRequest::ClusterRotateCa, said.to_owned())
+        }
+        ClusterCommand::RewindTime => {
+            let reply = context.ask(&AdminRequest::ClusterRewindTime)?;
+            let AdminReply::Noted { note, .. } = &reply else {
+                return Err(unexpected_reply(&reply));
+            };
+            context.output.print(&reply, || note.clone());
+            Ok(())
         }
         ClusterCommand::Upgrade { yes } => {
             if confirm::can_ask(yes) {

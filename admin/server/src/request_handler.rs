@@ -61,6 +61,10 @@ pub trait ServerHost: Send + Sync + 'static {
             ))
         })
     }
+    /// Sets the time of the Raft logs back to the clock, and returns the number of groups that were ahead.
+    fn rewind_time(&self) -> BoxFuture<'_, Result<u32, AdminError>> {
+        Box::pin(async { Ok(0) })
+    }
     /// Asks it to stop.
     fn stop(&self);
     /// Public site of the cluster, if this node serves it.
@@ -257,6 +261,14 @@ impl RequestHandler {
             }
             AdminRequest::ClusterScrub => {
                 let note = self.host.start_scrub().await?;
+Ok(AdminReply::Noted { done: true, note })
+}
+            AdminRequest::ClusterRewindTime => {
+                let note = match self.host.rewind_time().await? {
+                    0 => "No Raft log is ahead of the clock; nothing was changed.".to_owned(),
+                    1 => "The time of 1 Raft log was set back to the clock.".to_owned(),
+                    logs => format!("The time of {logs} Raft logs was set back to the clock."),
+                };
                 Ok(AdminReply::Noted { done: true, note })
             }
             AdminRequest::Reload => match self.host.reload() {

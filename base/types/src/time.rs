@@ -24,6 +24,9 @@ static CLUSTER_TIME_AT_START_MS: AtomicI64 = AtomicI64::new(NO_CLUSTER_TIME);
 
 const NO_CLUSTER_TIME: i64 = i64::MIN;
 
+/// Size of a recent forward jump of the clock that may be a mistake.
+static UNCONFIRMED_JUMP_MS: AtomicI64 = AtomicI64::new(0);
+
 /// Moment that steady time is counted from, whatever happens to the machine's clock.
 fn process_start() -> Instant {
     static BEGUN: OnceLock<Instant> = OnceLock::new();
@@ -56,6 +59,17 @@ impl Timestamp {
         CLUSTER_TIME_AT_START_MS.store(known_ms, Ordering::Relaxed);
     }
 
+    /// Size of a recent forward jump of [`Timestamp::now`], or zero. A long downtime looks the same as a wrong clock,
+    /// so irreversible decisions, such as bouncing old mail and pruning backups, leave this time out of any age.
+    pub fn unconfirmed_jump() -> Duration {
+        Timestamp(UNCONFIRMED_JUMP_MS.load(Ordering::Relaxed)).since_epoch()
+    }
+
+    /// Sets [`Timestamp::unconfirmed_jump`] for the process.
+    pub fn set_unconfirmed_jump(jump: Duration) {
+        UNCONFIRMED_JUMP_MS.store(Timestamp(0).saturating_add(jump).0, Ordering::Relaxed);
+    }
+
     /// Whole seconds since the epoch, rounded down.
     pub const fn as_secs(self) -> i64 {
         self.0.div_euclid(1000)
@@ -78,6 +92,12 @@ impl Timestamp {
     /// Time since `earlier`; zero if that is not earlier.
     pub fn saturating_since(self, earlier: Timestamp) -> Duration {
         Duration::from_millis(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
+    }
+
+    /// Time between two points, whichever is earlier. As an age, it makes a stored time stale that a wrong clock has
+    /// put far into the future.
+    pub fn distance(self, other: Timestamp) -> Duration {
+        Duration::from_millis(self.0.abs_diff(other.0))
     }
 
     /// Time since the epoch; zero before it.
@@ -126,6 +146,12 @@ mod tests {
         let ahead = now.saturating_since(machine);
         assert!(ahead >= days && ahead < days + Duration::from_secs(60));
         assert!(Timestamp::now() < now);
+    }
+
+    #[test]
+    fn distance_counts_both_ways() {
+        let (early, late) = (Timestamp(-2), Timestamp(5));
+        assert_eq!([early.distance(late), late.distance(early)], [Duration::from_millis(7); 2]);
     }
 
     #[test]

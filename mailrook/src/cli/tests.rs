@@ -95,6 +95,7 @@ fn takes_what_the_manual_shows() {
         "mailrook node remove node3 --yes",
         "mailrook cluster set --shards 16 --yes",
         "mailrook cluster rotate-ca",
+        "mailrook cluster rewind-time",
         "mailrook cluster upgrade",
         "mailrook cluster recover",
         "mailrook cluster recover --shards 0,3 --yes-lose-mail",

@@ -12,6 +12,7 @@ mod backup;
 mod browser_logins;
 mod certificates;
 mod client_drain;
+mod clock;
 mod cluster;
 mod cluster_links;
 mod cluster_peers;
@@ -285,6 +286,7 @@ impl Server {
             Arc::clone(&running),
             shutdown.clone(),
         ));
+        tasks.spawn(clock::run(Arc::clone(&running), shutdown.clone()));
         tasks.spawn(certificates::watch(Arc::clone(&running), shutdown.clone()));
         if let Some(tls) = &running.tls {
             let (keys, nodes) = (tls.ticket_keys().clone(), running.sessions.fellows.clone());

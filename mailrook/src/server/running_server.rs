@@ -355,6 +355,10 @@ impl ServerHost for RunningServer {
         acme::renew(self.certificate_orders.get(), name, new_key).boxed()
     }
 
+    fn rewind_time(&self) -> BoxFuture<'_, Result<u32, AdminError>> {
+        super::clock::rewind(self).boxed()
+    }
+
     fn sessions(&self) -> Arc<dyn SessionHost> {
         Arc::clone(&self.sessions) as _
     }

@@ -175,6 +175,7 @@ impl StoreServices {
             network,
         };
         store.wait_for_directory(starting).await?;
+        super::clock::publish(&store);
         if store.others.is_none() {
             store.raise_level(levels).await?;
             store.say_shards(config.store.shards);

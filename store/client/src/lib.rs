@@ -29,6 +29,7 @@ mod operation_sequences;
 mod read_offload;
 mod remote_changes;
 mod removals;
+mod rewind_time;
 mod shard_client;
 mod shared_tables;
 mod slot_map;

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, ready};
 use mailrook_cluster::{DamagedNode, Node, simulation};
 use mailrook_kv::{decode, encode};
+use mailrook_mailbox::LEVEL_TIME_REWIND;
 use mailrook_transport::{HandshakePolicy, PeerRejection, PeerRejectionCode};
 use mailrook_types::{NodeId, Timestamp};
 use parking_lot::Mutex;
@@ -26,6 +27,13 @@ enum Introduction {
         generation: u64,
         /// The machine's clock, in milliseconds since 1970.
         wall_ms: i64,
+    },
+    /// Sent only while the node ignores a jump of its clock. Since [`LEVEL_TIME_REWIND`].
+    V2 {
+        generation: u64,
+        /// The machine's clock without the jump.
+        wall_ms: i64,
+        ignored_jump_ms: i64,
     },
 }
 
@@ -63,6 +71,13 @@ impl LocalNode {
         match self {
             LocalNode::Open(node) => node.wall_clock_ms(),
             LocalNode::Damaged(node) => node.wall_clock_ms(),
+        }
+    }
+
+    fn ignored_jump_ms(&self) -> i64 {
+        match self {
+            LocalNode::Open(node) => Timestamp(0).saturating_add(node.clock_status().ignored_jump).0,
+            LocalNode::Damaged(_) => 0,
         }
     }
 }
@@ -135,7 +150,24 @@ impl PeerAdmission {
             false => clocks.others.get(&node).copied(),
         };
         let majority = here.saturating_add(clocks.correction_ms(here, &self.member_list));
-        there.map(|there| there.saturating_sub(majority))
+        let ignored_ms = match node == local_node.node_id() {
+            true => self.local_node.get()?.ignored_jump_ms(),
+            false => clocks.ignored_jumps.get(&node).copied().unwrap_or(0),
+        };
+        there.map(|there| there.saturating_sub(majority).saturating_add(ignored_ms))
+    }
+
+    /// Largest difference between the clock of a node with a store and the majority's; `None` before any other clock is
+    /// known.
+    pub fn largest_clock_offset(&self) -> Option<std::time::Duration> {
+        let LocalNode::Open(local_node) = self.local_node.get()? else {
+            return None;
+        };
+        let mut nodes: Vec<NodeId> = self.clocks.lock().others.keys().copied().collect();
+        nodes.retain(|node| self.member_list.has_store(*node));
+        nodes.push(local_node.node_id());
+        let offsets = nodes.into_iter().filter_map(|node| self.clock_offset_ms(node));
+        offsets.map(|ms| std::time::Duration::from_millis(ms.unsigned_abs())).max()
     }
 
     /// Notes another node's clock, and corrects the log's time by the majority.
@@ -181,9 +213,11 @@ impl HandshakePolicy for PeerAdmission {
         let (generation, wall_ms) = local_node.unwrap_or_default();
         self.highest_generation_sent
             .fetch_max(generation, Ordering::AcqRel);
-        encode(&Introduction::V1 {
-            generation,
-            wall_ms,
+        let ignored_jump_ms = self.local_node.get().map_or(0, LocalNode::ignored_jump_ms);
+        let has_jumped = ignored_jump_ms != 0 && self.member_list.feature_level() >= LEVEL_TIME_REWIND;
+        encode(&match has_jumped {
+            false => Introduction::V1 { generation, wall_ms },
+            true => Introduction::V2 { generation, wall_ms, ignored_jump_ms },
         })
         .into()
     }
@@ -219,13 +253,15 @@ impl HandshakePolicy for PeerAdmission {
     }
 
     fn check_introduction(&self, from: NodeId, introduction: Bytes) -> Result<(), PeerRejection> {
-        let Introduction::V1 {
-            generation,
-            wall_ms,
-        } = decode(&introduction)
+        let introduction = decode(&introduction)
             .map_err(|error| format!("your introduction cannot be read: {error}"))?;
+        let (generation, wall_ms, ignored_jump_ms) = match introduction {
+            Introduction::V1 { generation, wall_ms } => (generation, wall_ms, 0),
+            Introduction::V2 { generation, wall_ms, ignored_jump_ms } => (generation, wall_ms, ignored_jump_ms),
+        };
         self.member_list.record_generation(from, generation)?;
         self.record_clock(from, wall_ms);
+        self.clocks.lock().ignored_jumps.insert(from, ignored_jump_ms);
         Ok(())
     }
 
@@ -276,6 +312,7 @@ impl HandshakePolicy for PeerAdmission {
     /// Forgets the clock of a node that has left, which is no part of the majority.
     fn on_node_removed(&self, node: NodeId) {
         let mut clocks = self.clocks.lock();
+        clocks.ignored_jumps.remove(&node);
         if clocks.others.remove(&node).is_some()
             && let Some(LocalNode::Open(local_node)) = self.local_node.get()
         {

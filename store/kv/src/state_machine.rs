@@ -16,7 +16,8 @@ pub type BodyKeyDecoder = fn(&[u8], &[u8]) -> Result<Vec<Vec<u8>>, KvError>;
 pub trait StateMachine: Send + Sync + 'static {
     /// Executes one command of the log.
     ///
-    /// `time_ms` is the log time: milliseconds since 1970, stamped by the leader, never decreasing.
+    /// `time_ms` is the log time: milliseconds since 1970, stamped by the leader. It decreases only
+    /// at a command that [rewinds it](StateMachine::rewinds_time).
     /// A command that is refused (no such mailbox, over quota) is not an error here: its reply says
     /// so.
     fn apply(
@@ -36,6 +37,21 @@ pub trait StateMachine: Send + Sync + 'static {
     /// is named by an index record, and never changes its meaning unless such a record changes too.
     fn body_key_decoder(&self) -> Option<BodyKeyDecoder> {
         None
+    }
+
+    /// True if a command sets the log time to its own stamp even if that is earlier, which undoes
+    /// the effect of a clock that ran ahead. The answer must be the same in every version.
+    fn rewinds_time(&self, _command: &[u8]) -> bool {
+        false
+    }
+
+    /// Log time of a command that was stamped at `stamp_ms`, in a log whose time was `log_ms`.
+    /// Everything that replays a log must use it.
+    fn log_time_at(&self, log_ms: i64, stamp_ms: i64, command: &[u8]) -> i64 {
+        match stamp_ms >= log_ms || self.rewinds_time(command) {
+            true => stamp_ms,
+            false => log_ms,
+        }
     }
 }
 

@@ -54,6 +54,13 @@ pub enum ShardCommand {
         /// [`CommandRefusal::TransmissionTimeNeeded`](crate::CommandRefusal::TransmissionTimeNeeded).
         begun: Option<Timestamp>,
     },
+    /// Sets the log time back to the stamp of this entry, after a clock ran ahead, and begins to move
+    /// pending deadlines back with it. [`ShardCommand::Tick`] continues that. Since
+    /// [`LEVEL_TIME_REWIND`].
+    RewindTime {
+        /// Log time before the command.
+        from: Timestamp,
+    },
 }
 
 impl ShardCommand {
@@ -105,6 +112,8 @@ impl ShardCommand {
             | ShardCommand::Upload(_)
             | ShardCommand::MoveSlots(_)
             | ShardCommand::SkipNumbers => false,
+            // Nothing expires while the log time is ahead.
+            ShardCommand::RewindTime { .. } => true,
             ShardCommand::Table(command) => command.frees_space(),
             // POP3 sessions delete mail, and none can start without the lock, which is small and
             // removed again.
@@ -392,6 +401,9 @@ pub const LEVEL_SHORT_READS: u32 = 11;
 /// Feature level since which a transmission is recognised that arrives after its client has sent the
 /// message again and seen the acknowledgement.
 pub const LEVEL_LATE_TRANSMISSIONS: u32 = 12;
+
+/// Feature level since which [`ShardCommand::RewindTime`] exists.
+pub const LEVEL_TIME_REWIND: u32 = 13;
 
 /// Feature level since which [`AccountOperation::SetSpecialUse`] exists.
 pub const LEVEL_SPECIAL_USE: u32 = 13;

@@ -9,6 +9,7 @@ use std::{ops::ControlFlow, time::Duration};
 use mailrook_kv::{KeySpace, KvError, ReadView};
 
 use crate::{
+    apply::rewind_time,
     body,
     key::{self, ExpiringEntry},
     limits::{
@@ -72,7 +73,7 @@ pub(crate) fn expire_some(tx: &mut ShardTransaction<'_>, units: u32) -> Result<(
 /// True if there is expired or deleted data that commands would remove.
 pub fn has_overdue_cleanup(view: &dyn ReadView, now_ms: i64) -> Result<bool, KvError> {
     let shard = ShardRecord::read(view)?;
-    let mut overdue = shard.has_expiry_backlog || shard.mailboxes_to_purge > 0;
+    let mut overdue = shard.has_expiry_backlog || shard.mailboxes_to_purge > 0 || rewind_time::is_unfinished(view)?;
     let start = key::expiry_from(shard.expired_until_ms);
     let end = key::expiry_from(now_ms.saturating_add(1));
     if !overdue && start < end {

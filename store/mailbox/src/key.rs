@@ -48,6 +48,7 @@
 //! | Index | `40` time kind … | expiry queue: entries to look at when log time reaches this time |
 //! | Index | `41` account mailbox | purge queue: mailboxes with data to purge |
 //! | Index | `42` account round … | note that this key of a moving account has changed in this copy round |
+//! | Index | `4f` | last rewind of the log time, and its progress |
 //!
 //! The tables `40`, `41` and `42` are only queues of work. For an account that was moved here, the
 //! entries of the first two are derived from `0a`, `0b`, `0d`, `0e` and `0f`. Skipped numbers are
@@ -72,6 +73,7 @@ const SLOTS: u8 = 0x33;
 pub(crate) const EXPIRY: u8 = 0x40;
 pub(crate) const PURGE_QUEUE: u8 = 0x41;
 pub(crate) const MOVE_CHANGES: u8 = 0x42;
+pub(crate) const TIME_REWIND: u8 = 0x4f;
 
 /// Tables of an account in the index space.
 pub(crate) mod account_table {

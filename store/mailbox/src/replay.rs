@@ -47,7 +47,7 @@ pub fn begin_partial_replay(view: &mut StateView<'_>) -> Result<(), KvError> {
 /// True for keys that only say what is to be cleaned up. A partial replay must not see those of the snapshot.
 pub fn is_cleanup_key(key: &[u8]) -> bool {
     key.first()
-        .is_some_and(|tag| (EXPIRY..=PURGE_QUEUE).contains(tag))
+        .is_some_and(|tag| (EXPIRY..=PURGE_QUEUE).contains(tag) || *tag == key::TIME_REWIND)
 }
 
 /// Selection of the commands that an account's state depends on. It needs two passes over the log: a command names the
@@ -156,6 +156,8 @@ impl AccountReplay {
                     || self.uploads.contains(&chunk.upload)
                     || self.has_uploaded_batch && may_be_needed()
             }
+            // It would start the cleanup. The caller follows the log time itself.
+            ShardCommand::RewindTime { .. } => false,
             command => self.needs_all || self.concerns(command),
         }
     }
@@ -179,6 +181,7 @@ impl AccountReplay {
             ShardCommand::Upload(_) | ShardCommand::Confirm(_) => false,
             ShardCommand::Table(_)
             | ShardCommand::Tick
+            | ShardCommand::RewindTime { .. }
             | ShardCommand::MoveSlots(_)
             | ShardCommand::Queue(_)
             | ShardCommand::FreeBodies(_) => false,

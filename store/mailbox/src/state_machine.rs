@@ -32,4 +32,8 @@ impl StateMachine for ShardStateMachine {
     fn body_key_decoder(&self) -> Option<BodyKeyDecoder> {
         Some(crate::export::chunk_keys)
     }
+
+    fn rewinds_time(&self, command: &[u8]) -> bool {
+        matches!(ShardCommand::decode(command), Ok(ShardCommand::RewindTime { .. }))
+    }
 }

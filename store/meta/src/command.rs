@@ -317,6 +317,9 @@ pub enum MetaCommand {
     RevokeSessions(AccountId),
     /// Only adds an account to the revocation log, after one of its browser sessions was deleted from a shard.
     RecheckSessions(AccountId),
+    /// Sets the log time back to the stamp of this entry, after a clock ran ahead. Unused join tokens are revoked, as
+    /// they might last much longer than they should. Needs feature level 13.
+    RewindTime,
 }
 
 impl MetaCommand {

@@ -4,12 +4,12 @@ use std::ops::ControlFlow;
 
 use mailrook_admin_cli::CliError;
 use mailrook_cluster::{ImportPosition, ImportedEntry};
-use mailrook_kv::{ApplyError, KvError, StateView};
+use mailrook_kv::{ApplyError, KvError, StateMachine, StateView};
 use mailrook_store_api::{
     default_mailboxes,
     shard::{
         AccountAdminOperation, AccountOperation, AccountReplay, QuotaLimit, ShardCommand,
-        ShardReply, begin_partial_replay,
+        ShardReply, ShardStateMachine, begin_partial_replay,
     },
 };
 use mailrook_types::{AccountId, ShardId, Timestamp};
@@ -103,7 +103,7 @@ impl Replay<'_> {
             return Ok(ControlFlow::Break(()));
         }
         self.position.index = entry.index;
-        self.position.time_ms = self.position.time_ms.max(entry.time_ms);
+        self.position.time_ms = ShardStateMachine.log_time_at(self.position.time_ms, entry.time_ms, &entry.command);
         if let Some(command) = decode(entry)?
             && (!self.adds_only || is_addition(&command))
             && let Some(selected) = self.selection.select(&command, &entry.command)

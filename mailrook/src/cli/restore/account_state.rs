@@ -101,7 +101,7 @@ impl<'a> DirectoryState<'a> {
         let (mut time_ms, mut removals) = (position.time_ms, Vec::new());
         let gap = visit_until_gap(source, ShardId::META, position, &mut |entry| {
             if !entry.command.is_empty() {
-                time_ms = time_ms.max(entry.time_ms);
+                time_ms = MetaStateMachine.log_time_at(time_ms, entry.time_ms, &entry.command);
                 let removed = match decode_log_command(&entry.command) {
                     Ok(MetaCommand::RemoveAccount(address)) => {
                         DirectoryState::of_view(&view).account(&address)?

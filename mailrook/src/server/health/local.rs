@@ -1,10 +1,8 @@
 //! Status that a node knows without asking another.
 
-use std::{path::Path, time::Duration};
+use std::path::Path;
 
 use mailrook_admin_api::{Finding, ServerStatus, Severity, Subsystem};
-use mailrook_cluster::NodeStatus;
-use mailrook_doctor::clock_off;
 use mailrook_hooks::HookStatus;
 use mailrook_types::{Domain, Timestamp};
 
@@ -12,14 +10,11 @@ use super::quarantine::forgotten_quarantine;
 use crate::{
     logging::LoggedError,
     server::{
-        acme, certificates, partial_partition::link_problems, running_server::RunningServer,
+        acme, certificates, clock, partial_partition::link_problems, running_server::RunningServer,
         store_dir,
     },
     spool::SpoolHealth,
 };
-
-/// Lead of the Raft log's time over the clock that NTP's corrections do not explain.
-const LOG_TIME_LEAD_MAX: Duration = Duration::from_secs(300);
 
 impl RunningServer {
     /// Status without the parts that other nodes provide.
@@ -37,7 +32,7 @@ impl RunningServer {
         let mut problems: Vec<Finding> = hooks
             .filter_map(|hook| failing_filter(host, &hook))
             .collect();
-        problems.extend(node.and_then(|node| clock_behind_log(host, &node)));
+        problems.extend(node.iter().flat_map(|node| clock::problems(self, host, node)));
         let spool = self.config.read().local.spool.clone();
         problems.extend(spool_problems(host, &spool, &self.spool_health.read()));
         let store_dir = store_dir(&self.config.read());
@@ -104,19 +99,6 @@ fn spool_problems(host: &Domain, spool: &Path, health: &SpoolHealth) -> Vec<Find
         );
     }
     problems
-}
-
-/// A node that is alone has no other clock to compare with, but the log's time never goes back.
-fn clock_behind_log(host: &Domain, node: &NodeStatus) -> Option<Finding> {
-    let log_time = Timestamp(node.groups.iter().map(|group| group.log_time_ms).max()?);
-    let now = Timestamp::now();
-    (log_time.saturating_since(now) > LOG_TIME_LEAD_MAX).then(|| {
-        let off = clock_off(now.0.saturating_sub(log_time.0));
-        let found = format!("The clock is {off} the newest entry of the Raft log: it is wrong, or once ran ahead.");
-        Finding::new(Severity::Warning, "node", host, found)
-            .with_advice("Synchronise it by NTP. Until it passes the log's time, scheduled mail leaves early and tokens expire early.")
-            .in_subsystem(Subsystem::Clock)
-    })
 }
 
 fn logged_error(host: &Domain, error: &LoggedError) -> Finding {

@@ -343,8 +343,7 @@ impl GroupImport {
                 });
             }
             if !entry.command.is_empty() {
-                // As the group itself does: the log's time never goes back.
-                position.time_ms = position.time_ms.max(entry.time_ms);
+                position.time_ms = state_machine.log_time_at(position.time_ms, entry.time_ms, &entry.command);
                 let applied = state_machine.apply(&mut view, position.time_ms, &entry.command);
                 applied.map_err(|cause| ImportError::Entry {
                     shard: self.shard,

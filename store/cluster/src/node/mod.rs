@@ -9,6 +9,7 @@ mod leader_failover;
 mod leader_reach;
 mod leader_reports;
 mod leadership_fitness;
+mod machine_clock;
 mod maintenance;
 mod node_environment;
 mod node_options;
@@ -43,6 +44,7 @@ pub use import::{
     import_folder,
 };
 pub(crate) use leader_failover::report_lost_leadership;
+pub use machine_clock::{CLOCK_JUMP_MIN, ClockStatus, EARLIEST_PLAUSIBLE_MS, JUMP_BELIEVED_AFTER};
 pub use node_environment::NodeEnvironment;
 pub use node_options::{FaultInjection, NodeOptions, SHARDS_MAX};
 pub use quorum_recovery::{QuorumRecovery, ReplicaReport};
@@ -53,7 +55,7 @@ use crate::{
     ConsensusGroup, GroupStatus,
     data_dir::{DataDir, HardStateGuard, NodeIdentity},
     disk_reserve::DiskReserve,
-    group::raft::{ClockCorrection, PeerContactGate, RaftGroup, SnapshotSender, WallClock},
+    group::raft::{ClockCorrection, PeerContactGate, RaftGroup, SnapshotSender},
     log::SharedLog,
     simulation::run_blocking,
     state::StateStoreEngine,
@@ -77,7 +79,7 @@ struct NodeInner {
     snapshots: SnapshotSender,
     clock_correction: ClockCorrection,
     state_engine: Arc<dyn StateStoreEngine>,
-    wall_clock: WallClock,
+    clock: Arc<machine_clock::MachineClock>,
     fault_injection: Option<FaultInjection>,
     groups: RwLock<BTreeMap<ShardId, Arc<RaftGroup>>>,
     /// Replicas with damaged data, which are not in `groups`, with the reason.
@@ -218,9 +220,14 @@ impl Node {
         self.inner.dir.identity().cluster_id
     }
 
-    /// This machine's time, in milliseconds since 1970.
+    /// This machine's time, in milliseconds since 1970, without jumps ahead that have not lasted yet.
     pub fn wall_clock_ms(&self) -> i64 {
-        (self.inner.wall_clock)()
+        self.inner.clock.now_ms()
+    }
+
+    /// Time by the majority's clock, and the jumps of this machine's.
+    pub fn clock_status(&self) -> ClockStatus {
+        self.inner.clock.status(self.inner.clock_correction.get())
     }
 
     /// Sets the difference between the clock of the majority of nodes and this machine's, in milliseconds.

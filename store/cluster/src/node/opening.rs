@@ -14,6 +14,7 @@ use tokio::runtime::{Builder, Runtime};
 use super::{
     Node, NodeEnvironment, NodeInner, NodeOpenError, NodeOptions, SHARDS_MAX, StateMachineFactory,
     leader_failover, leader_reports, maintenance,
+    machine_clock::MachineClock,
     opened_data_dir::{OpenedDataDir, open_data_dir},
     replica_restart,
 };
@@ -110,6 +111,8 @@ async fn start_groups(
     let known_nodes: Vec<NodeId> = (options.known_nodes.iter().copied())
         .filter(|other| has_others && *other != own)
         .collect();
+    let log_times = opened.states.iter().map(|(_, state)| state.applied_time_ms());
+    let clock = MachineClock::new(opened.wall_clock, log_times.max().unwrap_or(0));
     let mut inner = NodeInner {
         dir: opened.dir,
         hard_state: opened.hard_state,
@@ -124,7 +127,7 @@ async fn start_groups(
         snapshots: SnapshotSender::default(),
         clock_correction: ClockCorrection::default(),
         state_engine: opened.state_engine,
-        wall_clock: opened.wall_clock,
+        clock: Arc::new(clock),
         fault_injection: options.fault_injection,
         groups: RwLock::new(BTreeMap::new()),
         damaged: Mutex::new(opened.damaged),

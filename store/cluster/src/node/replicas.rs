@@ -332,7 +332,10 @@ impl NodeInner {
             group_count: count,
             reserve: Arc::clone(&self.reserve),
             clock_correction: self.clock_correction.clone(),
-            wall_clock: Arc::clone(&self.wall_clock),
+            wall_clock: {
+                let clock = Arc::clone(&self.clock);
+                Arc::new(move || clock.now_ms())
+            },
             peer_contact: self.peer_contact.clone(),
             fault_injection: self.fault_injection,
         }

@@ -19,6 +19,8 @@ pub(super) struct ClusterClocks {
     begun: Instant,
     /// Clocks of the other nodes, each converted to the moment `begun`.
     pub(super) others: BTreeMap<NodeId, i64>,
+    /// Jumps of the other nodes' clocks that these ignore. They are shown, and count for no correction.
+    pub(super) ignored_jumps: BTreeMap<NodeId, i64>,
     /// Added to this machine's clock.
     pub(super) correction: i64,
     corrected: Option<Instant>,
@@ -29,6 +31,7 @@ impl ClusterClocks {
         ClusterClocks {
             begun: Instant::now(),
             others: BTreeMap::new(),
+            ignored_jumps: BTreeMap::new(),
             correction: 0,
             corrected: None,
         }

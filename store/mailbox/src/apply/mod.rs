@@ -20,6 +20,7 @@ mod reclaim_keywords;
 mod rename_mailbox;
 mod replace;
 mod restore;
+pub(crate) mod rewind_time;
 mod set_access;
 mod set_special_use;
 mod skip_numbers;
@@ -86,6 +87,11 @@ pub(crate) fn apply(
         }
         ShardCommand::Tick => {
             purged_messages = PURGED_MESSAGES_PER_TICK;
+            rewind_time::resume(&mut tx)?;
+            ShardReply::Done
+        }
+        ShardCommand::RewindTime { from } => {
+            rewind_time::begin(&mut tx, from.0)?;
             ShardReply::Done
         }
         ShardCommand::MoveSlots(command) => {

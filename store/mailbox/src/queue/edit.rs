@@ -165,6 +165,18 @@ impl<'a> QueueEdit<'a> {
         id
     }
 
+    /// Replaces the record `old` of a message.
+    pub(crate) fn change_message(
+        &mut self,
+        id: QueuedMessageId,
+        old: &QueuedMessageRecord,
+        new: &QueuedMessageRecord,
+    ) {
+        self.delete(key::message_age(old.envelope.received.0, id));
+        self.put_marker(key::message_age(new.envelope.received.0, id));
+        self.put(key::message(id), new.encode());
+    }
+
     pub(crate) fn add_job(
         &mut self,
         id: DeliveryJobId,

@@ -65,7 +65,8 @@ impl DeliveryJobRecord {
     }
 
     /// True if the job waits for the time that its sender has chosen (RFC 4865), so that no runner
-    /// has had it. The attempt of a runner that died is not counted, but log time never goes back.
+    /// has had it. The attempt of a runner that died is not counted, but its job stays due, even if
+    /// the log time is rewound.
     pub(crate) fn was_never_due(&self, now: i64) -> bool {
         self.attempts == 0 && self.due_ms > now
     }

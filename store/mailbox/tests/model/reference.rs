@@ -80,6 +80,7 @@ impl Reference {
                 })
             }
             ShardCommand::MoveAccount(_) => panic!("the reference has one shard"),
+            ShardCommand::RewindTime { .. } => panic!("the time of the reference never goes back"),
             ShardCommand::Queue(_) => panic!("the queue has a model of its own"),
             // Nothing else determines when bodies without references are removed.
             ShardCommand::FreeBodies(_) => real.clone(),

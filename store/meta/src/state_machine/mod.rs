@@ -13,6 +13,7 @@ mod nodes;
 mod operations;
 mod placement;
 mod revocations;
+mod rewind_time;
 mod second_factor;
 mod settings;
 mod slots;
@@ -118,6 +119,10 @@ impl StateMachine for MetaStateMachine {
         };
         decode_log_entry(command).is_ok_and(|(_, command)| !followed(command))
     }
+
+    fn rewinds_time(&self, command: &[u8]) -> bool {
+        matches!(decode_log_entry(command), Ok((_, MetaCommand::RewindTime)))
+    }
 }
 
 /// Reply and change notifications.
@@ -202,6 +207,7 @@ impl CommandHandler<'_, '_> {
             MetaCommand::AdvanceCaRotation { epoch_before } => {
                 self.advance_ca_rotation(epoch_before)
             }
+            MetaCommand::RewindTime => self.rewind_time(),
             MetaCommand::SkipIds { by } => self.skip_ids(by),
             MetaCommand::BeginSlotMove {
                 epoch_before,

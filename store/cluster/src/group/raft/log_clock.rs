@@ -11,6 +11,8 @@ use std::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::CLOCK_JUMP_MIN;
+
 /// Source of this machine's time, in milliseconds since 1970.
 pub(crate) type WallClock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
@@ -19,6 +21,11 @@ pub(crate) type WallClock = Arc<dyn Fn() -> i64 + Send + Sync>;
 pub(crate) struct ClockCorrection(Arc<AtomicI64>);
 
 impl ClockCorrection {
+    /// Present difference.
+    pub(crate) fn get(&self) -> i64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
     /// Sets the difference for further entries.
     pub(crate) fn set(&self, ms: i64) {
         let before = self.0.swap(ms, Ordering::Relaxed);
@@ -36,17 +43,19 @@ impl ClockCorrection {
     }
 }
 
-/// Divisor of the extra speed at which the log's time catches up with a clock that is ahead: it runs faster
-/// by one part in eight. An hour is made up within eight hours. If the clock is wrong after all, something
-/// that lasts a week expires less than a day early.
+/// Divisor of the extra speed at which the log's time catches up with a clock that is a little ahead: it runs
+/// faster by one part in eight, so that leases are not cut short.
 const CATCH_UP_DIVISOR: u32 = 8;
 
-/// Clock that never goes back, and advances only slightly faster than the monotonic clock, so that setting
-/// the machine's clock forward expires nothing at once.
+/// Time after which the stamps follow a jump ahead. The machine's clock is filtered already; this only
+/// bridges the moments in which the majority's correction does not fit it yet.
+const FOLLOW_JUMP_AFTER: Duration = Duration::from_secs(30);
+
+/// Clock that smooths small steps of the majority's clock: it stands still instead of going back, and
+/// catches up slowly.
 ///
-/// The time starts with the first entry, from the majority's clock, which a leader knows by then. If it
-/// started too low, because the machine's clock was corrected later or the machine was suspended, it catches
-/// up.
+/// It follows a jump back at once, so that a wrong reading is not kept. The log's time stays where it is
+/// then: see [`StateMachine::log_time_at`](mailrook_kv::StateMachine::log_time_at).
 pub(super) struct LogClock {
     wall_clock: WallClock,
     correction: ClockCorrection,
@@ -56,6 +65,8 @@ pub(super) struct LogClock {
 struct StampState {
     /// Latest allowed time since 1970, as of an instant; `None` before the first entry.
     bound: Option<(Instant, Duration)>,
+    /// Moment since which the clock has been a jump ahead of the bound.
+    jumped_at: Option<Instant>,
     last_ms: i64,
 }
 
@@ -68,6 +79,7 @@ impl LogClock {
     ) -> LogClock {
         let stamps = StampState {
             bound: None,
+            jumped_at: None,
             last_ms,
         };
         LogClock {
@@ -79,7 +91,7 @@ impl LogClock {
 
     /// Time for a proposal, in milliseconds since 1970.
     pub(super) fn stamp(&self) -> i64 {
-        let correction_ms = self.correction.0.load(Ordering::Relaxed);
+        let correction_ms = self.correction.get();
         let wall_ms = (self.wall_clock)().saturating_add(correction_ms);
         let mut stamps = self.stamps.lock();
         stamps.next(Instant::now(), wall_ms)
@@ -89,7 +101,7 @@ impl LogClock {
 impl StampState {
     fn next(&mut self, now: Instant, wall_ms: i64) -> i64 {
         let wall = Duration::from_millis(u64::try_from(wall_ms).unwrap_or(0));
-        let bound = match self.bound {
+        let mut bound = match self.bound {
             None => wall,
             Some((at, bound)) => {
                 let elapsed = now.saturating_duration_since(at);
@@ -97,7 +109,16 @@ impl StampState {
                 bound.saturating_add(wall.saturating_sub(bound).min(elapsed / CATCH_UP_DIVISOR))
             }
         };
+        if wall.saturating_sub(bound) <= CLOCK_JUMP_MIN {
+            self.jumped_at = None;
+        } else if now.saturating_duration_since(*self.jumped_at.get_or_insert(now)) >= FOLLOW_JUMP_AFTER {
+            (bound, self.jumped_at) = (wall, None);
+        }
         self.bound = Some((now, bound));
+        let last = Duration::from_millis(u64::try_from(self.last_ms).unwrap_or(0));
+        if last.saturating_sub(wall) > CLOCK_JUMP_MIN {
+            self.last_ms = wall_ms;
+        }
         let bound_ms = i64::try_from(bound.as_millis()).unwrap_or(i64::MAX);
         self.last_ms = wall_ms.min(bound_ms).max(self.last_ms);
         self.last_ms
@@ -124,6 +145,7 @@ mod tests {
     fn stamps(last_ms: i64) -> StampState {
         StampState {
             bound: None,
+            jumped_at: None,
             last_ms,
         }
     }
@@ -136,16 +158,25 @@ mod tests {
         let later = begun + Duration::from_secs(8);
         let forward = stamps.next(later, 9_000_000);
         assert_eq!(forward, 1_009_000, "hardly ahead of the monotonic clock");
-        assert_eq!(stamps.next(later, 0), forward);
+        assert_eq!(stamps.next(later, 1_008_000), forward);
+    }
+
+    #[test]
+    fn lasting_jump_is_followed() {
+        let (mut stamps, begun) = (stamps(0), Instant::now());
+        let mut at = |seconds, wall_ms| stamps.next(begun + Duration::from_secs(seconds), wall_ms);
+        assert_eq!(at(0, 1_000_000), 1_000_000);
+        assert_eq!(at(8, 9_008_000), 1_009_000);
+        assert_eq!(at(38, 9_038_000), 9_038_000);
     }
 
     #[test]
     fn wrong_first_stamp_is_corrected() {
         let (mut stamps, begun) = (stamps(0), Instant::now());
-        let hour_ms = 3_600_000;
-        // The clock was an hour behind, and was corrected.
-        let first = stamps.next(begun, hour_ms);
-        let wall_ms = |passed: Duration| first + hour_ms + passed.as_millis() as i64;
+        let minute_ms = 60_000;
+        // The clock was a minute behind, and was corrected.
+        let first = stamps.next(begun, minute_ms);
+        let wall_ms = |passed: Duration| first + minute_ms + passed.as_millis() as i64;
         // The result does not depend on the number of calls.
         let mut last = first;
         for micros in 0..=2_000_000 {
@@ -154,7 +185,7 @@ mod tests {
         }
         // Two milliseconds less for rounding.
         assert!((first + 2_248..=first + 2_250).contains(&last), "{last}");
-        let passed = Duration::from_secs(9 * 3600);
+        let passed = Duration::from_secs(9 * 60);
         assert_eq!(
             stamps.next(begun + passed, wall_ms(passed)),
             wall_ms(passed)
@@ -162,9 +193,10 @@ mod tests {
     }
 
     #[test]
-    fn log_time_never_goes_back() {
+    fn reading_of_a_wrong_clock_is_not_kept() {
         let mut stamps = stamps(5_000_000);
-        assert_eq!(stamps.next(Instant::now(), 1_000_000), 5_000_000);
+        assert_eq!(stamps.next(Instant::now(), 4_900_000), 5_000_000);
+        assert_eq!(stamps.next(Instant::now(), 1_000_000), 1_000_000);
     }
 
     #[test]

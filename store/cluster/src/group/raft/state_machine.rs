@@ -271,8 +271,7 @@ impl GroupStateMachine {
                 applied.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
             }
             EntryPayload::Normal(command) => {
-                // The clocks of two leaders may differ, but the log's time never goes back.
-                applied.time_ms = applied.time_ms.max(command.time_ms);
+                applied.time_ms = self.state_machine.log_time_at(applied.time_ms, command.time_ms, &command.bytes);
                 let outcome = self
                     .state_machine
                     .apply(view, applied.time_ms, &command.bytes)?;

@@ -8,6 +8,7 @@ mod enqueue;
 mod model;
 mod recall;
 mod report;
+pub(super) mod rewind_time;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]

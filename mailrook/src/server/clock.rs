@@ -1,0 +1,179 @@
+//! The process's time, the problems of its clock, and the recovery from a clock that ran ahead.
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use mailrook_admin_api::{Finding, Severity, Subsystem};
+use mailrook_admin_server::AdminError;
+use mailrook_cluster::{
+    CLOCK_JUMP_MIN, ClockStatus, EARLIEST_PLAUSIBLE_MS, JUMP_BELIEVED_AFTER, NodeStatus, RaftRole,
+};
+use mailrook_doctor::clock_off;
+use mailrook_net::ShutdownSignal;
+use mailrook_store_api::StoreError;
+use mailrook_types::{Domain, Timestamp};
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use super::{RunningServer, store::StoreServices};
+
+/// Interval between readings of the node's clock. [`Timestamp::now`] follows the monotonic clock in between.
+const READ_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Interval between comparisons of the logs' time with the clock.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(20);
+
+/// Time for which a log has to be ahead before it is rewound. NTP sets a machine that started in the past sooner.
+const REWIND_AFTER: Duration = Duration::from_secs(300);
+
+/// Time for which a believed jump is listed as a problem: long enough to raise an alert. It is often a real downtime.
+const JUMP_REPORTED_FOR: Duration = Duration::from_secs(3600);
+
+/// Keeps the process's time, and rewinds logs that are ahead, until the server stops.
+pub(super) async fn run(running: Arc<RunningServer>, mut shutdown: ShutdownSignal) {
+    tokio::select! {
+        () = shutdown.wait_for_request() => {}
+        _ = keep_time(&running) => {}
+        _ = rewind_when_ahead(&running) => {}
+    }
+}
+
+/// Passes the node's time on to [`Timestamp`].
+pub(super) fn publish(store: &StoreServices) -> ClockStatus {
+    let clock = store.node.clock_status();
+    Timestamp::set_unconfirmed_jump(clock.unconfirmed_jump);
+    // Otherwise the pings of other nodes set the time, together with the correction that fits it.
+    if largest_offset(store).is_none() {
+        Timestamp::set_cluster_time(Some(Timestamp(clock.now_ms)));
+    }
+    clock
+}
+
+/// Sets the time of the logs back to the clock, and returns the number of those that were ahead.
+pub(super) async fn rewind(running: &RunningServer) -> Result<u32, AdminError> {
+    let stopping = || AdminError::Unavailable("the server is stopping".to_owned());
+    let store = open_store(running).ok_or_else(stopping)?;
+    let now = Timestamp::now();
+    if now.0 < EARLIEST_PLAUSIBLE_MS {
+        let text = format!("the clock shows {}, which cannot be right: set it first", now.rfc3339());
+        return Err(AdminError::Refused(text));
+    }
+    let logs = match store.client.rewind_time().await {
+        Err(StoreError::Unacceptable(why)) => return Err(AdminError::Refused(why)),
+        other => other?,
+    };
+    if logs > 0 {
+        info!(logs, "the time of the Raft logs was set back to the clock");
+    }
+    Ok(logs)
+}
+
+/// Problems of this node's clock.
+pub(super) fn problems(running: &RunningServer, host: &Domain, node: &NodeStatus) -> Vec<Finding> {
+    let clock = open_store(running).map(|store| store.node.clock_status());
+    let log_time = node.groups.iter().map(|group| group.log_time_ms).max();
+    let lead = Timestamp(log_time.unwrap_or(0)).saturating_since(Timestamp::now());
+    findings(host, &clock.unwrap_or_default(), lead)
+}
+
+fn findings(host: &Domain, clock: &ClockStatus, log_lead: Duration) -> Vec<Finding> {
+    let ms = |span: Duration| Timestamp(0).saturating_add(span).0;
+    let mut findings = Vec::new();
+    let mut add = |found: String, advice: &str| {
+        let finding = Finding::new(Severity::Warning, "node", host, found);
+        findings.push(finding.with_advice(advice).in_subsystem(Subsystem::Clock));
+    };
+    if !clock.ignored_jump.is_zero() {
+        let (off, minutes) = (clock_off(ms(clock.ignored_jump)), JUMP_BELIEVED_AFTER.as_secs() / 60);
+        add(
+            format!("The clock of {host} has jumped, and is {off} the server's time. The jump is ignored for {minutes} minutes."),
+            "If the clock is wrong, correct it now. If it is right, wait, or restart the server.",
+        );
+    }
+    if !clock.unconfirmed_jump.is_zero() && clock.unconfirmed_for < JUMP_REPORTED_FOR {
+        let off = clock_off(ms(clock.unconfirmed_jump));
+        add(
+            format!("The clock of {host} is {off} its last known time: the server was off or idle for that long, or the clock is wrong."),
+            "Check the date. If it is right, this notice ends within an hour. For a day, the gap bounces no mail and prunes no backup.",
+        );
+    }
+    if log_lead > CLOCK_JUMP_MIN {
+        let off = clock_off(-ms(log_lead));
+        add(
+            format!("The clock is {off} the newest entry of the Raft log: it is wrong, or once ran ahead."),
+            "Correct the clocks of all nodes. The log's time is set back within minutes, or at once by `mailrook cluster rewind-time`. Until then, logins and scheduled mail may fail.",
+        );
+    }
+    findings
+}
+
+async fn keep_time(running: &RunningServer) -> Infallible {
+    let mut before = ClockStatus::default();
+    loop {
+        if let Some(clock) = open_store(running).map(|store| publish(&store)) {
+            if before.ignored_jump.is_zero() && !clock.ignored_jump.is_zero() {
+                let seconds = clock.ignored_jump.as_secs();
+                warn!(seconds, "this machine's clock has jumped ahead; ignoring that unless it lasts");
+            }
+            if before.unconfirmed_jump.is_zero() && !clock.unconfirmed_jump.is_zero() {
+                let seconds = clock.unconfirmed_jump.as_secs();
+                warn!(seconds, "the clock is far ahead of the server's last known time; check the date");
+            }
+            before = clock;
+        }
+        sleep(READ_INTERVAL).await;
+    }
+}
+
+async fn rewind_when_ahead(running: &RunningServer) -> Infallible {
+    let mut ahead_since = None;
+    loop {
+        sleep(COMPARE_INTERVAL).await;
+        if !open_store(running).is_some_and(|store| leads_a_log_that_is_ahead(&store)) {
+            ahead_since = None;
+        } else if ahead_since.get_or_insert_with(Instant::now).elapsed() >= REWIND_AFTER {
+            ahead_since = None;
+            if let Err(error) = rewind(running).await {
+                warn!(%error, "cannot set the time of the Raft logs back; trying again");
+            }
+        }
+    }
+}
+
+/// False while the nodes' clocks differ: leaders would take turns in setting the time back and forth.
+fn leads_a_log_that_is_ahead(store: &StoreServices) -> bool {
+    let now = Timestamp::now();
+    largest_offset(store).is_none_or(|offset| offset <= CLOCK_JUMP_MIN)
+        && store.node.groups().map(|group| group.status()).any(|group| {
+            group.role == RaftRole::Leader
+                && Timestamp(group.log_time_ms).saturating_since(now) > CLOCK_JUMP_MIN
+        })
+}
+
+/// Largest offset of a node's clock; `None` if no other node has told its time.
+fn largest_offset(store: &StoreServices) -> Option<Duration> {
+    store.others.as_ref()?.introductions.largest_clock_offset()
+}
+
+fn open_store(running: &RunningServer) -> Option<Arc<StoreServices>> {
+    running.store.read().clone()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn believed_jump_is_reported_for_an_hour() {
+        let host = Domain::parse("mail.example.test").unwrap();
+        let count_after = |minutes: u64| {
+            let clock = ClockStatus {
+                unconfirmed_jump: Duration::from_secs(2 * 86_400),
+                unconfirmed_for: Duration::from_secs(minutes * 60),
+                ..ClockStatus::default()
+            };
+            findings(&host, &clock, Duration::ZERO).len()
+        };
+        assert_eq!((count_after(59), count_after(60)), (1, 0));
+        assert_eq!(findings(&host, &ClockStatus::default(), CLOCK_JUMP_MIN), []);
+    }
+}
