@@ -270,7 +270,8 @@ impl BrowserLogins {
                 .verify_password(user, password, proof.address)
                 .await
                 .map(drop),
-            None if Timestamp::now().saturating_since(logged_in_at) < LOGIN_FRESH_FOR => Ok(()),
+            // A login that a wrong clock has dated in the future is not fresh.
+            None if Timestamp::now().distance(logged_in_at) < LOGIN_FRESH_FOR => Ok(()),
             None => Err(AccountChangeError::PasswordRequired),
         }
     }

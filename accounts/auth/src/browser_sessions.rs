@@ -239,7 +239,7 @@ impl BrowserSessions {
             return Ok(None);
         };
         let now = Timestamp::now();
-        if now.saturating_since(last_used) >= RECORD_INTERVAL {
+        if now.distance(last_used) >= RECORD_INTERVAL {
             let mut row = row;
             let SessionRow::V1 { last_used, .. } = &mut row;
             *last_used = now;

@@ -261,8 +261,8 @@ impl RequestHandler {
             }
             AdminRequest::ClusterScrub => {
                 let note = self.host.start_scrub().await?;
-Ok(AdminReply::Noted { done: true, note })
-}
+                Ok(AdminReply::Noted { done: true, note })
+            }
             AdminRequest::ClusterRewindTime => {
                 let note = match self.host.rewind_time().await? {
                     0 => "No Raft log is ahead of the clock; nothing was changed.".to_owned(),

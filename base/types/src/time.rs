@@ -151,7 +151,10 @@ mod tests {
     #[test]
     fn distance_counts_both_ways() {
         let (early, late) = (Timestamp(-2), Timestamp(5));
-        assert_eq!([early.distance(late), late.distance(early)], [Duration::from_millis(7); 2]);
+        assert_eq!(
+            [early.distance(late), late.distance(early)],
+            [Duration::from_millis(7); 2]
+        );
     }
 
     #[test]

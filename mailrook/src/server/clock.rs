@@ -54,7 +54,10 @@ pub(super) async fn rewind(running: &RunningServer) -> Result<u32, AdminError> {
     let store = open_store(running).ok_or_else(stopping)?;
     let now = Timestamp::now();
     if now.0 < EARLIEST_PLAUSIBLE_MS {
-        let text = format!("the clock shows {}, which cannot be right: set it first", now.rfc3339());
+        let text = format!(
+            "the clock shows {}, which cannot be right: set it first",
+            now.rfc3339()
+        );
         return Err(AdminError::Refused(text));
     }
     let logs = match store.client.rewind_time().await {
@@ -83,23 +86,32 @@ fn findings(host: &Domain, clock: &ClockStatus, log_lead: Duration) -> Vec<Findi
         findings.push(finding.with_advice(advice).in_subsystem(Subsystem::Clock));
     };
     if !clock.ignored_jump.is_zero() {
-        let (off, minutes) = (clock_off(ms(clock.ignored_jump)), JUMP_BELIEVED_AFTER.as_secs() / 60);
+        let (off, minutes) = (
+            clock_off(ms(clock.ignored_jump)),
+            JUMP_BELIEVED_AFTER.as_secs() / 60,
+        );
         add(
-            format!("The clock of {host} has jumped, and is {off} the server's time. The jump is ignored for {minutes} minutes."),
+            format!(
+                "The clock of {host} has jumped, and is {off} the server's time. The jump is ignored for {minutes} minutes."
+            ),
             "If the clock is wrong, correct it now. If it is right, wait, or restart the server.",
         );
     }
     if !clock.unconfirmed_jump.is_zero() && clock.unconfirmed_for < JUMP_REPORTED_FOR {
         let off = clock_off(ms(clock.unconfirmed_jump));
         add(
-            format!("The clock of {host} is {off} its last known time: the server was off or idle for that long, or the clock is wrong."),
+            format!(
+                "The clock of {host} is {off} its last known time: the server was off or idle for that long, or the clock is wrong."
+            ),
             "Check the date. If it is right, this notice ends within an hour. For a day, the gap bounces no mail and prunes no backup.",
         );
     }
     if log_lead > CLOCK_JUMP_MIN {
         let off = clock_off(-ms(log_lead));
         add(
-            format!("The clock is {off} the newest entry of the Raft log: it is wrong, or once ran ahead."),
+            format!(
+                "The clock is {off} the newest entry of the Raft log: it is wrong, or once ran ahead."
+            ),
             "Correct the clocks of all nodes. The log's time is set back within minutes, or at once by `mailrook cluster rewind-time`. Until then, logins and scheduled mail may fail.",
         );
     }
@@ -112,11 +124,17 @@ async fn keep_time(running: &RunningServer) -> Infallible {
         if let Some(clock) = open_store(running).map(|store| publish(&store)) {
             if before.ignored_jump.is_zero() && !clock.ignored_jump.is_zero() {
                 let seconds = clock.ignored_jump.as_secs();
-                warn!(seconds, "this machine's clock has jumped ahead; ignoring that unless it lasts");
+                warn!(
+                    seconds,
+                    "this machine's clock has jumped ahead; ignoring that unless it lasts"
+                );
             }
             if before.unconfirmed_jump.is_zero() && !clock.unconfirmed_jump.is_zero() {
                 let seconds = clock.unconfirmed_jump.as_secs();
-                warn!(seconds, "the clock is far ahead of the server's last known time; check the date");
+                warn!(
+                    seconds,
+                    "the clock is far ahead of the server's last known time; check the date"
+                );
             }
             before = clock;
         }
@@ -143,10 +161,14 @@ async fn rewind_when_ahead(running: &RunningServer) -> Infallible {
 fn leads_a_log_that_is_ahead(store: &StoreServices) -> bool {
     let now = Timestamp::now();
     largest_offset(store).is_none_or(|offset| offset <= CLOCK_JUMP_MIN)
-        && store.node.groups().map(|group| group.status()).any(|group| {
-            group.role == RaftRole::Leader
-                && Timestamp(group.log_time_ms).saturating_since(now) > CLOCK_JUMP_MIN
-        })
+        && store
+            .node
+            .groups()
+            .map(|group| group.status())
+            .any(|group| {
+                group.role == RaftRole::Leader
+                    && Timestamp(group.log_time_ms).saturating_since(now) > CLOCK_JUMP_MIN
+            })
 }
 
 /// Largest offset of a node's clock; `None` if no other node has told its time.

@@ -298,10 +298,8 @@ impl SpoolPickup {
             trace += &format!("Message-ID: <{name}@{hostname}>\r\n");
         }
         let mut outcome = self.send(&permit, &mail, &trace).await;
-        let age = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-        let age = age.unwrap_or_default().as_millis();
-        let is_expired =
-            age.saturating_sub(u128::from(written.0.unsigned_abs())) > EXPIRES_AFTER.as_millis();
+        let age = Timestamp::now().saturating_since(written);
+        let is_expired = age.saturating_sub(Timestamp::unconfirmed_jump()) > EXPIRES_AFTER;
         if let (Err(why), true) = (&outcome, is_expired) {
             outcome = Ok(PickupOutcome::Refused(why.clone()));
         }

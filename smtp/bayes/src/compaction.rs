@@ -43,7 +43,7 @@ impl ModelCopy {
         let root = &position.root;
         let rows = position.next.saturating_sub(root.compacted_until);
         // The first snapshot is written at once: its age is needed later.
-        let is_old = Timestamp::now().saturating_since(root.made) > SNAPSHOT_AGE_MAX;
+        let is_old = Timestamp::now().distance(root.made) > SNAPSHOT_AGE_MAX;
         (is_old && position.next > 0)
             || rows >= self.scope.journal_entries_max()
             || position.changed_counts >= CHANGED_COUNTS_MIN.max(root.tokens as usize)

@@ -51,6 +51,9 @@ impl ActiveJob {
         rest: Option<Timestamp>,
     ) {
         shared.metrics.count_results(&results.results);
+        // A bounce cannot be undone, so a jump of the clock that may be a mistake does not age the message.
+        let expires = &mut self.attempt.job.envelope.expires;
+        *expires = expires.saturating_add(Timestamp::unconfirmed_jump());
         let (job, now) = (&self.attempt.job, Timestamp::now());
         let Some(evaluation) =
             evaluate_attempt(&shared.settings, job, self.claim, results, now, rest)

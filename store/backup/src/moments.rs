@@ -138,6 +138,18 @@ mod tests {
         assert!(moments(None, None).starts_with("No other"));
     }
 
+    #[test]
+    fn snapshot_dated_ahead_is_not_taken_for_the_newest() {
+        let site = Site::new();
+        let writer = site.create();
+        let state = State::random(1, 10);
+        for day in [1, 300, 2, 3] {
+            site.back_up(&writer, &[(1, &state)], day * DAY_MS);
+        }
+        let day_of = |until_ms| site.reader().snapshot_before(until_ms).unwrap().time_ms / DAY_MS;
+        assert_eq!([day_of(i64::MAX), day_of(2 * DAY_MS)], [3, 2]);
+    }
+
     /// Two snapshots, and entries each minute up to an hour after the first one.
     #[test]
     fn a_moment_that_was_not_archived_is_refused_with_the_nearest() {

@@ -104,7 +104,13 @@ impl BackupReader {
         let snapshots = self.snapshots()?;
         let oldest_ms = snapshots.first().map(SnapshotSummary::first_moment_ms);
         let reaches = |snapshot: &SnapshotSummary| snapshot.first_moment_ms() <= time_ms;
-        snapshots.into_iter().rev().find(reaches).ok_or_else(|| {
+        let by_date = snapshots.iter().rev().find(|snapshot| reaches(snapshot));
+        // Snapshots that follow the one with the latest date are newer: a wrong clock has dated that one ahead.
+        let follows = |snapshot: &&SnapshotSummary| {
+            time_ms == i64::MAX && snapshot.previous.as_ref() == by_date.map(|latest| &latest.id)
+        };
+        let newest = snapshots.iter().rev().find(follows).or(by_date);
+        newest.cloned().ok_or_else(|| {
             BackupError::NoSnapshot(match oldest_ms {
                 None => {
                     "there is no whole backup yet: `mailrook backup create` makes one".to_owned()

@@ -37,7 +37,10 @@ impl StoreClient {
     }
 
     /// Runs `work` for every shard, and returns the sum of the results, or the last error.
-    pub(crate) async fn for_each_shard<F>(&self, work: impl Fn(ShardId) -> F) -> Result<u32, StoreError>
+    pub(crate) async fn for_each_shard<F>(
+        &self,
+        work: impl Fn(ShardId) -> F,
+    ) -> Result<u32, StoreError>
     where
         F: Future<Output = Result<u32, StoreError>>,
     {

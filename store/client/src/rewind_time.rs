@@ -15,7 +15,9 @@ impl StoreClient {
     /// # Errors
     /// A group cannot be reached, or stays ahead. All others have had their turn.
     pub async fn rewind_time(&self) -> Result<u32, StoreError> {
-        let shards = self.for_each_shard(|shard| self.rewind_time_of(shard)).await;
+        let shards = self
+            .for_each_shard(|shard| self.rewind_time_of(shard))
+            .await;
         let directory = self.rewind_time_of(ShardId::META).await;
         Ok(shards? + directory?)
     }
@@ -32,9 +34,13 @@ impl StoreClient {
             )));
         }
         if group == ShardId::META {
-            self.inner.groups.meta_command(&MetaCommand::RewindTime).await?;
+            self.inner
+                .groups
+                .meta_command(&MetaCommand::RewindTime)
+                .await?;
         } else {
-            self.shard_command(group, ShardCommand::RewindTime { from }).await?;
+            self.shard_command(group, ShardCommand::RewindTime { from })
+                .await?;
         }
         if is_ahead(self.log_time(group).await?) {
             return Err(StoreError::Unacceptable(format!(

@@ -205,8 +205,16 @@ mod tests {
         let later = now + NODE_VALIDITY - RENEW_BEFORE + Duration::from_secs(1);
         assert!(store.status().needs_renewal(old.fingerprint(), later));
         let hours_ago = |hours: u64| now - Duration::from_secs(hours * 3600);
-        assert!(!store.status().needs_renewal(old.fingerprint(), hours_ago(23)));
-        assert!(store.status().needs_renewal(old.fingerprint(), hours_ago(25)));
+        assert!(
+            !store
+                .status()
+                .needs_renewal(old.fingerprint(), hours_ago(23))
+        );
+        assert!(
+            store
+                .status()
+                .needs_renewal(old.fingerprint(), hours_ago(25))
+        );
 
         let key = NodePrivateKey::generate().unwrap();
         let signed = new.sign(NodeId(3), &key.public_key_der(), NODE_VALIDITY);

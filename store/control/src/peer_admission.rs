@@ -76,7 +76,11 @@ impl LocalNode {
 
     fn ignored_jump_ms(&self) -> i64 {
         match self {
-            LocalNode::Open(node) => Timestamp(0).saturating_add(node.clock_status().ignored_jump).0,
+            LocalNode::Open(node) => {
+                Timestamp(0)
+                    .saturating_add(node.clock_status().ignored_jump)
+                    .0
+            }
             LocalNode::Damaged(_) => 0,
         }
     }
@@ -166,8 +170,12 @@ impl PeerAdmission {
         let mut nodes: Vec<NodeId> = self.clocks.lock().others.keys().copied().collect();
         nodes.retain(|node| self.member_list.has_store(*node));
         nodes.push(local_node.node_id());
-        let offsets = nodes.into_iter().filter_map(|node| self.clock_offset_ms(node));
-        offsets.map(|ms| std::time::Duration::from_millis(ms.unsigned_abs())).max()
+        let offsets = nodes
+            .into_iter()
+            .filter_map(|node| self.clock_offset_ms(node));
+        offsets
+            .map(|ms| std::time::Duration::from_millis(ms.unsigned_abs()))
+            .max()
     }
 
     /// Notes another node's clock, and corrects the log's time by the majority.
@@ -214,10 +222,18 @@ impl HandshakePolicy for PeerAdmission {
         self.highest_generation_sent
             .fetch_max(generation, Ordering::AcqRel);
         let ignored_jump_ms = self.local_node.get().map_or(0, LocalNode::ignored_jump_ms);
-        let has_jumped = ignored_jump_ms != 0 && self.member_list.feature_level() >= LEVEL_TIME_REWIND;
+        let has_jumped =
+            ignored_jump_ms != 0 && self.member_list.feature_level() >= LEVEL_TIME_REWIND;
         encode(&match has_jumped {
-            false => Introduction::V1 { generation, wall_ms },
-            true => Introduction::V2 { generation, wall_ms, ignored_jump_ms },
+            false => Introduction::V1 {
+                generation,
+                wall_ms,
+            },
+            true => Introduction::V2 {
+                generation,
+                wall_ms,
+                ignored_jump_ms,
+            },
         })
         .into()
     }
@@ -256,12 +272,22 @@ impl HandshakePolicy for PeerAdmission {
         let introduction = decode(&introduction)
             .map_err(|error| format!("your introduction cannot be read: {error}"))?;
         let (generation, wall_ms, ignored_jump_ms) = match introduction {
-            Introduction::V1 { generation, wall_ms } => (generation, wall_ms, 0),
-            Introduction::V2 { generation, wall_ms, ignored_jump_ms } => (generation, wall_ms, ignored_jump_ms),
+            Introduction::V1 {
+                generation,
+                wall_ms,
+            } => (generation, wall_ms, 0),
+            Introduction::V2 {
+                generation,
+                wall_ms,
+                ignored_jump_ms,
+            } => (generation, wall_ms, ignored_jump_ms),
         };
         self.member_list.record_generation(from, generation)?;
         self.record_clock(from, wall_ms);
-        self.clocks.lock().ignored_jumps.insert(from, ignored_jump_ms);
+        self.clocks
+            .lock()
+            .ignored_jumps
+            .insert(from, ignored_jump_ms);
         Ok(())
     }
 

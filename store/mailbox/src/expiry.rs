@@ -73,7 +73,9 @@ pub(crate) fn expire_some(tx: &mut ShardTransaction<'_>, units: u32) -> Result<(
 /// True if there is expired or deleted data that commands would remove.
 pub fn has_overdue_cleanup(view: &dyn ReadView, now_ms: i64) -> Result<bool, KvError> {
     let shard = ShardRecord::read(view)?;
-    let mut overdue = shard.has_expiry_backlog || shard.mailboxes_to_purge > 0 || rewind_time::is_unfinished(view)?;
+    let mut overdue = shard.has_expiry_backlog
+        || shard.mailboxes_to_purge > 0
+        || rewind_time::is_unfinished(view)?;
     let start = key::expiry_from(shard.expired_until_ms);
     let end = key::expiry_from(now_ms.saturating_add(1));
     if !overdue && start < end {

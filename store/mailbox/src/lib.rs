@@ -63,9 +63,10 @@ pub use chunk_owners::{ChunkOwner, find_chunk_owners};
 pub use command::{
     AccountAdminOperation, AccountCommand, AccountOperation, AnnotationUpdate, AppendBatch,
     BodyChunk, BodyChunkCodec, BodySource, LEVEL_KEYWORD_RECLAIM, LEVEL_LATE_TRANSMISSIONS,
-    LEVEL_RESTORE, LEVEL_SHARING, LEVEL_SHORT_READS, LEVEL_SPECIAL_USE, LEVEL_TIME_REWIND, LEVEL_TRASH_ROOM,
-    LEVEL_UNDELETE, MailboxRef, NewMailbox, NewMessage, NewMessageBody, QuotaLimit,
-    ReplacementMessage, RestoredNumbers, SERVER_MAILBOX_ID, ShardCommand, UploadChunkCommand,
+    LEVEL_RESTORE, LEVEL_SHARING, LEVEL_SHORT_READS, LEVEL_SPECIAL_USE, LEVEL_TIME_REWIND,
+    LEVEL_TRASH_ROOM, LEVEL_UNDELETE, MailboxRef, NewMailbox, NewMessage, NewMessageBody,
+    QuotaLimit, ReplacementMessage, RestoredNumbers, SERVER_MAILBOX_ID, ShardCommand,
+    UploadChunkCommand,
 };
 pub use delivery::{
     DeduplicationKey, DeliverCommand, DeliverCommandRecipient, DeliveredMessageLocation,

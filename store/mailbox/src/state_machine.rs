@@ -34,6 +34,9 @@ impl StateMachine for ShardStateMachine {
     }
 
     fn rewinds_time(&self, command: &[u8]) -> bool {
-        matches!(ShardCommand::decode(command), Ok(ShardCommand::RewindTime { .. }))
+        matches!(
+            ShardCommand::decode(command),
+            Ok(ShardCommand::RewindTime { .. })
+        )
     }
 }

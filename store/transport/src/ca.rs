@@ -132,7 +132,10 @@ impl ClusterCa {
     }
 
     /// Like [`ClusterCa::generate`], with a validity that counts from `now`.
-    pub fn generate_at(cluster: u128, now: Timestamp) -> Result<ClusterCa, ClusterCertificateError> {
+    pub fn generate_at(
+        cluster: u128,
+        now: Timestamp,
+    ) -> Result<ClusterCa, ClusterCertificateError> {
         let key = NodePrivateKey::generate()?;
         let mut params = ca_params(cluster, &key)?;
         set_validity(&mut params, now, CA_VALIDITY);

@@ -9,6 +9,9 @@ use crate::record::{CertificateRecord, IssuedFacts};
 /// Part of a certificate's life over which renewals are spread, so that those of one day do not all come due at once.
 const SPREAD: f64 = 1.0 / 24.0;
 
+/// Difference between the clocks of nodes that is no sign of a wrong one, in seconds.
+const CLOCK_SKEW_MAX_S: i64 = 3_600;
+
 /// Time at which a certificate is renewed: at two thirds of its life, or a little earlier. `random` is between 0 and 1.
 pub(crate) fn renewal_time(valid_from: Duration, expires: Duration, random: f64) -> Duration {
     let life = expires.saturating_sub(valid_from);
@@ -32,8 +35,10 @@ pub(crate) fn is_due(
     let Some(record) = record else {
         return true;
     };
-    let is_waiting =
-        (record.failure_at(directory)).is_some_and(|failure| now.as_secs() < failure.retry_at());
+    // A failure that is dated in the future was recorded by a wrong clock, and so was its pause.
+    let is_waiting = (record.failure_at(directory)).is_some_and(|failure| {
+        (failure.at.saturating_sub(CLOCK_SKEW_MAX_S)..failure.retry_at()).contains(&now.as_secs())
+    });
     !is_waiting && needs_order(record, names, directory, now)
 }
 
@@ -173,6 +178,9 @@ mod tests {
             ca,
             Timestamp::from_secs(1_100)
         ));
+        let misdated = record.failure.as_mut().unwrap();
+        (misdated.at, misdated.next_attempt) = (900_000, 900_100);
+        assert!(is_due(Some(&record), &names, ca, later));
     }
 
     const PRODUCTION: &str = "https://acme-v02.api.letsencrypt.org/directory";

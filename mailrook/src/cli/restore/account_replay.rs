@@ -103,7 +103,8 @@ impl Replay<'_> {
             return Ok(ControlFlow::Break(()));
         }
         self.position.index = entry.index;
-        self.position.time_ms = ShardStateMachine.log_time_at(self.position.time_ms, entry.time_ms, &entry.command);
+        self.position.time_ms =
+            ShardStateMachine.log_time_at(self.position.time_ms, entry.time_ms, &entry.command);
         if let Some(command) = decode(entry)?
             && (!self.adds_only || is_addition(&command))
             && let Some(selected) = self.selection.select(&command, &entry.command)

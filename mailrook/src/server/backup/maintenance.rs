@@ -129,7 +129,8 @@ impl BackupService {
             tokio::spawn(Arc::clone(&service).check(order.clone(), last));
         }
         let every = config.verify_every.0;
-        let is_old = |ms| Timestamp::now().saturating_since(Timestamp(ms)) >= every;
+        // A time far in the future is that of a wrong clock.
+        let is_old = |ms| Timestamp::now().distance(Timestamp(ms)) >= every;
         if every.is_zero() {
             state.verify.trouble = None;
         } else if records.verified_ms.is_none_or(is_old) && state.verify.try_begin() {

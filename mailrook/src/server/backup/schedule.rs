@@ -14,7 +14,9 @@ const RETRY_MIN: Duration = Duration::from_secs(60);
 pub fn is_due(config: &BackupConfig, last_ms: Option<i64>, now_ms: i64) -> bool {
     let every = ms(config.every.0).max(1);
     let number = |time_ms: i64| (time_ms - ms(config.at.0)).div_euclid(every);
-    last_ms.is_none_or(|last_ms| number(last_ms) < number(now_ms))
+    // One that is dated beyond the next period was made by a wrong clock.
+    let current = number(now_ms)..=number(now_ms) + 1;
+    last_ms.is_none_or(|last_ms| !current.contains(&number(last_ms)))
 }
 
 /// Pause before the next try after so many failures in a row.
@@ -57,6 +59,8 @@ mod tests {
         assert!(is_due(&daily, last, day + 26 * HOUR));
         // Missed for days, and then made at once.
         assert!(is_due(&daily, last, day + 100 * HOUR));
+        // Dated in the future by a wrong clock.
+        assert!(is_due(&daily, Some(day + 7_200 * HOUR), day));
         let often = config("every = \"6h\"\nat = \"02:00\"");
         assert!(!is_due(&often, Some(day + 2 * HOUR), day + 7 * HOUR));
         assert!(is_due(&often, Some(day + 2 * HOUR), day + 8 * HOUR));

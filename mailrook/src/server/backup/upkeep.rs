@@ -28,7 +28,9 @@ pub fn prune(
         weekly: number(config.keep_weekly),
         monthly: number(config.keep_monthly),
     };
-    let (writer, now_ms) = (order.open()?, Timestamp::now().0);
+    // A clock that is wrongly ahead must not age backups.
+    let jump = Timestamp(0).saturating_add(Timestamp::unconfirmed_jump());
+    let (writer, now_ms) = (order.open()?, Timestamp::now().0 - jump.0);
     let pruned = match is_dry {
         true => writer.plan_prune(&retention, now_ms),
         false => writer.prune(&retention, now_ms),

@@ -32,7 +32,10 @@ impl RunningServer {
         let mut problems: Vec<Finding> = hooks
             .filter_map(|hook| failing_filter(host, &hook))
             .collect();
-        problems.extend(node.iter().flat_map(|node| clock::problems(self, host, node)));
+        problems.extend(
+            node.iter()
+                .flat_map(|node| clock::problems(self, host, node)),
+        );
         let spool = self.config.read().local.spool.clone();
         problems.extend(spool_problems(host, &spool, &self.spool_health.read()));
         let store_dir = store_dir(&self.config.read());

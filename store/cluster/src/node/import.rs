@@ -343,7 +343,8 @@ impl GroupImport {
                 });
             }
             if !entry.command.is_empty() {
-                position.time_ms = state_machine.log_time_at(position.time_ms, entry.time_ms, &entry.command);
+                position.time_ms =
+                    state_machine.log_time_at(position.time_ms, entry.time_ms, &entry.command);
                 let applied = state_machine.apply(&mut view, position.time_ms, &entry.command);
                 applied.map_err(|cause| ImportError::Entry {
                     shard: self.shard,

@@ -85,7 +85,9 @@ impl JumpFilter {
         JumpFilter {
             believed_origin_ms: wall_ms,
             differs_since: None,
-            floor_ms: log_ms.saturating_sub(millis(CLOCK_JUMP_MIN)).max(EARLIEST_PLAUSIBLE_MS),
+            floor_ms: log_ms
+                .saturating_sub(millis(CLOCK_JUMP_MIN))
+                .max(EARLIEST_PLAUSIBLE_MS),
             before_jump: (log_ms > 0).then_some((log_ms, Duration::ZERO)),
         }
     }
@@ -101,7 +103,10 @@ impl JumpFilter {
             if uptime.saturating_sub(since) < JUMP_BELIEVED_AFTER {
                 return wall_ms.min(believed_ms);
             }
-            tracing::warn!(jump_ms, "this machine's clock has jumped and stayed there; following it");
+            tracing::warn!(
+                jump_ms,
+                "this machine's clock has jumped and stayed there; following it"
+            );
             if jump_ms > 0 {
                 let earlier = self.origin_before_jump(uptime).unwrap_or(i64::MAX);
                 self.before_jump = Some((earlier.min(self.believed_origin_ms), uptime));
@@ -121,7 +126,9 @@ impl JumpFilter {
         let own_ms = self.read(uptime, wall_ms);
         let now_ms = own_ms.saturating_add(correction_ms);
         let now_origin_ms = now_ms.saturating_sub(millis(uptime));
-        let jump = self.origin_before_jump(uptime).map(|origin_ms| span(origin_ms, now_origin_ms));
+        let jump = self
+            .origin_before_jump(uptime)
+            .map(|origin_ms| span(origin_ms, now_origin_ms));
         let jumped_at = self.before_jump.map_or(uptime, |(_, at)| at);
         ClockStatus {
             now_ms,

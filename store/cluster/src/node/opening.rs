@@ -13,8 +13,9 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::{
     Node, NodeEnvironment, NodeInner, NodeOpenError, NodeOptions, SHARDS_MAX, StateMachineFactory,
-    leader_failover, leader_reports, maintenance,
+    leader_failover, leader_reports,
     machine_clock::MachineClock,
+    maintenance,
     opened_data_dir::{OpenedDataDir, open_data_dir},
     replica_restart,
 };
@@ -111,7 +112,10 @@ async fn start_groups(
     let known_nodes: Vec<NodeId> = (options.known_nodes.iter().copied())
         .filter(|other| has_others && *other != own)
         .collect();
-    let log_times = opened.states.iter().map(|(_, state)| state.applied_time_ms());
+    let log_times = opened
+        .states
+        .iter()
+        .map(|(_, state)| state.applied_time_ms());
     let clock = MachineClock::new(opened.wall_clock, log_times.max().unwrap_or(0));
     let mut inner = NodeInner {
         dir: opened.dir,

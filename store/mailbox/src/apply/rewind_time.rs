@@ -47,7 +47,9 @@ struct TimeRewindRecord {
 impl TimeRewindRecord {
     fn read(view: &dyn ReadView) -> Result<Option<TimeRewindRecord>, KvError> {
         let stored = view.get(KeySpace::Index, &[key::TIME_REWIND])?;
-        Ok(stored.map(|bytes| TimeRewindRecord::decode(&bytes)).transpose()?)
+        Ok(stored
+            .map(|bytes| TimeRewindRecord::decode(&bytes))
+            .transpose()?)
     }
 
     fn is_unfinished(&self) -> bool {
@@ -154,7 +156,8 @@ fn set_deadline(
                 return Ok(false);
             };
             record.expires_ms = Some(new_ms);
-            tx.view.put(KeySpace::Index, key::body(hash), record.encode());
+            tx.view
+                .put(KeySpace::Index, key::body(hash), record.encode());
         }
         ExpiringEntry::Delivery(id, mailbox, delivery) => {
             let account = tx.account(*id)?;
@@ -256,7 +259,9 @@ mod tests {
         }
         world.append(1);
         let (mailbox, uids) = (INBOX, set("1"));
-        world.change(AccountOperation::Remove { mailbox, uids }).unwrap();
+        world
+            .change(AccountOperation::Remove { mailbox, uids })
+            .unwrap();
         clean_up(&mut world);
 
         rewind(&mut world, 300 * DAY_MS);
@@ -266,10 +271,16 @@ mod tests {
         put(&mut world, 1..2, 1_000);
         world.now += 600_000;
         clean_up(&mut world);
-        assert_eq!((stored(&world, key::TABLE), stored(&world, key::BODY)), (301, 1));
+        assert_eq!(
+            (stored(&world, key::TABLE), stored(&world, key::BODY)),
+            (301, 1)
+        );
         world.now += 200 * DAY_MS;
         clean_up(&mut world);
-        assert_eq!((stored(&world, key::TABLE), stored(&world, key::BODY)), (1, 0));
+        assert_eq!(
+            (stored(&world, key::TABLE), stored(&world, key::BODY)),
+            (1, 0)
+        );
     }
 
     #[test]

@@ -1,7 +1,10 @@
 //! Rewinding of the log time after a clock ran ahead.
 
 use super::{CommandHandler, HandlerResult};
-use crate::{MetaReply, PENDING_MOVES_MAX, key, tables::{delete, put}};
+use crate::{
+    MetaReply, PENDING_MOVES_MAX, key,
+    tables::{delete, put},
+};
 
 impl CommandHandler<'_, '_> {
     /// Removes or corrects what waits for a time of the wrong clock. The log time has gone back already.

@@ -6,8 +6,8 @@ use std::{
 };
 
 use mailrook_transport::{
-    ClusterCa, ClusterCertificateError, ClusterNetwork, LinkState, NODE_VALIDITY,
-    NodePrivateKey, PeerRejectionCode, TlsCredentials, TlsNetwork, TrafficClass, WireVersionRange,
+    ClusterCa, ClusterCertificateError, ClusterNetwork, LinkState, NODE_VALIDITY, NodePrivateKey,
+    PeerRejectionCode, TlsCredentials, TlsNetwork, TrafficClass, WireVersionRange,
 };
 use mailrook_types::{NodeId, Timestamp};
 
@@ -129,7 +129,9 @@ async fn dates_of_certificates_and_ca_do_not_matter() {
         let stranger = Node::start(dated(&retired, &ca, 3, -500)).await;
         expired.knows(&stranger);
         stranger.knows(&expired);
-        expired.trouble(stranger.id, "invalid peer certificate").await;
+        expired
+            .trouble(stranger.id, "invalid peer certificate")
+            .await;
         assert_ne!(stranger.network.link_state(expired.id), LinkState::Up);
     }
 }

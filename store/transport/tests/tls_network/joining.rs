@@ -198,7 +198,7 @@ async fn impostor(
         match TlsAcceptor::from(Arc::new(config)).accept(tcp).await {
             Ok(mut tls) => {
                 let mut heard = [0; 64];
- let read = tokio::io::AsyncReadExt::read(&mut tls, &mut heard).await;
+                let read = tokio::io::AsyncReadExt::read(&mut tls, &mut heard).await;
                 read.unwrap_or(0)
             }
             Err(_) => 0,
@@ -260,7 +260,10 @@ async fn member_with_an_expired_certificate_gets_the_request() {
     let request = request_join(&address, ca.fingerprint(), Bytes::from_static(b"join"));
     // The server does not answer, so the request fails later than the handshake.
     let error = request.await.unwrap_err();
-    assert!(matches!(error, JoinRequestError::Unreachable { .. }), "{error}");
+    assert!(
+        matches!(error, JoinRequestError::Unreachable { .. }),
+        "{error}"
+    );
     assert!(heard.await.unwrap() > 0);
 }
 

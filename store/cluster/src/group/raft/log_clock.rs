@@ -111,7 +111,9 @@ impl StampState {
         };
         if wall.saturating_sub(bound) <= CLOCK_JUMP_MIN {
             self.jumped_at = None;
-        } else if now.saturating_duration_since(*self.jumped_at.get_or_insert(now)) >= FOLLOW_JUMP_AFTER {
+        } else if now.saturating_duration_since(*self.jumped_at.get_or_insert(now))
+            >= FOLLOW_JUMP_AFTER
+        {
             (bound, self.jumped_at) = (wall, None);
         }
         self.bound = Some((now, bound));

@@ -271,7 +271,11 @@ impl GroupStateMachine {
                 applied.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
             }
             EntryPayload::Normal(command) => {
-                applied.time_ms = self.state_machine.log_time_at(applied.time_ms, command.time_ms, &command.bytes);
+                applied.time_ms = self.state_machine.log_time_at(
+                    applied.time_ms,
+                    command.time_ms,
+                    &command.bytes,
+                );
                 let outcome = self
                     .state_machine
                     .apply(view, applied.time_ms, &command.bytes)?;

@@ -40,7 +40,12 @@ pub(in crate::apply) fn adjust_messages(
     let (start, end) = (key::message(first), key::message(end));
     let (mut jobs, mut next) = (0, None);
     // Each message has a job, so the last of these is never reached.
-    for key in first_keys(queue.view.as_read_view(), &start, &end, JOBS_PER_COMMAND + 1)? {
+    for key in first_keys(
+        queue.view.as_read_view(),
+        &start,
+        &end,
+        JOBS_PER_COMMAND + 1,
+    )? {
         let id = QueuedMessageId(key::parse_id(&key)?);
         if jobs >= JOBS_PER_COMMAND {
             next = Some(id);
@@ -100,7 +105,9 @@ fn adjust_job(
     queue.destination(&old.destination)?.backoff_until_ms = None;
     queue.change_job(id, &old, &new)?;
     if let Some(claim) = old.claim {
-        let record = queue.claim(claim)?.ok_or(Damage("a job's claim is missing"))?;
+        let record = queue
+            .claim(claim)?
+            .ok_or(Damage("a job's claim is missing"))?;
         let restarted = JobClaimRecord {
             expires_ms: now.saturating_add(millis(RESTARTED_LEASE)),
             expiry_found_ms: None,
@@ -121,7 +128,12 @@ mod tests {
     const DAY_MS: i64 = 86_400_000;
 
     /// Queues a message with the dates of this moment.
-    fn queue_now(world: &mut World, number: u8, address: &str, hold_ms: Option<i64>) -> DeliveryJobId {
+    fn queue_now(
+        world: &mut World,
+        number: u8,
+        address: &str,
+        hold_ms: Option<i64>,
+    ) -> DeliveryJobId {
         let mut enqueue = world.enqueuing(number, &[address]);
         enqueue.message.envelope.received = Timestamp(world.now);
         enqueue.message.envelope.expires = Timestamp(world.now + 5 * DAY_MS);
@@ -168,6 +180,9 @@ mod tests {
             world.now += 20_000;
             claimed.extend(world.claim(request(B)).jobs.into_iter().map(|job| job.id));
         }
-        assert!(claimed.contains(&abandoned) && !claimed.contains(&undo), "{claimed:?}");
+        assert!(
+            claimed.contains(&abandoned) && !claimed.contains(&undo),
+            "{claimed:?}"
+        );
     }
 }
