@@ -32,6 +32,10 @@ pub use node::{
     NodeEnvironment, NodeOpenError, NodeOptions, NodeStatus, QuorumRecovery, ReplicaReport,
     SHARDS_MAX, StateMachineFactory, import_folder,
 };
+pub use node::{
+    ReplicaScrubReport, ScrubDamage, ScrubOptions, ScrubPeers, ScrubReport, ScrubRequest,
+    ScrubResponse, Scrubber,
+};
 pub use state::{SnapshotVisitor, StateStore, StateStoreEngine};
 pub use warning_rate_limit::WarningRateLimit;
 

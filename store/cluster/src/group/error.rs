@@ -45,11 +45,9 @@ pub enum GroupError {
     /// with the same operation id.
     #[error("it is unknown whether the command is carried out")]
     OutcomeUnknown,
-    /// Required data is damaged on this disk, and there is no other replica. All intact data is still served.
-    /// A command was not applied, and never will be.
-    #[error(
-        "a part of what is stored is damaged on this node's disk, and there is no other copy of it: {cause}"
-    )]
+    /// Required data is damaged on this disk, and there is no other replica, or the read was a comparison of
+    /// replicas. All intact data is still served. A command was not applied, and never will be.
+    #[error("a part of what is stored is damaged on this node's disk: {cause}")]
     Damaged {
         /// Damaged data, for the operator.
         cause: String,

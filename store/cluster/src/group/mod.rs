@@ -46,7 +46,7 @@ pub trait ConsensusGroup: Send + Sync + 'static {
     /// last applied entry.
     ///
     /// The snapshot's last entry is `index`, unless later entries were applied before, or the time was too
-    /// short. Used for comparing replicas. The call blocks.
+    /// short. Used for comparing replicas. The call blocks. Damage does not stop the replica: the scrub repairs it.
     fn visit_state_at_index(
         &self,
         index: u64,

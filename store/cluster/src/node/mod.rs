@@ -19,6 +19,7 @@ mod quorum_recovery;
 mod replica_restart;
 mod replicas;
 mod request_handlers;
+mod scrub;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -49,6 +50,10 @@ pub use node_environment::NodeEnvironment;
 pub use node_options::{FaultInjection, NodeOptions, SHARDS_MAX};
 pub use quorum_recovery::{QuorumRecovery, ReplicaReport};
 pub use replicas::CommitPosition;
+pub use scrub::{
+    ReplicaScrubReport, ScrubDamage, ScrubOptions, ScrubPeers, ScrubReport, ScrubRequest,
+    ScrubResponse, Scrubber,
+};
 pub use status::NodeStatus;
 
 use crate::{

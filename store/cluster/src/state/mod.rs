@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! groups/SHARD/current    the name of the folder in use, and a newline
+//! groups/SHARD/scrub.json progress and findings of the scrub
 //! groups/SHARD/state-N/   a RocksDB: column families `default` (our own record), `index`, `detail`, `body`
 //! ```
 //!
@@ -14,6 +15,7 @@
 
 mod applied_state;
 mod blob_garbage;
+mod disk_check;
 mod empty_ranges;
 mod read_at_entry;
 mod rocksdb_engine;
@@ -37,6 +39,9 @@ use tokio::time::Instant;
 
 pub(crate) use applied_state::AppliedState;
 pub(crate) use blob_garbage::GarbageThreshold;
+pub(crate) use disk_check::{
+    ChunkRewrite, DAMAGED_CHUNKS_MAX, DamagedChunk, ScrubPosition, ScrubSlice,
+};
 pub(crate) use rocksdb_engine::RocksDbEngine;
 pub use state_store::{SnapshotVisitor, StateStore, StateStoreEngine};
 
@@ -67,6 +72,10 @@ pub(crate) struct GroupStateStore {
     flushed: Mutex<FlushedState>,
     /// Held during a flush, a checkpoint or an installation.
     maintenance: Mutex<()>,
+    /// Held during a commit, and while a chunk is repaired.
+    writing: Mutex<()>,
+    /// True if a read has found damage that it leaves to the scrub.
+    needs_scrub: AtomicBool,
     unflushed_bytes: AtomicU64,
     entry_waiters: read_at_entry::EntryWaiters,
     /// True if a write found damage, or the damaged state was opened on purpose.
@@ -132,6 +141,8 @@ impl GroupStateStore {
             applied: Mutex::new(applied),
             flushed: Mutex::new(flushed),
             maintenance: Mutex::new(()),
+            writing: Mutex::new(()),
+            needs_scrub: AtomicBool::new(false),
             unflushed_bytes: AtomicU64::new(0),
             entry_waiters: read_at_entry::EntryWaiters::default(),
             damaged: AtomicBool::new(mode == OpenMode::Damaged),
@@ -216,8 +227,10 @@ impl GroupStateStore {
     pub(crate) fn commit(&self, batch: KvWriteBatch, applied: AppliedState) -> Result<(), KvError> {
         let bytes = batch.value_bytes() as u64;
         let index = applied.index();
+        let writing = self.writing.lock();
         self.record_damage(self.store()?.commit(batch, applied.encode()))?;
         *self.applied.lock() = applied;
+        drop(writing);
         self.unflushed_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.entry_waiters.notify_applied(index);
         Ok(())

@@ -65,7 +65,12 @@ impl ConsensusGroup for RaftGroup {
                     visit(&recorder, entry_index);
                     damage = recorder.damage.into_inner();
                 });
-        self.check_visit(visited, damage)
+        // All replicas are compared at once, and would lose their quorum if each damaged one stopped.
+        if let Some(cause) = damage {
+            self.state.request_scrub();
+            return Err(GroupError::Damaged { cause });
+        }
+        self.check_visit(visited, None)
     }
 
     fn watch(&self) -> GroupWatch {

@@ -17,6 +17,7 @@ mod log_consistency;
 mod machine;
 mod power;
 mod recover;
+mod scrub;
 mod space;
 mod test_cluster;
 

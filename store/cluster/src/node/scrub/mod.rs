@@ -1,0 +1,285 @@
+//! Background scrub: reads each replica of the node from disk at a limited rate, and has damage repaired
+//! before other replicas fail too.
+//!
+//! One task does everything in turn: it repairs known damage, then reads one slice of the most urgent replica.
+
+mod pacer;
+mod progress;
+mod repair;
+
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    path::PathBuf,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use mailrook_types::{NodeId, ShardId, Timestamp};
+use parking_lot::Mutex;
+
+pub use repair::{ScrubPeers, ScrubRequest, ScrubResponse};
+
+use self::{
+    pacer::Pacer,
+    progress::{ScrubProgress, ScrubRecord},
+    repair::with_state,
+};
+use super::{Node, NodeInner};
+use crate::{
+    CHECKED_ELSEWHERE, ConsensusGroup, StateStore, group::raft::RaftGroup, simulation::run_blocking,
+};
+
+/// Interval of checks for work.
+const TICK: Duration = Duration::from_secs(1);
+
+/// Schedule and rate of the scrub.
+#[derive(Clone, Copy, Debug)]
+pub struct ScrubOptions {
+    /// Interval between passes over each replica; zero for passes on request only.
+    pub every: Duration,
+    /// Rate limit; zero for none.
+    pub bytes_per_second: u64,
+}
+
+/// State of the scrub on a node.
+#[derive(Clone, Debug)]
+pub struct ScrubReport {
+    /// Running replicas.
+    pub replicas: Vec<ReplicaScrubReport>,
+    /// Bytes read since the start.
+    pub read_bytes: u64,
+    /// Chunks repaired since the start.
+    pub repaired_chunks: u64,
+}
+
+/// State of one replica's scrub.
+#[derive(Clone, Debug)]
+pub struct ReplicaScrubReport {
+    /// Shard of the replica.
+    pub shard: ShardId,
+    /// Start of the last complete pass.
+    pub last_pass: Option<Timestamp>,
+    /// Time since then, or else since the first pass started.
+    pub unverified_for: Duration,
+    /// True if a pass is due or running.
+    pub is_pending: bool,
+    /// Damage that is not repaired yet.
+    pub damage: Option<ScrubDamage>,
+}
+
+/// Unrepaired damage of a replica.
+#[derive(Clone, Debug)]
+pub struct ScrubDamage {
+    /// Error of the storage engine.
+    pub cause: String,
+    /// Reason why it is not repaired, as a clause.
+    pub obstacle: &'static str,
+    /// Keys of the body chunks that cannot be read.
+    pub chunk_keys: Vec<Vec<u8>>,
+}
+
+/// Scrub of all replicas of a node.
+pub struct Scrubber {
+    node: Weak<NodeInner>,
+    node_id: NodeId,
+    options: ScrubOptions,
+    peers: Arc<dyn ScrubPeers>,
+    replicas: Mutex<BTreeMap<ShardId, Arc<ScrubbedReplica>>>,
+    read_bytes: AtomicU64,
+    repaired_chunks: AtomicU64,
+}
+
+/// Scrub of one state. A replica that is created again, or installs a snapshot, gets a new one.
+struct ScrubbedReplica {
+    store: Weak<dyn StateStore>,
+    folder: PathBuf,
+    progress: Mutex<ScrubProgress>,
+}
+
+impl ScrubbedReplica {
+    fn load(group: &RaftGroup) -> Option<ScrubbedReplica> {
+        let store = Arc::downgrade(&group.state().store().ok()?);
+        let folder = group.state().current_folder().ok()?;
+        let progress = Mutex::new(ScrubProgress::new(ScrubRecord::load(&folder)));
+        Some(ScrubbedReplica {
+            store,
+            folder,
+            progress,
+        })
+    }
+
+    /// True if `group` still runs on this state.
+    fn is_of(&self, group: &RaftGroup) -> bool {
+        let store = group.state().store();
+        group.is_running() && store.is_ok_and(|store| self.store.ptr_eq(&Arc::downgrade(&store)))
+    }
+
+    async fn save(&self, group: &RaftGroup) {
+        if !self.is_of(group) {
+            return;
+        }
+        let (record, folder) = (self.progress.lock().record.clone(), self.folder.clone());
+        if let Ok(Err(error)) = run_blocking(move || record.save(&folder)).await {
+            tracing::warn!(shard = %group.shard(), %error, "the position of the scrub was not saved");
+        }
+    }
+}
+
+impl Scrubber {
+    /// Creates the scrubber of a node. It does nothing before [`Scrubber::run`].
+    pub fn new(node: &Node, options: ScrubOptions, peers: Arc<dyn ScrubPeers>) -> Scrubber {
+        Scrubber {
+            node: Arc::downgrade(&node.inner),
+            node_id: node.node_id(),
+            options,
+            peers,
+            replicas: Mutex::default(),
+            read_bytes: AtomicU64::new(0),
+            repaired_chunks: AtomicU64::new(0),
+        }
+    }
+
+    /// Scrubs and repairs until the future is dropped.
+    pub async fn run(&self) -> Infallible {
+        loop {
+            self.repair_known_damage().await;
+            match self.most_urgent() {
+                Some((group, replica)) => self.read_slice(&group, &replica).await,
+                None => tokio::time::sleep(TICK).await,
+            }
+        }
+    }
+
+    /// Starts a pass over all replicas. A running pass starts over.
+    pub fn start_pass(&self) {
+        for (_, replica) in self.running_replicas() {
+            replica.progress.lock().request();
+        }
+    }
+
+    /// Present state of the scrub.
+    pub fn report(&self) -> ScrubReport {
+        let now = Timestamp::now();
+        let replicas = self.running_replicas().into_iter().map(|(group, replica)| {
+            let progress = replica.progress.lock();
+            let record = &progress.record;
+            ReplicaScrubReport {
+                shard: group.shard(),
+                last_pass: record.last_pass_ms.map(Timestamp),
+                unverified_for: record.unverified_for(now),
+                is_pending: progress.is_pending(self.options.every, now),
+                damage: record.damage().map(|cause| ScrubDamage {
+                    cause: cause.clone(),
+                    obstacle: self.obstacle(&group.status(), record.file_damage.is_some()),
+                    chunk_keys: record
+                        .chunks
+                        .iter()
+                        .map(|chunk| chunk.key.clone())
+                        .collect(),
+                }),
+            }
+        });
+        ScrubReport {
+            replicas: replicas.collect(),
+            read_bytes: self.read_bytes.load(Ordering::Relaxed),
+            repaired_chunks: self.repaired_chunks.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Running replica of a shard, with its scrub.
+    fn replica(&self, shard: ShardId) -> Option<(Arc<RaftGroup>, Arc<ScrubbedReplica>)> {
+        let group = self
+            .node
+            .upgrade()?
+            .group(shard)
+            .filter(|group| group.is_running())?;
+        let mut replicas = self.replicas.lock();
+        if !replicas
+            .get(&shard)
+            .is_some_and(|replica| replica.is_of(&group))
+        {
+            replicas.insert(shard, Arc::new(ScrubbedReplica::load(&group)?));
+        }
+        let replica = Arc::clone(replicas.get(&shard)?);
+        Some((group, replica))
+    }
+
+    fn running_replicas(&self) -> Vec<(Arc<RaftGroup>, Arc<ScrubbedReplica>)> {
+        let groups = self
+            .node
+            .upgrade()
+            .map_or_else(Vec::new, |node| node.groups());
+        let has_replica = |shard: &ShardId| groups.iter().any(|group| group.shard() == *shard);
+        self.replicas.lock().retain(|shard, _| has_replica(shard));
+        groups
+            .iter()
+            .filter_map(|group| self.replica(group.shard()))
+            .collect()
+    }
+
+    fn most_urgent(&self) -> Option<(Arc<RaftGroup>, Arc<ScrubbedReplica>)> {
+        let now = Timestamp::now();
+        let mut replicas = self.running_replicas();
+        replicas.retain(|(group, replica)| {
+            let mut progress = replica.progress.lock();
+            if group.state().take_scrub_request() {
+                progress.request_urgently();
+            }
+            progress.is_pending(self.options.every, now) && progress.read_backoff.is_over()
+        });
+        replicas
+            .into_iter()
+            .min_by_key(|(_, replica)| replica.progress.lock().rank())
+    }
+
+    async fn repair_known_damage(&self) {
+        for (group, replica) in self.running_replicas() {
+            let is_due = {
+                let progress = replica.progress.lock();
+                progress.record.damage().is_some() && progress.repair_backoff.is_over()
+            };
+            if is_due {
+                self.repair(&group, &replica).await;
+                replica.save(&group).await;
+            }
+        }
+    }
+
+    async fn read_slice(&self, group: &Arc<RaftGroup>, replica: &ScrubbedReplica) {
+        let from = replica.progress.lock().begin_slice(Timestamp::now());
+        // Dropped with this future, which ends the reading thread.
+        let awaited = Arc::new(());
+        let (waiter, reading) = (Arc::downgrade(&awaited), Arc::clone(group));
+        let mut pacer = Pacer::new(self.options.bytes_per_second);
+        let read = with_state(group, move |state| {
+            let is_cancelled = || waiter.strong_count() == 0 || !reading.is_running();
+            let slice = state.scrub(from, &mut |bytes| pacer.pace(bytes, is_cancelled))?;
+            Ok((slice, pacer.read_bytes))
+        });
+        let read = read.await;
+        // The files of a replica that was removed meanwhile look damaged.
+        if !replica.is_of(group) {
+            return;
+        }
+        let shard = group.shard();
+        match read {
+            Ok((slice, read_bytes)) => {
+                self.read_bytes.fetch_add(read_bytes, Ordering::Relaxed);
+                let chunk = slice.chunks.first().map(|chunk| &chunk.cause);
+                if let Some(cause) = slice.file_damage.as_ref().or(chunk) {
+                    tracing::error!(target: CHECKED_ELSEWHERE, %shard, %cause, "the scrub found damage");
+                }
+                replica.progress.lock().end_slice(slice);
+            }
+            Err(error) => {
+                tracing::warn!(%shard, %error, "the scrub failed, and will be retried");
+                replica.progress.lock().read_backoff.extend();
+            }
+        }
+        replica.save(group).await;
+    }
+}

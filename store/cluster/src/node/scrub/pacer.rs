@@ -1,0 +1,78 @@
+//! Rate limit and duration of one slice of the scrub.
+
+use std::{
+    ops::ControlFlow,
+    time::{Duration, Instant},
+};
+
+/// Duration of a slice, for which obsolete files are kept and other work of the scrub waits.
+const SLICE_DURATION: Duration = Duration::from_secs(15);
+
+/// Bytes between looks at the clock.
+const STEP_BYTES: u64 = 64 << 10;
+
+/// Longest sleep between checks for a cancellation.
+const SLEEP_MAX: Duration = Duration::from_millis(100);
+
+/// Pacer of the reading thread.
+pub(super) struct Pacer {
+    /// Zero for no limit.
+    bytes_per_second: u64,
+    started_at: Instant,
+    pub(super) read_bytes: u64,
+    paced_bytes: u64,
+}
+
+impl Pacer {
+    pub(super) fn new(bytes_per_second: u64) -> Pacer {
+        Pacer {
+            bytes_per_second,
+            started_at: Instant::now(),
+            read_bytes: 0,
+            paced_bytes: 0,
+        }
+    }
+
+    /// Counts bytes that were read, and sleeps until the rate allows more. Breaks at the end of the slice, and
+    /// once `is_cancelled`.
+    pub(super) fn pace(
+        &mut self,
+        bytes: usize,
+        is_cancelled: impl Fn() -> bool,
+    ) -> ControlFlow<()> {
+        self.read_bytes += bytes as u64;
+        if self.read_bytes - self.paced_bytes < STEP_BYTES {
+            return ControlFlow::Continue(());
+        }
+        self.paced_bytes = self.read_bytes;
+        let due_ms = (self.read_bytes * 1000).checked_div(self.bytes_per_second);
+        let due = Duration::from_millis(due_ms.unwrap_or(0));
+        while !is_cancelled() {
+            let elapsed = self.started_at.elapsed();
+            if elapsed < due {
+                std::thread::sleep((due - elapsed).min(SLEEP_MAX));
+            } else if elapsed < SLICE_DURATION {
+                return ControlFlow::Continue(());
+            } else {
+                break;
+            }
+        }
+        ControlFlow::Break(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reading_keeps_to_the_rate_until_it_is_cancelled() {
+        let mut pacer = Pacer::new(10_000_000);
+        for _ in 0..10 {
+            let _ = pacer.pace(100_000, || false);
+        }
+        assert!(pacer.started_at.elapsed() >= Duration::from_millis(100));
+        // It would sleep for a day.
+        assert!(Pacer::new(1).pace(100_000, || true).is_break());
+    }
+}

@@ -1,0 +1,288 @@
+//! Repair of the damage that the scrub finds, and the requests between nodes for it.
+//!
+//! A damaged chunk is fetched from any replica that can read it, and the replica keeps running. For other
+//! damage the replica is stopped, so that the controller replaces it. That gives up all of its data and its vote,
+//! so every other voter must first confirm that it was read in full since, without damage. Two damaged
+//! replicas never confirm each other, so they are never stopped together.
+
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use futures::future::{BoxFuture, join_all};
+use mailrook_kv::{KeySpace, KvError};
+use mailrook_types::{NodeId, ShardId};
+use serde::{Deserialize, Serialize};
+
+use super::{ScrubbedReplica, Scrubber};
+use crate::{
+    ConsensusGroup, GroupStatus,
+    group::raft::RaftGroup,
+    simulation::run_blocking,
+    state::{ChunkRewrite, DAMAGED_CHUNKS_MAX, GroupStateStore},
+};
+
+/// Time for a replica to apply an entry that another one has applied.
+const ENTRY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Fewest voters that keep a quorum without one of them.
+const VOTERS_MIN: usize = 3;
+
+/// Connection to the scrubbers of other nodes.
+pub trait ScrubPeers: Send + Sync + 'static {
+    /// Has [`Scrubber::answer`] called on `node`. Returns `None` without an answer, as from an older version.
+    fn call(&self, node: NodeId, request: ScrubRequest) -> BoxFuture<'_, Option<ScrubResponse>>;
+}
+
+/// Request to the scrubber of another node. Variants and fields may only be added.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(tag = "scrub", rename_all = "kebab-case")]
+pub enum ScrubRequest {
+    /// Starts a pass over all replicas.
+    Start,
+    /// Reads a chunk of a body.
+    Chunk {
+        /// Shard of the replica.
+        shard: ShardId,
+        /// Key of the chunk.
+        key: Vec<u8>,
+        /// Entry that the replica must have applied.
+        index: u64,
+    },
+    /// Asks if a replica is intact and working, and has it scrubbed if that is unknown.
+    ConfirmIntact {
+        /// Shard of the replica.
+        shard: ShardId,
+        /// Greatest age of the pass that shows it.
+        age_ms: u64,
+        /// Entry that the replica must have applied.
+        index: u64,
+    },
+}
+
+/// Response to a [`ScrubRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ScrubResponse {
+    /// The pass has started, or the replica is intact.
+    Confirmed,
+    /// The replica cannot help now.
+    Declined,
+    /// Content of the chunk.
+    Chunk {
+        /// Last entry that was applied when it was read.
+        index: u64,
+        /// Stored value.
+        value: Vec<u8>,
+    },
+}
+
+impl Scrubber {
+    /// Answers the scrubber of another node.
+    pub async fn answer(&self, request: ScrubRequest) -> ScrubResponse {
+        let response = match request {
+            ScrubRequest::Start => {
+                self.start_pass();
+                Some(ScrubResponse::Confirmed)
+            }
+            ScrubRequest::Chunk { shard, key, index } => self.read_chunk(shard, key, index).await,
+            ScrubRequest::ConfirmIntact {
+                shard,
+                age_ms,
+                index,
+            } => {
+                self.confirm_intact(shard, Duration::from_millis(age_ms), index)
+                    .await
+            }
+        };
+        response.unwrap_or(ScrubResponse::Declined)
+    }
+
+    async fn read_chunk(&self, shard: ShardId, key: Vec<u8>, index: u64) -> Option<ScrubResponse> {
+        let (group, _) = self.replica(shard)?;
+        let read = with_state(&group, move |state| {
+            let mut response = None;
+            // Not through the group, which would stop if the chunk is damaged here too.
+            state.visit_at_entry(index, ENTRY_TIMEOUT, &mut |view, applied| {
+                let value = view.get(KeySpace::Body, &key).ok().flatten();
+                let value = value.filter(|_| applied >= index);
+                response = value.map(|value| ScrubResponse::Chunk {
+                    index: applied,
+                    value,
+                });
+            })?;
+            Ok(response)
+        });
+        read.await.ok()?
+    }
+
+    async fn confirm_intact(
+        &self,
+        shard: ShardId,
+        age: Duration,
+        index: u64,
+    ) -> Option<ScrubResponse> {
+        let (group, replica) = self.replica(shard)?;
+        let is_intact = replica.progress.lock().confirm_intact(age);
+        let has_space = !self.node.upgrade()?.reserve.is_full();
+        let is_fit = is_intact && has_space && wait_for_entry(&group, index).await.ok()?;
+        is_fit.then_some(ScrubResponse::Confirmed)
+    }
+
+    /// Makes one attempt to repair a replica's known damage.
+    pub(super) async fn repair(&self, group: &Arc<RaftGroup>, replica: &ScrubbedReplica) {
+        if let Err(error) = self.repair_chunks(group, replica).await {
+            tracing::warn!(shard = %group.shard(), %error, "repairing damaged chunks failed, and will be retried");
+        }
+        let (cause, age) = {
+            let mut progress = replica.progress.lock();
+            if progress.record.chunks.len() > DAMAGED_CHUNKS_MAX {
+                progress.record.chunks.truncate(DAMAGED_CHUNKS_MAX);
+                progress.record_file_damage(format!(
+                    "more than {DAMAGED_CHUNKS_MAX} chunks cannot be read"
+                ));
+            }
+            progress.repair_backoff.extend();
+            (
+                progress.record.file_damage.clone(),
+                progress.damaged_at.elapsed(),
+            )
+        };
+        if let Some(cause) = cause
+            && self.can_give_up(group, age).await
+            && replica.is_of(group)
+        {
+            group.stop(&format!("the scrub found damage: {cause}"));
+        }
+    }
+
+    async fn repair_chunks(
+        &self,
+        group: &Arc<RaftGroup>,
+        replica: &ScrubbedReplica,
+    ) -> Result<(), KvError> {
+        let chunks = replica.progress.lock().record.chunks.clone();
+        let mut donors = self.other_voters(&group.status());
+        let (mut resolved, mut repaired) = (Vec::new(), 0);
+        for chunk in chunks {
+            match self.repair_chunk(group, &chunk.key, &mut donors).await? {
+                ChunkRewrite::Unreadable => continue,
+                ChunkRewrite::Deleted => {}
+                ChunkRewrite::Rewritten => repaired += 1,
+            }
+            resolved.push(chunk);
+        }
+        let Some(first) = resolved.first() else {
+            return Ok(());
+        };
+        with_state(group, |state| state.flush().map(drop)).await?;
+        if repaired > 0 {
+            // An error, so that `status` shows it until an administrator has seen it.
+            tracing::error!(shard = %group.shard(), chunks = repaired, cause = first.cause, "the scrub repaired damaged mail; check the disk");
+            self.repaired_chunks.fetch_add(repaired, Ordering::Relaxed);
+        }
+        let mut progress = replica.progress.lock();
+        progress
+            .record
+            .chunks
+            .retain(|chunk| !resolved.contains(chunk));
+        Ok(())
+    }
+
+    /// Removes donors that do not answer from the list.
+    async fn repair_chunk(
+        &self,
+        group: &Arc<RaftGroup>,
+        key: &[u8],
+        donors: &mut Vec<NodeId>,
+    ) -> Result<ChunkRewrite, KvError> {
+        let rewrite = |intact: Option<Vec<u8>>| {
+            let key = key.to_vec();
+            with_state(group, move |state| state.rewrite_chunk(&key, intact))
+        };
+        let rewritten = rewrite(None).await?;
+        if rewritten != ChunkRewrite::Unreadable {
+            return Ok(rewritten);
+        }
+        let request = ScrubRequest::Chunk {
+            shard: group.shard(),
+            key: key.to_vec(),
+            index: group.state().applied_index(),
+        };
+        for donor in donors.clone() {
+            match self.peers.call(donor, request.clone()).await {
+                Some(ScrubResponse::Chunk { index, value }) => {
+                    if wait_for_entry(group, index).await? {
+                        return rewrite(Some(value)).await;
+                    }
+                }
+                Some(_) => {}
+                None => donors.retain(|node| *node != donor),
+            }
+        }
+        Ok(ChunkRewrite::Unreadable)
+    }
+
+    /// True if the group loses neither data nor its quorum without this replica, whose damage is `age` old.
+    async fn can_give_up(&self, group: &Arc<RaftGroup>, age: Duration) -> bool {
+        let status = group.status();
+        if status.voters.len() < VOTERS_MIN || status.changing {
+            return false;
+        }
+        let request = ScrubRequest::ConfirmIntact {
+            shard: status.shard,
+            age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
+            index: status.applied_index,
+        };
+        let others = self.other_voters(&status);
+        let calls: Vec<_> = others
+            .iter()
+            .map(|node| self.peers.call(*node, request.clone()))
+            .collect();
+        let responses = join_all(calls).await;
+        let now = group.status();
+        responses
+            .iter()
+            .all(|response| *response == Some(ScrubResponse::Confirmed))
+            && now.voters == status.voters
+            && !now.changing
+    }
+
+    fn other_voters(&self, status: &GroupStatus) -> Vec<NodeId> {
+        let voters = status.voters.iter().copied().map(NodeId);
+        voters.filter(|node| *node != self.node_id).collect()
+    }
+
+    /// Reason why a replica's damage is not repaired yet.
+    pub(super) fn obstacle(&self, status: &GroupStatus, has_file_damage: bool) -> &'static str {
+        if self.other_voters(status).is_empty() {
+            "there is no other replica to repair it from"
+        } else if !has_file_damage {
+            "no other replica has supplied the damaged data yet"
+        } else if status.voters.len() < VOTERS_MIN {
+            "the shard has too few replicas to replace it"
+        } else {
+            "it is kept until all other replicas are verified as intact"
+        }
+    }
+}
+
+/// True once the replica has applied the entry; false after a timeout.
+async fn wait_for_entry(group: &Arc<RaftGroup>, index: u64) -> Result<bool, KvError> {
+    let waited = with_state(group, move |state| {
+        state.visit_at_entry(index, ENTRY_TIMEOUT, &mut |_, _| {})?;
+        Ok(state.applied_index() >= index)
+    });
+    waited.await
+}
+
+/// Runs blocking work on a replica's state.
+pub(super) async fn with_state<T: Send + 'static>(
+    group: &Arc<RaftGroup>,
+    work: impl FnOnce(&GroupStateStore) -> Result<T, KvError> + Send + 'static,
+) -> Result<T, KvError> {
+    let group = Arc::clone(group);
+    let done = run_blocking(move || work(group.state())).await;
+    done.map_err(|error| KvError::Engine(error.to_string()))?
+}

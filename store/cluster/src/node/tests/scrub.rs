@@ -1,0 +1,297 @@
+//! Tests of the scrub: damage is repaired, and no repair costs data or a quorum.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use futures::{FutureExt, future::BoxFuture};
+use mailrook_kv::{KeySpace, ScanDirection};
+use mailrook_types::NodeId;
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+
+use super::{
+    machine::{command, value},
+    start,
+    test_cluster::{Cluster, ONE, TIMEOUT},
+};
+use crate::{
+    GroupError, Node, ReplicaScrubReport, ScrubOptions, ScrubPeers, ScrubRequest, ScrubResponse,
+    Scrubber,
+};
+
+const KEYS: std::ops::Range<u8> = 1..11;
+
+/// Scrubbers that call each other directly, with a list of the declined requests' receivers.
+#[derive(Default)]
+struct Scrubbers {
+    by_node: Mutex<BTreeMap<NodeId, Arc<Scrubber>>>,
+    declined_by: Mutex<Vec<NodeId>>,
+    tasks: Mutex<JoinSet<()>>,
+}
+
+impl ScrubPeers for Scrubbers {
+    fn call(&self, node: NodeId, request: ScrubRequest) -> BoxFuture<'_, Option<ScrubResponse>> {
+        let scrubber = self.by_node.lock().get(&node).cloned();
+        async move {
+            let response = scrubber?.answer(request).await;
+            if response == ScrubResponse::Declined {
+                self.declined_by.lock().push(node);
+            }
+            Some(response)
+        }
+        .boxed()
+    }
+}
+
+impl Scrubbers {
+    fn start<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Arc<Scrubbers> {
+        let all = Arc::new(Scrubbers::default());
+        let options = ScrubOptions {
+            every: Duration::ZERO,
+            bytes_per_second: 0,
+        };
+        for node in nodes {
+            let scrubber = Arc::new(Scrubber::new(node, options, Arc::clone(&all) as _));
+            all.by_node
+                .lock()
+                .insert(node.node_id(), Arc::clone(&scrubber));
+            all.tasks
+                .lock()
+                .spawn(async move { match scrubber.run().await {} });
+        }
+        all
+    }
+
+    fn of(&self, node: NodeId) -> Arc<Scrubber> {
+        Arc::clone(&self.by_node.lock()[&node])
+    }
+
+    fn report(&self, node: NodeId) -> ReplicaScrubReport {
+        let mut replicas = self.of(node).report().replicas.into_iter();
+        replicas.find(|replica| replica.shard == ONE).unwrap()
+    }
+
+    fn declines_of(&self, node: NodeId) -> usize {
+        self.declined_by
+            .lock()
+            .iter()
+            .filter(|by| **by == node)
+            .count()
+    }
+
+    async fn stop(&self) {
+        let mut tasks = std::mem::take(&mut *self.tasks.lock());
+        tasks.shutdown().await;
+    }
+}
+
+async fn until(what: &str, condition: impl Fn() -> bool) {
+    let started_at = Instant::now();
+    while !condition() {
+        assert!(started_at.elapsed() < TIMEOUT, "{what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+fn body(key: u8) -> Vec<u8> {
+    vec![key; 2000]
+}
+
+fn flush(node: &Node) {
+    node.inner.group(ONE).unwrap().state().flush().unwrap();
+}
+
+fn files(node: &Node, extension: &str) -> Vec<PathBuf> {
+    let folder = node.inner.group(ONE).unwrap().state().current_folder();
+    let paths = fs::read_dir(folder.unwrap())
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    paths
+        .filter(|path| path.extension().is_some_and(|end| end == extension))
+        .collect()
+}
+
+/// Flips a bit in place, at the offset that `find` returns for the file's content.
+fn flip(path: &Path, find: impl Fn(&[u8]) -> Option<usize>) {
+    use std::os::unix::fs::FileExt;
+    let bytes = fs::read(path).unwrap();
+    if let Some(at) = find(&bytes) {
+        let file = fs::OpenOptions::new().write(true).open(path).unwrap();
+        file.write_all_at(&[bytes[at] ^ 1], at as u64).unwrap();
+    }
+}
+
+fn damage_body(node: &Node, key: u8) {
+    for path in files(node, "blob") {
+        flip(&path, |bytes| {
+            bytes.windows(1000).position(|run| run == [key; 1000])
+        });
+    }
+}
+
+/// Damages the first block of the newest table of bodies, which no command of the tests reads.
+fn damage_table(node: &Node) {
+    let is_of_bodies =
+        |path: &PathBuf| fs::read(path).unwrap().windows(4).any(|run| run == b"body");
+    let newest = files(node, "sst").into_iter().filter(is_of_bodies).max();
+    flip(&newest.unwrap(), |_| Some(5));
+}
+
+async fn filled_cluster() -> (Cluster, [NodeId; 3]) {
+    let cluster = Cluster::with_three_replicas(|_| {}).await;
+    for key in KEYS {
+        cluster.put(ONE, key.into(), &body(key)).await;
+    }
+    let last = KEYS.end - 1;
+    cluster.wait_for_value(ONE, last.into(), &body(last)).await;
+    cluster.nodes.values().for_each(flush);
+    let ids = Vec::from_iter(cluster.ids()).try_into().unwrap();
+    (cluster, ids)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn three_replicas_with_different_damage_repair_each_other() {
+    let (cluster, ids) = filled_cluster().await;
+    // Only the third has body 1, only the first has body 2, and only the second has body 3.
+    for (id, keys) in ids.iter().zip([[1, 3], [1, 2], [2, 3]]) {
+        for key in keys {
+            damage_body(&cluster.nodes[id], key);
+        }
+    }
+    let scrubbers = Scrubbers::start(cluster.nodes.values());
+    for id in ids {
+        scrubbers.of(id).start_pass();
+    }
+    for id in ids {
+        until("two repairs", || {
+            scrubbers.of(id).report().repaired_chunks == 2
+        })
+        .await;
+    }
+    for key in KEYS {
+        cluster.wait_for_value(ONE, key.into(), &body(key)).await;
+    }
+    for id in ids {
+        scrubbers.of(id).start_pass();
+        until("a second pass", || !scrubbers.report(id).is_pending).await;
+        assert!(scrubbers.report(id).damage.is_none());
+        assert_eq!(scrubbers.of(id).report().repaired_chunks, 2);
+    }
+    scrubbers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn comparison_of_replicas_leaves_damage_to_the_scrub() {
+    let (cluster, [id, ..]) = filled_cluster().await;
+    damage_body(&cluster.nodes[&id], 4);
+    let scrubbers = Scrubbers::start(cluster.nodes.values());
+    let compared = cluster
+        .group(id, ONE)
+        .visit_state_at_index(0, &mut |view, _| {
+            let mut visit = |_: &[u8], _: &[u8]| std::ops::ControlFlow::Continue(());
+            let _ = view.scan(
+                KeySpace::Body,
+                &[],
+                &[0xff],
+                ScanDirection::Forward,
+                &mut visit,
+            );
+        });
+    assert!(
+        matches!(compared, Err(GroupError::Damaged { .. })),
+        "{compared:?}"
+    );
+    until("the repair", || {
+        scrubbers.of(id).report().repaired_chunks == 1
+    })
+    .await;
+    assert_eq!(value(&*cluster.group(id, ONE), 4), Some(body(4)));
+    scrubbers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_table_stops_a_replica_once_the_others_are_verified() {
+    let (cluster, [damaged, second, third]) = filled_cluster().await;
+    damage_table(&cluster.nodes[&damaged]);
+    // Latent damage, which a snapshot would copy.
+    damage_body(&cluster.nodes[&second], 5);
+    let scrubbers = Scrubbers::start(cluster.nodes.values());
+    scrubbers.of(damaged).start_pass();
+    until("the stop", || cluster.group(damaged, ONE).is_stopped()).await;
+    for id in [second, third] {
+        assert!(scrubbers.report(id).last_pass.is_some());
+        assert_eq!(value(&*cluster.group(id, ONE), 5), Some(body(5)));
+    }
+    scrubbers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_replicas_with_damaged_tables_keep_running() {
+    let (cluster, [first, second, _]) = filled_cluster().await;
+    damage_table(&cluster.nodes[&first]);
+    damage_table(&cluster.nodes[&second]);
+    let scrubbers = Scrubbers::start(cluster.nodes.values());
+    scrubbers.of(first).start_pass();
+    // The first request made the second node look, and find its own damage.
+    let is_refused = |id| scrubbers.declines_of(id) >= 3;
+    until("refusals", || is_refused(first) && is_refused(second)).await;
+    for id in [first, second] {
+        assert!(!cluster.group(id, ONE).is_stopped());
+        let obstacle = scrubbers.report(id).damage.unwrap().obstacle;
+        assert!(obstacle.contains("all other replicas"), "{obstacle}");
+    }
+    cluster.put(ONE, 99, b"after").await;
+    scrubbers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn single_node_reports_damage_across_restarts_until_it_is_overwritten() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    let id = node.node_id();
+    for key in KEYS {
+        let group = node.group(ONE).unwrap();
+        group
+            .propose(command(key.into(), &body(key)))
+            .await
+            .unwrap();
+    }
+    flush(&node);
+    damage_body(&node, 6);
+    let scrubbers = Scrubbers::start([&node]);
+    scrubbers.of(id).start_pass();
+    // The next replica is read after this one's record is saved.
+    let is_done = || {
+        scrubbers
+            .of(id)
+            .report()
+            .replicas
+            .iter()
+            .all(|replica| !replica.is_pending)
+    };
+    until("a pass", is_done).await;
+    let last_pass = scrubbers.report(id).last_pass;
+    scrubbers.stop().await;
+    node.shutdown().await;
+    drop(node);
+
+    let node = start(dir.path()).await;
+    let scrubbers = Scrubbers::start([&node]);
+    let report = scrubbers.report(id);
+    assert!(last_pass.is_some() && report.last_pass == last_pass);
+    assert_eq!(report.damage.unwrap().chunk_keys, [6_u64.to_be_bytes()]);
+    node.group(ONE)
+        .unwrap()
+        .propose(command(6, b"new"))
+        .await
+        .unwrap();
+    until("no damage", || scrubbers.report(id).damage.is_none()).await;
+    assert_eq!(value(&*node.group(ONE).unwrap(), 6).unwrap(), b"new");
+    scrubbers.stop().await;
+    node.shutdown().await;
+}
