@@ -93,7 +93,7 @@ impl AutoRebalancer {
         result.map(drop)
     }
 
-    pub(super) fn is_due(&self, bytes_per_second: u64) -> bool {
+    fn is_due(&self, bytes_per_second: u64) -> bool {
         let is_paid_for = self.last_batch.is_none_or(|(at, bytes)| {
             at.elapsed() >= Duration::from_secs(bytes.div_ceil(bytes_per_second))
         });
@@ -135,6 +135,7 @@ impl AutoRebalancer {
         }
         let room = room_bytes(cluster);
         if self.is_plan_due() {
+            let started = Instant::now();
             let planned = self.make_plan(admin, room).await;
             let failed_before = std::mem::replace(&mut self.has_failed_to_plan, planned.is_err());
             if let Err(error) = planned {
@@ -145,7 +146,7 @@ impl AutoRebalancer {
                 }
                 return Err(error);
             }
-            if !self.plan.is_empty() {
+            if !self.plan.is_empty() && started.elapsed() >= AUTO_REBALANCE_TICK {
                 // Planning may take minutes: the next step checks the health again.
                 return Ok(format!("planned {} moves", self.plan.len()));
             }
@@ -343,4 +344,21 @@ async fn still_movable(
     };
     let may_move = admin.may_move_automatically(account).await?;
     Ok(record.filter(|_| may_move).map(|record| *record))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_is_paid_for_before_the_next() {
+        let rebalancer = AutoRebalancer {
+            last_batch: Some((Instant::now(), 600_000_000)),
+            ..AutoRebalancer::default()
+        };
+        tokio::time::advance(Duration::from_secs(299)).await;
+        assert!(!rebalancer.is_due(2_000_000));
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert!(rebalancer.is_due(2_000_000));
+    }
 }

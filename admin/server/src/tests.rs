@@ -1,6 +1,7 @@
 //! Admin commands over the socket, against the in-memory twin.
 
 mod app_passwords;
+mod auto_rebalance;
 mod dkim;
 mod lockout;
 

@@ -30,6 +30,7 @@ mod secrets;
 mod serve;
 mod sessions;
 mod setup;
+mod sites;
 mod systemd;
 mod tokens;
 mod waiting;

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::test_cluster::{Cluster, ONE, TIMEOUT};
+use super::test_cluster::{Cluster, ONE, TIMEOUT, wait_for_new_leader};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn running_leadership_transfer_is_not_started_twice() {
@@ -38,4 +38,36 @@ async fn running_leadership_transfer_is_not_started_twice() {
         .peer_requests
         .drops_transfers
         .store(false, Ordering::Relaxed);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_witness_with_the_longest_log_leads_until_another_voter_has_it() {
+    let mut cluster = Cluster::with_three_replicas(|_| {}).await;
+    let east = cluster.leader(ONE).await;
+    let witness = cluster.other_than(east);
+    let others = cluster.ids().into_iter();
+    let west = others
+        .filter(|id| ![east, witness].contains(id))
+        .max()
+        .unwrap();
+    cluster.stop(witness).await;
+    cluster.change_options = |options| options.is_witness = true;
+    cluster.start(witness).await;
+    cluster.change_options = |_| {};
+    cluster.stop(west).await;
+    cluster.put(ONE, 1, b"on east and the witness").await;
+    wait_for_new_leader(&cluster, witness).await;
+    let refused = cluster.nodes[&east].transfer_leader(ONE, witness).await;
+    assert!(refused.is_err(), "a witness accepts no transfer");
+    cluster.crash(east);
+    cluster.start(west).await;
+    // Only the witness can win the election.
+    cluster
+        .wait_for_value(ONE, 1, b"on east and the witness")
+        .await;
+    wait_for_new_leader(&cluster, witness).await;
+    assert_eq!(cluster.leader(ONE).await, west);
+    for id in [witness, west] {
+        cluster.stop(id).await;
+    }
 }

@@ -229,7 +229,7 @@ pub(super) struct Cluster {
     pub(super) disks: BTreeMap<NodeId, Arc<SimulatedDisk>>,
     pub(super) snapshots: Arc<SnapshotBreaks>,
     pub(super) peer_requests: Arc<PeerRequests>,
-    change_options: fn(&mut NodeOptions),
+    pub(super) change_options: fn(&mut NodeOptions),
 }
 
 impl Drop for Cluster {

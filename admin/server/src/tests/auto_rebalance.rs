@@ -1,0 +1,173 @@
+//! Automatic rebalancing of eight accounts that are all on the first of four shards. No mover runs, so requested
+//! moves stay pending.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use mailrook_admin_api::{ClusterStatus, Finding, ServerStatus, Severity, Subsystem};
+use mailrook_net::BlockingPool;
+use mailrook_store_api::{
+    memory::MemoryCluster,
+    meta::{AccountMove, MetaAnswer, MetaCommand, MetaQuery},
+};
+use mailrook_types::{AccountId, Address, ShardId};
+use serde_json::json;
+
+use super::StillHost;
+use crate::{AutoRebalancer, RequestHandler, account_pins::PlacedBy};
+
+const RATE: u64 = 1_000;
+
+async fn uneven_cluster() -> (RequestHandler, Vec<AccountId>) {
+    let twin = MemoryCluster::new();
+    let admin = RequestHandler {
+        directory: Arc::new(twin.clone()),
+        mailstore: Arc::new(twin.clone()),
+        tables: Arc::new(twin.clone()),
+        queue: Arc::new(twin.clone()),
+        hashing: BlockingPool::new(2, 10),
+        bayes: mailrook_bayes::JunkClassifier::new(Arc::new(twin)),
+        host: Arc::new(StillHost),
+    };
+    let ask = async |request| {
+        admin
+            .handle(serde_json::from_value(request).unwrap())
+            .await
+            .unwrap()
+    };
+    ask(json!({"command": "domain-add", "domain": "example.test", "without_keys": true})).await;
+    let mut accounts = Vec::new();
+    for number in 0..8 {
+        let address = format!("user{number}@example.test");
+        ask(json!({"command": "account-add", "address": address, "password": null})).await;
+        let address = Address::parse(&address).unwrap();
+        accounts.push(admin.known_account(&address).await.unwrap().id);
+    }
+    let shards = MetaCommand::SetShards((1..=4).map(ShardId).collect());
+    admin.change(shards).await.unwrap();
+    (admin, accounts)
+}
+
+fn healthy() -> ServerStatus {
+    let mut status = super::status(Vec::new());
+    status.cluster = serde_json::from_value(json!({
+        "copies": 1, "heal_after_ms": 0, "feature_level": 13, "healing": [], "losing": [], "under_replicated": [],
+        "groups": [{"shard": 1, "leader": "n1", "term": 1, "voters": ["n1"], "learners": [], "changing": false, "last_index": 1}],
+        "nodes": [{"id": 1, "name": "n1", "address": "", "zone": "", "state": "active", "reachable": true, "disk_full": false,
+                   "copies": 1, "leads": 1, "lag": 0, "feature_level_max": 13, "disk_free_bytes": 1_000_000}],
+    }))
+    .unwrap();
+    status
+}
+
+async fn moves(admin: &RequestHandler) -> Vec<AccountMove> {
+    let query = MetaQuery::AccountMoves {
+        pending: false,
+        after: 0,
+        limit: 100,
+    };
+    match admin.directory.query(query).await.unwrap() {
+        MetaAnswer::AccountMoves(moves) => moves,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn nothing_moves_during_a_failure_or_an_upgrade() {
+    let (admin, _) = uneven_cluster().await;
+    type Fault = fn(&mut ClusterStatus);
+    let faults: [(Fault, &str); 8] = [
+        (
+            |cluster| cluster.nodes[0].reachable = false,
+            "n1 cannot be reached",
+        ),
+        (
+            |cluster| cluster.nodes[0].disk_full = true,
+            "n1 has a full disk",
+        ),
+        (
+            |cluster| cluster.nodes[0].state = "draining".to_owned(),
+            "n1 is drained",
+        ),
+        (|cluster| cluster.feature_level = 12, "n1 is being upgraded"),
+        (
+            |cluster| cluster.groups[0].leader = None,
+            "missing or moving",
+        ),
+        (
+            |cluster| cluster.groups[0].learners.push("n2".to_owned()),
+            "missing or moving",
+        ),
+        (
+            |cluster| cluster.under_replicated.push("shard 1".to_owned()),
+            "missing or moving",
+        ),
+        (|cluster| cluster.heal_after_ms = 600_000, "stays healthy"),
+    ];
+    let mut rebalancer = AutoRebalancer::default();
+    for (fault, expected) in faults {
+        let mut status = healthy();
+        fault(status.cluster.as_mut().unwrap());
+        let activity = rebalancer.step(&admin, &status, RATE).await.unwrap();
+        assert!(activity.ends_with(expected), "{activity}");
+    }
+    let mut status = healthy();
+    let nearly_full = Finding::new(Severity::Warning, "node", &"n2", "The disk is nearly full.");
+    status.reported_problems = vec![nearly_full.in_subsystem(Subsystem::Disk)];
+    let activity = rebalancer.step(&admin, &status, RATE).await.unwrap();
+    assert!(activity.contains("short of space"), "{activity}");
+    assert_eq!(moves(&admin).await, []);
+
+    rebalancer.step(&admin, &healthy(), RATE).await.unwrap();
+    assert_eq!(moves(&admin).await.len(), 4);
+}
+
+#[tokio::test]
+async fn pinned_accounts_and_cancelled_moves_are_left_alone() {
+    let (admin, accounts) = uneven_cluster().await;
+    let (pinned, free) = accounts.split_at(6);
+    admin
+        .record_placed_by(pinned.to_vec(), PlacedBy::Administrator)
+        .await
+        .unwrap();
+    let step = async || {
+        AutoRebalancer::default()
+            .step(&admin, &healthy(), RATE)
+            .await
+            .unwrap()
+    };
+    step().await;
+    let asked = moves(&admin).await;
+    let moving: BTreeSet<AccountId> = asked.iter().map(|asked| asked.account).collect();
+    assert_eq!(moving, free.iter().copied().collect());
+    assert!(step().await.contains("under way"));
+    for asked in &asked {
+        let (id, cause) = (asked.id, "it was cancelled".to_owned());
+        let cancel = MetaCommand::AbandonMove { id, cause };
+        admin.directory.command(cancel).await.unwrap();
+    }
+    assert!(step().await.starts_with("nothing more"));
+    assert_eq!(moves(&admin).await.len(), 2);
+}
+
+#[tokio::test]
+async fn the_stored_pin_is_read_and_goes_with_its_account() {
+    let (admin, accounts) = uneven_cluster().await;
+    let name = format!("placed-by-{}", accounts[0].0);
+    for (value, may_move) in [("balancer", true), ("administrator", false)] {
+        let (name, value) = (name.clone(), Some(value.into()));
+        admin
+            .change(MetaCommand::PutSetting { name, value })
+            .await
+            .unwrap();
+        assert_eq!(
+            admin.may_move_automatically(accounts[0]).await.unwrap(),
+            may_move
+        );
+    }
+    let remove = json!({"command": "account-remove", "address": "user0@example.test"});
+    admin
+        .handle(serde_json::from_value(remove).unwrap())
+        .await
+        .unwrap();
+    assert_eq!(admin.setting(&name).await.unwrap(), None);
+}
