@@ -243,6 +243,11 @@ impl DataDir {
         Ok(())
     }
 
+    /// Path of the quarantine.
+    pub(crate) fn quarantine_path(&self) -> PathBuf {
+        self.root.join(QUARANTINE)
+    }
+
     /// Path of the hard state file.
     pub(crate) fn hard_state_path(&self) -> PathBuf {
         self.root.join(HARD_STATE)

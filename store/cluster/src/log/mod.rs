@@ -231,6 +231,15 @@ pub trait RaftLogStore: Send + Sync + 'static {
     /// Fails if files cannot be read or written.
     fn purge_files(&self) -> Result<Vec<u64>, RaftLogError>;
 
+    /// Copies the needed entries and records to new files and deletes the old ones, so that no file holds a
+    /// compacted entry any more. Slow, but may run beside writes. A log without files has nothing to do.
+    ///
+    /// # Errors
+    /// Fails if files cannot be read or written.
+    fn rewrite_files(&self) -> Result<(), RaftLogError> {
+        Ok(())
+    }
+
     /// Size of the log in bytes.
     fn used_bytes(&self) -> u64;
 }

@@ -6,9 +6,11 @@ use std::{
     sync::Arc,
 };
 
+use parking_lot::Mutex;
 use raft_engine::{
     Command, Config, Engine, LogBatch, ReadableSize, RecoveryMode,
     env::{DefaultFileSystem, FileSystem},
+    internals::LogQueue,
 };
 
 use super::{
@@ -76,6 +78,10 @@ pub(crate) struct RaftEngineOptions {
 /// Log in a folder, stored by raft-engine.
 pub(crate) struct RaftEngineLog<F: FileSystem> {
     engine: Engine<F>,
+    /// Held during a write.
+    writing: Mutex<()>,
+    /// Held while files are purged or rewritten: raft-engine panics if both happen at once.
+    purging: Mutex<()>,
 }
 
 impl RaftEngineLog<DefaultFileSystem> {
@@ -119,7 +125,7 @@ impl<F: FileSystem> RaftEngineLog<F> {
         let engine = catch_engine_errors("opening", || {
             Engine::open_with_file_system(config, Arc::new(file_system))
         })?;
-        Ok(RaftEngineLog { engine })
+        Ok(RaftEngineLog { engine, writing: Mutex::default(), purging: Mutex::default() })
     }
 }
 
@@ -186,6 +192,7 @@ fn to_log_batch(writes: &[RaftLogWrite]) -> raft_engine::Result<LogBatch> {
 
 impl<F: FileSystem + 'static> RaftLogStore for RaftEngineLog<F> {
     fn write_synced(&self, writes: &[RaftLogWrite]) -> Result<(), RaftLogError> {
+        let _writing = self.writing.lock();
         // raft-engine panics after a failed sync.
         catch_engine_errors("writing", || {
             self.engine
@@ -233,7 +240,31 @@ impl<F: FileSystem + 'static> RaftLogStore for RaftEngineLog<F> {
     }
 
     fn purge_files(&self) -> Result<Vec<u64>, RaftLogError> {
+        let Some(_purging) = self.purging.try_lock() else {
+            return Ok(Vec::new());
+        };
         catch_engine_errors("purging", || self.engine.purge_expired_files())
+    }
+
+    /// raft-engine's forced rewrite (`purge.rs`) does not wait for a write that is in a file but not yet in
+    /// the index, and could delete its file. So writes pause while it changes files and while it deletes
+    /// them, but not while it copies entries.
+    fn rewrite_files(&self) -> Result<(), RaftLogError> {
+        const AFTER_NEW_FILE: Option<u64> = Some(1);
+        const AFTER_COPYING: Option<u64> = Some(2);
+        let _purging = self.purging.lock();
+        let purge = self.engine.purge_manager();
+        catch_engine_errors("rewriting", || {
+            purge.must_rewrite_rewrite_queue();
+            let writing = self.writing.lock();
+            let last_old = Some(self.engine.file_span(LogQueue::Append).1);
+            purge.must_rewrite_append_queue(last_old, AFTER_NEW_FILE);
+            drop(writing);
+            purge.must_rewrite_append_queue(last_old, AFTER_COPYING);
+            let _writing = self.writing.lock();
+            purge.must_rewrite_append_queue(last_old, None);
+            Ok(())
+        })
     }
 
     fn used_bytes(&self) -> u64 {
@@ -400,6 +431,40 @@ mod tests {
         assert!(report.damaged_entries.is_none());
         let log = RaftEngineLog::open(dir.path(), &OPTIONS).unwrap();
         assert_eq!(log.read_entries(1, 1, next, usize::MAX).unwrap(), written);
+    }
+
+    #[test]
+    fn rewrite_drops_compacted_entries_and_keeps_concurrent_writes() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = RaftEngineLog::open(dir.path(), &OPTIONS).unwrap();
+        let append = |group, index, len_bytes| {
+            let entries = vec![entry(index, len_bytes)];
+            log.write_synced(&[RaftLogWrite::Append { group, entries }]).unwrap();
+        };
+        let file_bytes = || -> u64 {
+            let files = std::fs::read_dir(dir.path()).unwrap();
+            let bytes = files.map(|file| std::fs::read(file.unwrap().path()).unwrap());
+            bytes.flatten().filter(|byte| *byte != 0).count() as u64
+        };
+        (1..=3).for_each(|index| append(1, index, 200_000));
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| (1..=100).for_each(|index| append(2, index, 10)));
+            log.rewrite_files().unwrap();
+            while !writer.is_finished() {
+                log.rewrite_files().unwrap();
+            }
+        });
+        assert!(file_bytes() > 500_000);
+        let compact = RaftLogWrite::Compact { group: 1, first_kept: 4 };
+        log.write_synced(&[compact]).unwrap();
+        log.rewrite_files().unwrap();
+        assert!(file_bytes() < 50_000, "{} bytes", file_bytes());
+        drop(log);
+        assert!(check_files(dir.path()).unwrap().damaged_entries.is_none());
+        let log = RaftEngineLog::open(dir.path(), &OPTIONS).unwrap();
+        let written: Vec<_> = (1..=100).map(|index| entry(index, 10)).collect();
+        assert_eq!(log.read_entries(2, 1, 101, usize::MAX).unwrap(), written);
+        assert_eq!(log.entry_bounds(1), None);
     }
 
     #[test]

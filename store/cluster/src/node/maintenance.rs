@@ -23,14 +23,13 @@ use mailrook_kv::KvError;
 use mailrook_types::ShardId;
 use tokio::time::Instant;
 
-use super::{NodeInner, archive_wait::ArchiveWaits};
+use super::{NodeInner, archive_wait::ArchiveWaits, garbage::GarbageCollector};
 use crate::{
     WarningRateLimit,
     disk_reserve::DiskSpaceWait,
     group::raft::{RaftGroup, log_position},
     simulation,
     startup_check::log_group_id,
-    state::GarbageThreshold,
 };
 
 /// Interval of disk space samples. A fast disk at 1 GB/s writes 200 MB in between, less than the reserve.
@@ -48,41 +47,6 @@ const IDLE_GENERATION_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Age of unflushed data at which a group is flushed. It limits the entries to replay after a crash.
 const FLUSH_AGE_MAX: Duration = Duration::from_secs(300);
-
-/// Interval of table compactions while the disk is full, which show the space of removed data. They cost
-/// nothing if nothing was removed.
-const MERGE_INTERVAL: Duration = Duration::from_secs(120);
-
-/// Policy for reclaiming the space of removed bodies.
-pub(super) struct GarbagePolicy {
-    /// Interval of checks for garbage.
-    pub(super) tick: Duration,
-    /// Garbage of a group that is worth collecting while there is enough disk space.
-    pub(super) bytes_min: u64,
-}
-
-impl Default for GarbagePolicy {
-    fn default() -> GarbagePolicy {
-        GarbagePolicy {
-            tick: Duration::from_secs(60),
-            // Less is not worth the work.
-            bytes_min: 256 << 20,
-        }
-    }
-}
-
-impl GarbagePolicy {
-    /// Threshold for collecting garbage with `room_bytes` of disk space left. It is lower on a small or
-    /// nearly full disk, where the usual threshold of all groups could exceed the free space.
-    fn threshold(&self, room_bytes: u64, is_full: bool) -> GarbageThreshold {
-        const PARTS: u64 = 16;
-        const LEAST_BYTES: u64 = 1 << 20;
-        GarbageThreshold {
-            bytes: (room_bytes / PARTS).max(LEAST_BYTES).min(self.bytes_min),
-            percent: if is_full { 5 } else { 25 },
-        }
-    }
-}
 
 /// Maintenance thread, which ends when its sender is dropped.
 pub(super) type MaintenanceThread = (Sender<()>, JoinHandle<()>);
@@ -102,10 +66,7 @@ pub(super) fn start(inner: &Arc<NodeInner>) -> io::Result<Vec<MaintenanceThread>
         Maintenance::new(inner).run(stop)
     })?;
     let garbage = spawn("store-garbage", inner, |inner, stop| {
-        let mut last_merge = None;
-        while wait(stop, inner.garbage.tick) {
-            collect_garbage(inner, &mut last_merge, stop);
-        }
+        GarbageCollector::run(inner, stop);
     })?;
     Ok(vec![space, maintenance, garbage])
 }
@@ -155,7 +116,7 @@ fn spawn(
 }
 
 /// Waits for the time. Returns false if the thread must end.
-fn wait(stop: &Receiver<()>, time: Duration) -> bool {
+pub(super) fn wait(stop: &Receiver<()>, time: Duration) -> bool {
     matches!(stop.recv_timeout(time), Err(RecvTimeoutError::Timeout))
 }
 
@@ -196,50 +157,6 @@ fn warn_hard_state_error(error: &io::Error) {
     if NOT_RAISED.is_due() {
         tracing::warn!(%error, "the hard state file (witness) was not updated");
     }
-}
-
-fn collect_garbage(inner: &NodeInner, last_merge: &mut Option<Instant>, stop: &Receiver<()>) {
-    let is_due = last_merge.is_none_or(|at| at.elapsed() >= MERGE_INTERVAL);
-    let merges = inner.reserve.is_full() && is_due;
-    if merges {
-        *last_merge = Some(Instant::now());
-    }
-    for group in inner.groups().iter().filter(|group| group.is_running()) {
-        group.state().remove_replaced();
-        if let Err(error) = collect_group_garbage(inner, group, merges)
-            && group.is_running()
-        {
-            tracing::warn!(shard = %group.shard(), %error, "the space of deleted messages was not freed");
-        }
-        if !wait(stop, Duration::ZERO) {
-            return;
-        }
-    }
-}
-
-fn collect_group_garbage(
-    inner: &NodeInner,
-    group: &RaftGroup,
-    merges: bool,
-) -> Result<(), KvError> {
-    let room_bytes = room_bytes(inner.reserve.free_bytes(), inner.reserve.reserve_bytes());
-    if merges {
-        group.state().compact_body_index(room_bytes)?;
-    }
-    let threshold = inner.garbage.threshold(room_bytes, inner.reserve.is_full());
-    let freed = group.state().collect_garbage(threshold, room_bytes)?;
-    if freed > 0 {
-        tracing::info!(shard = %group.shard(), freed, "the space of deleted messages was freed");
-    }
-    Ok(())
-}
-
-/// Disk space that garbage collection may use: all but twice the reserve, or a quarter of the free space if
-/// that is more.
-fn room_bytes(free_bytes: u64, reserve_bytes: u64) -> u64 {
-    free_bytes
-        .saturating_sub(2 * reserve_bytes)
-        .max(free_bytes / 4)
 }
 
 struct Maintenance<'a> {
@@ -416,36 +333,5 @@ impl Maintenance<'_> {
             self.compact_unless_awaited(group);
         }
         true
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn garbage_threshold_falls_with_free_space() {
-        const MIB: u64 = 1 << 20;
-        let policy = GarbagePolicy::default();
-        for (room, threshold) in [
-            (1 << 40, 256 * MIB),
-            (4096 * MIB, 256 * MIB),
-            (512 * MIB, 32 * MIB),
-            (0, MIB),
-        ] {
-            assert_eq!(
-                policy.threshold(room, false).bytes,
-                threshold,
-                "{room} bytes of room"
-            );
-        }
-        assert!(policy.threshold(0, true).percent < policy.threshold(0, false).percent);
-    }
-
-    #[test]
-    fn full_disk_leaves_space_for_garbage_collection() {
-        for (free, room) in [(10_000, 8_000), (2_500, 625), (1_000, 250), (0, 0)] {
-            assert_eq!(room_bytes(free, 1_000), room, "{free} bytes free");
-        }
     }
 }

@@ -4,6 +4,7 @@ mod archive_wait;
 mod damaged_node;
 mod error;
 mod export;
+mod garbage;
 mod import;
 mod leader_failover;
 mod leader_reach;
@@ -40,6 +41,7 @@ use tokio::{runtime::Runtime, task::JoinHandle as Task};
 pub use damaged_node::DamagedNode;
 pub use error::NodeOpenError;
 pub use export::{CommittedEntries, CommittedEntry, ExportPosition};
+pub use garbage::{ErasureFailures, GarbageStatus, ReplicaGarbage};
 pub use import::{
     DataDirImport, GroupImport, ImportError, ImportPosition, ImportStage, ImportedEntry,
     import_folder,
@@ -76,7 +78,7 @@ struct NodeInner {
     log: Arc<SharedLog>,
     reserve: Arc<DiskReserve>,
     write_buffer_bytes: u64,
-    garbage: maintenance::GarbagePolicy,
+    garbage: garbage::GarbageCollection,
     log_bytes_max: u64,
     log_cache_bytes: usize,
     state_machines: StateMachineFactory,
@@ -293,6 +295,7 @@ impl Node {
             disk_reserve_bytes: inner.reserve.reserve_bytes(),
             disk_full: inner.reserve.is_full(),
             log_bytes: inner.log.store().map_or(0, |log| log.used_bytes()),
+            garbage: inner.garbage.status(),
             groups,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::{path::Path, sync::Arc};
 
-use super::maintenance::GarbagePolicy;
+use super::garbage::GarbagePolicy;
 use crate::{
     FreeSpaceSource,
     group::raft::{WallClock, wall_clock_ms},

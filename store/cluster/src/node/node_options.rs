@@ -1,6 +1,6 @@
 //! Options of a node.
 
-use std::{fmt, path::PathBuf, sync::Arc};
+use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
 use mailrook_transport::ClusterNetwork;
 use mailrook_types::NodeId;
@@ -24,6 +24,10 @@ pub struct NodeOptions {
     pub log_bytes_max: u64,
     /// Free disk space below which new data is refused.
     pub disk_reserve_bytes: u64,
+    /// Mean rate at which garbage collection writes while it works.
+    pub garbage_bytes_per_second: u64,
+    /// Time within which deleted data is gone from the files.
+    pub erase_within: Duration,
     /// Runtime for the groups. With `None` the node has its own, which ends with the node, so that dropping
     /// the node is like a crash. On the sessions' runtime a command wakes fewer threads, which saves a fifth
     /// of the CPU time of a delivery (measured).
@@ -64,6 +68,8 @@ impl NodeOptions {
             log_cache_bytes: 64 << 20,
             log_bytes_max: 1 << 30,
             disk_reserve_bytes: 512 << 20,
+            garbage_bytes_per_second: 32 << 20,
+            erase_within: Duration::from_secs(30 * 86_400),
             runtime: None,
             network: None,
             known_nodes: Vec::new(),

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::Path, sync::Arc};
 use mailrook_types::ShardId;
 
 use super::{
-    NodeEnvironment, NodeOpenError, NodeOptions, maintenance, node_environment::LogStoreOpener,
+    NodeEnvironment, NodeOpenError, NodeOptions, garbage, node_environment::LogStoreOpener,
 };
 use crate::{
     data_dir::{CleanStop, DataDir, GroupHardState, HardStateGuard, damage_error, io_error},
@@ -39,7 +39,7 @@ pub(super) struct OpenedDataDir {
     pub(super) hard_state: Arc<HardStateGuard>,
     pub(super) log: Arc<SharedLog>,
     pub(super) reserve: Arc<DiskReserve>,
-    pub(super) garbage: maintenance::GarbagePolicy,
+    pub(super) garbage: garbage::GarbagePolicy,
     pub(super) state_engine: Arc<dyn StateStoreEngine>,
     pub(super) wall_clock: WallClock,
     pub(super) states: OpenedStates,

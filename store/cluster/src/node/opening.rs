@@ -13,6 +13,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::{
     Node, NodeEnvironment, NodeInner, NodeOpenError, NodeOptions, SHARDS_MAX, StateMachineFactory,
+    garbage::GarbageCollection,
     leader_failover, leader_reports,
     machine_clock::MachineClock,
     maintenance,
@@ -123,7 +124,7 @@ async fn start_groups(
         log: opened.log,
         reserve: opened.reserve,
         write_buffer_bytes: options.write_buffer_bytes as u64,
-        garbage: opened.garbage,
+        garbage: GarbageCollection::new(opened.garbage, &options),
         log_bytes_max: options.log_bytes_max,
         log_cache_bytes: options.log_cache_bytes,
         state_machines,

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::GroupStatus;
+use crate::{GarbageStatus, GroupStatus};
 
 /// Status of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +19,9 @@ pub struct NodeStatus {
     pub disk_full: bool,
     /// Size of the shared log.
     pub log_bytes: u64,
+    /// Progress of garbage collection.
+    #[serde(default)]
+    pub garbage: GarbageStatus,
     /// Groups by id, beginning with the meta group.
     pub groups: Vec<GroupStatus>,
 }

@@ -1,214 +1,317 @@
-//! Garbage collection of removed bodies in RocksDB's blob files.
+//! Rotation of RocksDB's blob files, which frees deleted bodies and merges small files.
 //!
-//! RocksDB can collect garbage in every compaction. But the keys of bodies are random, so every compaction
+//! RocksDB can move live blobs in every compaction. But the keys of bodies are random, so every compaction
 //! touches all of them and would copy all live bodies every few flushes. It is therefore disabled there, and
-//! enabled for a separate compaction once enough of the blob files is garbage. That compaction copies the
-//! live bodies: with a quarter of garbage at most three bytes for each freed byte. Without space for that,
-//! the oldest files are collected first, and more once those are gone.
+//! enabled for one manual compaction at a time: a *step*. RocksDB only offers to move the blobs of the oldest
+//! files (`ComputeBlobGarbageCollectionCutoffFileNumber` in `db/compaction/compaction_iterator.cc`), so the
+//! files form a queue: a step empties its head, and appends the live bodies in full-sized files.
 
-use std::{any::Any, ffi::CStr};
+use std::ffi::CStr;
 
 use mailrook_kv::{KeySpace, KvError};
 
 use super::{
-    GroupStateStore, StateStore,
+    CompactionError, GroupStateStore,
     rocksdb_engine::BLOB_FILE_BYTES,
     rocksdb_store::{RocksDbStore, kv_error},
+    table_compaction::check_room,
 };
-use crate::WarningRateLimit;
 
 /// RocksDB properties that its binding does not name.
 const GARBAGE: &CStr = c"rocksdb.live-blob-file-garbage-size";
 const TOTAL: &CStr = c"rocksdb.live-blob-file-size";
 const FILES: &CStr = c"rocksdb.num-blob-files";
-const TABLES: &CStr = c"rocksdb.live-sst-files-size";
-#[cfg(test)]
-const RUNNING: &CStr = c"rocksdb.num-running-compactions";
-#[cfg(test)]
-const ON_DISK: &CStr = c"rocksdb.total-blob-file-size";
+const FILE_LIST: &CStr = c"rocksdb.sstables";
 
-/// Least garbage that is worth collecting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct GarbageThreshold {
-    /// Bytes of garbage in the group.
+/// Least garbage that is worth a step.
+const GARBAGE_BYTES_MIN: u64 = 1 << 20;
+
+/// Range of the number of files that a group may have beyond those that its size needs. Between the limits it
+/// has one for each [`BYTES_PER_SPARE_FILE`], which is what merging costs for each flush.
+const SPARE_FILES_MIN: u64 = 256;
+const SPARE_FILES_MAX: u64 = 8_192;
+const BYTES_PER_SPARE_FILE: u64 = 4 << 20;
+
+/// Most steps of a whole rotation. Each one flushes, and so leaves small files of its own.
+const STEPS_MAX: u64 = 64;
+
+/// Bytes of bodies that a step moves for each byte of their index, which it rewrites as a whole.
+const BODY_BYTES_PER_INDEX_BYTE: u64 = 4;
+
+/// Totals of a group's blob files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct BlobUsage {
+    pub(crate) files: u64,
     pub(crate) bytes: u64,
-    /// Percentage of the group's blob files.
-    pub(crate) percent: u64,
+    /// Bytes of deleted bodies whose tombstones a compaction has seen.
+    pub(crate) garbage_bytes: u64,
+}
+
+impl BlobUsage {
+    /// True if at least `garbage_percent` of the bytes are garbage, or there are too many small files.
+    pub(crate) fn needs_rotation(&self, garbage_percent: u64) -> bool {
+        let has_garbage = self.garbage_bytes >= GARBAGE_BYTES_MIN
+            && self.garbage_bytes * 100 >= self.bytes * garbage_percent;
+        let spare = (self.bytes / BYTES_PER_SPARE_FILE).clamp(SPARE_FILES_MIN, SPARE_FILES_MAX);
+        has_garbage || self.files > self.bytes / BLOB_FILE_BYTES + spare
+    }
+}
+
+/// Blob file in use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct BlobFile {
+    pub(crate) number: u64,
+    pub(crate) live_bytes: u64,
+    pub(crate) garbage_bytes: u64,
 }
 
 impl GroupStateStore {
-    /// Collects garbage if it is worth it, as far as a copy of the live bodies fits into `room_bytes`, and
-    /// returns the freed bytes. Slow, so it must run where nothing waits for it. Closing the group ends it
-    /// early.
-    pub(crate) fn collect_garbage(
+    /// Totals of the blob files.
+    pub(crate) fn blob_usage(&self) -> Result<BlobUsage, KvError> {
+        self.with_rocksdb(|tables| {
+            Ok(BlobUsage {
+                files: tables.number(KeySpace::Body, FILES)?,
+                bytes: tables.number(KeySpace::Body, TOTAL)?,
+                garbage_bytes: tables.number(KeySpace::Body, GARBAGE)?,
+            })
+        })
+    }
+
+    /// Blob files in use, oldest first.
+    pub(crate) fn blob_files(&self) -> Result<Vec<BlobFile>, KvError> {
+        self.with_rocksdb(RocksDbStore::blob_files)
+    }
+
+    /// Runs one step of the rotation within `room_bytes` of disk space, on files up to number `last_file`.
+    /// Returns the bytes written. Slow; closing the group ends it early.
+    pub(crate) fn rotate_blob_files(
         &self,
-        threshold: GarbageThreshold,
+        last_file: u64,
         room_bytes: u64,
-    ) -> Result<u64, KvError> {
-        if self.is_damaged() {
-            // It would read all live bodies, and end at the first damaged block each time.
-            return Ok(0);
-        }
-        let opened = self.store()?;
-        let Some(tables) = rocksdb(&*opened) else {
-            return Ok(0);
-        };
-        let body = tables.space(KeySpace::Body)?;
-        let number = |name| {
-            let value = tables
-                .db
-                .property_int_value_cf(&body, name)
-                .map_err(|error| kv_error(&error))?;
-            Ok::<u64, KvError>(value.unwrap_or(0))
-        };
-        let garbage = number(GARBAGE)?;
-        let total = number(TOTAL)?;
-        if garbage < threshold.bytes || garbage * 100 < total * threshold.percent {
-            return Ok(0);
-        }
-        let live = total.saturating_sub(garbage);
-        let cutoff = match room_bytes >= live {
-            true => 1.0,
-            false => match oldest_files(number(FILES)?, room_bytes) {
-                Some(part) => part,
-                None => {
-                    static NO_ROOM: WarningRateLimit = WarningRateLimit::new();
-                    if NO_ROOM.is_due() {
-                        tracing::warn!(shard = %self.shard, garbage, total, room_bytes, "there is no disk space for freeing the space of deleted messages");
-                    }
-                    return Ok(0);
-                }
-            },
-        };
-        tracing::info!(shard = %self.shard, garbage, total, cutoff, "freeing the space of deleted messages");
+    ) -> Result<u64, CompactionError> {
+        // The compaction would flush as well, and add a file after the cutoff is computed.
+        self.prepare_compaction(room_bytes)?;
+        self.with_rocksdb(|tables| {
+            let files = tables.blob_files()?;
+            let due = &files[..files.partition_point(|file| file.number <= last_file)];
+            let Some(oldest) = due.first() else {
+                return Ok(0);
+            };
+            let index_bytes = tables.table_bytes(KeySpace::Body)?;
+            check_room(index_bytes + oldest.live_bytes, room_bytes)?;
+            let step_bytes = BLOB_FILE_BYTES
+                .max(index_bytes * BODY_BYTES_PER_INDEX_BYTE)
+                .max(live_bytes(&files) / STEPS_MAX);
+            let step = oldest_files(due, step_bytes, room_bytes - index_bytes);
+            tables.move_blobs(cutoff(step.len(), files.len()))?;
+            match tables.blob_files()?.first() {
+                Some(first) if first.number == oldest.number => Err(CompactionError::Failed),
+                _ => Ok(index_bytes + live_bytes(step)),
+            }
+        })
+    }
+}
+
+impl RocksDbStore {
+    /// The binding lists no blob files, so they are read from `Version::DebugString` (`db/version_set.cc`).
+    pub(super) fn blob_files(&self) -> Result<Vec<BlobFile>, KvError> {
+        let body = self.space(KeySpace::Body)?;
+        let list = self.db.property_value_cf(&body, FILE_LIST);
+        let list = list.map_err(|error| kv_error(&error))?.unwrap_or_default();
+        let lines = list.lines();
+        let lines = lines.skip_while(|line| !line.starts_with("--- blob files ---"));
+        let unreadable = |line: &str| KvError::Engine(format!("unknown blob file listing: {line}"));
+        lines
+            .skip(1)
+            .map(|line| parse_blob_file(line).ok_or_else(|| unreadable(line)))
+            .collect()
+    }
+
+    /// Compacts the index of the bodies, and moves the live blobs of this fraction of the files.
+    fn move_blobs(&self, cutoff: f64) -> Result<(), KvError> {
+        let body = self.space(KeySpace::Body)?;
         let set = |on: &str| {
             let options = [
                 ("enable_blob_garbage_collection", on),
                 ("blob_garbage_collection_age_cutoff", &cutoff.to_string()),
             ];
-            tables
-                .db
+            self.db
                 .set_options_cf(&body, &options)
                 .map_err(|error| kv_error(&error))
         };
-        if let Err(error) = set("true") {
-            // The option may be on despite the error, because it takes effect before it is stored.
-            return set("false").and(Err(error));
-        }
-        // Including the tables of the last level, which hold most keys.
-        let mut options = rocksdb::CompactOptions::default();
-        options.set_bottommost_level_compaction(rocksdb::BottommostLevelCompaction::Force);
-        tables
-            .db
-            .compact_range_cf_opt(&body, None::<&[u8]>, None::<&[u8]>, &options);
-        set("false")?;
-        // Fails if the group was closed, which ends a compaction without an error.
-        self.store()?;
-        Ok(garbage.saturating_sub(number(GARBAGE)?))
-    }
-
-    /// Compacts the index of the bodies, if there is space for it and for unflushed data. RocksDB detects
-    /// garbage only then; by itself it does so once there are several new tables.
-    pub(crate) fn compact_body_index(&self, room_bytes: u64) -> Result<(), KvError> {
-        let opened = self.store()?;
-        let Some(tables) = rocksdb(&*opened) else {
-            return Ok(());
-        };
-        let body = tables.space(KeySpace::Body)?;
-        let len = tables.db.property_int_value_cf(&body, TABLES);
-        let len = len.map_err(|error| kv_error(&error))?.unwrap_or(0);
-        if len + self.unflushed_bytes() <= room_bytes {
-            tables
-                .db
-                .compact_range_cf(&body, None::<&[u8]>, None::<&[u8]>);
-        }
-        Ok(())
-    }
-
-    /// Number of running compactions.
-    #[cfg(test)]
-    pub(crate) fn compactions(&self) -> u64 {
-        let number = |tables: &RocksDbStore| tables.db.property_int_value(RUNNING).ok().flatten();
-        let opened = self.store().ok();
-        let tables = opened.as_deref().and_then(rocksdb);
-        tables.and_then(number).unwrap_or(0)
+        // The option may be on despite an error, because it takes effect before it is stored.
+        let moved = set("true").and_then(|()| self.compact(KeySpace::Body));
+        set("false").and(moved)
     }
 }
 
-/// Fraction of the blob files, the oldest first, of which a copy fits into the space. RocksDB counts whole
-/// files, rounded down.
-fn oldest_files(files: u64, room_bytes: u64) -> Option<f64> {
-    let fit = (room_bytes / BLOB_FILE_BYTES).min(files);
-    (fit > 0).then(|| (fit as f64 + 0.5) / files as f64)
+fn parse_blob_file(line: &str) -> Option<BlobFile> {
+    let field = |name: &str| {
+        let mut words = line.split(' ').skip_while(|word| *word != name);
+        words.nth(1)?.parse::<u64>().ok()
+    };
+    let garbage_bytes = field("garbage_blob_bytes:")?;
+    Some(BlobFile {
+        number: field("blob_file_number:")?,
+        live_bytes: field("total_blob_bytes:")?.saturating_sub(garbage_bytes),
+        garbage_bytes,
+    })
 }
 
-/// RocksDB store behind the trait; `None` in a simulation.
-fn rocksdb(tables: &dyn StateStore) -> Option<&RocksDbStore> {
-    (tables as &dyn Any).downcast_ref()
+fn live_bytes(files: &[BlobFile]) -> u64 {
+    files.iter().map(|file| file.live_bytes).sum()
+}
+
+/// Oldest files that hold `step_bytes` of live bodies, or as many of them as fit into `room_bytes`.
+fn oldest_files(files: &[BlobFile], step_bytes: u64, room_bytes: u64) -> &[BlobFile] {
+    let mut bytes = 0;
+    let taken = files.iter().take_while(|file| {
+        let has_enough = bytes >= step_bytes;
+        bytes += file.live_bytes;
+        !has_enough && bytes <= room_bytes
+    });
+    &files[..taken.count()]
+}
+
+/// Fraction for which RocksDB, rounding down, takes the oldest `taken` files, also if one is added meanwhile.
+fn cutoff(taken: usize, files: usize) -> f64 {
+    ((taken as f64 + 1e-6) / files as f64).min(1.0)
 }
 
 #[cfg(test)]
 mod tests {
     use mailrook_kv::{KeySpace, KvWriteBatch};
 
+    use super::*;
     use crate::state::{AppliedState, tests::fresh};
 
+    const MIB: u64 = 1 << 20;
+
+    fn body(seed: u32, bytes: usize) -> Vec<u8> {
+        seed.to_le_bytes().repeat(bytes / 4)
+    }
+
+    /// Writes one blob file.
+    fn flush_bodies(state: &GroupStateStore, seeds: std::ops::Range<u32>, bytes: usize) {
+        let mut batch = KvWriteBatch::default();
+        for seed in seeds {
+            batch.put(KeySpace::Body, seed.to_be_bytes().to_vec(), body(seed, bytes));
+        }
+        state.commit(batch, AppliedState::default()).unwrap();
+        state.flush().unwrap();
+    }
+
+    fn read(state: &GroupStateStore, seed: u32) -> Option<Vec<u8>> {
+        let store = state.store().unwrap();
+        store.get(KeySpace::Body, &seed.to_be_bytes()).unwrap()
+    }
+
     #[test]
-    fn oldest_files_that_fit_are_collected() {
-        for (files, room_files, taken) in [
-            (3, 0, None),
-            (3, 1, Some(1)),
-            (10, 4, Some(4)),
-            (4, 9, Some(4)),
+    fn rotation_is_due_for_garbage_and_for_small_files() {
+        for (files, mib, garbage_mib, is_due) in [
+            (1, 100, 24, false),
+            (1, 100, 25, true),
+            (256, 1, 0, false),
+            (257, 1, 0, true),
+            (66_000, 260, 0, true),
+            // 1 TiB needs 8,192 files.
+            (16_384, 1 << 20, 0, false),
+            (16_385, 1 << 20, 0, true),
         ] {
-            let part = super::oldest_files(files, room_files * super::BLOB_FILE_BYTES + 1);
-            // The same rounding as RocksDB's.
-            let files_taken = part.map(|part| (part * files as f64) as u64);
-            assert_eq!(files_taken, taken, "{files} files, room for {room_files}");
+            let usage = BlobUsage {
+                files,
+                bytes: mib * MIB,
+                garbage_bytes: garbage_mib * MIB,
+            };
+            assert_eq!(usage.needs_rotation(25), is_due, "{usage:?}");
         }
     }
 
     #[test]
-    fn space_of_deleted_bodies_is_freed() {
+    fn step_is_bounded_by_its_size_and_by_free_space() {
+        let files = [40, 0, 40, 40, 40].map(|live_bytes| BlobFile {
+            number: 1,
+            live_bytes,
+            garbage_bytes: 0,
+        });
+        for (step, room, taken) in [(100, 999, 4), (100, 100, 3), (1, 999, 1), (999, 999, 5)] {
+            assert_eq!(oldest_files(&files, step, room).len(), taken);
+        }
+        for (taken, files) in [(1, 2), (1, 3), (29, 100), (65_999, 66_000)] {
+            for files_then in [files, files + 1] {
+                assert_eq!((cutoff(taken, files) * files_then as f64) as usize, taken);
+            }
+        }
+    }
+
+    #[test]
+    fn steps_free_the_oldest_files_within_the_free_space() {
+        const BODY_BYTES: usize = 32 << 10;
         let dir = tempfile::tempdir().unwrap();
         let state = fresh(dir.path());
-        let body = |seed: u32| seed.to_le_bytes().repeat(8 << 10);
-        for seed in 0..64u32 {
-            let mut batch = KvWriteBatch::default();
-            batch.put(KeySpace::Body, seed.to_be_bytes().to_vec(), body(seed));
-            state.commit(batch, AppliedState::default()).unwrap();
+        for file in 0..4 {
+            flush_bodies(&state, file * 64..(file + 1) * 64, BODY_BYTES);
         }
-        state.flush().unwrap();
         let mut batch = KvWriteBatch::default();
-        (0..48u32).for_each(|seed| batch.delete(KeySpace::Body, seed.to_be_bytes().to_vec()));
+        for seed in (0..256u32).step_by(2) {
+            batch.delete(KeySpace::Body, seed.to_be_bytes().to_vec());
+        }
         state.commit(batch, AppliedState::default()).unwrap();
-        state.flush().unwrap();
-        let used = || {
-            let opened = state.store().unwrap();
-            let tables = super::rocksdb(&*opened).unwrap();
-            let body = tables.space(KeySpace::Body).unwrap();
-            let name = super::ON_DISK;
-            tables
-                .db
-                .property_int_value_cf(&body, name)
-                .unwrap()
-                .unwrap()
+        state.compact_tables(KeySpace::Body, u64::MAX).unwrap();
+        let before = state.blob_files().unwrap();
+        assert_eq!(before.len(), 4);
+        assert!(state.blob_usage().unwrap().needs_rotation(25));
+
+        let refused = state.rotate_blob_files(u64::MAX, MIB / 2);
+        assert!(matches!(refused, Err(CompactionError::NoSpace { .. })));
+        // Each file has 1 MiB of live bodies.
+        let written = state.rotate_blob_files(u64::MAX, 3 * MIB / 2).unwrap();
+        assert_eq!(written / MIB, 1);
+        assert_eq!(state.blob_files().unwrap()[..3], before[1..]);
+        state.rotate_blob_files(before[2].number, u64::MAX).unwrap();
+        assert_eq!(state.blob_files().unwrap()[0], before[3]);
+        state.rotate_blob_files(u64::MAX, u64::MAX).unwrap();
+        let usage = state.blob_usage().unwrap();
+        assert_eq!((usage.files, usage.bytes / MIB, usage.garbage_bytes), (1, 4, 0));
+        for seed in 0..256 {
+            let kept = (seed % 2 == 1).then(|| body(seed, BODY_BYTES));
+            assert_eq!(read(&state, seed), kept);
+        }
+    }
+
+    #[test]
+    fn files_that_a_checkpoint_keeps_after_a_step_are_counted() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = fresh(dir.path());
+        flush_bodies(&state, 0..64, 64 << 10);
+        state.checkpoint(&state.checkpoint_folder("1")).unwrap();
+        assert_eq!(state.retained_bytes().unwrap() / MIB, 0);
+        state.rotate_blob_files(u64::MAX, u64::MAX).unwrap();
+        // RocksDB unlinks replaced files in the background, and a close waits for that.
+        state.close().unwrap();
+        assert_eq!(state.retained_bytes().unwrap() / MIB, 4);
+    }
+
+    #[test]
+    fn small_files_without_garbage_are_merged() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = fresh(dir.path());
+        // One flush then leaves a file for each body, as so many flushes would.
+        let small_files = |bytes: &str| {
+            let set = state.with_rocksdb(|tables| {
+                let body = tables.space(KeySpace::Body)?;
+                let set = tables.db.set_options_cf(&body, &[("blob_file_size", bytes)]);
+                set.map_err(|error| kv_error(&error))
+            });
+            set.unwrap();
         };
-        let before = used();
-        let any = super::GarbageThreshold {
-            bytes: 1,
-            percent: 25,
-        };
-        state.compact_body_index(u64::MAX).unwrap();
-        assert!(state.collect_garbage(any, u64::MAX).unwrap() > 0);
-        assert!(used() < before / 3, "{} of {before} bytes are left", used());
-        assert_eq!(
-            state
-                .store()
-                .unwrap()
-                .get(KeySpace::Body, &60u32.to_be_bytes())
-                .unwrap(),
-            Some(body(60))
-        );
+        small_files("1");
+        flush_bodies(&state, 0..300, 4 << 10);
+        small_files(&BLOB_FILE_BYTES.to_string());
+        let usage = state.blob_usage().unwrap();
+        assert!(usage.files == 300 && usage.needs_rotation(25), "{usage:?}");
+        state.rotate_blob_files(u64::MAX, u64::MAX).unwrap();
+        assert_eq!(state.blob_usage().unwrap().files, 1);
+        assert!((0..300).all(|seed| read(&state, seed) == Some(body(seed, 4 << 10))));
     }
 }

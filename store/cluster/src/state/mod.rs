@@ -6,6 +6,7 @@
 //! ```text
 //! groups/SHARD/current    the name of the folder in use, and a newline
 //! groups/SHARD/scrub.json progress and findings of the scrub
+//! groups/SHARD/erasure    progress of the erasure of deleted data
 //! groups/SHARD/state-N/   a RocksDB: column families `default` (our own record), `index`, `detail`, `body`
 //! ```
 //!
@@ -22,6 +23,7 @@ mod rocksdb_engine;
 mod rocksdb_store;
 mod snapshot_install;
 mod state_store;
+mod table_compaction;
 
 use std::{
     fs,
@@ -38,12 +40,12 @@ use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
 pub(crate) use applied_state::AppliedState;
-pub(crate) use blob_garbage::GarbageThreshold;
 pub(crate) use disk_check::{
     ChunkRewrite, DAMAGED_CHUNKS_MAX, DamagedChunk, ScrubPosition, ScrubSlice,
 };
 pub(crate) use rocksdb_engine::RocksDbEngine;
 pub use state_store::{SnapshotVisitor, StateStore, StateStoreEngine};
+pub(crate) use table_compaction::{CompactionError, check_room};
 
 use crate::{
     NodeOpenError,

@@ -468,6 +468,15 @@ impl RaftGroup {
         self.replica_state.stop(cause);
     }
 
+    /// Deletes the files of a snapshot whose transfer was interrupted. Blocks.
+    pub(crate) fn discard_interrupted_snapshot(&self) -> std::io::Result<()> {
+        let folder = self.state.incoming_folder();
+        match self.receiving.try_lock() {
+            Ok(_idle) if folder.exists() => std::fs::remove_dir_all(folder),
+            _ => Ok(()),
+        }
+    }
+
     /// Reports the flushed position to openraft, which then compacts the log.
     pub(crate) fn compact_log(&self) {
         let flushed = self.state.flushed().log_id.map_or(0, |id| id.index);

@@ -18,7 +18,6 @@ use super::{
 };
 use crate::{
     ConsensusGroup, GroupError, Node, NodeOpenError, QuorumRecovery, RaftRole,
-    state::GarbageThreshold,
 };
 
 const BODY_BYTES: usize = 4096;
@@ -180,12 +179,8 @@ async fn damage_found_by_a_compaction_restarts_a_single_replica() {
         resumed(&node, key).await;
     }
     replica.state().flush().unwrap();
-    replica.state().compact_body_index(u64::MAX).unwrap();
-    let worth = GarbageThreshold {
-        bytes: 1,
-        percent: 0,
-    };
-    let _ = replica.state().collect_garbage(worth, u64::MAX);
+    replica.state().compact_tables(KeySpace::Body, u64::MAX).unwrap();
+    assert!(replica.state().rotate_blob_files(u64::MAX, u64::MAX).is_err());
     drop(replica);
     let started_at = Instant::now();
     let mut done = 0;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    machine::{command, value},
+    machine::{DELETE, command, value},
     test_cluster::{Cluster, ONE, TIMEOUT, wait_for_new_leader},
 };
 use crate::{GroupError, RaftRole};
@@ -54,9 +54,10 @@ async fn node_with_a_full_disk_hands_over_and_returns() {
 #[tokio::test(flavor = "multi_thread")]
 async fn replica_without_space_recovers_after_deletions() {
     const MIB: u64 = 1 << 20;
-    let cluster =
-        Cluster::with_three_replicas(|options| options.disk_reserve_bytes = 64 * MIB).await;
-    let keys = 100..140;
+    let mut cluster = Cluster::new(2, |options| options.disk_reserve_bytes = 64 * MIB).await;
+    cluster.restart_with_garbage_policy(super::garbage::eager()).await;
+    cluster.add_voters(ONE).await;
+    let keys = 100..140u64;
     for key in keys.clone() {
         cluster.put(ONE, key, &[7; 256 << 10]).await;
     }
@@ -64,7 +65,9 @@ async fn replica_without_space_recovers_after_deletions() {
     let leader = cluster.leader(ONE).await;
     let full = cluster.ids().into_iter().find(|id| *id != leader).unwrap();
     let state = |id| cluster.nodes[&id].inner.group(ONE).unwrap().state.clone();
-    state(full).flush().unwrap();
+    for id in cluster.ids() {
+        state(id).flush().unwrap();
+    }
     cluster.set_free_bytes(full, 8 * MIB);
     let started_at = Instant::now();
     while cluster.nodes[&full].status().disk_free_bytes != 8 * MIB {
@@ -75,11 +78,11 @@ async fn replica_without_space_recovers_after_deletions() {
     let long = [8; 8 << 10];
     cluster.put(ONE, 2, &long).await;
     for key in keys {
-        cluster.put(ONE, key, b"").await;
+        cluster.put(ONE, DELETE, &key.to_be_bytes()).await;
     }
+    // As maintenance does after five minutes. The others have plenty of space, and get no more writes.
     for id in cluster.ids().into_iter().filter(|id| *id != full) {
         state(id).flush().unwrap();
-        state(id).compact_body_index(u64::MAX).unwrap();
     }
     cluster.wait_for_value(ONE, 2, &long).await;
     assert!(cluster.nodes[&full].status().disk_full);

@@ -55,6 +55,10 @@ impl RaftLogStore for Watched {
         self.inner.purge_files()
     }
 
+    fn rewrite_files(&self) -> Result<(), RaftLogError> {
+        self.inner.rewrite_files()
+    }
+
     fn used_bytes(&self) -> u64 {
         self.inner.used_bytes()
     }

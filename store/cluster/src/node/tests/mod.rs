@@ -10,6 +10,7 @@ mod data_dirs;
 mod export;
 mod fence;
 mod full_disk;
+mod garbage;
 mod hand_over;
 mod import;
 mod log;

@@ -9,6 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mailrook_kv::KeySpace;
 use mailrook_types::ShardId;
 
 use super::{
@@ -165,13 +166,12 @@ async fn shutdown_does_not_wait_for_a_compaction() {
     state.flush().unwrap();
     write((0..256).step_by(2).collect(), 2).await.unwrap();
     state.flush().unwrap();
-    state.compact_body_index(u64::MAX).unwrap();
+    state.compact_tables(KeySpace::Body, u64::MAX).unwrap();
     drop(group);
     node.shutdown().await;
 
     let mut parts = parts();
     parts.garbage.tick = Duration::from_millis(10);
-    parts.garbage.bytes_min = 1;
     // The live 16 MiB take as many seconds.
     parts.table_bytes_per_second = Some(1 << 20);
     let node = opening::open(options(dir.path()), machines(), parts)
@@ -199,7 +199,7 @@ async fn shutdown_does_not_wait_for_a_compaction() {
 mod no_room {
     use std::{ops::ControlFlow, path::Path, sync::atomic::AtomicBool};
 
-    use mailrook_kv::{KeySpace, KvError, KvWriteBatch, ReadView, ScanDirection};
+    use mailrook_kv::{KvError, KvWriteBatch, ReadView, ScanDirection};
 
     use super::*;
     use crate::{

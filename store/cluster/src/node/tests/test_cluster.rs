@@ -28,6 +28,7 @@ use crate::{
     CommitPosition, ConsensusGroup, FreeSpaceSource, Node, NodeEnvironment, NodeOptions, RaftRole,
     group::raft::wire::{self, RaftRequest},
     log::{FatalLogErrorHandler, RaftLogError},
+    node::garbage::GarbagePolicy,
 };
 
 pub(super) const ONE: ShardId = ShardId(1);
@@ -230,6 +231,7 @@ pub(super) struct Cluster {
     pub(super) snapshots: Arc<SnapshotBreaks>,
     pub(super) peer_requests: Arc<PeerRequests>,
     pub(super) change_options: fn(&mut NodeOptions),
+    garbage: GarbagePolicy,
 }
 
 impl Drop for Cluster {
@@ -272,6 +274,7 @@ impl Cluster {
             snapshots: Arc::default(),
             peer_requests: Arc::default(),
             change_options,
+            garbage: GarbagePolicy::default(),
         };
         for number in 1..=more as u64 {
             let dir = tempfile::tempdir().unwrap();
@@ -309,10 +312,12 @@ impl Cluster {
         // A dropped node closes its files a little later.
         let started_at = Instant::now();
         let disk = Arc::clone(self.disks.entry(id).or_default());
+        let garbage = self.garbage;
         let on_disk = || {
             let slow = Arc::clone(&disk);
             NodeEnvironment {
                 disk_space: Some(Box::new(SimulatedFreeSpace(Arc::clone(&disk)))),
+                garbage,
                 log_store_opener: Box::new(move |dir, options| {
                     let disk = Arc::clone(&slow);
                     open_watched(dir, options, move || disk.before_write())
@@ -360,6 +365,14 @@ impl Cluster {
         node.relinquish_leaderships().await;
         self.hub.stop_node(id);
         node.shutdown().await;
+    }
+
+    pub(super) async fn restart_with_garbage_policy(&mut self, garbage: GarbagePolicy) {
+        self.garbage = garbage;
+        for id in self.ids() {
+            self.stop(id).await;
+            self.start(id).await;
+        }
     }
 
     /// Gives every node a voting replica.

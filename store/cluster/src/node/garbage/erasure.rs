@@ -1,0 +1,209 @@
+//! Erasure of one replica's deleted data, a step at a time.
+//!
+//! A round erases what was deleted up to the log entry at its start. It compacts the tables, rotates the blob
+//! files up to the newest with garbage, waits until replaced files are gone, and compacts the log. Then the
+//! collector rewrites the log's files, which all groups share.
+
+use std::{fs, io, time::Duration};
+
+use mailrook_kv::KeySpace;
+
+use super::erasure_record::{ErasureRecord, ErasureRound};
+use crate::{
+    ConsensusGroup,
+    group::raft::RaftGroup,
+    node::NodeInner,
+    startup_check::log_group_id,
+    state::{CompactionError, check_room},
+};
+
+const OLD_READER: &str = "a backup, a scrub or another long read still uses the old files";
+
+/// Pressure on an erasure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Urgency {
+    /// No erasure is due.
+    None,
+    /// Half of the deadline has passed. The erasure yields to other replicas and to backups.
+    Due,
+    /// An administrator waits. The erasure yields to backups only.
+    Forced,
+    /// Three quarters of the deadline have passed. The erasure yields to nothing.
+    Late,
+}
+
+impl Urgency {
+    /// Urgency by the deadline alone.
+    pub(super) fn of(record: &ErasureRecord, now_ms: i64, erase_within: Duration) -> Urgency {
+        let Ok(age_ms) = u64::try_from(now_ms.saturating_sub(record.erased_ms)) else {
+            // The clock was ahead, so the record's age is unknown.
+            return Urgency::Due;
+        };
+        match Duration::from_millis(age_ms) {
+            age if age >= erase_within / 4 * 3 => Urgency::Late,
+            age if age >= erase_within / 2 || record.round.is_some() => Urgency::Due,
+            _ => Urgency::None,
+        }
+    }
+}
+
+/// Result of a step.
+pub(super) enum ErasureStep {
+    /// Progress, with the bytes written.
+    Wrote(u64),
+    /// No progress, with the reason.
+    Waits(&'static str),
+    /// Only the log's files are left.
+    NeedsLogRewrite,
+}
+
+/// Erasure of a replica.
+pub(super) struct Erasure<'a> {
+    pub(super) inner: &'a NodeInner,
+    pub(super) group: &'a RaftGroup,
+    pub(super) record: ErasureRecord,
+    pub(super) urgency: Urgency,
+    /// Entry whose deletions the round must include.
+    pub(super) index_min: u64,
+    pub(super) room_bytes: u64,
+}
+
+impl Erasure<'_> {
+    /// Takes the next step, and saves the progress.
+    pub(super) fn step(self) -> Result<ErasureStep, CompactionError> {
+        let state = self.group.state();
+        if state.applied_index() < self.index_min {
+            return Ok(ErasureStep::Waits("the replica lags behind its leader"));
+        }
+        let folder = state.current_folder()?;
+        let folder = folder.file_name().unwrap_or_default().to_string_lossy();
+        let round = self.record.round.clone();
+        let round = round.filter(|round| round.folder == folder && round.index >= self.index_min);
+        let Some(mut round) = round else {
+            let round = self.begin(folder.into_owned())?;
+            return self.save(round, 0);
+        };
+        if let Some(space) = KeySpace::ALL.get(round.spaces_done) {
+            if state.has_reader_before(round.sequence)? {
+                return Ok(ErasureStep::Waits(OLD_READER));
+            }
+            let written = state.compact_tables(*space, self.room_bytes)?;
+            round.spaces_done += 1;
+            if round.spaces_done == KeySpace::ALL.len() {
+                let files = state.blob_files()?;
+                let last = files.iter().rfind(|file| file.garbage_bytes > 0);
+                round.last_blob_file = last.map_or(0, |file| file.number);
+                round.last_file = state.last_file_number()?;
+            }
+            return self.save(round, written);
+        }
+        let oldest = state.blob_files()?.first().map(|file| file.number);
+        if oldest.is_some_and(|number| number <= round.last_blob_file) {
+            let written = state.rotate_blob_files(round.last_blob_file, self.room_bytes)?;
+            return Ok(ErasureStep::Wrote(written));
+        }
+        if state.has_obsolete_files(round.last_file)? {
+            return Ok(ErasureStep::Waits(OLD_READER));
+        }
+        if self.has_snapshot_files(&round)? {
+            return Ok(ErasureStep::Waits("a snapshot transfer still uses the old files"));
+        }
+        self.compact_log(&round)
+    }
+
+    fn begin(&self, folder: String) -> Result<ErasureRound, CompactionError> {
+        let state = self.group.state();
+        let started_ms = (self.inner.wall_clock)();
+        // In this order, the sequence number includes the entry, and the flush includes both.
+        let index = state.applied_index();
+        let sequence = state.last_sequence()?;
+        check_room(state.unflushed_bytes(), self.room_bytes)?;
+        state.flush()?;
+        let is_unchanged = index == self.record.erased_index;
+        Ok(ErasureRound {
+            started_ms,
+            index,
+            folder,
+            sequence,
+            spaces_done: if is_unchanged { KeySpace::ALL.len() } else { 0 },
+            last_blob_file: 0,
+            last_file: 0,
+        })
+    }
+
+    fn save(mut self, round: ErasureRound, written: u64) -> Result<ErasureStep, CompactionError> {
+        self.record.round = Some(round);
+        self.record.save(&self.inner.dir.group_path(self.group.shard()))?;
+        Ok(ErasureStep::Wrote(written))
+    }
+
+    /// True if the group has a checkpoint, a replaced state or a partly received snapshot.
+    fn has_snapshot_files(&self, round: &ErasureRound) -> io::Result<bool> {
+        if self.urgency >= Urgency::Forced {
+            self.group.discard_interrupted_snapshot()?;
+        }
+        for entry in fs::read_dir(self.inner.dir.group_path(self.group.shard()))? {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() && entry.file_name() != round.folder.as_str() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn compact_log(&self, round: &ErasureRound) -> Result<ErasureStep, CompactionError> {
+        let log = self.inner.log.store()?;
+        let bounds = log.entry_bounds(log_group_id(self.group.shard()));
+        if bounds.is_none_or(|(first, _)| first > round.index) {
+            return Ok(ErasureStep::NeedsLogRewrite);
+        }
+        if self.urgency < Urgency::Late && self.group.archived_before_flushed().is_some() {
+            return Ok(ErasureStep::Waits("the backup has not archived the log yet"));
+        }
+        let status = self.group.status();
+        let mut others = status.progress.iter();
+        if self.urgency < Urgency::Forced
+            && others.any(|other| other.matched_index < status.flushed_index)
+        {
+            return Ok(ErasureStep::Waits("another replica still needs the log"));
+        }
+        self.group.compact_log();
+        Ok(ErasureStep::Waits("the Raft log is not compacted yet"))
+    }
+}
+
+/// Records that a replica's round has ended, after the log's files were rewritten.
+pub(super) fn complete(inner: &NodeInner, group: &RaftGroup) -> io::Result<()> {
+    let dir = inner.dir.group_path(group.shard());
+    let Some(round) = ErasureRecord::load(&dir, (inner.wall_clock)())?.round else {
+        return Ok(());
+    };
+    tracing::info!(shard = %group.shard(), index = round.index, "erased deleted data");
+    let record = ErasureRecord {
+        erased_ms: round.started_ms,
+        erased_index: round.index,
+        round: None,
+    };
+    record.save(&dir)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn erasure_is_due_at_half_of_the_deadline_and_after_a_clock_jump() {
+        let record = ErasureRecord {
+            erased_ms: 1_000,
+            ..ErasureRecord::default()
+        };
+        for (now_ms, urgency) in [
+            (1_049, Urgency::None),
+            (1_050, Urgency::Due),
+            (1_075, Urgency::Late),
+            (999, Urgency::Due),
+        ] {
+            assert_eq!(Urgency::of(&record, now_ms, Duration::from_millis(100)), urgency);
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Progress of a replica's erasure, in the file `groups/SHARD/erasure`.
+//!
+//! It is local to the replica and no part of its state. Older versions ignore the file.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use mailrook_kv::{decode, encode};
+use serde::{Deserialize, Serialize};
+
+use crate::replace_file;
+
+const FILE: &str = "erasure";
+
+/// Last completed erasure, and the one in progress.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ErasureRecord {
+    /// Start of the last completed erasure, in milliseconds since 1970.
+    pub(super) erased_ms: i64,
+    /// Last log entry whose deletions are erased.
+    pub(super) erased_index: u64,
+    pub(super) round: Option<ErasureRound>,
+}
+
+/// Erasure of all that was deleted up to a log entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ErasureRound {
+    pub(super) started_ms: i64,
+    pub(super) index: u64,
+    /// Name of the state's folder, to which the numbers below belong.
+    pub(super) folder: String,
+    /// RocksDB's sequence number after the entry.
+    pub(super) sequence: u64,
+    /// Number of key spaces whose tables are compacted.
+    pub(super) spaces_done: usize,
+    /// Newest blob file with garbage, once all tables are compacted.
+    pub(super) last_blob_file: u64,
+    /// Newest file of any kind at that time.
+    pub(super) last_file: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Versioned {
+    V1(ErasureRecord),
+}
+
+impl ErasureRecord {
+    /// Reads the record in a group's folder. Without one, the deadline counts from `now_ms`; with a damaged
+    /// one, an erasure is due.
+    pub(super) fn load(group_dir: &Path, now_ms: i64) -> io::Result<ErasureRecord> {
+        match fs::read(path(group_dir)) {
+            Ok(bytes) => match decode(&bytes) {
+                Ok(Versioned::V1(record)) => Ok(record),
+                Err(_) => Ok(ErasureRecord::default()),
+            },
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                let record = ErasureRecord {
+                    erased_ms: now_ms,
+                    ..ErasureRecord::default()
+                };
+                // A full disk must not keep garbage collection from freeing space. The next pass tries again.
+                match record.save(group_dir) {
+                    Err(error) if !crate::disk_reserve::is_disk_full(error.kind()) => Err(error),
+                    _ => Ok(record),
+                }
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) fn save(&self, group_dir: &Path) -> io::Result<()> {
+        replace_file(&path(group_dir), &encode(&Versioned::V1(self.clone())))
+    }
+}
+
+fn path(group_dir: &Path) -> PathBuf {
+    group_dir.join(FILE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn version_1_is_read_and_damage_makes_an_erasure_due() {
+        let dir = tempfile::tempdir().unwrap();
+        let load = |now_ms| ErasureRecord::load(dir.path(), now_ms).unwrap();
+        assert_eq!((load(5).erased_ms, load(9).erased_ms), (5, 5));
+        fs::write(path(dir.path()), b"\x00\x02\x03\x01\x08\x05\x07state-1\x06\x02\x07\x08").unwrap();
+        let round = ErasureRound {
+            started_ms: 4,
+            index: 5,
+            folder: "state-1".into(),
+            sequence: 6,
+            spaces_done: 2,
+            last_blob_file: 7,
+            last_file: 8,
+        };
+        let record = ErasureRecord {
+            erased_ms: 1,
+            erased_index: 3,
+            round: Some(round),
+        };
+        assert_eq!(load(9), record);
+        fs::write(path(dir.path()), b"\x7f").unwrap();
+        assert_eq!(load(9).erased_ms, 0);
+    }
+}

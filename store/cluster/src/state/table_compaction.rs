@@ -1,0 +1,208 @@
+//! Manual compaction of a group's tables, and the files that compactions leave behind.
+//!
+//! RocksDB compacts as data is written. On a shard that only deletes, the tombstones never meet the data that
+//! they cover, and nothing is freed.
+
+use std::{any::Any, collections::HashSet, ffi::CStr, fs, os::unix::fs::MetadataExt, path::Path};
+
+use mailrook_kv::{KeySpace, KvError};
+use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile};
+use thiserror::Error;
+
+use super::{
+    GroupStateStore,
+    rocksdb_engine::column_family_name,
+    rocksdb_store::{RocksDbStore, kv_error},
+};
+
+/// RocksDB properties that its binding does not name.
+const TABLES: &CStr = c"rocksdb.live-sst-files-size";
+const OLDEST_SNAPSHOT: &CStr = c"rocksdb.oldest-snapshot-sequence";
+
+/// Most disk space that a compaction needs: RocksDB splits it at `max_compaction_bytes`, 1,600 MiB.
+const COMPACTION_BYTES_MAX: u64 = 2 << 30;
+
+/// Share of tombstones among the entries from which on tables are compacted.
+const TOMBSTONE_PERCENT: u64 = 10;
+
+/// Reason why a compaction did not happen, worded for `mailrook status`.
+#[derive(Debug, Error)]
+pub(crate) enum CompactionError {
+    #[error("a compaction needs {} MB of disk space, and {} MB can be spared", .needed_bytes.div_ceil(1_000_000), .room_bytes / 1_000_000)]
+    NoSpace { needed_bytes: u64, room_bytes: u64 },
+    #[error("the replica is damaged, and cannot be compacted")]
+    Damaged,
+    /// The binding drops the status of a manual compaction, so a failure only shows in the files.
+    #[error("a compaction failed; the file LOG in the shard's folder has the cause")]
+    Failed,
+    #[error(transparent)]
+    Store(#[from] KvError),
+    #[error(transparent)]
+    Log(#[from] crate::RaftLogError),
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+}
+
+pub(crate) fn check_room(needed_bytes: u64, room_bytes: u64) -> Result<(), CompactionError> {
+    match needed_bytes <= room_bytes {
+        true => Ok(()),
+        false => Err(CompactionError::NoSpace {
+            needed_bytes,
+            room_bytes,
+        }),
+    }
+}
+
+impl GroupStateStore {
+    /// Rewrites all tables of a key space within `room_bytes` of disk space, which drops deleted entries and
+    /// counts deleted bodies as garbage. Returns the bytes written. Slow; closing the group ends it early.
+    pub(crate) fn compact_tables(
+        &self,
+        space: KeySpace,
+        room_bytes: u64,
+    ) -> Result<u64, CompactionError> {
+        self.prepare_compaction(room_bytes)?;
+        self.with_rocksdb(|tables| {
+            let bytes = tables.table_bytes(space)?;
+            check_room(bytes.min(COMPACTION_BYTES_MAX), room_bytes)?;
+            let before = tables.tables(space)?;
+            let before: HashSet<_> = before.into_iter().map(|table| table.name).collect();
+            tables.compact(space)?;
+            let after = tables.tables(space)?;
+            match after.iter().any(|table| before.contains(&table.name)) {
+                true => Err(CompactionError::Failed),
+                false => Ok(tables.table_bytes(space)?),
+            }
+        })
+    }
+
+    /// Flushes before a compaction, or refuses it.
+    pub(super) fn prepare_compaction(&self, room_bytes: u64) -> Result<(), CompactionError> {
+        if self.is_damaged() {
+            // It would end at the first damaged block each time.
+            return Err(CompactionError::Damaged);
+        }
+        check_room(self.unflushed_bytes(), room_bytes)?;
+        self.flush()?;
+        Ok(())
+    }
+
+    /// First key space whose tables have enough tombstones to be worth a compaction.
+    pub(crate) fn space_with_tombstones(&self) -> Result<Option<KeySpace>, KvError> {
+        self.with_rocksdb(|tables| {
+            for space in KeySpace::ALL {
+                // About 1 MiB of data: chunks of bodies have up to 256 KiB, other entries some 100 bytes.
+                let tombstones_min = if space == KeySpace::Body { 4 } else { 10_000 };
+                let files = tables.tables(space)?;
+                let tombstones: u64 = files.iter().map(|file| file.num_deletions).sum();
+                let entries: u64 = files.iter().map(|file| file.num_entries).sum();
+                if tombstones >= tombstones_min && tombstones * 100 >= entries * TOMBSTONE_PERCENT {
+                    return Ok(Some(space));
+                }
+            }
+            Ok(None)
+        })
+    }
+
+    /// RocksDB's sequence number of the last write.
+    pub(crate) fn last_sequence(&self) -> Result<u64, KvError> {
+        self.with_rocksdb(|tables| Ok(tables.db.latest_sequence_number()))
+    }
+
+    /// True if a reader still sees a state before `sequence`, whose data no compaction drops.
+    pub(crate) fn has_reader_before(&self, sequence: u64) -> Result<bool, KvError> {
+        let oldest = self.with_rocksdb(|tables| tables.number(KeySpace::Index, OLDEST_SNAPSHOT))?;
+        // Zero stands for none.
+        Ok(oldest != 0 && oldest < sequence)
+    }
+
+    /// Highest number of the table and blob files on the disk.
+    pub(crate) fn last_file_number(&self) -> Result<u64, CompactionError> {
+        let numbers = file_numbers(&self.current_folder()?)?;
+        Ok(numbers.into_iter().max().unwrap_or(0))
+    }
+
+    /// True if a replaced table or blob file up to number `last_file` is still on the disk, for a reader.
+    pub(crate) fn has_obsolete_files(&self, last_file: u64) -> Result<bool, CompactionError> {
+        self.with_rocksdb(|tables| {
+            let listed = tables.db.live_files().map_err(|error| kv_error(&error))?;
+            let names = listed.iter().map(|table| table.name.trim_start_matches('/'));
+            let mut live: HashSet<u64> = names.filter_map(file_number).collect();
+            live.extend(tables.blob_files()?.iter().map(|file| file.number));
+            let on_disk = file_numbers(tables.db.path())?;
+            Ok(on_disk
+                .iter()
+                .any(|number| *number <= last_file && !live.contains(number)))
+        })
+    }
+
+    /// Size of the files that only the group's checkpoints and other copies of its state still link to.
+    pub(crate) fn retained_bytes(&self) -> std::io::Result<u64> {
+        let current = self.current_folder()?;
+        let folders = fs::read_dir(&self.dir)?.flatten().map(|entry| entry.path());
+        // Entries that are no folders, or are deleted meanwhile, count as empty.
+        let folders = folders.filter(|folder| *folder != current).flat_map(fs::read_dir);
+        let files = folders.flatten().flatten().flat_map(|file| file.metadata());
+        Ok(files.filter(|file| file.nlink() == 1).map(|file| file.len()).sum())
+    }
+
+    /// Calls `call` with the RocksDB behind the store. A simulated store has no files, and gives the default.
+    pub(super) fn with_rocksdb<T: Default, E: From<KvError>>(
+        &self,
+        call: impl FnOnce(&RocksDbStore) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let store = self.store()?;
+        (&*store as &dyn Any)
+            .downcast_ref::<RocksDbStore>()
+            .map_or_else(|| Ok(T::default()), call)
+    }
+
+    /// Number of running compactions.
+    #[cfg(test)]
+    pub(crate) fn compactions(&self) -> u64 {
+        let name = c"rocksdb.num-running-compactions";
+        self.with_rocksdb(|tables| tables.number(KeySpace::Index, name))
+            .unwrap_or(0)
+    }
+}
+
+impl RocksDbStore {
+    /// Value of a numeric property.
+    pub(super) fn number(&self, space: KeySpace, name: &CStr) -> Result<u64, KvError> {
+        let value = self.db.property_int_value_cf(&self.space(space)?, name);
+        Ok(value.map_err(|error| kv_error(&error))?.unwrap_or(0))
+    }
+
+    pub(super) fn table_bytes(&self, space: KeySpace) -> Result<u64, KvError> {
+        self.number(space, TABLES)
+    }
+
+    fn tables(&self, space: KeySpace) -> Result<Vec<LiveFile>, KvError> {
+        let mut files = self.db.live_files().map_err(|error| kv_error(&error))?;
+        files.retain(|file| file.column_family_name == column_family_name(space));
+        Ok(files)
+    }
+
+    /// Rewrites every table of a key space once, including those of the last level.
+    pub(super) fn compact(&self, space: KeySpace) -> Result<(), KvError> {
+        let mut options = CompactOptions::default();
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        self.db
+            .compact_range_cf_opt(&self.space(space)?, None::<&[u8]>, None::<&[u8]>, &options);
+        Ok(())
+    }
+}
+
+/// Number of a table or blob file, which share one sequence.
+fn file_number(name: &str) -> Option<u64> {
+    let number = name.strip_suffix(".sst").or(name.strip_suffix(".blob"))?;
+    number.parse().ok()
+}
+
+fn file_numbers(folder: &Path) -> std::io::Result<Vec<u64>> {
+    let mut numbers = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        numbers.extend(entry?.file_name().to_str().and_then(file_number));
+    }
+    Ok(numbers)
+}
