@@ -19,6 +19,7 @@ mod client;
 mod cluster;
 mod dkim;
 mod dns_record;
+mod erasure;
 mod finding;
 mod lockout;
 mod moves;
@@ -53,6 +54,7 @@ pub use cluster::{
 };
 pub use dkim::{DkimKey, DkimKeyKind};
 pub use dns_record::{DnsRecord, quoted, zone_text};
+pub use erasure::{ErasureGap, ErasureReport};
 pub use finding::{Finding, Severity, Subsystem};
 pub use lockout::AccountLockout;
 pub use moves::{

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     AccountInfo, AccountLocation, AccountMoveInfo, AccountMoveRequest, AccountUsage, AliasInfo,
     AppPasswordInfo, BackupPruned, BackupRun, BayesClassification, BayesStatistics,
-    ClusterNodeStatus, DkimKey, DnsRecord, DomainInfo, Finding, MailboxInfo, MailboxShare,
+    ClusterNodeStatus, DkimKey, DnsRecord, DomainInfo, ErasureReport, Finding, MailboxInfo, MailboxShare,
     PasswordInfo, QueueOverview, QueuePage, QueuedMessageInfo, QueuedMessageName, RestoreReply,
     Secret, ServerHealth, ServerStatus, SessionDetail, SessionPage, SessionsEnded, ShardLoad,
     ShardVerification, UnreachedNode, UnreachedShard,
@@ -135,6 +135,8 @@ pub enum AdminReply {
     BayesOpinion(BayesClassification),
     /// Feature level in use.
     Level { feature_level: u32 },
+    /// Result of erasing deleted mail.
+    Erasure { erasure: ErasureReport },
     /// Result of a reload.
     Reloaded(ReloadResult),
     /// Snapshot that is being made, or was.

@@ -370,6 +370,8 @@ pub enum AdminRequest {
     },
     /// Reads certificates and settings again.
     Reload,
+    /// Erases deleted mail from the files of all nodes, and waits for that.
+    EraseDeleted,
     /// Removes the errors that this node has logged from its status.
     ClearErrors,
     /// Stops the server gracefully.
@@ -460,6 +462,7 @@ impl AdminRequest {
             AdminRequest::Status => "status",
             AdminRequest::Health => "health",
             AdminRequest::CertificateRenew { .. } => "certificate-renew",
+            AdminRequest::EraseDeleted => "erase-deleted",
             AdminRequest::Reload => "reload",
             AdminRequest::ClearErrors => "clear-errors",
             AdminRequest::Stop => "stop",
@@ -472,6 +475,7 @@ impl AdminRequest {
         match self {
             // A store may have 100,000 files to remove, each by a request.
             AdminRequest::ClusterVerify
+            | AdminRequest::EraseDeleted
             | AdminRequest::Rebalance { .. }
             | AdminRequest::BackupPrune { .. } => None,
             // The DNS may have many questions to answer late, each within its own time.

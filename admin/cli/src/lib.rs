@@ -15,6 +15,7 @@ mod dependents;
 mod dkim;
 mod doctor;
 mod domain;
+mod erasure;
 mod lockout;
 mod mailbox;
 mod message_files;
@@ -101,6 +102,11 @@ pub enum ServerCommand {
         after_help = "Example:\n  mailrook reload\n\nSays which changed settings need a restart."
     )]
     Reload,
+    /// Erase deleted mail from the disks of all nodes now
+    #[command(
+        after_help = "Example:\n  mailrook erase-deleted\n\nRewrites the files that hold deleted mail, one node after the other, at store.gc_rate. That may take hours. No mail is\ndeleted by it, and backups are not changed. Exits with 1 if deleted mail may be left, and says where and why."
+    )]
+    EraseDeleted,
     /// Stop the server gracefully
     #[command(after_help = "Example:\n  mailrook stop")]
     Stop,
@@ -126,6 +132,7 @@ pub fn run(command: ServerCommand, context: &Context) -> Result<(), CliError> {
         ServerCommand::Vip(command) => vip::run(command, context),
         ServerCommand::Doctor(arguments) => doctor::run(&arguments, context),
         ServerCommand::Reload => server::reload(context),
+        ServerCommand::EraseDeleted => erasure::run(context),
         ServerCommand::Stop => server::stop(context),
     }
 }

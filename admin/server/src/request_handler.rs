@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use mailrook_admin_api::{
+use mailrook_admin_api::{ErasureReport, 
     AccountInfo, AccountLocation, AccountUsage, AdminReply, AdminRequest, AliasInfo, ClusterStatus,
     DomainInfo, FIRST_PASSWORD, LocalClusterView, MailboxInfo, PasswordInfo, PasswordScope,
     ReloadResult, Secret, ServerHealth, ServerStatus, ShardVerification,
@@ -64,6 +64,10 @@ pub trait ServerHost: Send + Sync + 'static {
     /// Sets the time of the Raft logs back to the clock, and returns the number of groups that were ahead.
     fn rewind_time(&self) -> BoxFuture<'_, Result<u32, AdminError>> {
         Box::pin(async { Ok(0) })
+    }
+    /// Erases deleted mail from the files of all nodes.
+    fn erase_deleted(&self) -> BoxFuture<'_, Result<ErasureReport, AdminError>> {
+        Box::pin(async { Err(AdminError::Refused("this server has no files".to_owned())) })
     }
     /// Asks it to stop.
     fn stop(&self);
@@ -276,6 +280,9 @@ impl RequestHandler {
                 Err(why) => Err(AdminError::Refused(why)),
             },
             AdminRequest::Restore { user, step } => self.take_restore_step(&user, step).await,
+            AdminRequest::EraseDeleted => Ok(AdminReply::Erasure {
+                erasure: self.host.erase_deleted().await?,
+            }),
             AdminRequest::ClearErrors => {
                 self.host.clear_errors();
                 Ok(DONE)

@@ -42,6 +42,10 @@ pub struct StoreConfig {
     pub catch_up_rate_max: ByteSize,
     /// Free space below which no new mail is accepted.
     pub disk_reserve: ByteSize,
+    /// Bytes per second that garbage collection writes while it works.
+    pub gc_rate: ByteSize,
+    /// Time within which deleted mail is gone from the files.
+    pub erase_within: TimeSpan,
     /// Interval between scrubs of each replica; zero for none.
     pub scrub_every: TimeSpan,
     /// Bytes per second that the scrub reads; zero for no limit.
@@ -82,6 +86,12 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> StoreConfig {
             value::size("1MiB", "1TiB"),
         ),
         disk_reserve: section.get_or("disk_reserve", mebibytes(512), value::size("0B", "100TiB")),
+        gc_rate: section.get_or("gc_rate", mebibytes(32), value::size("1MiB", "1TiB")),
+        erase_within: section.get_or(
+            "erase_within",
+            TimeSpan(Duration::from_secs(30 * 86_400)),
+            value::span("1h", "3650d"),
+        ),
         scrub_every: section.get_or("scrub_every", SCRUB_EVERY, value::span("0s", "365d")),
         scrub_rate_max: section.get_or("scrub_rate_max", SCRUB_RATE, value::size("0B", "1TiB")),
     };

@@ -128,6 +128,7 @@ fn takes_what_the_manual_shows() {
         "mailrook doctor",
         "mailrook doctor example.org --try-out mx.example.net --json",
         "mailrook reload",
+        "mailrook erase-deleted --json",
         "mailrook stop",
         "mailrook completion bash",
         "mailrook man folder",

@@ -18,8 +18,10 @@ mod cluster_links;
 mod cluster_peers;
 mod connection_counts;
 mod early_listeners;
+mod erasure;
 mod failed_logins;
 mod filter;
+mod garbage_health;
 mod health;
 mod housekeeping;
 mod jmap;
@@ -423,6 +425,7 @@ fn sessions_of(
             sessions: PeerSessionService(Arc::downgrade(&here)),
             backups: Arc::downgrade(backups),
             health: health.clone(),
+            erasure: erasure::ErasureService::new(store),
         };
         others.desk.set_peer_service(Arc::new(answering));
     }

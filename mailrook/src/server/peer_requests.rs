@@ -8,21 +8,26 @@ use mailrook_control::PeerService;
 
 use super::{
     backup::{BackupQuestion, BackupService},
+    erasure::{ErasureRequest, ErasureService},
     health::{HealthRequest, HealthService},
     sessions::PeerSessionService,
 };
 
-/// Answers requests about sessions, backups and health.
+/// Answers requests about sessions, backups, erasure and health.
 pub struct PeerRequestRouter {
     pub sessions: PeerSessionService,
     pub backups: Weak<BackupService>,
     pub health: HealthService,
+    pub erasure: ErasureService,
 }
 
 impl PeerService for PeerRequestRouter {
     fn handle_request(&self, request: Bytes) -> BoxFuture<'static, Result<Vec<u8>, String>> {
         if serde_json::from_slice::<HealthRequest>(&request).is_ok() {
             return std::future::ready(self.health.answer()).boxed();
+        }
+        if let Ok(request) = serde_json::from_slice::<ErasureRequest>(&request) {
+            return self.erasure.clone().answer(request).boxed();
         }
         // Each kind refuses the other's names. A name that neither knows is refused by the sessions, in the words by which
         // other versions recognise that.

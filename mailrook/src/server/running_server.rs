@@ -12,7 +12,7 @@ use std::{
 
 use futures::future::{BoxFuture, FutureExt};
 use mailrook_acme::CertificateManager;
-use mailrook_admin_api::{ReloadResult, ServerHealth, ServerStatus};
+use mailrook_admin_api::{ErasureReport, ReloadResult, ServerHealth, ServerStatus};
 use mailrook_admin_server::{
     AdminError, BackupHost, ClientDrain, ClusterHost, ExaminationInput, PublicSite, ServerHost,
     SessionHost,
@@ -218,6 +218,7 @@ impl RunningServer {
     }
 
     fn add_store(page: &mut MetricsPage, status: &NodeStatus) {
+        super::garbage_health::add_metrics(page, &status.garbage);
         page.one(
             MetricKind::Gauge,
             "disk_free_bytes",
@@ -369,6 +370,11 @@ impl ServerHost for RunningServer {
 
     fn clear_errors(&self) {
         self.log.errors.clear();
+    }
+
+    fn erase_deleted(&self) -> BoxFuture<'_, Result<ErasureReport, AdminError>> {
+        let name = self.config.read().cluster.name.clone();
+        super::erasure::erase_deleted(self.store.read().clone(), name).boxed()
     }
 
     fn stop(&self) {

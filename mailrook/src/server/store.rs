@@ -426,6 +426,8 @@ impl NodeOpenOptions<'_> {
             log_cache_bytes: memory(store.log_cache),
             log_bytes_max: store.log_max.0,
             disk_reserve_bytes: store.disk_reserve.0,
+            garbage_bytes_per_second: store.gc_rate.0,
+            erase_within: store.erase_within.0,
             fault_injection: self.plant,
             is_witness: self.config.cluster.witness,
             runtime: Some(tokio::runtime::Handle::current()),

@@ -16,6 +16,7 @@ mod command_line;
 mod dev;
 mod devices;
 mod draining;
+mod erasure;
 mod fronts;
 mod harness;
 mod health;

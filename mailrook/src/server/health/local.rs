@@ -10,7 +10,7 @@ use super::quarantine::forgotten_quarantine;
 use crate::{
     logging::LoggedError,
     server::{
-        acme, certificates, clock, partial_partition::link_problems, running_server::RunningServer,
+        acme, certificates, clock, garbage_health, partial_partition::link_problems, running_server::RunningServer,
         store_dir,
     },
     spool::SpoolHealth,
@@ -36,6 +36,9 @@ impl RunningServer {
             node.iter()
                 .flat_map(|node| clock::problems(self, host, node)),
         );
+        if let Some(node) = &node {
+            problems.extend(garbage_health::problems(host, &node.garbage));
+        }
         let spool = self.config.read().local.spool.clone();
         problems.extend(spool_problems(host, &spool, &self.spool_health.read()));
         let store_dir = store_dir(&self.config.read());

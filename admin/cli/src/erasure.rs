@@ -1,0 +1,44 @@
+//! `mailrook erase-deleted`
+
+use mailrook_admin_api::{AdminReply, AdminRequest, ErasureGap, ErasureReport, list_shards};
+use mailrook_types::ShardId;
+
+use super::{CliError, Context, unexpected_reply};
+
+/// Erases deleted mail on all nodes, and fails if some may be left.
+pub fn run(context: &Context) -> Result<(), CliError> {
+    let report = match context.ask(&AdminRequest::EraseDeleted)? {
+        AdminReply::Erasure { erasure } => erasure,
+        other => return Err(unexpected_reply(&other)),
+    };
+    context.output.print(&report, || text(&report));
+    match report.remaining.is_empty() {
+        true => Ok(()),
+        false => Err(CliError::Refused("the erasure is incomplete".to_owned())),
+    }
+}
+
+fn text(report: &ErasureReport) -> String {
+    let nodes = report.erased_on.join(", ");
+    let mut lines = Vec::new();
+    if report.remaining.is_empty() {
+        lines.push(format!("Deleted mail is erased on {nodes}."));
+    } else {
+        lines.push("Deleted mail may be left:".to_owned());
+        lines.extend(report.remaining.iter().map(gap_line));
+        if !nodes.is_empty() {
+            lines.push(format!("All other deleted mail is erased on {nodes}."));
+        }
+    }
+    lines.push("Backups keep it until their snapshots are pruned.".to_owned());
+    lines.join("\n")
+}
+
+fn gap_line(gap: &ErasureGap) -> String {
+    let node = gap.node.as_deref().unwrap_or("all nodes");
+    let shards: Vec<ShardId> = gap.shards.iter().copied().map(ShardId).collect();
+    match shards.is_empty() {
+        true => format!("  on {node}: {}", gap.reason),
+        false => format!("  on {node}, in {}: {}", list_shards(&shards), gap.reason),
+    }
+}

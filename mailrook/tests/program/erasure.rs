@@ -1,0 +1,97 @@
+//! `mailrook erase-deleted` removes deleted mail from the files of all nodes, and says where it could not.
+
+use std::fs;
+
+use crate::{
+    by_hand::{Machines, Node, until},
+    harness::{Session, files_below, http},
+};
+
+const USER: &str = "a@example.test";
+const PASSWORD: &str = "correct-horse-battery";
+/// Neither marker repeats four bytes, so compression leaves its first occurrence as it is.
+const DELETED: &str = "Zq7Xk2Vw9Jp4Hb6N";
+const KEPT: &str = "Lm3Ty8Rc5Gd1Fs0W";
+
+fn login(node: &Node) -> Session {
+    let (mut imap, _) = Session::open(node.port("imap"));
+    ok(&mut imap, &format!("LOGIN {USER} {PASSWORD}"));
+    ok(&mut imap, "SELECT INBOX");
+    imap
+}
+
+fn ok(imap: &mut Session, command: &str) -> String {
+    let reply = imap.tagged("a", command);
+    assert!(reply.contains("a OK"), "{command}: {reply}");
+    reply
+}
+
+fn append(imap: &mut Session, marker: &str) {
+    // Long enough, also when compressed, to be stored in a blob file.
+    let lines = (0..300u32).map(|line| format!("{:x}\r\n", line.wrapping_mul(2_654_435_761)));
+    let text = format!("Subject: {marker}\r\n\r\n{marker}\r\n{}", lines.collect::<String>());
+    ok(imap, &format!("APPEND INBOX {{{}+}}\r\n{text}", text.len()));
+}
+
+fn has_marker(machines: &Machines, node: &str, marker: &str) -> bool {
+    files_below(&machines.data(node)).iter().any(|file| {
+        let bytes = fs::read(file).unwrap_or_default();
+        String::from_utf8_lossy(&bytes).contains(marker)
+    })
+}
+
+#[test]
+fn deleted_mail_is_in_no_file_once_the_command_succeeds() {
+    let mut machines = Machines::new(3);
+    for node in &mut machines.nodes {
+        // A node with any variable keeps its user, so its files have one owner with and without `faketime`.
+        node.environment = vec![("TZ", "UTC")];
+    }
+    machines.start(3);
+    let node = &machines.nodes[0];
+    node.done(&["domain", "add", "example.test"]);
+    let added = node.run_typing(&["account", "add", USER, "--password-stdin"], PASSWORD);
+    assert_eq!(added.0, 0, "{added:?}");
+    let mut imap = login(node);
+    append(&mut imap, DELETED);
+    append(&mut imap, KEPT);
+    // This also moves both messages from the log into the same files.
+    let printed = node.done(&["erase-deleted"]);
+    assert!(printed.starts_with("Deleted mail is erased on n1, n2, n3."), "{printed}");
+    ok(&mut imap, "STORE 1 +FLAGS (\\Deleted)");
+    ok(&mut imap, "EXPUNGE");
+    drop(imap);
+
+    machines.nodes[2].stop();
+    let (code, printed, _) = machines.nodes[0].run(&["erase-deleted"]);
+    assert_eq!(code, 1, "{printed}");
+    assert!(printed.contains("on n3: the node is down"), "{printed}");
+    assert!(printed.contains("deleted in the last five minutes"), "{printed}");
+    for name in ["n1", "n2", "n3"] {
+        assert!(has_marker(&machines, name, DELETED), "{name}");
+    }
+
+    // Ten minutes later.
+    machines.nodes.iter_mut().for_each(Node::kill);
+    for node in &mut machines.nodes {
+        node.environment = vec![
+            ("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1"),
+            ("FAKETIME", "+600"),
+            ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
+        ];
+        node.serve();
+    }
+    machines.nodes.iter().for_each(Node::until_ready);
+    let node = &machines.nodes[0];
+    until("a complete erasure", || {
+        let (code, printed, said) = node.run(&["erase-deleted"]);
+        (code == 0).then_some(()).ok_or(printed + &said)
+    });
+    for name in ["n1", "n2", "n3"] {
+        assert!(!has_marker(&machines, name, DELETED), "{name}");
+        assert!(has_marker(&machines, name, KEPT), "{name}");
+    }
+    assert!(ok(&mut login(node), "FETCH 1 BODY[TEXT]").contains(KEPT));
+    let metrics = http(node.port("http"), "/metrics").1;
+    assert!(metrics.contains("mailrook_shard_garbage_bytes{shard=\"1\"} 0\n"), "{metrics}");
+}
