@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 use crate::{
     AccountInfo, AccountLocation, AccountMoveInfo, AccountMoveRequest, AccountUsage, AliasInfo,
     AppPasswordInfo, BackupPruned, BackupRun, BayesClassification, BayesStatistics,
-    ClusterNodeStatus, DkimKey, DnsRecord, DomainInfo, ErasureReport, Finding, MailboxInfo, MailboxShare,
-    PasswordInfo, QueueOverview, QueuePage, QueuedMessageInfo, QueuedMessageName, RestoreReply,
-    Secret, ServerHealth, ServerStatus, SessionDetail, SessionPage, SessionsEnded, ShardLoad,
-    ShardVerification, UnreachedNode, UnreachedShard,
+    ClusterNodeStatus, DkimKey, DnsRecord, DomainInfo, ErasureReport, Finding, MailboxInfo,
+    MailboxShare, PasswordInfo, QueueOverview, QueuePage, QueuedMessageInfo, QueuedMessageName,
+    RestoreReply, Secret, ServerHealth, ServerStatus, SessionDetail, SessionPage, SessionsEnded,
+    ShardLoad, ShardVerification, UnreachedNode, UnreachedShard,
 };
 
 /// A reply.

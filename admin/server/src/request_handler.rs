@@ -3,10 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use mailrook_admin_api::{ErasureReport, 
+use mailrook_admin_api::{
     AccountInfo, AccountLocation, AccountUsage, AdminReply, AdminRequest, AliasInfo, ClusterStatus,
-    DomainInfo, FIRST_PASSWORD, LocalClusterView, MailboxInfo, PasswordInfo, PasswordScope,
-    ReloadResult, Secret, ServerHealth, ServerStatus, ShardVerification,
+    DomainInfo, ErasureReport, FIRST_PASSWORD, LocalClusterView, MailboxInfo, PasswordInfo,
+    PasswordScope, ReloadResult, Secret, ServerHealth, ServerStatus, ShardVerification,
 };
 use mailrook_auth::hash_password;
 use mailrook_bayes::JunkClassifier;

@@ -121,8 +121,11 @@ impl ErasureService {
 
 fn position(group: &dyn ConsensusGroup) -> Result<ReplicaPosition, String> {
     let shard = group.shard();
-    let has_deleted_mail =
-        shard != ShardId::META && group.read_with_time(has_deleted_mail).map_err(text)?.map_err(text)?;
+    let has_deleted_mail = shard != ShardId::META
+        && group
+            .read_with_time(has_deleted_mail)
+            .map_err(text)?
+            .map_err(text)?;
     Ok(ReplicaPosition {
         shard,
         // Read afterwards, so that it includes the deletions that the check has seen.
@@ -144,7 +147,12 @@ pub(super) async fn erase_deleted(
 ) -> Result<ErasureReport, AdminError> {
     let store = store.ok_or_else(|| AdminError::Unavailable("the server is stopping".into()))?;
     let mut nodes = vec![(store.node.node_id(), own_name)];
-    nodes.extend(store.others.iter().flat_map(|others| others.neighbours.members()));
+    nodes.extend(
+        store
+            .others
+            .iter()
+            .flat_map(|others| others.neighbours.members()),
+    );
     nodes.sort_by(|(_, a), (_, b)| a.cmp(b));
     let id = getrandom::u64().map_err(|error| AdminError::Internal(error.to_string()))?;
 
@@ -180,8 +188,13 @@ pub(super) async fn erase_deleted(
         });
     }
 
-    let indexes = newest.values().map(|position| (position.shard, position.applied_index));
-    let request = ErasureRequest::Poll { id, indexes: indexes.collect() };
+    let indexes = newest
+        .values()
+        .map(|position| (position.shard, position.applied_index));
+    let request = ErasureRequest::Poll {
+        id,
+        indexes: indexes.collect(),
+    };
     for (node, name) in reached {
         let gaps = match erase_on(&store, node, &request).await {
             Ok(erasure) => gaps(&name, erasure),
@@ -219,7 +232,9 @@ async fn ask<T: DeserializeOwned>(
         ErasureService::new(store).answer(request).await?
     } else {
         let request = serde_json::to_vec(&request).map_err(text)?;
-        call_peer(&store.network, node, request, timeout).await.map_err(text)?
+        call_peer(&store.network, node, request, timeout)
+            .await
+            .map_err(text)?
     };
     serde_json::from_slice(&answer).map_err(text)
 }

@@ -27,11 +27,10 @@ pub use group::{
 pub use log::{EncodedRaftEntry, RaftLogError, RaftLogRecordKey, RaftLogStore, RaftLogWrite};
 pub use node::{CLOCK_JUMP_MIN, ClockStatus, EARLIEST_PLAUSIBLE_MS, JUMP_BELIEVED_AFTER};
 pub use node::{
-    ErasureFailures, GarbageStatus, ReplicaGarbage,
-    CommitPosition, CommittedEntries, CommittedEntry, DamagedNode, DataDirImport, ExportPosition,
-    FaultInjection, GroupImport, ImportError, ImportPosition, ImportStage, ImportedEntry, Node,
-    NodeEnvironment, NodeOpenError, NodeOptions, NodeStatus, QuorumRecovery, ReplicaReport,
-    SHARDS_MAX, StateMachineFactory, import_folder,
+    CommitPosition, CommittedEntries, CommittedEntry, DamagedNode, DataDirImport, ErasureFailures,
+    ExportPosition, FaultInjection, GarbageStatus, GroupImport, ImportError, ImportPosition,
+    ImportStage, ImportedEntry, Node, NodeEnvironment, NodeOpenError, NodeOptions, NodeStatus,
+    QuorumRecovery, ReplicaGarbage, ReplicaReport, SHARDS_MAX, StateMachineFactory, import_folder,
 };
 pub use node::{
     ReplicaScrubReport, ScrubDamage, ScrubOptions, ScrubPeers, ScrubReport, ScrubRequest,

@@ -10,8 +10,8 @@ use super::quarantine::forgotten_quarantine;
 use crate::{
     logging::LoggedError,
     server::{
-        acme, certificates, clock, garbage_health, partial_partition::link_problems, running_server::RunningServer,
-        store_dir,
+        acme, certificates, clock, garbage_health, partial_partition::link_problems,
+        running_server::RunningServer, store_dir,
     },
     spool::SpoolHealth,
 };

@@ -125,7 +125,11 @@ impl<F: FileSystem> RaftEngineLog<F> {
         let engine = catch_engine_errors("opening", || {
             Engine::open_with_file_system(config, Arc::new(file_system))
         })?;
-        Ok(RaftEngineLog { engine, writing: Mutex::default(), purging: Mutex::default() })
+        Ok(RaftEngineLog {
+            engine,
+            writing: Mutex::default(),
+            purging: Mutex::default(),
+        })
     }
 }
 
@@ -439,7 +443,8 @@ mod tests {
         let log = RaftEngineLog::open(dir.path(), &OPTIONS).unwrap();
         let append = |group, index, len_bytes| {
             let entries = vec![entry(index, len_bytes)];
-            log.write_synced(&[RaftLogWrite::Append { group, entries }]).unwrap();
+            log.write_synced(&[RaftLogWrite::Append { group, entries }])
+                .unwrap();
         };
         let file_bytes = || -> u64 {
             let files = std::fs::read_dir(dir.path()).unwrap();
@@ -455,7 +460,10 @@ mod tests {
             }
         });
         assert!(file_bytes() > 500_000);
-        let compact = RaftLogWrite::Compact { group: 1, first_kept: 4 };
+        let compact = RaftLogWrite::Compact {
+            group: 1,
+            first_kept: 4,
+        };
         log.write_synced(&[compact]).unwrap();
         log.rewrite_files().unwrap();
         assert!(file_bytes() < 50_000, "{} bytes", file_bytes());

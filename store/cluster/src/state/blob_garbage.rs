@@ -195,7 +195,11 @@ mod tests {
     fn flush_bodies(state: &GroupStateStore, seeds: std::ops::Range<u32>, bytes: usize) {
         let mut batch = KvWriteBatch::default();
         for seed in seeds {
-            batch.put(KeySpace::Body, seed.to_be_bytes().to_vec(), body(seed, bytes));
+            batch.put(
+                KeySpace::Body,
+                seed.to_be_bytes().to_vec(),
+                body(seed, bytes),
+            );
         }
         state.commit(batch, AppliedState::default()).unwrap();
         state.flush().unwrap();
@@ -272,7 +276,10 @@ mod tests {
         assert_eq!(state.blob_files().unwrap()[0], before[3]);
         state.rotate_blob_files(u64::MAX, u64::MAX).unwrap();
         let usage = state.blob_usage().unwrap();
-        assert_eq!((usage.files, usage.bytes / MIB, usage.garbage_bytes), (1, 4, 0));
+        assert_eq!(
+            (usage.files, usage.bytes / MIB, usage.garbage_bytes),
+            (1, 4, 0)
+        );
         for seed in 0..256 {
             let kept = (seed % 2 == 1).then(|| body(seed, BODY_BYTES));
             assert_eq!(read(&state, seed), kept);
@@ -300,7 +307,9 @@ mod tests {
         let small_files = |bytes: &str| {
             let set = state.with_rocksdb(|tables| {
                 let body = tables.space(KeySpace::Body)?;
-                let set = tables.db.set_options_cf(&body, &[("blob_file_size", bytes)]);
+                let set = tables
+                    .db
+                    .set_options_cf(&body, &[("blob_file_size", bytes)]);
                 set.map_err(|error| kv_error(&error))
             });
             set.unwrap();

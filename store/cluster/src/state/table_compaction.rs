@@ -126,7 +126,9 @@ impl GroupStateStore {
     pub(crate) fn has_obsolete_files(&self, last_file: u64) -> Result<bool, CompactionError> {
         self.with_rocksdb(|tables| {
             let listed = tables.db.live_files().map_err(|error| kv_error(&error))?;
-            let names = listed.iter().map(|table| table.name.trim_start_matches('/'));
+            let names = listed
+                .iter()
+                .map(|table| table.name.trim_start_matches('/'));
             let mut live: HashSet<u64> = names.filter_map(file_number).collect();
             live.extend(tables.blob_files()?.iter().map(|file| file.number));
             let on_disk = file_numbers(tables.db.path())?;

@@ -83,7 +83,14 @@ impl<'a> GarbageCollector<'a> {
         };
         let tick = inner.garbage.policy.tick;
         let (mut last_pass, mut is_busy) = (Instant::now(), false);
-        while wait(stop, if is_busy { Duration::ZERO } else { tick.min(REQUEST_TICK) }) {
+        while wait(
+            stop,
+            if is_busy {
+                Duration::ZERO
+            } else {
+                tick.min(REQUEST_TICK)
+            },
+        ) {
             collector.accept_request();
             if is_busy || collector.forced.is_some() || last_pass.elapsed() >= tick {
                 is_busy = collector.pass(stop);
@@ -135,7 +142,7 @@ impl<'a> GarbageCollector<'a> {
 
     fn step(&mut self, group: &RaftGroup) -> Result<Step, CompactionError> {
         let inner = self.inner;
-        let now_ms = (inner.wall_clock)();
+        let now_ms = inner.clock.now_ms();
         let record = ErasureRecord::load(&inner.dir.group_path(group.shard()), now_ms)?;
         let forced_index = self.forced_index(group.shard(), record.erased_index);
         let mut urgency = Urgency::of(&record, now_ms, inner.garbage.erase_within);
@@ -217,7 +224,8 @@ impl<'a> GarbageCollector<'a> {
         let rewrite = || -> Result<(), CompactionError> {
             let log = self.inner.log.store()?;
             let groups = self.inner.groups();
-            let bounds = (groups.iter()).filter_map(|group| log.entry_bounds(log_group_id(group.shard())));
+            let bounds =
+                (groups.iter()).filter_map(|group| log.entry_bounds(log_group_id(group.shard())));
             let entries: u64 = bounds.map(|(first, last)| last + 1 - first).sum();
             let live_bytes_max = log.used_bytes().min(entries * COMMAND_BYTES_MAX as u64);
             check_room(live_bytes_max, self.room_bytes())?;
@@ -237,14 +245,23 @@ impl<'a> GarbageCollector<'a> {
 
     fn has_turn(&self, group: &RaftGroup, now_ms: i64) -> bool {
         let own = self.inner.network.node_id().0;
-        is_turn_of(own, group.status().voters, now_ms, self.inner.garbage.policy.turn)
+        is_turn_of(
+            own,
+            group.status().voters,
+            now_ms,
+            self.inner.garbage.policy.turn,
+        )
     }
 
     fn room_bytes(&self) -> u64 {
         let reserve = &self.inner.reserve;
         // The last step may have ended since the last sample. An error is logged where samples are taken.
         let _ = reserve.sample_free_space();
-        room_bytes(reserve.free_bytes(), reserve.reserve_bytes(), reserve.is_full())
+        room_bytes(
+            reserve.free_bytes(),
+            reserve.reserve_bytes(),
+            reserve.is_full(),
+        )
     }
 
     /// Records the result of a step, for a forced erasure and for the status.
@@ -259,7 +276,9 @@ impl<'a> GarbageCollector<'a> {
             Ok(Step::Skipped) => {}
             Ok(Step::Erasure(ErasureStep::NeedsLogRewrite)) => progress.waiting = None,
             Ok(Step::Erasure(ErasureStep::Waits(reason))) => {
-                let since = progress.waiting.map_or_else(Instant::now, |(_, since)| since);
+                let since = progress
+                    .waiting
+                    .map_or_else(Instant::now, |(_, since)| since);
                 (progress.waiting, progress.error) = (Some((*reason, since)), None);
             }
             Ok(_) => (progress.waiting, progress.error) = (None, None),
@@ -285,7 +304,7 @@ impl<'a> GarbageCollector<'a> {
 
     fn publish(&mut self, group: &RaftGroup) {
         let (shard, garbage) = (group.shard(), &self.inner.garbage);
-        let now_ms = (self.inner.wall_clock)();
+        let now_ms = self.inner.clock.now_ms();
         // A step fails for the same reasons, which is reported.
         let usage = group.state().blob_usage().unwrap_or_default();
         let record = ErasureRecord::load(&self.inner.dir.group_path(shard), now_ms);
@@ -344,11 +363,16 @@ impl<'a> GarbageCollector<'a> {
     /// Ends the forced erasure once no running replica is left for it.
     fn answer_request(&mut self) {
         let inner = self.inner;
-        let is_running = |shard: &ShardId| inner.group(*shard).is_some_and(|group| group.is_running());
-        let ended = self.forced.take_if(|forced| !forced.pending.keys().any(is_running));
+        let is_running =
+            |shard: &ShardId| inner.group(*shard).is_some_and(|group| group.is_running());
+        let ended = self
+            .forced
+            .take_if(|forced| !forced.pending.keys().any(is_running));
         let Some(mut forced) = ended else { return };
         let stopped = |shard| (shard, "the replica is stopped".to_owned());
-        forced.failures.extend(forced.pending.into_keys().map(stopped));
+        forced
+            .failures
+            .extend(forced.pending.into_keys().map(stopped));
         let mut requests = inner.garbage.requests.lock();
         if let Some(request) = requests.iter_mut().find(|request| request.id == forced.id) {
             request.failures = Some(forced.failures);
@@ -394,7 +418,11 @@ mod tests {
     #[test]
     fn full_disk_leaves_space_for_a_step() {
         for (free, room) in [(10_000, 8_000), (2_400, 800), (800, 600), (0, 0)] {
-            assert_eq!(room_bytes(free, 1_000, free < 1_000), room, "{free} bytes free");
+            assert_eq!(
+                room_bytes(free, 1_000, free < 1_000),
+                room,
+                "{free} bytes free"
+            );
         }
     }
 }

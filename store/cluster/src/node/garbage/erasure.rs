@@ -106,14 +106,16 @@ impl Erasure<'_> {
             return Ok(ErasureStep::Waits(OLD_READER));
         }
         if self.has_snapshot_files(&round)? {
-            return Ok(ErasureStep::Waits("a snapshot transfer still uses the old files"));
+            return Ok(ErasureStep::Waits(
+                "a snapshot transfer still uses the old files",
+            ));
         }
         self.compact_log(&round)
     }
 
     fn begin(&self, folder: String) -> Result<ErasureRound, CompactionError> {
         let state = self.group.state();
-        let started_ms = (self.inner.wall_clock)();
+        let started_ms = self.inner.clock.now_ms();
         // In this order, the sequence number includes the entry, and the flush includes both.
         let index = state.applied_index();
         let sequence = state.last_sequence()?;
@@ -133,7 +135,8 @@ impl Erasure<'_> {
 
     fn save(mut self, round: ErasureRound, written: u64) -> Result<ErasureStep, CompactionError> {
         self.record.round = Some(round);
-        self.record.save(&self.inner.dir.group_path(self.group.shard()))?;
+        self.record
+            .save(&self.inner.dir.group_path(self.group.shard()))?;
         Ok(ErasureStep::Wrote(written))
     }
 
@@ -158,7 +161,9 @@ impl Erasure<'_> {
             return Ok(ErasureStep::NeedsLogRewrite);
         }
         if self.urgency < Urgency::Late && self.group.archived_before_flushed().is_some() {
-            return Ok(ErasureStep::Waits("the backup has not archived the log yet"));
+            return Ok(ErasureStep::Waits(
+                "the backup has not archived the log yet",
+            ));
         }
         let status = self.group.status();
         let mut others = status.progress.iter();
@@ -175,7 +180,7 @@ impl Erasure<'_> {
 /// Records that a replica's round has ended, after the log's files were rewritten.
 pub(super) fn complete(inner: &NodeInner, group: &RaftGroup) -> io::Result<()> {
     let dir = inner.dir.group_path(group.shard());
-    let Some(round) = ErasureRecord::load(&dir, (inner.wall_clock)())?.round else {
+    let Some(round) = ErasureRecord::load(&dir, inner.clock.now_ms())?.round else {
         return Ok(());
     };
     tracing::info!(shard = %group.shard(), index = round.index, "erased deleted data");
@@ -203,7 +208,10 @@ mod tests {
             (1_075, Urgency::Late),
             (999, Urgency::Due),
         ] {
-            assert_eq!(Urgency::of(&record, now_ms, Duration::from_millis(100)), urgency);
+            assert_eq!(
+                Urgency::of(&record, now_ms, Duration::from_millis(100)),
+                urgency
+            );
         }
     }
 }

@@ -88,7 +88,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let load = |now_ms| ErasureRecord::load(dir.path(), now_ms).unwrap();
         assert_eq!((load(5).erased_ms, load(9).erased_ms), (5, 5));
-        fs::write(path(dir.path()), b"\x00\x02\x03\x01\x08\x05\x07state-1\x06\x02\x07\x08").unwrap();
+        fs::write(
+            path(dir.path()),
+            b"\x00\x02\x03\x01\x08\x05\x07state-1\x06\x02\x07\x08",
+        )
+        .unwrap();
         let round = ErasureRound {
             started_ms: 4,
             index: 5,

@@ -16,9 +16,7 @@ use super::{
     test_cluster::{Cluster, ONE, TIMEOUT},
     try_start,
 };
-use crate::{
-    ConsensusGroup, GroupError, Node, NodeOpenError, QuorumRecovery, RaftRole,
-};
+use crate::{ConsensusGroup, GroupError, Node, NodeOpenError, QuorumRecovery, RaftRole};
 
 const BODY_BYTES: usize = 4096;
 
@@ -179,8 +177,16 @@ async fn damage_found_by_a_compaction_restarts_a_single_replica() {
         resumed(&node, key).await;
     }
     replica.state().flush().unwrap();
-    replica.state().compact_tables(KeySpace::Body, u64::MAX).unwrap();
-    assert!(replica.state().rotate_blob_files(u64::MAX, u64::MAX).is_err());
+    replica
+        .state()
+        .compact_tables(KeySpace::Body, u64::MAX)
+        .unwrap();
+    assert!(
+        replica
+            .state()
+            .rotate_blob_files(u64::MAX, u64::MAX)
+            .is_err()
+    );
     drop(replica);
     let started_at = Instant::now();
     let mut done = 0;

@@ -55,7 +55,9 @@ async fn node_with_a_full_disk_hands_over_and_returns() {
 async fn replica_without_space_recovers_after_deletions() {
     const MIB: u64 = 1 << 20;
     let mut cluster = Cluster::new(2, |options| options.disk_reserve_bytes = 64 * MIB).await;
-    cluster.restart_with_garbage_policy(super::garbage::eager()).await;
+    cluster
+        .restart_with_garbage_policy(super::garbage::eager())
+        .await;
     cluster.add_voters(ONE).await;
     let keys = 100..140u64;
     for key in keys.clone() {
