@@ -81,6 +81,30 @@ fn a_node_without_a_store_serves_all_mail_whoever_dies() {
     });
 }
 
+#[test]
+fn every_node_knows_a_change_of_the_directory_once_it_has_returned() {
+    let dev = Dev::start(&["--plaintext", "--nodes", "3", "--fronts", "1"], &[]);
+    let (user, _) = user_of(&dev);
+    let alias = format!("sales@{}", user.split_once('@').unwrap().1);
+    let assert_replies = |expected: &str| {
+        for node in 0..=FRONT {
+            let (mut smtp, _) = Session::open(dev.port_of(node, "smtp"));
+            smtp.ask("EHLO client.test");
+            smtp.ask("MAIL FROM:<you@example.org>");
+            let reply = smtp.ask(&format!("RCPT TO:<{alias}>"));
+            assert!(reply.starts_with(expected), "node {node}: {reply}");
+        }
+    };
+    assert_replies("550 ");
+    for node in 0..=FRONT {
+        for (verb, expected) in [("add", "250 "), ("remove", "550 ")] {
+            let (code, _, said) = dev.admin_of(node, &["alias", verb, &alias, user]);
+            assert_eq!(code, 0, "{said}");
+            assert_replies(expected);
+        }
+    }
+}
+
 /// Entry of a node in `node list`: its roles without a store, and its number of replicas.
 fn shown(dev: &Dev, name: &str) -> Result<(Value, u64), String> {
     let (code, listed, said) = dev.admin_of(0, &["node", "list", "--json"]);

@@ -168,10 +168,38 @@ impl QueuedBodyReader {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_store_api::memory::MemoryCluster;
+    use mailrook_store_api::{OutgoingMessage, memory::MemoryCluster, shard::NewDeliveryJob};
 
     use super::*;
-    use crate::testing::job;
+    use crate::testing::{job, recipient};
+
+    #[tokio::test]
+    async fn chunks_from_another_node_come_some_at_a_time() {
+        let lines = (0..150_000).map(|number| format!("{number:08}\r\n"));
+        let text = format!("Subject: x\r\n\r\n{}", lines.collect::<String>());
+        let message = Arc::new(PreparedMessage::new(text.as_bytes()).unwrap());
+        let mut job = job(1);
+        (job.hash, job.size) = (message.hash(), message.size());
+        let store = MemoryCluster::new();
+        let mail = OutgoingMessage {
+            envelope: job.envelope.clone(),
+            message,
+            jobs: vec![NewDeliveryJob {
+                destination: job.destination.clone(),
+                recipients: vec![recipient("r@remote.test")],
+                due: None,
+            }],
+        };
+        store.enqueue(mail, None, None).await.unwrap();
+        let reader = QueuedBodyReader::new(Arc::new(store.clone()), ShardId(1), &job);
+        assert!(reader.read_message(usize::MAX).await.unwrap() == text.as_bytes());
+        reader.read_chunk(0).await.unwrap();
+        store.set_reachable(false);
+        for number in 1..REMOTE_CHUNKS {
+            assert!(reader.read_chunk(number).await.unwrap().is_some());
+        }
+        assert!(reader.read_chunk(REMOTE_CHUNKS).await.is_err());
+    }
 
     #[tokio::test]
     async fn what_is_at_hand_is_not_read_from_the_store() {

@@ -39,7 +39,7 @@ const BACK_ENDS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 pub const SHARDS: [ShardId; 2] = [ShardId(1), ShardId(2)];
 
 /// Constant log time, as results must not depend on the delays that faults cause.
-const LOG_TIME_MS: i64 = 1_700_000_000_000;
+pub const LOG_TIME_MS: i64 = 1_700_000_000_000;
 /// Changed keys that a subscriber may lag behind.
 const WATCH_LAG_MAX: usize = 256;
 /// Time for which a new leader of [`InjectedBug::StaleAfterAnElection`] shows the old state.
@@ -72,6 +72,46 @@ struct State {
     before: BTreeMap<ShardId, MemorySnapshot>,
     elected: BTreeMap<ShardId, Instant>,
     lanes: u64,
+    /// Duration of a request to a node, of a read barrier and of a commit.
+    round_trip: Duration,
+    /// State of the replicas that apply nothing more.
+    frozen: BTreeMap<(NodeId, ShardId), MemorySnapshot>,
+    /// Number of requests to each node.
+    requests: BTreeMap<NodeId, usize>,
+    meta_barriers: usize,
+}
+
+/// Handler that counts the requests to a node, and delays them by the round-trip time.
+struct Distant {
+    cluster: Arc<Cluster>,
+    node: NodeId,
+    handler: Arc<dyn NodeRequestHandler>,
+}
+
+impl NodeRequestHandler for Distant {
+    fn handle_request(
+        &self,
+        from: NodeId,
+        request: Bytes,
+    ) -> BoxFuture<'static, Result<Bytes, String>> {
+        let cluster = Arc::clone(&self.cluster);
+        *cluster.state.lock().requests.entry(self.node).or_default() += 1;
+        let reply = self.handler.handle_request(from, request);
+        async move {
+            cluster.wait_round_trip().await;
+            reply.await
+        }
+        .boxed()
+    }
+
+    fn handle_stream(
+        &self,
+        from: NodeId,
+        request: Bytes,
+        stream: NodeChannel,
+    ) -> BoxFuture<'static, ()> {
+        self.handler.handle_stream(from, request, stream)
+    }
 }
 
 struct Nobody;
@@ -124,19 +164,34 @@ impl Cluster {
                 before: BTreeMap::new(),
                 elected: BTreeMap::new(),
                 lanes: 0,
+                round_trip: Duration::ZERO,
+                frozen: BTreeMap::new(),
+                requests: BTreeMap::new(),
+                meta_barriers: 0,
             }),
         });
         for node in BACK_ENDS {
-            let handlers = RequestHandlers {
-                consensus: Arc::new(Nobody),
-                store: cluster.client(node, true).handler(),
-                control: Arc::new(Nobody),
-                bulk: Arc::new(Nobody),
-            };
-            cluster.hub.start_node(node, handlers.clone());
-            cluster.state.lock().handlers.insert(node, handlers);
+            cluster.start_node(node, true);
         }
         cluster
+    }
+
+    /// Starts a node that answers others, and returns its client.
+    pub fn start_node(self: &Arc<Self>, node: NodeId, has_copies: bool) -> StoreClient {
+        let client = self.client(node, has_copies);
+        let handlers = RequestHandlers {
+            consensus: Arc::new(Nobody),
+            store: Arc::new(Distant {
+                cluster: Arc::clone(self),
+                node,
+                handler: client.handler(),
+            }),
+            control: Arc::new(Nobody),
+            bulk: Arc::new(Nobody),
+        };
+        self.hub.start_node(node, handlers.clone());
+        self.state.lock().handlers.insert(node, handlers);
+        client
     }
 
     /// Client of a node for all groups. A front end may have replicas, which only follow, or none.
@@ -167,6 +222,39 @@ impl Cluster {
         self.state.lock().fault_profile = fault_profile;
     }
 
+    /// Puts a distance between all nodes.
+    pub fn set_round_trip(&self, round_trip: Duration) {
+        self.state.lock().round_trip = round_trip;
+    }
+
+    async fn wait_round_trip(&self) {
+        let round_trip = self.state.lock().round_trip;
+        if !round_trip.is_zero() {
+            sleep(round_trip).await;
+        }
+    }
+
+    /// Makes the replicas of a node stay as they are, unless they lead.
+    pub fn freeze_replicas(&self, node: NodeId) {
+        let mut state = self.state.lock();
+        for (shard, log) in &self.groups {
+            if state.leaders[shard] != Some(node) {
+                state.frozen.insert((node, *shard), log.store.snapshot());
+            }
+        }
+    }
+
+    /// Number of requests to a node so far.
+    pub fn requests(&self, node: NodeId) -> usize {
+        let state = self.state.lock();
+        state.requests.get(&node).copied().unwrap_or(0)
+    }
+
+    /// Number of the meta group's read barriers so far.
+    pub fn meta_barriers(&self) -> usize {
+        self.state.lock().meta_barriers
+    }
+
     /// Number of calls with a fault so far.
     pub fn faults(&self) -> usize {
         self.state.lock().faults
@@ -174,8 +262,8 @@ impl Cluster {
 
     /// Breaks reference cycles.
     pub fn end(&self) {
-        self.state.lock().handlers.clear();
-        for node in BACK_ENDS {
+        let handlers = std::mem::take(&mut self.state.lock().handlers);
+        for node in handlers.into_keys() {
             self.hub.stop_node(node);
         }
     }
@@ -285,7 +373,7 @@ impl Cluster {
     }
 
     /// Makes another node leader at once, as in an orderly transfer.
-    fn hand_over(&self, shard: ShardId) {
+    pub fn hand_over(&self, shard: ShardId) {
         let mut state = self.state.lock();
         let now = state.leaders[&shard];
         let others: Vec<NodeId> = state
@@ -339,6 +427,7 @@ impl Cluster {
         self.require_leader(node, shard)?;
         let (takes, fault) = self.draw();
         sleep(takes).await;
+        self.wait_round_trip().await;
         match fault {
             None => {}
             Some(Fault::DiesBefore) if self.kill(node) => std::future::pending().await,
@@ -387,6 +476,8 @@ impl Cluster {
         self.require_leader(node, shard)?;
         let (takes, fault) = self.draw();
         sleep(takes / 4).await;
+        self.wait_round_trip().await;
+        self.state.lock().meta_barriers += usize::from(shard == ShardId::META);
         match fault {
             None => {}
             Some(Fault::DiesBefore | Fault::DiesAfter) if self.kill(node) => {
@@ -478,7 +569,9 @@ impl ConsensusGroup for Copy {
     }
 
     fn visit_state(&self, visit: &mut dyn FnMut(&dyn ReadView, i64)) -> Result<(), GroupError> {
-        let stale = self.cluster.stale(self.shard);
+        let replica = (self.node, self.shard);
+        let frozen = self.cluster.state.lock().frozen.get(&replica).cloned();
+        let stale = frozen.or_else(|| self.cluster.stale(self.shard));
         let now = || self.cluster.groups[&self.shard].store.snapshot();
         visit(&stale.unwrap_or_else(now), LOG_TIME_MS);
         Ok(())
@@ -497,7 +590,11 @@ impl ConsensusGroup for Copy {
     }
 
     fn status(&self) -> GroupStatus {
-        let leader = self.cluster.state.lock().leaders[&self.shard];
+        let state = self.cluster.state.lock();
+        let leader = state.leaders[&self.shard];
+        // The first leader has always led.
+        let elected = state.elected.get(&self.shard);
+        let led_for_ms = elected.map_or(u64::MAX, |at| at.elapsed().as_millis() as u64);
         GroupStatus {
             shard: self.shard,
             role: match leader == Some(self.node) {
@@ -506,7 +603,7 @@ impl ConsensusGroup for Copy {
             },
             leader: leader.map(|node| node.0),
             term: 1,
-            led_for_ms: None,
+            led_for_ms: (leader == Some(self.node)).then_some(led_for_ms),
             voters: BACK_ENDS.map(|node| node.0).into(),
             learners: Vec::new(),
             changing: false,

@@ -48,7 +48,7 @@ static CACHE: LazyLock<Arc<PasswordCache>> = LazyLock::new(|| {
 pub struct FrontEnd {
     pub cluster: Arc<Cluster>,
     pub account: AccountId,
-    store: StoreClient,
+    pub store: StoreClient,
     context: Arc<MailAccessContext>,
     limiter: Arc<ConnectionLimiter>,
     registry: Arc<SessionRegistry>,

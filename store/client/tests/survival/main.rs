@@ -7,6 +7,8 @@
 //! crate's client on the front end, its service on the back ends, and `store/mailbox`. Each group's log is a single
 //! map, which is what Raft provides; `store/control` simulates Raft itself. Time is virtual.
 //!
+//! `round_trips` and `directory_leases` use the same back ends without random faults.
+//!
 //! A failure prints its seed: `MAILROOK_SURVIVAL_SEED=7` repeats it, and `MAILROOK_SURVIVAL_SEEDS=5000` tries that
 //! many.
 
@@ -18,11 +20,13 @@ mod cluster;
 mod compare;
 #[path = "../../../control/tests/simulation/chance.rs"]
 mod dice;
+mod directory_leases;
 mod fault_profile;
 mod front;
 mod generate;
 mod play;
 mod pop3;
+mod round_trips;
 mod session;
 mod view;
 
