@@ -33,6 +33,7 @@ Usage: mailrook-bench [--only NAME]… [--quick] [--peer-only | --mailrook-only]
        mailrook-bench proxy [ROUNDS] [ways|idle]…
        mailrook-bench outgoing [ROUNDS] [relay|take-over|inbound]…
        mailrook-bench growth [--windows N] [NODES]…
+       mailrook-bench latency [MESSAGES [ROUNDS]]
        mailrook-bench size [messages|folders|accounts]… [--quick] [--dir DIR]
        mailrook-bench jmap [--rounds N] [--messages N] [--dir DIR]
        mailrook-bench backup [ROUNDS] [mail|account|deliveries]… [--quick] [--dir DIR]
@@ -55,6 +56,8 @@ network namespaces. `outgoing` measures submitted mail until a remote has it bes
 sends it (`take-over`), and mail in with all checks beside rspamd (`inbound`), 3 rounds each. `moves` moves a mailbox of 10,000 messages beside `doveadm backup`.
 `growth` measures what a node costs in clusters of 3, 5, 7 and 12 nodes, or of these sizes, with the same small load on each node:
 medians of N windows of ten seconds (3).
+`latency` measures FETCH of so many small messages (1,000), of their headers and of one of 5 MB, in round trips of 50 ms between
+nodes (3 rounds).
 `size` measures commands in mailboxes of up to a million messages, accounts of up to 10,000 mailboxes, and beside up to a million
 accounts: how much longer each takes when everything is ten times as large.
 `jmap` measures JMAP in a mailbox of 100,000 messages beside Cyrus, which it fetches from Debian and does not install: the newest
@@ -212,6 +215,20 @@ fn growth(arguments: &[String]) -> io::Result<()> {
     Ok(())
 }
 
+fn latency(arguments: &[String]) -> io::Result<()> {
+    let number = |text: &String| text.parse::<usize>().ok().filter(|number| *number > 0);
+    let numbers: Option<Vec<usize>> = arguments.iter().map(number).collect();
+    let (messages, rounds) = match numbers.as_deref() {
+        Some([]) => (1_000, 3),
+        Some([messages]) => (*messages, 3),
+        Some([messages, rounds]) => (*messages, *rounds),
+        _ => return Err(io::Error::other("`latency` wants numbers; see --help")),
+    };
+    let table = mailrook_tests::bench::measure_latency(messages, rounds, &mut io::stderr())?;
+    println!("{table}");
+    Ok(())
+}
+
 fn outgoing(arguments: &[String]) -> io::Result<()> {
     let (mut rounds, mut parts) = (3, Vec::new());
     for argument in arguments {
@@ -353,6 +370,7 @@ fn bench() -> io::Result<()> {
         Some(("proxy", rest)) => return proxy(rest),
         Some(("outgoing", rest)) => return outgoing(rest),
         Some(("growth", rest)) => return growth(rest),
+        Some(("latency", rest)) => return latency(rest),
         Some(("size", rest)) => return size(rest),
         Some(("jmap", rest)) => return jmap(rest),
         Some(("backup", rest)) => return backup(rest),

@@ -49,7 +49,7 @@ pub const NETWORK_PORTS: Ports = Ports {
 /// `--keep-root`, which no real server uses.
 const PLANT: &str = "MAILROOK_PLANT";
 /// Port for other nodes.
-const NODE_PORT: u16 = 7400;
+pub(super) const NODE_PORT: u16 = 7400;
 /// Timeout of a graceful stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of a health check.

@@ -15,6 +15,7 @@ mod clients;
 mod disk;
 mod excuse;
 mod fault;
+mod latency;
 mod member;
 mod network;
 mod probe;

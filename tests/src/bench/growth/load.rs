@@ -20,6 +20,8 @@ const IDLE_SESSIONS: usize = 10;
 const BUSY_SESSIONS: usize = 5;
 /// Interval between two commands of a node's clients.
 const COMMAND_INTERVAL: Duration = Duration::from_millis(66);
+/// Commands of a node's clients for each login: one a second.
+const COMMANDS_PER_LOGIN: usize = 15;
 /// Interval between two deliveries at a node.
 const DELIVERY_INTERVAL: Duration = Duration::from_millis(333);
 /// Size of a message.
@@ -114,6 +116,12 @@ impl NodeLoad<'_> {
                 _ => imap.ok("UID FETCH 1:* (FLAGS)")?,
             };
             control.count();
+            if turn % COMMANDS_PER_LOGIN == 0 {
+                // Always the same user, whose password hash the node has cached.
+                let account = &self.accounts[self.seed as usize % self.accounts.len()];
+                Imap::login(PORTS.imap, &account.user, &account.password)?.logout()?;
+                control.count();
+            }
             pace.wait();
         }
         Ok(())

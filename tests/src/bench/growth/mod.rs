@@ -292,6 +292,19 @@ pub fn growth_table(costs: &[ClusterCost]) -> String {
             let _ = write!(text, " ×{factor:.2} |");
         }
         text.push('\n');
+        text += "\n| CPU of the busiest node, for each doubling | under load | idle | target under load |\n|---|---|---|---|\n";
+        for pair in costs.windows(2) {
+            let factor = |value: fn(&ClusterCost) -> f64| {
+                factor_when_doubled(pair, value).unwrap_or(f64::NAN)
+            };
+            let busy = factor(|cost| cost.busy.highest_cpu_ms);
+            let idle = factor(|cost| cost.idle.highest_cpu_ms);
+            let (from, to) = (pair[0].nodes, pair[1].nodes);
+            let _ = writeln!(
+                text,
+                "| {from} to {to} nodes | ×{busy:.2} | ×{idle:.2} | ≤ ×1.1 |"
+            );
+        }
     }
     text
 }
@@ -329,6 +342,7 @@ mod tests {
         );
         let table = growth_table(&costs);
         assert!(table.contains("| 12 | 48 | 7.0 | 40.0 |"), "{table}");
+        assert!(table.contains("| 6 to 12 nodes | ×1.00 |"), "{table}");
         assert!(table.contains("| doubled | | ×1.00 | ×2.00 |"), "{table}");
     }
 }
