@@ -33,7 +33,10 @@ pub fn measure_latency(
     })?;
     fill(&cluster, messages)?;
     cluster.add_latency(ROUND_TRIP)?;
-    writeln!(progress, "{messages} messages, {ROUND_TRIP:?} between nodes")?;
+    writeln!(
+        progress,
+        "{messages} messages, {ROUND_TRIP:?} between nodes"
+    )?;
     let (small, large) = (format!("1:{messages}"), (messages + 1).to_string());
     let loads = [
         ("small messages", &small, "BODY.PEEK[]", messages),

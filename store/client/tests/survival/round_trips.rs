@@ -122,7 +122,10 @@ async fn fetch_of_a_thousand_messages_takes_a_few_round_trips() {
             let command = format!("FETCH 1:* BODY.PEEK[{section}]");
             let (output, round_trips) = imap.command(&command).await;
             assert_has_all(&output, expected);
-            assert!((4..=limit).contains(&round_trips), "{command}: {round_trips}");
+            assert!(
+                (4..=limit).contains(&round_trips),
+                "{command}: {round_trips}"
+            );
         }
         front.cluster.end();
     }
