@@ -20,6 +20,7 @@ mod warning_rate_limit;
 
 pub use data_dir::replace_file;
 pub use disk_reserve::{FileSystemFreeSpace, FreeSpaceSource};
+pub use group::raft::catch_up::CatchUpStatus;
 pub use group::{
     COMMAND_BYTES_MAX, ConsensusGroup, GroupChange, GroupError, GroupStatus, GroupWatch, RaftRole,
     ReplicationProgress,

@@ -27,7 +27,7 @@ use super::{NodeInner, archive_wait::ArchiveWaits, garbage::GarbageCollector};
 use crate::{
     WarningRateLimit,
     disk_reserve::DiskSpaceWait,
-    group::raft::{RaftGroup, log_position},
+    group::raft::{RaftGroup, catch_up::pinned_log_bytes_max, log_position},
     simulation,
     startup_check::log_group_id,
 };
@@ -192,6 +192,8 @@ impl Maintenance<'_> {
             save_log_positions(self.inner, &self.running().collect::<Vec<_>>());
             advance_idle_generation(self.inner);
             self.purge_log();
+            self.running()
+                .for_each(|group| group.discard_needless_transfer());
         }
     }
 
@@ -268,6 +270,7 @@ impl Maintenance<'_> {
         let lagging: Vec<_> = self
             .running()
             .filter(|group| lagging.contains(&log_group_id(group.shard())))
+            .filter(|group| !self.is_log_pinned(group))
             .filter(|group| !self.delayed_flushes.contains_key(&group.shard()))
             .collect();
         for group in lagging {
@@ -290,15 +293,23 @@ impl Maintenance<'_> {
         }
     }
 
-    /// Compacts a group's log, unless it waits for a backup.
+    /// Compacts a group's log, unless it waits for a backup or a transfer.
     fn compact_unless_awaited(&mut self, group: &RaftGroup) {
         let is_awaited = group.archived_before_flushed().is_some_and(|archived| {
             let percent_full = self.log_bytes() / (self.inner.log_bytes_max / 100).max(1);
             (self.archive_waits).keeps(group.shard(), archived, percent_full, Instant::now())
         });
-        if !is_awaited {
+        if !is_awaited && !self.is_log_pinned(group) {
             group.compact_log();
         }
+    }
+
+    /// True if a replica needs the group's log after its transfer, and the disk has space for it.
+    fn is_log_pinned(&self, group: &RaftGroup) -> bool {
+        let inner = self.inner;
+        inner.snapshots.log_pins.is_pinned(group.shard())
+            && !inner.reserve.is_full()
+            && self.log_bytes() < pinned_log_bytes_max(inner.log_bytes_max, inner.reserve.free_bytes())
     }
 
     fn log_bytes(&self) -> u64 {

@@ -296,6 +296,10 @@ impl Node {
             disk_full: inner.reserve.is_full(),
             log_bytes: inner.log.store().map_or(0, |log| log.used_bytes()),
             garbage: inner.garbage.status(),
+            catch_up_received_bytes: inner.snapshots.traffic.received_bytes(),
+            catch_ups: (inner.groups().iter())
+                .filter_map(|group| group.catch_up_status())
+                .collect(),
             groups,
         }
     }

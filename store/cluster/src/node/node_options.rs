@@ -22,6 +22,8 @@ pub struct NodeOptions {
     /// Most bytes of the log. Before it is reached, old files are deleted, and groups that need them are
     /// flushed.
     pub log_bytes_max: u64,
+    /// Most bytes per second that the node sends and receives for replicas that catch up.
+    pub catch_up_bytes_per_second: u64,
     /// Free disk space below which new data is refused.
     pub disk_reserve_bytes: u64,
     /// Mean rate at which garbage collection writes while it works.
@@ -67,6 +69,7 @@ impl NodeOptions {
             write_buffer_bytes: 256 << 20,
             log_cache_bytes: 64 << 20,
             log_bytes_max: 1 << 30,
+            catch_up_bytes_per_second: 64 << 20,
             disk_reserve_bytes: 512 << 20,
             garbage_bytes_per_second: 32 << 20,
             erase_within: Duration::from_secs(30 * 86_400),

@@ -129,7 +129,7 @@ async fn start_groups(
         log_cache_bytes: options.log_cache_bytes,
         state_machines,
         network,
-        snapshots: SnapshotSender::default(),
+        snapshots: SnapshotSender::new(options.catch_up_bytes_per_second),
         clock_correction: ClockCorrection::default(),
         state_engine: opened.state_engine,
         clock: Arc::new(clock),

@@ -8,7 +8,7 @@ use mailrook_transport::{NodeChannel, NodeRequestHandler};
 use mailrook_types::NodeId;
 
 use super::{Node, NodeInner, leader_reports};
-use crate::group::raft::wire;
+use crate::group::raft::{catch_up, wire};
 
 /// Handler for [`TrafficClass::Consensus`](mailrook_transport::TrafficClass::Consensus).
 struct ConsensusRequestHandler(Weak<NodeInner>);
@@ -87,9 +87,13 @@ impl NodeRequestHandler for SnapshotRequestHandler {
     fn handle_request(
         &self,
         _from: NodeId,
-        _request: Bytes,
+        request: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, String>> {
-        async { Err("snapshots come as streams".to_owned()) }.boxed()
+        let reply = match request == catch_up::PROBE {
+            true => Ok(Bytes::from_static(&[catch_up::VERSION])),
+            false => Err(catch_up::PROBE_REFUSAL.to_owned()),
+        };
+        async { reply }.boxed()
     }
 
     fn handle_stream(
@@ -103,8 +107,13 @@ impl NodeRequestHandler for SnapshotRequestHandler {
             let (Some(inner), Ok((shard, offer))) = (inner, wire::split_shard(request)) else {
                 return;
             };
-            if let Some(group) = inner.group(shard) {
-                group.receive_snapshot(from, offer, stream).await;
+            let group = inner.group(shard);
+            // A transfer may take hours, and must not keep the node open.
+            drop(inner);
+            match group {
+                Some(group) if offer.is_empty() => group.receive_differences(from, stream).await,
+                Some(group) => group.receive_snapshot(from, offer, stream).await,
+                None => {}
             }
         }
         .boxed()

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{GarbageStatus, GroupStatus};
+use crate::{CatchUpStatus, GarbageStatus, GroupStatus};
 
 /// Status of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +22,12 @@ pub struct NodeStatus {
     /// Progress of garbage collection.
     #[serde(default)]
     pub garbage: GarbageStatus,
+    /// Bytes that the node's replicas have received for catching up, since its start.
+    #[serde(default)]
+    pub catch_up_received_bytes: u64,
+    /// Replicas that are catching up.
+    #[serde(default)]
+    pub catch_ups: Vec<CatchUpStatus>,
     /// Groups by id, beginning with the meta group.
     pub groups: Vec<GroupStatus>,
 }

@@ -8,6 +8,7 @@
 //! groups/SHARD/scrub.json progress and findings of the scrub
 //! groups/SHARD/erasure    progress of the erasure of deleted data
 //! groups/SHARD/state-N/   a RocksDB: column families `default` (our own record), `index`, `detail`, `body`
+//! groups/SHARD/staging/   the same, while the replica catches up
 //! ```
 //!
 //! RocksDB's own log is disabled, because the shared log is the only one. The last applied entry is written
@@ -22,6 +23,7 @@ mod read_at_entry;
 mod rocksdb_engine;
 mod rocksdb_store;
 mod snapshot_install;
+mod staging;
 mod state_store;
 mod table_compaction;
 
@@ -44,6 +46,7 @@ pub(crate) use disk_check::{
     ChunkRewrite, DAMAGED_CHUNKS_MAX, DamagedChunk, ScrubPosition, ScrubSlice,
 };
 pub(crate) use rocksdb_engine::RocksDbEngine;
+pub(crate) use staging::{StagingBase, StateSize, folder_bytes, read_uncached, state_size};
 pub use state_store::{SnapshotVisitor, StateStore, StateStoreEngine};
 pub(crate) use table_compaction::{CompactionError, check_room};
 

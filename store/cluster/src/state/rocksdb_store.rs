@@ -107,6 +107,13 @@ impl StateStoreEngine for RocksDbEngine {
             .map_err(|error| kv_error(&error))?;
         Ok(Arc::new(RocksDbStore::open(self, folder, &options, true)?))
     }
+
+    fn open_read_only(self: Arc<Self>, folder: &Path) -> Result<Arc<dyn StateStore>, KvError> {
+        let options = self.database_options(false);
+        let families = self.column_families();
+        let open = || DB::open_cf_descriptors_read_only(&options, folder, families, false);
+        Ok(Arc::new(RocksDbStore::open_with(self, false, open)?))
+    }
 }
 
 impl StateStore for RocksDbStore {
@@ -205,11 +212,20 @@ impl RocksDbStore {
         options: &Options,
         hides_errors: bool,
     ) -> Result<RocksDbStore, KvError> {
+        let families = engine.column_families();
+        let open = || DB::open_cf_descriptors(options, folder, families);
+        RocksDbStore::open_with(engine, hides_errors, open)
+    }
+
+    fn open_with(
+        engine: Arc<RocksDbEngine>,
+        hides_errors: bool,
+        open: impl FnOnce() -> Result<DB, rocksdb::Error>,
+    ) -> Result<RocksDbStore, KvError> {
         let lock = engine
             .lock()
             .ok_or_else(|| KvError::Engine("the data directory is closed".into()))?;
-        let db = DB::open_cf_descriptors(options, folder, engine.column_families())
-            .map_err(|error| kv_error(&error))?;
+        let db = open().map_err(|error| kv_error(&error))?;
         Ok(RocksDbStore {
             db,
             empty_ranges: EmptyRanges::default(),

@@ -20,6 +20,14 @@ pub trait StateStoreEngine: Send + Sync + 'static {
     fn open_damaged(self: Arc<Self>, folder: &Path) -> Result<Arc<dyn StateStore>, KvError> {
         self.open(folder, false)
     }
+
+    /// Opens a checkpoint that is only read. No background work rewrites its files.
+    ///
+    /// # Errors
+    /// Fails if files cannot be read.
+    fn open_read_only(self: Arc<Self>, folder: &Path) -> Result<Arc<dyn StateStore>, KvError> {
+        self.open(folder, false)
+    }
 }
 
 /// Callback of [`StateStore::visit_with_record`], which gets a snapshot and its record.

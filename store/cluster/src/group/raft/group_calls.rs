@@ -251,6 +251,8 @@ impl RaftGroup {
             tracing::warn!(shard = %self.shard, %error, "the consensus engine did not shut down cleanly");
         }
         self.replica_state.stop("it is shut down");
+        // A transfer closes its staging store first.
+        drop(self.receiving.lock().await);
         let state = Arc::clone(&self.state);
         match run_blocking(move || state.close()).await {
             Ok(Ok(())) => {}

@@ -5,6 +5,7 @@
 //! [`ConsensusGroup`](crate::ConsensusGroup). openraft's types are only used in this folder and the log's
 //! codec.
 
+pub(crate) mod catch_up;
 mod group_calls;
 mod group_log;
 mod log_cache;

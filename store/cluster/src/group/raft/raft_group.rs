@@ -18,6 +18,7 @@ use openraft::{
 use tokio::sync::{OnceCell, Semaphore, broadcast};
 
 use super::{
+    catch_up::{CatchUpProgress, CatchUpTraffic},
     group_log::GroupLog,
     log_clock::{ClockCorrection, LogClock, WallClock},
     peer_contact_gate::PeerContactGate,
@@ -113,8 +114,11 @@ pub(crate) struct RaftGroup {
     /// one.
     pub(super) snapshot_request:
         parking_lot::Mutex<Option<(tokio::time::Instant, std::time::Duration)>>,
-    /// Held while a snapshot is received.
-    pub(super) receiving: tokio::sync::Mutex<()>,
+    /// Held while a snapshot is received. It contains the replica's position after the last transfer, or at
+    /// the start, until the replica has got further by the log.
+    pub(super) receiving: tokio::sync::Mutex<Option<Option<LogId>>>,
+    pub(super) catch_up: CatchUpProgress,
+    pub(super) catch_up_traffic: Arc<CatchUpTraffic>,
     pub(super) reserve: Arc<DiskReserve>,
     pub(super) state_machine: Arc<dyn StateMachine>,
     pub(super) clock: LogClock,
@@ -273,6 +277,7 @@ impl RaftGroup {
             runtime.clone(),
             options.fault_injection,
         );
+        let position = log.last().max(state.applied().log_id);
         Ok(RaftGroup {
             shard,
             barrier: Arc::new(barrier),
@@ -287,7 +292,9 @@ impl RaftGroup {
             replica_state,
             network: Arc::clone(&options.network),
             snapshot_request: parking_lot::Mutex::default(),
-            receiving: tokio::sync::Mutex::default(),
+            receiving: tokio::sync::Mutex::new(Some(position)),
+            catch_up: CatchUpProgress::default(),
+            catch_up_traffic: Arc::clone(&options.snapshots.traffic),
             reserve: Arc::clone(&options.reserve),
             state_machine: Arc::clone(&options.state_machine),
             in_flight: Arc::new(Semaphore::new(in_flight_kib_max as usize)),

@@ -121,6 +121,11 @@ impl ReplicaState {
         self.inner.lock().is_stale
     }
 
+    /// True if no other replica can lead.
+    pub(super) fn is_sole_voter(&self) -> bool {
+        self.inner.lock().is_sole_voter
+    }
+
     /// True if there is no other replica, not even one that is being filled.
     pub(super) fn is_only_replica(&self) -> bool {
         self.inner.lock().only_replica_since.is_some()

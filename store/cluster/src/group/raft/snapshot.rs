@@ -1,7 +1,8 @@
 //! Snapshots for openraft.
 //!
 //! The flushed state of a group is its snapshot, so nothing is copied until a snapshot is sent. Then a
-//! checkpoint is transferred file by file ([`snapshot_sender`](super::snapshot_sender),
+//! replica gets what it lacks of a checkpoint ([`catch_up`](super::catch_up)), or, if one of the nodes is of an
+//! older release, its files ([`snapshot_sender`](super::snapshot_sender),
 //! [`snapshot_receiver`](super::snapshot_receiver)). A received snapshot is a folder on the group's file
 //! system.
 
@@ -50,8 +51,19 @@ pub(super) fn snapshot_meta(applied: &AppliedState) -> SnapshotMeta {
     }
 }
 
+/// Snapshot to send; `None` if nothing is applied. The leader continues with the entries after its position,
+/// so that of the flushed state would send all unflushed data twice. At a start the two are the same.
+pub(super) fn applied_snapshot(state: &Arc<GroupStateStore>) -> Option<Snapshot> {
+    let applied = state.applied();
+    applied.log_id?;
+    Some(Snapshot {
+        meta: snapshot_meta(&applied),
+        snapshot: SnapshotSource::CurrentState(Arc::clone(state)),
+    })
+}
+
 /// Snapshot of the flushed state; `None` if nothing is flushed.
-pub(super) fn flushed_snapshot(
+fn flushed_snapshot(
     state: &Arc<GroupStateStore>,
     fault_injection: Option<FaultInjection>,
 ) -> Option<Snapshot> {

@@ -1,4 +1,5 @@
-//! Messages of a snapshot transfer, which has a stream of its own:
+//! Messages of a transfer of whole files, for nodes that do not know [`catch_up`](super::catch_up). It has a
+//! stream of its own:
 //!
 //! ```text
 //! leader                                      replica
@@ -19,10 +20,6 @@ use super::wire::{WireLogId, WireVote};
 /// Bytes that are read and sent at once: large enough to use the disk well, small enough for a slow
 /// receiver's memory.
 pub(super) const CHUNK_BYTES: usize = 512 << 10;
-
-/// Most files of a snapshot. A checkpoint has some hundreds of files; a terabyte in tables of 64 MiB has
-/// 16,384.
-pub(super) const FILES_MAX: usize = 65_536;
 
 /// File of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

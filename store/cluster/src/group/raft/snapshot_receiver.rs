@@ -1,4 +1,5 @@
-//! Receiving side of a snapshot transfer. See [`snapshot_protocol`](super::snapshot_protocol).
+//! Steps of all transfers at a replica, and the receiving side of a transfer of whole files. See
+//! [`snapshot_protocol`](super::snapshot_protocol).
 //!
 //! Files are received into the group's folder `incoming`: complete files under their digests, incomplete ones
 //! under their digest and `.part`. Once all are complete they move under their own names to `incoming-whole`,
@@ -22,7 +23,7 @@ use super::{
     raft_group::RaftGroup,
     snapshot::SnapshotSource,
     snapshot_protocol::{
-        FILES_MAX, MissingFile, SnapshotFile, SnapshotOffer, SnapshotReply, decode_chunk,
+        MissingFile, SnapshotFile, SnapshotOffer, SnapshotReply, decode_chunk,
     },
     snapshot_sender::digest_file,
     types::{LogId, Snapshot, SnapshotMeta, Vote},
@@ -33,6 +34,7 @@ use crate::{
     disk_reserve::{self, DiskReserve},
     log::decode_membership,
     simulation::run_blocking,
+    state::folder_bytes,
 };
 
 /// Time for a sender with a slow disk to send something.
@@ -45,37 +47,57 @@ struct IncomingSnapshot {
 }
 
 impl RaftGroup {
-    /// Receives an offered snapshot and installs it. A second offer at the same time is refused.
+    /// Receives an offered snapshot and installs it.
     pub(crate) async fn receive_snapshot(
         &self,
         from: NodeId,
         offer: Bytes,
         mut stream: NodeChannel,
     ) {
-        let received = match self.receiving.try_lock() {
-            Ok(_one) => {
-                self.install_offered_snapshot(from, &offer, &mut stream)
-                    .await
-            }
-            Err(_) => Err(io::Error::other("another snapshot is on its way")),
-        };
-        let answer = match received {
+        let transfer = self.unless_stopped(self.install_offered_snapshot(from, &offer, &mut stream));
+        let answer = match self.run_transfer(transfer).await {
             Ok(vote) => SnapshotReply::Installed(vote),
-            Err(error) => {
-                // The full disk was reported when it became full.
-                match disk_reserve::is_disk_full(error.kind()) {
-                    true => {
-                        tracing::debug!(shard = %self.shard(), %error, "there is no disk space for a snapshot");
-                    }
-                    false => {
-                        tracing::warn!(shard = %self.shard(), %error, "a snapshot was not installed");
-                    }
-                }
-                SnapshotReply::Failed(error.to_string())
-            }
+            Err(error) => SnapshotReply::Failed(error.to_string()),
         };
         // An error means that the sender has gone. It will offer the snapshot again.
         let _ = stream.outgoing.send(wire::encode_response(&answer)).await;
+    }
+
+    /// Runs a transfer, and records its outcome. A second one at the same time is refused.
+    pub(super) async fn run_transfer(
+        &self,
+        transfer: impl Future<Output = io::Result<WireVote>>,
+    ) -> io::Result<WireVote> {
+        let Ok(mut behind_at) = self.receiving.try_lock() else {
+            return Err(io::Error::other("another snapshot is on its way"));
+        };
+        *behind_at = Some(self.position());
+        let received = transfer.await;
+        *behind_at = Some(self.position());
+        (self.catch_up).end(received.as_ref().err().map(io::Error::to_string));
+        match &received {
+            Ok(_) => {}
+            // The full disk was reported when it became full.
+            Err(error) if disk_reserve::is_disk_full(error.kind()) => {
+                tracing::debug!(shard = %self.shard(), %error, "there is no disk space for a snapshot");
+            }
+            Err(error) => {
+                tracing::warn!(shard = %self.shard(), %error, "a snapshot was not installed");
+            }
+        }
+        received
+    }
+
+    /// Runs `work` until it ends or the replica stops.
+    pub(super) async fn unless_stopped<T>(
+        &self,
+        work: impl Future<Output = io::Result<T>>,
+    ) -> io::Result<T> {
+        tokio::select! {
+            biased;
+            _ = self.replica_state.wait_until(|_| false) => Err(io::Error::other("the replica is stopped")),
+            done = work => done,
+        }
     }
 
     async fn install_offered_snapshot(
@@ -85,7 +107,7 @@ impl RaftGroup {
         stream: &mut NodeChannel,
     ) -> io::Result<WireVote> {
         let offer: SnapshotOffer = decode(offer).map_err(io::Error::other)?;
-        let meta = self.check_offer(from, &offer).await?;
+        self.check_offer(from, &offer).await?;
         check_names(&offer.files)?;
         let current = self.state.current_folder()?;
         let mut space = SnapshotSpace {
@@ -110,6 +132,7 @@ impl RaftGroup {
         };
         space.remaining_bytes = missing.iter().map(remaining).sum();
         space.check()?;
+        self.catch_up.begin(0, space.remaining_bytes);
         let answer = wire::encode_response(&SnapshotReply::Missing(missing.clone()));
         let gone = |_| io::Error::other("the sender is gone");
         stream.outgoing.send(answer).await.map_err(gone)?;
@@ -117,12 +140,22 @@ impl RaftGroup {
             // The index comes from the same list.
             let info = incoming.files[file as usize].clone();
             let wanted = MissingFile { file, offset };
-            receive_file(&incoming, wanted, &info, &mut space, stream).await?;
+            receive_file(self, &incoming, wanted, &info, &mut space, stream).await?;
         }
         let complete = self.state.complete_snapshot_folder();
         let folder = run_blocking(move || incoming.assemble_snapshot(complete)).await??;
+        self.install_folder(from, &offer, folder).await
+    }
+
+    /// Installs the received state in `folder`, and returns this replica's vote.
+    pub(super) async fn install_folder(
+        &self,
+        from: NodeId,
+        offer: &SnapshotOffer,
+        folder: PathBuf,
+    ) -> io::Result<WireVote> {
         // Checked again, because the transfer took time.
-        self.check_offer(from, &offer).await?;
+        let meta = self.check_offer(from, offer).await?;
         let snapshot = Snapshot {
             meta,
             snapshot: SnapshotSource::Folder(folder),
@@ -137,7 +170,7 @@ impl RaftGroup {
 
     /// Checks the offer, and returns the snapshot's metadata. An invalid snapshot would stop the consensus
     /// engine.
-    async fn check_offer(&self, from: NodeId, offer: &SnapshotOffer) -> io::Result<SnapshotMeta> {
+    pub(super) async fn check_offer(&self, from: NodeId, offer: &SnapshotOffer) -> io::Result<SnapshotMeta> {
         self.check_sender(from, offer.vote, true)
             .map_err(io::Error::other)?;
         let last = LogId::from(offer.last);
@@ -166,6 +199,7 @@ impl RaftGroup {
 
 /// Receives the missing part of a file.
 async fn receive_file(
+    group: &RaftGroup,
     incoming: &IncomingSnapshot,
     MissingFile { file, offset }: MissingFile,
     info: &SnapshotFile,
@@ -191,6 +225,8 @@ async fn receive_file(
             _ => return Err(io::Error::other("a chunk out of turn")),
         };
         space.check()?;
+        group.catch_up.advance(0, bytes.len());
+        group.catch_up_traffic.pace_received(bytes.len()).await;
         remaining -= bytes.len() as u64;
         space.remaining_bytes = space.remaining_bytes.saturating_sub(bytes.len() as u64);
         writer = run_blocking(move || {
@@ -228,15 +264,6 @@ impl SnapshotSpace {
     }
 }
 
-fn folder_bytes(folder: &Path) -> io::Result<u64> {
-    let mut bytes = 0;
-    for entry in fs::read_dir(folder)? {
-        // RocksDB may have removed the file meanwhile.
-        bytes += entry?.metadata().map_or(0, |file| file.len());
-    }
-    Ok(bytes)
-}
-
 /// Compares a received file with the offer, and marks it as complete.
 fn verify_file(partial: &Path, complete: &Path, info: &SnapshotFile) -> io::Result<()> {
     if digest_file(partial)? != (info.len, info.digest) {
@@ -250,7 +277,8 @@ fn verify_file(partial: &Path, complete: &Path, info: &SnapshotFile) -> io::Resu
     fs::rename(partial, complete)
 }
 
-/// Checks that the names can be RocksDB's: no folders and no hidden files.
+/// Checks that the names can be RocksDB's: no folders and no hidden files. The length of a message
+/// bounds their number.
 fn check_names(files: &[SnapshotFile]) -> io::Result<()> {
     let is_plain = |name: &str| {
         !name.is_empty()
@@ -264,7 +292,7 @@ fn check_names(files: &[SnapshotFile]) -> io::Result<()> {
     let are_valid = files
         .iter()
         .all(|file| is_plain(&file.name) && names.insert(&file.name));
-    if are_valid && files.len() <= FILES_MAX {
+    if are_valid {
         Ok(())
     } else {
         Err(io::Error::other("these are no files of a snapshot"))
@@ -354,4 +382,21 @@ impl IncomingSnapshot {
 
 fn hex(digest: &[u8; 32]) -> String {
     digest.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{SnapshotFile, check_names};
+
+    #[test]
+    fn snapshot_may_have_any_number_of_files() {
+        let file = |name| SnapshotFile {
+            name,
+            len: 1,
+            digest: [0; 32],
+        };
+        let names = (0..66_000).map(|number| format!("{number:06}.blob"));
+        check_names(&names.map(file).collect::<Vec<_>>()).unwrap();
+        check_names(&[file("../current".to_owned())]).unwrap_err();
+    }
 }

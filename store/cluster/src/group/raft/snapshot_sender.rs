@@ -1,4 +1,5 @@
-//! Sending side of a snapshot transfer. See [`snapshot_protocol`](super::snapshot_protocol).
+//! Start of all transfers to replicas, and the sending side of a transfer of whole files. See
+//! [`catch_up`](super::catch_up) and [`snapshot_protocol`](super::snapshot_protocol).
 
 use std::{
     collections::HashMap,
@@ -22,6 +23,7 @@ use thiserror::Error;
 use tokio::{sync::Semaphore, time::Instant};
 
 use super::{
+    catch_up::{self, CatchUpTraffic, LogPins},
     replica_client::ReplicaClientFactory,
     snapshot::SnapshotSource,
     snapshot_protocol::{
@@ -35,7 +37,7 @@ use crate::{
     simulation::{self, run_blocking},
 };
 
-/// Most snapshots that a node sends at the same time. Each reads the disk as fast as the receiver takes it.
+/// Most snapshots that a node sends at the same time. Each keeps a checkpoint and pins a log.
 const SNAPSHOTS_SENDING_MAX: usize = 2;
 
 /// Time for a receiver to answer, while it searches for files that it has, or writes a chunk.
@@ -48,34 +50,33 @@ pub(crate) struct SnapshotSender {
     /// Number of the next checkpoint.
     next_checkpoint: Arc<AtomicU64>,
     refusals: Arc<Mutex<Refusals>>,
+    pub(crate) traffic: Arc<CatchUpTraffic>,
+    pub(crate) log_pins: LogPins,
 }
 
 /// Replicas that refused the last snapshot, with the time of the next offer and the present delay.
 type Refusals = HashMap<(ShardId, NodeId), (Instant, Duration)>;
 
 /// Delay before a snapshot is offered again to a replica that refused it, for example for lack of space. It
-/// grows up to the maximum, because each offer reads the whole state.
+/// grows up to the maximum, because each offer takes a checkpoint.
 const OFFER_RETRY_MIN: Duration = Duration::from_millis(250);
 const OFFER_RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// Error with the receiver's reason for refusing a snapshot.
 #[derive(Debug, Error)]
 #[error("{0}")]
-struct SnapshotRefused(String);
+pub(super) struct SnapshotRefused(pub(super) String);
 
+#[cfg(test)]
 impl Default for SnapshotSender {
     fn default() -> SnapshotSender {
-        SnapshotSender {
-            permits: Arc::new(Semaphore::new(SNAPSHOTS_SENDING_MAX)),
-            next_checkpoint: Arc::default(),
-            refusals: Arc::default(),
-        }
+        SnapshotSender::new(u64::MAX)
     }
 }
 
 /// Folder of a checkpoint, which is deleted when the transfer is over.
-struct TemporaryCheckpoint {
-    folder: PathBuf,
+pub(super) struct TemporaryCheckpoint {
+    pub(super) folder: PathBuf,
 }
 
 impl Drop for TemporaryCheckpoint {
@@ -98,8 +99,26 @@ fn streaming_error(error: impl Into<io::Error>) -> StreamingError<RaftTypes> {
     StreamingError::Network(NetworkError::new(&error.into()))
 }
 
+fn unreachable_error(error: &(impl std::error::Error + 'static)) -> StreamingError<RaftTypes> {
+    StreamingError::Unreachable(Unreachable::new(error))
+}
+
 impl SnapshotSender {
+    /// Creates the sender of a node whose transfers, in both directions, share a rate limit.
+    pub(crate) fn new(bytes_per_second: u64) -> SnapshotSender {
+        SnapshotSender {
+            permits: Arc::new(Semaphore::new(SNAPSHOTS_SENDING_MAX)),
+            next_checkpoint: Arc::default(),
+            refusals: Arc::default(),
+            traffic: Arc::new(CatchUpTraffic::new(bytes_per_second)),
+            log_pins: LogPins::default(),
+        }
+    }
+
     /// Sends a snapshot, and returns the receiver's vote once it is installed.
+    ///
+    /// A call that has to wait fails afterwards, and the engine calls again. It continues the log from the
+    /// position that the state had at the call, and those entries are pinned only during a transfer.
     pub(super) async fn send_snapshot(
         &self,
         factory: &ReplicaClientFactory,
@@ -107,31 +126,50 @@ impl SnapshotSender {
         vote: Vote,
         source: SnapshotSource,
     ) -> Result<Vote, StreamingError<RaftTypes>> {
+        let waited = || unreachable_error(&io::Error::other("the transfer had to wait"));
         let refused = self.refusals.lock().get(&(factory.shard, to)).copied();
-        if let Some((retry_at, _)) = refused {
+        if let Some((retry_at, _)) = refused.filter(|(retry_at, _)| *retry_at > Instant::now()) {
             tokio::time::sleep_until(retry_at).await;
+            return Err(waited());
         }
-        // The semaphore is never closed.
-        let _permit = self.permits.acquire().await;
+        let probed = catch_up::probe(&*factory.network, to).await;
+        let takes_differences = probed.map_err(|error| unreachable_error(&error))?;
+        let Ok(_permit) = self.permits.try_acquire() else {
+            // The semaphore is never closed.
+            drop(self.permits.acquire().await);
+            return Err(waited());
+        };
+        let pin = self.log_pins.pin(factory.shard);
         let number = self.next_checkpoint.fetch_add(1, Ordering::Relaxed);
-        let created = run_blocking(move || create_checkpoint(&source, number)).await;
-        let (checkpoint, meta, files) =
-            created.map_err(streaming_error)?.map_err(streaming_error)?;
-        let offer = build_offer(vote, &meta, files.clone()).map_err(streaming_error)?;
-        let stream = factory
-            .network
-            .open_stream(
-                to,
-                TrafficClass::Bulk,
-                wire::encode_body(factory.shard, &encode(&offer)),
-            )
-            .map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))?;
-        tracing::info!(shard = %factory.shard, to = %NodeName(to), files = files.len(), "sending a snapshot");
-        let transferred = transfer_files(stream, &checkpoint.folder, &files).await;
-        self.note_refusal((factory.shard, to), transferred.as_ref().err());
-        let vote = transferred.map_err(streaming_error)?;
+        let sent = match source {
+            SnapshotSource::CurrentState(state) if takes_differences => {
+                catch_up::send_differences(factory, to, vote, state, number).await
+            }
+            source => self.send_files(factory, to, vote, source, number).await,
+        };
+        self.note_refusal((factory.shard, to), sent.as_ref().err());
+        let vote = sent.map_err(streaming_error)?;
+        pin.hand_over();
         tracing::info!(shard = %factory.shard, to = %NodeName(to), "the snapshot is installed");
         Ok(vote)
+    }
+
+    async fn send_files(
+        &self,
+        factory: &ReplicaClientFactory,
+        to: NodeId,
+        vote: Vote,
+        source: SnapshotSource,
+        number: u64,
+    ) -> io::Result<Vote> {
+        let (checkpoint, meta, files) =
+            run_blocking(move || create_checkpoint(&source, number)).await??;
+        let offer = build_offer(vote, &meta, files.clone())?;
+        let opening = wire::encode_body(factory.shard, &encode(&offer));
+        let stream = factory.network.open_stream(to, TrafficClass::Bulk, opening);
+        let stream = stream.map_err(io::Error::other)?;
+        tracing::info!(shard = %factory.shard, to = %NodeName(to), files = files.len(), "sending a snapshot");
+        transfer_files(stream, &checkpoint.folder, &files, &self.traffic).await
     }
 
     fn note_refusal(&self, receiver: (ShardId, NodeId), error: Option<&io::Error>) {
@@ -153,7 +191,7 @@ impl SnapshotSender {
     }
 }
 
-fn build_offer(
+pub(super) fn build_offer(
     vote: Vote,
     meta: &SnapshotMeta,
     files: Vec<SnapshotFile>,
@@ -200,6 +238,7 @@ async fn transfer_files(
     mut stream: NodeChannel,
     folder: &Path,
     files: &[SnapshotFile],
+    traffic: &CatchUpTraffic,
 ) -> io::Result<Vote> {
     let missing = match receive_reply(&mut stream).await? {
         SnapshotReply::Missing(missing) => missing,
@@ -221,6 +260,7 @@ async fn transfer_files(
             let (bytes, back) = run_blocking(move || read_file_chunk(reader, remaining)).await??;
             reader = back;
             remaining = remaining.saturating_sub(bytes.len() as u64);
+            traffic.pace(bytes.len(), 0).await;
             let sent = stream.outgoing.send(encode_chunk(file, &bytes));
             if !matches!(
                 tokio::time::timeout(RECEIVER_TIMEOUT, sent).await,

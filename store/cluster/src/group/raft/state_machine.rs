@@ -20,7 +20,7 @@ use tokio::sync::broadcast;
 use super::{
     group_log::GroupLog,
     replica_state::ReplicaState,
-    snapshot::{FlushedSnapshotBuilder, SnapshotSource, flushed_snapshot},
+    snapshot::{FlushedSnapshotBuilder, SnapshotSource, applied_snapshot},
     types::{CommandOutcome, Entry, LogId, RaftTypes, Snapshot, SnapshotMeta, StoredMembership},
 };
 use crate::{
@@ -371,6 +371,6 @@ impl RaftStateMachine<RaftTypes> for GroupStateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        Ok(flushed_snapshot(&self.state, self.fault_injection))
+        Ok(applied_snapshot(&self.state))
     }
 }

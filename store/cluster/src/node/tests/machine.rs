@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mailrook_kv::{ApplyError, ApplyResult, KeySpace, KvError, ReadView, StateMachine, StateView};
+use mailrook_kv::{ApplyError, ApplyResult, BodyKeyDecoder, KeySpace, KvError, ReadView, StateMachine, StateView};
 
 use super::StateMachineFactory;
 use crate::ConsensusGroup;
@@ -60,6 +60,10 @@ impl StateMachine for Toy {
     /// A key without a value is a removal.
     fn frees_space(&self, command: &[u8]) -> bool {
         command.len() == size_of::<u64>()
+    }
+
+    fn body_key_decoder(&self) -> Option<BodyKeyDecoder> {
+        Some(|key, _| Ok(Vec::from_iter((key != COUNT).then(|| key.to_vec()))))
     }
 }
 

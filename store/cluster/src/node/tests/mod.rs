@@ -2,6 +2,7 @@
 
 mod admission;
 mod basics;
+mod catch_up;
 mod cluster;
 mod crash;
 mod damage;

@@ -114,6 +114,8 @@ pub(super) struct SnapshotBreaks {
     pub(super) after_bytes: AtomicU64,
     pub(super) opened: AtomicU64,
     pub(super) forwarded_bytes: AtomicU64,
+    /// Makes the nodes answer as releases that only receive whole files.
+    pub(super) refuses_probe: AtomicBool,
 }
 
 impl Default for SnapshotBreaks {
@@ -122,6 +124,7 @@ impl Default for SnapshotBreaks {
             after_bytes: AtomicU64::new(u64::MAX),
             opened: AtomicU64::new(0),
             forwarded_bytes: AtomicU64::new(0),
+            refuses_probe: AtomicBool::new(false),
         }
     }
 }
@@ -149,6 +152,9 @@ impl NodeRequestHandler for BreakingSnapshotHandler {
         from: NodeId,
         request: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, String>> {
+        if self.breaks.refuses_probe.load(Ordering::Relaxed) {
+            return async { Err("snapshots come as streams".to_owned()) }.boxed();
+        }
         self.inner.handle_request(from, request)
     }
 

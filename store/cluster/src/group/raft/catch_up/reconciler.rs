@@ -1,0 +1,382 @@
+//! Reconciliation of the staging store with the leader's checkpoint.
+//!
+//! The ranges cover all keys, and each is verified against the leader's digest: as it is, or after its patch.
+//! Bodies are not scanned if the state machine finds their keys in the index. Those of a record that changes
+//! are compared one by one, and written in the same batch as the record. So wherever an attempt ends, each
+//! record in the staging store has its bodies, and there is no body without a record.
+
+use std::{collections::VecDeque, io, mem, ops::ControlFlow, sync::Arc};
+
+use mailrook_kv::{BodyKeyDecoder, KeySpace, KvError, KvWriteBatch};
+use serde_bytes::ByteBuf;
+
+use super::{
+    channel::{CatchUpChannel, out_of_turn},
+    progress::CatchUpProgress,
+    protocol::{
+        BodyAnswer, KEY_END, LeaderMessage, RangeDigest, RangeListing, RecordHash, RecordHasher,
+        RecordId, ReplicaMessage, WireSpace,
+    },
+    traffic::CatchUpTraffic,
+};
+use crate::{
+    simulation::run_blocking,
+    state::{StateStore, read_uncached},
+};
+
+/// Records in a range. An equal range costs some 50 bytes, and one that differs 8 more for each record.
+const RANGE_RECORDS: usize = 128;
+
+/// Most ranges, and most bytes of their records, that are compared in one round trip.
+const PAGE_RANGES: usize = 256;
+const PAGE_BYTES: usize = 16 << 20;
+
+/// Most ranges that are fetched in one round trip.
+const FETCH_RANGES: usize = 64;
+
+/// Most bodies that are asked for in one round trip.
+const BODY_KEYS: usize = 256;
+
+/// One attempt to make the staging store equal to the leader's checkpoint.
+pub(super) struct Reconciler<'a> {
+    pub(super) staging: Arc<dyn StateStore>,
+    pub(super) hasher: RecordHasher,
+    pub(super) body_keys: Option<BodyKeyDecoder>,
+    pub(super) channel: &'a mut CatchUpChannel,
+    pub(super) traffic: &'a CatchUpTraffic,
+    pub(super) progress: &'a CatchUpProgress,
+    /// Fails if the disk has no space for more.
+    pub(super) check_space: &'a (dyn Fn() -> io::Result<()> + Sync),
+}
+
+/// Records of the staging store with `start <= key < end`.
+struct Range {
+    start: Vec<u8>,
+    end: Vec<u8>,
+    records: Vec<(Vec<u8>, RecordId)>,
+    digest: RangeDigest,
+}
+
+/// Key of a record, and its new value or `None` for its removal.
+type Change = (Vec<u8>, Option<Vec<u8>>);
+
+/// Part of a change. The bodies of a record come before it.
+enum Step {
+    /// Key of a body, which the record names afterwards (`is_kept`) or only before.
+    Body { key: Vec<u8>, is_kept: bool },
+    Record(Change),
+}
+
+impl Reconciler<'_> {
+    /// Reconciles all keys. A [`KvError`] in the error is one of the staging store.
+    pub(super) async fn run(&mut self) -> io::Result<()> {
+        self.reconcile(WireSpace::Index).await?;
+        self.reconcile(WireSpace::Detail).await?;
+        if self.body_keys.is_none() {
+            self.reconcile(WireSpace::Body).await?;
+        }
+        Ok(())
+    }
+
+    async fn reconcile(&mut self, space: WireSpace) -> io::Result<()> {
+        let mut start = Vec::new();
+        while start != KEY_END {
+            let (hasher, from) = (self.hasher, start.clone());
+            let page = self.with_staging(move |staging| read_page(staging, hasher, space, from));
+            let (ranges, read_bytes) = page.await?;
+            self.traffic.pace(0, read_bytes).await;
+            let digest = |range: &Range| (ByteBuf::from(range.end.clone()), range.digest);
+            let request = ReplicaMessage::Compare {
+                space,
+                start: ByteBuf::from(start),
+                ranges: ranges.iter().map(digest).collect(),
+            };
+            let differs = match self.request(&request).await? {
+                LeaderMessage::Compared(differs) if differs.len() == ranges.len() => differs,
+                _ => return Err(out_of_turn()),
+            };
+            start = ranges.last().map_or(KEY_END.to_vec(), |last| last.end.clone());
+            let mut differing = VecDeque::new();
+            for (range, differs) in ranges.into_iter().zip(differs) {
+                match differs {
+                    true => differing.push_back(range),
+                    false => self.progress.advance(range.digest.records, 0),
+                }
+            }
+            let mut count = FETCH_RANGES;
+            while !differing.is_empty() {
+                // The rest of a long range is fetched alone, and not with the same listings again and again.
+                let is_cut = self.fetch(space, &mut differing, count).await?;
+                count = if is_cut { 1 } else { FETCH_RANGES };
+            }
+        }
+        Ok(())
+    }
+
+    /// Patches up to `count` ranges, and removes them from the queue. Returns true if the rest of one remains.
+    async fn fetch(
+        &mut self,
+        space: WireSpace,
+        queue: &mut VecDeque<Range>,
+        count: usize,
+    ) -> io::Result<bool> {
+        let ranges = queue.iter().take(count).map(Range::listing).collect();
+        let request = ReplicaMessage::Fetch { space, ranges };
+        let patches = match self.request(&request).await? {
+            LeaderMessage::Patches(patches) if !patches.is_empty() => patches,
+            _ => return Err(out_of_turn()),
+        };
+        let (mut changes, mut expected, mut is_cut) = (Vec::<Change>::new(), Vec::new(), false);
+        for patch in patches {
+            let mut range = queue.pop_front().ok_or_else(out_of_turn)?;
+            let end = patch.end.into_vec();
+            if is_cut || end <= range.start || end > range.end {
+                return Err(out_of_turn());
+            }
+            let is_replaced = |key: &[u8]| {
+                let found = (patch.records).binary_search_by(|(new, _)| new.as_slice().cmp(key));
+                found.is_ok()
+            };
+            let mut removals = Vec::new();
+            for position in &patch.unmatched {
+                let (key, _) = (range.records.get(*position as usize)).ok_or_else(out_of_turn)?;
+                if *key < end && !is_replaced(key) {
+                    removals.push((key.clone(), None));
+                }
+            }
+            let additions = patch.records.into_iter();
+            changes.extend(additions.map(|(key, value)| (key.into_vec(), Some(value.into_vec()))));
+            changes.append(&mut removals);
+            expected.push((range.start.clone(), end.clone(), patch.digest));
+            is_cut = end < range.end;
+            if is_cut {
+                range.records.retain(|(key, _)| *key >= end);
+                range.start = end;
+                queue.push_front(range);
+            }
+        }
+        self.apply(space, changes).await?;
+        self.verify(space, expected).await?;
+        Ok(is_cut)
+    }
+
+    /// Writes changed records, each together with the bodies that it names.
+    async fn apply(&mut self, space: WireSpace, changes: Vec<Change>) -> io::Result<()> {
+        let body_keys = self.body_keys.filter(|_| space == WireSpace::Index);
+        let steps = self.with_staging(move |staging| plan_steps(staging, body_keys, changes));
+        let mut steps = steps.await?;
+        // Bodies of a record whose other bodies are still to come.
+        let mut waiting = Vec::new();
+        let mut wanted = Vec::new();
+        while !steps.is_empty() {
+            if wanted.is_empty() {
+                wanted = self.next_bodies(&steps).await?;
+            }
+            let mut answers = self.fetch_bodies(&mut wanted).await?.into_iter();
+            let mut batch = KvWriteBatch::default();
+            while let Some(step) = steps.pop_front() {
+                match step {
+                    Step::Body { key, is_kept } => match answers.next() {
+                        Some(BodyAnswer::Same) => {}
+                        Some(BodyAnswer::Absent) => waiting.push((key, None)),
+                        Some(BodyAnswer::Value(body)) => waiting.push((key, Some(body.into_vec()))),
+                        None => {
+                            steps.push_front(Step::Body { key, is_kept });
+                            break;
+                        }
+                    },
+                    Step::Record(change) => {
+                        for body in waiting.drain(..) {
+                            write(&mut batch, KeySpace::Body, body);
+                        }
+                        write(&mut batch, space.into(), change);
+                    }
+                }
+            }
+            // Without a record of its position the store cannot be installed.
+            self.with_staging(move |staging| staging.commit(batch, Vec::new()))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Keys of the next bodies, with the hashes of those that are here and may stay.
+    async fn next_bodies(
+        &mut self,
+        steps: &VecDeque<Step>,
+    ) -> io::Result<Vec<(ByteBuf, Option<RecordHash>)>> {
+        let keys = steps.iter().filter_map(|step| match step {
+            Step::Body { key, is_kept } => Some((key.clone(), *is_kept)),
+            Step::Record(_) => None,
+        });
+        let (keys, hasher) = (keys.take(BODY_KEYS).collect::<Vec<_>>(), self.hasher);
+        let hashed = self.with_staging(move |staging| {
+            let (mut wanted, mut read_bytes) = (Vec::new(), 0);
+            for (key, is_kept) in keys {
+                let own = match is_kept.then(|| staging.get(KeySpace::Body, &key)) {
+                    // A damaged body is replaced like a missing one.
+                    None | Some(Err(KvError::Damaged(_))) => None,
+                    Some(own) => own?,
+                };
+                read_bytes += own.as_ref().map_or(0, Vec::len);
+                let hash = own.map(|own| hasher.hash(&key, &own));
+                wanted.push((ByteBuf::from(key), hash));
+            }
+            Ok((wanted, read_bytes))
+        });
+        let (wanted, read_bytes) = hashed.await?;
+        self.traffic.pace(0, read_bytes).await;
+        Ok(wanted)
+    }
+
+    /// Asks for bodies, and removes the answered ones from `wanted`.
+    async fn fetch_bodies(
+        &mut self,
+        wanted: &mut Vec<(ByteBuf, Option<RecordHash>)>,
+    ) -> io::Result<Vec<BodyAnswer>> {
+        if wanted.is_empty() {
+            return Ok(Vec::new());
+        }
+        match self.request(&ReplicaMessage::Bodies(wanted.clone())).await? {
+            LeaderMessage::Bodies(answers) if (1..=wanted.len()).contains(&answers.len()) => {
+                wanted.drain(..answers.len());
+                Ok(answers)
+            }
+            _ => Err(out_of_turn()),
+        }
+    }
+
+    /// Reads patched ranges again, and compares them with the leader's digests.
+    async fn verify(
+        &mut self,
+        space: WireSpace,
+        expected: Vec<(Vec<u8>, Vec<u8>, RangeDigest)>,
+    ) -> io::Result<()> {
+        let hasher = self.hasher;
+        let verified = self.with_staging(move |staging| {
+            read_uncached(staging, |view| {
+                let mut records = 0;
+                for (start, end, expected) in &expected {
+                    let mut digest = RangeDigest::default();
+                    let bounds = (space, start.as_slice(), end.as_slice());
+                    hasher.scan(view, bounds, |_, _, hash| {
+                        digest.add(hash);
+                        ControlFlow::Continue(())
+                    })?;
+                    if digest != *expected {
+                        return Ok(None);
+                    }
+                    records += digest.records;
+                }
+                Ok(Some(records))
+            })
+        });
+        let differs = || io::Error::other("a range differs from the leader's after its patch");
+        let records = verified.await?.ok_or_else(differs)?;
+        self.progress.advance(records, 0);
+        Ok(())
+    }
+
+    async fn request(&mut self, request: &ReplicaMessage) -> io::Result<LeaderMessage> {
+        (self.check_space)()?;
+        self.channel.send(request).await?;
+        let (reply, len) = self.channel.receive::<LeaderMessage>().await?;
+        if let LeaderMessage::Failed(cause) = reply {
+            return Err(io::Error::other(cause));
+        }
+        self.progress.advance(0, len);
+        self.traffic.pace_received(len).await;
+        Ok(reply)
+    }
+
+    async fn with_staging<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&dyn StateStore) -> Result<T, KvError> + Send + 'static,
+    ) -> io::Result<T> {
+        let staging = Arc::clone(&self.staging);
+        let done = run_blocking(move || work(&*staging)).await?;
+        done.map_err(io::Error::other)
+    }
+}
+
+impl Range {
+    /// Empty range up to the end of the keys.
+    fn starting_at(start: Vec<u8>) -> Range {
+        Range {
+            start,
+            end: KEY_END.to_vec(),
+            records: Vec::new(),
+            digest: RangeDigest::default(),
+        }
+    }
+
+    fn listing(&self) -> RangeListing {
+        RangeListing {
+            start: ByteBuf::from(self.start.clone()),
+            end: ByteBuf::from(self.end.clone()),
+            records: self.records.iter().map(|(_, id)| *id).collect(),
+        }
+    }
+}
+
+/// Reads adjacent ranges from `start` on, at least one, and returns them with the bytes read.
+fn read_page(
+    staging: &dyn StateStore,
+    hasher: RecordHasher,
+    space: WireSpace,
+    start: Vec<u8>,
+) -> Result<(Vec<Range>, usize), KvError> {
+    let (mut ranges, mut open) = (Vec::new(), Range::starting_at(start.clone()));
+    let (mut bytes, mut is_full) = (0, false);
+    read_uncached(staging, |view| {
+        let bounds = (space, start.as_slice(), KEY_END.as_slice());
+        hasher.scan(view, bounds, |key, value, hash| {
+            if open.records.len() >= RANGE_RECORDS || bytes >= PAGE_BYTES {
+                open.end = key.to_vec();
+                ranges.push(mem::replace(&mut open, Range::starting_at(key.to_vec())));
+                is_full = ranges.len() >= PAGE_RANGES || bytes >= PAGE_BYTES;
+                if is_full {
+                    return ControlFlow::Break(());
+                }
+            }
+            bytes += key.len() + value.len();
+            open.records.push((key.to_vec(), hash.id));
+            open.digest.add(hash);
+            ControlFlow::Continue(())
+        })
+    })?;
+    if !is_full {
+        ranges.push(open);
+    }
+    Ok((ranges, bytes))
+}
+
+/// Puts before each change the bodies that its record names, before or afterwards.
+fn plan_steps(
+    staging: &dyn StateStore,
+    body_keys: Option<BodyKeyDecoder>,
+    changes: Vec<Change>,
+) -> Result<VecDeque<Step>, KvError> {
+    let mut steps = VecDeque::new();
+    for (key, value) in changes {
+        if let Some(body_keys) = body_keys {
+            let named = |value: Option<&[u8]>| value.map_or(Ok(Vec::new()), |v| body_keys(&key, v));
+            // The leader's record is no damage of the staging store.
+            let kept = named(value.as_deref()).map_err(|error| KvError::Engine(error.to_string()))?;
+            let mut dropped = named(staging.get(KeySpace::Index, &key)?.as_deref())?;
+            dropped.retain(|key| !kept.contains(key));
+            for (keys, is_kept) in [(kept, true), (dropped, false)] {
+                steps.extend(keys.into_iter().map(|key| Step::Body { key, is_kept }));
+            }
+        }
+        steps.push_back(Step::Record((key, value)));
+    }
+    Ok(steps)
+}
+
+fn write(batch: &mut KvWriteBatch, space: KeySpace, (key, value): Change) {
+    match value {
+        Some(value) => batch.put(space, key, value),
+        None => batch.delete(space, key),
+    }
+}

@@ -1,0 +1,175 @@
+//! The leader's answers, from its checkpoint.
+
+use std::{collections::BTreeMap, io, ops::ControlFlow, sync::Arc};
+
+use mailrook_kv::{KeySpace, KvError, ReadView};
+use serde_bytes::ByteBuf;
+
+use super::{
+    channel::CatchUpChannel,
+    protocol::{
+        BodyAnswer, LeaderMessage, Patch, RangeDigest, RangeListing, RecordHash, RecordHasher,
+        RecordId, ReplicaMessage, WireSpace,
+    },
+    traffic::CatchUpTraffic,
+};
+use crate::{
+    group::raft::{snapshot_sender::SnapshotRefused, wire::WireVote},
+    simulation::run_blocking,
+    state::{StateStore, read_uncached},
+};
+
+/// Bytes of records after which a reply ends.
+const PATCH_BYTES: usize = 1 << 20;
+
+/// Bytes of bodies after which a reply ends: 40 MiB/s for each transfer at 50 ms between nodes.
+const BODY_BYTES: usize = 2 << 20;
+
+/// Checkpoint that a replica is made equal to.
+#[derive(Clone)]
+pub(super) struct Source {
+    pub(super) store: Arc<dyn StateStore>,
+    pub(super) hasher: RecordHasher,
+}
+
+/// Reply, with the bytes that were read for it.
+type Answer = Result<(LeaderMessage, usize), KvError>;
+
+impl Source {
+    /// Answers requests until the replica has installed the state, and returns its vote.
+    pub(super) async fn serve(
+        &self,
+        channel: &mut CatchUpChannel,
+        traffic: &CatchUpTraffic,
+    ) -> io::Result<WireVote> {
+        let mut sent_bytes = 0;
+        loop {
+            let source = self.clone();
+            let (request, _) = channel.receive::<ReplicaMessage>().await?;
+            let answer = match request {
+                ReplicaMessage::Compare {
+                    space,
+                    start,
+                    ranges,
+                } => run_blocking(move || source.compare(space, &start, &ranges)).await,
+                ReplicaMessage::Fetch { space, ranges } => {
+                    run_blocking(move || source.patches(space, &ranges)).await
+                }
+                ReplicaMessage::Bodies(keys) => run_blocking(move || source.bodies(&keys)).await,
+                ReplicaMessage::Installed(vote) => return Ok(vote),
+                ReplicaMessage::Failed(cause) if sent_bytes >= BODY_BYTES => {
+                    // It got further, so the next attempt need not wait.
+                    return Err(io::Error::other(cause));
+                }
+                ReplicaMessage::Failed(cause) => {
+                    return Err(io::Error::other(SnapshotRefused(cause)));
+                }
+            };
+            let (reply, read_bytes) = answer?.map_err(io::Error::other)?;
+            let len = channel.send(&reply).await?;
+            sent_bytes += len;
+            traffic.pace(len, read_bytes.saturating_sub(len)).await;
+        }
+    }
+
+    fn compare(&self, space: WireSpace, start: &[u8], ranges: &[(ByteBuf, RangeDigest)]) -> Answer {
+        let mut digests = vec![RangeDigest::default(); ranges.len()];
+        let end = ranges.last().map_or(start, |(end, _)| end.as_slice());
+        let (mut at, mut from, mut read_bytes) = (0, start, 0);
+        read_uncached(&*self.store, |view| {
+            while at < ranges.len() {
+                // A range with more records differs, and the rest of it may be most of the shard.
+                let mut is_longer = false;
+                read_bytes += self.hasher.scan(view, (space, from, end), |key, _, hash| {
+                    // Ends at the last range, whose end is above every key of the scan.
+                    while key >= ranges[at].0.as_slice() {
+                        at += 1;
+                    }
+                    digests[at].add(hash);
+                    is_longer = digests[at].records > ranges[at].1.records;
+                    match is_longer {
+                        true => ControlFlow::Break(()),
+                        false => ControlFlow::Continue(()),
+                    }
+                })?;
+                if !is_longer {
+                    break;
+                }
+                from = ranges[at].0.as_slice();
+                at += 1;
+            }
+            Ok(())
+        })?;
+        let differs = (ranges.iter().zip(digests)).map(|((_, theirs), own)| *theirs != own);
+        Ok((LeaderMessage::Compared(differs.collect()), read_bytes))
+    }
+
+    fn patches(&self, space: WireSpace, ranges: &[RangeListing]) -> Answer {
+        let (mut patches, mut sent_bytes, mut read_bytes) = (Vec::new(), 0, 0);
+        read_uncached(&*self.store, |view| {
+            for range in ranges {
+                let (patch, read) = self.patch(view, space, range, &mut sent_bytes)?;
+                patches.push(patch);
+                read_bytes += read;
+                if sent_bytes >= PATCH_BYTES {
+                    break;
+                }
+            }
+            Ok(())
+        })?;
+        Ok((LeaderMessage::Patches(patches), read_bytes))
+    }
+
+    /// Patch of a range, as far as the reply has room, and the bytes read.
+    fn patch(
+        &self,
+        view: &dyn ReadView,
+        space: WireSpace,
+        range: &RangeListing,
+        sent_bytes: &mut usize,
+    ) -> Result<(Patch, usize), KvError> {
+        let mut unmatched: BTreeMap<RecordId, u32> =
+            range.records.iter().copied().zip(0..).collect();
+        let mut patch = Patch {
+            end: range.end.clone(),
+            unmatched: Vec::new(),
+            records: Vec::new(),
+            digest: RangeDigest::default(),
+        };
+        let bounds = (space, range.start.as_slice(), range.end.as_slice());
+        let read_bytes = self.hasher.scan(view, bounds, |key, value, hash| {
+            if *sent_bytes >= PATCH_BYTES {
+                patch.end = ByteBuf::from(key);
+                return ControlFlow::Break(());
+            }
+            patch.digest.add(hash);
+            if unmatched.remove(&hash.id).is_none() {
+                *sent_bytes += key.len() + value.len();
+                (patch.records).push((ByteBuf::from(key), ByteBuf::from(value)));
+            }
+            ControlFlow::Continue(())
+        })?;
+        patch.unmatched = unmatched.into_values().collect();
+        Ok((patch, read_bytes))
+    }
+
+    fn bodies(&self, keys: &[(ByteBuf, Option<RecordHash>)]) -> Answer {
+        let (mut answers, mut read_bytes) = (Vec::new(), 0);
+        for (key, theirs) in keys {
+            // Through the cache, because neighbouring keys share their blocks. Blobs are not cached.
+            let value = self.store.get(KeySpace::Body, key)?;
+            read_bytes += value.as_ref().map_or(0, Vec::len);
+            answers.push(match value {
+                None => BodyAnswer::Absent,
+                Some(value) if theirs.is_some_and(|hash| hash == self.hasher.hash(key, &value)) => {
+                    BodyAnswer::Same
+                }
+                Some(value) => BodyAnswer::Value(ByteBuf::from(value)),
+            });
+            if read_bytes >= BODY_BYTES {
+                break;
+            }
+        }
+        Ok((LeaderMessage::Bodies(answers), read_bytes))
+    }
+}

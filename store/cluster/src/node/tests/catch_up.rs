@@ -1,0 +1,274 @@
+//! Tests of replicas that return when the leader's log no longer reaches them.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    ops::Range,
+    os::unix::fs::{FileExt, MetadataExt},
+    path::{Path, PathBuf},
+    sync::{Arc, atomic::Ordering},
+    time::{Duration, Instant},
+};
+
+use mailrook_types::NodeId;
+
+use super::{
+    machine::value,
+    test_cluster::{Cluster, ONE, TIMEOUT},
+};
+use crate::{
+    CatchUpStatus, NodeOptions,
+    state::{GroupStateStore, StagingBase},
+};
+
+const VALUE_BYTES: u64 = 256 << 10;
+
+fn short_log(options: &mut NodeOptions) {
+    options.log_bytes_max = 2 << 20;
+}
+
+/// A transfer of 48 values takes five seconds.
+fn short_log_and_slow_transfers(options: &mut NodeOptions) {
+    short_log(options);
+    options.catch_up_bytes_per_second = 2 << 20;
+}
+
+/// Value that cannot be compressed.
+fn content(key: u64) -> Vec<u8> {
+    let mut content = vec![0; VALUE_BYTES as usize];
+    let mut hasher = blake3::Hasher::new();
+    let mut reader = hasher.update(&key.to_le_bytes()).finalize_xof();
+    reader.fill(&mut content);
+    content
+}
+
+async fn wait_until(what: &str, is_done: impl Fn() -> bool) {
+    let started_at = Instant::now();
+    while !is_done() {
+        assert!(started_at.elapsed() < TIMEOUT, "timeout: {what}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
+    let paths = fs::read_dir(folder).unwrap().map(|e| e.unwrap().path());
+    paths
+        .filter(|path| path.extension().is_some_and(|own| own == extension))
+        .collect()
+}
+
+/// Three replicas, of which one is away.
+struct Absence {
+    cluster: Cluster,
+    leader: NodeId,
+    absent: NodeId,
+    /// Folder of the absent replica's state.
+    folder: PathBuf,
+}
+
+impl Absence {
+    /// Writes the keys `before`, stops a follower, and writes the keys `missed` until the log is compacted.
+    async fn new(options: fn(&mut NodeOptions), before: Range<u64>, missed: Range<u64>) -> Absence {
+        let mut cluster = Cluster::with_three_replicas(options).await;
+        let leader = cluster.leader(ONE).await;
+        let absent = cluster.other_than(leader);
+        for key in before.clone() {
+            cluster.put(ONE, key, &content(key)).await;
+        }
+        let last = before.end - 1;
+        cluster.wait_for_value(ONE, last, &content(last)).await;
+        let state = Arc::clone(&cluster.nodes[&absent].inner.group(ONE).unwrap().state);
+        let (folder, applied) = (state.current_folder().unwrap(), state.applied_index());
+        drop(state);
+        cluster.stop(absent).await;
+        for key in missed {
+            cluster.put(ONE, key, &content(key)).await;
+        }
+        for id in cluster.ids() {
+            let group = cluster.group(id, ONE);
+            wait_until("compaction", || group.status().purged_index > applied + 4).await;
+        }
+        // Those of the replicas' first filling.
+        (cluster.snapshots.forwarded_bytes).store(0, Ordering::Relaxed);
+        Absence {
+            cluster,
+            leader,
+            absent,
+            folder,
+        }
+    }
+
+    fn state(&self) -> Arc<GroupStateStore> {
+        let group = self.cluster.nodes[&self.absent].inner.group(ONE);
+        Arc::clone(&group.unwrap().state)
+    }
+
+    fn status(&self) -> Option<CatchUpStatus> {
+        let catch_ups = self.cluster.nodes[&self.absent].status().catch_ups;
+        catch_ups.into_iter().find(|status| status.shard == ONE)
+    }
+
+    async fn wait_for_keys(&self, keys: Range<u64>) {
+        for key in keys.rev() {
+            self.cluster.wait_for_value(ONE, key, &content(key)).await;
+        }
+    }
+
+    /// Checks that the transfers cost at most 1.3 times as much as this many values.
+    fn assert_cost(&self, values: u64) {
+        let sent = (self.cluster.snapshots.forwarded_bytes).load(Ordering::Relaxed);
+        let missed = values * VALUE_BYTES;
+        assert!(
+            (missed..missed * 13 / 10).contains(&sent),
+            "{sent} bytes for {missed}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn returning_replica_receives_what_it_missed_and_keeps_its_files() {
+    let mut absence = Absence::new(short_log, 0..48, 48..72).await;
+    absence.cluster.put(ONE, 7, b"overwritten").await;
+    let inodes = |folder: &Path| -> BTreeSet<u64> {
+        let inode = |path: PathBuf| Some(path.metadata().ok()?.ino());
+        files(folder, "blob").into_iter().filter_map(inode).collect()
+    };
+    let before = inodes(&absence.folder);
+    absence.cluster.start(absence.absent).await;
+    absence.wait_for_keys(8..72).await;
+    absence.cluster.wait_for_value(ONE, 7, b"overwritten").await;
+    absence.assert_cost(24);
+    let status = absence.cluster.nodes[&absence.absent].status();
+    assert!(status.catch_up_received_bytes >= 24 * VALUE_BYTES);
+    let folder = absence.state().current_folder().unwrap();
+    assert_ne!(folder, absence.folder);
+    assert!(!inodes(&folder).is_disjoint(&before), "all was rewritten");
+    wait_until("an empty status", || absence.status().is_none()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_transfer_suffices_under_load_and_obeys_the_rate_limit() {
+    let mut absence = Absence::new(short_log_and_slow_transfers, 0..1, 1..49).await;
+    let started_at = Instant::now();
+    absence.cluster.start(absence.absent).await;
+    let has_estimate = |status: CatchUpStatus| status.remaining_seconds.is_some();
+    wait_until("an estimate", || absence.status().is_some_and(has_estimate)).await;
+    // Five times the log's size. They come by the log, and not by a second transfer.
+    for key in 49..89 {
+        absence.cluster.put(ONE, key, &content(key)).await;
+    }
+    absence.wait_for_keys(0..89).await;
+    absence.assert_cost(48);
+    assert!(started_at.elapsed() >= Duration::from_secs(5));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn transfer_resumes_after_a_restart_and_with_another_leader() {
+    let mut absence = Absence::new(short_log_and_slow_transfers, 0..1, 1..81).await;
+    let (absent, leader) = (absence.absent, absence.leader);
+    absence.cluster.start(absent).await;
+    let is_half_done = |status: CatchUpStatus| status.received_bytes >= 40 * VALUE_BYTES;
+    wait_until("half", || absence.status().is_some_and(is_half_done)).await;
+    absence.cluster.stop(absent).await;
+    let other = absence.cluster.other_than(leader);
+    let moved = absence.cluster.nodes[&leader].transfer_leader(ONE, other);
+    moved.await.unwrap();
+    absence.cluster.start(absent).await;
+    absence.wait_for_keys(0..81).await;
+    absence.assert_cost(80);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replica_with_a_damaged_index_gets_everything() {
+    let mut absence = Absence::new(short_log_and_slow_transfers, 0..8, 8..32).await;
+    // The first block of a table has its records, which are not read at a start.
+    let is_index = |bytes: &[u8]| bytes.windows(5).any(|window| window == b"count");
+    let mut damaged = 0;
+    for path in files(&absence.folder, "sst") {
+        let mut bytes = fs::read(&path).unwrap();
+        if is_index(&bytes) {
+            bytes[10] ^= 0x40;
+            fs::write(&path, bytes).unwrap();
+            damaged += 1;
+        }
+    }
+    assert!(damaged > 0);
+    absence.cluster.start(absence.absent).await;
+    let state = absence.state();
+    wait_until("a new state", || {
+        state.current_folder().unwrap() != absence.folder
+    })
+    .await;
+    absence.wait_for_keys(0..32).await;
+    absence.assert_cost(32);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_leader_stops_and_another_replica_sends_the_bodies() {
+    let mut absence = Absence::new(short_log, 0..1, 1..25).await;
+    let leader = absence.cluster.nodes[&absence.leader].inner.group(ONE);
+    let leader = leader.unwrap();
+    leader.state.flush().unwrap();
+    for path in files(&leader.state.current_folder().unwrap(), "blob") {
+        let file = fs::OpenOptions::new().write(true).open(path).unwrap();
+        file.write_all_at(&[0; 64], VALUE_BYTES / 2).unwrap();
+    }
+    absence.cluster.start(absence.absent).await;
+    wait_until("the leader's stop", || !leader.is_running()).await;
+    let group = absence.cluster.group(absence.absent, ONE);
+    for key in 0..25 {
+        wait_until("a body", || value(&*group, key) == Some(content(key))).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeated_failures_are_in_the_status_until_the_replica_has_caught_up() {
+    let options = |options: &mut NodeOptions| {
+        short_log(options);
+        options.disk_reserve_bytes = 1_000;
+    };
+    let mut absence = Absence::new(options, 0..1, 1..25).await;
+    absence.cluster.set_free_bytes(absence.absent, 500);
+    absence.cluster.start(absence.absent).await;
+    let fails = |status: CatchUpStatus| status.failures >= 3;
+    wait_until("failures", || absence.status().is_some_and(fails)).await;
+    let error = absence.status().unwrap().last_error.unwrap();
+    assert!(error.contains("disk"), "{error}");
+    absence.cluster.set_free_bytes(absence.absent, u64::MAX);
+    absence.wait_for_keys(0..25).await;
+    wait_until("an empty status", || absence.status().is_none()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replica_of_an_older_release_gets_whole_files() {
+    let mut absence = Absence::new(short_log, 0..24, 24..48).await;
+    (absence.cluster.snapshots.refuses_probe).store(true, Ordering::Relaxed);
+    // The limit is less than the snapshot, which resumes with the files that have arrived.
+    (absence.cluster.snapshots.after_bytes).store(5 << 20, Ordering::Relaxed);
+    absence.cluster.start(absence.absent).await;
+    absence.wait_for_keys(0..48).await;
+    absence.assert_cost(48);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn staging_store_is_deleted_once_the_replica_follows_the_log() {
+    let mut cluster = Cluster::with_three_replicas(|_| {}).await;
+    let follower = cluster.other_than(cluster.leader(ONE).await);
+    let state = Arc::clone(&cluster.nodes[&follower].inner.group(ONE).unwrap().state);
+    cluster.put(ONE, 1, b"before").await;
+    cluster.wait_for_value(ONE, 1, b"before").await;
+    let group = cluster.nodes[&follower].inner.group(ONE).unwrap();
+    // So that it is not deleted before the restart.
+    group.discard_needless_transfer();
+    drop(group);
+    drop(state.open_staging(StagingBase::OwnState).unwrap());
+    let folder = state.staging_folder();
+    drop(state);
+    cluster.stop(follower).await;
+    cluster.start(follower).await;
+    assert!(folder.exists(), "a restart keeps it");
+    cluster.put(ONE, 2, b"after").await;
+    wait_until("its deletion", || !folder.exists()).await;
+    let kept = value(&*cluster.group(follower, ONE), 1);
+    assert_eq!(kept.as_deref(), Some(&b"before"[..]));
+}
