@@ -8,6 +8,7 @@ mod alias;
 mod app_password;
 mod backup;
 mod bayes;
+mod catch_up;
 mod certificate;
 mod cluster;
 mod confirm;

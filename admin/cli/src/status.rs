@@ -18,6 +18,7 @@ use serde::Serialize;
 
 use super::{
     CliError, Context,
+    catch_up::catch_up_table,
     cluster::node_table,
     output::{counted, human_bytes, one_line, shard_name, table},
     queue::{missing, one_line_overview},
@@ -122,6 +123,7 @@ fn text(status: &ServerStatus) -> String {
         (None, Some(known)) => parts.extend(unreached(known)),
         (None, None) => {}
     }
+    parts.extend(catch_up_table(&status.catch_ups));
     parts.push(listeners(status));
     let parts: Vec<&str> = parts.iter().map(|part| part.trim_end()).collect();
     parts.join("\n\n")

@@ -237,6 +237,12 @@ impl RunningServer {
             "What the log occupies.",
             status.log_bytes,
         );
+        page.one(
+            MetricKind::Counter,
+            "catch_up_received_bytes_total",
+            "Bytes that this node's replicas received to catch up beyond the log's reach.",
+            status.catch_up_received_bytes,
+        );
         let by_shard = |value: fn(&GroupStatus) -> u64| {
             let groups = status.groups.iter();
             groups

@@ -425,6 +425,7 @@ impl NodeOpenOptions<'_> {
             write_buffer_bytes: memory(store.write_buffer),
             log_cache_bytes: memory(store.log_cache),
             log_bytes_max: store.log_max.0,
+            catch_up_bytes_per_second: store.catch_up_rate_max.0,
             disk_reserve_bytes: store.disk_reserve.0,
             garbage_bytes_per_second: store.gc_rate.0,
             erase_within: store.erase_within.0,

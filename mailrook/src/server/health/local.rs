@@ -6,6 +6,7 @@ use mailrook_admin_api::{Finding, ServerStatus, Severity, Subsystem};
 use mailrook_hooks::HookStatus;
 use mailrook_types::{Domain, Timestamp};
 
+use super::catch_up::{catch_ups, failing_catch_up};
 use super::quarantine::forgotten_quarantine;
 use crate::{
     logging::LoggedError,
@@ -24,6 +25,7 @@ impl RunningServer {
         status.draining = self.client_drain.read().is_some();
         status.certificates = certificates::infos(&self.expiries());
         status.failed_orders = acme::failed_orders(self);
+        status.catch_ups = catch_ups(&self.config.read().cluster.name, node.as_ref());
         let host = &status.hostname;
         let hooks = self
             .filter
@@ -45,6 +47,7 @@ impl RunningServer {
         problems.extend(forgotten_quarantine(host, &store_dir, Timestamp::now()));
         let store = self.store.read().clone();
         problems.extend(store.iter().flat_map(|store| link_problems(store)));
+        problems.extend(status.catch_ups.iter().filter_map(failing_catch_up));
         let errors = self.log.errors.list();
         problems.extend(errors.iter().map(|error| logged_error(host, error)));
         status.reported_problems = problems;

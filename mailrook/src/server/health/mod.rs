@@ -4,6 +4,7 @@
 //! error. Each node reports those to the one that is asked, so that every node gives the same
 //! verdict.
 
+mod catch_up;
 mod local;
 mod metrics;
 mod peers;
@@ -52,6 +53,8 @@ impl RunningServer {
             None => status.refuses = self.refuses(),
         }
         let name = self.config.read().cluster.name.clone();
+        let catch_ups = reports.iter().flat_map(|(_, report)| &report.catch_ups);
+        status.catch_ups.extend(catch_ups.cloned());
         (status.reported_problems).extend(peers::merge(&name, &own, &reports));
         (status.reported_problems).extend(restores.into_iter().flatten());
         status

@@ -6,7 +6,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use mailrook_admin_api::{Finding, ServerStatus, Severity, Subsystem};
+use mailrook_admin_api::{Finding, ReplicaCatchUp, ServerStatus, Severity, Subsystem};
 use mailrook_config::Config;
 use mailrook_control::{PeerCallError, call_peer};
 use mailrook_transport::LinkState;
@@ -31,6 +31,8 @@ pub enum HealthRequest {
 pub struct HealthReport {
     problems: Vec<Finding>,
     settings: SettingDigests,
+    #[serde(default)]
+    pub(super) catch_ups: Vec<ReplicaCatchUp>,
 }
 
 impl HealthReport {
@@ -38,6 +40,7 @@ impl HealthReport {
     pub fn of(local: &ServerStatus, config: &Config) -> HealthReport {
         HealthReport {
             problems: mailrook_doctor::problems(local),
+            catch_ups: local.catch_ups.clone(),
             settings: settings::digests(config),
         }
     }
@@ -154,6 +157,7 @@ mod tests {
         let problem = |found: &&str| Finding::new(Severity::Broken, "node", &"m.test", *found);
         HealthReport {
             problems: problems.iter().map(problem).collect(),
+            catch_ups: Vec::new(),
             settings: settings::digests(&config),
         }
     }

@@ -309,7 +309,8 @@ impl Maintenance<'_> {
         let inner = self.inner;
         inner.snapshots.log_pins.is_pinned(group.shard())
             && !inner.reserve.is_full()
-            && self.log_bytes() < pinned_log_bytes_max(inner.log_bytes_max, inner.reserve.free_bytes())
+            && self.log_bytes()
+                < pinned_log_bytes_max(inner.log_bytes_max, inner.reserve.free_bytes())
     }
 
     fn log_bytes(&self) -> u64 {

@@ -22,9 +22,7 @@ use mailrook_types::NodeId;
 use super::{
     raft_group::RaftGroup,
     snapshot::SnapshotSource,
-    snapshot_protocol::{
-        MissingFile, SnapshotFile, SnapshotOffer, SnapshotReply, decode_chunk,
-    },
+    snapshot_protocol::{MissingFile, SnapshotFile, SnapshotOffer, SnapshotReply, decode_chunk},
     snapshot_sender::digest_file,
     types::{LogId, Snapshot, SnapshotMeta, Vote},
     wire::{self, WireVote},
@@ -54,7 +52,8 @@ impl RaftGroup {
         offer: Bytes,
         mut stream: NodeChannel,
     ) {
-        let transfer = self.unless_stopped(self.install_offered_snapshot(from, &offer, &mut stream));
+        let transfer =
+            self.unless_stopped(self.install_offered_snapshot(from, &offer, &mut stream));
         let answer = match self.run_transfer(transfer).await {
             Ok(vote) => SnapshotReply::Installed(vote),
             Err(error) => SnapshotReply::Failed(error.to_string()),
@@ -170,7 +169,11 @@ impl RaftGroup {
 
     /// Checks the offer, and returns the snapshot's metadata. An invalid snapshot would stop the consensus
     /// engine.
-    pub(super) async fn check_offer(&self, from: NodeId, offer: &SnapshotOffer) -> io::Result<SnapshotMeta> {
+    pub(super) async fn check_offer(
+        &self,
+        from: NodeId,
+        offer: &SnapshotOffer,
+    ) -> io::Result<SnapshotMeta> {
         self.check_sender(from, offer.vote, true)
             .map_err(io::Error::other)?;
         let last = LogId::from(offer.last);

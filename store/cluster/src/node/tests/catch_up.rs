@@ -131,7 +131,10 @@ async fn returning_replica_receives_what_it_missed_and_keeps_its_files() {
     absence.cluster.put(ONE, 7, b"overwritten").await;
     let inodes = |folder: &Path| -> BTreeSet<u64> {
         let inode = |path: PathBuf| Some(path.metadata().ok()?.ino());
-        files(folder, "blob").into_iter().filter_map(inode).collect()
+        files(folder, "blob")
+            .into_iter()
+            .filter_map(inode)
+            .collect()
     };
     let before = inodes(&absence.folder);
     absence.cluster.start(absence.absent).await;

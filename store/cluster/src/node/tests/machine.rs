@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mailrook_kv::{ApplyError, ApplyResult, BodyKeyDecoder, KeySpace, KvError, ReadView, StateMachine, StateView};
+use mailrook_kv::{
+    ApplyError, ApplyResult, BodyKeyDecoder, KeySpace, KvError, ReadView, StateMachine, StateView,
+};
 
 use super::StateMachineFactory;
 use crate::ConsensusGroup;

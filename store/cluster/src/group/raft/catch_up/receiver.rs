@@ -65,7 +65,10 @@ impl RaftGroup {
         from: NodeId,
         channel: &mut CatchUpChannel,
     ) -> io::Result<WireVote> {
-        let offer = match self.unless_stopped(channel.receive::<LeaderMessage>()).await? {
+        let offer = match self
+            .unless_stopped(channel.receive::<LeaderMessage>())
+            .await?
+        {
             (LeaderMessage::Offer(offer), _) => offer,
             (LeaderMessage::Failed(cause), _) => return Err(io::Error::other(cause)),
             _ => return Err(out_of_turn()),

@@ -63,7 +63,10 @@ type Change = (Vec<u8>, Option<Vec<u8>>);
 /// Part of a change. The bodies of a record come before it.
 enum Step {
     /// Key of a body, which the record names afterwards (`is_kept`) or only before.
-    Body { key: Vec<u8>, is_kept: bool },
+    Body {
+        key: Vec<u8>,
+        is_kept: bool,
+    },
     Record(Change),
 }
 
@@ -95,7 +98,9 @@ impl Reconciler<'_> {
                 LeaderMessage::Compared(differs) if differs.len() == ranges.len() => differs,
                 _ => return Err(out_of_turn()),
             };
-            start = ranges.last().map_or(KEY_END.to_vec(), |last| last.end.clone());
+            start = ranges
+                .last()
+                .map_or(KEY_END.to_vec(), |last| last.end.clone());
             let mut differing = VecDeque::new();
             for (range, differs) in ranges.into_iter().zip(differs) {
                 match differs {
@@ -237,7 +242,10 @@ impl Reconciler<'_> {
         if wanted.is_empty() {
             return Ok(Vec::new());
         }
-        match self.request(&ReplicaMessage::Bodies(wanted.clone())).await? {
+        match self
+            .request(&ReplicaMessage::Bodies(wanted.clone()))
+            .await?
+        {
             LeaderMessage::Bodies(answers) if (1..=wanted.len()).contains(&answers.len()) => {
                 wanted.drain(..answers.len());
                 Ok(answers)
@@ -362,7 +370,8 @@ fn plan_steps(
         if let Some(body_keys) = body_keys {
             let named = |value: Option<&[u8]>| value.map_or(Ok(Vec::new()), |v| body_keys(&key, v));
             // The leader's record is no damage of the staging store.
-            let kept = named(value.as_deref()).map_err(|error| KvError::Engine(error.to_string()))?;
+            let kept =
+                named(value.as_deref()).map_err(|error| KvError::Engine(error.to_string()))?;
             let mut dropped = named(staging.get(KeySpace::Index, &key)?.as_deref())?;
             dropped.retain(|key| !kept.contains(key));
             for (keys, is_kept) in [(kept, true), (dropped, false)] {
