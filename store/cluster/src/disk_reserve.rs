@@ -59,6 +59,10 @@ const SMALL_COMMAND_BYTES: usize = 4 << 10;
 /// reserve, which would otherwise keep a node with plenty of space from starting and from removing mail.
 const SMALL_COMMAND_RESERVE_BYTES_MAX: u64 = 512 << 20;
 
+/// Free space down to which a single node's directory accepts small commands: what a log file preallocates,
+/// twice. A server needs one to start, and only a running server frees space.
+const STARTUP_FREE_BYTES_MIN: u64 = 4 << 20;
+
 /// Other nodes' log entries that are held in memory until they are on the disk, for all groups together. A
 /// returning node receives entries as fast as the others can read them; two full writes of the log keep its
 /// disk busy.
@@ -169,6 +173,13 @@ impl DiskReserve {
             return Ok(());
         }
         Err(self.disk_full_error(free_bytes))
+    }
+
+    /// True if there is space for a command of this length that a single node may need to start.
+    pub(crate) fn allows_startup_command(&self, bytes: usize) -> bool {
+        bytes <= SMALL_COMMAND_BYTES
+            && self.free_bytes() >= STARTUP_FREE_BYTES_MIN
+            && self.waiting_writes.load(Ordering::Relaxed) == 0
     }
 
     /// Free space that a leader needs for a command of this length that frees space.

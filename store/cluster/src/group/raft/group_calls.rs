@@ -170,8 +170,7 @@ impl RaftGroup {
             });
         };
         self.replica_state.check_running()?;
-        self.reserve
-            .check_command(command.len(), || self.state_machine.frees_space(&command))?;
+        self.check_disk_space(&command)?;
         let command = LogCommand {
             time_ms: self.clock.stamp(),
             bytes: command,

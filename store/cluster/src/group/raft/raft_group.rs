@@ -342,6 +342,20 @@ impl RaftGroup {
         Ok(leads)
     }
 
+    /// Refuses a command for which the disk has no space.
+    pub(super) fn check_disk_space(&self, command: &[u8]) -> Result<(), GroupError> {
+        let frees_space = || self.state_machine.frees_space(command);
+        let checked = self.reserve.check_command(command.len(), frees_space);
+        // With other voters, their disks could refuse the entry, and the caller would wait in vain.
+        let is_exempt = || {
+            self.shard == ShardId::META
+                && self.is_sole_voter()
+                && self.reserve.allows_startup_command(command.len())
+                && frees_space()
+        };
+        checked.or_else(|refusal| is_exempt().then_some(()).ok_or(refusal))
+    }
+
     /// True if no other replica can take over.
     pub(super) fn is_sole_voter(&self) -> bool {
         self.raft.voter_ids().eq([self.network.node_id().0])

@@ -119,6 +119,22 @@ async fn commands_are_refused_while_the_disk_is_full() {
 }
 
 #[tokio::test]
+async fn directory_of_a_single_node_takes_small_commands_on_an_almost_exhausted_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut parts = parts();
+    parts.disk_space = Some(Box::new(Fake(Arc::new(AtomicU64::new(8 << 20)))));
+    let mut options = options(dir.path());
+    options.disk_reserve_bytes = 512 << 20;
+    let node = opening::open(options, machines(), parts).await.unwrap();
+    let (directory, shard) = (node.group(ShardId::META).unwrap(), node.group(ONE).unwrap());
+    directory.propose(command(1, b"")).await.unwrap();
+    for refused in [directory.propose(command(1, b"new")), shard.propose(command(1, b""))] {
+        assert!(matches!(refused.await, Err(GroupError::DiskFull { .. })));
+    }
+    node.shutdown().await;
+}
+
+#[tokio::test]
 #[expect(
     clippy::await_holding_lock,
     reason = "only the upkeep waits for it, on a thread of its own"
