@@ -29,7 +29,10 @@ fn ok(imap: &mut Session, command: &str) -> String {
 fn append(imap: &mut Session, marker: &str) {
     // Long enough, also when compressed, to be stored in a blob file.
     let lines = (0..300u32).map(|line| format!("{:x}\r\n", line.wrapping_mul(2_654_435_761)));
-    let text = format!("Subject: {marker}\r\n\r\n{marker}\r\n{}", lines.collect::<String>());
+    let text = format!(
+        "Subject: {marker}\r\n\r\n{marker}\r\n{}",
+        lines.collect::<String>()
+    );
     ok(imap, &format!("APPEND INBOX {{{}+}}\r\n{text}", text.len()));
 }
 
@@ -57,7 +60,10 @@ fn deleted_mail_is_in_no_file_once_the_command_succeeds() {
     append(&mut imap, KEPT);
     // This also moves both messages from the log into the same files.
     let printed = node.done(&["erase-deleted"]);
-    assert!(printed.starts_with("Deleted mail is erased on n1, n2, n3."), "{printed}");
+    assert!(
+        printed.starts_with("Deleted mail is erased on n1, n2, n3."),
+        "{printed}"
+    );
     ok(&mut imap, "STORE 1 +FLAGS (\\Deleted)");
     ok(&mut imap, "EXPUNGE");
     drop(imap);
@@ -66,7 +72,10 @@ fn deleted_mail_is_in_no_file_once_the_command_succeeds() {
     let (code, printed, _) = machines.nodes[0].run(&["erase-deleted"]);
     assert_eq!(code, 1, "{printed}");
     assert!(printed.contains("on n3: the node is down"), "{printed}");
-    assert!(printed.contains("deleted in the last five minutes"), "{printed}");
+    assert!(
+        printed.contains("deleted in the last five minutes"),
+        "{printed}"
+    );
     for name in ["n1", "n2", "n3"] {
         assert!(has_marker(&machines, name, DELETED), "{name}");
     }
@@ -93,5 +102,8 @@ fn deleted_mail_is_in_no_file_once_the_command_succeeds() {
     }
     assert!(ok(&mut login(node), "FETCH 1 BODY[TEXT]").contains(KEPT));
     let metrics = http(node.port("http"), "/metrics").1;
-    assert!(metrics.contains("mailrook_shard_garbage_bytes{shard=\"1\"} 0\n"), "{metrics}");
+    assert!(
+        metrics.contains("mailrook_shard_garbage_bytes{shard=\"1\"} 0\n"),
+        "{metrics}"
+    );
 }

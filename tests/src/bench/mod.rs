@@ -25,6 +25,7 @@ mod peer;
 mod proxy;
 mod sample;
 mod size;
+mod stored_mail;
 mod survive;
 mod system;
 mod table;
@@ -51,6 +52,7 @@ pub use proxy::{
 };
 pub use sample::{Better, Meter, Metric, Reading, Sample, in_parallel, median};
 pub use size::{SIZE_PARTS, SizeOptions, measure_size};
+pub use stored_mail::{measure_garbage_collection, measure_start_up};
 pub use survive::{Blow, Stalls, Work, measure_survival, survival_table};
 pub use system::{Kind, System, disk_bytes};
 pub use table::{Row, json, markdown};

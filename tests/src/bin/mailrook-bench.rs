@@ -15,9 +15,9 @@ use mailrook_tests::bench::{
     BACKUP_PARTS, BackupOptions, Event, FrontEndLoss, JmapOptions, Options, PARTS, SIZE_PARTS,
     SIZES, SizeOptions, cluster_table, come_back_table, fail_over_table, growth_table,
     idle_connections_table, json, loads, markdown, measure_backups, measure_bursts,
-    measure_come_back, measure_fail_over, measure_growth, measure_idle, measure_idle_connections,
-    measure_jmap, measure_moves, measure_outgoing, measure_size, measure_survival, measure_ways,
-    moves_table, run, survival_table, ways_table,
+    measure_come_back, measure_fail_over, measure_garbage_collection, measure_growth, measure_idle,
+    measure_idle_connections, measure_jmap, measure_moves, measure_outgoing, measure_size,
+    measure_start_up, measure_survival, measure_ways, moves_table, run, survival_table, ways_table,
 };
 use mailrook_tests::harness::raise_file_limit;
 
@@ -35,6 +35,8 @@ Usage: mailrook-bench [--only NAME]… [--quick] [--peer-only | --mailrook-only]
        mailrook-bench growth [--windows N] [NODES]…
        mailrook-bench latency [MESSAGES [ROUNDS]]
        mailrook-bench size [messages|folders|accounts]… [--quick] [--dir DIR]
+       mailrook-bench gc [MEGABYTES [ROUNDS]]
+       mailrook-bench start-up [MEGABYTES]
        mailrook-bench jmap [--rounds N] [--messages N] [--dir DIR]
        mailrook-bench backup [ROUNDS] [mail|account|deliveries]… [--quick] [--dir DIR]
 
@@ -60,6 +62,8 @@ medians of N windows of ten seconds (3).
 nodes (3 rounds).
 `size` measures commands in mailboxes of up to a million messages, accounts of up to 10,000 mailboxes, and beside up to a million
 accounts: how much longer each takes when everything is ten times as large.
+`gc` measures deliveries while three nodes with so much mail (2,000 MB) erase a tenth of it; each of the rounds (2) waits five minutes.
+`start-up` measures the start of a node and its memory with so much mail (5,000 MB), and with a tenth of it.
 `jmap` measures JMAP in a mailbox of 100,000 messages beside Cyrus, which it fetches from Debian and does not install: the newest
 messages, cold and warm, changes and flags (3 rounds; some ten minutes).
 `backup` backs up a gigabyte of mail beside restic over Dovecot's maildir, first all of it and then what has changed (`mail`), brings an
@@ -275,6 +279,43 @@ fn size(arguments: &[String]) -> io::Result<()> {
     Ok(())
 }
 
+/// Reads optional positive numbers, in place of these defaults.
+fn positive_numbers<const N: usize>(
+    arguments: &[String],
+    mut numbers: [u64; N],
+) -> io::Result<[u64; N]> {
+    for (at, argument) in arguments.iter().enumerate() {
+        match (numbers.get_mut(at), argument.parse::<u64>()) {
+            (Some(number), Ok(given @ 1..)) => *number = given,
+            _ => {
+                return Err(io::Error::other(format!(
+                    "unexpected argument {argument}; see --help"
+                )));
+            }
+        }
+    }
+    Ok(numbers)
+}
+
+fn garbage_collection(arguments: &[String]) -> io::Result<()> {
+    let [megabytes, rounds] = positive_numbers(arguments, [2_000, 2])?;
+    raise_file_limit()?;
+    let table =
+        measure_garbage_collection(megabytes * 1_000_000, rounds as usize, &mut io::stderr())?;
+    println!("{table}");
+    Ok(())
+}
+
+fn start_up(arguments: &[String]) -> io::Result<()> {
+    let [megabytes] = positive_numbers(arguments, [5_000])?;
+    raise_file_limit()?;
+    println!(
+        "{}",
+        measure_start_up(megabytes * 1_000_000, &mut io::stderr())?
+    );
+    Ok(())
+}
+
 fn jmap(arguments: &[String]) -> io::Result<()> {
     let own_folder = folder()?;
     let mut options = JmapOptions {
@@ -372,6 +413,8 @@ fn bench() -> io::Result<()> {
         Some(("growth", rest)) => return growth(rest),
         Some(("latency", rest)) => return latency(rest),
         Some(("size", rest)) => return size(rest),
+        Some(("gc", rest)) => return garbage_collection(rest),
+        Some(("start-up", rest)) => return start_up(rest),
         Some(("jmap", rest)) => return jmap(rest),
         Some(("backup", rest)) => return backup(rest),
         _ => {}

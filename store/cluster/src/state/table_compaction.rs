@@ -143,9 +143,14 @@ impl GroupStateStore {
         let current = self.current_folder()?;
         let folders = fs::read_dir(&self.dir)?.flatten().map(|entry| entry.path());
         // Entries that are no folders, or are deleted meanwhile, count as empty.
-        let folders = folders.filter(|folder| *folder != current).flat_map(fs::read_dir);
+        let folders = folders
+            .filter(|folder| *folder != current)
+            .flat_map(fs::read_dir);
         let files = folders.flatten().flatten().flat_map(|file| file.metadata());
-        Ok(files.filter(|file| file.nlink() == 1).map(|file| file.len()).sum())
+        Ok(files
+            .filter(|file| file.nlink() == 1)
+            .map(|file| file.len())
+            .sum())
     }
 
     /// Calls `call` with the RocksDB behind the store. A simulated store has no files, and gives the default.

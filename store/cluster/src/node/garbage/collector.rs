@@ -154,7 +154,9 @@ impl<'a> GarbageCollector<'a> {
             return Ok(Step::Skipped);
         }
         // While a checkpoint keeps the old files, each step takes space and frees none.
-        let room_bytes = self.room_bytes().saturating_sub(group.state().retained_bytes()?);
+        let room_bytes = self
+            .room_bytes()
+            .saturating_sub(group.state().retained_bytes()?);
         if urgency < Urgency::Forced
             && let Some(written) = self.collect(group, is_full, room_bytes)?
         {

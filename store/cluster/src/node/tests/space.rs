@@ -128,7 +128,10 @@ async fn directory_of_a_single_node_takes_small_commands_on_an_almost_exhausted_
     let node = opening::open(options, machines(), parts).await.unwrap();
     let (directory, shard) = (node.group(ShardId::META).unwrap(), node.group(ONE).unwrap());
     directory.propose(command(1, b"")).await.unwrap();
-    for refused in [directory.propose(command(1, b"new")), shard.propose(command(1, b""))] {
+    for refused in [
+        directory.propose(command(1, b"new")),
+        shard.propose(command(1, b"")),
+    ] {
         assert!(matches!(refused.await, Err(GroupError::DiskFull { .. })));
     }
     node.shutdown().await;
