@@ -45,8 +45,8 @@ pub trait ServerHost: Send + Sync + 'static {
     fn reload(&self) -> Result<ReloadResult, String>;
     /// Removes the logged errors from the status.
     fn clear_errors(&self);
-    /// Starts a scrub on all nodes, and returns a note for the administrator.
-    fn start_scrub(&self) -> BoxFuture<'_, Result<String, AdminError>> {
+    /// Starts a scrub on all nodes.
+    fn start_scrub(&self) -> BoxFuture<'_, Result<(), AdminError>> {
         Box::pin(async { Err(AdminError::Refused("this server has no store".to_owned())) })
     }
     /// Requests the renewal of ACME certificates, and returns a note for the administrator.
@@ -263,10 +263,7 @@ impl RequestHandler {
                 let note = self.host.renew_certificates(name, new_key).await?;
                 Ok(AdminReply::Noted { done: true, note })
             }
-            AdminRequest::ClusterScrub => {
-                let note = self.host.start_scrub().await?;
-                Ok(AdminReply::Noted { done: true, note })
-            }
+            AdminRequest::ClusterScrub => self.host.start_scrub().await.map(|()| DONE),
             AdminRequest::ClusterRewindTime => {
                 let note = match self.host.rewind_time().await? {
                     0 => "No Raft log is ahead of the clock; nothing was changed.".to_owned(),

@@ -36,6 +36,7 @@ mod readiness;
 mod reload;
 mod reports;
 mod running_server;
+mod scrub;
 mod sessions;
 mod settings;
 mod shared_limits;
@@ -228,14 +229,17 @@ impl Server {
             None => None,
         };
         let backups = BackupService::new(&store, &config);
+        let scrub = scrub::ScrubService::new(&store, &config);
+        tasks.spawn(Arc::clone(&scrub).run(Arc::clone(&store), shutdown.clone()));
         let registry = acceptors.door.registry();
         let health = health::HealthService::default();
         let (sessions, stories) =
-            sessions_of(&config, &store, registry, tls.as_ref(), &backups, &health);
+            sessions_of(&config, &store, registry, tls.as_ref(), &backups, &health, &scrub);
         let running = Arc::new(RunningServer {
             sessions,
             stories,
             backups: Arc::clone(&backups),
+            scrub,
             config: RwLock::new(config),
             config_path,
             shell,
@@ -404,6 +408,7 @@ fn sessions_of(
     tls: Option<&TlsAcceptor>,
     backups: &Arc<BackupService>,
     health: &health::HealthService,
+    scrub: &Arc<scrub::ScrubService>,
 ) -> (Arc<ClusterSessions>, Arc<StallLog>) {
     let (node, others) = (config.cluster.name.clone(), store.others.as_ref());
     let neighbours = others.map(|others| Arc::clone(&others.neighbours));
@@ -426,6 +431,7 @@ fn sessions_of(
             backups: Arc::downgrade(backups),
             health: health.clone(),
             erasure: erasure::ErasureService::new(store),
+            scrub: Arc::downgrade(scrub),
         };
         others.desk.set_peer_service(Arc::new(answering));
     }

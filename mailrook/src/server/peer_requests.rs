@@ -4,21 +4,24 @@ use std::sync::Weak;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
+use mailrook_cluster::ScrubRequest;
 use mailrook_control::PeerService;
 
 use super::{
     backup::{BackupQuestion, BackupService},
     erasure::{ErasureRequest, ErasureService},
     health::{HealthRequest, HealthService},
+    scrub::ScrubService,
     sessions::PeerSessionService,
 };
 
-/// Answers requests about sessions, backups, erasure and health.
+/// Answers requests about sessions, backups, erasure, health and the scrub.
 pub struct PeerRequestRouter {
     pub sessions: PeerSessionService,
     pub backups: Weak<BackupService>,
     pub health: HealthService,
     pub erasure: ErasureService,
+    pub scrub: Weak<ScrubService>,
 }
 
 impl PeerService for PeerRequestRouter {
@@ -28,6 +31,14 @@ impl PeerService for PeerRequestRouter {
         }
         if let Ok(request) = serde_json::from_slice::<ErasureRequest>(&request) {
             return self.erasure.clone().answer(request).boxed();
+        }
+        if let Ok(request) = serde_json::from_slice::<ScrubRequest>(&request) {
+            let scrub = self.scrub.upgrade();
+            return async move {
+                let response = scrub.ok_or("this node is stopping")?.answer(request).await;
+                serde_json::to_vec(&response).map_err(|error| error.to_string())
+            }
+            .boxed();
         }
         // Each kind refuses the other's names. A name that neither knows is refused by the sessions, in the words by which
         // other versions recognise that.

@@ -67,6 +67,8 @@ pub struct RunningServer {
     pub(super) stories: Arc<StallLog>,
     /// Backups, of this node and others.
     pub(super) backups: Arc<BackupService>,
+    /// Scrub of this node's replicas.
+    pub(super) scrub: Arc<super::scrub::ScrubService>,
     pub(super) stopping: AtomicBool,
     /// Present while clients are to leave this node.
     pub(super) client_drain: RwLock<Option<ClientDrain>>,
@@ -154,6 +156,7 @@ impl RunningServer {
         }
         self.stories.add_figures(page, door.registry());
         self.backups.add_figures(page);
+        self.scrub.add_metrics(page);
         if let Some(store) = self.store.read().clone() {
             RunningServer::add_store(page, &store.node.status());
             let changes = store.client.leader_changes().into_iter();
@@ -381,6 +384,17 @@ impl ServerHost for RunningServer {
     fn erase_deleted(&self) -> BoxFuture<'_, Result<ErasureReport, AdminError>> {
         let name = self.config.read().cluster.name.clone();
         super::erasure::erase_deleted(self.store.read().clone(), name).boxed()
+    }
+
+    fn start_scrub(&self) -> BoxFuture<'_, Result<(), AdminError>> {
+        let store = self.store.read().clone();
+        async move {
+            let stopping = || AdminError::Unavailable("the server is stopping".to_owned());
+            let store = store.ok_or_else(stopping)?;
+            let started = self.scrub.start_everywhere(&store).await;
+            started.map_err(AdminError::Refused)
+        }
+        .boxed()
     }
 
     fn stop(&self) {

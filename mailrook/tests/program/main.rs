@@ -27,6 +27,7 @@ mod released;
 mod reload;
 mod renumbering;
 mod rescue;
+mod scrub;
 mod secrets;
 mod serve;
 mod sessions;

@@ -24,6 +24,7 @@ impl RunningServer {
         let mut status = self.shell.status(self.not_ready_because(), node.as_ref());
         status.draining = self.client_drain.read().is_some();
         status.certificates = certificates::infos(&self.expiries());
+        status.scrub = self.scrub.status();
         status.failed_orders = acme::failed_orders(self);
         status.catch_ups = catch_ups(&self.config.read().cluster.name, node.as_ref());
         let host = &status.hostname;
