@@ -374,7 +374,7 @@ fn each_failure_of_a_node_shows_everywhere() {
         },
         Failure {
             subsystem: "configuration",
-            says: "n1 and n3 differ in rewrite",
+            says: "n3 differs in rewrite from that of n1, n2",
             cause: |cluster| {
                 let node = cluster.patient();
                 node.configure("[[rewrite]]\nfrom = \"@old.test\"\nto = \"@example.test\"\n");

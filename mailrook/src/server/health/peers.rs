@@ -129,17 +129,11 @@ pub fn merge(
                 ..problem.clone()
             });
         }
-        let keys = settings::differences(&own.settings, &report.settings);
-        if !keys.is_empty() {
-            let found = format!(
-                "The configurations of {own_name} and {name} differ in {}: the result depends on the node that a client reaches.",
-                keys.join(", ")
-            );
-            let advice = "Use the same values on all nodes, then run `mailrook reload` on each.";
-            let finding = Finding::new(Severity::Warning, "node", name, found).with_advice(advice);
-            merged.push(finding.in_subsystem(Subsystem::Configuration));
-        }
     }
+    let reports = others.iter().map(|(name, report)| (name.as_str(), report));
+    let reports = reports.chain([(own_name, own)]);
+    let settings = reports.map(|(name, report)| (name, &report.settings));
+    merged.extend(settings::differences(&settings.collect()));
     merged
 }
 
@@ -193,7 +187,7 @@ mod tests {
         assert_eq!(found.len(), 2, "{found:?}");
         assert_eq!(found[0], "On n2: Its own.");
         assert!(
-            found[1].contains("n1 and n3 differ in rewrite:"),
+            found[1].contains("n3 differs in rewrite from that of n1, n2"),
             "{found:?}"
         );
     }
