@@ -126,4 +126,7 @@ pub struct BackupStatus {
     /// Reasons for which it does not go on, or has a gap.
     #[serde(default)]
     pub troubles: Vec<String>,
+    /// True if the place was read for this status. Otherwise `troubles` may lack what `backup verify` has just found.
+    #[serde(default)]
+    pub probed: bool,
 }

@@ -233,8 +233,15 @@ impl Server {
         tasks.spawn(Arc::clone(&scrub).run(Arc::clone(&store), shutdown.clone()));
         let registry = acceptors.door.registry();
         let health = health::HealthService::default();
-        let (sessions, stories) =
-            sessions_of(&config, &store, registry, tls.as_ref(), &backups, &health, &scrub);
+        let (sessions, stories) = sessions_of(
+            &config,
+            &store,
+            registry,
+            tls.as_ref(),
+            &backups,
+            &health,
+            &scrub,
+        );
         let running = Arc::new(RunningServer {
             sessions,
             stories,

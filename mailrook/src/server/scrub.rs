@@ -95,10 +95,20 @@ impl ScrubService {
     pub async fn start_everywhere(&self, store: &StoreServices) -> Result<(), String> {
         self.scrubber.start_pass();
         let peers = &NetworkScrubPeers(Arc::clone(&store.network));
-        let members = store.others.as_ref().map(|others| others.neighbours.members());
-        let calls = members.unwrap_or_default().into_iter().map(|(node, name)| async move {
-            peers.call(node, ScrubRequest::Start).await.is_none().then_some(name)
-        });
+        let members = store
+            .others
+            .as_ref()
+            .map(|others| others.neighbours.members());
+        let calls = members
+            .unwrap_or_default()
+            .into_iter()
+            .map(|(node, name)| async move {
+                peers
+                    .call(node, ScrubRequest::Start)
+                    .await
+                    .is_none()
+                    .then_some(name)
+            });
         let missing: Vec<String> = join_all(calls).await.into_iter().flatten().collect();
         match missing.is_empty() {
             true => Ok(()),
@@ -113,7 +123,10 @@ impl ScrubService {
     pub fn status(&self) -> Option<ScrubStatus> {
         let report = self.scrubber.report();
         let replicas = &report.replicas;
-        let unverified = replicas.iter().map(|replica| replica.unverified_for).max()?;
+        let unverified = replicas
+            .iter()
+            .map(|replica| replica.unverified_for)
+            .max()?;
         let affected = self.affected.lock();
         let damage = replicas.iter().filter_map(|replica| {
             let damage = replica.damage.as_ref()?;
@@ -176,7 +189,10 @@ impl ScrubService {
         loop {
             tokio::time::sleep(LOOKUP_INTERVAL).await;
             for replica in self.scrubber.report().replicas {
-                let chunk_keys = replica.damage.map(|damage| damage.chunk_keys).unwrap_or_default();
+                let chunk_keys = replica
+                    .damage
+                    .map(|damage| damage.chunk_keys)
+                    .unwrap_or_default();
                 let is_known = (self.affected.lock().get(&replica.shard))
                     .is_some_and(|mail| mail.chunk_keys == chunk_keys);
                 if chunk_keys.is_empty() || is_known {
@@ -190,7 +206,10 @@ impl ScrubService {
                 for owner in owners.unwrap_or_default() {
                     messages.push(with_address(store, owner).await);
                 }
-                let mail = AffectedMail { chunk_keys, messages };
+                let mail = AffectedMail {
+                    chunk_keys,
+                    messages,
+                };
                 self.affected.lock().insert(replica.shard, mail);
             }
         }
@@ -199,11 +218,19 @@ impl ScrubService {
 
 /// Start of the oldest of the replicas' last passes; `None` if one has had none.
 fn last_full_pass(report: &ScrubReport) -> Option<Timestamp> {
-    report.replicas.iter().map(|replica| replica.last_pass).min()?
+    report
+        .replicas
+        .iter()
+        .map(|replica| replica.last_pass)
+        .min()?
 }
 
 fn pending_replicas(report: &ScrubReport) -> usize {
-    report.replicas.iter().filter(|replica| replica.is_pending).count()
+    report
+        .replicas
+        .iter()
+        .filter(|replica| replica.is_pending)
+        .count()
 }
 
 async fn chunk_owners(
@@ -225,7 +252,11 @@ async fn chunk_owners(
 }
 
 async fn with_address(store: &StoreServices, owner: ChunkOwner) -> DamagedMessage {
-    let account = match store.client.query(MetaQuery::AccountById(owner.account)).await {
+    let account = match store
+        .client
+        .query(MetaQuery::AccountById(owner.account))
+        .await
+    {
         Ok(MetaAnswer::Account(Some(account))) => account.address.to_string(),
         _ => owner.account.to_string(),
     };

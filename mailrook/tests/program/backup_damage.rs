@@ -319,7 +319,13 @@ fn recorded_damage_is_in_the_next_status() {
         fs::write(pack, content).unwrap();
     }
     site.node().refused(&["backup", "verify"]);
-    let status = site.status();
+    let mut status = Value::Null;
+    until("a status whose probe ends in time", || {
+        status = site.status();
+        (status["probed"] == true)
+            .then_some(())
+            .ok_or(status.to_string())
+    });
     let is_shown = status["troubles"]
         .to_string()
         .contains("verification found");

@@ -20,10 +20,14 @@ fn start_with_damage(count: u16) -> Machines {
     first.done(&["domain", "add", "example.test"]);
     let add = ["account", "add", USER, "--password-stdin"];
     assert_eq!(first.run_typing(&add, "correct horse battery").0, 0);
-    let noise: Vec<String> = (0..100).map(|line| blake3::hash(&[line]).to_string()).collect();
+    let noise: Vec<String> = (0..100)
+        .map(|line| blake3::hash(&[line]).to_string())
+        .collect();
     deliver(first.port("smtp"), USER, &noise.join("\r\n"));
     if count > 1 {
-        until("equal replicas", || first.json(&["cluster", "verify", "--json"]).map(drop));
+        until("equal replicas", || {
+            first.json(&["cluster", "verify", "--json"]).map(drop)
+        });
     }
     let groups = machines.data(&format!("n{count}/store/groups"));
     let last = machines.nodes.last_mut().unwrap();
@@ -31,12 +35,18 @@ fn start_with_damage(count: u16) -> Machines {
     last.stop();
     let mut blobs = files_below(&groups);
     blobs.retain(|path| path.extension().is_some_and(|end| end == "blob"));
-    let blob = fs::File::options().read(true).write(true).open(&blobs[0]).unwrap();
+    let blob = fs::File::options()
+        .read(true)
+        .write(true)
+        .open(&blobs[0])
+        .unwrap();
     let (mut byte, middle) = ([0], blob.metadata().unwrap().len() / 2);
     blob.read_exact_at(&mut byte, middle).unwrap();
     blob.write_all_at(&[byte[0] ^ 1], middle).unwrap();
     last.serve();
-    until("a scrub on all nodes", || last.json(&["cluster", "scrub", "--json"]).map(drop));
+    until("a scrub on all nodes", || {
+        last.json(&["cluster", "scrub", "--json"]).map(drop)
+    });
     machines
 }
 
@@ -58,8 +68,13 @@ fn scrub_repairs_a_wrong_bit_from_the_other_nodes() {
     until_status_says(first, "scrub: last full pass at 2");
     until_status_says(damaged, ", 1 chunk repaired");
     let metrics = http(damaged.port("http"), "/metrics").1;
-    assert!(metrics.contains("\nmailrook_scrub_repaired_chunks_total 1\n"), "{metrics}");
-    until("equal replicas", || first.json(&["cluster", "verify", "--json"]).map(drop));
+    assert!(
+        metrics.contains("\nmailrook_scrub_repaired_chunks_total 1\n"),
+        "{metrics}"
+    );
+    until("equal replicas", || {
+        first.json(&["cluster", "verify", "--json"]).map(drop)
+    });
     assert!(!damaged.log().contains("the group stops on this node"));
 }
 
@@ -71,6 +86,13 @@ fn scrub_of_a_single_node_names_the_damaged_message() {
     assert!(printed.contains("there is no other replica"), "{printed}");
     let status = node.json(&["status", "--json"]).unwrap();
     let is_of_disk = |problem: &Value| problem["subsystem"] == "disk";
-    assert!(status["problems"].as_array().unwrap().iter().any(is_of_disk), "{status}");
+    assert!(
+        status["problems"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(is_of_disk),
+        "{status}"
+    );
     deliver(node.port("smtp"), USER, "The rest is still served.");
 }

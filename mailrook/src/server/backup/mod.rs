@@ -51,7 +51,7 @@ use self::{
     snapshot::{RunState, SnapshotMaker},
     worker::BackupWorker,
 };
-use super::{random, store::StoreServices};
+use super::{health::Freshness, random, store::StoreServices};
 use crate::metrics::MetricsPage;
 
 pub use order::{configured_access, target};
@@ -588,13 +588,19 @@ impl BackupService {
     }
 
     /// Status of backups; `None` if none are configured.
-    pub async fn status(&self) -> Option<BackupStatus> {
+    pub async fn status(&self, freshness: Freshness) -> Option<BackupStatus> {
+        let cached = freshness == Freshness::Cached;
         let to = self.config.read().to.clone()?;
         if !self.leads_meta_group()
             && let Ok(leader) = self.meta_leader().await
             && leader != self.workers.own_id
         {
-            let asked = ask(&self.workers.network, leader, &BackupQuestion::Status).await;
+            let asked = ask(
+                &self.workers.network,
+                leader,
+                &BackupQuestion::Status { cached },
+            )
+            .await;
             let trouble = match asked {
                 Ok(BackupAnswer::Status(Some(status))) => return Some(*status),
                 Ok(BackupAnswer::Status(None)) => {
@@ -608,8 +614,17 @@ impl BackupService {
             status.troubles.push(trouble);
             return Some(status);
         }
-        self.probe().await;
-        Some(self.own_status(to))
+        self.leader_status(cached).await
+    }
+
+    /// Status on the node that runs the backups, after a probe of the place unless it may be `cached`.
+    async fn leader_status(&self, cached: bool) -> Option<BackupStatus> {
+        let to = self.config.read().to.clone()?;
+        let probed = !cached && self.probe().await;
+        Some(BackupStatus {
+            probed,
+            ..self.own_status(to)
+        })
     }
 
     /// Adds metrics, if backups are configured.
@@ -677,6 +692,7 @@ impl BackupService {
             run: run.map(|run| run.to_info()),
             every_seconds: self.config.read().every.0.as_secs(),
             troubles,
+            probed: false,
             to,
         }
     }
@@ -716,12 +732,8 @@ impl BackupService {
                 BackupAnswer::Run(Some(Box::new(self.create_configured(&config, init).await?)))
             }
             BackupQuestion::Run { id } => BackupAnswer::Run(self.own_run(&id).map(Box::new)),
-            BackupQuestion::Status => {
-                let to = self.config.read().to.clone();
-                if to.is_some() {
-                    self.probe().await;
-                }
-                BackupAnswer::Status(to.map(|to| Box::new(self.own_status(to))))
+            BackupQuestion::Status { cached } => {
+                BackupAnswer::Status(self.leader_status(cached).await.map(Box::new))
             }
         })
     }

@@ -54,7 +54,11 @@ pub enum BackupQuestion {
     Run { id: String },
     /// Shows how backups fare.
     #[serde(rename = "backup-status")]
-    Status,
+    Status {
+        /// True to answer without a probe of the place.
+        #[serde(default)]
+        cached: bool,
+    },
 }
 
 /// Answer to a [`BackupQuestion`].

@@ -1,4 +1,4 @@
-//! A quick look at the configured place before a status is given.
+//! A quick look at the configured place before an administrator gets a status. Scrapes take none.
 //!
 //! `backup verify` may run on any machine and records damage only in the place, which the background check reads as
 //! seldom as once an hour.
@@ -13,29 +13,29 @@ use super::{BackupService, records::BackupRecords, upkeep};
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl BackupService {
-    /// Updates the troubles, if this node runs the backups.
-    pub(super) async fn probe(&self) {
+    /// Updates the troubles, if this node runs the backups. Returns true if that ended in time.
+    pub(super) async fn probe(&self) -> bool {
         let Some(service) = self.own.upgrade().filter(|_| self.leads_meta_group()) else {
-            return;
+            return false;
         };
         let probe = async {
             // Held by the task, so that a place that hangs blocks one thread only.
             let probing = Arc::clone(&self.probing).lock_owned().await;
             let task = tokio::spawn(async move {
-                service.probe_place().await;
+                let is_probed = service.probe_place().await.is_some();
                 drop(probing);
+                is_probed
             });
             task.await
         };
-        let _ = timeout(PROBE_TIMEOUT, probe).await;
+        matches!(timeout(PROBE_TIMEOUT, probe).await, Ok(Ok(true)))
     }
 
-    async fn probe_place(&self) {
+    /// Returns `None` if the place was not read.
+    async fn probe_place(&self) -> Option<()> {
         let config = self.config.read().clone();
         // An unreachable directory is reported by the schedule.
-        let Ok(records) = self.shared().records().await else {
-            return;
-        };
+        let records = self.shared().records().await.ok()?;
         if *self.records.lock() == BackupRecords::default() {
             // Just after a start, the schedule has not read them yet.
             *self.records.lock() = records.clone();
@@ -43,23 +43,24 @@ impl BackupService {
         let is_current = || self.config.read().to == config.to;
         let order = match self.prepare(&config).await {
             Ok(order) => order,
-            Err(cause) if is_current() => return self.note_trouble(cause),
-            Err(_) => return,
+            Err(cause) => {
+                if is_current() {
+                    self.note_trouble(cause);
+                }
+                return None;
+            }
         };
-        let Some(last) = records.last.filter(|last| last.to == order.to) else {
-            return;
-        };
+        let last = records.last.filter(|last| last.to == order.to)?;
         let (worker, time_ms) = (Arc::clone(&self.workers.own), last.time_ms);
         let found = spawn_blocking(move || match worker.damage_since(&order, time_ms) {
             Ok(damage) => upkeep::summary(&order, &damage),
             Err(cause) => Some(cause),
         });
-        let Ok(Some(trouble)) = found.await else {
-            return;
-        };
+        let found = found.await.ok()?;
         let is_last = self.records.lock().last.as_ref() == Some(&last);
-        if is_last && is_current() {
+        if let Some(trouble) = found.filter(|_| is_last && is_current()) {
             self.maintenance.lock().note_finding(trouble);
         }
+        Some(())
     }
 }

@@ -8,6 +8,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
+use super::{Freshness, queue::QueueOverviewCache};
 use crate::{
     metrics::{MetricKind, MetricsPage},
     server::running_server::RunningServer,
@@ -23,6 +24,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(6);
 #[derive(Default)]
 pub struct HealthMetrics {
     last: Mutex<Option<(Instant, ServerStatus)>>,
+    pub(super) queue: QueueOverviewCache,
 }
 
 impl HealthMetrics {
@@ -32,7 +34,8 @@ impl HealthMetrics {
         let entry = match last.take().filter(|(at, _)| at.elapsed() < CACHED_FOR) {
             Some(cached) => cached,
             None => {
-                let status = timeout(STATUS_TIMEOUT, running.cluster_wide_status()).await;
+                let status =
+                    timeout(STATUS_TIMEOUT, running.gather_status(Freshness::Cached)).await;
                 (
                     Instant::now(),
                     status.unwrap_or_else(|_| timed_out(running)),

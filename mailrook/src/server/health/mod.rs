@@ -9,6 +9,7 @@ mod local;
 mod metrics;
 mod peers;
 mod quarantine;
+mod queue;
 mod settings;
 
 use std::time::Duration;
@@ -26,9 +27,22 @@ pub use peers::{HealthRequest, HealthService};
 /// `outgoing.delay_notice_after`.
 const LATE_AFTER: Duration = Duration::from_secs(4 * 3_600);
 
+/// Age of the parts of a status that are expensive to read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Freshness {
+    /// Read now, for an administrator.
+    Current,
+    /// As last read, for scrapes.
+    Cached,
+}
+
 impl RunningServer {
     /// Status of this node and its cluster. Every request to another node has a timeout.
     pub(super) async fn cluster_wide_status(&self) -> ServerStatus {
+        self.gather_status(Freshness::Current).await
+    }
+
+    async fn gather_status(&self, freshness: Freshness) -> ServerStatus {
         let mut status = self.local_status();
         let store = self.store.read().clone();
         let late_after = match self.config.read().outgoing.delay_notice_after.0 {
@@ -37,9 +51,17 @@ impl RunningServer {
         };
         let own = peers::HealthReport::of(&status, &self.config.read());
         let (queue, cluster, backup, restores, reports) = futures::join!(
-            async { Some(queue_status(&store.as_ref()?.looking, late_after).await) },
+            async {
+                let cache = &self.health_metrics.queue;
+                if let Some(recent) = cache.recent().filter(|_| freshness == Freshness::Cached) {
+                    return Some(recent);
+                }
+                let overview = queue_status(&store.as_ref()?.looking, late_after).await;
+                cache.update(&overview);
+                Some(overview)
+            },
             async { Some(self.cluster()?.status().await) },
-            self.backups.status(),
+            self.backups.status(freshness),
             async { Some(unfinished_restores(&store.as_ref()?.looking).await) },
             peers::fetch_reports(store.as_deref()),
         );

@@ -104,8 +104,15 @@ pub fn digests(config: &Config) -> SettingDigests {
     for (name, _, keys) in SHARED.iter().filter(|(_, scope, _)| scope.includes(config)) {
         let table = name.split('.').fold(&root, |parent, part| &parent[part]);
         if TABLE_ARRAYS.contains(name) {
-            let row = |row: &Value| keys.iter().map(|key| canonical(row, key)).collect::<Value>();
-            add((*name).to_owned(), table.as_array().into_iter().flatten().map(row).collect());
+            let row = |row: &Value| {
+                keys.iter()
+                    .map(|key| canonical(row, key))
+                    .collect::<Value>()
+            };
+            add(
+                (*name).to_owned(),
+                table.as_array().into_iter().flatten().map(row).collect(),
+            );
         } else {
             for key in *keys {
                 add(format!("{name}.{key}"), canonical(table, key));
@@ -133,7 +140,9 @@ pub fn differences(nodes: &BTreeMap<&str, &SettingDigests>) -> Vec<Finding> {
     let mut holders: BTreeMap<(&str, &str), BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
     for (name, settings) in nodes {
         for (key, digest) in &settings.by_key {
-            let values = holders.entry((settings.version.as_str(), key.as_str())).or_default();
+            let values = holders
+                .entry((settings.version.as_str(), key.as_str()))
+                .or_default();
             values.entry(digest.as_str()).or_default().push(*name);
         }
     }
@@ -148,7 +157,8 @@ pub fn differences(nodes: &BTreeMap<&str, &SettingDigests>) -> Vec<Finding> {
     }
     let finding = |((minority, majority), keys): ((String, String), Vec<&str>)| {
         let keys = keys.join(", ");
-        let found = format!("The configuration of {minority} differs in {keys} from that of {majority}.");
+        let found =
+            format!("The configuration of {minority} differs in {keys} from that of {majority}.");
         Finding::new(Severity::Warning, "node", &minority, found)
             .with_advice("Use the same values on all nodes, then run `mailrook reload` on each: it says if a restart is needed.")
             .in_subsystem(Subsystem::Configuration)
@@ -200,7 +210,10 @@ mod tests {
     fn example_keys() -> Vec<(&'static str, &'static str)> {
         let (mut table, mut keys) = ("", Vec::new());
         for line in EXAMPLE.lines() {
-            let line = line.strip_prefix("# #").or(line.strip_prefix('#')).unwrap_or(line);
+            let line = line
+                .strip_prefix("# #")
+                .or(line.strip_prefix('#'))
+                .unwrap_or(line);
             if line.starts_with('[') {
                 table = line.trim_matches(['[', ']']);
             } else if let Some((key, _)) = line.split_once(" = ")
@@ -216,10 +229,15 @@ mod tests {
     fn every_key_is_either_shared_or_local() {
         let keys = example_keys();
         for (table, key) in &keys {
-            let is_shared = SHARED.iter().any(|(name, _, keys)| name == table && keys.contains(key));
+            let is_shared = SHARED
+                .iter()
+                .any(|(name, _, keys)| name == table && keys.contains(key));
             let is_local = (NODE_LOCAL.iter())
                 .any(|(name, keys)| name == table && (keys.is_empty() || keys.contains(key)));
-            assert_ne!(is_shared, is_local, "[{table}] {key}: list it in SHARED or in NODE_LOCAL");
+            assert_ne!(
+                is_shared, is_local,
+                "[{table}] {key}: list it in SHARED or in NODE_LOCAL"
+            );
         }
         for (table, _, shared) in SHARED {
             for key in *shared {
@@ -237,7 +255,10 @@ mod tests {
 
     fn found(nodes: &[SettingDigests]) -> Vec<String> {
         let nodes = ["n1", "n2", "n3", "n4"].into_iter().zip(nodes).collect();
-        differences(&nodes).into_iter().map(|finding| finding.found).collect()
+        differences(&nodes)
+            .into_iter()
+            .map(|finding| finding.found)
+            .collect()
     }
 
     const STORE_ONLY: &str = "roles = [\"store\"]\n[cluster]\nlisten = [\"127.0.0.1:7424\"]";
@@ -248,10 +269,15 @@ mod tests {
                    [[filter.list]]\nzone = \"secret.list.test\"\npoints = 3.0\n[login]\ndefault_domain = \"a.test\"";
         assert_eq!(
             found(&[node(odd), node(""), node(""), node(STORE_ONLY)]),
-            ["The configuration of n1 differs in filter.list, login.default_domain, rewrite, submission.authors from that of n2, n3."]
+            [
+                "The configuration of n1 differs in filter.list, login.default_domain, rewrite, submission.authors from that of n2, n3."
+            ]
         );
         assert_eq!(
-            found(&[node(""), node(&format!("{STORE_ONLY}\n[backup]\nkeep_daily = 3"))]),
+            found(&[
+                node(""),
+                node(&format!("{STORE_ONLY}\n[backup]\nkeep_daily = 3"))
+            ]),
             ["The configuration of n2 differs in backup.keep_daily from that of n1."]
         );
     }
