@@ -24,6 +24,7 @@ mod outgoing;
 mod peer;
 mod proxy;
 mod sample;
+mod scrub;
 mod size;
 mod stored_mail;
 mod survive;
@@ -51,6 +52,7 @@ pub use proxy::{
     ways_table,
 };
 pub use sample::{Better, Meter, Metric, Reading, Sample, in_parallel, median};
+pub use scrub::measure_scrub;
 pub use size::{SIZE_PARTS, SizeOptions, measure_size};
 pub use stored_mail::{measure_garbage_collection, measure_start_up};
 pub use survive::{Blow, Stalls, Work, measure_survival, survival_table};

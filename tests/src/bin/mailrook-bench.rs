@@ -34,6 +34,7 @@ Usage: mailrook-bench [--only NAME]… [--quick] [--peer-only | --mailrook-only]
        mailrook-bench outgoing [ROUNDS] [relay|take-over|inbound]…
        mailrook-bench growth [--windows N] [NODES]…
        mailrook-bench latency [MESSAGES [ROUNDS]]
+       mailrook-bench scrub [MEGABYTES [ROUNDS]]
        mailrook-bench size [messages|folders|accounts]… [--quick] [--dir DIR]
        mailrook-bench gc [MEGABYTES [ROUNDS]]
        mailrook-bench start-up [MEGABYTES]
@@ -60,6 +61,7 @@ sends it (`take-over`), and mail in with all checks beside rspamd (`inbound`), 3
 medians of N windows of ten seconds (3).
 `latency` measures FETCH of so many small messages (1,000), of their headers and of one of 5 MB, in round trips of 50 ms between
 nodes (3 rounds).
+`scrub` measures deliveries to three nodes with so much mail (1,000 MB) during a scrub, beside without (3 rounds).
 `size` measures commands in mailboxes of up to a million messages, accounts of up to 10,000 mailboxes, and beside up to a million
 accounts: how much longer each takes when everything is ten times as large.
 `gc` measures deliveries while three nodes with so much mail (2,000 MB) erase a tenth of it; each of the rounds (2) waits five minutes.
@@ -246,6 +248,19 @@ fn outgoing(arguments: &[String]) -> io::Result<()> {
     Ok(())
 }
 
+fn scrub(arguments: &[String]) -> io::Result<()> {
+    let number = |text: &String| text.parse::<usize>().ok().filter(|number| *number > 0);
+    let numbers: Option<Vec<usize>> = arguments.iter().map(number).collect();
+    let (megabytes, rounds) = match numbers.as_deref() {
+        Some([]) => (1_000, 3),
+        Some([megabytes]) => (*megabytes, 3),
+        Some([megabytes, rounds]) => (*megabytes, *rounds),
+        _ => return Err(io::Error::other("`scrub` wants numbers; see --help")),
+    };
+    println!("{}", mailrook_tests::bench::measure_scrub(megabytes as u64, rounds)?);
+    Ok(())
+}
+
 fn size(arguments: &[String]) -> io::Result<()> {
     let own_folder = folder()?;
     let mut options = SizeOptions {
@@ -412,6 +427,7 @@ fn bench() -> io::Result<()> {
         Some(("outgoing", rest)) => return outgoing(rest),
         Some(("growth", rest)) => return growth(rest),
         Some(("latency", rest)) => return latency(rest),
+        Some(("scrub", rest)) => return scrub(rest),
         Some(("size", rest)) => return size(rest),
         Some(("gc", rest)) => return garbage_collection(rest),
         Some(("start-up", rest)) => return start_up(rest),
