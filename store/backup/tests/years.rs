@@ -1,9 +1,9 @@
-//! More than a year of daily backups, pruned after each as a server does it by default.
+//! Years of backups, pruned after each as a server does it by default.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod support;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fs, path::Path};
 
 use mailrook_backup::{
     ArchivedEntry, BackupWriter, GroupPosition, Retention, SnapshotFacts, SnapshotId, VerifyDepth,
@@ -91,4 +91,33 @@ fn old_backups_thin_out_and_the_rest_comes_back() {
     }
     assert!(reader.check_moment(evening(20)).is_err());
     reader.check_moment((DAYS - 20) * DAY_MS).unwrap();
+}
+
+fn count_files(folder: &Path) -> usize {
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    paths.map(|path| if path.is_dir() { count_files(&path) } else { 1 }).sum()
+}
+
+#[test]
+fn ten_years_of_backups_leave_no_more_files_than_two() {
+    const STEP_DAYS: i64 = 20;
+    const FOLDERS: [&str; 6] = ["packs", "indexes", "uses", "snapshots", "logs", "removed"];
+    let site = Site::new();
+    site.create();
+    // The most files that each folder had in the first two years, and in the others.
+    let (mut early, mut late) = ([0; FOLDERS.len()], [0; FOLDERS.len()]);
+    for day in (STEP_DAYS..3_653).step_by(STEP_DAYS as usize) {
+        site.age_files(STEP_DAYS * DAY_MS);
+        let writer = site.open().unwrap();
+        // All mail is replaced, so that its amount stays the same.
+        back_up(&writer, &State::random(day as u64, 5), day);
+        writer.prune(&Retention::default(), day * DAY_MS).unwrap();
+        let most = if day <= 730 { &mut early } else { &mut late };
+        for (most, folder) in most.iter_mut().zip(FOLDERS) {
+            *most = count_files(&site.folder().join(folder)).max(*most);
+        }
+    }
+    // The lengths of months shift what is kept by a snapshot or two.
+    let is_level = early.iter().zip(late).all(|(early, late)| late <= early + 2);
+    assert!(is_level, "{FOLDERS:?}: first {early:?}, then {late:?}");
 }
