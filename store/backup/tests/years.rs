@@ -94,8 +94,12 @@ fn old_backups_thin_out_and_the_rest_comes_back() {
 }
 
 fn count_files(folder: &Path) -> usize {
-    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    paths.map(|path| if path.is_dir() { count_files(&path) } else { 1 }).sum()
+    let paths = fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    paths
+        .map(|path| if path.is_dir() { count_files(&path) } else { 1 })
+        .sum()
 }
 
 #[test]
@@ -118,6 +122,9 @@ fn ten_years_of_backups_leave_no_more_files_than_two() {
         }
     }
     // The lengths of months shift what is kept by a snapshot or two.
-    let is_level = early.iter().zip(late).all(|(early, late)| late <= early + 2);
+    let is_level = early
+        .iter()
+        .zip(late)
+        .all(|(early, late)| late <= early + 2);
     assert!(is_level, "{FOLDERS:?}: first {early:?}, then {late:?}");
 }

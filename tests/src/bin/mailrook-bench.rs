@@ -257,7 +257,10 @@ fn scrub(arguments: &[String]) -> io::Result<()> {
         Some([megabytes, rounds]) => (*megabytes, *rounds),
         _ => return Err(io::Error::other("`scrub` wants numbers; see --help")),
     };
-    println!("{}", mailrook_tests::bench::measure_scrub(megabytes as u64, rounds)?);
+    println!(
+        "{}",
+        mailrook_tests::bench::measure_scrub(megabytes as u64, rounds)?
+    );
     Ok(())
 }
 
