@@ -94,11 +94,9 @@ impl GroupStateStore {
     }
 
     /// Deletes the staging store and the received files of a snapshot. No transfer may be running.
-    pub(crate) fn remove_transfer_folders(&self) {
-        let files = unless_missing(fs::remove_dir_all(self.incoming_folder()));
-        if let Err(error) = self.remove_staging().and(files) {
-            tracing::warn!(shard = %self.shard, %error, "the files of an unfinished transfer could not be deleted");
-        }
+    pub(crate) fn remove_transfer_folders(&self) -> io::Result<()> {
+        self.remove_staging()?;
+        unless_missing(fs::remove_dir_all(self.incoming_folder()))
     }
 
     /// Opens a checkpoint of this group for reading.

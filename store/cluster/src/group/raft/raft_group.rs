@@ -491,10 +491,9 @@ impl RaftGroup {
 
     /// Deletes the files of a snapshot whose transfer was interrupted. Blocks.
     pub(crate) fn discard_interrupted_snapshot(&self) -> std::io::Result<()> {
-        let folder = self.state.incoming_folder();
         match self.receiving.try_lock() {
-            Ok(_idle) if folder.exists() => std::fs::remove_dir_all(folder),
-            _ => Ok(()),
+            Ok(_idle) => self.state.remove_transfer_folders(),
+            Err(_) => Ok(()),
         }
     }
 

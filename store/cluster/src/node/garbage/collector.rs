@@ -66,7 +66,7 @@ struct ForcedErasure {
 enum Step {
     /// Nothing is due.
     Idle,
-    /// It is another replica's turn.
+    /// It is another replica's turn, or this one is catching up.
     Skipped,
     /// Space was freed, with the bytes written.
     Collected(u64),
@@ -150,6 +150,10 @@ impl<'a> GarbageCollector<'a> {
             urgency = urgency.max(Urgency::Forced);
         }
         let is_full = inner.reserve.is_full();
+        // The files of a replica that catches up are shared with its staging store: a rewrite would double them.
+        if !is_full && forced_index.is_none() && group.catch_up_status().is_some() {
+            return Ok(Step::Skipped);
+        }
         if !is_full && urgency < Urgency::Forced && !self.has_turn(group, now_ms) {
             return Ok(Step::Skipped);
         }

@@ -51,7 +51,9 @@ impl RaftGroup {
         if behind_at.is_some_and(|position| position != self.position()) {
             *behind_at = None;
             self.catch_up.clear();
-            self.state.remove_transfer_folders();
+            if let Err(error) = self.state.remove_transfer_folders() {
+                tracing::warn!(shard = %self.shard, %error, "the files of an unfinished transfer could not be deleted");
+            }
         }
     }
 
