@@ -286,6 +286,46 @@ fn within(timeout: Duration, done: impl FnMut() -> bool) {
 
 /// Sends 2,000 messages and kills the leader in between: none may be lost.
 #[test]
+fn a_new_replica_catches_up_with_its_progress_in_every_status() {
+    let mut cluster = Cluster::start(ClusterOptions {
+        nodes: 1,
+        accounts: 1,
+        shards: 1,
+        store_settings: "catch_up_rate_max = \"1MiB\"".to_owned(),
+        ..ClusterOptions::default()
+    })
+    .unwrap();
+    // A body that comes with its command, and uploaded ones, which take eight seconds at that rate.
+    let message = |seed: u64, lines: usize| {
+        let mut random = <rand::rngs::StdRng as rand::SeedableRng>::seed_from_u64(seed);
+        let line = |_| format!("{:032x}\r\n", rand::Rng::random::<u128>(&mut random));
+        let body: String = (0..lines).map(line).collect();
+        format!("Subject: {seed}\r\n\r\n{body}").into_bytes()
+    };
+    let mut imap = cluster.imap(0, 0).unwrap();
+    for (seed, lines) in (0..).zip([10, 60_000, 60_000, 60_000, 60_000, 60_000]) {
+        let text = message(seed, lines);
+        imap.append_many("INBOX", &[("", &text)]).unwrap();
+    }
+    let new = cluster.add_node().unwrap();
+    let status = |node| cluster.member(node).ask(&["status"], "").unwrap();
+    within(Duration::from_secs(60), || {
+        let shown = &status(0)["catch_ups"];
+        shown.as_array().into_iter().flatten().any(|catch_up| {
+            catch_up["node"] == "node2"
+                && catch_up["shard"] == 1
+                && catch_up["percent"].as_u64() > Some(0)
+                && catch_up["remaining_seconds"].is_u64()
+        })
+    });
+    within(Duration::from_secs(60), || status(0)["catch_ups"].is_null());
+    let received = status(new)["node"]["catch_up_received_bytes"].as_u64();
+    assert!(received > Some(5_000_000), "{received:?}");
+    let verified = cluster.member(0).ask(&["cluster", "verify"], "").unwrap();
+    assert!(verified.to_string().contains("node2"), "{verified}");
+}
+
+#[test]
 fn a_leader_killed_in_a_burst_of_2000_messages() {
     const MESSAGES: usize = 2_000;
     let mut shared = Shared::get();

@@ -11,6 +11,7 @@
 //! grow, `backup` what backups and restores cost, and `jmap` JMAP beside Cyrus.
 
 mod backup;
+mod catch_up;
 mod cluster;
 mod come_back;
 mod fail_over;
@@ -36,6 +37,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 pub use backup::{BACKUP_PARTS, BackupOptions, measure_backups};
+pub use catch_up::measure_catch_up;
 pub use cluster::{Bursts, cluster_table, measure_bursts, measure_idle};
 pub use come_back::{FrontEndLoss, StandStill, come_back_table, measure_come_back};
 pub use fail_over::{Event, Interruptions, fail_over_table, measure_fail_over};

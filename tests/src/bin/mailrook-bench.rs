@@ -15,7 +15,7 @@ use mailrook_tests::bench::{
     BACKUP_PARTS, BackupOptions, Event, FrontEndLoss, JmapOptions, Options, PARTS, SIZE_PARTS,
     SIZES, SizeOptions, cluster_table, come_back_table, fail_over_table, growth_table,
     idle_connections_table, json, loads, markdown, measure_backups, measure_bursts,
-    measure_come_back, measure_fail_over, measure_garbage_collection, measure_growth, measure_idle,
+    measure_catch_up, measure_come_back, measure_fail_over, measure_garbage_collection, measure_growth, measure_idle,
     measure_idle_connections, measure_jmap, measure_moves, measure_outgoing, measure_size,
     measure_start_up, measure_survival, measure_ways, moves_table, run, survival_table, ways_table,
 };
@@ -28,6 +28,7 @@ Usage: mailrook-bench [--only NAME]… [--quick] [--peer-only | --mailrook-only]
        mailrook-bench fail-over [TIMES] [kill|cut|restart]…
        mailrook-bench come-back [TIMES] [stop|kill|silence]…
        mailrook-bench cluster [TIMES]
+       mailrook-bench catch-up [MEGABYTES [ROUNDS]]
        mailrook-bench moves [ROUNDS]
        mailrook-bench survive [TIMES]
        mailrook-bench proxy [ROUNDS] [ways|idle]…
@@ -62,6 +63,8 @@ medians of N windows of ten seconds (3).
 `latency` measures FETCH of so many small messages (1,000), of their headers and of one of 5 MB, in round trips of 50 ms between
 nodes (3 rounds).
 `scrub` measures deliveries to three nodes with so much mail (1,000 MB) during a scrub, beside without (3 rounds).
+`catch-up` stores this much mail (10,000 MB) on three nodes, and measures the bytes that a node receives after it has missed 1 % and
+10 % of it, and deliveries meanwhile (3 rounds).
 `size` measures commands in mailboxes of up to a million messages, accounts of up to 10,000 mailboxes, and beside up to a million
 accounts: how much longer each takes when everything is ten times as large.
 `gc` measures deliveries while three nodes with so much mail (2,000 MB) erase a tenth of it; each of the rounds (2) waits five minutes.
@@ -180,6 +183,20 @@ fn cluster(arguments: &[String]) -> io::Result<()> {
     raise_file_limit()?;
     let rows = run(&options, &mut io::stderr())?;
     println!("{}", markdown(&rows, options.rounds));
+    Ok(())
+}
+
+fn catch_up(arguments: &[String]) -> io::Result<()> {
+    let numbers: Result<Vec<u32>, _> = arguments.iter().map(|word| word.parse()).collect();
+    let (megabytes, rounds) = match numbers.as_deref() {
+        Ok([]) => (10_000, 3),
+        Ok([megabytes @ (1..)]) => (*megabytes, 3),
+        Ok([megabytes @ (1..), rounds @ (1..)]) => (*megabytes, *rounds as usize),
+        _ => return Err(io::Error::other("`catch-up` wants numbers; see --help")),
+    };
+    raise_file_limit()?;
+    let bytes = u64::from(megabytes) * 1_000_000;
+    println!("{}", measure_catch_up(bytes, rounds, &mut io::stderr())?);
     Ok(())
 }
 
@@ -424,6 +441,7 @@ fn bench() -> io::Result<()> {
         Some(("fail-over", rest)) => return fail_over(rest),
         Some(("come-back", rest)) => return come_back(rest),
         Some(("cluster", rest)) => return cluster(rest),
+        Some(("catch-up", rest)) => return catch_up(rest),
         Some(("moves", rest)) => return moves(rest),
         Some(("survive", rest)) => return survive(rest),
         Some(("proxy", rest)) => return proxy(rest),

@@ -96,6 +96,8 @@ pub struct MemberOptions<'a> {
     pub serves_network: bool,
     /// Additional lines of its configuration.
     pub settings: &'a str,
+    /// Additional lines of its section `[store]`.
+    pub store_settings: &'a str,
     /// Program that it runs.
     pub program: PathBuf,
 }
@@ -335,13 +337,14 @@ fn config_text(options: &MemberOptions, data: &Path) -> String {
          [listen]\n{listen}\n\
          [[tls.certificate]]\nchain = {chain:?}\nkey = {key:?}\n\n{connections}\
          [login]\nplaintext = true\n\n\
-         [store]\nshards = {shards}\ndisk_reserve = \"{reserve}MiB\"\n\n\
+         [store]\nshards = {shards}\ndisk_reserve = \"{reserve}MiB\"\n{store_settings}\n\n\
          [cluster]\nlisten = [\"{address}:{NODE_PORT}\"]\nname = \"{name}\"\n\n{settings}",
         chain = options.certificate.chain,
         key = options.certificate.key,
         shards = options.shards,
         reserve = DISK_RESERVE_MEBIBYTES,
         settings = options.settings,
+        store_settings = options.store_settings,
     )
 }
 

@@ -57,6 +57,8 @@ pub struct ClusterOptions {
     pub serves_network: bool,
     /// Additional sections of each node's configuration.
     pub settings: String,
+    /// Additional lines of each node's section `[store]`.
+    pub store_settings: String,
     /// Program that the nodes run, if not the one under test.
     pub program: Option<PathBuf>,
 }
@@ -74,6 +76,7 @@ impl Default for ClusterOptions {
             listens_everywhere: false,
             serves_network: false,
             settings: String::new(),
+            store_settings: String::new(),
             program: None,
         }
     }
@@ -141,6 +144,7 @@ impl Cluster {
             listens_everywhere: self.options.listens_everywhere,
             serves_network: self.options.serves_network,
             settings: &self.options.settings,
+            store_settings: &self.options.store_settings,
             program: self.program()?,
         };
         let space = Arc::clone(self.network.space(number));
