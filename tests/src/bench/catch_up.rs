@@ -33,7 +33,11 @@ pub fn measure_catch_up(bytes: u64, rounds: usize, progress: &mut dyn Write) -> 
         store_settings: "log_max = \"64MiB\"".to_owned(),
         ..ClusterOptions::default()
     };
-    writeln!(progress, "filling three nodes with {} MB", bytes / 1_000_000)?;
+    writeln!(
+        progress,
+        "filling three nodes with {} MB",
+        bytes / 1_000_000
+    )?;
     let mut filled = FilledCluster::start(options, bytes)?;
     let mut table = String::from("| load | figure | to reach |\n|---|---|---|\n");
     for percent in MISSED_PERCENT {
@@ -89,11 +93,16 @@ fn come_back(cluster: &mut Cluster) -> io::Result<()> {
         thread::sleep(POLL_INTERVAL);
         // It does not answer while it starts.
         let applied = applied_indexes(&node_status(cluster, RETURNS).unwrap_or_default());
-        if applied.len() == wanted.len() && applied.iter().zip(&wanted).all(|(is, ought)| is >= ought) {
+        if applied.len() == wanted.len()
+            && applied.iter().zip(&wanted).all(|(is, ought)| is >= ought)
+        {
             return Ok(());
         }
     }
-    Err(io::Error::other(format!("no catch-up: {}", cluster.state())))
+    Err(io::Error::other(format!(
+        "no catch-up: {}",
+        cluster.state()
+    )))
 }
 
 fn node_status(cluster: &Cluster, node: usize) -> io::Result<Value> {

@@ -15,9 +15,10 @@ use mailrook_tests::bench::{
     BACKUP_PARTS, BackupOptions, Event, FrontEndLoss, JmapOptions, Options, PARTS, SIZE_PARTS,
     SIZES, SizeOptions, cluster_table, come_back_table, fail_over_table, growth_table,
     idle_connections_table, json, loads, markdown, measure_backups, measure_bursts,
-    measure_catch_up, measure_come_back, measure_fail_over, measure_garbage_collection, measure_growth, measure_idle,
-    measure_idle_connections, measure_jmap, measure_moves, measure_outgoing, measure_size,
-    measure_start_up, measure_survival, measure_ways, moves_table, run, survival_table, ways_table,
+    measure_catch_up, measure_come_back, measure_fail_over, measure_garbage_collection,
+    measure_growth, measure_idle, measure_idle_connections, measure_jmap, measure_moves,
+    measure_outgoing, measure_size, measure_start_up, measure_survival, measure_ways, moves_table,
+    run, survival_table, ways_table,
 };
 use mailrook_tests::harness::raise_file_limit;
 
