@@ -42,7 +42,7 @@ pub(super) fn publish(store: &StoreServices) -> ClockStatus {
     let clock = store.node.clock_status();
     Timestamp::set_unconfirmed_jump(clock.unconfirmed_jump);
     // Otherwise the pings of other nodes set the time, together with the correction that fits it.
-    if largest_offset(store).is_none() {
+    if most_clocks_agree(store).is_none() {
         Timestamp::set_cluster_time(Some(Timestamp(clock.now_ms)));
     }
     clock
@@ -157,10 +157,10 @@ async fn rewind_when_ahead(running: &RunningServer) -> Infallible {
     }
 }
 
-/// False while the nodes' clocks differ: leaders would take turns in setting the time back and forth.
+/// False without a majority of clocks: leaders would take turns in setting the time back and forth.
 fn leads_a_log_that_is_ahead(store: &StoreServices) -> bool {
     let now = Timestamp::now();
-    largest_offset(store).is_none_or(|offset| offset <= CLOCK_JUMP_MIN)
+    most_clocks_agree(store).unwrap_or(true)
         && store
             .node
             .groups()
@@ -171,9 +171,9 @@ fn leads_a_log_that_is_ahead(store: &StoreServices) -> bool {
             })
 }
 
-/// Largest offset of a node's clock; `None` if no other node has told its time.
-fn largest_offset(store: &StoreServices) -> Option<Duration> {
-    store.others.as_ref()?.introductions.largest_clock_offset()
+/// `None` if no other node has told its time.
+fn most_clocks_agree(store: &StoreServices) -> Option<bool> {
+    store.others.as_ref()?.introductions.most_clocks_agree(CLOCK_JUMP_MIN)
 }
 
 fn open_store(running: &RunningServer) -> Option<Arc<StoreServices>> {

@@ -161,21 +161,21 @@ impl PeerAdmission {
         there.map(|there| there.saturating_sub(majority).saturating_add(ignored_ms))
     }
 
-    /// Largest difference between the clock of a node with a store and the majority's; `None` before any other clock is
-    /// known.
-    pub fn largest_clock_offset(&self) -> Option<std::time::Duration> {
+    /// True if more than half of the known clocks of nodes with a store are within `tolerance` of the majority's time;
+    /// `None` before any other clock is known.
+    pub fn most_clocks_agree(&self, tolerance: std::time::Duration) -> Option<bool> {
         let LocalNode::Open(local_node) = self.local_node.get()? else {
             return None;
         };
         let mut nodes: Vec<NodeId> = self.clocks.lock().others.keys().copied().collect();
+        if nodes.is_empty() {
+            return None;
+        }
         nodes.retain(|node| self.member_list.has_store(*node));
-        nodes.push(local_node.node_id());
-        let offsets = nodes
-            .into_iter()
-            .filter_map(|node| self.clock_offset_ms(node));
-        offsets
-            .map(|ms| std::time::Duration::from_millis(ms.unsigned_abs()))
-            .max()
+        nodes.extend(Some(local_node.node_id()).filter(|_| !self.member_list.is_storeless()));
+        let offsets = nodes.iter().filter_map(|node| self.clock_offset_ms(*node));
+        let agreeing = offsets.filter(|ms| u128::from(ms.unsigned_abs()) <= tolerance.as_millis());
+        Some(2 * agreeing.count() > nodes.len())
     }
 
     /// Notes another node's clock, and corrects the log's time by the majority.
@@ -462,6 +462,10 @@ mod tests {
             .unwrap();
         let corrected = correction_ms();
         assert!((corrected - day_ms).abs() < 1000, "{corrected}");
+        let agree = || introductions.most_clocks_agree(std::time::Duration::from_secs(300));
+        assert_eq!(agree(), Some(true));
+        introductions.record_clock(NodeId(3), node.wall_clock_ms() + 2 * day_ms);
+        assert_eq!(agree(), Some(false));
         // Without their stores they are none.
         member_list.update_from_records(&storeless).unwrap();
         assert_eq!(correction_ms(), 0);
