@@ -10,6 +10,7 @@ mod browser_logins;
 mod bucket;
 mod by_hand;
 mod certificates;
+mod clocks;
 mod cluster;
 mod cluster_care;
 mod command_line;

@@ -74,8 +74,12 @@ impl Faults {
             66..73 => {
                 // Up to a day in either direction.
                 let skew = self.chance.range(0, 172_800_000) as i64 - 86_400_000;
-                if let Some(member) = world.members.get(&node) {
-                    member.skew_ms.store(skew, Ordering::Relaxed);
+                // Sometimes on all nodes, as by a common time source.
+                let is_common = skew % 4 == 0;
+                for (id, member) in &world.members {
+                    if is_common || *id == node {
+                        member.skew_ms.store(skew, Ordering::Relaxed);
+                    }
                 }
             }
             73..80 => self.transfer(world, node),

@@ -30,7 +30,7 @@ use std::{
 
 use front::Retry;
 use mailrook_cluster::FaultInjection;
-use run::{NodeTraffic, Scenario, measure_traffic, run, run_old_copy};
+use run::{NodeTraffic, Scenario, measure_traffic, run, run_clock_jumps, run_old_copy};
 
 /// Default number of seeds, which takes less than a minute on two cores.
 const SEEDS: u64 = 50;
@@ -108,6 +108,14 @@ fn an_old_copy_of_a_disk_loses_nothing() {
     log();
     for seed in 1..=4 {
         run_old_copy(seed).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
+    }
+}
+
+#[test]
+fn clocks_that_jump_on_all_nodes_leave_no_trace() {
+    log();
+    for seed in 1..=2 {
+        run_clock_jumps(seed).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
     }
 }
 

@@ -1,6 +1,7 @@
 //! Run of one simulation: the cluster is set up, clients and faults act on it, the faults end, and the invariants are
 //! checked.
 
+mod clock_jumps;
 mod growth;
 mod old_copy;
 mod partial_partition;
@@ -31,8 +32,9 @@ use crate::{
     invariants,
     ledger::Ledger,
     watch::Watch,
-    world::{FRONT, World},
+    world::{EPOCH_MS, FRONT, World},
 };
+pub use clock_jumps::run_clock_jumps;
 pub use growth::{NodeTraffic, measure_traffic};
 pub use old_copy::run_old_copy;
 pub use partial_partition::{Layout, run_partial_partition};
@@ -187,7 +189,7 @@ impl Run {
         let (made, wanted) = (Arc::clone(&accounts), self.accounts);
         let client = front::client(&shared, &[founder]);
         self.world.front.spawn(async move {
-            front::join(&client, founder, &ids, 1_700_000_000_000).await;
+            front::join(&client, founder, &ids, EPOCH_MS).await;
             let to = FEATURE_LEVELS.highest;
             front::command(&client, MetaCommand::RaiseFeatureLevel { to }).await;
             front::command(&client, MetaCommand::SetHealAfter { ms: 60_000 }).await;

@@ -27,7 +27,7 @@ use crate::{
 pub const FRONT: NodeId = NodeId(1 << 40);
 
 /// Start of the simulation, in milliseconds since 1970.
-const EPOCH_MS: i64 = 1_700_000_000_000;
+pub const EPOCH_MS: i64 = 1_800_000_000_000;
 
 /// State shared by all parts of a simulation.
 pub struct Shared {

@@ -58,8 +58,8 @@ impl SimNet {
             .iter()
             .flat_map(|other| [(node, *other), (*other, node)]);
         let judged = pairs.filter_map(|(from, to)| {
-            let speaks = self.inner.lock().nodes.get(&from)?.introduce.clone()?;
-            self.judge((from, to), speaks.start_info(), speaks.introduction())
+            let (introduction, start) = self.inner.lock().introduction_of(from)?;
+            self.judge((from, to), start, introduction)
         });
         judged.collect()
     }
@@ -163,15 +163,20 @@ impl Inner {
     }
 
     fn introduce(&mut self, node: NodeId, to: NodeId) {
-        let of = |node| self.nodes.get(&node)?.introduce.clone();
-        if let (Some(own), Some(_)) = (of(node), of(to)) {
+        let hears = self.nodes.get(&to).is_some_and(|to| to.introduce.is_some());
+        if hears && let Some((introduction, start)) = self.introduction_of(node) {
             let number = self.number();
-            self.send(
-                node,
-                to,
-                What::Ping(number, own.introduction(), own.start_info()),
-            );
+            self.send(node, to, What::Ping(number, introduction, start));
         }
+    }
+
+    /// Introduction and start info of a node.
+    fn introduction_of(&self, node: NodeId) -> Option<(bytes::Bytes, bytes::Bytes)> {
+        let present = self.nodes.get(&node)?;
+        let policy = present.introduce.as_ref()?;
+        // The sender's monotonic clock counts.
+        let _host = present.handle.enter();
+        Some((policy.introduction(), policy.start_info()))
     }
 
     /// Sets the state of the link to `of`, as `node` sees it.
