@@ -173,7 +173,11 @@ fn leads_a_log_that_is_ahead(store: &StoreServices) -> bool {
 
 /// `None` if no other node has told its time.
 fn most_clocks_agree(store: &StoreServices) -> Option<bool> {
-    store.others.as_ref()?.introductions.most_clocks_agree(CLOCK_JUMP_MIN)
+    store
+        .others
+        .as_ref()?
+        .introductions
+        .most_clocks_agree(CLOCK_JUMP_MIN)
 }
 
 fn open_store(running: &RunningServer) -> Option<Arc<StoreServices>> {

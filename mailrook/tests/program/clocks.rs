@@ -65,7 +65,9 @@ impl Site {
             nodes => nodes.iter_mut().for_each(Node::kill),
         }
         self.set_clock(days_ahead);
-        self.machines.nodes[..count].iter_mut().for_each(Node::serve);
+        self.machines.nodes[..count]
+            .iter_mut()
+            .for_each(Node::serve);
         self.first().until_ready();
     }
 
@@ -85,7 +87,9 @@ impl Site {
             let all = nodes.as_array().into_iter().flatten();
             let expiries = all.filter_map(|node| node["certificate_expires"].as_str());
             let renewed = expiries.filter(|expires| wanted.contains(&(*expires).to_owned()));
-            (renewed.count() == count).then_some(()).ok_or(nodes.to_string())
+            (renewed.count() == count)
+                .then_some(())
+                .ok_or(nodes.to_string())
         });
     }
 
@@ -124,8 +128,12 @@ impl Site {
 
     fn until_attempts(&self, count: u64) {
         until("an attempt", || {
-            let queue = self.first().json(&["queue", "list", "--to", "far.test", "--json"])?;
-            (attempts(&queue) >= count).then_some(()).ok_or(queue.to_string())
+            let queue = self
+                .first()
+                .json(&["queue", "list", "--to", "far.test", "--json"])?;
+            (attempts(&queue) >= count)
+                .then_some(())
+                .ok_or(queue.to_string())
         });
     }
 }
@@ -144,7 +152,9 @@ fn attempts(listing: &Value) -> u64 {
 fn one_server_bounces_nothing_by_a_wrong_clock_and_recovers() {
     let mut site = Site::start(1);
     site.first().done(&["domain", "add", "example.test"]);
-    let added = site.first().run_typing(&["account", "add", USER, "--password-stdin"], PASSWORD);
+    let added = site
+        .first()
+        .run_typing(&["account", "add", USER, "--password-stdin"], PASSWORD);
     assert_eq!(added.0, 0, "{added:?}");
     site.submit();
     site.until_attempts(1);

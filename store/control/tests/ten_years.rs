@@ -23,14 +23,25 @@ use mailrook_control::{
     MemberList, NodeCredentialFiles, NodeCredentialStore, QuorumRecoveredGroups,
 };
 use mailrook_kv::{KeySpace, ScanDirection};
-use mailrook_mailbox::{AccountOperation, DeduplicationKey, DeliveryOutcome, account_keys, check_invariants};
-use mailrook_meta::{CaKeyPair, MetaCommand, MetaReply, NewAccount, NodeDescription, PrivateKeyPem};
-use mailrook_store_api::{AccountDirectory, DeliveryRequest, MailboxRecipient, Mailstore, PreparedMessage};
-use mailrook_store_client::{StoreClient, StoreClientDependencies, StoreClientOptions, state_machine_factory};
-use mailrook_transport::{
-    ClusterCa, ClusterCertificateError, ClusterNetwork, MemoryNetworkHub, NodePrivateKey, RequestHandlers, TlsCredentials,
+use mailrook_mailbox::{
+    AccountOperation, DeduplicationKey, DeliveryOutcome, account_keys, check_invariants,
 };
-use mailrook_types::{AccountId, Address, Domain, Flags, MailboxId, NodeId, ShardId, Timestamp, UidSet};
+use mailrook_meta::{
+    CaKeyPair, MetaCommand, MetaReply, NewAccount, NodeDescription, PrivateKeyPem,
+};
+use mailrook_store_api::{
+    AccountDirectory, DeliveryRequest, MailboxRecipient, Mailstore, PreparedMessage,
+};
+use mailrook_store_client::{
+    StoreClient, StoreClientDependencies, StoreClientOptions, state_machine_factory,
+};
+use mailrook_transport::{
+    ClusterCa, ClusterCertificateError, ClusterNetwork, MemoryNetworkHub, NodePrivateKey,
+    RequestHandlers, TlsCredentials,
+};
+use mailrook_types::{
+    AccountId, Address, Domain, Flags, MailboxId, NodeId, ShardId, Timestamp, UidSet,
+};
 
 const DAY: Duration = Duration::from_secs(86_400);
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -77,7 +88,9 @@ impl Process {
         let begun = Instant::now();
         let node = loop {
             let environment = NodeEnvironment::default().with_wall_clock(|| Timestamp::now().0);
-            match Node::open_with_environment(options.clone(), state_machine_factory(), environment).await {
+            match Node::open_with_environment(options.clone(), state_machine_factory(), environment)
+                .await
+            {
                 Ok(node) => break Arc::new(node),
                 // The last process closes its files a little later.
                 Err(error) => assert!(begun.elapsed() < TIMEOUT, "{error}"),
@@ -99,7 +112,12 @@ impl Process {
             control: service.handler(),
         };
         hub.start_node(id, handlers);
-        Process { node, network, client, service }
+        Process {
+            node,
+            network,
+            client,
+            service,
+        }
     }
 
     async fn stop(self, hub: &MemoryNetworkHub) {
@@ -121,11 +139,16 @@ impl Process {
                 zone: String::new(),
                 levels: FEATURE_LEVELS,
             }),
-            MetaCommand::RaiseFeatureLevel { to: FEATURE_LEVELS.highest },
+            MetaCommand::RaiseFeatureLevel {
+                to: FEATURE_LEVELS.highest,
+            },
             MetaCommand::PutClusterCa {
                 epoch_before: 0,
                 trusted: vec![certificate.clone()],
-                signer: CaKeyPair { certificate, key: PrivateKeyPem::new(key.as_str()) },
+                signer: CaKeyPair {
+                    certificate,
+                    key: PrivateKeyPem::new(key.as_str()),
+                },
             },
             MetaCommand::AddDomain(Domain::parse("example.test").unwrap()),
             MetaCommand::AddAccount(NewAccount {
@@ -149,7 +172,8 @@ impl Process {
     async fn renew_certificate(&self, folder: &Path) -> u64 {
         let files = NodeCredentialFiles::in_folder(folder);
         let credentials = Arc::new(NodeCredentialStore::new(files, Arc::new(NoNetwork)).unwrap());
-        let member_list = Arc::new(MemberList::open(folder.join("nodes"), self.node.node_id()).unwrap());
+        let member_list =
+            Arc::new(MemberList::open(folder.join("nodes"), self.node.node_id()).unwrap());
         self.service.start(ControlServiceContext {
             node: Arc::downgrade(&self.node),
             directory: Arc::new(self.client.clone()),
@@ -168,7 +192,10 @@ impl Process {
         };
         let (task, signer) = (renewer.start(), credentials.status().trusted[0]);
         let now = UNIX_EPOCH + Timestamp::now().since_epoch();
-        until("a certificate", || !credentials.status().needs_renewal(signer, now)).await;
+        until("a certificate", || {
+            !credentials.status().needs_renewal(signer, now)
+        })
+        .await;
         task.abort();
         let _ = task.await;
         credentials.status().expires_s
@@ -182,7 +209,9 @@ impl Process {
             let delivery = DeliveryRequest {
                 message: Arc::new(PreparedMessage::new(message(number).as_bytes()).unwrap()),
                 received: Timestamp::now(),
-                key: Some(DeduplicationKey(*blake3::hash(&number.to_le_bytes()).as_bytes())),
+                key: Some(DeduplicationKey(
+                    *blake3::hash(&number.to_le_bytes()).as_bytes(),
+                )),
                 begun: None,
                 recipients: vec![MailboxRecipient {
                     account,
@@ -194,14 +223,22 @@ impl Process {
                 confirmed_acks: Vec::new(),
             };
             let outcomes = self.client.deliver(&mut sequence, delivery).await.unwrap();
-            assert!(matches!(outcomes[..], [Ok(DeliveryOutcome::Delivered(_))]), "{outcomes:?}");
+            assert!(
+                matches!(outcomes[..], [Ok(DeliveryOutcome::Delivered(_))]),
+                "{outcomes:?}"
+            );
         }
         let mut uids = UidSet::default();
         for uid in first + 1..first + MESSAGES {
             uids.insert(mailrook_types::Uid::new(uid).unwrap());
         }
-        let remove = AccountOperation::Remove { mailbox: INBOX, uids };
-        let removed = self.client.execute_operation(&mut sequence, account, remove);
+        let remove = AccountOperation::Remove {
+            mailbox: INBOX,
+            uids,
+        };
+        let removed = self
+            .client
+            .execute_operation(&mut sequence, account, remove);
         removed.await.unwrap().unwrap();
     }
 
@@ -214,10 +251,16 @@ impl Process {
         let mut all = BTreeMap::new();
         let read = self.group(shard).read(|view| {
             for (number, space) in KeySpace::ALL.into_iter().enumerate() {
-                let scanned = view.scan(space, &[], &[0xff; 64], ScanDirection::Forward, &mut |key, value| {
-                    all.insert((number, key.to_vec()), value.to_vec());
-                    ControlFlow::Continue(())
-                });
+                let scanned = view.scan(
+                    space,
+                    &[],
+                    &[0xff; 64],
+                    ScanDirection::Forward,
+                    &mut |key, value| {
+                        all.insert((number, key.to_vec()), value.to_vec());
+                        ControlFlow::Continue(())
+                    },
+                );
                 scanned.unwrap();
             }
         });
@@ -247,7 +290,12 @@ fn count_files(folder: &Path) -> (usize, usize) {
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         let (blobs, others) = match entry.path() {
             path if path.is_dir() => count_files(&path),
-            path if path.extension().is_some_and(|extension| extension == "blob") => (1, 0),
+            path if path
+                .extension()
+                .is_some_and(|extension| extension == "blob") =>
+            {
+                (1, 0)
+            }
             _ => (0, 1),
         };
         counts = (counts.0 + blobs, counts.1 + others);
@@ -266,10 +314,13 @@ async fn ten_years_leave_bounded_files_and_keys_and_a_new_node_gets_everything()
         None => 40,
     };
     let root = tempfile::tempdir().unwrap();
-    let [store, credentials, new_store] = ["store", "cluster", "new"].map(|name| root.path().join(name));
+    let [store, credentials, new_store] =
+        ["store", "cluster", "new"].map(|name| root.path().join(name));
     let hub = MemoryNetworkHub::default();
     let (cluster, id) = Node::create_first_node(&store, 1).unwrap();
-    NodeCredentialFiles::in_folder(&credentials).create_with_new_ca(cluster, id).unwrap();
+    NodeCredentialFiles::in_folder(&credentials)
+        .create_with_new_ca(cluster, id)
+        .unwrap();
     let mut old = Process::start(&hub, &store, id).await;
     let account = old.set_up(&credentials).await;
     let directory_keys = old.contents(ShardId::META).len();
@@ -281,7 +332,11 @@ async fn ten_years_leave_bounded_files_and_keys_and_a_new_node_gets_everything()
             old.receive_mail(account, period).await;
         }
         old.stop(&hub).await;
-        let_pass(if period < periods { DAY * 3_650 / periods } else { DAY * 130 });
+        let_pass(if period < periods {
+            DAY * 3_650 / periods
+        } else {
+            DAY * 130
+        });
         old = Process::start(&hub, &store, id).await;
         expiries.insert(old.renew_certificate(&credentials).await);
         old.client.remove_expired().await.unwrap();
@@ -292,25 +347,43 @@ async fn ten_years_leave_bounded_files_and_keys_and_a_new_node_gets_everything()
     let violations = old.group(SHARD).read(check_invariants).unwrap().unwrap();
     assert_eq!(violations, Vec::<String>::new());
     let (shard, prefix) = (old.contents(SHARD), account_keys(account));
-    let of_account = shard.keys().filter(|(_, key)| key.starts_with(&prefix)).count();
-    assert!(of_account <= ACCOUNT_KEYS_PER_PERIOD_MAX * kept, "{of_account} keys");
+    let of_account = shard
+        .keys()
+        .filter(|(_, key)| key.starts_with(&prefix))
+        .count();
+    assert!(
+        of_account <= ACCOUNT_KEYS_PER_PERIOD_MAX * kept,
+        "{of_account} keys"
+    );
     // A record and a chunk for each body, and the record of the shard.
     assert_eq!(shard.len() - of_account, 2 * kept + 1);
     // Each start is granted a client id, of which the directory keeps the last 4,096.
     let grown = old.contents(ShardId::META).len() - directory_keys;
     assert!(grown <= 2 * kept + 8, "{grown} more keys in the directory");
-    until("blob files to be merged", || count_files(&store).0 <= BLOB_FILES_MAX).await;
+    until("blob files to be merged", || {
+        count_files(&store).0 <= BLOB_FILES_MAX
+    })
+    .await;
     let (blobs, others) = count_files(&store);
-    assert!(blobs > 0 && others <= OTHER_FILES_MAX, "{blobs} blob files, {others} others");
+    assert!(
+        blobs > 0 && others <= OTHER_FILES_MAX,
+        "{blobs} blob files, {others} others"
+    );
 
     Node::create_joining_node(&new_store, cluster, NodeId(2)).unwrap();
     let new = Process::start(&hub, &new_store, NodeId(2)).await;
     for shard in [ShardId::META, SHARD] {
-        new.node.add_replica(shard, CommitPosition::default()).await.unwrap();
+        new.node
+            .add_replica(shard, CommitPosition::default())
+            .await
+            .unwrap();
         old.node.add_learner(shard, NodeId(2)).await.unwrap();
         let applied = |process: &Process| process.group(shard).status().applied_index;
         until("the new replica", || applied(&new) == applied(&old)).await;
-        assert!(new.contents(shard) == old.contents(shard), "group {shard} differs");
+        assert!(
+            new.contents(shard) == old.contents(shard),
+            "group {shard} differs"
+        );
     }
     let mailstore: &dyn Mailstore = &old.client;
     let uids = mailstore.uids(account, INBOX).await.unwrap().unwrap();

@@ -49,21 +49,27 @@ impl Run {
         for id in self.world.ids() {
             self.world.crash(id, 100);
         }
-        if !self.until(RECOVERED_MAX_MS, |run| run.is_whole() && run.logs_ahead() > 0) {
+        if !self.until(RECOVERED_MAX_MS, |run| {
+            run.is_whole() && run.logs_ahead() > 0
+        }) {
             return Err("no log has followed the clocks of a start".to_owned());
         }
 
         self.set_clocks(0);
         self.until(2_000, |_| false);
         let is_rewound = self.rewind();
-        if !self.until(RECOVERED_MAX_MS, |run| is_rewound.load(Ordering::Relaxed) && run.logs_ahead() == 0) {
+        if !self.until(RECOVERED_MAX_MS, |run| {
+            is_rewound.load(Ordering::Relaxed) && run.logs_ahead() == 0
+        }) {
             return Err(format!("not rewound {}", self.describe(true)));
         }
         // From here on the time must not go back again. Other replicas take over, and replay the rewind.
         for id in self.world.ids() {
             self.world.crash(id, 100);
         }
-        self.until(RECOVERED_MAX_MS, |run| run.is_whole() && run.logs_ahead() == 0);
+        self.until(RECOVERED_MAX_MS, |run| {
+            run.is_whole() && run.logs_ahead() == 0
+        });
         self.until(2_000, |_| false);
         self.watch = Watch::default();
         let mut recovered = self.recover(&accounts, &stop);
@@ -83,7 +89,9 @@ impl Run {
     fn logs_ahead(&self) -> usize {
         let limit_ms = EPOCH_MS + self.world.shared.now_ms() as i64 + 60_000;
         let replicas = self.groups().flatten();
-        replicas.filter(|status| status.log_time_ms > limit_ms).count()
+        replicas
+            .filter(|status| status.log_time_ms > limit_ms)
+            .count()
     }
 
     /// Starts to rewind all groups. The flag is set when that is done.
