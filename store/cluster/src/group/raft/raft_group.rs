@@ -489,14 +489,6 @@ impl RaftGroup {
         self.replica_state.stop(cause);
     }
 
-    /// Deletes the files of a snapshot whose transfer was interrupted. Blocks.
-    pub(crate) fn discard_interrupted_snapshot(&self) -> std::io::Result<()> {
-        match self.receiving.try_lock() {
-            Ok(_idle) => self.state.remove_transfer_folders(),
-            Err(_) => Ok(()),
-        }
-    }
-
     /// Reports the flushed position to openraft, which then compacts the log.
     pub(crate) fn compact_log(&self) {
         let flushed = self.state.flushed().log_id.map_or(0, |id| id.index);

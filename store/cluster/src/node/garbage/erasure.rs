@@ -142,9 +142,6 @@ impl Erasure<'_> {
 
     /// True if the group has a checkpoint, a replaced state or a partly received snapshot.
     fn has_snapshot_files(&self, round: &ErasureRound) -> io::Result<bool> {
-        if self.urgency >= Urgency::Forced {
-            self.group.discard_interrupted_snapshot()?;
-        }
         for entry in fs::read_dir(self.inner.dir.group_path(self.group.shard()))? {
             let entry = entry?;
             if entry.file_type()?.is_dir() && entry.file_name() != round.folder.as_str() {

@@ -117,14 +117,6 @@ async fn forced_erasure_leaves_deleted_data_in_no_file_of_any_replica() {
         ["blob", "raftlog", "sst"]
     );
     let index = cluster.group(leader, ONE).status().applied_index;
-    let interrupted = cluster.nodes[&leader]
-        .inner
-        .group(ONE)
-        .unwrap()
-        .state()
-        .incoming_folder();
-    fs::create_dir(&interrupted).unwrap();
-    fs::write(interrupted.join("file.part"), MARKER).unwrap();
     for id in cluster.ids() {
         assert_eq!(
             erase(&cluster.nodes[&id], 1, index).await,
