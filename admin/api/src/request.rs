@@ -371,7 +371,11 @@ pub enum AdminRequest {
     /// Reads certificates and settings again.
     Reload,
     /// Erases deleted mail from the files of all nodes, and waits for that.
-    EraseDeleted,
+    EraseDeleted {
+        /// Leaves out mail that was deleted in the last five minutes, instead of waiting until it may go.
+        #[serde(default)]
+        no_wait: bool,
+    },
     /// Removes the errors that this node has logged from its status.
     ClearErrors,
     /// Stops the server gracefully.
@@ -462,7 +466,7 @@ impl AdminRequest {
             AdminRequest::Status => "status",
             AdminRequest::Health => "health",
             AdminRequest::CertificateRenew { .. } => "certificate-renew",
-            AdminRequest::EraseDeleted => "erase-deleted",
+            AdminRequest::EraseDeleted { .. } => "erase-deleted",
             AdminRequest::Reload => "reload",
             AdminRequest::ClearErrors => "clear-errors",
             AdminRequest::Stop => "stop",
@@ -475,7 +479,7 @@ impl AdminRequest {
         match self {
             // A store may have 100,000 files to remove, each by a request.
             AdminRequest::ClusterVerify
-            | AdminRequest::EraseDeleted
+            | AdminRequest::EraseDeleted { .. }
             | AdminRequest::Rebalance { .. }
             | AdminRequest::BackupPrune { .. } => None,
             // The DNS may have many questions to answer late, each within its own time.

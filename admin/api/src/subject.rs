@@ -143,7 +143,7 @@ impl AdminRequest {
             | AdminRequest::Status
             | AdminRequest::Health
             | AdminRequest::Reload
-            | AdminRequest::EraseDeleted
+            | AdminRequest::EraseDeleted { .. }
             | AdminRequest::ClearErrors
             | AdminRequest::Stop => None,
         }

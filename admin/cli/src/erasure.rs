@@ -6,8 +6,8 @@ use mailrook_types::ShardId;
 use super::{CliError, Context, unexpected_reply};
 
 /// Erases deleted mail on all nodes, and fails if some may be left.
-pub fn run(context: &Context) -> Result<(), CliError> {
-    let report = match context.ask(&AdminRequest::EraseDeleted)? {
+pub fn run(no_wait: bool, context: &Context) -> Result<(), CliError> {
+    let report = match context.ask(&AdminRequest::EraseDeleted { no_wait })? {
         AdminReply::Erasure { erasure } => erasure,
         other => return Err(unexpected_reply(&other)),
     };

@@ -107,7 +107,11 @@ pub enum ServerCommand {
     #[command(
         after_help = "Example:\n  mailrook erase-deleted\n\nRewrites the files that hold deleted mail, one node after the other, at store.gc_rate. That may take hours. No mail is\ndeleted by it, and backups are not changed. Exits with 1 if deleted mail may be left, and says where and why."
     )]
-    EraseDeleted,
+    EraseDeleted {
+        /// Do not wait five minutes for mail that was just deleted, and leave it out
+        #[arg(long)]
+        no_wait: bool,
+    },
     /// Stop the server gracefully
     #[command(after_help = "Example:\n  mailrook stop")]
     Stop,
@@ -133,7 +137,7 @@ pub fn run(command: ServerCommand, context: &Context) -> Result<(), CliError> {
         ServerCommand::Vip(command) => vip::run(command, context),
         ServerCommand::Doctor(arguments) => doctor::run(&arguments, context),
         ServerCommand::Reload => server::reload(context),
-        ServerCommand::EraseDeleted => erasure::run(context),
+        ServerCommand::EraseDeleted { no_wait } => erasure::run(no_wait, context),
         ServerCommand::Stop => server::stop(context),
     }
 }

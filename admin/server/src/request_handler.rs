@@ -66,7 +66,7 @@ pub trait ServerHost: Send + Sync + 'static {
         Box::pin(async { Ok(0) })
     }
     /// Erases deleted mail from the files of all nodes.
-    fn erase_deleted(&self) -> BoxFuture<'_, Result<ErasureReport, AdminError>> {
+    fn erase_deleted(&self, _no_wait: bool) -> BoxFuture<'_, Result<ErasureReport, AdminError>> {
         Box::pin(async { Err(AdminError::Refused("this server has no files".to_owned())) })
     }
     /// Asks it to stop.
@@ -277,8 +277,8 @@ impl RequestHandler {
                 Err(why) => Err(AdminError::Refused(why)),
             },
             AdminRequest::Restore { user, step } => self.take_restore_step(&user, step).await,
-            AdminRequest::EraseDeleted => Ok(AdminReply::Erasure {
-                erasure: self.host.erase_deleted().await?,
+            AdminRequest::EraseDeleted { no_wait } => Ok(AdminReply::Erasure {
+                erasure: self.host.erase_deleted(no_wait).await?,
             }),
             AdminRequest::ClearErrors => {
                 self.host.clear_errors();

@@ -17,7 +17,8 @@ use mailrook_cluster::{ConsensusGroup, Node, simulation::run_blocking};
 use mailrook_control::call_peer;
 use mailrook_kv::{KvError, ReadView};
 use mailrook_mailbox::{
-    has_bodies_to_free, has_overdue_cleanup, limits::UNREFERENCED_BODY_RETENTION,
+    has_bodies_to_free, has_overdue_cleanup,
+    limits::UNREFERENCED_BODY_RETENTION_LOW_DISK as BODY_RETENTION,
 };
 use mailrook_store_client::StoreClient;
 use mailrook_types::{NodeId, ShardId};
@@ -34,7 +35,11 @@ const EXPIRE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Interval of checks for the end of a node's erasure.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-const RECENTLY_DELETED: &str = "mail deleted in the last five minutes is kept for clients that are still reading it, and large deletions take a while; run the command again in five minutes";
+/// Time beyond the retention of bodies, for clocks that differ between the nodes.
+const CLOCK_MARGIN: Duration = Duration::from_secs(10);
+
+const RECENTLY_DELETED: &str = "mail deleted in the last five minutes is kept for clients that are still reading it; run the command again";
+const STILL_PURGING: &str = "a large deletion was still in progress; run the command again";
 const QUARANTINED: &str = "the folder quarantine in its data directory is not empty; delete its contents once you no longer need them";
 
 /// Request of the node that runs the command.
@@ -44,9 +49,9 @@ pub enum ErasureRequest {
     /// Drops expired data and unreferenced bodies. Answered by `()`.
     #[serde(rename = "erasure-expire")]
     Expire,
-    /// Answered by a list of [`ReplicaPosition`].
+    /// Answered by a list of [`ReplicaPosition`], about mail deleted before these log times, or else until now.
     #[serde(rename = "erasure-positions")]
-    Positions,
+    Positions { before_ms: Vec<(ShardId, i64)> },
     /// Starts an erasure up to these entries, unless it is started. Answered by an optional [`NodeErasure`].
     #[serde(rename = "erasure-poll")]
     Poll {
@@ -60,8 +65,11 @@ pub enum ErasureRequest {
 struct ReplicaPosition {
     shard: ShardId,
     applied_index: u64,
-    /// True if the state still holds deleted messages or their bodies.
-    has_deleted_mail: bool,
+    log_time_ms: i64,
+    /// True while deleted messages are still being removed from the state.
+    is_purging: bool,
+    /// True if the state still holds bodies of deleted messages.
+    has_deleted_bodies: bool,
 }
 
 /// Result of a node's erasure.
@@ -99,10 +107,13 @@ impl ErasureService {
                 expired.and(freed).map_err(text)?;
                 serde_json::to_vec(&())
             }
-            ErasureRequest::Positions => {
+            ErasureRequest::Positions { before_ms } => {
+                let before_ms: BTreeMap<ShardId, i64> = before_ms.into_iter().collect();
                 let read = move || -> Result<Vec<_>, String> {
                     let running = node.groups().filter(|group| !group.is_stopped());
-                    running.map(|group| position(&*group)).collect()
+                    let shards = running
+                        .map(|group| position(&*group, before_ms.get(&group.shard()).copied()));
+                    shards.collect()
                 };
                 serde_json::to_vec(&run_blocking(read).await.map_err(text)??)
             }
@@ -119,31 +130,98 @@ impl ErasureService {
     }
 }
 
-fn position(group: &dyn ConsensusGroup) -> Result<ReplicaPosition, String> {
+fn position(group: &dyn ConsensusGroup, before_ms: Option<i64>) -> Result<ReplicaPosition, String> {
     let shard = group.shard();
-    let has_deleted_mail = shard != ShardId::META
-        && group
-            .read_with_time(has_deleted_mail)
-            .map_err(text)?
-            .map_err(text)?;
+    let read = |view: &dyn ReadView, now_ms: i64| -> Result<_, KvError> {
+        if shard == ShardId::META {
+            return Ok((now_ms, false, false));
+        }
+        let freeable_ms = before_ms
+            .unwrap_or(now_ms)
+            .saturating_add(BODY_RETENTION.as_millis() as i64);
+        // In 1970 nothing has expired, so only unfinished removals count.
+        Ok((
+            now_ms,
+            has_overdue_cleanup(view, 0)?,
+            has_bodies_to_free(view, freeable_ms)?,
+        ))
+    };
+    let (log_time_ms, is_purging, has_deleted_bodies) =
+        group.read_with_time(read).map_err(text)?.map_err(text)?;
     Ok(ReplicaPosition {
         shard,
         // Read afterwards, so that it includes the deletions that the check has seen.
         applied_index: group.status().applied_index,
-        has_deleted_mail,
+        log_time_ms,
+        is_purging,
+        has_deleted_bodies,
     })
 }
 
-fn has_deleted_mail(view: &dyn ReadView, now_ms: i64) -> Result<bool, KvError> {
-    let after_retention = now_ms.saturating_add(UNREFERENCED_BODY_RETENTION.as_millis() as i64);
-    // In 1970 nothing has expired, so only unfinished removals count.
-    Ok(has_overdue_cleanup(view, 0)? || has_bodies_to_free(view, after_retention)?)
+/// State of the cluster before the erasure.
+#[derive(Default)]
+struct Survey {
+    /// Position of each shard's most advanced replica.
+    newest: BTreeMap<ShardId, ReplicaPosition>,
+    reached: Vec<(NodeId, String)>,
+    unreached: Vec<ErasureGap>,
 }
 
-/// Erases deleted mail on all nodes of the cluster. `own_name` is the name of this one.
+impl Survey {
+    /// Has all nodes drop the deleted mail that may go, and asks them what is left.
+    async fn take(
+        store: &StoreServices,
+        nodes: &[(NodeId, String)],
+        before_ms: Vec<(ShardId, i64)>,
+    ) -> Survey {
+        // A failure here leaves deleted mail in the state, which the positions show.
+        let expire = |node| ask::<()>(store, node, ErasureRequest::Expire, EXPIRE_TIMEOUT);
+        join_all(nodes.iter().map(|(node, _)| expire(*node))).await;
+        let request = ErasureRequest::Positions { before_ms };
+        let mut survey = Survey::default();
+        for (node, name) in nodes {
+            match ask::<Vec<ReplicaPosition>>(store, *node, request.clone(), REQUEST_TIMEOUT).await
+            {
+                Ok(positions) => {
+                    positions
+                        .into_iter()
+                        .for_each(|position| survey.add(position));
+                    survey.reached.push((*node, name.clone()));
+                }
+                Err(cause) => survey.unreached.push(unanswered(name, &cause)),
+            }
+        }
+        survey
+    }
+
+    fn add(&mut self, position: ReplicaPosition) {
+        let known = self.newest.get(&position.shard);
+        if known.is_none_or(|known| known.applied_index < position.applied_index) {
+            self.newest.insert(position.shard, position);
+        }
+    }
+
+    /// Gap of the shards for which `is_affected` holds, if there are any.
+    fn gap(&self, reason: &str, is_affected: fn(&ReplicaPosition) -> bool) -> Option<ErasureGap> {
+        let affected = self
+            .newest
+            .values()
+            .filter(|position| is_affected(position));
+        let shards: Vec<u32> = affected.map(|position| position.shard.0).collect();
+        (!shards.is_empty()).then(|| ErasureGap {
+            node: None,
+            shards,
+            reason: reason.to_owned(),
+        })
+    }
+}
+
+/// Erases the mail deleted so far on all nodes of the cluster. `own_name` is the name of this one. Unless `no_wait`
+/// is set, it first waits until the bodies of recently deleted mail may go.
 pub(super) async fn erase_deleted(
     store: Option<Arc<StoreServices>>,
     own_name: String,
+    no_wait: bool,
 ) -> Result<ErasureReport, AdminError> {
     let store = store.ok_or_else(|| AdminError::Unavailable("the server is stopping".into()))?;
     let mut nodes = vec![(store.node.node_id(), own_name)];
@@ -156,37 +234,29 @@ pub(super) async fn erase_deleted(
     nodes.sort_by(|(_, a), (_, b)| a.cmp(b));
     let id = getrandom::u64().map_err(|error| AdminError::Internal(error.to_string()))?;
 
-    // A failure here leaves deleted mail in the state, which the positions show.
-    let expire = |node| ask::<()>(&store, node, ErasureRequest::Expire, EXPIRE_TIMEOUT);
-    join_all(nodes.iter().map(|(node, _)| expire(*node))).await;
-
+    let mut survey = Survey::take(&store, &nodes, Vec::new()).await;
+    let purging = survey.gap(STILL_PURGING, |position| position.is_purging);
+    let recent =
+        |survey: &Survey| survey.gap(RECENTLY_DELETED, |position| position.has_deleted_bodies);
+    if !no_wait && recent(&survey).is_some() {
+        let times = survey
+            .newest
+            .values()
+            .map(|position| (position.shard, position.log_time_ms));
+        let before_ms = times.collect();
+        tokio::time::sleep(BODY_RETENTION + CLOCK_MARGIN).await;
+        survey = Survey::take(&store, &nodes, before_ms).await;
+    }
     let mut report = ErasureReport::default();
-    let mut newest: BTreeMap<ShardId, ReplicaPosition> = BTreeMap::new();
-    let mut reached = Vec::new();
-    for (node, name) in nodes {
-        let request = ErasureRequest::Positions;
-        match ask::<Vec<ReplicaPosition>>(&store, node, request, REQUEST_TIMEOUT).await {
-            Ok(positions) => {
-                for position in positions {
-                    let known = newest.get(&position.shard);
-                    if known.is_none_or(|known| known.applied_index < position.applied_index) {
-                        newest.insert(position.shard, position);
-                    }
-                }
-                reached.push((node, name));
-            }
-            Err(cause) => report.remaining.push(unanswered(&name, &cause)),
-        }
-    }
-    let recent = newest.values().filter(|position| position.has_deleted_mail);
-    let recent: Vec<u32> = recent.map(|position| position.shard.0).collect();
-    if !recent.is_empty() {
-        report.remaining.push(ErasureGap {
-            node: None,
-            shards: recent,
-            reason: RECENTLY_DELETED.to_owned(),
-        });
-    }
+    report
+        .remaining
+        .extend(purging.into_iter().chain(recent(&survey)));
+    let Survey {
+        newest,
+        reached,
+        unreached,
+    } = survey;
+    report.remaining.extend(unreached);
 
     let indexes = newest
         .values()

@@ -381,9 +381,9 @@ impl ServerHost for RunningServer {
         self.log.errors.clear();
     }
 
-    fn erase_deleted(&self) -> BoxFuture<'_, Result<ErasureReport, AdminError>> {
+    fn erase_deleted(&self, no_wait: bool) -> BoxFuture<'_, Result<ErasureReport, AdminError>> {
         let name = self.config.read().cluster.name.clone();
-        super::erasure::erase_deleted(self.store.read().clone(), name).boxed()
+        super::erasure::erase_deleted(self.store.read().clone(), name, no_wait).boxed()
     }
 
     fn start_scrub(&self) -> BoxFuture<'_, Result<(), AdminError>> {

@@ -69,7 +69,7 @@ fn deleted_mail_is_in_no_file_once_the_command_succeeds() {
     drop(imap);
 
     machines.nodes[2].stop();
-    let (code, printed, _) = machines.nodes[0].run(&["erase-deleted"]);
+    let (code, printed, _) = machines.nodes[0].run(&["erase-deleted", "--no-wait"]);
     assert_eq!(code, 1, "{printed}");
     assert!(printed.contains("on n3: the node is down"), "{printed}");
     assert!(
@@ -93,7 +93,7 @@ fn deleted_mail_is_in_no_file_once_the_command_succeeds() {
     machines.nodes.iter().for_each(Node::until_ready);
     let node = &machines.nodes[0];
     until("a complete erasure", || {
-        let (code, printed, said) = node.run(&["erase-deleted"]);
+        let (code, printed, said) = node.run(&["erase-deleted", "--no-wait"]);
         (code == 0).then_some(()).ok_or(printed + &said)
     });
     for name in ["n1", "n2", "n3"] {
