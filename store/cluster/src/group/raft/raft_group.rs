@@ -489,6 +489,16 @@ impl RaftGroup {
         self.replica_state.stop(cause);
     }
 
+    /// Compacts the log, including the entries that were flushed before the start. openraft takes those for
+    /// its first snapshot, and purges by itself only after a newer one.
+    pub(crate) fn purge_log(&self) {
+        self.compact_log();
+        let (raft, flushed) = (self.raft.clone(), self.state.flushed().index());
+        // An error means that the engine has stopped, which is reported where it happens.
+        self.runtime
+            .spawn(async move { raft.trigger().purge_log(flushed).await.ok() });
+    }
+
     /// Reports the flushed position to openraft, which then compacts the log.
     pub(crate) fn compact_log(&self) {
         let flushed = self.state.flushed().log_id.map_or(0, |id| id.index);

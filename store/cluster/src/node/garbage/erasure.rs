@@ -26,7 +26,7 @@ pub(super) enum Urgency {
     None,
     /// Half of the deadline has passed. The erasure yields to other replicas and to backups.
     Due,
-    /// An administrator waits. The erasure yields to backups only.
+    /// An administrator waits. The erasure yields to backups and to running catch-ups.
     Forced,
     /// Three quarters of the deadline have passed. The erasure yields to nothing.
     Late,
@@ -164,12 +164,14 @@ impl Erasure<'_> {
         }
         let status = self.group.status();
         let mut others = status.progress.iter();
-        if self.urgency < Urgency::Forced
-            && others.any(|other| other.matched_index < status.flushed_index)
+        let has_lagging = others.any(|other| other.matched_index < status.flushed_index);
+        let is_pinned = self.inner.snapshots.log_pins.is_pinned(status.shard);
+        if self.urgency < Urgency::Forced && has_lagging
+            || self.urgency < Urgency::Late && is_pinned
         {
             return Ok(ErasureStep::Waits("another replica still needs the log"));
         }
-        self.group.compact_log();
+        self.group.purge_log();
         Ok(ErasureStep::Waits("the Raft log is not compacted yet"))
     }
 }
