@@ -386,6 +386,17 @@ mod tests {
         assert_eq!(fresh(dir.path()).applied(), AppliedState::default());
     }
 
+    #[test]
+    fn open_state_takes_little_disk_space() {
+        use std::os::unix::fs::MetadataExt;
+        let dir = tempfile::tempdir().unwrap();
+        let state = fresh(dir.path());
+        let files = std::fs::read_dir(state.current_folder().unwrap()).unwrap();
+        let blocks = files.flatten().flat_map(|file| file.metadata());
+        let bytes: u64 = blocks.map(|file| file.blocks() * 512).sum();
+        assert!(bytes < 1 << 20, "{bytes} bytes");
+    }
+
     fn at(index: u64) -> AppliedState {
         AppliedState {
             log_id: Some(log_id(1, 1, index)),

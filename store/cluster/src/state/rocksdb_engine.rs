@@ -28,6 +28,9 @@ pub(super) const BLOB_FILE_BYTES: u64 = 128 << 20;
 /// Bytes after which written data is passed to the disk, so that a flush does not end in one long sync.
 const SYNC_STEP_BYTES: u64 = 1 << 20;
 
+/// Disk space that a `MANIFEST` takes ahead. With the default of 4 MiB, a start would need 256 MiB for 64 groups.
+const MANIFEST_PREALLOCATION_BYTES: usize = 64 << 10;
+
 /// Bits per key in the Bloom filters: one in a hundred lookups of a missing key reads a block in vain.
 const BLOOM_BITS: f64 = 10.0;
 
@@ -107,6 +110,7 @@ impl RocksDbEngine {
         options.set_max_open_files(self.open_files_max);
         options.set_max_background_jobs(4);
         options.set_bytes_per_sync(SYNC_STEP_BYTES);
+        options.set_manifest_preallocation_size(MANIFEST_PREALLOCATION_BYTES);
         options.set_log_level(LogLevel::Warn);
         options.set_max_log_file_size(INFO_LOG_BYTES);
         options.set_keep_log_file_num(2);
