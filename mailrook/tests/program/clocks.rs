@@ -4,7 +4,6 @@ use std::fs;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use mailrook_types::Timestamp;
-use serde_json::Value;
 
 use crate::{
     by_hand::{Machines, Node, until},
@@ -126,26 +125,18 @@ impl Site {
         }
     }
 
-    fn until_attempts(&self, count: u64) {
+    /// Waits until the queued message has had more than `earlier` attempts, and returns their number.
+    fn until_retried(&self, earlier: u64) -> u64 {
+        let mut attempts = 0;
         until("an attempt", || {
-            let queue = self
-                .first()
-                .json(&["queue", "list", "--to", "far.test", "--json"])?;
-            (attempts(&queue) >= count)
-                .then_some(())
-                .ok_or(queue.to_string())
+            let queue = self.first().json(&["queue", "list", "--json"])?;
+            let mut jobs = queue["queued"].as_array().into_iter().flatten();
+            let job = jobs.find(|job| job["destination"] == "far.test");
+            attempts = job.and_then(|job| job["tries"].as_u64()).unwrap_or(0);
+            (attempts > earlier).then_some(()).ok_or(queue.to_string())
         });
+        attempts
     }
-}
-
-/// Highest number of attempts in a listing of the queue.
-fn attempts(listing: &Value) -> u64 {
-    let inner = match listing {
-        Value::Array(values) => values.iter().map(attempts).max(),
-        Value::Object(fields) => fields.values().map(attempts).max(),
-        _ => None,
-    };
-    listing["attempts"].as_u64().or(inner).unwrap_or(0)
 }
 
 #[test]
@@ -157,7 +148,7 @@ fn one_server_bounces_nothing_by_a_wrong_clock_and_recovers() {
         .run_typing(&["account", "add", USER, "--password-stdin"], PASSWORD);
     assert_eq!(added.0, 0, "{added:?}");
     site.submit();
-    site.until_attempts(1);
+    let attempts = site.until_retried(0);
 
     site.set_clock(400);
     site.until_status(|status| status.contains("The jump is ignored"));
@@ -165,12 +156,12 @@ fn one_server_bounces_nothing_by_a_wrong_clock_and_recovers() {
     // A start believes the clock and says so. The message is a year older than it may get, and stays.
     site.restart(400, 1);
     site.until_status(|status| status.contains("ahead of its last known time"));
-    site.until_attempts(2);
+    let attempts = site.until_retried(attempts);
     site.first().token();
 
     site.restart(0, 1);
     site.rewind();
-    site.until_attempts(3);
+    site.until_retried(attempts);
     site.submit();
     let (mut imap, _) = Session::open(site.first().port("imap"));
     imap.tagged("a", &format!("LOGIN {USER} \"{PASSWORD}\""));
