@@ -15,6 +15,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use mailrook_tests::bench::FilledCluster;
 use mailrook_tests::client::{Fetch, Reply, fetches};
 use mailrook_tests::cluster::{
     Burst, Clients, Cluster, ClusterOptions, DISK_RESERVE_MEBIBYTES, Fault, Probe, Rounds, Seen,
@@ -323,6 +324,40 @@ fn a_new_replica_catches_up_with_its_progress_in_every_status() {
     assert!(received > Some(5_000_000), "{received:?}");
     let verified = cluster.member(0).ask(&["cluster", "verify"], "").unwrap();
     assert!(verified.to_string().contains("node2"), "{verified}");
+}
+
+#[test]
+#[ignore = "the longer mode"]
+fn a_node_beyond_the_reach_of_the_log_receives_only_what_it_missed() {
+    const MAIL_BYTES: u64 = 90 << 20;
+    let options = ClusterOptions {
+        accounts: 2,
+        shards: 1,
+        store_settings: "log_max = \"64MiB\"".to_owned(),
+        ..ClusterOptions::default()
+    };
+    let mut filled = FilledCluster::start(options, MAIL_BYTES).unwrap();
+    filled.cluster.wait_until_whole().unwrap();
+    filled.cluster.stop(2).unwrap();
+    let mut imap = filled.cluster.imap(0, 0).unwrap();
+    for command in [
+        "SELECT INBOX",
+        "STORE 1:100 +FLAGS.SILENT (\\Deleted)",
+        "EXPUNGE",
+        "STORE 1:100 +FLAGS.SILENT (\\Seen)",
+    ] {
+        imap.ok(command).unwrap();
+    }
+    let missed = filled.fill(MAIL_BYTES).unwrap().bytes;
+    let cluster = &mut filled.cluster;
+    cluster.start_node(2).unwrap();
+    cluster.wait_until_whole().unwrap();
+    cluster.verify().unwrap();
+    let status = cluster.member(2).ask(&["status"], "").unwrap();
+    let received = status["node"]["catch_up_received_bytes"].as_u64().unwrap();
+    println!("received {received} bytes for {missed} bytes of mail");
+    // Compression takes a third, so the whole shard would be more than the missed mail.
+    assert!((missed / 2..missed).contains(&received), "{received}");
 }
 
 #[test]
