@@ -172,6 +172,93 @@ fn a_leader_that_nobody_hears() {
     strikes_the_leader(Fault::Mute, SILENT);
 }
 
+/// Problems and their remedies in a node's status.
+fn problems_at(cluster: &Cluster, node: usize) -> String {
+    let status = cluster.member(node).ask(&["status"], "").unwrap();
+    status["problems"].to_string()
+}
+
+#[test]
+fn one_broken_link_stops_no_mail_and_is_named_at_every_node() {
+    let mut shared = Shared::get();
+    under_load(shared.cluster(), |cluster| {
+        let (leader, others) = leader_and_others(cluster);
+        let fault = Fault::CutOneWay(vec![(leader, others[0])]);
+        observed(cluster, &fault, others[0], SILENT);
+        let [from, to, relay] = [others[0], leader, others[1]].map(|node| cluster.member(node).name());
+        let named = format!("The link from {from} to {to} is down. Traffic is relayed through {relay}.");
+        for node in cluster.numbers() {
+            within(INTERRUPTION_MAX, || problems_at(cluster, node).contains(&named));
+            assert!(!problems_at(cluster, node).contains("node replace"));
+            assert_eq!(cluster.member(node).not_ready_because(), None);
+        }
+        cluster.heal().unwrap();
+        within(Duration::from_secs(30), || !problems_at(cluster, leader).contains("The link"));
+    });
+}
+
+/// Waits until a new SMTP client at this node has delivered a message.
+fn takes_mail(cluster: &Cluster, node: usize) {
+    let (space, account) = (cluster.member(node).space(), &cluster.accounts()[OBSERVED]);
+    let probe = Probe::start(Service::Smtp, space, account);
+    probe.wait_until_it_works().unwrap();
+    probe.stop();
+}
+
+#[test]
+fn three_of_five_take_mail_while_their_leader_reaches_one_of_them() {
+    let _alone = Shared::get_none();
+    let options = ClusterOptions {
+        nodes: 5,
+        accounts: 1,
+        shards: 1,
+        ..ClusterOptions::default()
+    };
+    let mut cluster = Cluster::start(options).unwrap();
+    let five_copies = ["cluster", "set", "--copies", "5", "--yes"];
+    cluster.anyone().unwrap().ask(&five_copies, "").unwrap();
+    within(Duration::from_secs(90), || cluster.view().is_ok_and(|view| view.missing(5).is_none()));
+    let leader = cluster.leader_of_shard(&cluster.view().unwrap(), 0).unwrap();
+    let [bridge, far, other, alone] = [1, 2, 3, 4].map(|step| (leader + step) % 5);
+    let cuts = [leader, bridge, far, other].map(|node| (node, alone));
+    let fault = Fault::CutOneWay([&cuts[..], &[(leader, far), (leader, other)]].concat());
+
+    observed(&mut cluster, &fault, far, SILENT);
+    for node in [leader, bridge, other] {
+        takes_mail(&cluster, node);
+        assert_eq!(cluster.member(node).not_ready_because(), None);
+    }
+    within(INTERRUPTION_MAX, || cluster.member(alone).not_ready_because().is_some());
+    // Without a quorum, a single query of the directory would wait for 30 seconds.
+    let begun = Instant::now();
+    let doctor = cluster.member(alone).output(&["doctor"], "").unwrap();
+    let said = String::from_utf8_lossy(&doctor.stdout);
+    assert!(said.contains("This node has no quorum"), "{said}");
+    assert!(begun.elapsed() < Duration::from_secs(30), "{said}");
+}
+
+/// As during an upgrade from a release without relaying.
+#[test]
+#[ignore = "starts a cluster of its own"]
+fn without_relays_a_node_that_cannot_reach_a_leader_is_not_ready() {
+    let _alone = Shared::get_none();
+    let older = ("MAILROOK_FEATURE_LEVEL_MAX".to_owned(), "12".to_owned());
+    let options = ClusterOptions {
+        accounts: 1,
+        environment: [older].into(),
+        ..ClusterOptions::default()
+    };
+    let mut cluster = Cluster::start(options).unwrap();
+    let (leader, others) = leader_and_others(&cluster);
+    Fault::Cut(leader, others[0]).begin(&mut cluster).unwrap();
+    within(Duration::from_secs(30), || {
+        let reason = cluster.member(others[0]).not_ready_because();
+        reason.is_some_and(|reason| reason.contains("the leader of"))
+    });
+    takes_mail(&cluster, others[1]);
+    assert_eq!(cluster.member(others[1]).not_ready_because(), None);
+}
+
 #[test]
 fn a_leader_with_a_slow_disk() {
     let mut shared = Shared::get();

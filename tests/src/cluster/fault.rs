@@ -28,6 +28,8 @@ pub enum Fault {
     Isolate(usize),
     /// Two nodes cannot reach each other, and a third reaches both.
     Cut(usize, usize),
+    /// Packets are dropped in these directions, from the first node to the second.
+    CutOneWay(Vec<(usize, usize)>),
     /// Receives nothing from other nodes.
     Deafen(usize),
     /// Its packets reach no other node.
@@ -80,6 +82,11 @@ impl Fault {
             0..=2 => Self::Kill(node),
             3..=4 => Self::Pause(node),
             5 => Self::Isolate(node),
+            6 if random.random_bool(0.5) => {
+                let nodes = cluster.numbers();
+                let all = nodes.iter().flat_map(|from| nodes.iter().map(|to| (*from, *to)));
+                Self::CutOneWay(all.filter(|(from, to)| from != to && random.random_bool(0.3)).collect())
+            }
             6 => Self::Cut(node, others.choose(random).copied().unwrap_or(node)),
             7 => Self::Deafen(node),
             8 => Self::Mute(node),
@@ -107,6 +114,9 @@ impl Fault {
             Self::Pause(node) => cluster.member(*node).signal(Signal::STOP),
             Self::Isolate(node) => cluster.network.isolate(*node),
             Self::Cut(one, other) => cluster.network.cut(*one, *other),
+            Self::CutOneWay(cuts) => {
+                (cuts.iter()).try_for_each(|(from, to)| cluster.network.cut_one_way(*from, *to))
+            }
             Self::Deafen(node) => cluster.network.deafen(*node),
             Self::Mute(node) => cluster.network.mute(*node),
             Self::Lose(node, percent) => cluster.network.lose(*node, *percent),
@@ -155,6 +165,7 @@ impl Fault {
             Self::Pause(_) => "SIGSTOP",
             Self::Isolate(_) => "cut off",
             Self::Cut(..) => "two cut apart",
+            Self::CutOneWay(_) => "links cut one way",
             Self::Deafen(_) => "deaf",
             Self::Mute(_) => "mute",
             Self::Lose(..) => "packet loss",
@@ -181,6 +192,7 @@ impl fmt::Display for Fault {
             | Self::Restart(node)
             | Self::Remove(node) => write!(f, "{}: {kind}", name(*node)),
             Self::Cut(one, other) => write!(f, "{} and {}: {kind}", name(*one), name(*other)),
+            Self::CutOneWay(cuts) => write!(f, "{kind}: {cuts:?}"),
             Self::Lose(node, percent) => write!(f, "{}: {kind} of {percent} %", name(*node)),
             Self::SlowDisk(node, ms) => write!(f, "{}: {kind}, {ms} ms a sync", name(*node)),
             Self::FullDisk(node, left) => write!(f, "{}: {kind}, {left} MiB left", name(*node)),
