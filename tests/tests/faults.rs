@@ -185,15 +185,21 @@ fn one_broken_link_stops_no_mail_and_is_named_at_every_node() {
         let (leader, others) = leader_and_others(cluster);
         let fault = Fault::CutOneWay(vec![(leader, others[0])]);
         observed(cluster, &fault, others[0], SILENT);
-        let [from, to, relay] = [others[0], leader, others[1]].map(|node| cluster.member(node).name());
-        let named = format!("The link from {from} to {to} is down. Traffic is relayed through {relay}.");
+        let [from, to, relay] =
+            [others[0], leader, others[1]].map(|node| cluster.member(node).name());
+        let named =
+            format!("The link from {from} to {to} is down. Traffic is relayed through {relay}.");
         for node in cluster.numbers() {
-            within(INTERRUPTION_MAX, || problems_at(cluster, node).contains(&named));
+            within(INTERRUPTION_MAX, || {
+                problems_at(cluster, node).contains(&named)
+            });
             assert!(!problems_at(cluster, node).contains("node replace"));
             assert_eq!(cluster.member(node).not_ready_because(), None);
         }
         cluster.heal().unwrap();
-        within(Duration::from_secs(30), || !problems_at(cluster, leader).contains("The link"));
+        within(Duration::from_secs(30), || {
+            !problems_at(cluster, leader).contains("The link")
+        });
     });
 }
 
@@ -217,8 +223,12 @@ fn three_of_five_take_mail_while_their_leader_reaches_one_of_them() {
     let mut cluster = Cluster::start(options).unwrap();
     let five_copies = ["cluster", "set", "--copies", "5", "--yes"];
     cluster.anyone().unwrap().ask(&five_copies, "").unwrap();
-    within(Duration::from_secs(90), || cluster.view().is_ok_and(|view| view.missing(5).is_none()));
-    let leader = cluster.leader_of_shard(&cluster.view().unwrap(), 0).unwrap();
+    within(Duration::from_secs(90), || {
+        cluster.view().is_ok_and(|view| view.missing(5).is_none())
+    });
+    let leader = cluster
+        .leader_of_shard(&cluster.view().unwrap(), 0)
+        .unwrap();
     let [bridge, far, other, alone] = [1, 2, 3, 4].map(|step| (leader + step) % 5);
     let cuts = [leader, bridge, far, other].map(|node| (node, alone));
     let fault = Fault::CutOneWay([&cuts[..], &[(leader, far), (leader, other)]].concat());
@@ -228,7 +238,9 @@ fn three_of_five_take_mail_while_their_leader_reaches_one_of_them() {
         takes_mail(&cluster, node);
         assert_eq!(cluster.member(node).not_ready_because(), None);
     }
-    within(INTERRUPTION_MAX, || cluster.member(alone).not_ready_because().is_some());
+    within(INTERRUPTION_MAX, || {
+        cluster.member(alone).not_ready_because().is_some()
+    });
     // Without a quorum, a single query of the directory would wait for 30 seconds.
     let begun = Instant::now();
     let doctor = cluster.member(alone).output(&["doctor"], "").unwrap();

@@ -84,8 +84,13 @@ impl Fault {
             5 => Self::Isolate(node),
             6 if random.random_bool(0.5) => {
                 let nodes = cluster.numbers();
-                let all = nodes.iter().flat_map(|from| nodes.iter().map(|to| (*from, *to)));
-                Self::CutOneWay(all.filter(|(from, to)| from != to && random.random_bool(0.3)).collect())
+                let all = nodes
+                    .iter()
+                    .flat_map(|from| nodes.iter().map(|to| (*from, *to)));
+                Self::CutOneWay(
+                    all.filter(|(from, to)| from != to && random.random_bool(0.3))
+                        .collect(),
+                )
             }
             6 => Self::Cut(node, others.choose(random).copied().unwrap_or(node)),
             7 => Self::Deafen(node),

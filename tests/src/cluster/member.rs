@@ -198,7 +198,10 @@ impl Member {
         let mut command = self.command();
         self.control.load(&mut command);
         command.arg("serve");
-        if [PLANT, "MAILROOK_FEATURE_LEVEL_MAX"].iter().any(|name| self.environment.contains_key(*name)) {
+        if [PLANT, "MAILROOK_FEATURE_LEVEL_MAX"]
+            .iter()
+            .any(|name| self.environment.contains_key(*name))
+        {
             command.arg("--keep-root");
         }
         let child = command
