@@ -118,6 +118,10 @@ pub(crate) struct RaftGroup {
     /// the start, until the replica has got further by the log.
     pub(super) receiving: tokio::sync::Mutex<Option<Option<LogId>>>,
     pub(super) catch_up: CatchUpProgress,
+    /// Size of the leader's state when the staging store was last deleted for lack of disk space.
+    pub(super) leader_bytes_at_discard: AtomicU64,
+    /// Time at which a catch-up last ran out of disk space.
+    pub(super) catch_up_ran_out_at: parking_lot::Mutex<Option<tokio::time::Instant>>,
     pub(super) catch_up_traffic: Arc<CatchUpTraffic>,
     pub(super) reserve: Arc<DiskReserve>,
     pub(super) state_machine: Arc<dyn StateMachine>,
@@ -294,6 +298,8 @@ impl RaftGroup {
             snapshot_request: parking_lot::Mutex::default(),
             receiving: tokio::sync::Mutex::new(Some(position)),
             catch_up: CatchUpProgress::default(),
+            leader_bytes_at_discard: AtomicU64::new(u64::MAX),
+            catch_up_ran_out_at: parking_lot::Mutex::default(),
             catch_up_traffic: Arc::clone(&options.snapshots.traffic),
             reserve: Arc::clone(&options.reserve),
             state_machine: Arc::clone(&options.state_machine),

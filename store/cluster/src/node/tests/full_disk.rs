@@ -91,6 +91,59 @@ async fn replica_without_space_recovers_after_deletions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn staging_store_that_filled_the_disk_is_deleted_once_the_leader_has_shrunk() {
+    const MIB: u64 = 1 << 20;
+    let mut cluster = Cluster::new(2, |options| options.disk_reserve_bytes = 64 * MIB).await;
+    cluster
+        .restart_with_garbage_policy(super::garbage::eager())
+        .await;
+    cluster.add_voters(ONE).await;
+    for key in 0..24 {
+        cluster.put(ONE, key, &[7; 256 << 10]).await;
+    }
+    cluster.wait_for_value(ONE, 23, &[7; 256 << 10]).await;
+    let leader = cluster.leader(ONE).await;
+    let full = cluster.ids().into_iter().find(|id| *id != leader).unwrap();
+    let state = |id| cluster.nodes[&id].inner.group(ONE).unwrap().state.clone();
+    for id in cluster.ids() {
+        state(id).flush().unwrap();
+    }
+    // Too little for any entry, and for a copy of the half that is kept.
+    cluster.set_free_bytes(full, MIB);
+    let started_at = Instant::now();
+    while cluster.nodes[&full].status().disk_free_bytes != MIB {
+        assert!(
+            started_at.elapsed() < TIMEOUT,
+            "the free space is not sampled"
+        );
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    cluster.nodes[&full]
+        .inner
+        .group(ONE)
+        .unwrap()
+        .discard_needless_transfer();
+    let staging = state(full).staging_folder();
+    std::fs::create_dir(&staging).unwrap();
+    for key in 0..12u64 {
+        cluster.put(ONE, DELETE, &key.to_be_bytes()).await;
+    }
+    state(leader).flush().unwrap();
+    while staging.exists() {
+        assert!(
+            started_at.elapsed() < 2 * TIMEOUT,
+            "the staging store stays"
+        );
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    // With the space that it took, the replica follows the deletions while its disk is still full.
+    cluster.set_free_bytes(full, 5 * MIB);
+    cluster.put(ONE, 99, b"after").await;
+    cluster.wait_for_value(ONE, 99, b"after").await;
+    assert!(value(&*cluster.group(full, ONE), 0).is_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn node_with_a_hanging_disk_hands_over() {
     let cluster = Cluster::with_three_replicas(|_| {}).await;
     cluster.put(ONE, 1, b"before").await;

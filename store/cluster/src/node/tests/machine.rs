@@ -18,7 +18,7 @@ pub(super) const PANIC: u64 = u64::MAX;
 pub(super) const FAIL: u64 = u64::MAX - 1;
 pub(super) const TIME: u64 = u64::MAX - 2;
 pub(super) const READ_FIRST: u64 = u64::MAX - 3;
-/// Key of a command that deletes the body of the key that is its value.
+/// Key of a command that deletes the key that is its value.
 pub(super) const DELETE: u64 = u64::MAX - 10;
 
 const COUNT: &[u8] = b"count";
@@ -37,7 +37,10 @@ impl StateMachine for Toy {
             PANIC => panic!("as asked"),
             FAIL => return Err(KvError::Engine("as asked".into()).into()),
             READ_FIRST => drop(view.get(KeySpace::Body, &value)?),
-            DELETE => view.delete(KeySpace::Body, std::mem::take(&mut value)),
+            DELETE => {
+                view.delete(KeySpace::Index, value.clone());
+                view.delete(KeySpace::Body, std::mem::take(&mut value));
+            }
             TIME => value = time_ms.to_be_bytes().to_vec(),
             _ => {}
         }

@@ -1,10 +1,15 @@
 //! The replica's side of a catch-up: its staging store, the disk space, and the installation.
 
-use std::{io, sync::Arc};
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use mailrook_kv::{KvError, KvWriteBatch};
 use mailrook_transport::NodeChannel;
 use mailrook_types::NodeId;
+use tokio::time::Instant;
 
 use super::{
     CatchUpStatus,
@@ -18,6 +23,10 @@ use crate::{
     simulation::run_blocking,
     state::{StagingBase, StateStore, folder_bytes, state_size},
 };
+
+/// Delay after a transfer that ran out of disk space, while the disk stays full. Each attempt fetches again what
+/// the last one could not flush.
+const NO_SPACE_RETRY_DELAY: Duration = Duration::from_secs(300);
 
 impl RaftGroup {
     /// Catches up with the state that a leader offers on this stream.
@@ -84,6 +93,19 @@ impl RaftGroup {
             .await
     }
 
+    /// Deletes the staging store once the leader's state has shrunk by a tenth. It may have used up the space that
+    /// the next attempt needs, for mail that is deleted by now.
+    async fn discard_outgrown_staging(&self, own_bytes: u64, leader_bytes: u64) -> io::Result<()> {
+        let before = self.leader_bytes_at_discard.load(Ordering::Relaxed);
+        if leader_bytes >= own_bytes.min(before - before / 10) {
+            return Ok(());
+        }
+        self.leader_bytes_at_discard
+            .store(leader_bytes, Ordering::Relaxed);
+        let state = Arc::clone(&self.state);
+        run_blocking(move || state.remove_transfer_folders()).await?
+    }
+
     /// Makes the staging store equal to the leader's checkpoint, and closes it.
     async fn fill_staging(&self, offer: &Offer, channel: &mut CatchUpChannel) -> io::Result<()> {
         let state = Arc::clone(&self.state);
@@ -99,7 +121,19 @@ impl RaftGroup {
             }
             (reserve.check_snapshot(own_bytes, leader_bytes, 0)).map_err(no_space)
         };
-        check_space()?;
+        if let Err(error) = check_space() {
+            self.discard_outgrown_staging(own_bytes, leader_bytes)
+                .await?;
+            return Err(error);
+        }
+        let ran_out_at = *self.catch_up_ran_out_at.lock();
+        if reserve.is_full()
+            && !replaces_all
+            && ran_out_at.is_some_and(|at| at.elapsed() < NO_SPACE_RETRY_DELAY)
+        {
+            let cause = "the missed mail does not fit on the disk";
+            return Err(io::Error::new(io::ErrorKind::StorageFull, cause));
+        }
         let base = match replaces_all || self.state.is_damaged() {
             true => StagingBase::Empty,
             false => StagingBase::OwnState,
@@ -127,6 +161,9 @@ impl RaftGroup {
         let record = reconciled.is_ok().then(|| offer.record.clone());
         let closed = run_blocking(move || close_staging(staging, record)).await?;
         let filled = reconciled.and(closed.map_err(io::Error::other));
+        if filled.as_ref().is_err_and(is_out_of_space) {
+            *self.catch_up_ran_out_at.lock() = Some(Instant::now());
+        }
         if filled.as_ref().is_err_and(is_damage) {
             // The damage may be in a file that it shares with the state.
             let state = Arc::clone(&self.state);
@@ -145,6 +182,11 @@ fn close_staging(staging: Arc<dyn StateStore>, record: Option<Vec<u8>>) -> Resul
     let flushed = recorded.and_then(|()| staging.flush());
     staging.close();
     flushed
+}
+
+fn is_out_of_space(error: &io::Error) -> bool {
+    let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
+    error.kind() == io::ErrorKind::StorageFull || matches!(inner, Some(KvError::Full(_)))
 }
 
 fn is_damage(error: &io::Error) -> bool {
