@@ -15,7 +15,7 @@ use mailrook_types::{NodeId, ShardId};
 use tokio::{task::JoinHandle, time::Instant};
 
 use super::{NodeInner, report_lost_leadership};
-use crate::group::raft::RaftGroup;
+use crate::group::raft::{RaftGroup, Vote};
 
 /// Time without a quorum after which a leader steps down. A relay is found sooner, if there is one.
 const STEP_DOWN_AFTER: Duration = Duration::from_secs(1);
@@ -27,6 +27,8 @@ const HAND_OVER_AFTER: Duration = Duration::from_millis(700);
 #[derive(Default)]
 pub(super) struct LeaderReach {
     without_quorum_since: BTreeMap<ShardId, Instant>,
+    /// Votes with which this node leads, or led if no successor is known yet.
+    led: BTreeMap<ShardId, Vote>,
     out_of_range_since: Option<Instant>,
     hand_over: Option<JoinHandle<()>>,
 }
@@ -36,6 +38,24 @@ impl LeaderReach {
     pub(super) fn check(&mut self, node: &Arc<NodeInner>) {
         self.check_quorums(node);
         self.check_range(node);
+        self.release_followers_if_deposed(node);
+    }
+
+    fn release_followers_if_deposed(&mut self, node: &NodeInner) {
+        let before = std::mem::take(&mut self.led);
+        for group in node.groups() {
+            let shard = group.shard();
+            match (group.last_vote(), before.get(&shard)) {
+                (Some(vote), _) if vote.committed && group.is_leader() => {
+                    self.led.insert(shard, vote);
+                }
+                (Some(vote), Some(&led)) if !vote.committed => {
+                    group.release_followers(led);
+                    self.led.insert(shard, led);
+                }
+                _ => {}
+            }
+        }
     }
 
     fn check_quorums(&mut self, node: &NodeInner) {

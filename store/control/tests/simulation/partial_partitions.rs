@@ -52,10 +52,33 @@ fn leaders_move_to_where_all_reach_them_and_stay() {
     check(3, &layout);
 }
 
-/// `MAILROOK_SIM_SEEDS=100` tries that many layouts.
+/// Node 4 still receives the leader's entries, and so stands for election, but its requests reach only node 3.
+#[test]
+fn an_election_that_only_deposes_the_leader_is_soon_repeated() {
+    let layout = Layout {
+        cuts: vec![
+            (0, 2),
+            (0, 3),
+            (1, 4),
+            (2, 0),
+            (3, 0),
+            (4, 0),
+            (4, 1),
+            (4, 2),
+        ],
+        ..Layout::five_with(&[], &[0, 1, 2, 3, 4])
+    };
+    check(12, &layout);
+}
+
+/// `MAILROOK_SIM_SEEDS=1000` tries a tenth as many layouts, and `MAILROOK_SIM_SEED=7` repeats one.
 #[test]
 fn nodes_that_reach_a_majority_are_served_in_any_layout() {
-    for seed in 1..=number("MAILROOK_SIM_SEEDS").unwrap_or(2) {
+    let seeds = match number("MAILROOK_SIM_SEED") {
+        Some(seed) => seed..=seed,
+        None => 1..=number("MAILROOK_SIM_SEEDS").map_or(2, |seeds| seeds.div_ceil(10)),
+    };
+    for seed in seeds {
         check(seed, &Layout::random(seed));
     }
 }

@@ -8,6 +8,7 @@
 pub(crate) mod catch_up;
 mod group_calls;
 mod group_log;
+mod leases;
 mod log_cache;
 mod log_clock;
 mod membership;

@@ -78,6 +78,7 @@ impl RaftGroup {
                 ))
             }
             RaftRequest::PreVote(request) => {
+                self.release_lost_leader().await;
                 let response = self
                     .raft
                     .pre_vote(wire::vote_request_from_wire(request))
