@@ -298,6 +298,27 @@ fn the_directory_of_f856f89_opens_whole() {
 }
 
 #[test]
+fn a_directory_of_f856f89_from_the_future_is_rewound() {
+    let earlier = Release {
+        written_at: F856F89.written_at - 300 * 86_400,
+        ..F856F89
+    };
+    let server = Server::start(&earlier, Source::DataDirectory);
+    let is_ahead = || {
+        let status = server.run(&["status"]).stdout;
+        String::from_utf8_lossy(&status).contains("newest entry of the Raft log")
+    };
+    wait_until(Duration::from_secs(60), "the report", is_ahead).unwrap();
+    server.json(&["cluster", "rewind-time"]);
+    wait_until(Duration::from_secs(60), "the rewind", || !is_ahead()).unwrap();
+    let mut answers = F856F89.answers();
+    // The dates of queued mail have moved back.
+    answers.queue = json!({"total": answers.queue["queued"].as_array().unwrap().len()});
+    assert_whole(&server, &answers);
+    server.stop();
+}
+
+#[test]
 fn the_backup_of_f856f89_restores_whole() {
     let server = Server::start(&F856F89, Source::Backup);
     assert_whole(&server, &F856F89.answers());
