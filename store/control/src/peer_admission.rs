@@ -292,13 +292,17 @@ impl HandshakePolicy for PeerAdmission {
     }
 
     fn on_address(&self, from: NodeId, address: &str, introduction: &[u8]) {
-        if let Ok(Introduction::V1 { generation, .. }) = decode(introduction) {
-            let claim = AddressClaim {
-                address: address.to_owned(),
-                generation,
-            };
-            self.member_list.address_book().record_hello(from, claim);
-        }
+        let generation = match decode::<Introduction>(introduction) {
+            Ok(Introduction::V1 { generation, .. } | Introduction::V2 { generation, .. }) => {
+                generation
+            }
+            Err(_) => return,
+        };
+        let claim = AddressClaim {
+            address: address.to_owned(),
+            generation,
+        };
+        self.member_list.address_book().record_hello(from, claim);
     }
 
     /// Stops serving if the rejection is final. Another node may know more about this one than it does itself: a
@@ -359,7 +363,7 @@ mod tests {
     use mailrook_transport::{HandshakePolicy, PeerRejection, PeerRejectionCode};
     use mailrook_types::{NodeId, Timestamp};
 
-    use super::PeerAdmission;
+    use super::{Introduction, PeerAdmission, encode};
     use crate::member_list::MemberList;
 
     fn record(id: u64, state: NodeState) -> NodeRecord {
@@ -375,6 +379,21 @@ mod tests {
                 highest: LEVEL_STORELESS_NODES,
             },
         }
+    }
+
+    #[test]
+    fn a_node_that_ignores_a_clock_jump_still_tells_its_address() {
+        let dir = tempfile::tempdir().unwrap();
+        let member_list = Arc::new(MemberList::open(dir.path().join("nodes"), NodeId(1)).unwrap());
+        let admission = PeerAdmission::new(Arc::clone(&member_list));
+        let introduction = encode(&Introduction::V2 {
+            generation: 7,
+            wall_ms: 0,
+            ignored_jump_ms: 86_400_000,
+        });
+        admission.on_address(NodeId(2), "10.1.0.2:7424", &introduction);
+        let address = member_list.address_book().address(NodeId(2));
+        assert_eq!(address.as_deref(), Some("10.1.0.2:7424"));
     }
 
     #[tokio::test(flavor = "multi_thread")]
