@@ -63,6 +63,10 @@ impl HeldLease {
     }
 
     fn renew(&mut self, requested: Instant, grant: LeaseGrant) {
+        // A late grant, or a meta group that was recovered to an earlier revision: its changes would clear nothing.
+        if grant.revision < self.revision {
+            self.clear_answers();
+        }
         self.advance(grant.revision);
         let valid_ms = grant.valid_ms.saturating_mul(LEASE_USED_PERCENT) / 100;
         let expiry = requested.checked_add(Duration::from_millis(valid_ms));
@@ -246,6 +250,16 @@ mod tests {
         held.renew(Instant::now(), grant(5));
         held.cache(vec![2], 5, &answer);
         assert_eq!((held.revision_min(), held.answers.len()), (Some(6), 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lease_on_an_earlier_revision_does_not_keep_answers() {
+        let mut held = HeldLease::default();
+        held.cache(vec![1], 9, &MetaAnswer::Account(None));
+        held.renew(Instant::now(), grant(9));
+        assert_eq!(held.answers.len(), 1);
+        held.renew(Instant::now(), grant(5));
+        assert_eq!((held.revision_min(), held.answers.len()), (Some(9), 0));
     }
 
     #[test]
