@@ -125,6 +125,7 @@ impl ImapSession {
             return Ok(());
         };
         let mut writer = ImapResponseWriter::new(self.stream.output(), enabled.uses_utf8());
+        selected.forget_reclaimed_keywords(&updates.status.keywords);
         selected.send_new_keywords(&mut writer, &updates.status.keywords);
         selected.uid_next = selected.uid_next.max(updates.status.uid_next);
         if !updates.arrived.is_empty() {

@@ -11,7 +11,7 @@ use mailrook_imap_proto::{
 };
 use mailrook_store_api::{
     AccountDirectory, AccountWatch,
-    shard::{AccountOperation, AccountOperationReply},
+    shard::{AccountOperation, AccountOperationReply, limits::KEYWORDS_MAX},
 };
 use mailrook_types::{
     AccountId, Keyword, MailboxId, MailboxName, ModSeq, Rights, Uid, UidSet, UidValidity,
@@ -197,6 +197,15 @@ impl SelectedMailbox {
         }
         let names = self.known_keywords.iter().map(|keyword| keyword.as_str());
         writer.flags(all_system_flags(), names);
+    }
+
+    /// Forgets keywords that the mailbox has reclaimed, once the session knows more than a mailbox
+    /// can have.
+    pub(crate) fn forget_reclaimed_keywords(&mut self, of_mailbox: &[Keyword]) {
+        if self.known_keywords.len() > KEYWORDS_MAX {
+            self.known_keywords
+                .retain(|keyword| of_mailbox.contains(keyword));
+        }
     }
 
     /// Marks changes from `modseq` on as unreported, after the result of the client's own change

@@ -1,5 +1,7 @@
 //! Several sessions that see each other's changes (RFC 9051 §5.5, §7.5.1).
 
+use mailrook_store_api::{Mailstore, shard::AccountOperation};
+
 use super::rig::{Rig, play};
 
 #[tokio::test]
@@ -357,6 +359,27 @@ async fn a_keyword_is_told_before_a_message_has_it() {
         )
         .await;
     }
+}
+
+#[tokio::test]
+async fn a_session_forgets_reclaimed_keywords() {
+    let rig = Rig::new().await;
+    rig.add_numbered(1).await;
+    let mut wire = rig.selected().await;
+    let mut sequence = rig.twin.open_operation_sequence().await.unwrap();
+    let mut lines = Vec::new();
+    for round in 0..4 {
+        let keywords: Vec<String> = (0..250).map(|at| format!("r{round}k{at}")).collect();
+        let store = format!("a STORE 1 FLAGS ({})\r\nb NOOP\r\n", keywords.join(" "));
+        wire.send(store.as_bytes()).await;
+        lines = wire.lines_until("b OK").await;
+        let reclaim = AccountOperation::ReclaimKeywords;
+        let reclaimed = (rig.twin).execute_operation(&mut sequence, rig.account, reclaim);
+        reclaimed.await.unwrap().unwrap();
+    }
+    let flags = lines.iter().find(|line| line.starts_with("* FLAGS"));
+    let flags = flags.unwrap();
+    assert!(flags.contains("r3k0") && !flags.contains("r0k0"), "{flags}");
 }
 
 /// RFC 5182 §2.1
