@@ -13,6 +13,7 @@ use mailrook_jmap::{
 use mailrook_store_api::{StoreError, shard::EmailRecord};
 use mailrook_types::{AccountId, MessageId};
 use serde_json::{Map, Value, json};
+use tokio::sync::Semaphore;
 
 use super::{
     body_ranges::BodyRanges,
@@ -34,6 +35,9 @@ const DETAIL_PAGE: usize = 64;
 
 /// Emails whose bodies are read at a time: a page, so that it takes one round trip to another node.
 const IN_FLIGHT_MAX: usize = DETAIL_PAGE;
+
+/// Emails that one call decodes on other threads at a time, as the store's long reads need those threads, too.
+const DECODING_MAX: usize = 8;
 
 /// Bytes of bodies that one call reads for several emails.
 const BODY_BYTES_MAX: u64 = 64 << 20;
@@ -64,6 +68,7 @@ pub(crate) async fn get(
         fields: &fields,
         may_be_long: ids.len() <= 1,
         body_bytes: AtomicU64::new(0),
+        decoding: Semaphore::new(DECODING_MAX),
     };
     let wanted: Vec<MessageId> = ids
         .iter()
@@ -126,6 +131,8 @@ struct EmailReader<'a> {
     /// True for a single email, whose size is limited by the server already.
     may_be_long: bool,
     body_bytes: AtomicU64,
+    /// Never closed.
+    decoding: Semaphore,
 }
 
 impl EmailReader<'_> {
@@ -172,6 +179,7 @@ impl EmailReader<'_> {
             tokio::task::yield_now().await;
             return Ok(Some(object));
         }
+        let _permit = self.decoding.acquire().await;
         let fields = self.fields.clone();
         let write = tokio::task::spawn_blocking(move || {
             message.write(&fields, &mut object);
