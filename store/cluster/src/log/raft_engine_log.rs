@@ -219,15 +219,20 @@ impl<F: FileSystem + 'static> RaftLogStore for RaftEngineLog<F> {
         to: u64,
         bytes_max: usize,
     ) -> Result<Vec<EncodedRaftEntry>, RaftLogError> {
-        let mut entries = Vec::new();
-        catch_engine_errors("reading entries", || {
-            self.engine.fetch_entries_to::<RaftEntryIndexer>(
-                group,
-                from,
-                to,
-                Some(bytes_max),
-                &mut entries,
-            )
+        let fetch = || {
+            let mut entries = Vec::new();
+            self.engine
+                .fetch_entries_to::<RaftEntryIndexer>(group, from, to, Some(bytes_max), &mut entries)
+                .map(|_| entries)
+        };
+        let entries = catch_engine_errors("reading entries", || match fetch() {
+            // raft-engine looks entries up before it reads them, and reports a file that a rewrite has deleted
+            // in between as damage.
+            Err(raft_engine::Error::Corruption(_)) => {
+                let _purging = self.purging.lock();
+                fetch()
+            }
+            fetched => fetched,
         })?;
         if let Some(wrong) = (from..)
             .zip(&entries)
@@ -307,10 +312,13 @@ mod tests {
         })
     }
 
+    type ReadHook = Box<dyn FnOnce() + Send>;
+
     /// File system with limited space, on which writes may be cut short.
     #[derive(Clone, Default)]
     struct Narrow {
         full: Arc<AtomicBool>,
+        before_next_read: Arc<Mutex<Option<ReadHook>>>,
     }
 
     struct NarrowWriter {
@@ -376,6 +384,10 @@ mod tests {
         }
 
         fn new_reader(&self, handle: Arc<Self::Handle>) -> io::Result<Self::Reader> {
+            let hook = self.before_next_read.lock().take();
+            if let Some(hook) = hook {
+                hook();
+            }
             DefaultFileSystem.new_reader(handle)
         }
 
@@ -473,6 +485,23 @@ mod tests {
         let written: Vec<_> = (1..=100).map(|index| entry(index, 10)).collect();
         assert_eq!(log.read_entries(2, 1, 101, usize::MAX).unwrap(), written);
         assert_eq!(log.entry_bounds(1), None);
+    }
+
+    #[test]
+    fn read_survives_a_rewrite_that_deletes_its_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = Narrow::default();
+        let log = RaftEngineLog::open_with_file_system(dir.path(), &OPTIONS, files.clone());
+        let log = Arc::new(log.unwrap());
+        let written: Vec<_> = (1..=3).map(|index| entry(index, 10)).collect();
+        for entries in written.chunks(1).map(<[_]>::to_vec) {
+            log.write_synced(&[RaftLogWrite::Append { group: 1, entries }])
+                .unwrap();
+        }
+        let rewriter = Arc::clone(&log);
+        *files.before_next_read.lock() = Some(Box::new(move || rewriter.rewrite_files().unwrap()));
+        assert_eq!(log.read_entries(1, 1, 4, usize::MAX).unwrap(), written);
+        assert!(files.before_next_read.lock().is_none());
     }
 
     #[test]
