@@ -169,6 +169,8 @@ impl<'a> GarbageCollector<'a> {
         if urgency == Urgency::None {
             return Ok(Step::Idle);
         }
+        let waiting = (self.replicas.get(&group.shard())).and_then(|progress| progress.waiting);
+        let wait_max = inner.garbage.policy.forced_wait_max;
         let erasure = Erasure {
             inner,
             group,
@@ -176,6 +178,7 @@ impl<'a> GarbageCollector<'a> {
             urgency,
             index_min: forced_index.unwrap_or(0),
             room_bytes,
+            has_waited: waiting.is_some_and(|(_, since)| since.elapsed() >= wait_max),
         };
         let step = erasure.step();
         // An urgent erasure comes first, but must not keep space from being freed while it is stuck.

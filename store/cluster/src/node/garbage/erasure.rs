@@ -28,7 +28,7 @@ pub(super) enum Urgency {
     Due,
     /// An administrator waits. The erasure yields to backups and to running catch-ups.
     Forced,
-    /// Three quarters of the deadline have passed. The erasure yields to nothing.
+    /// Three quarters of the deadline have passed. The erasure only yields to a backup, and briefly.
     Late,
 }
 
@@ -66,6 +66,8 @@ pub(super) struct Erasure<'a> {
     /// Entry whose deletions the round must include.
     pub(super) index_min: u64,
     pub(super) room_bytes: u64,
+    /// True if the erasure has waited for longer than a working backup needs to archive the log.
+    pub(super) has_waited: bool,
 }
 
 impl Erasure<'_> {
@@ -157,7 +159,8 @@ impl Erasure<'_> {
         if bounds.is_none_or(|(first, _)| first > round.index) {
             return Ok(ErasureStep::NeedsLogRewrite);
         }
-        if self.urgency < Urgency::Late && self.group.archived_before_flushed().is_some() {
+        let yields_to_backup = self.urgency < Urgency::Late || !self.has_waited;
+        if yields_to_backup && self.group.archived_before_flushed().is_some() {
             return Ok(ErasureStep::Waits(
                 "the backup has not archived the log yet",
             ));

@@ -63,7 +63,7 @@ pub(super) struct GarbagePolicy {
     pub(super) tick: Duration,
     /// Time for which one replica of a group may start steps, before it is the next one's turn.
     pub(super) turn: Duration,
-    /// Time for which a forced erasure waits for a reader, a backup or a leader.
+    /// Time for which a forced erasure waits for a reader, a backup or a leader, and a late one for a backup.
     pub(super) forced_wait_max: Duration,
     /// Time that a node has for an overdue erasure before it is reported: it may have been switched off.
     pub(super) overdue_grace: Duration,

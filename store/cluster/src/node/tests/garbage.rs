@@ -184,6 +184,27 @@ async fn deadline_starts_an_erasure_that_reports_its_delay_and_survives_a_restar
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn late_erasure_gives_the_backup_time_before_it_cuts_the_log() {
+    const WAIT: Duration = Duration::from_secs(3);
+    let dir = tempfile::tempdir().unwrap();
+    let (mut options, mut parts) = (options(dir.path()), eager_parts());
+    options.erase_within = Duration::from_millis(1);
+    parts.garbage.forced_wait_max = WAIT;
+    let started = Instant::now();
+    let node = opening::open(options, machines(), parts).await.unwrap();
+    node.keep_log_after(ONE, Some(0));
+    put(&node, 1, b"not archived").await;
+    let status = || node.group(ONE).unwrap().status();
+    let index = status().applied_index;
+    while status().purged_index < index {
+        assert!(started.elapsed() < 3 * TIMEOUT, "{:?}", node.status());
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    assert!(started.elapsed() >= WAIT);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn forced_erasure_names_a_replica_whose_reader_keeps_deleted_data() {
     let dir = tempfile::tempdir().unwrap();
     let mut parts = parts();
