@@ -99,7 +99,7 @@ impl DataDir {
             create_layout(root, first_groups, &identity)?;
         }
         let identity = read_identity(root)?;
-        for dir in [LOG, GROUPS, QUARANTINE] {
+        for dir in [LOG, GROUPS] {
             let path = root.join(dir);
             if !path.is_dir() {
                 return Err(damage_error(&path, "the folder is missing"));
@@ -198,7 +198,7 @@ impl DataDir {
 
     /// Deletes the rest of an interrupted [`DataDir::remove_group`].
     fn remove_leftovers(&self) -> Result<(), NodeOpenError> {
-        let quarantine = self.root.join(QUARANTINE);
+        let quarantine = self.ensure_quarantine()?;
         let reading = |source| io_error("reading", &quarantine, source);
         for entry in fs::read_dir(&quarantine).map_err(reading)? {
             let entry = entry.map_err(reading)?;
@@ -227,9 +227,19 @@ impl DataDir {
         self.sync(&[LOG, QUARANTINE])
     }
 
+    /// Path of the quarantine, which is created if an administrator has deleted it with its contents.
+    fn ensure_quarantine(&self) -> Result<PathBuf, NodeOpenError> {
+        let folder = self.quarantine_path();
+        if !folder.is_dir() {
+            make_dir(&folder)?;
+            sync_dir(&self.root).map_err(|source| io_error("syncing", &self.root, source))?;
+        }
+        Ok(folder)
+    }
+
     /// Free name in the quarantine.
     fn free_quarantine_path(&self, what: &str) -> Result<PathBuf, NodeOpenError> {
-        let folder = self.root.join(QUARANTINE);
+        let folder = self.ensure_quarantine()?;
         let mut names = (1u32..).map(|number| folder.join(format!("{what}-{number}")));
         let free = names.find(|path| !path.exists());
         free.ok_or_else(|| NodeOpenError::Options(format!("{} is full", folder.display())))
@@ -428,6 +438,19 @@ mod tests {
         dir.release();
         DataDir::open(root.path(), &GROUPS).unwrap();
         assert!(kept.join("CURRENT").exists() && !left.exists());
+    }
+
+    #[test]
+    fn deleted_quarantine_is_created_again() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = DataDir::open(root.path(), &GROUPS).unwrap();
+        fs::remove_dir(dir.quarantine_path()).unwrap();
+        fs::create_dir_all(dir.group_path(GROUPS[1])).unwrap();
+        dir.quarantine_group(GROUPS[1]).unwrap();
+        fs::remove_dir_all(dir.quarantine_path()).unwrap();
+        dir.release();
+        let dir = DataDir::open(root.path(), &GROUPS).unwrap();
+        assert!(dir.quarantine_path().is_dir());
     }
 
     #[test]

@@ -149,7 +149,9 @@ impl Node {
     /// # Errors
     /// Fails if its folder cannot be read.
     pub fn has_quarantined_files(&self) -> std::io::Result<bool> {
-        let mut entries = std::fs::read_dir(self.inner.dir.quarantine_path())?;
-        Ok(entries.next().is_some())
+        match std::fs::read_dir(self.inner.dir.quarantine_path()) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
+            entries => Ok(entries?.next().is_some()),
+        }
     }
 }
