@@ -222,7 +222,13 @@ impl<F: FileSystem + 'static> RaftLogStore for RaftEngineLog<F> {
         let fetch = || {
             let mut entries = Vec::new();
             self.engine
-                .fetch_entries_to::<RaftEntryIndexer>(group, from, to, Some(bytes_max), &mut entries)
+                .fetch_entries_to::<RaftEntryIndexer>(
+                    group,
+                    from,
+                    to,
+                    Some(bytes_max),
+                    &mut entries,
+                )
                 .map(|_| entries)
         };
         let entries = catch_engine_errors("reading entries", || match fetch() {
