@@ -9,6 +9,7 @@ use std::{any::Any, ops::ControlFlow, path::Path, sync::atomic::Ordering};
 use mailrook_kv::{KeySpace, KvError, KvWriteBatch};
 use rocksdb::{DB, DBRawIteratorWithThreadMode, ErrorKind, Options, ReadOptions};
 use serde::{Deserialize, Serialize};
+use thiserror::Error;
 
 use super::{
     GroupStateStore,
@@ -35,7 +36,8 @@ pub(crate) struct ScrubPosition {
 }
 
 /// Chunk of a body that cannot be read.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[error("{cause}")]
 pub(crate) struct DamagedChunk {
     pub(crate) key: Vec<u8>,
     pub(crate) cause: String,
@@ -118,6 +120,16 @@ impl GroupStateStore {
     /// Asks for a scrub, after a read has found damage that it leaves to the scrub.
     pub(crate) fn request_scrub(&self) {
         self.needs_scrub.store(true, Ordering::Relaxed);
+    }
+
+    /// Leaves the repair of a chunk to the scrub, whose pass might take days to reach it.
+    pub(crate) fn report_damaged_chunk(&self, chunk: DamagedChunk) {
+        *self.reported_chunk.lock() = Some(chunk);
+    }
+
+    /// Last chunk that was reported since the last call.
+    pub(crate) fn take_reported_chunk(&self) -> Option<DamagedChunk> {
+        self.reported_chunk.lock().take()
     }
 
     /// True if a scrub was requested since the last call.

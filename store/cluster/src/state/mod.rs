@@ -81,6 +81,8 @@ pub(crate) struct GroupStateStore {
     writing: Mutex<()>,
     /// True if a read has found damage that it leaves to the scrub.
     needs_scrub: AtomicBool,
+    /// Damaged chunk that a transfer has found, until the scrub takes it.
+    reported_chunk: Mutex<Option<DamagedChunk>>,
     unflushed_bytes: AtomicU64,
     entry_waiters: read_at_entry::EntryWaiters,
     /// True if a write found damage, or the damaged state was opened on purpose.
@@ -148,6 +150,7 @@ impl GroupStateStore {
             maintenance: Mutex::new(()),
             writing: Mutex::new(()),
             needs_scrub: AtomicBool::new(false),
+            reported_chunk: Mutex::default(),
             unflushed_bytes: AtomicU64::new(0),
             entry_waiters: read_at_entry::EntryWaiters::default(),
             damaged: AtomicBool::new(mode == OpenMode::Damaged),

@@ -239,7 +239,10 @@ impl Scrubber {
     async fn repair_known_damage(&self) {
         for (group, replica) in self.running_replicas() {
             let is_due = {
-                let progress = replica.progress.lock();
+                let mut progress = replica.progress.lock();
+                if let Some(chunk) = group.state().take_reported_chunk() {
+                    progress.record_chunk(chunk);
+                }
                 progress.record.damage().is_some() && progress.repair_backoff.is_over()
             };
             if is_due {

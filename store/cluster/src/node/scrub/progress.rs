@@ -206,6 +206,15 @@ impl ScrubProgress {
         self.is_urgent &= self.is_requested;
     }
 
+    /// Records a damaged chunk that was found outside of a pass, and has a pass look for others.
+    pub(super) fn record_chunk(&mut self, chunk: DamagedChunk) {
+        if (self.record.chunks.iter()).all(|known| known.key != chunk.key) {
+            self.record.chunks.push(chunk);
+            self.repair_backoff = Backoff::default();
+            self.request_urgently();
+        }
+    }
+
     pub(super) fn record_file_damage(&mut self, cause: String) {
         if self.record.file_damage.replace(cause).is_none() {
             self.damaged_at = Instant::now();

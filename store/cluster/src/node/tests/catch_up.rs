@@ -14,6 +14,7 @@ use mailrook_types::NodeId;
 
 use super::{
     machine::value,
+    scrub::Scrubbers,
     test_cluster::{Cluster, ONE, TIMEOUT},
 };
 use crate::{
@@ -207,21 +208,28 @@ async fn replica_with_a_damaged_index_gets_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_leader_stops_and_another_replica_sends_the_bodies() {
+async fn leader_with_a_damaged_body_keeps_the_quorum_and_sends_it_once_repaired() {
     let mut absence = Absence::new(short_log, 0..1, 1..25).await;
     let leader = absence.cluster.nodes[&absence.leader].inner.group(ONE);
     let leader = leader.unwrap();
     leader.state.flush().unwrap();
+    let missed = content(12);
     for path in files(&leader.state.current_folder().unwrap(), "blob") {
-        let file = fs::OpenOptions::new().write(true).open(path).unwrap();
-        file.write_all_at(&[0; 64], VALUE_BYTES / 2).unwrap();
+        let bytes = fs::read(&path).unwrap();
+        if let Some(at) = bytes.windows(64).position(|run| *run == missed[..64]) {
+            let file = fs::OpenOptions::new().write(true).open(path).unwrap();
+            file.write_all_at(&[0; 64], at as u64).unwrap();
+        }
     }
     absence.cluster.start(absence.absent).await;
-    wait_until("the leader's stop", || !leader.is_running()).await;
-    let group = absence.cluster.group(absence.absent, ONE);
-    for key in 0..25 {
-        wait_until("a body", || value(&*group, key) == Some(content(key))).await;
-    }
+    let is_damage = |error: String| error.contains("the leader cannot read its state");
+    let has_failed = |status: CatchUpStatus| status.last_error.is_some_and(is_damage);
+    wait_until("a failure", || absence.status().is_some_and(has_failed)).await;
+    assert!(leader.is_running());
+    absence.cluster.put(ONE, 25, &content(25)).await;
+    let scrubbers = Scrubbers::start(absence.cluster.nodes.values());
+    absence.wait_for_keys(0..26).await;
+    scrubbers.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

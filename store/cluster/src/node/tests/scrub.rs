@@ -28,7 +28,7 @@ const KEYS: std::ops::Range<u8> = 1..11;
 
 /// Scrubbers that call each other directly, with a list of the declined requests' receivers.
 #[derive(Default)]
-struct Scrubbers {
+pub(super) struct Scrubbers {
     by_node: Mutex<BTreeMap<NodeId, Arc<Scrubber>>>,
     declined_by: Mutex<Vec<NodeId>>,
     tasks: Mutex<JoinSet<()>>,
@@ -49,7 +49,7 @@ impl ScrubPeers for Scrubbers {
 }
 
 impl Scrubbers {
-    fn start<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Arc<Scrubbers> {
+    pub(super) fn start<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Arc<Scrubbers> {
         let all = Arc::new(Scrubbers::default());
         let options = ScrubOptions {
             every: Duration::ZERO,
@@ -84,7 +84,7 @@ impl Scrubbers {
             .count()
     }
 
-    async fn stop(&self) {
+    pub(super) async fn stop(&self) {
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;
     }

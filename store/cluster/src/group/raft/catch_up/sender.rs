@@ -22,7 +22,7 @@ use crate::{
         wire,
     },
     simulation::{fill_random, run_blocking},
-    state::{GroupStateStore, state_size},
+    state::{DamagedChunk, GroupStateStore, state_size},
 };
 
 /// Time for a node to answer the probe, which takes no work.
@@ -51,7 +51,8 @@ pub(in crate::group::raft) async fn send_differences(
     state: Arc<GroupStateStore>,
     checkpoint_number: u64,
 ) -> io::Result<Vote> {
-    let prepared = run_blocking(move || prepare(&state, vote, checkpoint_number)).await?;
+    let sent_state = Arc::clone(&state);
+    let prepared = run_blocking(move || prepare(&sent_state, vote, checkpoint_number)).await?;
     let opening = wire::encode_stream_request(factory.shard);
     let stream = factory.network.open_stream(to, TrafficClass::Bulk, opening);
     let mut channel = CatchUpChannel(stream.map_err(io::Error::other)?);
@@ -72,11 +73,17 @@ pub(in crate::group::raft) async fn send_differences(
         Ok(vote) => return Ok(vote.into()),
         Err(error) => error,
     };
-    let Some(own) = (error.get_ref()).and_then(|inner| inner.downcast_ref::<KvError>()) else {
+    let own = (error.get_ref()).filter(|inner| inner.is::<KvError>() || inner.is::<DamagedChunk>());
+    let Some(own) = own else {
         return Err(error);
     };
     let cause = format!("the leader cannot read its state: {own}");
-    if matches!(own, KvError::Damaged(_)) && !factory.replica_state.is_sole_voter() {
+    if let Some(chunk) = own.downcast_ref::<DamagedChunk>() {
+        // The group may lack a replica already, and would lose its quorum if this one stopped.
+        state.report_damaged_chunk(chunk.clone());
+    } else if matches!(own.downcast_ref::<KvError>(), Some(KvError::Damaged(_)))
+        && !factory.replica_state.is_sole_voter()
+    {
         // As after any damaged read: another replica may have it intact.
         tracing::error!(shard = %factory.shard, cause, "the group stops on this node");
         factory.replica_state.stop(&cause);

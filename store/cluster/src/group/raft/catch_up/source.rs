@@ -16,7 +16,7 @@ use super::{
 use crate::{
     group::raft::{snapshot_sender::SnapshotRefused, wire::WireVote},
     simulation::run_blocking,
-    state::{StateStore, read_uncached},
+    state::{DamagedChunk, StateStore, read_uncached},
 };
 
 /// Bytes of records after which a reply ends.
@@ -32,8 +32,8 @@ pub(super) struct Source {
     pub(super) hasher: RecordHasher,
 }
 
-/// Reply, with the bytes that were read for it.
-type Answer = Result<(LeaderMessage, usize), KvError>;
+/// Reply, with the bytes that were read for it. The error contains a [`DamagedChunk`] or a [`KvError`].
+type Answer = io::Result<(LeaderMessage, usize)>;
 
 impl Source {
     /// Answers requests until the replica has installed the state, and returns its vote.
@@ -65,7 +65,7 @@ impl Source {
                     return Err(io::Error::other(SnapshotRefused(cause)));
                 }
             };
-            let (reply, read_bytes) = answer?.map_err(io::Error::other)?;
+            let (reply, read_bytes) = answer??;
             let len = channel.send(&reply).await?;
             sent_bytes += len;
             traffic.pace(len, read_bytes.saturating_sub(len)).await;
@@ -99,7 +99,8 @@ impl Source {
                 at += 1;
             }
             Ok(())
-        })?;
+        })
+        .map_err(io::Error::other)?;
         let differs = (ranges.iter().zip(digests)).map(|((_, theirs), own)| *theirs != own);
         Ok((LeaderMessage::Compared(differs.collect()), read_bytes))
     }
@@ -116,7 +117,8 @@ impl Source {
                 }
             }
             Ok(())
-        })?;
+        })
+        .map_err(io::Error::other)?;
         Ok((LeaderMessage::Patches(patches), read_bytes))
     }
 
@@ -157,7 +159,14 @@ impl Source {
         let (mut answers, mut read_bytes) = (Vec::new(), 0);
         for (key, theirs) in keys {
             // Through the cache, because neighbouring keys share their blocks. Blobs are not cached.
-            let value = self.store.get(KeySpace::Body, key)?;
+            let value = match self.store.get(KeySpace::Body, key) {
+                // Rewriting the chunk does not repair a table.
+                Err(KvError::Damaged(cause)) if !cause.contains(".sst") => {
+                    let key = key.to_vec();
+                    return Err(io::Error::other(DamagedChunk { key, cause }));
+                }
+                value => value.map_err(io::Error::other)?,
+            };
             read_bytes += value.as_ref().map_or(0, Vec::len);
             answers.push(match value {
                 None => BodyAnswer::Absent,
