@@ -21,6 +21,9 @@ pub const JUMP_BELIEVED_AFTER: Duration = Duration::from_secs(900);
 /// 2026-01-01T00:00:00Z, before the first release. An earlier clock has lost its time.
 pub const EARLIEST_PLAUSIBLE_MS: i64 = 1_767_225_600_000;
 
+/// Uptime for which a clock that is behind the logs is taken for wrong. Later the logs are rewound to it.
+const LOG_TRUSTED_FOR: Duration = Duration::from_secs(300);
+
 /// Smallest believed jump that is reported, and the time for which it counts as unconfirmed: a day, in which an
 /// operator sees the report, and queued mail gets dozens of attempts.
 const UNCONFIRMED: Duration = Duration::from_secs(24 * 3600);
@@ -74,8 +77,8 @@ struct JumpFilter {
     believed_origin_ms: i64,
     /// Uptime at which the clock first differed from the believed one.
     differs_since: Option<Duration>,
-    /// Time before which a clock is certainly wrong.
-    floor_ms: i64,
+    /// Latest time in the logs at the start.
+    log_ms: i64,
     /// Origin before the last believed jump ahead, and the uptime of that jump.
     before_jump: Option<(i64, Duration)>,
 }
@@ -85,9 +88,7 @@ impl JumpFilter {
         JumpFilter {
             believed_origin_ms: wall_ms,
             differs_since: None,
-            floor_ms: log_ms
-                .saturating_sub(millis(CLOCK_JUMP_MIN))
-                .max(EARLIEST_PLAUSIBLE_MS),
+            log_ms,
             before_jump: (log_ms > 0).then_some((log_ms, Duration::ZERO)),
         }
     }
@@ -97,7 +98,7 @@ impl JumpFilter {
         let believed_ms = self.believed_origin_ms.saturating_add(millis(uptime));
         let jump_ms = wall_ms.saturating_sub(believed_ms);
         // A machine without a battery starts in the past, and NTP sets it right.
-        let is_correction = jump_ms > 0 && believed_ms < self.floor_ms;
+        let is_correction = jump_ms > 0 && believed_ms < self.floor_ms(uptime);
         if jump_ms.saturating_abs() > millis(CLOCK_JUMP_MIN) && !is_correction {
             let since = *self.differs_since.get_or_insert(uptime);
             if uptime.saturating_sub(since) < JUMP_BELIEVED_AFTER {
@@ -115,6 +116,15 @@ impl JumpFilter {
         self.believed_origin_ms = origin_ms;
         self.differs_since = None;
         wall_ms
+    }
+
+    /// Time before which a clock is taken for wrong.
+    fn floor_ms(&self, uptime: Duration) -> i64 {
+        let log_ms = self.log_ms.saturating_sub(millis(CLOCK_JUMP_MIN));
+        match uptime < LOG_TRUSTED_FOR {
+            true => log_ms.max(EARLIEST_PLAUSIBLE_MS),
+            false => EARLIEST_PLAUSIBLE_MS,
+        }
     }
 
     fn origin_before_jump(&self, uptime: Duration) -> Option<i64> {
@@ -202,6 +212,13 @@ mod tests {
         let outvoted = filter.status(Duration::ZERO, START_MS + ahead_ms, -ahead_ms);
         assert_eq!(outvoted.unconfirmed_jump, Duration::ZERO);
         assert_eq!(days_at(&mut filter, 1, 0), (0, 0, 0));
+    }
+
+    #[test]
+    fn jump_after_a_rewind_is_no_correction() {
+        let mut filter = JumpFilter::new(START_MS, START_MS + 300 * millis(DAY));
+        assert_eq!(days_at(&mut filter, 10, 300), (0, 300, 0));
+        assert_eq!(days_at(&mut filter, 25, 300), (300, 0, 300));
     }
 
     #[test]
