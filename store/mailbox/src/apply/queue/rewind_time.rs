@@ -66,37 +66,42 @@ fn adjust_message(
     let old = edit::message(queue.view.as_read_view(), id)?
         .ok_or(Damage("a queued message is missing"))?;
     let lead_ms = old.envelope.received.0.saturating_sub(queue.now);
+    let prefix = key::jobs_of(id);
+    let view = queue.view.as_read_view();
+    let jobs = first_keys(view, &prefix, &prefix_end(&prefix), JOBS_PER_MESSAGE_MAX)?;
+    let mut keeps_date = false;
+    for key in &jobs {
+        keeps_date |= adjust_job(queue, from_ms, key::parse_job(key)?, lead_ms > 0)?;
+    }
     if lead_ms > 0 {
         // It was received by the wrong clock, and would not bounce in time.
         let mut new = old.clone();
         new.envelope.received = Timestamp(queue.now);
-        new.envelope.expires = Timestamp(old.envelope.expires.0.saturating_sub(lead_ms));
+        // The lifetime of scheduled mail counts from its date.
+        if !keeps_date {
+            new.envelope.expires = Timestamp(old.envelope.expires.0.saturating_sub(lead_ms));
+        }
         queue.change_message(id, &old, &new);
-    }
-    let prefix = key::jobs_of(id);
-    let view = queue.view.as_read_view();
-    let jobs = first_keys(view, &prefix, &prefix_end(&prefix), JOBS_PER_MESSAGE_MAX)?;
-    for key in &jobs {
-        adjust_job(queue, from_ms, key::parse_job(key)?, lead_ms > 0)?;
     }
     Ok(jobs.len())
 }
 
+/// Returns true if the job is scheduled, and keeps its date.
 fn adjust_job(
     queue: &mut QueueEdit<'_>,
     from_ms: i64,
     id: DeliveryJobId,
     has_wrong_date: bool,
-) -> Result<(), KvError> {
+) -> Result<bool, KvError> {
     let now = queue.now;
     let old = queue.job(id)?.ok_or(Damage("a listed job is missing"))?;
     let left_ms = old.due_ms.saturating_sub(from_ms);
-    let due_ms = if !old.was_never_due(from_ms) {
-        old.due_ms.min(now)
+    let (due_ms, keeps_date) = if !old.was_never_due(from_ms) {
+        (old.due_ms.min(now), false)
     } else if has_wrong_date && left_ms <= millis(RELATIVE_HOLD_MAX) {
-        now.saturating_add(left_ms)
+        (now.saturating_add(left_ms), false)
     } else {
-        old.due_ms
+        (old.due_ms, true)
     };
     let new = DeliveryJobRecord {
         due_ms,
@@ -115,7 +120,7 @@ fn adjust_job(
         };
         queue.change_claim(claim, restarted);
     }
-    Ok(())
+    Ok(keeps_date)
 }
 
 #[cfg(test)]
@@ -145,6 +150,19 @@ mod tests {
     fn due_in_s(world: &World, id: DeliveryJobId) -> i64 {
         let job = edit::job(&world.store.snapshot(), id).unwrap().unwrap();
         (job.due_ms - world.now + 500).div_euclid(1000)
+    }
+
+    #[test]
+    fn mail_that_keeps_its_date_keeps_its_lifetime() {
+        let mut world = World::new();
+        world.now += 30 * DAY_MS;
+        let from = Timestamp(world.now);
+        let id = queue_now(&mut world, 1, "a@chosen.test", Some(DAY_MS));
+        world.now -= 30 * DAY_MS;
+        world.apply(&ShardCommand::RewindTime { from });
+        let message = edit::message(&world.store.snapshot(), id.message);
+        let expires = message.unwrap().unwrap().envelope.expires;
+        assert_eq!(expires, Timestamp(from.0 + 5 * DAY_MS));
     }
 
     #[test]
