@@ -8,7 +8,11 @@ use std::ops::ControlFlow;
 
 use mailrook_admin_cli::CliError;
 use mailrook_cluster::{ImportPosition, ImportedEntry};
-use mailrook_store_api::shard::{AccountAdminOperation, AccountOperation, ShardCommand};
+use mailrook_kv::StateMachine;
+use mailrook_store_api::{
+    meta::MetaStateMachine,
+    shard::{AccountAdminOperation, AccountOperation, ShardCommand, ShardStateMachine},
+};
 use mailrook_types::{ShardId, Timestamp};
 
 use super::{
@@ -65,12 +69,16 @@ pub(super) fn visit_until_gap(
     start: ImportPosition,
     visit: EntryVisitor<'_>,
 ) -> Result<Option<LogGap>, CliError> {
+    let machine: &dyn StateMachine = match shard == ShardId::META {
+        true => &MetaStateMachine,
+        false => &ShardStateMachine,
+    };
     let mut position = start;
     let read = source.visit_entries(shard, start, &mut |entry| {
         position = ImportPosition {
             index: entry.index,
             term: entry.term,
-            time_ms: position.time_ms.max(entry.time_ms),
+            time_ms: machine.log_time_at(position.time_ms, entry.time_ms, &entry.command),
         };
         visit(entry)
     });
