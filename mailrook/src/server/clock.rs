@@ -9,10 +9,11 @@ use mailrook_cluster::{
 };
 use mailrook_doctor::clock_off;
 use mailrook_net::ShutdownSignal;
-use mailrook_store_api::StoreError;
-use mailrook_types::{Domain, Timestamp};
+use mailrook_store_api::{StoreError, shard::ShardCommand};
+use mailrook_store_client::ShardClient;
+use mailrook_types::{Domain, ShardId, Timestamp};
 use tokio::time::{Instant, sleep};
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use super::{RunningServer, store::StoreServices};
 
@@ -28,12 +29,16 @@ const REWIND_AFTER: Duration = Duration::from_secs(300);
 /// Time for which a believed jump is listed as a problem: long enough to raise an alert. It is often a real downtime.
 const JUMP_REPORTED_FOR: Duration = Duration::from_secs(3600);
 
+/// Time without log entries after which a node writes one. Its next start compares the clock with the newest entry.
+const IDLE_MAX: Duration = Duration::from_secs(3600);
+
 /// Keeps the process's time, and rewinds logs that are ahead, until the server stops.
 pub(super) async fn run(running: Arc<RunningServer>, mut shutdown: ShutdownSignal) {
     tokio::select! {
         () = shutdown.wait_for_request() => {}
         _ = keep_time(&running) => {}
         _ = rewind_when_ahead(&running) => {}
+        _ = record_time_when_idle(&running) => {}
     }
 }
 
@@ -101,7 +106,7 @@ fn findings(host: &Domain, clock: &ClockStatus, log_lead: Duration) -> Vec<Findi
         let off = clock_off(ms(clock.unconfirmed_jump));
         add(
             format!(
-                "The clock of {host} is {off} its last known time: the server was off or idle for that long, or the clock is wrong."
+                "The clock of {host} is {off} its last known time: the server was off for that long, or the clock is wrong."
             ),
             "Check the date. If it is right, this notice ends within an hour. For a day, the gap bounces no mail and prunes no backup.",
         );
@@ -157,6 +162,31 @@ async fn rewind_when_ahead(running: &RunningServer) -> Infallible {
     }
 }
 
+async fn record_time_when_idle(running: &RunningServer) -> Infallible {
+    loop {
+        sleep(IDLE_MAX).await;
+        let Some(store) = open_store(running) else {
+            continue;
+        };
+        let log_times: Vec<(ShardId, Timestamp)> = (store.node.groups())
+            .map(|group| (group.shard(), Timestamp(group.status().log_time_ms)))
+            .collect();
+        if let Some(shard) = shard_to_tick(&log_times, Timestamp::now())
+            && let Err(error) = store.client.shard_command(shard, ShardCommand::Tick).await
+        {
+            debug!(%error, "cannot record the time in an idle log; trying again");
+        }
+    }
+}
+
+/// Shard that gets an entry, if all of the node's logs are idle.
+fn shard_to_tick(log_times: &[(ShardId, Timestamp)], now: Timestamp) -> Option<ShardId> {
+    let newest = log_times.iter().map(|(_, time)| *time).max()?;
+    let mut shards = log_times.iter().map(|(shard, _)| *shard);
+    let first = shards.find(|shard| *shard != ShardId::META)?;
+    (now.saturating_since(newest) >= IDLE_MAX).then_some(first)
+}
+
 /// False without a majority of clocks: leaders would take turns in setting the time back and forth.
 fn leads_a_log_that_is_ahead(store: &StoreServices) -> bool {
     let now = Timestamp::now();
@@ -187,6 +217,13 @@ fn open_store(running: &RunningServer) -> Option<Arc<StoreServices>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_idle_node_records_the_time() {
+        let log_times = [(ShardId::META, Timestamp(5)), (ShardId(3), Timestamp(0))];
+        let after = |ms| shard_to_tick(&log_times, Timestamp(ms).saturating_add(IDLE_MAX));
+        assert_eq!((after(4), after(5)), (None, Some(ShardId(3))));
+    }
 
     #[test]
     fn believed_jump_is_reported_for_an_hour() {
