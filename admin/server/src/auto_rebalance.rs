@@ -78,7 +78,7 @@ impl AutoRebalancer {
         if !self.is_due(known.bytes_per_second) {
             return Ok(());
         }
-        let status = admin.host.status().await;
+        let status = admin.host.cached_status().await;
         let result = self.step(admin, &status, known.bytes_per_second).await;
         let activity = match &result {
             Ok(activity) => activity.clone(),

@@ -35,6 +35,10 @@ pub trait ServerHost: Send + Sync + 'static {
     fn reporter(&self) -> DsnGenerator;
     /// Its status.
     fn status(&self) -> BoxFuture<'_, ServerStatus>;
+    /// Its status for frequent checks: the parts about the queue and the backups may be cached.
+    fn cached_status(&self) -> BoxFuture<'_, ServerStatus> {
+        self.status()
+    }
     /// Its fitness for clients, known without a request to anybody.
     fn health(&self) -> ServerHealth;
     /// Facts that others can see of it, or the reason why they are not known.

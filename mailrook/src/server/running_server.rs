@@ -33,7 +33,7 @@ use tracing::info;
 use super::{
     accept::SessionAcceptors, acme, backup::BackupService, certificates,
     cluster::ClusterAdministration, early_listeners::EarlyListeners, failed_logins, filter,
-    health::HealthMetrics, leaderless::LeaderlessGroups, queue_metrics::QueueMetrics,
+    health::{Freshness, HealthMetrics}, leaderless::LeaderlessGroups, queue_metrics::QueueMetrics,
     sessions::ClusterSessions, stall_log::StallLog, store::StoreServices, web,
 };
 use crate::{
@@ -326,7 +326,11 @@ impl ServerHost for RunningServer {
     }
 
     fn status(&self) -> BoxFuture<'_, ServerStatus> {
-        self.cluster_wide_status().boxed()
+        self.gather_status(Freshness::Current).boxed()
+    }
+
+    fn cached_status(&self) -> BoxFuture<'_, ServerStatus> {
+        self.gather_status(Freshness::Cached).boxed()
     }
 
     fn health(&self) -> ServerHealth {

@@ -32,17 +32,13 @@ const LATE_AFTER: Duration = Duration::from_secs(4 * 3_600);
 pub enum Freshness {
     /// Read now, for an administrator.
     Current,
-    /// As last read, for scrapes.
+    /// As last read, for scrapes and automatic rebalancing.
     Cached,
 }
 
 impl RunningServer {
     /// Status of this node and its cluster. Every request to another node has a timeout.
-    pub(super) async fn cluster_wide_status(&self) -> ServerStatus {
-        self.gather_status(Freshness::Current).await
-    }
-
-    async fn gather_status(&self, freshness: Freshness) -> ServerStatus {
+    pub(super) async fn gather_status(&self, freshness: Freshness) -> ServerStatus {
         let mut status = self.local_status();
         let store = self.store.read().clone();
         let late_after = match self.config.read().outgoing.delay_notice_after.0 {
