@@ -16,8 +16,8 @@ use mailrook_tests::bench::{
     SIZES, SizeOptions, cluster_table, come_back_table, fail_over_table, growth_table,
     idle_connections_table, json, loads, markdown, measure_backups, measure_bursts,
     measure_catch_up, measure_come_back, measure_fail_over, measure_garbage_collection,
-    measure_growth, measure_idle, measure_idle_connections, measure_jmap, measure_moves,
-    measure_outgoing, measure_size, measure_start_up, measure_survival, measure_ways, moves_table,
+    measure_growth, measure_idle, measure_idle_connections, measure_jmap, measure_latency, measure_moves,
+    measure_outgoing, measure_scrub, measure_size, measure_start_up, measure_survival, measure_ways, moves_table,
     run, survival_table, ways_table,
 };
 use mailrook_tests::harness::raise_file_limit;
@@ -188,16 +188,10 @@ fn cluster(arguments: &[String]) -> io::Result<()> {
 }
 
 fn catch_up(arguments: &[String]) -> io::Result<()> {
-    let numbers: Result<Vec<u32>, _> = arguments.iter().map(|word| word.parse()).collect();
-    let (megabytes, rounds) = match numbers.as_deref() {
-        Ok([]) => (10_000, 3),
-        Ok([megabytes @ (1..)]) => (*megabytes, 3),
-        Ok([megabytes @ (1..), rounds @ (1..)]) => (*megabytes, *rounds as usize),
-        _ => return Err(io::Error::other("`catch-up` wants numbers; see --help")),
-    };
+    let [megabytes, rounds] = positive_numbers(arguments, [10_000, 3])?;
     raise_file_limit()?;
-    let bytes = u64::from(megabytes) * 1_000_000;
-    println!("{}", measure_catch_up(bytes, rounds, &mut io::stderr())?);
+    let table = measure_catch_up(megabytes * 1_000_000, rounds as usize, &mut io::stderr())?;
+    println!("{table}");
     Ok(())
 }
 
@@ -240,15 +234,8 @@ fn growth(arguments: &[String]) -> io::Result<()> {
 }
 
 fn latency(arguments: &[String]) -> io::Result<()> {
-    let number = |text: &String| text.parse::<usize>().ok().filter(|number| *number > 0);
-    let numbers: Option<Vec<usize>> = arguments.iter().map(number).collect();
-    let (messages, rounds) = match numbers.as_deref() {
-        Some([]) => (1_000, 3),
-        Some([messages]) => (*messages, 3),
-        Some([messages, rounds]) => (*messages, *rounds),
-        _ => return Err(io::Error::other("`latency` wants numbers; see --help")),
-    };
-    let table = mailrook_tests::bench::measure_latency(messages, rounds, &mut io::stderr())?;
+    let [messages, rounds] = positive_numbers(arguments, [1_000, 3])?;
+    let table = measure_latency(messages as usize, rounds as usize, &mut io::stderr())?;
     println!("{table}");
     Ok(())
 }
@@ -267,18 +254,9 @@ fn outgoing(arguments: &[String]) -> io::Result<()> {
 }
 
 fn scrub(arguments: &[String]) -> io::Result<()> {
-    let number = |text: &String| text.parse::<usize>().ok().filter(|number| *number > 0);
-    let numbers: Option<Vec<usize>> = arguments.iter().map(number).collect();
-    let (megabytes, rounds) = match numbers.as_deref() {
-        Some([]) => (1_000, 3),
-        Some([megabytes]) => (*megabytes, 3),
-        Some([megabytes, rounds]) => (*megabytes, *rounds),
-        _ => return Err(io::Error::other("`scrub` wants numbers; see --help")),
-    };
-    println!(
-        "{}",
-        mailrook_tests::bench::measure_scrub(megabytes as u64, rounds)?
-    );
+    let [megabytes, rounds] = positive_numbers(arguments, [1_000, 3])?;
+    raise_file_limit()?;
+    println!("{}", measure_scrub(megabytes, rounds as usize)?);
     Ok(())
 }
 
