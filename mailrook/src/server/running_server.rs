@@ -31,10 +31,20 @@ use parking_lot::RwLock;
 use tracing::info;
 
 use super::{
-    accept::SessionAcceptors, acme, backup::BackupService, certificates,
-    cluster::ClusterAdministration, early_listeners::EarlyListeners, failed_logins, filter,
-    health::{Freshness, HealthMetrics}, leaderless::LeaderlessGroups, queue_metrics::QueueMetrics,
-    sessions::ClusterSessions, stall_log::StallLog, store::StoreServices, web,
+    accept::SessionAcceptors,
+    acme,
+    backup::BackupService,
+    certificates,
+    cluster::ClusterAdministration,
+    early_listeners::EarlyListeners,
+    failed_logins, filter,
+    health::{Freshness, HealthMetrics},
+    leaderless::LeaderlessGroups,
+    queue_metrics::QueueMetrics,
+    sessions::ClusterSessions,
+    stall_log::StallLog,
+    store::StoreServices,
+    web,
 };
 use crate::{
     logging::LogHandle,

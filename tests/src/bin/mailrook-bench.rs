@@ -16,9 +16,9 @@ use mailrook_tests::bench::{
     SIZES, SizeOptions, cluster_table, come_back_table, fail_over_table, growth_table,
     idle_connections_table, json, loads, markdown, measure_backups, measure_bursts,
     measure_catch_up, measure_come_back, measure_fail_over, measure_garbage_collection,
-    measure_growth, measure_idle, measure_idle_connections, measure_jmap, measure_latency, measure_moves,
-    measure_outgoing, measure_scrub, measure_size, measure_start_up, measure_survival, measure_ways, moves_table,
-    run, survival_table, ways_table,
+    measure_growth, measure_idle, measure_idle_connections, measure_jmap, measure_latency,
+    measure_moves, measure_outgoing, measure_scrub, measure_size, measure_start_up,
+    measure_survival, measure_ways, moves_table, run, survival_table, ways_table,
 };
 use mailrook_tests::harness::raise_file_limit;
 
