@@ -43,7 +43,10 @@ pub(crate) async fn connect_directly(
 ) -> Result<SecureStream, ConnectError> {
     let address = peer.address.borrow().clone();
     let tcp = tcp::connect(&address, |addresses| peer.set_resolved_addresses(addresses)).await?;
-    secure(shared, peer.node, Box::new(tcp), None).await
+    let dialled = tcp.peer_addr().map_err(ConnectError::other)?;
+    let stream = secure(shared, peer.node, Box::new(tcp), None).await?;
+    peer.set_verified_address(dialled);
+    Ok(stream)
 }
 
 /// Runs the TLS handshake with the node `to`.

@@ -48,6 +48,8 @@ struct PeerAddresses {
     resolved: Vec<IpAddr>,
     /// Source addresses of its authenticated connections, the latest last.
     observed: Vec<IpAddr>,
+    /// Address at which it last completed a TLS handshake.
+    verified: Option<SocketAddr>,
 }
 
 pub(crate) struct ClusterPeer {
@@ -108,6 +110,15 @@ impl ClusterPeer {
             removed: watch::Sender::new(false),
             logged: Mutex::default(),
         }
+    }
+
+    /// Address at which the peer last completed a TLS handshake. It may advertise any other.
+    pub(crate) fn verified_address(&self) -> Option<SocketAddr> {
+        self.addresses.lock().verified
+    }
+
+    pub(crate) fn set_verified_address(&self, address: SocketAddr) {
+        self.addresses.lock().verified = Some(address);
     }
 
     /// Stores the result of a name lookup.

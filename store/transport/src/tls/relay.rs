@@ -154,10 +154,11 @@ async fn connect_to_target(
         let connection = peer.live_connection();
         peer.watch_link() == LinkState::Up && connection.is_some_and(|live| live.relay().is_none())
     });
-    let peer = peer.ok_or_else(|| format!("no direct connection to {}", NodeName(to)))?;
+    // Not the advertised address: a member could name any service that the relay reaches.
+    let address = peer.and_then(|peer| peer.verified_address());
+    let address = address.ok_or_else(|| format!("no direct connection to {}", NodeName(to)))?;
     let permit = shared.relay_permits.try_acquire();
     let permit = permit.map_err(|_| "too many connections are relayed".to_owned())?;
-    let address = peer.address.borrow().clone();
-    let target = tcp::connect(&address, |_| {}).await;
+    let target = tcp::connect(&address.to_string(), |_| {}).await;
     Ok((target.map_err(|error| error.cause)?, permit))
 }

@@ -122,3 +122,17 @@ async fn an_older_program_is_not_used_as_a_relay() {
     two.network.enable_relaying();
     until_route(one, three, LinkRoute::Relayed(two.id)).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_relay_connects_only_to_an_address_that_it_has_verified() {
+    let [one, two, three] = start([true; 3]).await;
+    two.knows(&three);
+    until_route(&two, &three, LinkRoute::Direct).await;
+    // The live connection stays when its peer advertises another address.
+    two.network.set_node_address(three.id, REJECTING);
+    one.knows(&two);
+    one.network.set_node_address(three.id, REJECTING);
+    until_route(&one, &three, LinkRoute::Relayed(two.id)).await;
+    let reply = one.ask(&three, TrafficClass::Store, "who").await;
+    assert_eq!(reply, Ok(one.id.to_string()));
+}
