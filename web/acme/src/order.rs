@@ -384,7 +384,10 @@ impl OrderClient<'_> {
             };
             state.put(&key, Some(value), Some(ANSWER_LIFETIME)).await?;
             if let Err(error) = challenge.set_ready().await {
-                return Err(self.explain(error).await);
+                // A fast CA reports the failed validation in this reply already.
+                let mut error = self.explain(error).await;
+                error.reason = format!("{name}: {}", error.reason);
+                return Err(error);
             }
         }
         Ok(())
