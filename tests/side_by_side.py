@@ -1,89 +1,281 @@
 #!/usr/bin/env python3
-"""Runs test binaries two at a time, as most of them wait for servers half of the time.
+"""Runs the tests, four at a time, and counts those that passed, failed and were skipped.
 
-Usage: cargo test --no-run --message-format=json-render-diagnostics … | side_by_side.py TIMES [ARGUMENTS OF THE TESTS]
+Reads the output of `cargo test --no-run --message-format=json`. The unit of scheduling is a
+suite: the tests of one top-level module of one binary. A suite runs in its own process, one test
+after another, so its tests can share a server.
 
-TIMES is a file that keeps how long each binary took, so that the longest begin first the next time. What a binary
-prints appears at its end, in one piece.
+A test that cannot run on this machine panics with "[skip: REASON]". It is counted as skipped
+here, and fails under plain `cargo test`.
 """
 
 from __future__ import annotations
 
+import argparse
 import json
 import os
+import re
+import shlex
 import subprocess
 import sys
+import tempfile
+import threading
 import time
-from concurrent.futures import ThreadPoolExecutor, as_completed
+from collections import defaultdict
+from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import NamedTuple
 
-AT_ONCE = 2
+# Most tests wait for servers half of the time, so four keep two cores busy.
+JOBS = int(os.environ.get("MAILROOK_TEST_JOBS", "4"))
+# Suites that put a cluster under load. More of them at once would starve each other.
+HEAVY_JOBS = max(1, JOBS // 2)
+SLOWEST_SHOWN = 20
+# A suite that prints nothing for this long is killed, so that one hang cannot hide all results.
+SILENCE_MAX_SECONDS = 6 * 3600 if os.environ.get("MAILROOK_LONG") else 20 * 60
+
+# Reasons of `#[ignore]` with a meaning: run with MAILROOK_LONG, and not a test by itself.
+LONG_ONLY = "needs --long"
+SUBPROCESS = "subprocess of"
+
+RESULT_LINE = re.compile(r"test (\S+)(?: - should panic)? \.\.\. (.*)")
+FAILURE_HEADING = re.compile(r"^---- (\S+) stdout ----$", re.MULTILINE)
+SUMMARY_LINE = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed;", re.MULTILINE)
+SKIP_MARK = re.compile(r"\[skip: ([^\]]+)\]")
+NODE_COUNT = re.compile(r"^\S (pass|fail|cancelled|skipped) (\d+)$", re.MULTILINE)
 
 
-class Binary(NamedTuple):
-    name: str
+@dataclass
+class Report:
+    """Results of one suite, or of all."""
+
+    passed: int = 0
+    failed: list[str] = field(default_factory=list)
+    skipped: dict[str, str] = field(default_factory=dict)
+    seconds: dict[str, float] = field(default_factory=dict)
+    output: str = ""
+
+    def add(self, other: Report) -> None:
+        self.passed += other.passed
+        self.failed += other.failed
+        self.skipped |= other.skipped
+        self.seconds |= other.seconds
+        self.output += other.output
+
+
+@dataclass
+class RustSuite:
+    """Tests of one top-level module of a test binary."""
+
+    source: str
     folder: Path
-    path: str
+    executable: str
+    tests: list[str]
+    options: list[str]
+
+    @property
+    def is_heavy(self) -> bool:
+        return self.source.startswith("tests/tests/")
+
+    def label(self, test: str) -> str:
+        return f"{self.source} {test}"
+
+    def estimate(self, times: dict[str, float]) -> float:
+        starts_servers = self.source.startswith(("tests/tests/", "mailrook/tests/"))
+        return sum(times.get(self.label(test), 20 if starts_servers else 1) for test in self.tests)
+
+    def run(self) -> Report:
+        report = self.run_tests(self.tests, self.options)
+        if os.environ.get("MAILROOK_LONG"):
+            long = [t for t in self.tests if report.skipped.get(self.label(t)) == LONG_ONLY]
+            for test in long:
+                del report.skipped[self.label(test)]
+            if long:
+                report.add(self.run_tests(long, ["--ignored"]))
+        return report
+
+    def run_tests(self, tests: list[str], options: list[str]) -> Report:
+        command = [self.executable, "--test-threads=1", "--exact", *options, *tests]
+        environment = {**os.environ, "CARGO_MANIFEST_DIR": str(self.folder)}
+        code, lines, errors = execute(command, self.folder, environment)
+        text = "".join(line for _, line in lines)
+        sections = FAILURE_HEADING.split(text.rpartition("\nfailures:\n")[0])
+        failures = dict(zip(sections[1::2], sections[2::2], strict=True))
+        summaries = SUMMARY_LINE.findall(text)
+        passed, failed = map(int, summaries[-1]) if summaries else (0, 0)
+
+        report, previous, ignored = Report(passed=passed), 0.0, 0
+        for at, line in lines:
+            match = RESULT_LINE.match(line)
+            if not match or match[1] not in tests:
+                continue
+            test, result, label = match[1], match[2], self.label(match[1])
+            seconds, previous = at - previous, at
+            if result.startswith("ignored"):
+                ignored += 1
+                reason = result.partition(", ")[2] or "no reason given"
+                if not reason.startswith(SUBPROCESS):
+                    report.skipped[label] = reason
+            elif mark := SKIP_MARK.search(failures.get(test, "")):
+                report.skipped[label] = mark[1]
+            else:
+                report.seconds[label] = round(seconds, 2)
+                report.output += f"test {label} ... {result} ({seconds:.1f} s)\n"
+                if test in failures:
+                    report.failed.append(label)
+                    report.output += failures[test]
+
+        # Output of a test's child process can hide a result line, so failures do not depend on it.
+        for test, output in failures.items():
+            label = self.label(test)
+            if mark := SKIP_MARK.search(output):
+                report.skipped[label] = mark[1]
+            elif label not in report.failed:
+                report.failed.append(label)
+                report.output += f"test {label} ... FAILED\n{output}"
+
+        # Every test must be accounted for, also if the process crashed or exited early.
+        is_complete = bool(summaries) and passed + failed + ignored == len(tests)
+        if not is_complete or failed != len(failures) or (code != 0 and not failed):
+            started = [m[1] for _, line in lines if (m := RESULT_LINE.match(line))]
+            last = started[-1] if started else tests[0]
+            report.failed.append(self.label(f"{last}: its suite ended with exit status {code}"))
+            report.output += text
+        if report.failed or "--nocapture" in options:
+            report.output += errors
+        if "--nocapture" in options:
+            report.output += text
+        return report
 
 
-def built(messages: list[str]) -> list[Binary]:
-    """Test binaries that cargo's messages name."""
-    found = []
+@dataclass
+class NodeSuite:
+    """Command that runs Node's test runner."""
+
+    command: str
+    is_heavy = True
+
+    def estimate(self, times: dict[str, float]) -> float:
+        return times.get(self.command, 200)
+
+    def run(self) -> Report:
+        begun = time.monotonic()
+        code, lines, errors = execute(shlex.split(self.command), Path.cwd(), dict(os.environ))
+        text = "".join(line for _, line in lines)
+        counts = defaultdict(int, {name: int(count) for name, count in NODE_COUNT.findall(text)})
+        failed = counts["fail"] + counts["cancelled"]
+        if code != 0 or not counts["pass"]:
+            failed = max(failed, 1)
+        return Report(
+            passed=counts["pass"],
+            failed=[self.command] * failed,
+            skipped={f"{self.command} ({n + 1})": "see its log" for n in range(counts["skipped"])},
+            seconds={self.command: round(time.monotonic() - begun, 2)},
+            output=text + errors,
+        )
+
+
+def read_line(process: subprocess.Popen[str]) -> str:
+    """Returns the next line of output, and kills a process that stays silent for too long."""
+    watchdog = threading.Timer(SILENCE_MAX_SECONDS, process.kill)
+    watchdog.start()
+    try:
+        return process.stdout.readline()
+    finally:
+        watchdog.cancel()
+
+
+def execute(
+    command: list[str], folder: Path, environment: dict[str, str]
+) -> tuple[int, list[tuple[float, str]], str]:
+    """Returns the exit status, each line of output with its time in seconds, and standard error."""
+    begun = time.monotonic()
+    with tempfile.TemporaryFile("w+", errors="replace") as errors:
+        with subprocess.Popen(
+            command,
+            cwd=folder,
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=errors,
+            errors="replace",
+        ) as process:
+            lines = []
+            while line := read_line(process):
+                lines.append((time.monotonic() - begun, line))
+        errors.seek(0)
+        return process.returncode, lines, errors.read()
+
+
+def rust_suites(messages: list[str], arguments: list[str]) -> list[RustSuite]:
+    """Returns the suites of the binaries in cargo's messages, with the tests that match."""
+    options = [a for a in arguments if a in ("--ignored", "--include-ignored", "--nocapture")]
+    suites = []
     for line in messages:
         message = json.loads(line) if line.startswith("{") else {}
-        if message.get("reason") != "compiler-artifact" or not message.get("executable"):
+        if not message.get("executable") or not message["profile"]["test"]:
             continue
-        if message["profile"]["test"]:
-            folder = Path(message["manifest_path"]).parent
-            source = os.path.relpath(message["target"]["src_path"], folder)
-            name = os.path.relpath(folder / source)
-            found.append(Binary(name, folder, message["executable"]))
-    return found
+        executable, folder = message["executable"], Path(message["manifest_path"]).parent
+        source = os.path.relpath(message["target"]["src_path"])
+        listed = subprocess.check_output([executable, "--list", *arguments], text=True)
+        modules = defaultdict(list)
+        for test in re.findall(r"^(\S+): test$", listed, re.MULTILINE):
+            modules[test.partition("::")[0] if "::" in test else ""].append(test)
+        suites += [RustSuite(source, folder, executable, t, options) for t in modules.values()]
+    return suites
 
 
-def run(binary: Binary, arguments: list[str]) -> tuple[Binary, float, int, str]:
-    begun = time.monotonic()
-    environment = {**os.environ, "CARGO_MANIFEST_DIR": str(binary.folder)}
-    done = subprocess.run(
-        [binary.path, *arguments],
-        cwd=binary.folder,
-        env=environment,
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        errors="replace",
-        check=False,
-    )
-    return binary, time.monotonic() - begun, done.returncode, done.stdout
+def run_all(suites: list[RustSuite | NodeSuite], times: dict[str, float]) -> Report:
+    """Starts heavy and long suites first, so that no core idles at the end."""
+    waiting = sorted(suites, key=lambda s: (s.is_heavy, s.estimate(times)), reverse=True)
+    running, total = {}, Report()
+    with ThreadPoolExecutor(JOBS) as pool:
+        while waiting or running:
+            has_room = sum(suite.is_heavy for suite in running.values()) < HEAVY_JOBS
+            suite = next((s for s in waiting if has_room or not s.is_heavy), None)
+            if suite and len(running) < JOBS:
+                waiting.remove(suite)
+                running[pool.submit(suite.run)] = suite
+                continue
+            for future in wait(running, return_when=FIRST_COMPLETED).done:
+                del running[future]
+                print(future.result().output, end="", flush=True)
+                total.add(future.result())
+    return total
+
+
+def print_summary(total: Report) -> None:
+    print("\nSlowest tests:")
+    for label in sorted(total.seconds, key=total.seconds.get, reverse=True)[:SLOWEST_SHOWN]:
+        print(f"{total.seconds[label]:7.1f} s  {label}")
+    for label, reason in sorted(total.skipped.items()):
+        print(f"skipped: {label}: {reason}")
+    for label in sorted(set(total.failed)):
+        print(f"FAILED: {label}")
+    print(f"{total.passed} passed, {len(total.failed)} failed, {len(total.skipped)} skipped")
 
 
 def main() -> int:
-    times_file, arguments = Path(sys.argv[1]), sys.argv[2:]
-    binaries = built(sys.stdin.readlines())
-    if not binaries:
-        print("cargo built no tests", file=sys.stderr)
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--node", action="append", default=[], help="command that runs Node tests")
+    parser.add_argument("times", type=Path, help="file that keeps each test's duration")
+    parser.add_argument("arguments", nargs=argparse.REMAINDER, help="arguments of the Rust tests")
+    options = parser.parse_args()
+
+    suites = rust_suites(sys.stdin.readlines(), options.arguments)
+    if not suites:
+        print("no test matches", file=sys.stderr)
         return 1
     try:
-        times: dict[str, float] = json.loads(times_file.read_text())
+        times = json.loads(options.times.read_text())
     except (OSError, ValueError):
         times = {}
-    # Without a time, tests of whole servers come first.
-    binaries.sort(key=lambda b: times.get(b.name, 60.0 if "/tests/" in b.name else 0.0), reverse=True)
-    failed = []
-    with ThreadPoolExecutor(AT_ONCE) as pool:
-        for future in as_completed([pool.submit(run, binary, arguments) for binary in binaries]):
-            binary, seconds, code, output = future.result()
-            print(f"     Running {binary.name}: {seconds:.0f} s\n{output}", flush=True)
-            times[binary.name] = round(seconds, 1)
-            if code != 0:
-                failed.append(binary.name)
-    if not arguments:
-        times_file.write_text(json.dumps(times, indent=1, sort_keys=True))
-    if failed:
-        print(f"these failed: {', '.join(sorted(failed))}", file=sys.stderr)
-    return 1 if failed else 0
+    total = run_all([*suites, *map(NodeSuite, options.node)], times)
+    if not options.arguments:
+        options.times.write_text(json.dumps(total.seconds, indent=1, sort_keys=True))
+    print_summary(total)
+    has_run = total.passed or options.arguments
+    return 0 if has_run and not total.failed else 1
 
 
 if __name__ == "__main__":

@@ -1,5 +1,5 @@
-# A cluster of three nodes on one machine, to try it; docs/install.md says how it is started. For mail that matters, run a node on each of
-# three machines: `docker compose up -d node1` on the first, with the ports of node1 everywhere.
+# A three-node test cluster on one machine; see docs/install.md for how to start it. In production, run one node on each of
+# three machines: `docker compose up -d node1` on the first, and publish the same ports as node1 on all three.
 name: mailrook
 
 x-node: &node
@@ -8,9 +8,9 @@ x-node: &node
     context: ../..
     dockerfile: mailrook/dist/Containerfile
   restart: unless-stopped
-  # A node hands over what it leads, and ends its sessions.
+  # Time for a node to transfer leadership of its shards and close its sessions.
   stop_grace_period: 2m
-  # Ports below 1024 for an ordinary user; Docker does so by itself, Podman does not.
+  # Lets an unprivileged user bind ports below 1024. Docker sets this by default; Podman does not.
   sysctls:
     net.ipv4.ip_unprivileged_port_start: 0
   ulimits:
@@ -42,12 +42,12 @@ services:
 volumes: { node1: {}, node2: {}, node3: {}, tls1: {}, tls2: {}, tls3: {} }
 
 configs:
-  # The same for all: each has its name from `hostname` above. `docker compose run --rm node1 config example` shows all settings.
+  # Shared by all nodes; each takes its name from `hostname` above. `docker compose run --rm node1 config example` shows all settings.
   mailrook.toml:
     content: |
       [cluster]
       listen = ["*:7424"]
-      # `setup` makes these; put certificates of a CA in their place.
+      # `setup` creates these files; replace them with a certificate issued by a CA.
       [[tls.certificate]]
       chain = "/etc/mailrook/tls/server.pem"
       key = "/etc/mailrook/tls/server.key"

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Prints the licences of all that is compiled into the program: of crates, of the C and C++ that some of them bring, and of the
+"""Prints the licences of everything compiled into the binary: crates, the C and C++ code that some of them bundle, and the
 webmail's packages.
 
-Fails if a licence is none that deny.toml allows, or if a text is not where it was.
+Fails if deny.toml does not allow a licence, or if a licence file is missing.
 """
 
 import json
@@ -13,7 +13,7 @@ import sys
 
 ROOT = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..")
 
-# What crates bring beside their own code: crate, name, licence that it is used under, file with its text.
+# Third-party code bundled in crates: crate, name, licence under which it is used, licence file.
 BROUGHT = [
     ("librocksdb-sys", "RocksDB", "Apache-2.0", "rocksdb/LICENSE.Apache"),
     ("librocksdb-sys", "LevelDB, in RocksDB", "BSD-3-Clause", "rocksdb/LICENSE.leveldb"),
@@ -34,7 +34,7 @@ def packages():
     host = re.search(r"^host: (.*)$", subprocess.check_output(["rustc", "-vV"], text=True), re.MULTILINE)[1]
     command = ["cargo", "metadata", "--format-version", "1", "--locked", "--filter-platform", host]
     metadata = json.loads(subprocess.check_output(command, cwd=ROOT))
-    # Not what only builds or tests. The metadata's own graph has the features that tests turn on, too.
+    # Excludes build and dev dependencies. The metadata's own graph would include features that only tests enable.
     command = ["cargo", "tree", "--locked", "--package", "mailrook", "--edges", "normal", "--prefix", "none"]
     linked = set(re.findall(r"^(\S+) v(\S+)", subprocess.check_output(command, cwd=ROOT, text=True), re.MULTILINE))
     foreign = [package for package in metadata["packages"] if package["source"] and (package["name"], package["version"]) in linked]
@@ -91,7 +91,7 @@ def permits(expression, good):
 
 
 def read(path):
-    """A licence's text; of a header file, the comment that holds it."""
+    """Returns a licence's text; for a header file, the comment that contains it."""
     with open(path, encoding="utf-8", errors="replace") as file:
         text = file.read()
     if path.endswith(".h"):
@@ -102,7 +102,7 @@ def read(path):
 
 def main():
     good = allowed()
-    texts = {}  # by their words alone, as crates break lines differently
+    texts = {}  # keyed by words only, because crates wrap lines differently
 
     def add(text, whose):
         texts.setdefault(" ".join(text.split()), (text, []))[1].append(whose)
@@ -110,7 +110,7 @@ def main():
     table = []
     crates = packages()
     for crate in crates:
-        # Without what follows a "+": of crates that bring C, a commit's long name.
+        # Drop the build metadata after "+", which is a long commit hash in crates that bundle C code.
         name = f"{crate['name']} {crate['version'].split('+')[0]}"
         licence = crate["license"] or "none"
         if not permits(licence, good):
@@ -131,7 +131,7 @@ def main():
     for crate, name, licence, file in BROUGHT:
         path = os.path.join(folders.get(crate, ""), file)
         if crate not in folders or not os.path.exists(path):
-            sys.exit(f"licences.py: {crate} has no {file} any more; say in BROUGHT where the licence of {name} is")
+            sys.exit(f"licences.py: {crate} no longer has {file}; update the licence path of {name} in BROUGHT")
         table.append((name, licence, f"in {crate}"))
         add(read(path), name)
 
@@ -145,8 +145,8 @@ def main():
     table.append(("list of public suffixes", "MPL-2.0", "in psl"))
     add("Its source is https://publicsuffix.org/list/public_suffix_list.dat, and its licence https://mozilla.org/MPL/2.0/.", "list of public suffixes")
 
-    print("Mailrook is under the MIT or the Apache 2.0 licence, as you like. Compiled into the program are these works of others.")
-    print("Where several licences are named with OR or /, each permits this use by itself. The texts stand below.\n")
+    print("Mailrook is licensed under the MIT or the Apache 2.0 licence, at your option. It includes the following third-party software.")
+    print("Licences joined by OR or / are alternatives, and each permits this use. The licence texts follow the list.\n")
     widths = [max(len(row[column]) for row in table) for column in range(2)]
     for name, licence, where in table:
         print(f"{name:{widths[0]}}  {licence:{widths[1]}}  {where}".rstrip())

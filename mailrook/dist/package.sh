@@ -1,32 +1,32 @@
 #!/usr/bin/env bash
-# Packs a program that is built: makes mailrook_VERSION_ARCHITECTURE.deb and mailrook-mta_VERSION_all.deb in FOLDER, and prints where they
-# are. `./mailrook-dev package` builds the program for it.
+# Packages an existing binary: creates mailrook_VERSION_ARCHITECTURE.deb and mailrook-mta_VERSION_all.deb in DIRECTORY, and prints
+# their paths. `./mailrook-dev package` builds the binary and then runs this script.
 #
-# With --trial the program may need libraries that no package has, as those have that are built for this machine's tests.
+# With --trial, the binary may link to libraries that no Debian package provides, as test builds do.
 set -euo pipefail
 
 fail() { printf 'package.sh: %s\n' "$*" >&2; exit 1; }
 
 trial=
 if [ "${1:-}" = --trial ]; then trial=1 && shift; fi
-[ $# = 2 ] || fail "say: package.sh [--trial] PROGRAM FOLDER"
+[ $# = 2 ] || fail "usage: package.sh [--trial] PROGRAM DIRECTORY"
 program=$(realpath "$1") folder=$(realpath -m "$2")
 cd "$(dirname "$0")"
 root=$(cd ../.. && pwd)
 version=$("$program" --version) || fail "$program does not run on this machine"
 version=${version##* }
 if [ -z "$trial" ] && ldd "$program" | grep -q librocksdb; then
-    fail "$program has RocksDB outside, which no Debian package brings: use ./mailrook-dev package"
+    fail "$program links to a shared RocksDB library that no Debian package provides: use ./mailrook-dev package"
 fi
 
-# Commits after a release are newer than it, and each is newer than the one before. SOURCE_DATE_EPOCH makes the same package of the same program.
+# Untagged commits get a timestamp suffix, so they sort after the release and in commit order. SOURCE_DATE_EPOCH makes the build reproducible.
 if commit=$(git -C "$root" log -1 --format=%ct 2>/dev/null) && [ -z "$(git -C "$root" tag --points-at HEAD "v$version")" ]; then
     version+=+$(date -u -d "@$commit" +%Y%m%d.%H%M%S)
 fi
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-${commit:-$(date +%s)}}
 
-# Whatever fails below, packages are moved to their place only once they are whole.
-trap 'echo "package.sh: no package was made, for the reason above; where room is missing, TMPDIR names another place" >&2' ERR
+# Packages are moved to their destination only when complete, so a failure leaves no partial file.
+trap 'echo "package.sh: no package was built; see the error above. If the disk is full, set TMPDIR to another directory" >&2' ERR
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 source=$work/mailrook
@@ -44,7 +44,7 @@ sed 's,/usr/local/bin/,/usr/bin/,' mailrook.service >"$source/debian/mailrook.se
 
 maintainer="${DEBFULLNAME:-The Mailrook authors} <${DEBEMAIL:-mailrook@example.org}>"
 sed -i "s/@MAINTAINER@/$maintainer/" "$source/debian/control"
-# Below the line about the copyright, as the licence stands in a Debian copyright file.
+# The licence text after the copyright line, formatted for a Debian copyright file.
 mit=$(sed '1,/^Copyright/d; 1,/^$/d; s/^$/./; s/^/ /' "$root/LICENSE-MIT")
 awk -v mit="$mit" '$0 == "@MIT@" { print mit; next } { print }' debian/copyright >"$source/debian/copyright"
 cat >"$source/debian/changelog" <<END
@@ -58,7 +58,7 @@ END
 log=$work/log
 if ! (cd "$source" && MAILROOK_TRIAL=$trial DEB_BUILD_OPTIONS=${trial:+noautodbgsym} DEB_RULES_REQUIRES_ROOT=no debian/rules binary) >"$log" 2>&1; then
     tail -n 20 "$log" >&2
-    fail "the package could not be made; the reason stands above"
+    fail "building the package failed; see the log above"
 fi
 for package in "$work"/*.deb; do
     name=$(basename "$package")

@@ -1,4 +1,4 @@
-//! Log on standard error, as text or JSON. Each line of a session carries the session's id, which
+//! Logging to standard error, as text or JSON. Each line of a session carries the session ID, which
 //! `mailrook_net` puts into its span. Passwords are never logged: the types that hold them print as
 //! `…`.
 
@@ -29,7 +29,7 @@ pub use recent_errors::{LoggedError, RecentErrors};
 #[derive(Clone)]
 pub struct LogHandle {
     filter: reload::Handle<EnvFilter, Registry>,
-    /// Errors that were logged lately.
+    /// Recently logged errors.
     pub errors: RecentErrors,
 }
 
@@ -37,13 +37,15 @@ pub struct LogHandle {
 /// `MAILROOK_LOG=debug,mailrook_smtp_server=trace`.
 const VARIABLE: &str = "MAILROOK_LOG";
 
-/// Environment variable by which systemd names the file that the journal reads (systemd.exec(5)).
+/// Environment variable in which systemd identifies the stream connected to the journal
+/// (systemd.exec(5)).
 const JOURNAL_VARIABLE: &str = "JOURNAL_STREAM";
 
-/// Libraries that log their internal values. Their callers log what matters of it.
+/// Log filter that silences libraries that log their internal state. Their callers log what is
+/// relevant.
 const DUMPING: &str = "openraft=off,hickory_net=off,hickory_proto=off";
 
-/// Starts the log of this process. Works once.
+/// Initializes logging for this process. Can be called only once.
 pub fn start(level: LogLevel, format: LogFormat) -> Result<LogHandle, String> {
     let filter = filter(level).map_err(|error| format!("{VARIABLE}: {error}"))?;
     let (filter, handle) = reload::Layer::new(filter);
@@ -54,7 +56,7 @@ pub fn start(level: LogLevel, format: LogFormat) -> Result<LogHandle, String> {
         .with(lines)
         .with(errors.clone())
         .try_init();
-    started.map_err(|error| format!("the log cannot be started: {error}"))?;
+    started.map_err(|error| format!("cannot initialize logging: {error}"))?;
     Ok(LogHandle {
         filter: handle,
         errors,
@@ -62,7 +64,7 @@ pub fn start(level: LogLevel, format: LogFormat) -> Result<LogHandle, String> {
 }
 
 impl LogHandle {
-    /// Changes the level from this moment on.
+    /// Changes the log level at run time.
     pub fn set_level(&self, level: LogLevel) -> Result<(), String> {
         let filter = filter(level).map_err(|error| error.to_string())?;
         self.filter
@@ -71,8 +73,8 @@ impl LogHandle {
     }
 }
 
-/// Filter for a level. Other libraries' lines say little to an operator, so they need an explicit
-/// request.
+/// Builds the filter for a log level. Third-party libraries' lines mean little to an operator, so
+/// they must be enabled explicitly.
 fn filter(level: LogLevel) -> Result<EnvFilter, ParseError> {
     if let Ok(text) = std::env::var(VARIABLE) {
         return EnvFilter::try_new(text);
@@ -156,7 +158,7 @@ where
     }
 }
 
-/// Format that puts each line's priority before it, as the journal reads it (sd-daemon(3)).
+/// Format that prefixes each line with its syslog priority for the journal (sd-daemon(3)).
 struct JournalFormat<F>(F);
 
 impl<S, N, F> FormatEvent<S, N> for JournalFormat<F>

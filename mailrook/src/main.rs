@@ -1,35 +1,29 @@
 //! Mailrook: a mail cluster in one program.
 //!
-//! This crate puts the others together: `server` starts the roles that the configuration asks for;
-//! `cli` is the command line, which speaks to a running server through `admin`; `dev` runs a
-//! throwaway server; and `setup` prepares a new machine.
+//! The `mailrook` binary, which wires the other crates together: `server` starts the configured
+//! roles, `cli` is the command line, which talks to a running server through the admin API, and
+//! `dev` runs a throwaway server.
 //!
-//! *Architecture Invariant:* this crate knows no mail. It decides which parts run, with which
-//! settings and as which user; the other crates do the work.
+//! *Architecture Invariant:* this crate contains no mail logic. It decides which components run,
+//! with which settings and as which user; the other crates do the work.
 
 mod cli;
 mod dev;
-mod http;
 mod logging;
-mod metrics;
-mod privileges;
 mod process;
-mod sendmail;
 mod serve;
 mod server;
-mod setup;
-mod spool;
 mod tls;
 
 use std::process::ExitCode;
 
-/// Allocator that needs little memory for many sessions, and returns that of password hashes to the
-/// system.
+/// Global allocator. jemalloc keeps memory use low with many sessions, and returns the memory used
+/// for password hashing to the system.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
-    if let Some(code) = sendmail::run_by_name(std::env::args_os()) {
+    if let Some(code) = mailrook_sendmail::run_by_name(std::env::args_os(), cli::mailq::run) {
         return code;
     }
     match cli::parse() {

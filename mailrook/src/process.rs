@@ -1,4 +1,4 @@
-//! Requests to the operating system: file descriptors, signals, and notifications to systemd.
+//! Operating system interfaces: file descriptors, signals, and systemd notifications.
 
 use std::{
     env, io,
@@ -13,7 +13,8 @@ use std::{
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Enough descriptors for 20,000 connections of each service, and the files of 64 groups.
+/// Open file limit to request: enough for 20,000 connections per service, and the files of 64 Raft
+/// groups.
 const DESCRIPTORS_WANTED: u64 = 262_144;
 
 /// Raises the limit on open files as far as permitted, and returns it.
@@ -35,7 +36,7 @@ pub fn raise_descriptors() -> u64 {
     }
 }
 
-/// Asks another process to end, as SIGTERM does. It may have ended already.
+/// Sends SIGTERM to another process, which may already have exited.
 pub fn terminate(pid: u32) {
     let pid = i32::try_from(pid)
         .ok()
@@ -46,19 +47,19 @@ pub fn terminate(pid: u32) {
     }
 }
 
-/// Ends this process, as SIGTERM does, when its standard input ends.
+/// Sends SIGTERM to this process when its standard input is closed.
 pub fn end_with_stdin() {
     std::thread::spawn(|| {
-        // An error counts as the end, too.
+        // A read error also counts as end of input.
         let _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
         terminate(std::process::id());
     });
 }
 
-/// Tells systemd the state of this process (sd_notify(3)), if it started it: `READY=1`,
-/// `STOPPING=1`.
+/// Notifies systemd of this process's state (sd_notify(3)), such as `READY=1` or `STOPPING=1`, if
+/// systemd started it.
 pub fn notify_systemd(state: &str) {
-    // Without systemd's attention the server runs all the same.
+    // The server keeps running even if the notification fails.
     let _ = send(state);
 }
 

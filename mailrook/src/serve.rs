@@ -15,7 +15,7 @@ use crate::{
 /// Runs the server until it is stopped.
 ///
 /// # Errors
-/// Reason why the server could not start.
+/// Returns the reason why the server could not start.
 pub fn run(config: Config, config_path: &Path, keep_root: bool) -> Result<(), String> {
     let log = logging::start(config.log.level, config.log.format)?;
     let config_path = std::path::absolute(config_path).map_err(|error| error.to_string())?;
@@ -24,7 +24,7 @@ pub fn run(config: Config, config_path: &Path, keep_root: bool) -> Result<(), St
         config_path,
         log,
         keep_root,
-        // Faults are injected in throwaway servers alone.
+        // Faults are injected only in throwaway servers.
         plant: if keep_root {
             crate::dev::planted()?
         } else {
@@ -56,14 +56,15 @@ pub fn run(config: Config, config_path: &Path, keep_root: bool) -> Result<(), St
     served
 }
 
-/// Time that the exit waits for blocked threads once the store is closed. A backup place that hangs holds one for minutes.
+/// Time to wait for blocked threads at exit, after the store is closed. A hung backup repository
+/// can block a thread for minutes.
 const BLOCKED_THREADS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// Threads of a small machine: a group that waits for the disk while it applies entries blocks one,
-/// and the others continue.
+/// Minimum number of worker threads. A Raft group that waits for the disk while applying entries
+/// blocks one thread, and the other groups must keep running.
 const WORKERS_MIN: usize = 4;
 
-/// Makes a runtime with a thread for each core, shared by sessions and groups.
+/// Creates a runtime with one thread per core, shared by sessions and Raft groups.
 pub fn runtime() -> Result<tokio::runtime::Runtime, String> {
     let cores = std::thread::available_parallelism().map_or(WORKERS_MIN, usize::from);
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -71,11 +72,11 @@ pub fn runtime() -> Result<tokio::runtime::Runtime, String> {
         .enable_all()
         .thread_name("mailrook")
         .build();
-    runtime.map_err(|error| format!("no threads for the server: {error}"))
+    runtime.map_err(|error| format!("cannot start the server's threads: {error}"))
 }
 
-/// Handlers of the server's signals. Installed before anything else starts: a signal may come at
-/// any time, and its default action would end the process at once.
+/// The server's signal handlers. They are installed before anything else starts, because a signal's
+/// default action would terminate the process immediately.
 pub struct SignalHandlers {
     terminate: Signal,
     interrupt: Signal,
@@ -83,7 +84,7 @@ pub struct SignalHandlers {
 }
 
 impl SignalHandlers {
-    /// Installs the handlers in place of the default action, which ends the process.
+    /// Installs the handlers, replacing the default action of terminating the process.
     pub fn take() -> io::Result<SignalHandlers> {
         Ok(SignalHandlers {
             terminate: signal(SignalKind::terminate())?,
@@ -99,12 +100,12 @@ impl SignalHandlers {
     ) -> Result<T, String> {
         tokio::select! {
             started = starting => started,
-            _ = self.terminate.recv() => Err("stopped while it was starting".to_owned()),
-            _ = self.interrupt.recv() => Err("stopped while it was starting".to_owned()),
+            _ = self.terminate.recv() => Err("stopped during startup".to_owned()),
+            _ = self.interrupt.recv() => Err("stopped during startup".to_owned()),
         }
     }
 
-    /// Waits for a signal to stop, and reloads when asked to.
+    /// Waits for a stop signal, and reloads on SIGHUP.
     pub async fn until_stopped(mut self, server: &Server) {
         loop {
             tokio::select! {
@@ -115,7 +116,7 @@ impl SignalHandlers {
             }
         }
         info!("stopping");
-        // A second signal ends the process at once; acknowledged mail is on the disk.
+        // A second signal exits immediately; acknowledged mail is already on disk.
         tokio::spawn(async move {
             tokio::select! { _ = self.terminate.recv() => {}, _ = self.interrupt.recv() => {} }
             std::process::exit(1);
@@ -129,7 +130,7 @@ fn reload(server: &Server) {
         process::monotonic_us()
     ));
     if let Err(why) = server.running().reload() {
-        error!(%why, "nothing was reloaded");
+        error!(%why, "reload failed; nothing was changed");
     }
     process::notify_systemd("READY=1");
 }

@@ -15,6 +15,8 @@ pub enum MailAccessProtocol {
     Pop3,
     /// Port 995.
     Pop3s,
+    /// Port 4190.
+    ManageSieve,
 }
 
 /// Settings of one port or socket for mail clients.
@@ -36,39 +38,37 @@ pub struct MailAccessEndpoint {
 
 impl MailAccessProtocol {
     /// All protocols.
-    pub const ALL: [MailAccessProtocol; 4] = [
+    pub const ALL: [MailAccessProtocol; 5] = [
         MailAccessProtocol::Imap,
         MailAccessProtocol::Imaps,
         MailAccessProtocol::Pop3,
         MailAccessProtocol::Pop3s,
+        MailAccessProtocol::ManageSieve,
     ];
 
-    /// Registered service name, as in `imaps`.
+    /// Service name in `[listen]`, such as `imaps`.
     pub const fn name(self) -> &'static str {
         match self {
             MailAccessProtocol::Imap => "imap",
             MailAccessProtocol::Imaps => "imaps",
             MailAccessProtocol::Pop3 => "pop3",
             MailAccessProtocol::Pop3s => "pop3s",
+            MailAccessProtocol::ManageSieve => "managesieve",
         }
     }
 
-    /// True if TLS begins with the first byte.
+    /// True for implicit TLS, where the handshake precedes the greeting.
     pub const fn has_implicit_tls(self) -> bool {
         matches!(self, MailAccessProtocol::Imaps | MailAccessProtocol::Pop3s)
     }
 
-    /// True for IMAP, false for POP3.
-    pub const fn is_imap(self) -> bool {
-        matches!(self, MailAccessProtocol::Imap | MailAccessProtocol::Imaps)
-    }
-
-    /// Reply to a refused connection (RFC 9051 §7.1.5 with RFC 5530; RFC 1939 §3 with RFC 3206).
+    /// Reply to a refused connection (RFC 9051 §7.1.5 with RFC 5530; RFC 1939 §3 with RFC 3206;
+    /// RFC 5804 §1.2).
     pub fn refusal_reply(self) -> fn(ConnectionRefusal) -> &'static str {
-        if self.is_imap() {
-            refuse_imap
-        } else {
-            refuse_pop3
+        match self {
+            MailAccessProtocol::Imap | MailAccessProtocol::Imaps => refuse_imap,
+            MailAccessProtocol::Pop3 | MailAccessProtocol::Pop3s => refuse_pop3,
+            MailAccessProtocol::ManageSieve => refuse_managesieve,
         }
     }
 }
@@ -96,6 +96,18 @@ fn refuse_pop3(refusal: ConnectionRefusal) -> &'static str {
             "-ERR [SYS/TEMP] Too many connections from your address\r\n"
         }
         ConnectionRefusal::NotReady => "-ERR [SYS/TEMP] Server is starting, try again later\r\n",
+    }
+}
+
+fn refuse_managesieve(refusal: ConnectionRefusal) -> &'static str {
+    match refusal {
+        ConnectionRefusal::TooManyConnections => {
+            "BYE (TRYLATER) \"Too many connections, try again later\"\r\n"
+        }
+        ConnectionRefusal::TooManyFromAddress => {
+            "BYE (TRYLATER) \"Too many connections from your address\"\r\n"
+        }
+        ConnectionRefusal::NotReady => "BYE (TRYLATER) \"Server is starting, try again later\"\r\n",
     }
 }
 

@@ -1,19 +1,26 @@
-//! Sessions served in this process by `imap/server`.
+//! Sessions served in this process by `imap/server` and `imap/managesieve`.
 
 use std::sync::Arc;
 
 use mailrook_imap_server::{MailAccessContext, MailClientConnection, serve_imap, serve_pop3};
+use mailrook_managesieve::{ManageSieveContext, serve_managesieve};
 
-use crate::{AcceptedClient, SessionFuture, SessionHandler};
+use crate::{AcceptedClient, MailAccessProtocol, SessionFuture, SessionHandler};
 
-/// Serves IMAP and POP3 sessions in this process.
+/// Serves IMAP, POP3 and ManageSieve sessions in this process.
 #[derive(Clone, Debug)]
-pub struct InProcessSessionHandler(Arc<MailAccessContext>);
+pub struct InProcessSessionHandler {
+    mail: Arc<MailAccessContext>,
+    sieve: Arc<ManageSieveContext>,
+}
 
 impl InProcessSessionHandler {
-    /// Handler for sessions that share `context`.
-    pub fn new(context: Arc<MailAccessContext>) -> Arc<InProcessSessionHandler> {
-        Arc::new(InProcessSessionHandler(context))
+    /// Handler for sessions that share these contexts.
+    pub fn new(
+        mail: Arc<MailAccessContext>,
+        sieve: Arc<ManageSieveContext>,
+    ) -> Arc<InProcessSessionHandler> {
+        Arc::new(InProcessSessionHandler { mail, sieve })
     }
 }
 
@@ -32,11 +39,16 @@ impl SessionHandler for InProcessSessionHandler {
             plaintext_login,
             registration,
         };
-        let context = Arc::clone(&self.0);
-        if protocol.is_imap() {
-            Box::pin(serve_imap(client, context))
-        } else {
-            Box::pin(serve_pop3(client, context))
+        match protocol {
+            MailAccessProtocol::Imap | MailAccessProtocol::Imaps => {
+                Box::pin(serve_imap(client, Arc::clone(&self.mail)))
+            }
+            MailAccessProtocol::Pop3 | MailAccessProtocol::Pop3s => {
+                Box::pin(serve_pop3(client, Arc::clone(&self.mail)))
+            }
+            MailAccessProtocol::ManageSieve => {
+                Box::pin(serve_managesieve(client, Arc::clone(&self.sieve)))
+            }
         }
     }
 }

@@ -18,7 +18,7 @@ use mailrook_net::{
 
 use crate::{MailAccessEndpoint, MailAccessProtocol};
 
-/// Session that runs until this resolves.
+/// Future that runs a session to completion.
 pub type SessionFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Accepted connection of a mail client, with everything that its session needs.
@@ -26,25 +26,26 @@ pub type SessionFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub struct AcceptedClient {
     /// Protocol of the session. Implicit TLS is established already.
     pub protocol: MailAccessProtocol,
-    /// The connection, with its peer address, limits and shutdown signal. The session reports the login to
-    /// [`ClientConnection::permit`], and keeps that to its end.
+    /// The connection, with its peer address, limits and shutdown signal. The session reports the
+    /// login to [`ClientConnection::permit`] and holds the permit until it ends.
     pub connection: ClientConnection,
     /// Certificate for STARTTLS or STLS; `None` if neither is offered.
     pub starttls: Option<TlsAcceptor>,
     /// True if a password may be accepted before TLS.
     pub plaintext_login: bool,
-    /// Entry in the list of sessions, to be updated with the user and TLS, and dropped at the end.
+    /// Entry in the session registry. The session updates it with the user and TLS state, and drops
+    /// it when it ends.
     pub registration: SessionRegistration,
 }
 
-/// Speaks the protocol with an accepted client.
+/// Runs the protocol for an accepted client.
 pub trait SessionHandler: Send + Sync + 'static {
-    /// Runs a session to its end. After a shutdown is requested, it says goodbye (`* BYE`) as soon as its present
-    /// command is answered.
+    /// Runs a session to completion. After a shutdown is requested, the session sends `* BYE` as
+    /// soon as its current command completes.
     fn run_session(&self, session: AcceptedClient) -> SessionFuture;
 }
 
-/// Server for mail clients on any number of endpoints. Clones share everything.
+/// Server for mail clients on any number of endpoints. Clones share the same state.
 #[derive(Clone)]
 pub struct MailAccessServer {
     sessions: Arc<dyn SessionHandler>,

@@ -16,7 +16,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::bench::System;
-use crate::harness::{Account, Node, Ports};
+use crate::harness::{Account, Node, Ports, wait_until};
 use crate::ledger::Violation;
 pub use crate::worker::Job;
 use crate::worker::Worker;
@@ -142,6 +142,9 @@ impl fmt::Display for Report {
 /// Accounts of a worker that delivers; the others have one.
 const DELIVERY_ACCOUNTS: usize = 2;
 
+/// Timeout for the first acknowledged command of every worker.
+const FIRST_WORK_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// Interval of progress reports, in rounds.
 const ROUNDS_TOLD: u32 = 50;
 
@@ -239,11 +242,19 @@ fn load_and_kill(
         let error = error.filter(|_| !dying.load(Ordering::SeqCst));
         error.map(|error| worker.broken_off(&error))
     };
+    let counters: Vec<_> = workers.iter().map(Worker::counter).collect();
     thread::scope(|scope| {
         let loads: Vec<_> = workers
             .iter_mut()
             .map(|worker| scope.spawn(|| load(worker)))
             .collect();
+        // On a slow machine every kill could come before some job's first command. The counters
+        // keep their values, so only the first round waits. The report shows a job that never works.
+        let _ = wait_until(FIRST_WORK_TIMEOUT, "every worker's first command", || {
+            counters
+                .iter()
+                .all(|count| count.load(Ordering::Relaxed) > 0)
+        });
         thread::sleep(delay);
         dying.store(true, Ordering::SeqCst);
         let killed = victim.kill9();

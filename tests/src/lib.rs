@@ -7,8 +7,9 @@
 //! - [`ledger`]: the server's acknowledgements, and the check that it kept them; [`worker`] fills
 //!   it under a mixed load, [`kill9`] runs that on one node, and [`cluster`] on several, with all
 //!   kinds of faults.
+//! - [`old_server`]: Dovecot, Cyrus and Courier as servers to migrate from.
 //! - [`outside`]: other mail systems and the DNS, beside a cluster's nodes.
-//! - [`bench`]: the loads, the peers (Postfix and Dovecot) and the table.
+//! - [`mod@bench`]: the loads, the peers (Postfix and Dovecot) and the table.
 //!
 //! *Architecture Invariant:* this crate shares no code with the crates under test. It knows
 //! Mailrook only by its sockets, its command line and its exit codes, so that a mistake in a shared
@@ -21,6 +22,7 @@ pub mod corpus;
 pub mod harness;
 pub mod kill9;
 pub mod ledger;
+pub mod old_server;
 pub mod outside;
 pub mod script;
 pub mod worker;

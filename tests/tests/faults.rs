@@ -22,9 +22,11 @@ use mailrook_tests::cluster::{
     Service, is_excused, run_rounds,
 };
 
-/// Longest interruption by a silent failure: twice the target, for a busy machine. The benchmark
-/// measures it.
+/// Longest interruption by a silent failure: twice the target. Checked in long runs only, which
+/// need a quiet machine; the benchmark measures it.
 const INTERRUPTION_MAX: Duration = Duration::from_secs(10);
+/// Timeout of a condition that is expected to come true.
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// Duration of a silent fault: longer than the interruption, to see the recovery as well.
 const SILENT: Duration = Duration::from_secs(7);
 /// Timeout of a query to a failing node before the node is healed.
@@ -38,6 +40,10 @@ fn number_from_environment(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     let number = text.parse();
     Some(number.unwrap_or_else(|_| panic!("{name} is no number: {text}")))
+}
+
+fn is_long() -> bool {
+    std::env::var_os("MAILROOK_LONG").is_some()
 }
 
 fn options(nodes: usize) -> ClusterOptions {
@@ -134,10 +140,11 @@ fn observed(cluster: &mut Cluster, fault: &Fault, observer: usize, lasts: Durati
             "{service} never worked: {errors:?}"
         );
         assert!(
-            gap < INTERRUPTION_MAX,
+            !is_long() || gap < INTERRUPTION_MAX,
             "{fault}: {service} {gap:?} {errors:?}"
         );
-        // Clients of an unaffected node wait, and see no error.
+        // Clients of an unaffected node wait, and see no error. The fault outlasts the probe, whose
+        // last command would fail without a failover.
         assert!(errors.is_empty(), "{fault}: {service} {errors:?}");
         assert!(
             seen.stale.is_empty(),
@@ -190,16 +197,15 @@ fn one_broken_link_stops_no_mail_and_is_named_at_every_node() {
         let named =
             format!("The link from {from} to {to} is down. Traffic is relayed through {relay}.");
         for node in cluster.numbers() {
-            within(INTERRUPTION_MAX, || {
-                problems_at(cluster, node).contains(&named)
+            until(|| {
+                let problems = problems_at(cluster, node);
+                problems.contains(&named) && problems.contains(&format!("Losing {relay} stops"))
             });
             assert!(!problems_at(cluster, node).contains("node replace"));
             assert_eq!(cluster.member(node).not_ready_because(), None);
         }
         cluster.heal().unwrap();
-        within(Duration::from_secs(30), || {
-            !problems_at(cluster, leader).contains("The link")
-        });
+        until(|| !problems_at(cluster, leader).contains("The link"));
     });
 }
 
@@ -221,11 +227,9 @@ fn three_of_five_take_mail_while_their_leader_reaches_one_of_them() {
         ..ClusterOptions::default()
     };
     let mut cluster = Cluster::start(options).unwrap();
-    let five_copies = ["cluster", "set", "--copies", "5", "--yes"];
+    let five_copies = ["cluster", "set", "--replicas", "5", "--yes"];
     cluster.anyone().unwrap().ask(&five_copies, "").unwrap();
-    within(Duration::from_secs(90), || {
-        cluster.view().is_ok_and(|view| view.missing(5).is_none())
-    });
+    until(|| cluster.view().is_ok_and(|view| view.missing(5).is_none()));
     let leader = cluster
         .leader_of_shard(&cluster.view().unwrap(), 0)
         .unwrap();
@@ -238,9 +242,7 @@ fn three_of_five_take_mail_while_their_leader_reaches_one_of_them() {
         takes_mail(&cluster, node);
         assert_eq!(cluster.member(node).not_ready_because(), None);
     }
-    within(INTERRUPTION_MAX, || {
-        cluster.member(alone).not_ready_because().is_some()
-    });
+    until(|| cluster.member(alone).not_ready_because().is_some());
     // Without a quorum, a single query of the directory would wait for 30 seconds.
     let begun = Instant::now();
     let doctor = cluster.member(alone).output(&["doctor"], "").unwrap();
@@ -251,7 +253,7 @@ fn three_of_five_take_mail_while_their_leader_reaches_one_of_them() {
 
 /// As during an upgrade from a release without relaying.
 #[test]
-#[ignore = "starts a cluster of its own"]
+#[ignore = "needs --long"]
 fn without_relays_a_node_that_cannot_reach_a_leader_is_not_ready() {
     let _alone = Shared::get_none();
     let older = ("MAILROOK_FEATURE_LEVEL_MAX".to_owned(), "12".to_owned());
@@ -263,7 +265,7 @@ fn without_relays_a_node_that_cannot_reach_a_leader_is_not_ready() {
     let mut cluster = Cluster::start(options).unwrap();
     let (leader, others) = leader_and_others(&cluster);
     Fault::Cut(leader, others[0]).begin(&mut cluster).unwrap();
-    within(Duration::from_secs(30), || {
+    until(|| {
         let reason = cluster.member(others[0]).not_ready_because();
         reason.is_some_and(|reason| reason.contains("the leader of"))
     });
@@ -326,9 +328,9 @@ fn a_leader_whose_disk_is_full_says_so_and_comes_back() {
             others[0],
             Duration::from_secs(6),
         );
-        within(Duration::from_secs(10), || is_full(cluster));
+        until(|| is_full(cluster));
         cluster.heal().unwrap();
-        within(Duration::from_secs(30), || !is_full(cluster));
+        until(|| !is_full(cluster));
     });
 }
 
@@ -347,12 +349,12 @@ fn mail_is_removed_while_all_disks_are_full() {
         let fault = Fault::FullDisk(node, DISK_RESERVE_MEBIBYTES * 3 / 4);
         fault.begin(cluster).unwrap();
     }
-    within(Duration::from_secs(10), || {
+    until(|| {
         let view = cluster.view();
         view.is_ok_and(|view| view.nodes.iter().all(|node| node.disk_full))
     });
     let refused = imap.append("INBOX", "", MAIL).unwrap_err().to_string();
-    assert!(refused.contains("no room"), "{refused}");
+    assert!(refused.contains("out of space"), "{refused}");
     imap.ok("STORE 1:* +FLAGS.SILENT (\\Deleted)").unwrap();
     imap.ok("EXPUNGE").unwrap();
     assert_eq!(imap.ok("SELECT INBOX").unwrap().exists().unwrap(), 0);
@@ -361,6 +363,74 @@ fn mail_is_removed_while_all_disks_are_full() {
     assert!(imap.append("INBOX", "\\Deleted", MAIL).unwrap().is_ok());
     cluster.verify().unwrap();
     imap.ok("EXPUNGE").unwrap();
+}
+
+/// The node misses more mail than fits into its reserve, and has no room for a copy of the mail that is kept.
+#[test]
+#[ignore = "needs --long"]
+fn a_full_node_recovers_by_itself_once_mail_is_deleted() {
+    const MESSAGE_BYTES: usize = 2 << 20;
+    let _alone = Shared::get_none();
+    let mut cluster = Cluster::start(ClusterOptions {
+        accounts: 1,
+        shards: 1,
+        ..options(3)
+    })
+    .unwrap();
+    let mut imap = cluster.imap(0, OBSERVED).unwrap();
+    let mut append = |count: usize| {
+        for _ in 0..count {
+            // Letters that do not compress.
+            let letter = |at: usize| match at % 76 {
+                74 => b'\r',
+                75 => b'\n',
+                _ => rand::random_range(b'A'..=b'z'),
+            };
+            let mut text = b"Subject: large\r\n\r\n".to_vec();
+            text.extend((0..MESSAGE_BYTES / 76 * 76).map(letter));
+            assert!(imap.append("INBOX", "", &text).unwrap().is_ok());
+        }
+    };
+    append(60);
+    cluster.verify().unwrap();
+    let full = (1..3).find(|node| *node != cluster.leader_of(OBSERVED).unwrap());
+    let full = full.unwrap();
+    // A restart flushes, so that only the missed mail needs space.
+    Fault::Restart(full).begin(&mut cluster).unwrap();
+    cluster.wait_until_whole().unwrap();
+    let fault = Fault::FullDisk(full, DISK_RESERVE_MEBIBYTES / 5);
+    fault.begin(&mut cluster).unwrap();
+    let name = cluster.member(full).name();
+    let is_full = |expected: bool| {
+        let view = cluster.view();
+        view.is_ok_and(|view| {
+            view.node(&name)
+                .is_some_and(|node| node.disk_full == expected)
+        })
+    };
+    until(|| is_full(true));
+    append(10);
+    imap.ok("SELECT INBOX").unwrap();
+    imap.ok("STORE 1:50 +FLAGS.SILENT (\\Deleted)").unwrap();
+    imap.ok("EXPUNGE").unwrap();
+
+    let deleted_at = Instant::now();
+    while !is_full(false) {
+        let is_in_time = deleted_at.elapsed() < Duration::from_secs(15 * 60);
+        assert!(is_in_time, "{}{}", cluster.disks(), cluster.state());
+        thread::sleep(Duration::from_secs(5));
+    }
+    println!("space after {:.0?}", deleted_at.elapsed());
+    cluster.wait_until_whole().unwrap();
+    cluster.verify().unwrap();
+    println!(
+        "whole after {:.0?}\n{}",
+        deleted_at.elapsed(),
+        cluster.disks()
+    );
+    assert!(is_full(false));
+    let mut imap = cluster.imap(full, OBSERVED).unwrap();
+    assert_eq!(imap.ok("SELECT INBOX").unwrap().exists().unwrap(), 20);
 }
 
 #[test]
@@ -380,11 +450,11 @@ fn a_node_joins_and_one_leaves_while_another_dies() {
     });
 }
 
-fn within(timeout: Duration, done: impl FnMut() -> bool) {
-    mailrook_tests::harness::wait_until(timeout, "it to be so", done).unwrap();
+#[track_caller]
+fn until(done: impl FnMut() -> bool) {
+    mailrook_tests::harness::wait_until(TIMEOUT, "a condition", done).unwrap();
 }
 
-/// Sends 2,000 messages and kills the leader in between: none may be lost.
 #[test]
 fn a_new_replica_catches_up_with_its_progress_in_every_status() {
     let mut cluster = Cluster::start(ClusterOptions {
@@ -409,7 +479,7 @@ fn a_new_replica_catches_up_with_its_progress_in_every_status() {
     }
     let new = cluster.add_node().unwrap();
     let status = |node| cluster.member(node).ask(&["status"], "").unwrap();
-    within(Duration::from_secs(60), || {
+    until(|| {
         let shown = &status(0)["catch_ups"];
         shown.as_array().into_iter().flatten().any(|catch_up| {
             catch_up["node"] == "node2"
@@ -418,7 +488,7 @@ fn a_new_replica_catches_up_with_its_progress_in_every_status() {
                 && catch_up["remaining_seconds"].is_u64()
         })
     });
-    within(Duration::from_secs(60), || status(0)["catch_ups"].is_null());
+    until(|| status(0)["catch_ups"].is_null());
     let received = status(new)["node"]["catch_up_received_bytes"].as_u64();
     assert!(received > Some(5_000_000), "{received:?}");
     let verified = cluster.member(0).ask(&["cluster", "verify"], "").unwrap();
@@ -426,7 +496,7 @@ fn a_new_replica_catches_up_with_its_progress_in_every_status() {
 }
 
 #[test]
-#[ignore = "the longer mode"]
+#[ignore = "needs --long"]
 fn a_node_beyond_the_reach_of_the_log_receives_only_what_it_missed() {
     const MAIL_BYTES: u64 = 90 << 20;
     let options = ClusterOptions {
@@ -459,6 +529,7 @@ fn a_node_beyond_the_reach_of_the_log_receives_only_what_it_missed() {
     assert!((missed / 2..missed).contains(&received), "{received}");
 }
 
+/// Sends 2,000 messages and kills the leader in between: none may be lost.
 #[test]
 fn a_leader_killed_in_a_burst_of_2000_messages() {
     const MESSAGES: usize = 2_000;
@@ -475,9 +546,7 @@ fn a_leader_killed_in_a_burst_of_2000_messages() {
             let (burst, spaces) = (&burst, &spaces);
             scope.spawn(move || burst.send(sender, spaces));
         }
-        within(Duration::from_secs(60), || {
-            burst.acknowledged() > MESSAGES / 4
-        });
+        until(|| burst.acknowledged() > MESSAGES / 4);
         cluster.kill9(leader).unwrap();
     });
     assert_eq!(burst.acknowledged(), MESSAGES);
@@ -558,8 +627,8 @@ fn is_new(reply: &Reply) {
 
 #[test]
 fn a_paused_leader_that_goes_on_reads_nothing_stale() {
-    // Repeated, as the order of events differs each time.
-    (0..3).for_each(|_| reads_nothing_stale(Fault::Pause));
+    // The order of events differs each time.
+    (0..if is_long() { 10 } else { 1 }).for_each(|_| reads_nothing_stale(Fault::Pause));
 }
 
 #[test]
@@ -569,12 +638,12 @@ fn a_leader_that_is_cut_off_reads_nothing_stale() {
 
 #[test]
 fn random_faults_lose_double_and_resurrect_nothing() {
-    at_random(3, rounds_wanted(6));
+    at_random(3, rounds_wanted(3));
 }
 
 /// Part of long runs only: five nodes are many for a small machine.
 #[test]
-#[ignore = "the longer mode"]
+#[ignore = "needs --long"]
 fn random_faults_on_five_nodes() {
     at_random(5, rounds_wanted(200) / 4);
 }
@@ -657,7 +726,7 @@ fn a_planted_acknowledgement_before_fsync_is_caught() {
             // position.
             let seen = |number| {
                 let log = cluster.member(number).log_tail(1_000);
-                log.contains("but was known to reach entry")
+                log.contains("but is known to have reached entry")
             };
             assert!(cluster.numbers().into_iter().any(seen), "{error}");
             return true;

@@ -1,8 +1,8 @@
 //! Upgrade of three nodes from a released program to this one, one after the other, while mail
 //! arrives and is read.
 //!
-//! `./mailrook-dev test --long` builds the released programs and runs these tests. In the short mode,
-//! `released.rs` shows that their data directories can be opened.
+//! `./mailrook-dev test --long` builds the released programs and keeps them in the cache. From then
+//! on, every run upgrades from the latest one. `released.rs` shows that their data can be opened.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -28,20 +28,19 @@ fn feature_level(cluster: &Cluster) -> u64 {
 }
 
 #[test]
-#[ignore = "needs the released program: ./mailrook-dev test --long"]
+#[ignore = "needs --long"]
 fn a_cluster_of_fa0d0e2_is_upgraded_under_load() {
     upgrade_node_by_node("fa0d0e2");
 }
 
 #[test]
-#[ignore = "needs the released program: ./mailrook-dev test --long"]
 fn a_cluster_of_f856f89_is_upgraded_under_load() {
     upgrade_node_by_node("f856f89");
 }
 
 fn upgrade_node_by_node(commit: &str) {
-    let released =
-        released_program(commit).unwrap_or_else(|| panic!("no program of {commit} in ${PROGRAMS}"));
+    let released = released_program(commit)
+        .unwrap_or_else(|| panic!("[skip: no program of {commit}; `test --long` builds it]"));
     let mut cluster = Cluster::start(ClusterOptions {
         accounts: Clients::accounts_needed(),
         program: Some(released),

@@ -1,5 +1,6 @@
-//! Takes the built client in: the folder that `MAILROOK_WEBMAIL` names, or `web/client/dist`, if there is one, and else a
-//! page that says how to add it.
+//! Embeds the webmail: the folder that `MAILROOK_WEBMAIL` names, or else `web/client/dist`. With
+//! neither, a release build (such as `cargo install`) builds it with npm. The last resort is a page
+//! that says how to add it.
 //!
 //! `web/client/build.mjs` writes the folder, and `files.tsv` in it: a line for each file, with its name, media type,
 //! digest, caching and policy.
@@ -7,9 +8,19 @@
 use std::{
     env, fs, io,
     path::{Path, PathBuf},
+    process::{Command, Stdio},
 };
 
 const LIST: &str = "files.tsv";
+
+/// Inputs of the webmail's build, relative to `web/client`.
+const SOURCES: [&str; 5] = [
+    "src",
+    "build.mjs",
+    "package.json",
+    "package-lock.json",
+    "tsconfig.json",
+];
 
 /// Line for the page of a program without the client.
 const WITHOUT_CLIENT: &str = "index.html\ttext/html; charset=utf-8\twithout-client\tno-cache\tdefault-src 'none'; \
@@ -18,10 +29,27 @@ const WITHOUT_CLIENT: &str = "index.html\ttext/html; charset=utf-8\twithout-clie
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-env-changed=MAILROOK_WEBMAIL");
     let home = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let client = home.join("../client");
+    let out = PathBuf::from(env::var_os("OUT_DIR").ok_or(io::ErrorKind::NotFound)?);
     let named = env::var_os("MAILROOK_WEBMAIL").map(PathBuf::from);
-    let folder = named.clone().unwrap_or_else(|| home.join("../client/dist"));
+    let mut folder = named.clone().unwrap_or_else(|| client.join("dist"));
+    let mut inputs = vec![folder.join(LIST)];
+    let is_release = env::var("PROFILE").is_ok_and(|profile| profile == "release");
+    if is_release && named.is_none() && !folder.join(LIST).exists() {
+        match build_with_npm(&client, &out.join("client")) {
+            Ok(built) => {
+                folder = built;
+                inputs = SOURCES.map(|name| client.join(name)).into();
+            }
+            Err(error) => println!(
+                "cargo::warning=building without the webmail, which needs Node.js and npm: {error}"
+            ),
+        }
+    }
+    for input in inputs {
+        println!("cargo::rerun-if-changed={}", input.display());
+    }
     let list = folder.join(LIST);
-    println!("cargo::rerun-if-changed={}", list.display());
     let files: String = match fs::read_to_string(&list) {
         Ok(lines) => lines.lines().map(|line| entry(&folder, line)).collect(),
         Err(error) if named.is_none() && error.kind() == io::ErrorKind::NotFound => {
@@ -32,8 +60,31 @@ fn main() -> io::Result<()> {
             return Err(io::Error::new(error.kind(), text));
         }
     };
-    let out = PathBuf::from(env::var_os("OUT_DIR").ok_or(io::ErrorKind::NotFound)?);
     fs::write(out.join("files.rs"), format!("&[{files}]"))
+}
+
+/// Builds the webmail in a copy, as a build script must not write to its sources. Returns the
+/// folder with the result.
+fn build_with_npm(client: &Path, copy: &Path) -> io::Result<PathBuf> {
+    if copy.exists() {
+        fs::remove_dir_all(copy)?;
+    }
+    fs::create_dir(copy)?;
+    let run = |program: &str, command: &mut Command| {
+        // Cargo reads this script's standard output as instructions.
+        let status = command.current_dir(copy).stdout(Stdio::null()).status();
+        match status {
+            Ok(status) if status.success() => Ok(()),
+            Ok(status) => Err(io::Error::other(format!("{program} failed ({status})"))),
+            Err(error) => Err(io::Error::other(format!("cannot run {program}: {error}"))),
+        }
+    };
+    let sources = SOURCES.map(|name| client.join(name));
+    run("cp", Command::new("cp").arg("-R").args(sources).arg("."))?;
+    let install = ["ci", "--omit=dev", "--no-audit", "--no-fund"];
+    run("npm ci", Command::new("npm").args(install))?;
+    run("node build.mjs", Command::new("node").arg("build.mjs"))?;
+    Ok(copy.join("dist"))
 }
 
 /// One file as an expression.

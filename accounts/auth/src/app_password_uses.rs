@@ -1,11 +1,12 @@
-//! Last use of each app password, in the table [`APP_PASSWORD_USES`], so that a user finds those that no device needs
-//! any more.
+//! Tracks the last use of each app password in the table [`APP_PASSWORD_USES`], so that users can
+//! find passwords that are no longer needed.
 //!
-//! A login only notes its use in memory, and a task writes what was noted, at most once an hour for each password. A use
-//! that is lost with the process is no harm: the device will log in again.
+//! A login only records the use in memory; a background task writes it to the table, at most once
+//! an hour per password. Losing a pending record in a crash is harmless, because the device will
+//! log in again.
 //!
-//! The table's key is the account's id, the time at which the password was made, and its name: a new password of the
-//! same name begins anew.
+//! Rows are keyed by account id, password creation time and password name, so a new password with a
+//! reused name starts without a recorded use.
 
 use std::{
     collections::HashMap,
@@ -29,17 +30,18 @@ use tokio::{sync::Notify, time::sleep};
 
 use crate::log_sampler::LogSampler;
 
-/// Shortest time between two records of one password.
+/// Minimum interval between two recorded uses of one password.
 const RECORD_INTERVAL: Duration = Duration::from_secs(3600);
-/// Time for which uses are gathered before they are written.
+/// Time for which uses are batched before they are written.
 const GATHER_FOR: Duration = Duration::from_secs(5);
-/// Time after which a use is forgotten: more than a year, as for the printer that sends once a year.
+/// Retention time of a recorded use. More than a year, to cover devices that send mail once a year.
 const KEPT_FOR: Duration = Duration::from_secs(400 * 24 * 3600);
-/// Passwords that are remembered as recorded, about 100 bytes each. With more, some are recorded more often.
+/// Capacity of the cache of app passwords whose use was recently recorded, about 100 bytes each.
+/// When it is full, some uses are written more often.
 const RECORDED_MAX: usize = 65_536;
-/// Changes in one call to the tables.
+/// Maximum number of updates in one request to the shared tables.
 const BATCH_MAX: usize = 500;
-/// Rows that are read at the same time.
+/// Number of rows read concurrently.
 const READ_AHEAD: usize = 16;
 
 static WRITE_FAILURE_LOG: LogSampler = LogSampler::new();
@@ -49,13 +51,13 @@ static WRITE_FAILURE_LOG: LogSampler = LogSampler::new();
 pub struct AppPasswordUse {
     /// Time of the login. Later logins within an hour are not recorded.
     pub at: Timestamp,
-    /// Protocol that was used.
+    /// Protocol used for the login.
     pub protocol: CredentialScope,
-    /// Address of the client, without what changes within its network; `None` on a unix socket.
+    /// Client IP address, masked to its network; `None` on a unix socket.
     pub network: Option<IpAddr>,
 }
 
-/// Uses of app passwords at this process.
+/// Per-process recorder of app password uses.
 #[derive(Debug, Default)]
 pub struct AppPasswordUses {
     state: Mutex<State>,
@@ -68,7 +70,7 @@ struct State {
     pending: HashMap<Vec<u8>, AppPasswordUse>,
 }
 
-/// Row as it is stored. Append-only: the variant's number is the version.
+/// Stored row format. Append-only: the variant index is the format version.
 #[derive(Serialize, Deserialize)]
 enum UseRow {
     V1 {
@@ -79,7 +81,7 @@ enum UseRow {
 }
 
 impl AppPasswordUses {
-    /// Notes a login. Passwords for everything are not recorded.
+    /// Records a login in memory. Unrestricted passwords are not recorded.
     pub(crate) fn record(
         &self,
         account: AccountId,
@@ -113,7 +115,8 @@ impl AppPasswordUses {
         self.noted.notify_one();
     }
 
-    /// Writes uses to the table until it is dropped.
+    /// Background task that writes pending app password uses to the table. Runs until it is
+    /// cancelled.
     pub async fn run(self: Arc<AppPasswordUses>, tables: Arc<dyn SharedTables>) {
         loop {
             self.noted.notified().await;
@@ -121,15 +124,16 @@ impl AppPasswordUses {
             if let Err(error) = self.write(&*tables).await
                 && let Some(untold) = WRITE_FAILURE_LOG.sample(Instant::now())
             {
-                tracing::warn!(%error, untold, "cannot record the use of app passwords; the next login of a device is recorded");
+                tracing::warn!(%error, untold, "cannot record app password use; it will be recorded at the device's next login");
             }
         }
     }
 
-    /// Writes what was noted.
+    /// Writes the pending uses to the table.
     ///
     /// # Errors
-    /// The table cannot be reached. The next login with these passwords is recorded again.
+    /// Fails if the table is unavailable. The next login with each affected password is then
+    /// recorded again.
     pub async fn write(&self, tables: &dyn SharedTables) -> Result<(), StoreError> {
         let pending: Vec<_> = self.state.lock().pending.drain().collect();
         for batch in pending.chunks(BATCH_MAX) {
@@ -152,13 +156,13 @@ impl AppPasswordUses {
     }
 }
 
-/// True if the password is for some protocols alone, as that of a device is.
+/// True if the password is restricted to specific protocols, as app passwords are.
 pub fn is_app_password(password: &Credential) -> bool {
     let mut scopes = password.scopes.iter();
     scopes.any(|scope| *scope != CredentialScope::Browser)
 }
 
-/// Last uses of an account's passwords, each in the place of its password.
+/// Returns the last use of each of an account's passwords, in the order of the passwords.
 pub(crate) async fn last_uses(
     tables: &dyn SharedTables,
     account: AccountId,
@@ -196,10 +200,10 @@ fn encode(latest: AppPasswordUse) -> Vec<u8> {
         protocol,
         network,
     };
-    postcard::to_stdvec(&row).expect("numbers and addresses can be written into memory")
+    postcard::to_stdvec(&row).expect("serializing to memory cannot fail")
 }
 
-/// Reads a row; one of a newer program is unknown.
+/// Decodes a row. Returns `None` for a row written by a newer version.
 fn decode(row: &[u8]) -> Option<AppPasswordUse> {
     let UseRow::V1 {
         at,

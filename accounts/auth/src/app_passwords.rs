@@ -1,7 +1,8 @@
-//! App passwords: one for each device or program of a user, for some protocols alone.
+//! App passwords: per-device or per-application passwords that are restricted to specific
+//! protocols.
 //!
-//! The server makes them up and shows them once. They are passwords of the account like others, with scopes; so an
-//! account's passwords that an administrator has made for devices are listed and ended here as well.
+//! The server generates them and shows them once. They are ordinary account passwords with scopes,
+//! so device passwords created by an administrator are also listed and removed here.
 
 use mailrook_net::{BlockingPool, PoolOverloaded};
 use mailrook_sasl::{AppPassword, PasswordVerifierError};
@@ -19,8 +20,8 @@ use crate::{
     stored_passwords::{new_credential, salt_of},
 };
 
-/// Scopes of an app password that names none: everything but the login form of the site, which is where app passwords
-/// are made.
+/// Default scopes of an app password: everything except the web login form, where app passwords are
+/// created.
 pub const APP_PASSWORD_SCOPES: [CredentialScope; 4] = [
     CredentialScope::Imap,
     CredentialScope::Pop3,
@@ -28,38 +29,38 @@ pub const APP_PASSWORD_SCOPES: [CredentialScope; 4] = [
     CredentialScope::Jmap,
 ];
 
-/// Text for mail programs whose app password is removed.
+/// Message sent to mail clients whose app password has been removed.
 pub const APP_PASSWORD_REMOVED: &str = "your app password was removed";
 
-/// App password in a list.
+/// Entry in a list of app passwords.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppPasswordInfo {
-    /// Name that the user gave it.
+    /// Name chosen by the user.
     pub name: String,
-    /// Protocols that accept it.
+    /// Protocols for which the password is valid.
     pub scopes: Vec<CredentialScope>,
-    /// Time at which it was made.
+    /// Creation time.
     pub created: Timestamp,
     /// Last use; `None` if it was never used.
     pub last_use: Option<AppPasswordUse>,
 }
 
-/// Failure to change how an account logs in.
+/// Error from changing an account's credentials.
 #[derive(Debug, Error)]
 pub enum AccountChangeError {
-    /// It cannot be; the text says why.
+    /// The change is not allowed; the string gives the reason.
     #[error("{0}")]
     Refused(String),
-    /// The request itself is wrong.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// The user has to give the password, as the login is too long ago.
-    #[error("this change needs the present password")]
+    /// The login is not recent, so the user must enter the password again.
+    #[error("this change requires the current password")]
     PasswordRequired,
-    /// The store cannot do it now, or is at fault.
+    /// The store is unavailable or failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Too many passwords are being hashed.
+    /// The password hashing pool is overloaded.
     #[error(transparent)]
     Overloaded(#[from] PoolOverloaded),
 }
@@ -76,11 +77,13 @@ impl From<PasswordVerifierError> for AccountChangeError {
     }
 }
 
-/// Adds an app password, which is known only by the result. Without scopes it gets [`APP_PASSWORD_SCOPES`]. A mail
-/// program may speak either IMAP or POP3, so that one of them opens both.
+/// Adds an app password and returns its plaintext, which is not stored. Empty scopes default to
+/// [`APP_PASSWORD_SCOPES`]. Either of the IMAP and POP3 scopes grants both, because a mail client
+/// may use either protocol.
 ///
 /// # Errors
-/// The account is unknown, has such a password already, or has too many.
+/// Fails if the account does not exist, already has a password with this name, or has too many
+/// passwords.
 pub async fn add_app_password(
     directory: &dyn AccountDirectory,
     hashing: &BlockingPool,
@@ -91,7 +94,7 @@ pub async fn add_app_password(
     require_level(directory).await?;
     let record = known_account(directory, address).await?;
     if record.credentials.iter().any(|known| known.name == name) {
-        let text = format!("{address} has a password named {name:?} already: choose another name");
+        let text = format!("{address} already has a password named {name:?}: choose another name");
         return Err(AccountChangeError::Refused(text));
     }
     let reads_mail = [CredentialScope::Imap, CredentialScope::Pop3];
@@ -120,10 +123,10 @@ pub async fn add_app_password(
     }
 }
 
-/// App passwords of an account, and their last uses.
+/// Lists an account's app passwords with their last uses.
 ///
 /// # Errors
-/// The tables cannot be reached.
+/// Fails if the shared tables are unavailable.
 pub async fn list_app_passwords(
     tables: &dyn SharedTables,
     record: &AccountRecord,
@@ -143,7 +146,7 @@ pub async fn list_app_passwords(
 /// Removes an app password, and returns the account.
 ///
 /// # Errors
-/// The account has no app password of this name.
+/// Fails if the account has no app password with this name.
 pub async fn remove_app_password(
     directory: &dyn AccountDirectory,
     address: &Address,

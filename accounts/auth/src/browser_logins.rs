@@ -1,5 +1,5 @@
-//! Logins of users at the site: by the login form, which begins a session in the browser, and by requests that carry a
-//! password or a token themselves. The same delays hold as for mail programs.
+//! Web logins: through the login form, which starts a browser session, or per request with a
+//! password or token. They are throttled like the logins of mail clients.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
@@ -17,16 +17,15 @@ use crate::{
     LoginContext, LoginDriver, LoginFailure, LoginServices, LoginStep, NewTotpKey, RequestUser,
     RevocationWatcher, app_passwords,
     browser_sessions::{self, BrowserSessions},
-    directory_reads::account_by_id,
     hash_password, list_browser_sessions, log_refused_login, login,
     revocation::{LoginGrant, POLL_INTERVAL, recheck_sessions},
     second_factor::{self, CodeVerdict},
 };
 
-/// Time after a login in which the user need not give the password again.
+/// Time after a login during which the user need not re-enter the password.
 const LOGIN_FRESH_FOR: Duration = Duration::from_secs(300);
 
-/// Logins at the site, and what users change about their own.
+/// Web logins and self-service credential management.
 pub struct BrowserLogins {
     logins: LoginServices,
     directory: Arc<dyn AccountDirectory>,
@@ -35,43 +34,45 @@ pub struct BrowserLogins {
     sessions: BrowserSessions,
 }
 
-/// Proof that a change of the logins comes from the user, and not from somebody who found the browser open (OWASP ASVS
-/// 5.0, 7.5.1).
+/// Reauthentication for a credential change, so that an unattended browser cannot be used to make
+/// one (OWASP ASVS 5.0, 7.5.1).
 #[derive(Clone, Copy, Default)]
 pub struct PasswordProof<'a> {
-    /// Present password. It may be missing shortly after the login.
+    /// Current password. May be omitted shortly after the login.
     pub password: Option<&'a str>,
-    /// Address of the client.
+    /// Client IP address.
     pub address: Option<IpAddr>,
 }
 
-/// Filled in login form.
+/// Submitted login form.
 #[derive(Clone, Copy)]
 pub struct BrowserLogin<'a> {
-    /// Name of the user.
+    /// Login name.
     pub username: &'a str,
     /// Password of the user.
     pub password: &'a str,
-    /// Code of the second factor, or a recovery code.
+    /// TOTP code or recovery code.
     pub code: Option<&'a str>,
-    /// Browser, as it calls itself.
+    /// The browser's user agent string.
     pub device: &'a str,
-    /// Address of the client.
+    /// Client IP address.
     pub address: Option<IpAddr>,
 }
 
-/// Reason why a request has no user.
+/// Reason why a request could not be authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BrowserLoginFailure {
     /// Wrong name, password or token.
     Credentials,
-    /// The password is right, and a code is missing, wrong or used.
+    /// The password is correct, but the second-factor code is missing, incorrect or already used.
     CodeRequired,
-    /// The password is right, and too many codes were wrong.
+    /// The password is correct, but too many incorrect codes have been entered.
     Wait(Duration),
-    /// The password is right, and an app password is needed here.
+    /// The password is correct, but this request requires an app password.
     AppPasswordNeeded,
-    /// The login cannot be checked at the moment.
+    /// The user lives at a back end.
+    HomeElsewhere,
+    /// Temporary failure: the login cannot be verified.
     Unavailable,
 }
 
@@ -82,6 +83,7 @@ impl From<LoginFailure> for BrowserLoginFailure {
                 BrowserLoginFailure::Credentials
             }
             LoginFailure::AppPasswordNeeded => BrowserLoginFailure::AppPasswordNeeded,
+            LoginFailure::HomeElsewhere => BrowserLoginFailure::HomeElsewhere,
             LoginFailure::Unavailable | LoginFailure::TooManySessions => {
                 BrowserLoginFailure::Unavailable
             }
@@ -96,7 +98,8 @@ impl From<StoreError> for BrowserLoginFailure {
 }
 
 impl BrowserLogins {
-    /// Logins against a directory. The tables hold the sessions.
+    /// Creates the service. Users are authenticated against the directory; sessions are stored in
+    /// the shared tables.
     pub fn new(
         logins: LoginServices,
         directory: Arc<dyn AccountDirectory>,
@@ -112,10 +115,10 @@ impl BrowserLogins {
         })
     }
 
-    /// Begins a session in a browser, and returns the value of its cookie.
+    /// Starts a browser session and returns its cookie value.
     ///
     /// # Errors
-    /// The login form is to be shown again, or the login cannot be checked.
+    /// Fails if the form must be submitted again, or if the login cannot be verified.
     pub async fn log_in(&self, form: BrowserLogin<'_>) -> Result<String, BrowserLoginFailure> {
         let context = self.context(CredentialScope::Browser, form.address);
         let (user, password) = (form.username.as_bytes(), form.password.as_bytes());
@@ -136,9 +139,10 @@ impl BrowserLogins {
             form.address,
         );
         let cookie = session.await?;
-        // Turning a second factor on ends the sessions that exist. This one may have been stored just after that.
+        // Enabling a second factor terminates existing sessions, but this session may have been
+        // stored just afterwards.
         if !login::needs_second_factor(password)
-            && let Some(now) = account_by_id(&*self.directory, record.id).await?
+            && let Some(now) = self.directory.account_by_id(record.id).await?
             && now
                 .credentials
                 .iter()
@@ -160,7 +164,7 @@ impl BrowserLogins {
     ) -> Result<(), BrowserLoginFailure> {
         let record = &user.account.record;
         let factor = second_factor::second_factor(&*self.directory, record.id).await?;
-        // It was turned off at this moment.
+        // The second factor was disabled concurrently.
         let Some(factor) = factor else {
             return Ok(());
         };
@@ -189,11 +193,11 @@ impl BrowserLogins {
         Err(failure)
     }
 
-    /// Changes the password that a session began with, and returns the cookie of a new session: all others that began
-    /// with it end.
+    /// Changes the password that the session logged in with, and returns the cookie of a new
+    /// session. All other sessions that used the old password are terminated.
     ///
     /// # Errors
-    /// The present password is wrong, or the new one is not good enough.
+    /// Fails if the current password is incorrect or the new one is too weak.
     pub async fn change_password(
         &self,
         user: &RequestUser,
@@ -227,7 +231,7 @@ impl BrowserLogins {
         };
         let mut passwords = changed.credentials.iter();
         let new = passwords.find(|password| password.name == old.name);
-        let new = new.ok_or_else(|| refused("the password was removed at the same time"))?;
+        let new = new.ok_or_else(|| refused("the password was removed concurrently"))?;
         let tables = &*self.tables;
         let session = self.sessions.begin(tables, record.id, new, device, address);
         Ok(session.await?)
@@ -249,7 +253,7 @@ impl BrowserLogins {
                 Err(StoreError::Unavailable(text).into())
             }
             _ => Err(AccountChangeError::Refused(
-                "the present password is wrong".to_owned(),
+                "the current password is incorrect".to_owned(),
             )),
         }
     }
@@ -259,10 +263,10 @@ impl BrowserLogins {
         user: &RequestUser,
         proof: PasswordProof<'_>,
     ) -> Result<(), AccountChangeError> {
-        // Read again: the session may have ended while the request's body arrived.
+        // Re-read the session: it may have been terminated while the request body was arriving.
         let Some(logged_in_at) = self.login_time(user).await? else {
             return Err(AccountChangeError::Refused(
-                "the session has ended: log in again".to_owned(),
+                "the session is no longer valid: log in again".to_owned(),
             ));
         };
         match proof.password {
@@ -270,13 +274,14 @@ impl BrowserLogins {
                 .verify_password(user, password, proof.address)
                 .await
                 .map(drop),
-            // A login that a wrong clock has dated in the future is not fresh.
+            // A login dated in the future by a wrong clock does not count as recent.
             None if Timestamp::now().distance(logged_in_at) < LOGIN_FRESH_FOR => Ok(()),
             None => Err(AccountChangeError::PasswordRequired),
         }
     }
 
-    /// Start of the user's browser session, as the store has it; `None` if there is none any more.
+    /// Returns the stored login time of the user's browser session; `None` if the session no longer
+    /// exists.
     async fn login_time(&self, user: &RequestUser) -> Result<Option<Timestamp>, StoreError> {
         let Some(id) = user.session else {
             return Ok(None);
@@ -287,9 +292,9 @@ impl BrowserLogins {
         Ok(checked.await?.map(|(_, created)| created))
     }
 
-    /// Waits until the access of a request is revoked, for requests that stay open.
+    /// Waits until the request's access is revoked. Used for long-lived requests.
     pub async fn wait_for_revocation(self: Arc<BrowserLogins>, user: RequestUser) {
-        // Subscribed before the first check, so that no revocation falls between the two.
+        // Subscribe before the first check, so that no revocation is missed in between.
         let mut wake = self.revocations.subscribe(user.account);
         loop {
             match self.is_revoked(&user).await {
@@ -301,22 +306,22 @@ impl BrowserLogins {
         }
     }
 
-    /// True if the access of a request was revoked since it was authenticated.
+    /// True if the request's access has been revoked since it was authenticated.
     ///
     /// # Errors
-    /// The store cannot be reached.
+    /// Fails if the store is unavailable.
     pub async fn is_revoked(&self, user: &RequestUser) -> Result<bool, StoreError> {
         let Some(grant) = &user.grant else {
             return Ok(self.login_time(user).await?.is_none());
         };
-        let record = account_by_id(&*self.directory, user.account).await?;
+        let record = self.directory.account_by_id(user.account).await?;
         Ok(grant.revocation(record.as_deref()).is_some())
     }
 
-    /// User of a request with the cookie of a session.
+    /// Authenticates a request by its session cookie.
     ///
     /// # Errors
-    /// The session is over, or cannot be checked.
+    /// Fails if the session is no longer valid or cannot be verified.
     pub async fn user_of_cookie(&self, cookie: &str) -> Result<RequestUser, BrowserLoginFailure> {
         let user = self
             .sessions
@@ -325,10 +330,11 @@ impl BrowserLogins {
         user.ok_or(BrowserLoginFailure::Credentials)
     }
 
-    /// User of a request with a name and a password (RFC 7617), which has to be valid for JMAP.
+    /// Authenticates a request by name and password (RFC 7617). The password must be valid for
+    /// JMAP.
     ///
     /// # Errors
-    /// They are wrong, or cannot be checked.
+    /// Fails if the credentials are incorrect or cannot be verified.
     pub async fn user_of_password(
         &self,
         username: &str,
@@ -341,10 +347,10 @@ impl BrowserLogins {
         logged_in(step).map(|user| request_user(&user))
     }
 
-    /// User of a request with a bearer token (RFC 6750).
+    /// Authenticates a request by bearer token (RFC 6750).
     ///
     /// # Errors
-    /// It is refused, or cannot be checked.
+    /// Fails if the token is rejected or cannot be verified.
     pub async fn user_of_token(
         &self,
         token: &str,
@@ -366,20 +372,20 @@ impl BrowserLogins {
         }
     }
 
-    /// The user's sessions in browsers, the last used first.
+    /// Lists the user's browser sessions, most recently used first.
     ///
     /// # Errors
-    /// The store cannot be reached.
+    /// Fails if the store is unavailable.
     pub async fn sessions(&self, user: &RequestUser) -> Result<Vec<BrowserSession>, StoreError> {
         let list = list_browser_sessions(&*self.directory, &*self.tables, Some(user.account));
         let sessions = list.await?.sessions.into_iter();
         Ok(sessions.map(|(_, session)| session).collect())
     }
 
-    /// Ends one of the user's sessions in browsers.
+    /// Terminates one of the user's browser sessions.
     ///
     /// # Errors
-    /// The store cannot be reached.
+    /// Fails if the store is unavailable.
     pub async fn end_session(
         &self,
         user: &RequestUser,
@@ -391,10 +397,10 @@ impl BrowserLogins {
         recheck_sessions(&*self.directory, user.account).await
     }
 
-    /// Ends all sessions of the user in browsers but the one of this request.
+    /// Terminates all of the user's browser sessions except the current one.
     ///
     /// # Errors
-    /// The store cannot be reached. Some sessions may have ended.
+    /// Fails if the store is unavailable. Some sessions may already have been terminated.
     pub async fn end_other_sessions(&self, user: &RequestUser) -> Result<(), StoreError> {
         let tables = &*self.tables;
         for session in browser_sessions::scan(tables, Some(user.account)).await? {
@@ -405,10 +411,10 @@ impl BrowserLogins {
         recheck_sessions(&*self.directory, user.account).await
     }
 
-    /// The user's app passwords.
+    /// Lists the user's app passwords.
     ///
     /// # Errors
-    /// The store cannot be reached.
+    /// Fails if the store is unavailable.
     pub async fn app_passwords(
         &self,
         user: &RequestUser,
@@ -419,10 +425,11 @@ impl BrowserLogins {
         }
     }
 
-    /// Makes an app password for the user, to be shown once.
+    /// Creates an app password for the user and returns it, to be shown once.
     ///
     /// # Errors
-    /// The proof fails, or there is one of this name, or too many.
+    /// Fails if reauthentication fails, the name is already in use, or the user has too many
+    /// passwords.
     pub async fn add_app_password(
         &self,
         user: &RequestUser,
@@ -437,10 +444,10 @@ impl BrowserLogins {
         Ok(added.await?.reveal().to_owned())
     }
 
-    /// Removes one of the user's app passwords, which ends its sessions.
+    /// Removes one of the user's app passwords and thereby terminates the sessions that use it.
     ///
     /// # Errors
-    /// There is none of this name.
+    /// Fails if the user has no app password with this name.
     pub async fn remove_app_password(
         &self,
         user: &RequestUser,
@@ -454,7 +461,7 @@ impl BrowserLogins {
     /// Number of recovery codes that the user has left; `None` without a second factor.
     ///
     /// # Errors
-    /// The store cannot be reached.
+    /// Fails if the store is unavailable.
     pub async fn recovery_codes_left(
         &self,
         user: &RequestUser,
@@ -464,19 +471,21 @@ impl BrowserLogins {
         Ok(factor.map(|factor| factor.recovery_codes.len()))
     }
 
-    /// Key for the user's phone, to be confirmed by [`BrowserLogins::turn_on_second_factor`].
+    /// Generates a TOTP key for the user's authenticator app, to be confirmed by
+    /// [`BrowserLogins::turn_on_second_factor`].
     ///
     /// # Errors
-    /// The system gives no random bytes.
+    /// Fails if the system random number generator fails.
     pub fn new_totp_key(&self, user: &RequestUser) -> Result<NewTotpKey, StoreError> {
         second_factor::new_key(&user.address)
     }
 
-    /// Turns the user's second factor on, and returns the recovery codes, to be shown once. `code` shows that the phone
-    /// has the key. The user's other browser sessions end.
+    /// Enables the user's second factor and returns the recovery codes, to be shown once. `code`
+    /// confirms that the authenticator app has the key. The user's other browser sessions are
+    /// terminated.
     ///
     /// # Errors
-    /// The proof fails, or the code is wrong.
+    /// Fails if reauthentication fails or the code is incorrect.
     pub async fn turn_on_second_factor(
         &self,
         user: &RequestUser,
@@ -487,20 +496,21 @@ impl BrowserLogins {
         self.require_proof(user, proof).await?;
         let (directory, tables) = (&*self.directory, &*self.tables);
         let key = second_factor::confirm_key(directory, tables, user.account, key, code).await?;
-        // First while a failure can still be answered, then for logins in between: once the factor is on, the user
-        // must get the recovery codes.
+        // Terminate the other sessions twice: first while a failure can still be returned, and
+        // again afterwards for concurrent logins. Once the factor is enabled, the user must get the
+        // recovery codes.
         self.end_other_sessions(user).await?;
         let codes = second_factor::turn_on(directory, &user.address, key).await?;
         if let Err(error) = self.end_other_sessions(user).await {
-            tracing::warn!(user = %user.address, %error, "a browser that logged in while the second factor was turned on may stay logged in");
+            tracing::warn!(user = %user.address, %error, "a browser that logged in while the second factor was being enabled may remain logged in");
         }
         Ok(codes)
     }
 
-    /// Turns the user's second factor off, for which a code is needed as for a login.
+    /// Disables the user's second factor. Requires a code, as a login does.
     ///
     /// # Errors
-    /// The code is wrong.
+    /// Fails if the code is incorrect.
     pub async fn turn_off_second_factor(
         &self,
         user: &RequestUser,
@@ -515,18 +525,20 @@ impl BrowserLogins {
             CodeVerdict::Valid => {
                 return second_factor::turn_off_second_factor(directory, &user.address).await;
             }
-            CodeVerdict::Invalid => "the code is wrong, or was used already",
-            CodeVerdict::Wait(_) => "too many codes were wrong: try again in an hour",
+            CodeVerdict::Invalid => "the code is incorrect or has already been used",
+            CodeVerdict::Wait(_) => "too many incorrect codes: try again in an hour",
         };
         Err(AccountChangeError::Refused(text.to_owned()))
     }
 }
 
-/// User of a finished login. A challenge after a token tells why it is refused.
+/// Extracts the user from a finished login. A challenge in response to a token means that the token
+/// was rejected.
 fn logged_in(step: LoginStep) -> Result<Box<LoggedInUser>, BrowserLoginFailure> {
     match step {
         LoginStep::Done(user) => Ok(user),
         LoginStep::Failed(failure) => Err(failure.into()),
+        LoginStep::Forward(_) => Err(BrowserLoginFailure::HomeElsewhere),
         LoginStep::Challenge(_) => Err(BrowserLoginFailure::Credentials),
     }
 }

@@ -1,10 +1,13 @@
-//! Sessions of users in a browser, in the table [`BROWSER_SESSIONS`], so that every front end knows them.
+//! Browser sessions, stored in the table [`BROWSER_SESSIONS`] so that they are valid on every front
+//! end.
 //!
-//! The browser has a cookie with the account's number and a random secret. The table's key is the account's id and a
-//! hash of the secret, so that whoever reads the table cannot take a session over. A row names the password that the
-//! session began with: a session ends when that password is changed or removed, or the account disabled.
+//! The cookie contains the account id and a random secret. Rows are keyed by the account id and a
+//! hash of the secret, so read access to the table is not enough to hijack a session. A row records
+//! which password the session logged in with: the session becomes invalid when that password is
+//! changed or removed, or when the account is disabled.
 //!
-//! A front end trusts what it has checked for [`TRUSTED_FOR`], as a page makes many requests at once.
+//! A front end caches a successful check for [`TRUSTED_FOR`], because a page makes many requests at
+//! once.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -26,75 +29,75 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::{
-    directory_reads::{READ_AHEAD, account_by_id},
+    directory_reads::READ_AHEAD,
     revocation::{LoginGrant, recheck_sessions},
 };
 
-/// Time after which an unused session ends.
+/// Idle timeout of a browser session.
 pub const SESSION_IDLE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Sessions of one account; the one that was not used for the longest time makes room for a new one.
+/// Maximum number of sessions per account; a new one evicts the least recently used.
 pub const SESSIONS_PER_ACCOUNT_MAX: usize = 50;
-/// Time for which a front end trusts a check, from its start: less than
+/// Time for which a session check is cached, measured from the start of the check. Less than
 /// [`REVOCATION_DELAY_MAX`](crate::REVOCATION_DELAY_MAX).
 pub const TRUSTED_FOR: Duration = Duration::from_secs(1);
-/// Rows read for a list of sessions: some 300 KB.
+/// Maximum number of rows read for a session list: about 300 KB.
 const LISTED_MAX: u32 = 1_000;
-/// Shortest time between two records of the last use.
+/// Minimum interval between updates of a session's last-use time.
 const RECORD_INTERVAL: Duration = Duration::from_secs(3600);
-/// Checks that a front end remembers, about 200 bytes each.
+/// Maximum number of cached session checks per front end, about 200 bytes each.
 const TRUSTED_MAX: usize = 20_000;
-/// Length that the name of a device is cut to: browsers say some 120 characters of themselves.
+/// Device names are truncated to this length. A typical user agent string has about 120 characters.
 const DEVICE_CHARS_MAX: usize = 200;
-/// Length of a secret: nobody guesses 256 bits.
+/// Length of a session secret: 256 bits, too long to guess.
 const SECRET_LEN: usize = 32;
-/// Length of a secret's hash in a key. It names the session to its user, too.
+/// Length of the secret's hash in a row key. The hash is also the session id shown to the user.
 const ID_LEN: usize = 16;
 
-/// Session in a browser, as its user sees it.
+/// Browser session as shown to its user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrowserSession {
-    /// Id, by which it can be ended.
+    /// Id used to terminate the session.
     pub id: BrowserSessionId,
-    /// Browser, as it calls itself.
+    /// The browser's user agent string.
     pub device: String,
-    /// Address of the login.
+    /// Client IP address at login.
     pub address: Option<IpAddr>,
     /// Time of the login.
     pub created: Timestamp,
-    /// Last use, give or take an hour.
+    /// Time of last use, accurate to about an hour.
     pub last_used: Timestamp,
     /// Account of the user.
     pub account: AccountId,
     password_version: u64,
 }
 
-/// Valid browser sessions with the addresses of their users, the last used first.
+/// Valid browser sessions with their users' email addresses, most recently used first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrowserSessionList {
     /// The sessions.
     pub sessions: Vec<(Address, BrowserSession)>,
-    /// True if there may be more.
+    /// True if the list may be incomplete.
     pub is_truncated: bool,
 }
 
-/// Id of a session. It is no secret.
+/// Browser session id. Not secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct BrowserSessionId([u8; ID_LEN]);
 
-/// User of a request.
+/// Authenticated user of an HTTP request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestUser {
     /// Account of the user.
     pub account: AccountId,
     /// Address of the account.
     pub address: Address,
-    /// Session in a browser; `None` if the request has a password or a token.
+    /// Browser session; `None` if the request was authenticated by password or token.
     pub session: Option<BrowserSessionId>,
     /// Credentials of a request without a session.
     pub(crate) grant: Option<LoginGrant>,
 }
 
-/// Sessions of all users.
+/// Store of all users' browser sessions.
 pub(crate) struct BrowserSessions {
     trusted: Mutex<HashMap<SessionKey, TrustedCheck>>,
 }
@@ -106,7 +109,7 @@ struct TrustedCheck {
     checked_at: Instant,
 }
 
-/// Row as it is stored. Append-only: the variant's number is the version.
+/// Stored row format. Append-only: the variant index is the format version.
 #[derive(Clone, Serialize, Deserialize)]
 enum SessionRow {
     V1 {
@@ -120,7 +123,7 @@ enum SessionRow {
 }
 
 impl BrowserSessionId {
-    /// Reads an id.
+    /// Parses a session id.
     pub fn parse(text: &str) -> Option<BrowserSessionId> {
         let id = URL_SAFE_NO_PAD.decode(text).ok()?.try_into().ok()?;
         Some(BrowserSessionId(id))
@@ -146,7 +149,7 @@ impl BrowserSessions {
         }
     }
 
-    /// Begins a session, and returns the cookie's value.
+    /// Starts a session and returns its cookie value.
     pub(crate) async fn begin(
         &self,
         tables: &dyn SharedTables,
@@ -156,8 +159,9 @@ impl BrowserSessions {
         address: Option<IpAddr>,
     ) -> Result<String, StoreError> {
         let mut secret = [0; SECRET_LEN];
-        getrandom::fill(&mut secret)
-            .map_err(|error| StoreError::Internal(format!("no random bytes: {error}")))?;
+        getrandom::fill(&mut secret).map_err(|error| {
+            StoreError::Internal(format!("cannot generate random bytes: {error}"))
+        })?;
         self.make_room(tables, account).await?;
         let now = Timestamp::now();
         let printable = device.chars().filter(|c| !c.is_control());
@@ -187,14 +191,14 @@ impl BrowserSessions {
         account: AccountId,
     ) -> Result<(), StoreError> {
         let mut sessions = scan(tables, Some(account)).await?;
-        // Latest first; so those that go stand behind those that stay.
+        // Sorted most recent first, so the sessions to evict are at the end.
         for session in sessions.split_off(sessions.len().min(SESSIONS_PER_ACCOUNT_MAX - 1)) {
             self.end(tables, account, session.id).await?;
         }
         Ok(())
     }
 
-    /// Finds the user of a cookie; `None` if the session is over.
+    /// Returns the user for a cookie; `None` if the session is no longer valid.
     pub(crate) async fn user(
         &self,
         tables: &dyn SharedTables,
@@ -211,7 +215,8 @@ impl BrowserSessions {
         Ok(checked.map(|(user, _)| user))
     }
 
-    /// Reads a session from the store, and returns its user and the time of the login; `None` if it is over.
+    /// Reads a session from the store and returns its user and login time; `None` if the session is
+    /// no longer valid.
     pub(crate) async fn check(
         &self,
         tables: &dyn SharedTables,
@@ -233,7 +238,7 @@ impl BrowserSessions {
             last_used,
             ..
         } = row;
-        let record = account_by_id(directory, key.0).await?;
+        let record = directory.account_by_id(key.0).await?;
         let Some(record) = record.filter(|record| allows(record, password_version)) else {
             self.end(tables, key.0, key.1).await?;
             return Ok(None);
@@ -243,16 +248,16 @@ impl BrowserSessions {
             let mut row = row;
             let SessionRow::V1 { last_used, .. } = &mut row;
             *last_used = now;
-            // A session that has been ended meanwhile stays so.
+            // Compare-and-put, so that a concurrently terminated session is not recreated.
             let put = SharedTableOp::CompareAndPut {
                 expected: Some(stored),
                 value: encode(&row),
                 expires: Some(now.saturating_add(SESSION_IDLE_MAX)),
             };
             let change = (BROWSER_SESSIONS, row_key(key), put);
-            // The user reads on; the next check is another try.
+            // Do not fail the request; the next check retries the update.
             if let Err(error) = tables.update(vec![change]).await {
-                tracing::debug!(%error, "the use of a session is not recorded");
+                tracing::debug!(%error, "cannot record browser session activity");
             }
         }
         let user = RequestUser {
@@ -285,7 +290,7 @@ impl BrowserSessions {
         }
     }
 
-    /// Ends a session. One that is over already stays so.
+    /// Terminates a session. Idempotent.
     pub(crate) async fn end(
         &self,
         tables: &dyn SharedTables,
@@ -298,10 +303,10 @@ impl BrowserSessions {
     }
 }
 
-/// Lists the browser sessions of one account, or of all.
+/// Lists the browser sessions of one account or of all accounts.
 ///
 /// # Errors
-/// The store cannot be reached.
+/// Fails if the store is unavailable.
 pub async fn list_browser_sessions(
     directory: &dyn AccountDirectory,
     tables: &dyn SharedTables,
@@ -310,11 +315,7 @@ pub async fn list_browser_sessions(
     let rows = scan(tables, account).await?;
     let accounts: BTreeSet<_> = rows.iter().map(|session| session.account).collect();
     let records: HashMap<_, _> = stream::iter(accounts)
-        .map(|id| async move {
-            account_by_id(directory, id)
-                .await
-                .map(|record| (id, record))
-        })
+        .map(|id| async move { directory.account_by_id(id).await.map(|record| (id, record)) })
         .buffer_unordered(READ_AHEAD)
         .try_collect()
         .await?;
@@ -329,10 +330,10 @@ pub async fn list_browser_sessions(
     })
 }
 
-/// Ends a browser session, and its event streams on all nodes.
+/// Terminates a browser session and its event streams on all nodes.
 ///
 /// # Errors
-/// The store cannot be reached.
+/// Fails if the store is unavailable.
 pub async fn end_browser_session(
     directory: &dyn AccountDirectory,
     tables: &dyn SharedTables,
@@ -342,7 +343,8 @@ pub async fn end_browser_session(
     recheck_sessions(directory, session.account).await
 }
 
-/// Stored sessions of one account or of all, valid or not, the last used first.
+/// Returns the stored sessions of one account or of all accounts, including invalid ones, most
+/// recently used first.
 pub(crate) async fn scan(
     tables: &dyn SharedTables,
     account: Option<AccountId>,
@@ -378,13 +380,13 @@ async fn delete(tables: &dyn SharedTables, key: SessionKey) -> Result<(), StoreE
     tables.update(vec![delete]).await.map(|_| ())
 }
 
-/// True if the account allows a session that began with this version of a password.
+/// True if the account still allows a session that logged in with this password version.
 fn allows(record: &AccountRecord, password_version: u64) -> bool {
     let mut passwords = record.credentials.iter();
     record.enabled && passwords.any(|password| password.version == password_version)
 }
 
-/// Moves the login of a session to the start of the epoch.
+/// Sets the session's login time to the Unix epoch.
 #[cfg(test)]
 pub(crate) async fn backdate(tables: &dyn SharedTables, user: &RequestUser) {
     let key = row_key((user.account, user.session.unwrap()));
@@ -403,10 +405,10 @@ pub(crate) async fn backdate(tables: &dyn SharedTables, user: &RequestUser) {
 }
 
 fn encode(row: &SessionRow) -> Vec<u8> {
-    postcard::to_stdvec(row).expect("numbers and text can be written into memory")
+    postcard::to_stdvec(row).expect("serializing to memory cannot fail")
 }
 
-/// Reads a row; one of a newer program is unknown.
+/// Decodes a row. Returns `None` for a row written by a newer version.
 fn decode(row: &[u8]) -> Option<SessionRow> {
     postcard::from_bytes(row).ok()
 }

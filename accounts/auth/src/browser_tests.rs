@@ -91,6 +91,8 @@ impl Front {
             tokens: None,
             default_domain: None,
             app_password_uses: Arc::default(),
+            foreign_passwords: Arc::default(),
+            masters: Vec::new(),
         };
         let revocations = Arc::<RevocationWatcher>::default();
         let (directory, tables) = (Arc::new(cluster.clone()), Arc::new(cluster.clone()));
@@ -136,6 +138,7 @@ impl Front {
         match LoginDriver::with_password(b"u@a.test", password.as_bytes(), context).await {
             LoginStep::Done(_) => None,
             LoginStep::Failed(failure) => Some(failure),
+            LoginStep::Forward(_) => panic!("the user lives here"),
             LoginStep::Challenge(_) => panic!("a plain password needs no challenge"),
         }
     }
@@ -237,9 +240,9 @@ async fn user_changes_the_password_and_stays() {
         logins.change_password(&user, present, new, "", None).await
     };
     let wrong = change("wrong", "long enough").await;
-    assert_eq!(refusal(wrong), "the present password is wrong");
+    assert_eq!(refusal(wrong), "the current password is incorrect");
     let short = change("secret", "short").await;
-    assert_eq!(refusal(short), "a password has at least 8 characters");
+    assert_eq!(refusal(short), "a password must have at least 8 characters");
     for common in ["password", "12345678"] {
         assert!(refusal(change("secret", common).await).contains("common"));
     }
@@ -307,7 +310,7 @@ async fn app_password_opens_its_protocols_until_it_is_removed() {
     let laptop = add("Laptop", &[]).await.unwrap();
     let twice = refusal(add("Laptop", &[]).await);
     assert!(
-        twice.contains("has a password named \"Laptop\" already"),
+        twice.contains("already has a password named \"Laptop\""),
         "{twice}"
     );
     let wrong = Some(LoginFailure::Credentials);
@@ -372,7 +375,7 @@ async fn second_factor_leaves_mail_programs_to_app_passwords() {
     let wrong = front
         .logins
         .turn_on_second_factor(&user, &key.text, "12345", FRESH);
-    assert!(refusal(wrong.await).starts_with("the code is wrong"));
+    assert!(refusal(wrong.await).starts_with("the code is incorrect"));
     assert_eq!(front.logins.recovery_codes_left(&user).await.unwrap(), None);
     let (key, codes) = front.turn_on_second_factor(&user).await;
     assert_eq!(
@@ -418,9 +421,12 @@ async fn second_factor_leaves_mail_programs_to_app_passwords() {
     let again = front
         .logins
         .turn_on_second_factor(&user, &key, &code, FRESH);
-    assert!(refusal(again.await).starts_with("the second factor is on already"));
+    assert!(refusal(again.await).starts_with("the second factor is already on"));
     let off = front.logins.turn_off_second_factor(&user, &code).await;
-    assert_eq!(refusal(off), "the code is wrong, or was used already");
+    assert_eq!(
+        refusal(off),
+        "the code is incorrect or has already been used"
+    );
     front
         .logins
         .turn_off_second_factor(&user, &codes[1])
@@ -495,11 +501,11 @@ async fn old_session_needs_the_password_for_new_credentials() {
     assert!(matches!(factor, Err(AccountChangeError::PasswordRequired)));
     assert_eq!(
         refusal(add(Some("wrong")).await),
-        "the present password is wrong"
+        "the current password is incorrect"
     );
     let app_password = add(Some("secret")).await.unwrap();
     assert_eq!(
         refusal(add(Some(&app_password)).await),
-        "the present password is wrong"
+        "the current password is incorrect"
     );
 }

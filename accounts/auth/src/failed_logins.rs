@@ -1,15 +1,15 @@
-//! Failed logins of one connection.
+//! Per-connection limits on failed logins.
 
 use std::time::Duration;
 
 /// Limits for the failed logins of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FailedLoginLimits {
-    /// Number of failures that are answered at once: people mistype twice.
+    /// Number of failures answered without delay, to allow for typos.
     pub failures_without_delay: u32,
     /// Number of failures at which the connection is closed.
     pub failures_max: u32,
-    /// Delay of the answers to the others.
+    /// Delay before the response to each further failure.
     pub delay: Duration,
 }
 
@@ -29,17 +29,17 @@ pub struct ConnectionFailedLogins {
     failed: u32,
 }
 
-/// Reaction that is due after a failure.
+/// Action to take after a failed login.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailedLoginAction {
     /// The client may try again.
     AllowRetry,
-    /// It has tried enough.
+    /// The client has reached the failure limit.
     CloseConnection,
 }
 
 impl ConnectionFailedLogins {
-    /// Counts a failure, and returns when it may be answered.
+    /// Counts a failure and waits until the response may be sent.
     pub async fn record_failure(&mut self, limits: FailedLoginLimits) -> FailedLoginAction {
         self.failed = self.failed.saturating_add(1);
         if self.failed >= limits.failures_max {

@@ -1,29 +1,42 @@
-//! Logins: SASL exchanges, and passwords without SASL, run against the directory and a token issuer. SMTP, IMAP and
-//! POP3 log in here, and browsers ([`BrowserLogins`]), which have sessions and a second factor.
+//! Authenticates SASL exchanges and plain password logins against the directory and a token issuer.
+//! Used by SMTP, IMAP, POP3 and ManageSieve, and by browsers ([`BrowserLogins`]), which also have
+//! sessions and a second factor.
 //!
-//! A session begins a [`LoginDriver`] in a [`LoginContext`], sends the client what a [`LoginStep::Challenge`] asks
-//! for, and hands its response back, until the login is done or failed; [`confirm_login`] then has it count. Guessing
-//! is bounded in one place:
+//! A session starts a [`LoginDriver`] with a [`LoginContext`], sends each [`LoginStep::Challenge`]
+//! to the client and passes the response back, until the login succeeds or fails. [`confirm_login`]
+//! then finalizes a successful login. Password guessing is limited in one place, by:
 //!
-//! - by the cache, the throttle and the pool that hashes, shared by all sessions ([`LoginServices`]);
-//! - by the failures that the front ends of a cluster report to each other ([`LoginThrottleSync`]);
-//! - by the failures of one connection ([`ConnectionFailedLogins`]). SMTP counts them in its own session, which closes on
-//!   other errors too.
+//! - the cache, throttle and hashing pool shared by all sessions ([`LoginServices`]);
+//! - the failure counts that a cluster's front ends exchange ([`LoginThrottleSync`]);
+//! - the per-connection failure limit ([`ConnectionFailedLogins`]). SMTP counts failures in its own
+//!   session instead, which also closes on other errors.
 //!
-//! Access that is revoked after the login is ended by the [`RevocationWatcher`].
+//! The login of a user who lives at a back end ends in a [`ForwardedLogin`] instead.
 //!
-//! *Architecture Invariant:* this crate knows no protocol. The session decides how a client hears of a
-//! [`LoginFailure`], and learns no more than that itself: not whether there is such a user, nor which part was wrong.
+//! The [`RevocationWatcher`] terminates sessions whose access is revoked after login.
+//!
+//! Passwords from another server are upgraded at their first login ([`ForeignPasswords`]). Back ends
+//! are asked about a password through a [`BackendPasswordChecker`].
+//!
+//! *Architecture Invariant:* this crate is protocol-independent. The session decides how to report
+//! a [`LoginFailure`] to the client. The failure reveals neither whether the user exists nor which
+//! part of the credentials was wrong.
 
+mod accountless_sessions;
 mod app_password_uses;
 mod app_passwords;
+mod backend_passwords;
 mod browser_logins;
 mod browser_sessions;
 mod directory_reads;
 mod failed_logins;
+mod foreign_passwords;
+mod forwarded_login;
+mod inherited_login;
 mod log_sampler;
 mod login;
 mod login_confirmation;
+mod master_login;
 mod refused_login_log;
 mod revocation;
 mod second_factor;
@@ -35,6 +48,10 @@ mod totp;
 #[cfg(test)]
 mod browser_tests;
 #[cfg(test)]
+mod forwarded_login_tests;
+#[cfg(test)]
+mod inherited_tests;
+#[cfg(test)]
 mod revocation_tests;
 #[cfg(test)]
 mod tests;
@@ -44,21 +61,26 @@ pub use app_passwords::{
     APP_PASSWORD_REMOVED, APP_PASSWORD_SCOPES, AccountChangeError, AppPasswordInfo,
     add_app_password, list_app_passwords, remove_app_password,
 };
+pub use backend_passwords::BackendPasswordChecker;
 pub use browser_logins::{BrowserLogin, BrowserLoginFailure, BrowserLogins, PasswordProof};
 pub use browser_sessions::{
     BrowserSession, BrowserSessionId, BrowserSessionList, RequestUser, SESSION_IDLE_MAX,
     SESSIONS_PER_ACCOUNT_MAX, TRUSTED_FOR, end_browser_session, list_browser_sessions,
 };
 pub use failed_logins::{ConnectionFailedLogins, FailedLoginAction, FailedLoginLimits};
+pub use foreign_passwords::ForeignPasswords;
+pub use forwarded_login::{ForwardedLogin, SWITCH_WAIT_MAX};
+pub use inherited_login::learn_password;
 pub use login::{
     LoggedInUser, LoginContext, LoginDriver, LoginFailure, LoginServices, LoginStep,
     channel_bindings,
 };
 pub use login_confirmation::confirm_login;
-pub use refused_login_log::log_refused_login;
+pub use master_login::MasterGrant;
+pub use refused_login_log::{log_refused_login, log_refused_login_as};
 pub use revocation::{
     LoginGrant, REVOCATION_DELAY_MAX, REVOKED_SESSION_TIMEOUT, RevocationWatcher, revoke_sessions,
 };
 pub use second_factor::{NewTotpKey, has_second_factor, second_factor, turn_off_second_factor};
-pub use stored_passwords::hash_password;
+pub use stored_passwords::{hash_password, import_hash, import_password};
 pub use throttle_sync::{LoginThrottleSync, THROTTLE_SYNC_INTERVAL};

@@ -1,13 +1,15 @@
-//! Sampling of repeated log lines: the first one is written at once, and the next one tells how many were suppressed.
+//! Rate limiting for repeated log lines: the first is written immediately, and the next one written
+//! reports how many were suppressed.
 
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Time between two lines: often enough for an operator who watches, six lines a minute for one who does not.
+/// Minimum interval between two lines: frequent enough to follow live, and at most six lines a
+/// minute.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Gate for one kind of log line.
+/// Rate limiter for one kind of log line.
 pub(crate) struct LogSampler(Mutex<SamplerState>);
 
 struct SamplerState {
@@ -23,7 +25,8 @@ impl LogSampler {
         }))
     }
 
-    /// Number of lines suppressed since the last one, if this one is to be written.
+    /// Returns the number of lines suppressed since the last one written, or `None` if this line is
+    /// to be suppressed too.
     pub(crate) fn sample(&self, now: Instant) -> Option<u64> {
         let mut state = self.0.lock();
         let told_at = state.logged_at;

@@ -1,11 +1,12 @@
 //! Drives a SASL exchange, or a plain password, between a session, the directory and a token issuer.
 //!
-//! While an account has a second factor, its passwords for everything open only the login form of the site, which asks
-//! for the code ([`CredentialScope::Browser`]). A mail program that sends one is told to use an app password: only
-//! somebody who knows the password hears that.
+//! While an account has a second factor, its unrestricted passwords are valid only for the web
+//! login form, which asks for the code ([`CredentialScope::Browser`]). A mail client that sends
+//! such a password gets an error asking for an app password. That error is returned only if the
+//! password is correct.
 //!
-//! A token opens what its issuer gave it for: the scopes of an account's passwords do not bound it, as it is none of
-//! them, and an account that has no password at all can be logged in to by a token.
+//! A token grants the access that it was issued for. Password scopes do not restrict it, and it
+//! also works for an account that has no password.
 
 use std::{fmt, net::IpAddr, sync::Arc, time::Instant};
 
@@ -14,40 +15,52 @@ use mailrook_net::{
 };
 use mailrook_oauth::{TokenRefusal, TokenVerificationError, TokenVerifier};
 use mailrook_sasl::{
-    AccountPasswords, BearerToken, ChannelBindings, FakeSaltKey, Mechanism, MechanismPolicy,
-    PasswordCache, PasswordVerifier, SaslContext, SaslExchange, SaslFailure, SaslStep,
-    TokenRequirements, TokenVerdict,
+    AccountPasswords, BearerToken, ChannelBindings, FakeSaltKey, Mechanism, PasswordCache,
+    PasswordCheck, PasswordVerdict, PasswordVerifier, SaslContext, SaslExchange, SaslFailure,
+    SaslStep, TokenRequirements, TokenVerdict,
 };
 use mailrook_store_api::{
     AccountDirectory,
-    meta::{Credential, CredentialScope, LoginAccount},
+    meta::{AccountRecord, Credential, CredentialScope, LoginAccount, LoginTarget},
 };
 use mailrook_types::{Address, Domain};
 
 use crate::{
-    AppPasswordUses, log_sampler::LogSampler, refused_login_log::log_refused_login, throttle_delay,
+    AppPasswordUses, ForeignPasswords, ForwardedLogin, MasterGrant,
+    forwarded_login::settled_target,
+    inherited_login::{InheritedLogin, inherited_password},
+    is_app_password,
+    log_sampler::LogSampler,
+    master_login,
+    refused_login_log::{self, log_refused_login_as},
+    throttle_delay,
 };
 
-/// Log of logins that could not be checked. Sampled, so that repeated attempts fill no disk.
+/// Rate limiter for logging logins that could not be verified, so that retries cannot fill the
+/// disk.
 static UNAVAILABLE_LOG: LogSampler = LogSampler::new();
 
-/// Services that the logins of all sessions share.
+/// Login services shared by all sessions.
 #[derive(Clone)]
 pub struct LoginServices {
-    /// Successful password checks.
+    /// Cache of successful password checks.
     pub cache: Arc<PasswordCache>,
-    /// Key of made-up salts, which hide which users exist.
+    /// Key for deriving fake salts, which prevent user enumeration.
     pub fake_salts: FakeSaltKey,
-    /// Delays for clients that guess.
+    /// Throttle against password guessing.
     pub throttle: Arc<LoginThrottle>,
     /// Pool that hashes passwords.
     pub hashing: BlockingPool,
-    /// Check of bearer tokens; `None` where none are accepted.
+    /// Bearer token verifier; `None` if tokens are not accepted.
     pub tokens: Option<Arc<TokenVerifier>>,
-    /// Domain of login names without one; `None` if such names belong to no account.
+    /// Domain appended to unqualified login names; if `None`, such names match no account.
     pub default_domain: Option<Domain>,
-    /// Record of the last use of app passwords.
+    /// Tracker of the last use of each app password.
     pub app_password_uses: Arc<AppPasswordUses>,
+    /// State for passwords that came from another server.
+    pub foreign_passwords: Arc<ForeignPasswords>,
+    /// Accounts that may log in as any other user.
+    pub masters: Vec<Address>,
 }
 
 impl fmt::Debug for LoginServices {
@@ -56,51 +69,61 @@ impl fmt::Debug for LoginServices {
     }
 }
 
-/// Result of a step.
+/// Result of one step of a login.
 pub enum LoginStep {
-    /// Send this to the client, and hand its answer to [`LoginDriver::respond`].
+    /// Send this challenge to the client and pass its response to [`LoginDriver::respond`].
     Challenge(Vec<u8>),
     /// The client is logged in as this user.
     Done(Box<LoggedInUser>),
+    /// The user lives at a back end, to which the login must be passed on. Only for IMAP and POP3.
+    Forward(Box<ForwardedLogin>),
     /// The login has failed.
     Failed(LoginFailure),
 }
 
-/// User who has logged in.
+/// Authenticated user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoggedInUser {
     /// Account of the user.
     pub account: LoginAccount,
-    /// Password that was used; `None` for a token.
+    /// Password that was used; `None` for a token or a master login.
     pub password: Option<Credential>,
+    /// Master who logged in for the user.
+    pub master: Option<MasterGrant>,
 }
 
-/// Reason of a failed login.
+/// Reason why a login failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoginFailure {
-    /// Wrong name or password, no good token, or a TLS channel that is not ours.
+    /// Wrong name or password, invalid token, or channel binding mismatch.
     Credentials,
-    /// The client broke the mechanism's grammar.
+    /// The client's message violates the mechanism's syntax.
     Malformed,
-    /// No such mechanism here.
+    /// The mechanism is not offered.
     NotOffered,
-    /// The login cannot be checked at the moment.
+    /// Temporary failure: the login cannot be verified.
     Unavailable,
-    /// The user has as many sessions as one may have.
+    /// The user has reached the session limit.
     TooManySessions,
-    /// The password is right, and does not open this protocol while the account has a second factor.
+    /// The password is correct, but is not valid for this protocol because the account has a second
+    /// factor.
     AppPasswordNeeded,
+    /// The user lives at a back end, and this protocol is not proxied.
+    HomeElsewhere,
 }
 
 impl LoginFailure {
-    /// Text for the client's user.
+    /// Human-readable text for the response to the client.
     pub const fn text(self) -> &'static str {
         match self {
             LoginFailure::Credentials => "authentication failed",
-            LoginFailure::Malformed => "the response does not fit the mechanism",
-            LoginFailure::NotOffered => "this mechanism is not offered",
-            LoginFailure::Unavailable => "authentication cannot be checked now, try again later",
-            LoginFailure::TooManySessions => "too many sessions of this user, try again later",
+            LoginFailure::Malformed => "malformed response for this SASL mechanism",
+            LoginFailure::NotOffered => "unsupported authentication mechanism",
+            LoginFailure::Unavailable => "temporary authentication failure, try again later",
+            LoginFailure::TooManySessions => "too many sessions for this user, try again later",
+            LoginFailure::HomeElsewhere => {
+                "the mail of this account is on another server: use a mail client, or that server's webmail"
+            }
             LoginFailure::AppPasswordNeeded => {
                 "this account has a second factor: use an app password here, not your main password"
             }
@@ -108,43 +131,51 @@ impl LoginFailure {
     }
 }
 
-/// Surroundings of a login.
+/// Services and connection properties needed for a login.
 pub struct LoginContext<'a> {
     /// Services shared with other logins.
     pub logins: &'a LoginServices,
-    /// Accounts that may log in.
+    /// Directory in which accounts are looked up.
     pub directory: &'a dyn AccountDirectory,
     /// Protocol that the password must be valid for.
     pub scope: CredentialScope,
-    /// Address of the client; `None` on a unix socket.
+    /// Client IP address; `None` on a unix socket.
     pub ip: Option<IpAddr>,
     /// Channel bindings of the connection.
     pub bindings: ChannelBindings,
 }
 
-/// Login under way.
+/// Login in progress.
 pub struct LoginDriver {
     exchange: SaslExchange,
     account: Option<Box<LoginAccount>>,
-    /// Indexes of the account's passwords that the exchange knows, in its order.
+    /// Login at the back end, if the user lives at one.
+    forward: Option<Box<ForwardedLogin>>,
+    /// Indexes of the account passwords given to the SASL exchange, in the exchange's order.
     known_passwords: Vec<usize>,
     scope: CredentialScope,
-    /// Name that the client wants to log in by, once it is known.
+    /// Name of the protocol in the log.
+    protocol: &'static str,
+    /// Login name sent by the client, once known.
     user: Option<Box<str>>,
-    /// True once the directory was asked for that name.
+    /// User that a master wants to act as.
+    acts_as: Option<Box<str>>,
+    /// True once the client has sent a plaintext password that is not in the cache.
+    has_plaintext: bool,
+    /// True once the login name has been looked up in the directory.
     is_looked_up: bool,
-    /// Facts that the throttle goes by; `None` on a unix socket.
+    /// Attributes of the attempt that the throttle uses; `None` on a unix socket.
     attempt: Option<LoginAttemptFacts>,
-    /// Start of the wait for earlier failures.
+    /// Start of the throttling delay.
     waiting_since: Option<Instant>,
     /// True once the throttle has counted this failure.
     is_counted: bool,
-    /// True once the failure is in the log.
+    /// True once the failure has been logged.
     is_logged: bool,
 }
 
 impl LoginServices {
-    /// Mechanisms that some connection may be offered.
+    /// All mechanisms that can be offered on any connection.
     pub fn mechanisms(&self) -> impl Iterator<Item = &'static str> + use<> {
         let takes_tokens = self.tokens.is_some();
         let all = Mechanism::ALL.into_iter();
@@ -152,14 +183,16 @@ impl LoginServices {
             .map(Mechanism::name)
     }
 
-    /// Mechanisms to announce on a connection, in the order in which they are to be tried: none where secrets are not
-    /// accepted. That holds for tokens as for passwords.
+    /// Mechanisms to advertise on a connection, in order of preference. Empty if the connection may
+    /// not carry credentials, whether passwords or tokens.
     pub fn offered(
         &self,
         bindings: &ChannelBindings,
         password_permitted: bool,
     ) -> impl Iterator<Item = &'static str> + use<> {
-        Mechanism::offered(bindings, MechanismPolicy::Everything, self.tokens.is_some())
+        let needs_plaintext = self.foreign_passwords.needs_plaintext();
+        Mechanism::offered(bindings, self.tokens.is_some())
+            .filter(move |mechanism| !(needs_plaintext && mechanism.is_scram()))
             .map(Mechanism::name)
             .filter(move |_| password_permitted)
     }
@@ -175,23 +208,37 @@ pub fn channel_bindings(stream: &Stream) -> ChannelBindings {
 }
 
 impl LoginDriver {
-    /// Begins an exchange. There is no driver to go on with if the mechanism is not offered.
+    /// Starts a SASL exchange. Returns no driver if the mechanism is not offered.
     pub async fn start(
         mechanism: &str,
         initial: Option<&[u8]>,
         place: LoginContext<'_>,
     ) -> (Option<LoginDriver>, LoginStep) {
+        let protocol = refused_login_log::protocol(place.scope);
+        LoginDriver::start_as(protocol, mechanism, initial, place).await
+    }
+
+    /// Starts a SASL exchange for a protocol that shares another's scope, as ManageSieve shares
+    /// IMAP's. Failures are logged under the name `protocol`.
+    pub async fn start_as(
+        protocol: &'static str,
+        mechanism: &str,
+        initial: Option<&[u8]>,
+        place: LoginContext<'_>,
+    ) -> (Option<LoginDriver>, LoginStep) {
+        // SCRAM is accepted even while it is not advertised: the client may have an older list.
         let offered = mechanism.parse::<Mechanism>().ok().filter(|mechanism| {
-            let mut offered = place.logins.offered(&place.bindings, true);
-            offered.any(|name| name == mechanism.name())
+            let mut offered = Mechanism::offered(&place.bindings, place.logins.tokens.is_some());
+            offered.any(|known| known == *mechanism)
         });
         let Some(mechanism) = offered else {
-            log_refused_login(place.scope, place.ip, None, "mechanism not offered");
+            log_refused_login_as(protocol, place.ip, None, "mechanism not offered");
             return (None, LoginStep::Failed(LoginFailure::NotOffered));
         };
         let (logins, directory) = (place.logins, place.directory);
         let (mut login, step) =
             LoginDriver::begin(place, |sasl| SaslExchange::start(mechanism, initial, sasl));
+        login.protocol = protocol;
         let step = login.advance(step, logins, directory).await;
         (Some(login), step)
     }
@@ -219,9 +266,13 @@ impl LoginDriver {
         let login = LoginDriver {
             exchange,
             account: None,
+            forward: None,
             known_passwords: Vec::new(),
             scope: place.scope,
+            protocol: refused_login_log::protocol(place.scope),
             user: None,
+            acts_as: None,
+            has_plaintext: false,
             is_looked_up: false,
             attempt: place.ip.map(LoginAttemptFacts::at),
             waiting_since: None,
@@ -251,29 +302,28 @@ impl LoginDriver {
         loop {
             step = match step {
                 SaslStep::Challenge(challenge) => {
-                    // The failure counts at once: the client may leave without an answer.
+                    // Count the failure now: the client may disconnect without responding.
                     if let Some(failure) = self.exchange.pending_failure() {
                         self.record_failure(failure, logins);
                     }
                     return LoginStep::Challenge(challenge);
                 }
                 SaslStep::Lookup(name) => {
+                    let name = self.find_master(name, logins);
                     self.update_attempt(|attempt| attempt.with_account(login_name_hash(&name)));
                     (self.user, self.is_looked_up) = (Some(name.as_str().into()), true);
                     self.wait_for_throttle(logins).await;
-                    match directory.login_account(&name).await {
+                    match self.look_up(&name, directory).await {
                         Ok(account) => {
-                            let found = account
-                                .as_deref()
-                                .and_then(|account| passwords_for_scope(account, self.scope));
+                            let found = account.as_deref().and_then(|account| {
+                                passwords_for_scope(&account.record, self.scope)
+                            });
                             let (passwords, known) = found.unzip();
                             self.known_passwords = known.unwrap_or_default();
                             self.account = account;
                             self.exchange.provide_credentials(passwords)
                         }
-                        Err(error) => {
-                            return LoginStep::Failed(log_unavailable(&error));
-                        }
+                        Err(failure) => return LoginStep::Failed(failure),
                     }
                 }
                 SaslStep::Token(token) => {
@@ -287,7 +337,8 @@ impl LoginDriver {
                             let step = self.exchange.provide_token_verdict(verdict);
                             if is_good && self.has_failed() {
                                 tracing::info!(
-                                    "login refused: the token belongs to another account than the client asked for"
+                                    "login refused: the token belongs to a different account than \
+                                     the client requested"
                                 );
                             }
                             step
@@ -295,31 +346,172 @@ impl LoginDriver {
                         Err(failure) => return LoginStep::Failed(failure),
                     }
                 }
+                SaslStep::Check(check) if self.is_for_backend(&check, logins) => {
+                    return Box::pin(self.forward_password(check, logins)).await;
+                }
                 SaslStep::Check(check) => match check.check_cache(&logins.cache) {
                     Some(verdict) => self.exchange.provide_password_verdict(verdict),
-                    None => {
-                        let secret = check.fingerprint(&logins.cache);
-                        self.update_attempt(|attempt| attempt.with_secret(secret));
-                        self.wait_for_throttle(logins).await;
-                        let cache = Arc::clone(&logins.cache);
-                        match logins.hashing.run(move || check.check_hash(&cache)).await {
-                            Ok(verdict) => self.exchange.provide_password_verdict(verdict),
-                            Err(_) => return LoginStep::Failed(LoginFailure::Unavailable),
-                        }
-                    }
+                    None => match Box::pin(self.check_password(check, logins, directory)).await {
+                        Ok(verdict) => self.exchange.provide_password_verdict(verdict),
+                        Err(failure) => return LoginStep::Failed(failure),
+                    },
                 },
-                SaslStep::Done(success) => return self.complete(success.credential, logins),
+                SaslStep::Done(success) => {
+                    let step = self.complete(success.credential, logins);
+                    let step = Box::pin(self.authorize(step, directory)).await;
+                    return self.route(step, directory).await;
+                }
                 SaslStep::Failed(failure) => return self.fail(failure, logins),
             }
         }
+    }
+
+    /// Looks up the account, and notes if the login belongs to a back end.
+    async fn look_up(
+        &mut self,
+        name: &str,
+        directory: &dyn AccountDirectory,
+    ) -> Result<Option<Box<LoginAccount>>, LoginFailure> {
+        let target = settled_target(directory, name, self.scope).await?;
+        if self.scope != CredentialScope::Smtp && self.acts_as.is_none() {
+            self.forward = ForwardedLogin::prepare(&target, self.protocol, directory).await?;
+        }
+        if self.forward.is_some() && !self.is_proxied() {
+            let ip = self.attempt.map(|attempt| attempt.address);
+            log_refused_login_as(self.protocol, ip, Some(name), "lives at a back end");
+            return Err(LoginFailure::HomeElsewhere);
+        }
+        Ok(match target {
+            LoginTarget::Account(account) => Some(account),
+            LoginTarget::Backend { .. } | LoginTarget::Unknown => None,
+        })
+    }
+
+    fn is_proxied(&self) -> bool {
+        matches!(self.scope, CredentialScope::Imap | CredentialScope::Pop3)
+    }
+
+    /// True if the back end must check the password. It knows neither app passwords nor second
+    /// factors.
+    fn is_for_backend(&self, check: &PasswordCheck, logins: &LoginServices) -> bool {
+        let Some(account) = self.forward.as_ref().and(self.account.as_ref()) else {
+            return self.forward.is_some();
+        };
+        let passwords = &account.record.credentials;
+        let verdict = check.check_cache(&logins.cache);
+        let index = verdict.and_then(|verdict| self.known_passwords.get(verdict.credential()?));
+        let known = index.and_then(|index| passwords.get(*index));
+        !known.is_some_and(is_app_password) && !passwords.iter().any(needs_second_factor)
+    }
+
+    /// Ends the exchange, and leaves the verdict to the back end.
+    async fn forward_password(
+        &mut self,
+        check: PasswordCheck,
+        logins: &LoginServices,
+    ) -> LoginStep {
+        let secret = check.fingerprint(&logins.cache);
+        self.update_attempt(|attempt| attempt.with_secret(secret));
+        self.wait_for_throttle(logins).await;
+        // The exchange still refuses another user's authorization identity.
+        let verdict = PasswordVerdict::verified(0);
+        match (
+            self.exchange.provide_password_verdict(verdict),
+            self.forward.take(),
+        ) {
+            (SaslStep::Done(_), Some(mut login)) => {
+                (login.password, login.attempt) = (Some(check.password().clone()), self.attempt);
+                LoginStep::Forward(login)
+            }
+            (SaslStep::Failed(failure), _) => self.fail(failure, logins),
+            _ => LoginStep::Failed(LoginFailure::Unavailable),
+        }
+    }
+
+    /// Passes on a login that was verified here, if its user lives at a back end.
+    async fn route(&self, step: LoginStep, directory: &dyn AccountDirectory) -> LoginStep {
+        let user = match step {
+            LoginStep::Done(user) if self.is_proxied() && !user.account.record.home.is_here() => {
+                user
+            }
+            other => return other,
+        };
+        let forward = ForwardedLogin::of_verified(user, self.protocol, directory);
+        Box::pin(forward)
+            .await
+            .map_or_else(LoginStep::Failed, LoginStep::Forward)
+    }
+
+    /// Returns the name to authenticate. For a master login, that is the master's.
+    fn find_master(&mut self, name: String, logins: &LoginServices) -> String {
+        if master_login::is_master(&name, self.scope, logins) {
+            self.acts_as = self.exchange.take_authzid().map(Box::from);
+        } else if self.exchange.is_by_password()
+            && let Some((user, master)) = master_login::split_name(&name, self.scope, logins)
+        {
+            self.acts_as = Some(user.into());
+            return master;
+        }
+        name
+    }
+
+    /// Turns a master's successful login into that of the requested user.
+    async fn authorize(&mut self, step: LoginStep, directory: &dyn AccountDirectory) -> LoginStep {
+        match (step, self.acts_as.take()) {
+            (LoginStep::Done(master), Some(user)) => {
+                let ip = self.attempt.map(|attempt| attempt.address);
+                let master = &master.account.record;
+                master_login::act_as(master, &user, self.protocol, ip, directory).await
+            }
+            (step, _) => step,
+        }
+    }
+
+    /// Checks a password that is not in the cache: against our verifiers, then as an inherited
+    /// one. Ours are always hashed first, so a fast foreign hash does not reveal its user.
+    async fn check_password(
+        &mut self,
+        check: PasswordCheck,
+        logins: &LoginServices,
+        directory: &dyn AccountDirectory,
+    ) -> Result<PasswordVerdict, LoginFailure> {
+        let secret = check.fingerprint(&logins.cache);
+        self.update_attempt(|attempt| attempt.with_secret(secret));
+        self.wait_for_throttle(logins).await;
+        self.has_plaintext = true;
+        let (password, cache) = (check.password().clone(), Arc::clone(&logins.cache));
+        let verdict = logins.hashing.run(move || check.check_hash(&cache)).await;
+        let verdict = verdict.map_err(|_| LoginFailure::Unavailable)?;
+        if verdict.credential().is_some() {
+            return Ok(verdict);
+        }
+        let inherited = InheritedLogin {
+            password: &password,
+            client: self.attempt.map(|attempt| attempt.address),
+            logins,
+            directory,
+        };
+        let mut index = None;
+        if let Some(account) = &self.account {
+            index = inherited.check(&account.record, self.scope).await?;
+        } else if self.scope == CredentialScope::Smtp
+            && let Some(name) = &self.user
+        {
+            (self.account, index) = inherited.enrol(name).await?.unzip();
+        }
+        let Some(index) = index else {
+            return Ok(verdict);
+        };
+        self.known_passwords = vec![index];
+        Ok(PasswordVerdict::verified(0))
     }
 
     fn update_attempt(&mut self, more: impl FnOnce(LoginAttemptFacts) -> LoginAttemptFacts) {
         self.attempt = self.attempt.map(more);
     }
 
-    /// Delays the login for earlier failures, before anything is looked up, asked or hashed. Each call goes by what
-    /// is known by then; all together they take no longer than the longest.
+    /// Delays the login because of earlier failures, before any lookup, issuer request or hashing.
+    /// Each call uses the information available so far; the delays overlap rather than add up.
     async fn wait_for_throttle(&mut self, logins: &LoginServices) {
         if let Some(attempt) = self.attempt {
             let since = *self.waiting_since.get_or_insert_with(Instant::now);
@@ -327,8 +519,8 @@ impl LoginDriver {
         }
     }
 
-    /// True if the login has failed, and only the client's acknowledgement is missing. A client that gives up instead
-    /// has failed all the same.
+    /// True if the login has failed and only the client's acknowledgement is outstanding. It counts
+    /// as a failure even if the client cancels instead.
     pub fn has_failed(&self) -> bool {
         self.exchange.pending_failure().is_some()
     }
@@ -343,19 +535,20 @@ impl LoginDriver {
         }
     }
 
-    /// Writes the failure to the log: the operator may know more than the client.
+    /// Logs the failure, in more detail than the client is given.
     fn log_failure(&mut self, failure: SaslFailure) {
         let reason = match failure {
-            // Either the client asked which token is wanted, or we are at fault.
+            // Not a failed login: either the client asked for the token requirements, or the error
+            // is on the server side.
             SaslFailure::NoToken | SaslFailure::Temporary => return,
             SaslFailure::Malformed | SaslFailure::OutOfOrder => "malformed response",
-            SaslFailure::AuthzidRefused => "may not act for another user",
-            SaslFailure::ChannelBinding => "another TLS connection than ours",
+            SaslFailure::AuthzidRefused => "authorization identity not permitted",
+            SaslFailure::ChannelBinding => "channel binding mismatch",
             SaslFailure::Credentials => self.credentials_failure_reason(),
         };
         if !std::mem::replace(&mut self.is_logged, true) {
             let ip = self.attempt.map(|attempt| attempt.address);
-            log_refused_login(self.scope, ip, self.user.as_deref(), reason);
+            log_refused_login_as(self.protocol, ip, self.user.as_deref(), reason);
         }
     }
 
@@ -364,21 +557,25 @@ impl LoginDriver {
             return match self.is_looked_up {
                 true => "no such user",
                 false if self.has_failed() => "token refused",
-                false => "not a name or not a password",
+                false => "invalid user name or password syntax",
             };
         };
-        match passwords_for_scope(account, self.scope) {
+        let inherited = inherited_password(&account.record, self.scope);
+        let foreign = inherited.and_then(|(_, known)| known.foreign());
+        match passwords_for_scope(&account.record, self.scope) {
             None => "account disabled",
             Some(_) if self.has_failed() => "token refused",
+            Some(_) if foreign.is_some() && self.has_plaintext => "wrong password",
+            Some(_) if foreign.is_some() => "imported password needs PLAIN or LOGIN",
             Some((found, _)) if found.verifiers.is_empty() => "no password for this protocol",
             Some(_) => "wrong password",
         }
     }
 
-    /// Ends a successful exchange. `verifier` is the password's place among those that the exchange knew; `None` stands
-    /// for a token.
+    /// Completes a successful exchange. `verifier` is the index of the matching password among
+    /// those given to the exchange; `None` for a token.
     fn complete(&mut self, verifier: Option<usize>, logins: &LoginServices) -> LoginStep {
-        // A finished exchange always had an account looked up.
+        // A successful exchange has always looked up an account.
         let Some(account) = self.account.take() else {
             return LoginStep::Failed(LoginFailure::Unavailable);
         };
@@ -390,14 +587,14 @@ impl LoginDriver {
             .is_some_and(|password| !password.opens(self.scope))
         {
             let reason = "needs an app password";
-            log_refused_login(self.scope, ip, self.user.as_deref(), reason);
+            log_refused_login_as(self.protocol, ip, self.user.as_deref(), reason);
             return LoginStep::Failed(LoginFailure::AppPasswordNeeded);
         }
         if let Some(password) = &password {
             let uses = &logins.app_password_uses;
             uses.record(account.record.id, password, self.scope, ip);
         }
-        // Whoever knows the password alone has not shown to be the user.
+        // With a second factor, the password alone does not authenticate the user.
         let awaits_code = password.as_ref().is_some_and(needs_second_factor);
         if let Some(attempt) = self.attempt
             && !awaits_code
@@ -407,6 +604,7 @@ impl LoginDriver {
         LoginStep::Done(Box::new(LoggedInUser {
             account: *account,
             password,
+            master: None,
         }))
     }
 
@@ -423,8 +621,9 @@ impl LoginDriver {
     }
 }
 
-/// Hash that stands for the user in the throttle. An address can be written in many ways (`"\u"@a.test`, RFC 5321
-/// §4.1.2), and without this a client could guess under another spelling each time.
+/// Hash that identifies the user in the throttle. An address has many spellings (`"\u"@a.test`,
+/// RFC 5321 §4.1.2); without normalization, a client could evade the throttle by using a new
+/// spelling for each guess.
 pub(crate) fn login_name_hash(name: &str) -> LoginNameHash {
     match Address::parse(name) {
         Ok(address) => LoginNameHash::from_name(&address.to_lowercase().to_string()),
@@ -439,7 +638,8 @@ fn token_requirements(tokens: &TokenVerifier) -> TokenRequirements {
     }
 }
 
-/// Finds the account of a token. An issuer that cannot be asked is no fault of the client's.
+/// Verifies a token and finds its account. An unreachable issuer does not count as a client
+/// failure.
 async fn verify_token(
     token: &BearerToken,
     ip: Option<IpAddr>,
@@ -448,14 +648,14 @@ async fn verify_token(
     let Some(tokens) = &logins.tokens else {
         return Err(LoginFailure::NotOffered);
     };
-    // Boxed, so that sessions do not reserve the room for an HTTP request all their life.
+    // Boxed, so that the state of an HTTP request does not enlarge every session's future.
     let from = ip
         .filter(|ip| !logins.throttle.is_trusted(*ip))
         .map(client_prefix_of);
     match Box::pin(tokens.verify_token(token.as_str(), from)).await {
         Ok(account) => Ok(TokenVerdict::Valid(account)),
         Err(TokenVerificationError::Refused(refusal)) => {
-            tracing::info!(%refusal, "a token was refused");
+            tracing::info!(%refusal, "bearer token rejected");
             Ok(match refusal {
                 TokenRefusal::Scope => TokenVerdict::InsufficientScope,
                 _ => TokenVerdict::Invalid,
@@ -465,35 +665,35 @@ async fn verify_token(
     }
 }
 
-/// Logs the reason why a login cannot be checked, but not each time.
+/// Logs, with rate limiting, why a login cannot be verified.
 pub(crate) fn log_unavailable(error: &dyn fmt::Display) -> LoginFailure {
     if let Some(untold) = UNAVAILABLE_LOG.sample(Instant::now()) {
-        tracing::warn!(%error, untold, "cannot check a login; the client may try again");
+        tracing::warn!(%error, untold, "cannot verify a login; returning a temporary failure to the client");
     }
     LoginFailure::Unavailable
 }
 
-/// True if the password opens only the login form, and that with a second factor.
+/// True if the password is valid only for the web login form, together with a second factor.
 pub(crate) fn needs_second_factor(password: &Credential) -> bool {
     password.scopes == [CredentialScope::Browser]
 }
 
 /// Passwords that are valid for `scope`, or would be without a second factor, and their indexes in the account's record;
 /// `None` if the account may not log in.
-fn passwords_for_scope(
-    account: &LoginAccount,
+pub(crate) fn passwords_for_scope(
+    record: &AccountRecord,
     scope: CredentialScope,
 ) -> Option<(AccountPasswords, Vec<usize>)> {
-    let record = &account.record;
     if !record.enabled {
         return None;
     }
     let (mut verifiers, mut indexes) = (Vec::new(), Vec::new());
     for (index, credential) in record.credentials.iter().enumerate() {
-        if !credential.opens(scope) && !needs_second_factor(credential) {
+        let applies = credential.opens(scope) || needs_second_factor(credential);
+        if !applies || credential.foreign().is_some() {
             continue;
         }
-        match PasswordVerifier::from_bytes(&credential.verifier) {
+        match PasswordVerifier::from_bytes(credential.own_verifier()) {
             Ok(verifier) => {
                 verifiers.push(verifier);
                 indexes.push(index);

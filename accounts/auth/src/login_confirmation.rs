@@ -1,17 +1,18 @@
-//! Last step of a login: the session is registered under its account, and then the account is read once more.
+//! Final step of a login: registers the session under its account, then re-reads the account.
 //!
-//! A revocation must reach all sessions of its account. An exchange that began earlier has read the account earlier,
-//! too, and may end later. So the session is entered in the registry first, and the account read again after that:
-//! either the [`RevocationWatcher`](crate::RevocationWatcher) finds the session, or the change is seen here.
+//! A revocation must reach every session of the account, including a login that read the account
+//! before the change and completes after it. The session is therefore registered first and the
+//! account re-read afterwards: either the [`RevocationWatcher`](crate::RevocationWatcher) finds the
+//! session, or the change is detected here.
 
 use mailrook_net::SessionRegistration;
 use mailrook_store_api::AccountDirectory;
 
 use crate::{LoginFailure, LoginStep, login};
 
-/// Registers the session of a successful login under its account. If the account was disabled or removed since the
-/// exchange read it, or one of its passwords was changed, or its user has too many sessions, the login fails, and the
-/// session belongs to nobody again.
+/// Registers the session of a successful login under its account. The login fails, and the session
+/// becomes unauthenticated again, if the user has too many sessions, or if the account was disabled
+/// or removed or had a password changed since the exchange read it.
 pub async fn confirm_login(
     step: LoginStep,
     registration: &SessionRegistration,
@@ -27,8 +28,18 @@ pub async fn confirm_login(
             .as_ref()
             .map(|password| password.name.as_str()),
     );
+    let master = user.master;
+    registration.set_master(master.map(|master| (master.account, master.credentials_version)));
     registration.set_credentials_version(known.credentials_version);
-    let failure = match directory.account_by_address(&known.address).await {
+    let reread = async {
+        if let Some(master) = master
+            && master.is_revoked(directory.account_by_id(master.account).await?.as_deref())
+        {
+            return Ok(None);
+        }
+        directory.account_by_address(&known.address).await
+    };
+    let failure = match reread.await {
         Ok(Some(now))
             if now.enabled
                 && now.id == known.id
@@ -40,8 +51,10 @@ pub async fn confirm_login(
             tracing::info!(account = %known.address, "login refused: the user has too many sessions");
             LoginFailure::TooManySessions
         }
+        // The password may well be correct; the next attempt goes to the new home.
+        Ok(Some(now)) if now.home_epoch != known.home_epoch => LoginFailure::Unavailable,
         Ok(_) => {
-            tracing::info!(account = %known.address, "login refused: the account was changed at the same time");
+            tracing::info!(account = %known.address, "login refused: the account was modified during the login");
             LoginFailure::Credentials
         }
         Err(error) => login::log_unavailable(&error),

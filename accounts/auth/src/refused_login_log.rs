@@ -1,22 +1,31 @@
-//! Log of refused logins: one line each, by which an attack is seen, fail2ban works, and "I cannot log in" is
-//! answered.
+//! Logs one line per failed login, for attack detection, fail2ban and troubleshooting.
 //!
-//! The client's address stands first: the rest may be the client's own words, which must not be taken for an address.
-//! Passwords and tokens are not known here.
+//! The client IP address comes first, because later fields may contain client-supplied text that
+//! must not be mistaken for the address. This module never sees passwords or tokens.
 
 use std::{net::IpAddr, time::Instant};
 
 use mailrook_net::LogLineLimiter;
 use mailrook_store_api::meta::CredentialScope;
 
-/// Longest name that is logged, above any address (RFC 5321 §4.5.3.1).
+/// Maximum logged length of a login name; longer than any valid address (RFC 5321 §4.5.3.1).
 const NAME_CHARS_MAX: usize = 320;
 
 static BUDGET: LogLineLimiter = LogLineLimiter::new();
 
-/// Logs a refused login. `user` is the name as the client gave it, if it came so far.
+/// Logs a failed login. `user` is the name as sent by the client, if the exchange got that far.
 pub fn log_refused_login(
     scope: CredentialScope,
+    client: Option<IpAddr>,
+    user: Option<&str>,
+    reason: &str,
+) {
+    log_refused_login_as(protocol(scope), client, user, reason);
+}
+
+/// Logs a failed login under a protocol's name, for a protocol that has no scope of its own.
+pub fn log_refused_login_as(
+    protocol: &'static str,
     client: Option<IpAddr>,
     user: Option<&str>,
     reason: &str,
@@ -25,15 +34,19 @@ pub fn log_refused_login(
         return;
     };
     if left_out > 0 {
-        tracing::warn!(left_out, "some refused logins were left out of the log");
+        tracing::warn!(
+            left_out,
+            "log rate limit reached; some failed logins were not logged"
+        );
     }
     // A unix socket has no address.
     let client = client.map_or_else(|| "-".to_owned(), |ip| ip.to_canonical().to_string());
     let user: String = user.unwrap_or("-").chars().take(NAME_CHARS_MAX).collect();
-    tracing::info!(%client, protocol = protocol(scope), reason, user, "login failed");
+    tracing::info!(%client, protocol, reason, user, "login failed");
 }
 
-fn protocol(scope: CredentialScope) -> &'static str {
+/// Name of a scope's protocol in the log.
+pub(crate) fn protocol(scope: CredentialScope) -> &'static str {
     match scope {
         CredentialScope::Imap => "imap",
         CredentialScope::Pop3 => "pop3",

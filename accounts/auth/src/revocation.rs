@@ -1,14 +1,17 @@
-//! Revocation of access that is in use: open connections and event streams.
+//! Revokes the access of open connections and event streams.
 //!
-//! Every node follows the directory's revocation log, which is written together with each change of an account's
-//! logins. That is one read for each node and interval, however many sessions there are. For each account in the log
-//! the node reads the record, and ends the sessions that it no longer allows.
+//! Every node polls the directory's revocation log, which is written together with each change to
+//! an account's credentials. This costs one read per node and interval, regardless of the number of
+//! sessions. For each account in the log, the node reads the account record and terminates the
+//! sessions that it no longer allows.
 //!
-//! - No change is missed: a session is registered before its login is checked for the last time
-//!   ([`confirm_login`](crate::confirm_login)), and a node that was cut off goes on where it stopped.
-//! - Only a record ends a session. A directory that does not answer ends none.
-//! - Where the log cannot say what has changed (below its feature level, or after a gap), all accounts with sessions
-//!   are checked, at a bounded rate.
+//! - No change is missed: a session is registered before the final check of its login
+//!   ([`confirm_login`](crate::confirm_login)), and a node that was partitioned resumes from its
+//!   last position.
+//! - Sessions are terminated only based on an account record, never because the directory is
+//!   unavailable.
+//! - If the log cannot show what changed (below its feature level, or after a gap), all accounts
+//!   with sessions are checked, at a limited rate.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -30,30 +33,30 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, time::sleep};
 
 use crate::{
-    LoggedInUser,
-    directory_reads::{READ_AHEAD, account_by_id, feature_level},
+    LoggedInUser, MasterGrant, accountless_sessions,
+    directory_reads::{READ_AHEAD, feature_level},
     login::needs_second_factor,
 };
 
-/// Time within which revoked access ends on every node that reaches the directory.
+/// Maximum time for a revocation to take effect on every node that can reach the directory.
 pub const REVOCATION_DELAY_MAX: Duration = Duration::from_secs(2);
 
-/// Pause between two reads of the log.
+/// Polling interval of the revocation log.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Time for a revoked session to answer its current command. With the pause between reads it leaves half a second of
-/// [`REVOCATION_DELAY_MAX`] for the reads.
+/// Time for a revoked session to finish its current command. Together with the polling interval,
+/// this leaves half a second of [`REVOCATION_DELAY_MAX`] for the reads.
 pub const REVOKED_SESSION_TIMEOUT: Duration = Duration::from_secs(1);
-/// Accounts checked in one interval without being named by the log.
+/// Number of accounts checked per interval during a full sweep.
 const SWEEP_BATCH: usize = 100;
 
-/// Follower of the revocation log; one for each process.
+/// Watches the revocation log; one per process.
 #[derive(Debug, Default)]
 pub struct RevocationWatcher {
     /// Accounts with event streams, which check their own access when they are woken.
     streams: Mutex<HashMap<AccountId, watch::Sender<()>>>,
 }
 
-/// Credentials that a login with a password or token was granted on.
+/// Credentials that a password or token login used, kept to detect their revocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoginGrant {
     credentials_version: u64,
@@ -61,20 +64,22 @@ pub struct LoginGrant {
     password: Option<String>,
 }
 
-/// Progress of the watcher.
+/// Position of the revocation watcher in the log, and the accounts that it still has to check.
 #[derive(Default)]
 struct Progress {
     has_log: bool,
-    /// Last entry read.
+    /// Position of the last revocation log entry read.
     position: Option<u64>,
-    /// Accounts from the log, or whose check failed.
+    /// Accounts to check: those named in the log, and those whose check failed.
     due: BTreeSet<AccountId>,
-    /// Accounts that a check of all has yet to reach.
+    /// Accounts that the current full sweep has not checked yet.
     sweep: BTreeSet<AccountId>,
+    /// True if the last check of the sessions without an account failed.
+    has_missed_accountless: bool,
 }
 
 impl RevocationWatcher {
-    /// Ends revoked sessions of `registry`, and wakes event streams. It never returns.
+    /// Terminates revoked sessions in `registry` and wakes event streams. Never returns.
     pub async fn run(&self, directory: &dyn AccountDirectory, registry: &SessionRegistry) {
         let mut progress = Progress::default();
         loop {
@@ -87,7 +92,7 @@ impl RevocationWatcher {
         }
     }
 
-    /// Receiver that changes whenever the account's sessions have to be checked.
+    /// Returns a receiver that is notified whenever the account's sessions must be rechecked.
     pub(crate) fn subscribe(&self, account: AccountId) -> watch::Receiver<()> {
         let mut streams = self.streams.lock();
         let wake = streams
@@ -110,6 +115,12 @@ impl RevocationWatcher {
                 other => return Err(unexpected_reply(&other)),
             };
             progress.position = Some(log.last);
+            let changed = log
+                .accounts
+                .clone()
+                .filter(|_| !progress.has_missed_accountless);
+            let checked = accountless_sessions::end_outdated(changed, directory, registry).await;
+            progress.has_missed_accountless = checked.is_err();
             match log.accounts {
                 Some(accounts) => progress.due.extend(accounts),
                 None => progress.sweep = self.accounts_in_use(registry),
@@ -128,7 +139,8 @@ impl RevocationWatcher {
         accounts
     }
 
-    /// Checks the sessions of the accounts in `due`, and leaves there those whose record could not be read.
+    /// Checks the sessions of the accounts in `due`. Accounts whose record could not be read remain
+    /// in `due`.
     async fn check_due(
         &self,
         due: &mut BTreeSet<AccountId>,
@@ -145,7 +157,7 @@ impl RevocationWatcher {
         }
         let accounts = &std::mem::take(due) & &accounts_with_sessions(registry);
         let mut reads = stream::iter(accounts)
-            .map(|account| async move { (account, account_by_id(directory, account).await) })
+            .map(|account| async move { (account, directory.account_by_id(account).await) })
             .buffer_unordered(READ_AHEAD);
         let mut records = HashMap::new();
         while let Some((account, record)) = reads.next().await {
@@ -154,7 +166,7 @@ impl RevocationWatcher {
                     records.insert(account, record);
                 }
                 Err(error) => {
-                    tracing::debug!(%error, %account, "cannot check the sessions of an account");
+                    tracing::debug!(%error, %account, "cannot revalidate the sessions of an account");
                     due.insert(account);
                 }
             }
@@ -168,7 +180,11 @@ impl RevocationWatcher {
 fn accounts_with_sessions(registry: &SessionRegistry) -> BTreeSet<AccountId> {
     let sessions = registry.list().into_iter();
     sessions
-        .filter_map(|session| session.credentials_version.and(session.account))
+        .flat_map(|session| {
+            let master = session.master.map(|(account, _)| account);
+            [session.credentials_version.and(session.account), master]
+        })
+        .flatten()
         .collect()
 }
 
@@ -177,6 +193,17 @@ fn end_revoked(
     records: &HashMap<AccountId, Option<Box<AccountRecord>>>,
 ) {
     let revocation = |session: &SessionEntry| {
+        if let Some((account, credentials_version)) = session.master
+            && let Some(record) = records.get(&account)
+        {
+            let grant = MasterGrant {
+                account,
+                credentials_version,
+            };
+            if grant.is_revoked(record.as_deref()) {
+                return Some("the master's login is no longer valid, log in again");
+            }
+        }
         let record = records.get(&session.account?)?;
         let grant = LoginGrant {
             credentials_version: session.credentials_version?,
@@ -202,7 +229,7 @@ fn end_revoked(
 }
 
 impl LoginGrant {
-    /// Grant of a successful login.
+    /// Captures the credentials that a successful login used.
     pub fn of(user: &LoggedInUser) -> LoginGrant {
         LoginGrant {
             credentials_version: user.account.record.credentials_version,
@@ -210,10 +237,11 @@ impl LoginGrant {
         }
     }
 
-    /// Reads the account and its sender addresses again. Returns the reason instead if the access is revoked.
+    /// Re-reads the account and its sender addresses. If access has been revoked, returns the
+    /// reason instead.
     ///
     /// # Errors
-    /// The directory cannot be reached.
+    /// Fails if the directory is unavailable.
     pub async fn refresh(
         &self,
         directory: &dyn AccountDirectory,
@@ -221,9 +249,9 @@ impl LoginGrant {
     ) -> Result<Result<Box<LoginAccount>, SessionEndMessage>, StoreError> {
         let is_same = |account: &LoginAccount| account.record.id == known.id;
         let mut account = directory.login_account(&known.address.to_string()).await?;
-        // After a rename, the old address may be another account's.
+        // After a rename, the old address may belong to another account.
         if !account.as_deref().is_some_and(is_same)
-            && let Some(renamed) = account_by_id(directory, known.id).await?
+            && let Some(renamed) = directory.account_by_id(known.id).await?
         {
             account = directory
                 .login_account(&renamed.address.to_string())
@@ -239,7 +267,7 @@ impl LoginGrant {
         })
     }
 
-    /// Text for the client if the account's record no longer allows the session.
+    /// Returns the message for the client if the account record no longer allows the session.
     pub(crate) fn revocation(&self, record: Option<&AccountRecord>) -> Option<&'static str> {
         const LOG_IN_AGAIN: &str = "your login is no longer valid, log in again";
         let Some(record) = record else {
@@ -252,7 +280,8 @@ impl LoginGrant {
         if !record.enabled {
             return Some("your account was disabled");
         }
-        // A token has no version of its own, so any change ends its session. The client comes back unasked.
+        // A token has no version of its own, so any credential change terminates its session. The
+        // client reconnects without user interaction.
         let Some(name) = &self.password else {
             return Some(LOG_IN_AGAIN);
         };
@@ -267,11 +296,11 @@ impl LoginGrant {
     }
 }
 
-/// Ends all sessions of an account on all nodes, also those in browsers. Returns false, and does nothing, below the
-/// feature level of the revocation log.
+/// Terminates all sessions of an account on all nodes, including browser sessions. Does nothing and
+/// returns false if the cluster's feature level does not include the revocation log.
 ///
 /// # Errors
-/// The directory cannot be reached.
+/// Fails if the directory is unavailable.
 pub async fn revoke_sessions(
     directory: &dyn AccountDirectory,
     account: AccountId,
@@ -279,7 +308,7 @@ pub async fn revoke_sessions(
     append_to_log(directory, MetaCommand::RevokeSessions(account)).await
 }
 
-/// Makes all nodes check the account's event streams, after browser sessions were deleted.
+/// Makes all nodes recheck the account's event streams after browser sessions have been deleted.
 pub(crate) async fn recheck_sessions(
     directory: &dyn AccountDirectory,
     account: AccountId,

@@ -1,10 +1,11 @@
-//! The second factor of a login in a browser: a code of the user's phone, or a recovery code.
+//! Second factor for browser logins: a TOTP code or a recovery code.
 //!
-//! Both are used once in the whole cluster. The directory forgets a recovery code with its use; codes of the phone are
-//! noted in the table [`SECOND_FACTOR_CODES`] for as long as they hold:
+//! Each code can be used only once across the cluster. The directory deletes a recovery code when
+//! it is used; used TOTP codes are recorded in the table [`SECOND_FACTOR_CODES`] until they expire.
+//! Its keys are:
 //!
-//! - `c`, account, step: the code of this step was used
-//! - `f`, account: number of wrong codes lately
+//! - `c`, account, step: the code for this time step has been used
+//! - `f`, account: number of recent incorrect codes
 
 use std::time::Duration;
 
@@ -21,43 +22,46 @@ use mailrook_types::{AccountId, Address, Timestamp};
 
 use crate::{AccountChangeError, directory_reads::feature_level, totp};
 
-/// Wrong codes of an account, after which further ones are refused for [`WRONG_CODES_KEPT`]. A code is one of a million,
-/// and three hold at a time: a day of guessing finds one in 1,400 times. Recovery codes are taken all the same.
+/// Number of incorrect codes per account after which further codes are rejected for
+/// [`WRONG_CODES_KEPT`]. Three of a million codes are valid at a time, so a day of guessing
+/// succeeds with a probability of 1 in 1,400. Recovery codes are still accepted.
 const WRONG_CODES_MAX: i64 = 10;
 const WRONG_CODES_KEPT: Duration = Duration::from_secs(3600);
-/// Longer than a code holds.
+/// Retention time of a used code; longer than its validity.
 const USED_CODE_KEPT: Duration = Duration::from_secs(600);
-/// Recovery codes of an account: enough for some lost phones, and few enough to write down.
+/// Number of recovery codes per account: enough for several lost phones, and few enough to write
+/// down.
 const RECOVERY_CODES: usize = 8;
-/// Length of a recovery code without its hyphen: 50 bits, which nobody guesses at one attempt a second.
+/// Length of a recovery code without its hyphen: 50 bits, infeasible to guess at one attempt per
+/// second.
 const RECOVERY_CODE_CHARS: usize = 10;
-/// Letters and digits that do not look like others.
+/// Letters and digits, excluding easily confused ones.
 const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
 
-/// Key for the user's phone, which counts once a code has shown that the phone has it.
+/// New TOTP key. It takes effect once the user confirms it with a valid code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewTotpKey {
-    /// Text that the user can type.
+    /// Key in text form, for manual entry.
     pub text: String,
-    /// Address for a QR code.
+    /// Key URI for a QR code.
     pub uri: String,
 }
 
-/// Verdict on a code.
+/// Result of checking a code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CodeVerdict {
-    /// It is right, and used up.
+    /// The code is correct and has now been consumed.
     Valid,
-    /// It is wrong, or was used before.
+    /// The code is incorrect or has already been used.
     Invalid,
-    /// Too many were wrong lately; it was not looked at.
+    /// The code was not checked because of too many recent failures.
     Wait(Duration),
 }
 
-/// Second factor of an account; `None` if it is off.
+/// Returns an account's second factor; `None` if it is disabled.
 ///
 /// # Errors
-/// The directory cannot be reached.
+/// Fails if the directory is unavailable.
 pub async fn second_factor(
     directory: &dyn AccountDirectory,
     account: AccountId,
@@ -68,10 +72,11 @@ pub async fn second_factor(
     }
 }
 
-/// True if the account has a second factor. Unlike [`second_factor`], it can be asked at any feature level.
+/// True if the account has a second factor. Unlike [`second_factor`], this works at any feature
+/// level.
 ///
 /// # Errors
-/// The directory cannot be reached.
+/// Fails if the directory is unavailable.
 pub async fn has_second_factor(
     directory: &dyn AccountDirectory,
     account: AccountId,
@@ -80,10 +85,11 @@ pub async fn has_second_factor(
         && second_factor(directory, account).await?.is_some())
 }
 
-/// Turns the second factor of an account off, as for somebody who has lost the phone and the recovery codes.
+/// Disables an account's second factor, for example after the user has lost both phone and recovery
+/// codes.
 ///
 /// # Errors
-/// There is no such account, or the directory cannot be reached.
+/// Fails if the account does not exist or the directory is unavailable.
 pub async fn turn_off_second_factor(
     directory: &dyn AccountDirectory,
     address: &Address,
@@ -92,7 +98,7 @@ pub async fn turn_off_second_factor(
     set(directory, address, None).await
 }
 
-/// Makes up a key for the user's phone.
+/// Generates a TOTP key.
 pub(crate) fn new_key(user: &Address) -> Result<NewTotpKey, StoreError> {
     let key = totp::random_key().map_err(no_randomness)?;
     Ok(NewTotpKey {
@@ -101,7 +107,8 @@ pub(crate) fn new_key(user: &Address) -> Result<NewTotpKey, StoreError> {
     })
 }
 
-/// Checks that the user's phone has the key, by a code that is used up (RFC 6238 §5.2), and returns the key.
+/// Verifies and consumes a code (RFC 6238 §5.2) to confirm that the authenticator app has the key,
+/// and returns the key.
 pub(crate) async fn confirm_key(
     directory: &dyn AccountDirectory,
     tables: &dyn SharedTables,
@@ -110,22 +117,22 @@ pub(crate) async fn confirm_key(
     code: &str,
 ) -> Result<TotpKey, AccountChangeError> {
     let refused = |text: &str| AccountChangeError::Refused(text.to_owned());
-    let key = totp::parse_key(key).ok_or_else(|| refused("the key is not one that was offered"))?;
+    let key = totp::parse_key(key).ok_or_else(|| refused("invalid TOTP key"))?;
     let step = totp::matching_step(&key, &without_blanks(code), Timestamp::now())
-        .ok_or_else(|| refused("the code is wrong: look whether the phone's clock is right"))?;
+        .ok_or_else(|| refused("the code is incorrect: check the clock on your phone"))?;
     require_level(directory).await?;
     if second_factor(directory, account).await?.is_some() {
-        // Whoever finds a browser open must not replace the key.
+        // Someone using an unattended browser must not be able to replace the key.
         return Err(refused(
-            "the second factor is on already: turn it off first",
+            "the second factor is already on: turn it off first",
         ));
     }
-    // The step may be used already, by a key that was turned off since.
+    // The time step may already have been used with a key that has since been disabled.
     use_step(tables, account, step).await?;
     Ok(key)
 }
 
-/// Turns the second factor on, and returns the recovery codes.
+/// Enables the second factor and returns the recovery codes.
 pub(crate) async fn turn_on(
     directory: &dyn AccountDirectory,
     address: &Address,
@@ -141,7 +148,7 @@ pub(crate) async fn turn_on(
     Ok(codes)
 }
 
-/// Checks a code, and uses it up.
+/// Verifies a code and consumes it.
 pub(crate) async fn check_code(
     directory: &dyn AccountDirectory,
     tables: &dyn SharedTables,
@@ -174,7 +181,8 @@ async fn check_totp(
     if count.is_some_and(|count| count >= WRONG_CODES_MAX) {
         return wait;
     }
-    // Counted before it is looked at, so that many at the same time are as many.
+    // Count the attempt before checking the code, so that concurrent attempts cannot bypass the
+    // limit.
     let add = SharedTableOp::Add {
         delta: 1,
         expires: Some(Timestamp::now().saturating_add(WRONG_CODES_KEPT)),
@@ -224,7 +232,7 @@ async fn use_recovery_code(
     code: &str,
 ) -> Result<CodeVerdict, StoreError> {
     let code_hash = recovery_code_hash(code);
-    // A wrong one is no command for all nodes.
+    // Check first, so that an incorrect code does not cost a replicated write.
     if !factor.recovery_codes.contains(&code_hash) {
         return Ok(CodeVerdict::Invalid);
     }
@@ -252,7 +260,7 @@ async fn set(
     }
 }
 
-/// Checks that all nodes know app passwords and second factors.
+/// Checks that all nodes support app passwords and second factors.
 pub(crate) async fn require_level(
     directory: &dyn AccountDirectory,
 ) -> Result<(), AccountChangeError> {
@@ -261,8 +269,8 @@ pub(crate) async fn require_level(
         return Ok(());
     }
     Err(AccountChangeError::Refused(format!(
-        "app passwords and second factors need feature level {LEVEL_APP_PASSWORDS}, and the cluster is at {level}: once every node \
-         runs a version that knows it, say `mailrook cluster upgrade`"
+        "app passwords and second factors need feature level {LEVEL_APP_PASSWORDS}, and the \
+         cluster is at {level}: upgrade all nodes, then run `mailrook cluster upgrade`"
     )))
 }
 
@@ -278,18 +286,18 @@ fn new_recovery_codes() -> Result<Vec<String>, getrandom::Error> {
     Ok(codes)
 }
 
-/// Hash of a recovery code as people type it.
+/// Normalizes and hashes a recovery code as typed by the user.
 fn recovery_code_hash(code: &str) -> [u8; 32] {
     let letters = code.chars().filter(|c| !matches!(c, ' ' | '-'));
     let letters: String = letters.map(|c| c.to_ascii_lowercase()).collect();
     blake3::hash(letters.as_bytes()).into()
 }
 
-/// Apps show a code in two groups, and people type it so.
+/// Removes spaces: apps display a code in two groups, and users type it that way.
 fn without_blanks(code: &str) -> String {
     code.chars().filter(|c| !c.is_whitespace()).collect()
 }
 
 fn no_randomness(error: getrandom::Error) -> StoreError {
-    StoreError::Internal(format!("no random bytes from the system: {error}"))
+    StoreError::Internal(format!("cannot generate random bytes: {error}"))
 }

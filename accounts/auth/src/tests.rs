@@ -18,8 +18,8 @@ use mailrook_sasl::{
 use mailrook_store_api::{
     AccountDirectory, StoreError, StoreFuture,
     meta::{
-        AccountRecord, Credential, CredentialScope, LoginAccount, MetaAnswer, MetaCommand,
-        MetaQuery, MetaReply,
+        AccountHome, AccountRecord, Credential, CredentialScope, LoginAccount, MetaAnswer,
+        MetaCommand, MetaQuery, MetaReply,
     },
 };
 use mailrook_types::{AccountId, Address, Domain, ShardId, Timestamp};
@@ -78,6 +78,8 @@ fn directory(enabled: bool, scopes: &[CredentialScope]) -> One {
             quota_messages: None,
             credentials: vec![credential],
             credentials_version: 1,
+            home: AccountHome::Here,
+            home_epoch: 0,
             created: Timestamp(0),
         },
     }))
@@ -86,7 +88,7 @@ fn directory(enabled: bool, scopes: &[CredentialScope]) -> One {
 /// Delay after a failure, for the next login of the same address.
 const LATE: Duration = Duration::from_millis(100);
 
-fn logins() -> LoginServices {
+pub(crate) fn logins() -> LoginServices {
     let throttle = LoginThrottleSettings {
         failures_without_delay: 0,
         delay_first: LATE,
@@ -101,6 +103,8 @@ fn logins() -> LoginServices {
         tokens: None,
         default_domain: None,
         app_password_uses: Arc::default(),
+        foreign_passwords: Arc::default(),
+        masters: Vec::new(),
     }
 }
 
@@ -127,7 +131,7 @@ async fn plain(logins: &LoginServices, directory: &One, user: &str, password: &s
 fn assert_failed(step: LoginStep, expected: LoginFailure) {
     match step {
         LoginStep::Failed(failure) => assert_eq!(failure, expected),
-        LoginStep::Done(_) => panic!("it was let in"),
+        LoginStep::Done(_) | LoginStep::Forward(_) => panic!("it was let in"),
         LoginStep::Challenge(_) => panic!("it was asked for more"),
     }
 }
@@ -261,7 +265,7 @@ async fn the_operator_learns_who_failed_and_why() {
         [
             r#"protocol="imap" reason="wrong password" user="u@a.test""#,
             r#"protocol="imap" reason="no such user" user="x\" client=192.0.2.1""#,
-            r#"protocol="imap" reason="not a name or not a password" user="new\nline""#,
+            r#"protocol="imap" reason="invalid user name or password syntax" user="new\nline""#,
             r#"protocol="imap" reason="account disabled" user="u@a.test""#,
             r#"protocol="imap" reason="no password for this protocol" user="u@a.test""#,
             r#"protocol="smtp" reason="token refused" user="-""#,

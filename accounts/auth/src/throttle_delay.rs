@@ -1,4 +1,4 @@
-//! Delay of a login for earlier failures, before it is looked at.
+//! Delays a login because of earlier failures, before its credentials are checked.
 
 use std::time::Instant;
 
@@ -7,11 +7,11 @@ use tokio::time::sleep;
 
 use crate::log_sampler::LogSampler;
 
-/// Log of addresses that are slowed down. Sampled, as an attack may come from many.
+/// Rate limiter for logging throttled IP addresses, because an attack may come from many addresses.
 static SLOWED_ADDRESS_LOG: LogSampler = LogSampler::new();
 
-/// Returns when the client has waited long enough since `since`. A user who turns out to have logged in from there
-/// before is let go at once.
+/// Waits until the throttling delay, measured from `since`, has elapsed. Returns immediately once
+/// the user is found to have logged in from the same network before.
 pub(crate) async fn wait_for_throttle(
     throttle: &LoginThrottle,
     attempt: LoginAttemptFacts,
@@ -19,7 +19,7 @@ pub(crate) async fn wait_for_throttle(
 ) {
     let mut is_noted = false;
     loop {
-        // Subscribed before the query, so that no answer between the two is missed.
+        // Subscribe before the query, so that no result is missed in between.
         let learnt = throttle.locations_changed();
         let delay = throttle.delay(attempt);
         let rest = delay.saturating_sub(since.elapsed());
@@ -34,7 +34,8 @@ pub(crate) async fn wait_for_throttle(
                 address = %attempt.address,
                 ?delay,
                 untold,
-                "logins from this address are slowed down after wrong passwords; if many share it, name it in login.trusted"
+                "throttling logins from this IP address after repeated failures; if many users \
+                 share it, add it to login.trusted"
             );
         }
         tokio::select! {

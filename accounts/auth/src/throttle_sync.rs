@@ -1,13 +1,15 @@
-//! Exchange of failed logins between the front ends of a cluster, through the table
-//! [`LOGIN_FAILURES`](mailrook_store_api::tables::LOGIN_FAILURES).
+//! Shares failed logins between a cluster's front ends through the table
+//! [`LOGIN_FAILURES`].
 //!
-//! The [`LoginThrottle`] decides from memory which clients are slowed down. Behind it, while there are logins, each
-//! front end puts its new failures into one row every [`THROTTLE_SYNC_INTERVAL`], and reads the rows of the others.
-//! So a failure at one counts at the others within two seconds, and still does when that one is gone. A front end
-//! without logins reads nothing; the first attempt there starts the exchange.
+//! The [`LoginThrottle`] decides from in-memory state which clients to delay. In the background,
+//! while there are logins, each front end writes its new failures to one row every
+//! [`THROTTLE_SYNC_INTERVAL`] and reads the other front ends' rows. A failure therefore counts on
+//! all front ends within two seconds, even if the one that saw it goes down. An idle front end
+//! reads nothing until its first login attempt.
 //!
-//! Beside the rows ([`ClusterBroadcast`]) the table holds, under `p`, a user's key and a network, the locations that
-//! users have logged in from. They are looked up only for users under attack, or who wait for others' failures.
+//! Besides these rows ([`ClusterBroadcast`]), the table holds the locations that users have logged
+//! in from, keyed by `p`, user and network. Locations are looked up only for users who are under
+//! attack or are being delayed by other clients' failures.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
@@ -22,42 +24,44 @@ use tokio::time::sleep;
 
 use crate::log_sampler::LogSampler;
 
-/// Time between two exchanges: with the readers' own, a failure counts everywhere within two seconds.
+/// Sync interval. Including the reader's own interval, a failure counts on all front ends within
+/// two seconds.
 pub const THROTTLE_SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Number of exchanges that follow an attempt to log in: an attacker goes on guessing.
+/// Number of syncs that follow a login attempt, since an attacker is likely to keep guessing.
 const SYNCS_AFTER_LOGIN: u32 = 10;
 
-/// Lifetime of a row: as long as the throttle remembers failures.
+/// Lifetime of a row; equal to the time for which the throttle counts failures.
 const ROW_LIFETIME: Duration = Duration::from_secs(600);
 
-/// Time after which a location is forgotten, if the user has not logged in from there again.
+/// A user's known login network expires after this long without a login from it.
 const LOCATION_LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
 
-/// Locations that are read of one user.
+/// Maximum number of known login networks read per user.
 const LOCATIONS_READ_MAX: u32 = 100;
 
-/// Users under attack whose locations are read in one exchange: each is a query to all shards.
+/// Maximum number of users under attack whose known login networks are read per sync; each requires
+/// a query to all shards.
 const ACCOUNTS_PER_SYNC_MAX: usize = 16;
 
-/// Locations that are looked up at the same time, where users wait.
+/// Maximum number of concurrent lookups of known login networks for throttled users.
 const CONCURRENT_LOOKUPS_MAX: usize = 16;
 
 static SYNC_FAILURE_LOG: LogSampler = LogSampler::new();
 
-/// Exchange of one front end with the others.
+/// Synchronizes one front end's login throttle with the other front ends.
 pub struct LoginThrottleSync {
     throttle: Arc<LoginThrottle>,
     shared: Arc<dyn SharedTables>,
     notices: ClusterBroadcast,
-    /// Failures and locations that are not yet written.
+    /// Failed logins and known login networks not yet written to the table.
     pending_update: LoginThrottleUpdate,
-    /// Users under attack whose locations are not yet read.
+    /// Users under attack whose known login networks have not been read yet.
     attacked_accounts: Vec<LoginNameHash>,
 }
 
 impl LoginThrottleSync {
-    /// Exchange between the throttle of this process and those of the others.
+    /// Creates the sync task for this process's throttle.
     pub fn new(throttle: Arc<LoginThrottle>, shared: Arc<dyn SharedTables>) -> LoginThrottleSync {
         LoginThrottleSync {
             throttle,
@@ -68,7 +72,8 @@ impl LoginThrottleSync {
         }
     }
 
-    /// Exchanges until it is dropped. Writes that fail are repeated later; no login waits for any of it.
+    /// Runs the throttle sync loop until it is cancelled. Failed writes are retried; logins never
+    /// block on the sync.
     pub async fn run(mut self) {
         loop {
             self.throttle.wait_for_attempt().await;
@@ -76,18 +81,18 @@ impl LoginThrottleSync {
                 if let Err(error) = self.sync().await
                     && let Some(untold) = SYNC_FAILURE_LOG.sample(std::time::Instant::now())
                 {
-                    tracing::warn!(%error, untold, "cannot share failed logins with other nodes; this node counts its own");
+                    tracing::warn!(%error, untold, "cannot share failed login counts with other nodes; using local counts only");
                 }
                 sleep(THROTTLE_SYNC_INTERVAL).await;
             }
         }
     }
 
-    /// Writes what is new, and reads the rows of the others.
+    /// Writes pending updates and reads the other front ends' rows.
     ///
     /// # Errors
-    /// The table cannot be reached. What was to be written is written the next time; some of it may then be there
-    /// twice.
+    /// Fails if the table is unavailable. Pending updates are retried in the next sync, which may
+    /// duplicate some of them.
     pub async fn sync(&mut self) -> Result<(), StoreError> {
         self.pending_update.merge(&self.throttle.take_update());
         if !self.pending_update.is_empty() {
@@ -116,7 +121,7 @@ impl LoginThrottleSync {
         self.shared.update(changes).await.map(|_| ())
     }
 
-    /// Looks up the locations that users wait for.
+    /// Looks up the known login networks of users whose logins are being delayed.
     async fn answer_location_queries(&self) -> Result<(), StoreError> {
         let look_up = async |(account, location)| {
             let entry = self
@@ -142,7 +147,7 @@ impl LoginThrottleSync {
         Ok(())
     }
 
-    /// Reads the locations of users under attack, some at a time.
+    /// Reads the known login networks of users under attack, in batches.
     async fn load_locations(&mut self) -> Result<(), StoreError> {
         self.attacked_accounts
             .extend(self.throttle.take_attacked_accounts());
@@ -170,7 +175,7 @@ impl LoginThrottleSync {
     }
 }
 
-/// Row as it is stored. Append-only: the variant's number is the version.
+/// Stored row format. Append-only: the variant index is the format version.
 #[derive(Serialize, Deserialize)]
 enum ThrottleRow {
     V1 {
@@ -190,10 +195,10 @@ fn encode(update: &LoginThrottleUpdate) -> Vec<u8> {
         accounts: accounts.collect(),
         places: places.collect(),
     };
-    postcard::to_stdvec(&row).expect("numbers and addresses can be written into memory")
+    postcard::to_stdvec(&row).expect("serializing to memory cannot fail")
 }
 
-/// Reads a row; one of a newer program is empty.
+/// Decodes a row. A row written by a newer version decodes as empty.
 fn decode(row: &[u8]) -> LoginThrottleUpdate {
     let mut update = LoginThrottleUpdate::default();
     let Ok(ThrottleRow::V1 {

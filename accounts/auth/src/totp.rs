@@ -2,16 +2,17 @@
 
 use data_encoding::BASE32_NOPAD;
 use mailrook_store_api::meta::TotpKey;
-use mailrook_types::Timestamp;
+use mailrook_types::{Timestamp, percent_encode};
 use ring::hmac;
 
-/// Length of new keys: that of the hash, as RFC 4226 §4 recommends.
+/// Length of new keys: the hash output length, as RFC 4226 §4 recommends.
 const KEY_LEN: usize = 20;
-/// Shortest key that is taken (RFC 4226 §4).
+/// Minimum accepted key length (RFC 4226 §4).
 const KEY_LEN_MIN: usize = 16;
 const STEP_SECONDS: u64 = 30;
 const DIGITS: usize = 6;
-/// Steps before and after the present one that are taken, too: clocks differ, and people type slowly (RFC 6238 §5.2).
+/// Number of time steps accepted before and after the current one, to allow for clock skew and
+/// typing time (RFC 6238 §5.2).
 const STEPS_AROUND: u64 = 1;
 
 /// New random key.
@@ -21,12 +22,12 @@ pub(crate) fn random_key() -> Result<TotpKey, getrandom::Error> {
     Ok(TotpKey::new(key))
 }
 
-/// Text form of a key, which people can type into their app.
+/// Text form of a key, for manual entry into an authenticator app.
 pub(crate) fn key_text(key: &TotpKey) -> String {
     BASE32_NOPAD.encode(key.reveal())
 }
 
-/// Reads a key as people type it.
+/// Parses a key from its text form.
 pub(crate) fn parse_key(text: &str) -> Option<TotpKey> {
     let letters = text.chars().filter(|c| !matches!(c, ' ' | '-' | '='));
     let letters: String = letters.map(|c| c.to_ascii_uppercase()).collect();
@@ -34,37 +35,28 @@ pub(crate) fn parse_key(text: &str) -> Option<TotpKey> {
     (key.len() >= KEY_LEN_MIN).then(|| TotpKey::new(key))
 }
 
-/// Address that an app reads from a QR code: <https://github.com/google/google-authenticator/wiki/Key-Uri-Format>.
+/// Key URI that an authenticator app reads from a QR code:
+/// <https://github.com/google/google-authenticator/wiki/Key-Uri-Format>.
 pub(crate) fn key_uri(key: &TotpKey, user: &str, site: &str) -> String {
-    let (user, site) = (percent_encoded(user), percent_encoded(site));
+    let (user, site) = (percent_encode(user), percent_encode(site));
     let secret = key_text(key);
     format!("otpauth://totp/{site}:{user}?secret={secret}&issuer={site}")
 }
 
-fn percent_encoded(text: &str) -> String {
-    let byte = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-            char::from(byte).to_string()
-        }
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(byte).collect()
-}
-
-/// True if the text looks like a code, and not like a recovery code.
+/// True if the text has the form of a TOTP code rather than a recovery code.
 pub(crate) fn is_code(text: &str) -> bool {
     text.len() == DIGITS && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Step that the code is for, if it is one around `now`.
+/// Returns the time step near `now` for which the code is valid, if any.
 pub(crate) fn matching_step(key: &TotpKey, code: &str, now: Timestamp) -> Option<u64> {
     let present = now.since_epoch().as_secs() / STEP_SECONDS;
     let steps = present.saturating_sub(STEPS_AROUND)..=present + STEPS_AROUND;
-    // A code holds for seconds, and the number of guesses is limited: how long a comparison takes helps nobody.
+    // No constant-time comparison is needed: a code is valid for seconds, and guesses are limited.
     steps.into_iter().find(|step| code_at(key, *step) == code)
 }
 
-/// Code of a step (RFC 4226 §5.3).
+/// Computes the code for a time step (RFC 4226 §5.3).
 fn code_at(key: &TotpKey, step: u64) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, key.reveal());
     let mac = hmac::sign(&key, &step.to_be_bytes());
@@ -76,7 +68,7 @@ fn code_at(key: &TotpKey, step: u64) -> String {
     format!("{:06}", number % 1_000_000)
 }
 
-/// Present code, as an app shows it.
+/// Current code, as an authenticator app would show it.
 #[cfg(test)]
 pub(crate) fn present_code(key: &TotpKey, now: Timestamp) -> String {
     code_at(key, now.since_epoch().as_secs() / STEP_SECONDS)

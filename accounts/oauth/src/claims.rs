@@ -1,5 +1,5 @@
-//! Claims of a token, in a JWT (RFC 7519 §4) or in an answer of the issuer (RFC 7662 §2.2): audience, lifetime and
-//! account.
+//! Validates the claims in a JWT (RFC 7519 §4) or an introspection response (RFC 7662 §2.2):
+//! audience, lifetime and account.
 
 use std::time::Duration;
 
@@ -8,83 +8,85 @@ use thiserror::Error;
 
 use crate::TokenVerifierSettings;
 
-/// Largest difference between the issuer's clock and ours. RFC 7519 §4.1.4: "no more than a few minutes".
+/// Maximum tolerated clock skew relative to the issuer. RFC 7519 §4.1.4: "no more than a few
+/// minutes".
 pub const CLOCK_LEEWAY: Duration = Duration::from_secs(60);
 
-/// Reason of a refused token. It is logged; the client hears less.
+/// Reason why a token was rejected. It is logged; the client gets a less specific error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum TokenRefusal {
-    /// The text is no token of this kind of issuer.
-    #[error("it is no signed JWT")]
+    /// The token is not in the format expected from this issuer.
+    #[error("not a signed JWT")]
     Malformed,
-    /// An ID token of another kind, a logout token, a DPoP proof.
-    #[error("its type is not that of an access token")]
+    /// Not an access token: for example an ID token, a logout token or a DPoP proof.
+    #[error("token type is not an access token type")]
     WrongType,
-    /// It has the claims of ID tokens, and nothing says that it is an access token.
+    /// The token has ID token claims, and nothing marks it as an access token.
     #[error(
-        "it cannot be told from an ID token; if the access tokens of this provider look like that (those of Dex do), set \
-         oauth.accept_id_token_claims"
+        "token is indistinguishable from an ID token; if this provider issues such access tokens \
+         (as Dex does), set oauth.accept_id_token_claims"
     )]
     LooksLikeIdToken,
-    /// The algorithm is `none`, an HMAC, or one that the configuration leaves out.
-    #[error("its algorithm is not permitted")]
+    /// The algorithm is `none`, an HMAC, or not enabled in the configuration.
+    #[error("signature algorithm not permitted")]
     Algorithm,
-    /// The issuer publishes no key that could have signed it.
-    #[error("no key of the issuer's could have signed it")]
+    /// None of the issuer's published keys matches the token.
+    #[error("no issuer key matches the token")]
     UnknownKey,
-    /// Somebody else made it, or changed it.
-    #[error("its signature is wrong")]
+    /// The token was forged or modified.
+    #[error("invalid token signature")]
     WrongSignature,
-    /// The issuer does not know it, or no longer.
-    #[error("the issuer says that it is not active")]
+    /// The issuer reports the token as inactive.
+    #[error("the issuer reports the token as inactive")]
     Inactive,
     /// Another issuer's token.
-    #[error("its issuer is not the configured one")]
+    #[error("token issuer does not match the configured issuer")]
     Issuer,
     /// Token for another audience.
-    #[error("its audience is not a configured one")]
+    #[error("token audience does not match any configured audience")]
     Audience,
     /// `exp` has passed, or is missing.
-    #[error("it has expired, or does not say when it will")]
+    #[error("token has expired or has no expiration time")]
     Expired,
-    /// `nbf` is still to come.
-    #[error("it is not valid yet")]
+    /// `nbf` is in the future.
+    #[error("token is not yet valid")]
     NotYetValid,
-    /// It is valid only together with a key (RFC 7800): as a bearer token it is stolen.
-    #[error("it is bound to a key, and no bearer token")]
+    /// The token is bound to a key (RFC 7800); use as a bearer token suggests that it was stolen.
+    #[error("token is bound to a key and cannot be used as a bearer token")]
     KeyBound,
-    /// Token for another purpose.
-    #[error("it lacks the scope that is wanted")]
+    /// The token lacks the required scope.
+    #[error("token lacks the required scope")]
     Scope,
-    /// The claim that names the account is missing, or no text.
-    #[error("the claim that is to name the account is not there")]
+    /// The claim that identifies the account is missing or not a string.
+    #[error("token lacks the claim that identifies the account")]
     NoAccount,
-    /// `email_verified` is not true: anybody could have entered that address.
-    #[error("its issuer does not say that it has verified the email address")]
+    /// `email_verified` is not true, so the address may not belong to the user.
+    #[error("the issuer has not marked the token's email address as verified")]
     UnverifiedEmail,
 }
 
 /// Source of the claims, which decides which of them are required.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClaimsSource {
-    /// A JWT, which must state everything itself.
+    /// A JWT, which must contain all required claims.
     Jwt {
-        /// True if the header names the type (RFC 9068 §2.1).
+        /// True if the header declares the access token type (RFC 9068 §2.1).
         is_access_token: bool,
     },
-    /// Answer to an introspection request, which may leave out what both sides know (RFC 7662 §2.2).
+    /// Introspection response, in which most claims are optional (RFC 7662 §2.2).
     Introspection,
 }
 
-/// Account of a valid token.
+/// Account identified by a valid token.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct TokenIdentity {
     pub(crate) account: String,
-    /// Seconds since 1970.
+    /// Expiration time in seconds since the Unix epoch.
     pub(crate) expires_at: Option<f64>,
 }
 
-/// Checks claims that are known to be the issuer's. `now` is in seconds since 1970.
+/// Validates claims that are known to come from the issuer. `now` is in seconds since the Unix
+/// epoch.
 pub(crate) fn check_claims(
     claims: &Map<String, Value>,
     settings: &TokenVerifierSettings,
@@ -93,7 +95,8 @@ pub(crate) fn check_claims(
 ) -> Result<TokenIdentity, TokenRefusal> {
     require_access_token(claims, settings, origin)?;
     let expires_at = check_validity(claims, settings, origin, now)?;
-    // Such a token needs a proof of the key beside it (RFC 8705 §3, RFC 9449 §6), which mail clients cannot give.
+    // Such a token requires proof of possession of the key (RFC 8705 §3, RFC 9449 §6), which mail
+    // clients cannot provide.
     if claims.contains_key("cnf") {
         return Err(TokenRefusal::KeyBound);
     }
@@ -134,8 +137,8 @@ pub(crate) fn check_validity(
     check_lifetime(claims, from_answer, now)
 }
 
-/// Refuses ID tokens, which tell a client who its user is, and give access to nothing (RFC 9068 §4 warns of taking
-/// one for the other), and refresh tokens, which are for the issuer alone.
+/// Rejects ID tokens, which identify the user to a client but grant no access (RFC 9068 §4 warns
+/// against confusing the two), and refresh tokens, which are meant only for the issuer.
 fn require_access_token(
     claims: &Map<String, Value>,
     settings: &TokenVerifierSettings,
@@ -143,19 +146,19 @@ fn require_access_token(
 ) -> Result<(), TokenRefusal> {
     // OpenID Connect Core §2, §3.3.2.11. Some issuers copy them into access tokens.
     const OF_ID_TOKENS: [&str; 2] = ["nonce", "at_hash"];
-    // Keycloak and Rauthy name the kind in a claim, and sign all kinds alike.
+    // Keycloak and Rauthy put the token type in a claim and sign all types the same way.
     const OTHER_KINDS: [&str; 4] = ["id", "refresh", "offline", "logout"];
     let has = |name: &str| claims.contains_key(name);
     let is = |name: &str, kind: &str| {
         let value = claims.get(name).and_then(Value::as_str);
         value.is_some_and(|value| value.eq_ignore_ascii_case(kind))
     };
-    // Amazon Cognito names the kind `token_use`. `c_hash` names the code that an ID token came with, and no access
-    // token has a use for it.
+    // Amazon Cognito puts the token type in `token_use`. `c_hash` refers to the authorization code
+    // issued with an ID token, and has no use in an access token.
     if has("c_hash") || is("token_use", "id") || OTHER_KINDS.iter().any(|kind| is("typ", kind)) {
         return Err(TokenRefusal::WrongType);
     }
-    // RFC 7662 §2.2, RFC 6749 §7.1. It may be left out.
+    // RFC 7662 §2.2, RFC 6749 §7.1. The token type is optional.
     let is_asked = origin == ClaimsSource::Introspection;
     if is_asked && has("token_type") && !is("token_type", "Bearer") {
         return Err(TokenRefusal::WrongType);
@@ -174,15 +177,15 @@ fn require_access_token(
     }
 }
 
-/// Recognises access tokens of authentik, which are its ID tokens with two claims more: the client, and 40 random
-/// letters and digits (`authentik/providers/oauth2/id_token.py`, `to_access_token`).
+/// Recognises authentik access tokens, which are ID tokens with two extra claims: the client id,
+/// and 40 random letters and digits (`authentik/providers/oauth2/id_token.py`, `to_access_token`).
 fn is_authentik_access_token(claims: &Map<String, Value>) -> bool {
     let text = |name: &str| claims.get(name).and_then(Value::as_str);
     let is_random = |uid: &str| uid.len() == 40 && uid.bytes().all(|b| b.is_ascii_alphanumeric());
     text("azp").is_some() && text("uid").is_some_and(is_random)
 }
 
-/// Checks `aud` (RFC 7519 §4.1.3): one audience, or a list of which one must be ours.
+/// Checks `aud` (RFC 7519 §4.1.3): a single audience or a list, which must include an accepted one.
 fn is_audience_accepted(
     audience: Option<&Value>,
     settings: &TokenVerifierSettings,
@@ -193,7 +196,8 @@ fn is_audience_accepted(
         name.is_some_and(|name| settings.audiences.iter().any(|audience| audience == name))
     };
     match audience {
-        // The issuer answers about tokens for anybody, so that an answer alone says nothing of the purpose.
+        // The issuer introspects tokens for any audience, so a positive response alone says nothing
+        // about the token's purpose.
         _ if from_answer && settings.audiences.is_empty() => {
             settings.any_audience || settings.scope.is_some()
         }
@@ -228,8 +232,8 @@ fn check_lifetime(
     Ok(expires_at)
 }
 
-/// Looks for a scope. `scope` is a list with spaces (RFC 9068 §2.2.3). Microsoft calls it `scp`, and Okta makes an
-/// array of that.
+/// True if the token has the scope. `scope` is a space-separated list (RFC 9068 §2.2.3). Microsoft
+/// names the claim `scp`, and Okta sends `scp` as an array.
 fn has_scope(claims: &Map<String, Value>, wanted: &str) -> bool {
     match claims.get("scope").or_else(|| claims.get("scp")) {
         Some(Value::String(list)) => list.split(' ').any(|scope| scope == wanted),
@@ -238,7 +242,7 @@ fn has_scope(claims: &Map<String, Value>, wanted: &str) -> bool {
     }
 }
 
-/// Reads a boolean claim, which some issuers write as text.
+/// Reads a boolean claim, which some issuers encode as a string.
 fn is_true(verified: Option<&Value>) -> bool {
     match verified {
         Some(Value::Bool(verified)) => *verified,

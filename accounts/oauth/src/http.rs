@@ -1,5 +1,5 @@
-//! HTTP client for an issuer: one request a connection, bounded in size and time. Redirects are not followed, as the
-//! configuration says which server is trusted.
+//! HTTP client for a token issuer: one request per connection, with size and time limits. Redirects
+//! are not followed, because only the configured server is trusted.
 
 use std::{path::Path, time::Duration};
 
@@ -17,19 +17,19 @@ use tokio_rustls::TlsConnector;
 
 use crate::{HttpUrl, KEYS_BYTES_MAX, TokenVerifierSetupError};
 
-/// Largest response, whether it holds keys or claims.
+/// Maximum size of a response body, for both key sets and claims.
 const BODY_BYTES_MAX: usize = KEYS_BYTES_MAX;
 
-/// Reason of a request without a usable response.
+/// Reason why a request produced no usable response.
 #[derive(Debug, Error)]
 pub(crate) enum FetchError {
-    #[error("it does not answer in time")]
+    #[error("request timed out")]
     Timeout,
     #[error("{0}")]
     Broken(String),
     #[error(transparent)]
     Http(#[from] HttpError),
-    #[error("it answers {0}")]
+    #[error("HTTP status {0}")]
     Status(StatusCode),
 }
 
@@ -43,12 +43,12 @@ pub(crate) struct HttpFetcher {
 pub(crate) enum FetchRequest {
     /// GET request.
     Get,
-    /// POST request with a form, in the name of the client in the header.
+    /// POST request with a form body and client credentials in the `Authorization` header.
     Form { authorization: String, body: String },
 }
 
 impl HttpFetcher {
-    /// Client for that URL. CAs are read only for `https`.
+    /// Creates a client for the URL. CA certificates are loaded only for `https`.
     pub(crate) fn new(
         url: &HttpUrl,
         ca_file: Option<&Path>,
@@ -83,7 +83,8 @@ impl HttpFetcher {
         match &self.tls {
             Some(tls) => {
                 let name = ServerName::try_from(url.host().to_owned());
-                let name = name.map_err(|error| connection_error("no name for TLS", &error))?;
+                let name =
+                    name.map_err(|error| connection_error("invalid TLS server name", &error))?;
                 let stream = tls.connect(name, stream).await;
                 let stream = stream.map_err(|error| connection_error("TLS", &error))?;
                 send_request(stream, url, question).await
@@ -132,7 +133,7 @@ fn connector_from_ca_file(ca_file: Option<&Path>) -> Result<TlsConnector, TokenV
         })?,
         None => {
             let mut roots = RootCertStore::empty();
-            // Certificates that cannot be parsed are left out.
+            // Certificates that cannot be parsed are skipped.
             let loaded = rustls_native_certs::load_native_certs();
             roots.add_parsable_certificates(loaded.certs);
             if roots.is_empty() {

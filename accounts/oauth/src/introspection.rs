@@ -1,6 +1,6 @@
-//! Token introspection (RFC 7662): the issuer is asked about each token, and valid ones are cached for a short while.
-//! The cache knows a token by its SHA-256: nothing that could be used to log in. Invalid tokens are asked about
-//! again.
+//! Token introspection (RFC 7662): each token is sent to the issuer for verification, and valid
+//! tokens are cached briefly. The cache stores only a token's SHA-256, which cannot be used to log
+//! in. Invalid tokens are not cached.
 
 use std::{
     collections::HashMap,
@@ -11,6 +11,7 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use mailrook_types::percent_encode;
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value};
@@ -26,7 +27,7 @@ use crate::{
     verifier::unix_now,
 };
 
-/// Longest client secret.
+/// Maximum length of the client secret.
 const SECRET_BYTES_MAX: usize = 4_096;
 
 /// Client of an issuer's introspection endpoint.
@@ -53,10 +54,10 @@ impl IntrospectionClient {
                 path: secret_file.to_owned(),
                 error,
             })?;
-        // RFC 6749 §2.3.1: both are encoded as in a form before they are joined.
+        // RFC 6749 §2.3.1: client id and secret are form-encoded before they are joined.
         let (client_id, secret) = (
-            form_encoded(client_id),
-            Zeroizing::new(form_encoded(&secret)),
+            percent_encode(client_id),
+            Zeroizing::new(percent_encode(&secret)),
         );
         let pair = Zeroizing::new(format!("{client_id}:{}", *secret));
         let encoded = Zeroizing::new(STANDARD.encode(pair.as_bytes()));
@@ -70,7 +71,7 @@ impl IntrospectionClient {
         })
     }
 
-    /// Finds the account of a token.
+    /// Verifies a token and returns its account.
     pub(crate) async fn verify_token(
         &self,
         token: &str,
@@ -81,12 +82,12 @@ impl IntrospectionClient {
         if let Some(account) = self.cache.find(&digest, unix_now()) {
             return Ok(account);
         }
-        // A slot may take as long to get as an answer.
+        // The wait for a slot may take as long as the request itself.
         let asked = self.request_slots.run(from, self.introspect(token));
         let claims = match tokio::time::timeout(2 * self.timeout, asked).await {
             Ok(claims) => claims.map_err(TokenVerificationError::Unavailable)?,
             Err(_) => {
-                let text = format!("{}: too many questions wait for an answer", self.url);
+                let text = format!("{}: too many pending introspection requests", self.url);
                 return Err(TokenVerificationError::Unavailable(text));
             }
         };
@@ -106,13 +107,16 @@ impl IntrospectionClient {
         let url = &self.url;
         let question = FetchRequest::Form {
             authorization: self.authorization.to_string(),
-            body: format!("token={}&token_type_hint=access_token", form_encoded(token)),
+            body: format!(
+                "token={}&token_type_hint=access_token",
+                percent_encode(token)
+            ),
         };
         let answer = self.fetcher.fetch(url, question).await;
         let answer = answer.map_err(|error| format!("{url}: {error}"))?;
         serde_json::from_slice(&answer).map_err(|error| {
             format!(
-                "{url}: no right answer: {}",
+                "{url}: invalid response: {}",
                 json_error::describe_json_error(&error)
             )
         })
@@ -129,23 +133,10 @@ fn read_secret(path: &Path) -> Result<Zeroizing<String>, String> {
     let secret = text.trim_end_matches(['\r', '\n']);
     if secret.is_empty() || text.len() > SECRET_BYTES_MAX || secret.contains(['\r', '\n']) {
         return Err(format!(
-            "one line with the secret is expected, of {SECRET_BYTES_MAX} bytes at most"
+            "expected the secret on a single line of at most {SECRET_BYTES_MAX} bytes"
         ));
     }
     Ok(Zeroizing::new(secret.to_owned()))
-}
-
-/// Encodes a value for `application/x-www-form-urlencoded`; more is escaped than must be.
-fn form_encoded(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'*') {
-            encoded.push(byte.into());
-        } else {
-            encoded.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    encoded
 }
 
 /// SHA-256 of a token.
@@ -161,8 +152,8 @@ impl TokenDigest {
     }
 }
 
-/// Cache of valid tokens in two generations: when the young one is full, or has had its time, it becomes the old one
-/// and the old one is dropped. Bounded, and without a scan.
+/// Two-generation cache of valid tokens. When the young generation is full or expires, it replaces
+/// the old one. This bounds the size without scanning entries.
 struct TokenCache {
     entries_max: usize,
     lifetime: Duration,
@@ -275,8 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn forms_and_secrets() {
-        assert_eq!(form_encoded("a-b._*~+/=&ü"), "a-b._*%7E%2B%2F%3D%26%C3%BC");
+    fn a_secret_is_one_line() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("secret");
         let read = |text: &str| {

@@ -1,17 +1,17 @@
-//! Errors of JSON documents, for the log. serde's own words quote the document, which may hold a token or a secret:
-//! only the kind of the mistake and its place are told.
+//! Describes JSON errors for the log. serde's messages quote the document, which may contain a
+//! token or secret, so only the error category and position are reported.
 
 use serde_json::{Error, error::Category};
 
-/// Kind of the mistake, and its place.
+/// Returns the category and position of the error.
 pub(crate) fn describe_json_error(error: &Error) -> String {
     let what = match error.classify() {
-        Category::Io => "it cannot be read",
-        Category::Syntax => "it is no JSON",
-        Category::Data => "a member is missing, or of another kind than is expected",
-        Category::Eof => "it ends too early",
+        Category::Io => "read error",
+        Category::Syntax => "invalid JSON",
+        Category::Data => "missing JSON member or unexpected type",
+        Category::Eof => "unexpected end of JSON",
     };
-    // A value that was parsed before has no place.
+    // An error from an already parsed value has no position.
     match error.line() {
         0 => what.to_owned(),
         line => format!("{what} (line {line}, column {})", error.column()),
@@ -29,10 +29,10 @@ mod tests {
         for (text, told) in [
             (
                 "\"s3cret\"",
-                "a member is missing, or of another kind than is expected (line 1, column 8)",
+                "missing JSON member or unexpected type (line 1, column 8)",
             ),
-            ("{\n s3cret", "it is no JSON (line 2, column 2)"),
-            ("{\"s3cret\":", "it ends too early (line 1, column 10)"),
+            ("{\n s3cret", "invalid JSON (line 2, column 2)"),
+            ("{\"s3cret\":", "unexpected end of JSON (line 1, column 10)"),
         ] {
             let error = serde_json::from_str::<Map<String, Value>>(text).unwrap_err();
             assert_eq!(describe_json_error(&error), told, "{text}");

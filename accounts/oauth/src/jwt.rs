@@ -1,5 +1,5 @@
-//! Parser of JWTs (RFC 7519, in RFC 7515's compact form): signed part, key and signature. No claim may be trusted
-//! before the signature is verified.
+//! Parses JWTs (RFC 7519, in the compact form of RFC 7515) into signed part, key and signature.
+//! Claims must not be trusted until the signature is verified.
 
 use std::str;
 
@@ -13,7 +13,7 @@ use crate::{JwtAlgorithm, TokenRefusal};
 pub(crate) struct UnverifiedJwt<'t> {
     pub(crate) algorithm: JwtAlgorithm,
     pub(crate) key_id: Option<String>,
-    /// True if the header says so (RFC 9068 §2.1).
+    /// True if the header declares an access token (RFC 9068 §2.1).
     pub(crate) is_access_token: bool,
     /// Header and payload, as they were signed.
     pub(crate) signed: &'t [u8],
@@ -21,7 +21,7 @@ pub(crate) struct UnverifiedJwt<'t> {
     payload: &'t str,
 }
 
-/// Header fields (RFC 7515 §4.1). A field that is there twice is an error.
+/// Header fields (RFC 7515 §4.1). A duplicate field is an error.
 #[derive(Deserialize)]
 struct Header {
     alg: String,
@@ -37,16 +37,16 @@ impl<'t> UnverifiedJwt<'t> {
         let (signed, signature) = token.rsplit_once('.').ok_or(malformed)?;
         let (header, payload) = signed.split_once('.').ok_or(malformed)?;
         if payload.contains('.') {
-            // Five parts are an encrypted one (RFC 7516).
+            // A token with five parts is encrypted (RFC 7516).
             return Err(malformed);
         }
         let header: Header = serde_json::from_slice(&decode(header)?).map_err(|_| malformed)?;
-        // RFC 7515 §4.1.11: extensions that must be understood. We understand none.
+        // RFC 7515 §4.1.11: `crit` lists mandatory extensions, and we support none.
         if header.crit.is_some() {
             return Err(malformed);
         }
-        // RFC 8725 §3.11: other kinds of tokens are signed by the same keys. RFC 9068 §4 wants `at+jwt`, which many issuers
-        // do not write.
+        // RFC 8725 §3.11: other token types are signed with the same keys. RFC 9068 §4 requires
+        // `at+jwt`, but many issuers do not set it.
         let typ = header.typ.as_deref().map(str::to_ascii_lowercase);
         let is_access_token = match typ.as_deref() {
             Some("at+jwt" | "application/at+jwt") => true,
@@ -54,7 +54,7 @@ impl<'t> UnverifiedJwt<'t> {
             Some(_) => return Err(TokenRefusal::WrongType),
         };
         Ok(UnverifiedJwt {
-            // `none` and the HMACs are not among them.
+            // The supported algorithms exclude `none` and the HMACs.
             algorithm: JwtAlgorithm::parse(&header.alg).ok_or(TokenRefusal::Algorithm)?,
             key_id: header.kid,
             is_access_token,
@@ -64,7 +64,7 @@ impl<'t> UnverifiedJwt<'t> {
         })
     }
 
-    /// Claims of the token. They prove nothing before the signature is verified.
+    /// Claims of the token. Untrusted until the signature is verified.
     pub(crate) fn claims(&self) -> Result<Map<String, Value>, TokenRefusal> {
         serde_json::from_slice(&decode(self.payload)?).map_err(|_| TokenRefusal::Malformed)
     }

@@ -1,6 +1,7 @@
-//! Cache of an issuer's keys: read when the first token comes, read again by age and when a token names an unknown
-//! key, and never without a pause between. Old keys are valid until there are newer ones: while the issuer cannot be
-//! reached, tokens with a known key are still accepted. But not for ever, as keys may have been revoked since.
+//! Cache of an issuer's keys. Keys are fetched for the first token, and again when they age or a
+//! token names an unknown key, always with a minimum interval between fetches. Cached keys stay
+//! valid until replaced, so tokens with a known key are accepted while the issuer is unreachable.
+//! They do expire eventually, because they may have been revoked.
 
 use std::{
     io::Read,
@@ -23,18 +24,18 @@ pub(crate) struct KeyCache {
     location: KeyLocation,
     times: KeyCacheTimes,
     state: Mutex<KeyCacheState>,
-    /// Held while keys are read.
+    /// Held while keys are being fetched.
     fetch_lock: tokio::sync::Mutex<()>,
 }
 
-/// Times between two readings.
+/// Refresh, expiry and retry intervals of the key cache.
 #[derive(Clone, Copy)]
 pub(crate) struct KeyCacheTimes {
-    /// Age from which keys are read again.
+    /// Age at which keys are refreshed.
     pub(crate) refresh: Duration,
-    /// Age from which keys verify nothing.
+    /// Age at which keys expire.
     pub(crate) keep: Duration,
-    /// Pause after a reading, successful or not.
+    /// Minimum interval between fetches, successful or not.
     pub(crate) retry: Duration,
 }
 
@@ -49,7 +50,7 @@ struct KeyCacheState {
     last_attempt: Option<FetchAttempt>,
 }
 
-/// Keys with the time of their reading, which tells them from newer ones.
+/// Keys with their fetch time, which distinguishes them from newer sets.
 #[derive(Clone)]
 pub(crate) struct CachedKeys {
     pub(crate) keys: Arc<JwtKeySet>,
@@ -63,7 +64,8 @@ struct FetchAttempt {
 }
 
 impl KeyCache {
-    /// Cache for a file, which must be readable at the start, or for an issuer, which may be unreachable.
+    /// Creates a cache backed by a file, which must be readable at startup, or by the issuer, which
+    /// may be unreachable.
     pub(crate) fn new(
         from: &JwksSource,
         ca_file: Option<&Path>,
@@ -88,7 +90,8 @@ impl KeyCache {
         })
     }
 
-    /// Current keys. While newer ones are being read the old ones are returned, unless they are too old.
+    /// Returns the current keys. During a refresh, returns the previous keys unless they have
+    /// expired.
     pub(crate) async fn current(self: &Arc<Self>) -> Result<CachedKeys, IssuerUnreachable> {
         let known = self.state.lock().keys.clone();
         let Some(known) = known else {
@@ -100,14 +103,15 @@ impl KeyCache {
         }
         if age >= self.times.refresh && self.is_fetch_due() {
             let (source, old) = (Arc::clone(self), known.clone());
-            // A failure is logged, and the old keys stay.
+            // On failure, the error is logged and the old keys are kept.
             tokio::spawn(async move { source.fetch_newer_than(Some(&old)).await.map(drop) });
         }
         Ok(known)
     }
 
-    /// Returns keys that were read after `old`, and reads them if needed, unless that was tried a moment ago. Without
-    /// an answer of the issuer a token can be neither accepted nor refused.
+    /// Returns keys newer than `old`, fetching them if necessary unless a fetch was attempted
+    /// recently. Without a response from the issuer, the token can be neither accepted nor
+    /// rejected.
     pub(crate) async fn fetch_newer_than(
         &self,
         old: Option<&CachedKeys>,
@@ -125,10 +129,11 @@ impl KeyCache {
             if let Some(last) = state.last_attempt
                 && last.at.elapsed() < self.times.retry
             {
-                // The issuer may have published a newer key since, whether or not the last reading succeeded.
+                // The issuer may have published a new key since the last fetch, whether or not that
+                // fetch succeeded.
                 let text = match last.failed {
-                    true => "its keys could not be read a moment ago",
-                    false => "the token's key is not among those that were read a moment ago",
+                    true => "a recent attempt to fetch the issuer's keys failed",
+                    false => "the token's key is not in the recently fetched key set",
                 };
                 return Err(IssuerUnreachable(text.to_owned()));
             }
@@ -140,7 +145,7 @@ impl KeyCache {
         state.last_attempt = Some(FetchAttempt { at, failed });
         match read {
             Ok(keys) => {
-                tracing::debug!(?keys, "the token issuer's keys were read");
+                tracing::debug!(?keys, "loaded the token issuer's keys");
                 let keys = Arc::new(keys);
                 let known = CachedKeys { keys, read_at: at };
                 state.keys = Some(known.clone());
@@ -149,7 +154,7 @@ impl KeyCache {
             Err(error) => {
                 let holds = |known: &CachedKeys| known.read_at.elapsed() < self.times.keep;
                 let old_keys_hold = state.keys.as_ref().is_some_and(holds);
-                tracing::warn!(%error, old_keys_hold, "the token issuer's keys cannot be read");
+                tracing::warn!(%error, old_keys_hold, "cannot load the token issuer's keys");
                 Err(error)
             }
         }
@@ -184,7 +189,7 @@ fn read_file(path: &Path) -> Result<JwtKeySet, IssuerUnreachable> {
         |error: &dyn std::fmt::Display| IssuerUnreachable(format!("{}: {error}", path.display()));
     let file = std::fs::File::open(path).map_err(|error| at_fault(&error))?;
     let mut json = Vec::new();
-    // One byte more shows that it is too large.
+    // Read one extra byte to detect an oversized file.
     let read = file.take(KEYS_BYTES_MAX as u64 + 1).read_to_end(&mut json);
     read.map_err(|error| at_fault(&error))?;
     JwtKeySet::parse(&json).map_err(|error| at_fault(&error))

@@ -1,39 +1,29 @@
-//! Public keys of an issuer, and signatures by them. A JWK set (RFC 7517 §5) may hold keys of any kind: unknown ones,
-//! and those for other purposes, are skipped.
+//! An issuer's public keys, and signature verification. A JWK set (RFC 7517 §5) may contain any
+//! kind of key; unsupported keys and keys for other purposes are skipped.
 
 use std::fmt;
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use mailrook_types::JwtAlgorithm;
 use ring::signature::{
     ECDSA_P256_SHA256_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents,
     UnparsedPublicKey,
 };
-use serde::{Deserialize, Serialize, Serializer};
+use serde::Deserialize;
 use serde_json::Value;
 use thiserror::Error;
 
 use crate::{TokenRefusal, json_error, jwt::UnverifiedJwt};
 
-/// Largest key set, in bytes: issuers have two to six keys, of 500 bytes to 3 KiB with their certificates.
+/// Maximum size of a key set in bytes. Issuers typically have two to six keys, each 500 bytes to 3
+/// KiB including certificates.
 pub const KEYS_BYTES_MAX: usize = 64 << 10;
 
-/// Most keys of a set. A token that names no key is tried with each.
+/// Maximum number of keys in a set. A token without a key id is tried against each key.
 const KEYS_MAX: usize = 32;
 
-/// Length of a coordinate or key of P-256 and Ed25519, in bytes.
+/// Length in bytes of a P-256 coordinate or an Ed25519 key.
 const POINT_LEN: usize = 32;
-
-/// Signature algorithm of tokens. None of them needs a secret of ours: a token that is "signed" with a public key by
-/// an HMAC, or with nothing, is no token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum JwtAlgorithm {
-    /// RSASSA-PKCS1-v1_5 with SHA-256, of 2,048 bits and more (RFC 7518 §3.3).
-    Rs256,
-    /// ECDSA with P-256 and SHA-256 (RFC 7518 §3.4).
-    Es256,
-    /// Ed25519 (RFC 8037), also by its name of RFC 9864.
-    EdDsa,
-}
 
 /// Public keys that verify signatures.
 pub struct JwtKeySet {
@@ -50,19 +40,19 @@ enum KeyMaterial {
         n: Vec<u8>,
         e: Vec<u8>,
     },
-    /// Uncompressed point, as SEC 1 §2.3.3 writes it.
+    /// Uncompressed point encoding (SEC 1 §2.3.3).
     P256([u8; 1 + 2 * POINT_LEN]),
     Ed25519([u8; POINT_LEN]),
 }
 
-/// Error of a document without usable keys.
+/// Reason why a document is not a usable key set.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum JwtKeySetError {
     /// More than [`KEYS_BYTES_MAX`].
-    #[error("the key set has more than {KEYS_BYTES_MAX} bytes")]
+    #[error("the key set exceeds {KEYS_BYTES_MAX} bytes")]
     TooLarge,
-    /// Not JSON, or without `keys`.
-    #[error("this is no JWK set (RFC 7517): {0}")]
+    /// Not JSON, or `keys` is missing.
+    #[error("not a JWK set (RFC 7517): {0}")]
     Malformed(String),
     /// No key for RS256, ES256 or EdDSA signatures.
     #[error("the key set has no public key for RS256, ES256 or EdDSA")]
@@ -90,56 +80,15 @@ struct Jwk {
     y: Option<String>,
 }
 
-impl JwtAlgorithm {
-    /// All algorithms.
-    pub const ALL: [JwtAlgorithm; 3] = [
-        JwtAlgorithm::Rs256,
-        JwtAlgorithm::Es256,
-        JwtAlgorithm::EdDsa,
-    ];
-
-    /// Registered name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            JwtAlgorithm::Rs256 => "RS256",
-            JwtAlgorithm::Es256 => "ES256",
-            JwtAlgorithm::EdDsa => "EdDSA",
-        }
-    }
-
-    /// Finds an algorithm by its name, in its case (RFC 7515 §4.1.1).
-    pub fn parse(name: &str) -> Option<JwtAlgorithm> {
-        // RFC 9864 §2.2 deprecates "EdDSA", which says nothing of the curve.
-        if name == "Ed25519" {
-            return Some(JwtAlgorithm::EdDsa);
-        }
-        JwtAlgorithm::ALL
-            .into_iter()
-            .find(|algorithm| algorithm.name() == name)
-    }
-}
-
-impl fmt::Display for JwtAlgorithm {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-impl Serialize for JwtAlgorithm {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.name())
-    }
-}
-
 impl JwtKeySet {
-    /// Reads a JWK set.
+    /// Parses a JWK set.
     pub fn parse(json: &[u8]) -> Result<JwtKeySet, JwtKeySetError> {
         if json.len() > KEYS_BYTES_MAX {
             return Err(JwtKeySetError::TooLarge);
         }
         let set: JwkSet = serde_json::from_slice(json)
             .map_err(|error| JwtKeySetError::Malformed(json_error::describe_json_error(&error)))?;
-        // RFC 7517 §5: keys that are not understood are passed over.
+        // RFC 7517 §5: unsupported keys are ignored.
         let known = set
             .keys
             .into_iter()
@@ -151,8 +100,8 @@ impl JwtKeySet {
         }
     }
 
-    /// Checks the signature of a token. If no key could have signed it, the result is [`TokenRefusal::UnknownKey`]:
-    /// there may be newer keys.
+    /// Verifies a token's signature. Returns [`TokenRefusal::UnknownKey`] if no key matches the
+    /// token, in which case the issuer may have newer keys.
     pub(crate) fn verify(&self, jwt: &UnverifiedJwt<'_>) -> Result<(), TokenRefusal> {
         let mut verdict = TokenRefusal::UnknownKey;
         let may_be = |key: &&Key| {
@@ -167,7 +116,8 @@ impl JwtKeySet {
             if key.material.verifies(jwt.signed, &jwt.signature) {
                 return Ok(());
             }
-            // The key that the token names did not sign it: no other will have.
+            // The key named by the token does not verify the signature, so there is no point in
+            // trying others.
             if key.id.is_some() && key.id == jwt.key_id {
                 verdict = TokenRefusal::WrongSignature;
             }
@@ -177,7 +127,7 @@ impl JwtKeySet {
 }
 
 impl Jwk {
-    /// Converts a public key for signatures that we verify; `None` for other keys.
+    /// Converts a supported signature key; returns `None` for any other key.
     fn into_key(self) -> Option<Key> {
         let for_signatures = self.usage.as_deref().is_none_or(|usage| usage == "sig");
         let ops = self.key_ops.as_deref();
@@ -198,7 +148,7 @@ impl Jwk {
             ("OKP", Some("Ed25519")) => KeyMaterial::Ed25519(decode_point(&self.x)?),
             _ => return None,
         };
-        // A key that is marked for RS512, for example, signs nothing else.
+        // A key marked for one algorithm, such as RS512, must not be used with another.
         let algorithm = material.algorithm();
         if self
             .alg
@@ -230,8 +180,8 @@ impl KeyMaterial {
         }
     }
 
-    /// Verifies a signature. *ring* refuses RSA keys that are too short or even, and points that are not on their
-    /// curve.
+    /// Verifies a signature. *ring* rejects RSA keys with a short or even modulus, and points that
+    /// are not on their curve.
     fn verifies(&self, signed: &[u8], signature: &[u8]) -> bool {
         let verdict = match self {
             KeyMaterial::Rsa { n, e } => RsaPublicKeyComponents { n, e }.verify(
@@ -250,7 +200,7 @@ impl KeyMaterial {
     }
 }
 
-/// Shows the ids only: keys are long.
+/// Omits the key material, which is long.
 impl fmt::Debug for JwtKeySet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ids = self

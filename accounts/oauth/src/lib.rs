@@ -1,18 +1,19 @@
-//! Bearer tokens (RFC 6750): their check, and the accounts that they name.
+//! Verifies bearer tokens (RFC 6750) and maps them to accounts.
 //!
-//! A [`TokenVerifier`] works in one of two ways. Either the issuer publishes keys, and a token is a JWT (RFC 7519,
-//! RFC 9068) that one of them has signed; or the issuer is asked about each token (RFC 7662).
+//! A [`TokenVerifier`] has two modes: it either verifies JWTs (RFC 7519, RFC 9068) against the
+//! issuer's published keys, or introspects each token at the issuer (RFC 7662).
 //!
 //! - `jwt` parses a token, `keys` verifies its signature, `claims` checks its claims.
-//! - `key_cache` keeps the issuer's keys, `introspection` the issuer's answers.
-//! - `http` sends requests, bounded in size and time; `url` restricts them to TLS, or to this machine.
-//!   `request_slots` divides the requests under way among the clients that want to log in.
+//! - `key_cache` caches the issuer's keys, `introspection` the introspection results.
+//! - `http` sends requests with size and time limits; [`HttpUrl`] restricts them to TLS or to the
+//!   local host. `request_slots` shares the in-flight requests fairly among clients.
 //!
-//! Only the issuer's word lets anybody in: while it cannot be asked the result is
-//! [`TokenVerificationError::Unavailable`], and the user may try again.
+//! Verification fails closed: if the issuer is needed and unreachable, the result is
+//! [`TokenVerificationError::Unavailable`] and the user can retry.
 //!
-//! *Architecture Invariant:* this crate knows no mail protocol, no SASL and no directory. A token is in no error, log
-//! or cache; caches know it by a digest, and `json_error` keeps the issuer's answers out of errors.
+//! *Architecture Invariant:* this crate knows nothing of mail protocols, SASL or the directory.
+//! Tokens never appear in errors, logs or caches: caches store a digest, and `json_error` keeps the
+//! issuer's responses out of errors.
 
 mod claims;
 mod http;
@@ -25,15 +26,15 @@ mod request_slots;
 mod settings;
 #[cfg(any(test, feature = "test-issuer"))]
 mod test_issuer;
-mod url;
 mod verifier;
 
 pub use claims::{CLOCK_LEEWAY, TokenRefusal};
-pub use keys::{JwtAlgorithm, JwtKeySet, JwtKeySetError, KEYS_BYTES_MAX};
+pub use keys::{JwtKeySet, JwtKeySetError, KEYS_BYTES_MAX};
+pub use mailrook_net::HttpUrl;
+pub use mailrook_types::JwtAlgorithm;
 pub use settings::{JwksSource, TokenVerificationMethod, TokenVerifierSettings};
 #[cfg(any(test, feature = "test-issuer"))]
 pub use test_issuer::{TestIssuer, TestSigningKey};
-pub use url::HttpUrl;
 pub use verifier::{TokenVerificationError, TokenVerifier, TokenVerifierSetupError};
 
 #[cfg(test)]

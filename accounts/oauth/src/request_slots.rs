@@ -1,28 +1,31 @@
-//! Slots for requests under way: a number in all, and a smaller one for each client address. A request waits for a
-//! slot of its own address first, so that no stranger holds, or waits in line for, more slots than that.
+//! Limits in-flight requests to the issuer, in total and per client IP address. A request first
+//! acquires a slot for its address, so that one address cannot hold or queue for more than its
+//! share of the total.
 
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Most requests at once: about what an issuer accepts from one client, and what an unresponsive one may hold.
+/// Maximum number of concurrent requests: roughly what an issuer accepts from one client. Also
+/// bounds what an unresponsive issuer can tie up.
 const SLOTS_MAX: usize = 64;
 
-/// Most requests at once for one address: enough for an office behind one address, few enough that others keep seven
-/// of eight.
+/// Maximum number of concurrent requests per IP address: enough for an office behind NAT, while
+/// leaving seven eighths of the slots for other clients.
 const SLOTS_PER_ADDRESS_MAX: usize = SLOTS_MAX / 8;
 
-/// Free and taken slots.
+/// Concurrency limiter for requests to the issuer.
 pub(crate) struct RequestSlots {
     all: Semaphore,
-    /// Slots of each address with requests that run or wait: no more than there are sessions.
+    /// Slots of each IP address that has running or waiting requests. Bounded by the number of
+    /// sessions.
     by_address: Mutex<HashMap<IpAddr, AddressSlots>>,
 }
 
 struct AddressSlots {
     slots: Arc<Semaphore>,
-    /// Number of requests that run or wait.
+    /// Number of running and waiting requests.
     users: usize,
 }
 
@@ -34,8 +37,8 @@ impl RequestSlots {
         }
     }
 
-    /// Runs `what` in a slot, as soon as there is one. `from` is `None` for clients on this machine, which only the
-    /// total limits.
+    /// Runs `what` once a slot is free. `from` is `None` for local clients, which are subject only
+    /// to the total limit.
     pub(crate) async fn run<T>(&self, from: Option<IpAddr>, what: impl Future<Output = T>) -> T {
         let guard = from.map(|address| AddressSlotsGuard::begin(self, address));
         let _own = match &guard {
@@ -47,12 +50,12 @@ impl RequestSlots {
     }
 }
 
-/// Waits for a permit. It always comes: a semaphore here is never closed.
+/// Waits for a permit. Always succeeds, because these semaphores are never closed.
 async fn acquire_slot(slots: &Semaphore) -> Option<SemaphorePermit<'_>> {
     slots.acquire().await.ok()
 }
 
-/// Registration of a request under its address, until it is dropped.
+/// Keeps a request registered under its IP address until dropped.
 struct AddressSlotsGuard<'p> {
     of: &'p RequestSlots,
     address: IpAddr,

@@ -1,4 +1,4 @@
-//! Settings of the check of tokens.
+//! Token verification settings.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -7,31 +7,32 @@ use crate::{HttpUrl, JwtAlgorithm};
 /// Settings of a [`TokenVerifier`](crate::TokenVerifier).
 #[derive(Clone, Debug)]
 pub struct TokenVerifierSettings {
-    /// Issuer of the tokens: `iss`, to the letter.
+    /// Token issuer; must match `iss` exactly.
     pub issuer: HttpUrl,
-    /// Accepted audiences (`aud`). Only with [`TokenVerificationMethod::Introspection`] may there be none, and only if
-    /// there is a `scope`, or `any_audience` is set: otherwise a token for somebody else would be accepted.
+    /// Accepted audiences (`aud`). May be empty only with
+    /// [`TokenVerificationMethod::Introspection`], and only if `scope` or `any_audience` is set;
+    /// otherwise tokens for other services would be accepted.
     pub audiences: Vec<String>,
-    /// Accepts tokens for any audience and purpose, with introspection.
+    /// With introspection, accepts a token regardless of its audience and scope.
     pub any_audience: bool,
     /// Claim that holds an account's address.
     pub account_claim: String,
-    /// Accepts the claim `email` even if the issuer does not say that it has verified the address.
+    /// Accepts the `email` claim even if the issuer has not marked the address as verified.
     pub trust_email: bool,
-    /// Accepts access tokens that have the claims of ID tokens, and nothing that tells them apart. Then an ID token
-    /// for one of these audiences is accepted, too.
+    /// Accepts access tokens that are indistinguishable from ID tokens. As a consequence, ID tokens
+    /// for the configured audiences are accepted too.
     pub accept_id_token_claims: bool,
     /// Scope that a token must have, if any.
     pub scope: Option<String>,
-    /// Longest time for an answer of the issuer, in all.
+    /// Total timeout of a request to the issuer.
     pub timeout: Duration,
-    /// CAs to trust in place of the system's, PEM.
+    /// PEM file of CA certificates to trust instead of the system's.
     pub ca_file: Option<PathBuf>,
-    /// Method of the check.
+    /// Verification method.
     pub source: TokenVerificationMethod,
 }
 
-/// Method by which tokens are checked.
+/// Token verification method.
 #[derive(Clone, Debug)]
 pub enum TokenVerificationMethod {
     /// JWTs, signed by one of the issuer's keys.
@@ -40,15 +41,17 @@ pub enum TokenVerificationMethod {
         from: JwksSource,
         /// Accepted signature algorithms.
         algorithms: Vec<JwtAlgorithm>,
-        /// Age from which keys are read again. The old ones hold until there are new ones, but not beyond `keep`.
+        /// Age at which keys are refreshed. The old keys stay valid until replaced, but no longer
+        /// than `keep`.
         refresh: Duration,
-        /// Age from which keys verify nothing: otherwise a key that the issuer has revoked would be valid for ever.
+        /// Age at which keys expire, so that a key revoked by the issuer does not stay valid
+        /// forever.
         keep: Duration,
-        /// Shortest time between two readings, however many tokens have an unknown key, and after a reading that
-        /// failed.
+        /// Minimum interval between key fetches. Applies after a failed fetch too, and however many
+        /// tokens name an unknown key.
         retry: Duration,
     },
-    /// Introspection: the issuer is asked (RFC 7662).
+    /// Token introspection at the issuer (RFC 7662).
     Introspection {
         /// URL of the introspection endpoint.
         url: HttpUrl,
@@ -56,7 +59,7 @@ pub enum TokenVerificationMethod {
         client_id: String,
         /// File with the client secret, on one line.
         client_secret_file: PathBuf,
-        /// Number of valid tokens that are cached.
+        /// Maximum number of cached valid tokens.
         cache_entries: u64,
         /// Lifetime of a cached token.
         cache_lifetime: Duration,
@@ -66,8 +69,8 @@ pub enum TokenVerificationMethod {
 /// Source of the issuer's keys.
 #[derive(Clone, Debug)]
 pub enum JwksSource {
-    /// File on this machine.
+    /// Local file.
     File(PathBuf),
-    /// URL that the issuer publishes them at: its `jwks_uri`.
+    /// URL at which the issuer publishes its keys (`jwks_uri`).
     Url(HttpUrl),
 }

@@ -1,4 +1,4 @@
-//! Check of bearer tokens, by the issuer's keys or by introspection.
+//! Verifies bearer tokens against the issuer's keys or by introspection.
 
 use std::{fmt, net::IpAddr, path::PathBuf, sync::Arc};
 
@@ -27,26 +27,26 @@ enum VerificationMethod {
     Introspection(Box<IntrospectionClient>),
 }
 
-/// Reason of a token without an account.
+/// Reason why a token could not be mapped to an account.
 #[derive(Debug, Error)]
 pub enum TokenVerificationError {
-    /// The token is invalid here.
-    #[error("a token was refused: {0}")]
+    /// The token is not valid for this server.
+    #[error("token rejected: {0}")]
     Refused(TokenRefusal),
-    /// The token cannot be checked at the moment: the issuer does not answer, or not to us.
-    #[error("a token cannot be checked by its issuer now: {0}")]
+    /// Temporary failure: the issuer does not respond or rejects our requests.
+    #[error("cannot verify the token with its issuer: {0}")]
     Unavailable(String),
 }
 
-/// The issuer, or its keys, cannot be reached.
+/// The issuer or its keys are unavailable.
 #[derive(Debug, Error)]
 #[error("{0}")]
 pub(crate) struct IssuerUnreachable(pub(crate) String);
 
-/// Error of settings that cannot work. The operator has to change them.
+/// Configuration error that the operator must fix.
 #[derive(Debug, Error)]
 pub enum TokenVerifierSetupError {
-    /// `jwks_file` is missing, or no JWK set.
+    /// `jwks_file` is missing or is not a JWK set.
     #[error("oauth.jwks_file cannot be used: {0}")]
     KeyFile(String),
     /// `client_secret_file` is missing, or holds no secret.
@@ -65,19 +65,20 @@ pub enum TokenVerifierSetupError {
         /// Reason.
         error: String,
     },
-    /// The system trusts no CA.
+    /// The system has no trusted CA certificates.
     #[error(
-        "the system trusts no CA, so that the token issuer cannot be asked over TLS ({0}); install ca-certificates, or \
-         write oauth.ca_file"
+        "no trusted CA certificates found for TLS connections to the token issuer ({0}); install \
+         ca-certificates or set oauth.ca_file"
     )]
     NoSystemCas(String),
     /// Error of the TLS library.
-    #[error("TLS for the token issuer cannot be set up: {0}")]
+    #[error("cannot set up TLS for the token issuer: {0}")]
     Tls(String),
 }
 
 impl TokenVerifier {
-    /// Reads all files, which must be there and valid. The issuer is asked when the first token comes.
+    /// Loads the configured files, which must exist and be valid. Does not contact the issuer until
+    /// the first token arrives.
     pub fn new(settings: TokenVerifierSettings) -> Result<TokenVerifier, TokenVerifierSetupError> {
         let way = match &settings.source {
             TokenVerificationMethod::Keys {
@@ -118,8 +119,8 @@ impl TokenVerifier {
         })
     }
 
-    /// Reads the issuer's keys ahead of the first token. A failure is logged, and does not keep the server from
-    /// starting.
+    /// Fetches the issuer's keys before the first token arrives. A failure is logged and does not
+    /// prevent startup.
     pub async fn prefetch_keys(&self) {
         if let VerificationMethod::Keys { source, .. } = &self.method {
             // The failure was logged.
@@ -138,8 +139,8 @@ impl TokenVerifier {
         format!("{issuer}/.well-known/openid-configuration")
     }
 
-    /// Finds the account of a token. `from` is the client's network, whose requests to the issuer are limited
-    /// together; `None` for a client on this machine.
+    /// Verifies a token and returns its account. `from` is the client's network, used to limit
+    /// concurrent requests to the issuer; `None` for a local client.
     pub async fn verify_token(
         &self,
         token: &str,
@@ -169,8 +170,9 @@ impl TokenVerifier {
         if !algorithms.contains(&jwt.algorithm) {
             return Err(refused(TokenRefusal::Algorithm));
         }
-        // Unverified claims prove nothing, but they can rule a token out. Keys are read only for a token that may be
-        // ours: the next reading has to wait, and strangers' tokens are not to use it up.
+        // Unverified claims cannot validate a token, but they can rule it out. Fetch keys only for
+        // a token that could be valid here: fetches are rate limited, and foreign tokens must not
+        // use up the allowance.
         let (claims, now) = (jwt.claims().map_err(refused)?, unix_now());
         let origin = ClaimsSource::Jwt {
             is_access_token: jwt.is_access_token,
@@ -200,7 +202,8 @@ impl fmt::Debug for TokenVerifier {
     }
 }
 
-/// Seconds since 1970, by [`Timestamp::now`]. Zero before that, so that all tokens are not valid yet.
+/// Seconds since the Unix epoch according to [`Timestamp::now`]. Zero if the clock is before the
+/// epoch, so that every token is not yet valid.
 pub(crate) fn unix_now() -> f64 {
     Timestamp::now().since_epoch().as_secs_f64()
 }

@@ -1,5 +1,6 @@
-//! Client messages of OAUTHBEARER (RFC 7628 §3.1) and XOAUTH2 (the same without a GS2 header, as Google and Microsoft
-//! describe it): pairs of key and value, each ended by `%x01`, and one more `%x01`.
+//! Client messages of OAUTHBEARER (RFC 7628 §3.1) and XOAUTH2 (the same without a GS2 header, as
+//! specified by Google and Microsoft): key-value pairs, each terminated by `%x01`, followed by a
+//! final `%x01`.
 //!
 //! ```text
 //! n,a=user@example.test,^Aauth=Bearer TOKEN^A^A
@@ -13,22 +14,22 @@ use crate::{SaslFailure, exchange::SaslIdentities, scram, token::BearerToken};
 /// Separator of the RFC's grammar, `kvsep`.
 const SEPARATOR: char = '\x01';
 
-/// The only message of a client.
+/// The client's single message in an exchange.
 #[derive(Debug)]
 pub(crate) struct BearerMessage {
     /// Authorization identity: the user that the client wants to act as.
     pub(crate) authzid: Option<String>,
-    /// Token; `None` from a client that asks which one is wanted (RFC 7628 §4.3).
+    /// Token; `None` if the client is asking for the token requirements (RFC 7628 §4.3).
     pub(crate) token: Option<BearerToken>,
 }
 
-/// Reads OAUTHBEARER's `client-resp`.
+/// Parses OAUTHBEARER's `client-resp`.
 pub(crate) fn parse_oauthbearer(message: &[u8]) -> Result<BearerMessage, SaslFailure> {
     let text = str::from_utf8(message).map_err(|_| SaslFailure::Malformed)?;
     let (header, pairs) = text.split_once(SEPARATOR).ok_or(SaslFailure::Malformed)?;
     let authzid = match header.split(',').collect::<Vec<_>>()[..] {
-        // There is no -PLUS for these mechanisms, so that `y` is right from a client that could bind; `p=` binds to
-        // nothing (RFC 7628 §3.1).
+        // These mechanisms have no -PLUS variant, so `y` is valid from a client that supports
+        // channel binding, and `p=` is not (RFC 7628 §3.1).
         ["n" | "y", "", ""] => None,
         ["n" | "y", authzid, ""] => {
             let name = authzid.strip_prefix("a=").ok_or(SaslFailure::Malformed)?;
@@ -45,7 +46,7 @@ pub(crate) fn parse_oauthbearer(message: &[u8]) -> Result<BearerMessage, SaslFai
     })
 }
 
-/// Reads XOAUTH2's only message, which must name the user.
+/// Parses XOAUTH2's single message, which must include the user name.
 pub(crate) fn parse_xoauth2(message: &[u8]) -> Result<BearerMessage, SaslFailure> {
     let text = str::from_utf8(message).map_err(|_| SaslFailure::Malformed)?;
     let pairs = KeyValuePairs::parse(text)?;
@@ -58,15 +59,15 @@ pub(crate) fn parse_xoauth2(message: &[u8]) -> Result<BearerMessage, SaslFailure
     })
 }
 
-/// Holds a name to the same bounds as those of other mechanisms.
+/// Applies the same limits to the name as the other mechanisms do.
 fn validate_name(name: Option<String>) -> Result<Option<String>, SaslFailure> {
     let name = name.filter(|name| !name.is_empty());
     let checked = name.map(|name| SaslIdentities::new(name.as_bytes(), None));
     Ok(checked.transpose()?.map(|names| names.authcid))
 }
 
-/// Reads the token behind `Bearer` in an `Authorization` header (RFC 6750 §2.1). The scheme is in any case (RFC 9110
-/// §11.1).
+/// Parses the token after `Bearer` in an `Authorization` header (RFC 6750 §2.1). The scheme is
+/// case-insensitive (RFC 9110 §11.1).
 fn parse_bearer_header(authorization: &str) -> Result<Option<BearerToken>, SaslFailure> {
     let (scheme, token) = match authorization.split_once(' ') {
         Some((scheme, token)) => (scheme, token.trim_matches(' ')),
@@ -88,7 +89,7 @@ fn parse_bearer_header(authorization: &str) -> Result<Option<BearerToken>, SaslF
 struct KeyValuePairs<'a>(Vec<(&'a str, &'a str)>);
 
 impl<'a> KeyValuePairs<'a> {
-    /// Reads `*kvpair kvsep`.
+    /// Parses `*kvpair kvsep`.
     fn parse(text: &'a str) -> Result<KeyValuePairs<'a>, SaslFailure> {
         let text = text.strip_suffix(SEPARATOR).ok_or(SaslFailure::Malformed)?;
         if text.is_empty() {
@@ -109,7 +110,7 @@ impl<'a> KeyValuePairs<'a> {
         Ok(KeyValuePairs(pairs?))
     }
 
-    /// Value of a key that may be there only once: of two, nobody could say which was meant.
+    /// Returns the value of a key. A duplicate key is ambiguous and therefore an error.
     fn unique_value(&self, key: &str) -> Result<Option<&'a str>, SaslFailure> {
         let mut values = self.0.iter().filter(|(name, _)| *name == key);
         match (values.next(), values.next()) {

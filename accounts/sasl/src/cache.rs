@@ -1,16 +1,18 @@
 //! Cache of successful password checks.
 //!
-//! Mail clients log in again and again with one password, and a hash is costly on purpose. The cache keeps, for each
-//! success, HMAC-SHA-256 of (account, version of its credentials, password) under a random key of this process:
-//! nothing from which a password could be read, and nothing that outlives the process. A new version of the
-//! credentials has other digests, so that a changed or removed password ends with it.
+//! Mail clients log in repeatedly with the same password, and hashing is deliberately expensive.
+//! For each success, the cache stores the HMAC-SHA-256 of (account, credentials version, password)
+//! under a random per-process key, so entries neither reveal the password nor outlive the process.
+//! A new credentials version yields different digests, which invalidates the entries of a changed
+//! or removed password.
 //!
-//! A success is valid for the protocols of the password that matched: some open IMAP alone. The services share the
-//! cache and each comes with the passwords that open it, so an entry names its password by a digest of the verifier,
-//! and holds only where that verifier is in the list.
+//! A cached success is valid only for the protocols of the password that matched; some passwords
+//! are limited to IMAP, for example. All services share the cache, and each passes in the verifiers
+//! valid for its protocol. An entry identifies its password by a digest of the verifier, and
+//! matches only if that verifier is in the list.
 //!
-//! Entries live in two generations. When the young one is full, or has had its time, it becomes the old one and the
-//! old one is dropped: bounded, and without a scan.
+//! Entries are kept in two generations. When the young generation is full or expires, it replaces
+//! the old one. This bounds the size without scanning entries.
 
 use std::{
     collections::HashMap,
@@ -28,7 +30,7 @@ use crate::{
 type PasswordDigest = [u8; 32];
 type VerifierDigest = [u8; 32];
 
-/// Successful password checks, bounded in number and time.
+/// Cache of successful password checks, with limited size and entry lifetime.
 pub struct PasswordCache {
     key: Zeroizing<[u8; 32]>,
     entries_max: usize,
@@ -49,7 +51,8 @@ struct CachedPassword {
 }
 
 impl PasswordCache {
-    /// Cache of up to `entries_max` successes (about 150 bytes each), each trusted for `lifetime` after its hash.
+    /// Creates a cache of up to `entries_max` entries (about 150 bytes each), each valid for
+    /// `lifetime` after the password was hashed.
     pub fn new(
         entries_max: usize,
         lifetime: Duration,
@@ -76,8 +79,8 @@ impl PasswordCache {
         generations.old.clear();
     }
 
-    /// Keyed digest of a password or token that was tried, to recognise it in memory. It does not reveal the secret,
-    /// and is worthless after the process has ended.
+    /// Keyed digest of an attempted password or token, used to recognise repeated attempts. It does
+    /// not reveal the secret and is meaningless outside this process.
     pub fn fingerprint(&self, secret: &[u8]) -> [u8; 16] {
         let digest = hmac_sha256(&*self.key, &[b"tried", secret]);
         let mut fingerprint = [0; 16];
@@ -85,9 +88,10 @@ impl PasswordCache {
         fingerprint
     }
 
-    /// Index of the verifier that the password matched a short while ago, if it is among these credentials.
+    /// Returns the index of the verifier that the password recently matched, if that verifier is
+    /// among these credentials.
     ///
-    /// A lookup by a digest under a secret key tells an attacker nothing by its duration.
+    /// Lookups use a digest under a secret key, so their timing leaks nothing.
     pub(crate) fn find(
         &self,
         credentials: &AccountPasswords,
@@ -112,7 +116,7 @@ impl PasswordCache {
             .copied()
     }
 
-    /// Records that the password matches `verifier`, one of the credentials'.
+    /// Records that the password matches `verifier`, which is one of the credentials' verifiers.
     pub(crate) fn insert(
         &self,
         credentials: &AccountPasswords,
@@ -154,7 +158,7 @@ impl PasswordCache {
         hmac_sha256(&*self.key, &[&verifier.to_bytes()])
     }
 
-    /// Locks the maps, even after a panic elsewhere: they are whole between any two statements.
+    /// Locks the maps, ignoring poisoning: they are consistent between any two statements.
     fn lock(&self) -> MutexGuard<'_, CacheGenerations> {
         self.generations
             .lock()

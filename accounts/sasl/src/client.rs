@@ -1,5 +1,4 @@
-//! Client side of the mechanisms: for mail that goes out through a smart host, and for tests of everything that logs
-//! in.
+//! Client side of the SASL mechanisms, for authenticating to a relay host and for tests.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use thiserror::Error;
@@ -10,8 +9,9 @@ use crate::{
     verifier::{ScramKeys, hmac_sha256},
 };
 
-/// SCRAM iterations that a server may ask for. RFC 7677 §4 demands 4,096 at least, so that the proof is not easy to
-/// guess from. A million take half a second; a server that wants more wants to keep us busy.
+/// Accepted range of SCRAM iteration counts from a server. RFC 7677 §4 requires at least 4,096, so
+/// that the password is hard to guess from the proof. A million iterations take half a second; more
+/// is treated as a denial of service.
 const ITERATIONS: std::ops::RangeInclusive<u32> = 4_096..=1_000_000;
 
 /// Client in an authentication exchange.
@@ -34,27 +34,27 @@ enum State {
     ServerFinal {
         signature: String,
     },
-    /// Waits for the server's verdict on a token, of which it explains only a refusal.
+    /// Token sent. A further challenge can only be the server's error message.
     TokenError,
     Finished,
-    /// The server broke the mechanism: nothing that it says counts any more.
+    /// The server violated the mechanism; nothing that it sends afterwards is trusted.
     Broken,
 }
 
-/// Fault of the server in an exchange.
+/// Server misbehavior detected during an exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum SaslClientError {
-    /// A challenge that the mechanism does not have.
+    /// The mechanism does not allow this challenge.
     #[error("unexpected challenge")]
     Unexpected,
-    /// The server does not know the password either.
-    #[error("the server's proof is wrong")]
+    /// The server failed to prove that it knows the password.
+    #[error("invalid server signature")]
     ServerProof,
 }
 
 impl SaslClient {
-    /// Client that takes the strongest binding of `bindings` with -PLUS, and says `n` without it. Where a mechanism
-    /// wants a token, the password is one.
+    /// Creates a client. With -PLUS it uses the strongest binding in `bindings`; otherwise it sends
+    /// the flag `n`. Token mechanisms use the password as the token.
     pub fn new(
         mechanism: Mechanism,
         user: &str,
@@ -68,7 +68,7 @@ impl SaslClient {
         };
         let plus = mechanism == Mechanism::ScramSha256Plus;
         let mut nonce = [0; 18];
-        getrandom::fill(&mut nonce).expect("a test machine has random bytes");
+        getrandom::fill(&mut nonce).expect("the system random number generator is available");
         SaslClient {
             mechanism,
             user: user.to_owned(),
@@ -84,14 +84,14 @@ impl SaslClient {
         }
     }
 
-    /// Replaces the GS2 header, to provoke the server in tests.
+    /// Overrides the GS2 header, to test the server's validation.
     #[must_use]
     pub fn with_gs2_header(mut self, header: &str) -> SaslClient {
         self.gs2_header = header.to_owned();
         self
     }
 
-    /// Initial response; `None` for LOGIN, which waits to be asked.
+    /// Initial response; `None` for LOGIN, which waits for a prompt.
     pub fn initial_response(&mut self) -> Option<Vec<u8>> {
         match self.mechanism {
             Mechanism::Plain => {
@@ -120,13 +120,15 @@ impl SaslClient {
         }
     }
 
-    /// True once all is said, and the server has proved that it knows the password where its mechanism asks for that:
-    /// only then its success means anything.
+    /// True once the client has sent all its messages and, if the mechanism requires it, the server
+    /// has proved that it knows the password. A success reply from the server must not be trusted
+    /// before then.
     pub fn is_finished(&self) -> bool {
         matches!(self.state, State::Finished | State::TokenError)
     }
 
-    /// Answers a challenge. An empty first challenge asks for the initial response. After an error the exchange is over.
+    /// Responds to a challenge. An empty first challenge requests the initial response. An error
+    /// ends the exchange.
     pub fn respond(&mut self, challenge: &[u8]) -> Result<Vec<u8>, SaslClientError> {
         let response = self.answer(challenge);
         if response.is_err() {

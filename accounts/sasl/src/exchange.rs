@@ -1,4 +1,4 @@
-//! State machine of one authentication, from the client's choice of a mechanism to its end.
+//! State machine for one SASL exchange, from mechanism selection to the outcome.
 
 use std::{fmt, mem, str};
 
@@ -6,97 +6,101 @@ use thiserror::Error;
 
 use crate::{
     AccountPasswords, BearerToken, ChannelBindings, FakeSaltKey, Mechanism, Password,
-    PasswordCheck, PasswordVerdict, TokenRequirements, TokenVerdict,
-    base64_response::RESPONSE_BASE64_LEN_MAX,
-    bearer, login, plain,
+    PasswordCheck, PasswordVerdict, TokenRequirements, TokenVerdict, bearer, login, plain,
     scram::{ClientFinal, ClientFirst, ServerFirst, VerifiedProof},
     token::TokenRefusal,
 };
 
-/// Longest name that is looked up, in bytes. An address has at most 64 + 1 + 253 (RFC 5321 §4.5.3.1); in UTF-8 a
-/// domain may be longer.
+/// Maximum length of a base64 response. RFC 4954 §4: servers accept authentication lines of up to
+/// 12,288 octets. This bounds the memory that an unauthenticated client can consume.
+pub const RESPONSE_BASE64_LEN_MAX: usize = 12_288;
+
+/// Maximum length in bytes of a login name. An address has at most 64 + 1 + 253
+/// (RFC 5321 §4.5.3.1), but a domain in UTF-8 may be longer.
 const NAME_LEN_MAX: usize = 512;
 
-/// Surroundings of an exchange.
+/// Connection properties and settings for an exchange.
 #[derive(Clone, Debug)]
 pub struct SaslContext {
     /// Channel bindings of the connection; the same that [`Mechanism::offered`] was called with.
     pub bindings: ChannelBindings,
-    /// Key of made-up salts, which hide which users exist.
+    /// Key for deriving fake salts, which prevent user enumeration.
     pub fake_salts: FakeSaltKey,
-    /// Tokens that are accepted; `None` where none are.
+    /// Requirements for bearer tokens; `None` if tokens are not accepted.
     pub tokens: Option<TokenRequirements>,
-    /// Domain of names without one; with `None` they are looked up as they are.
+    /// Domain appended to unqualified names; if `None`, they are looked up unchanged.
     pub default_domain: Option<String>,
 }
 
-/// Authentication under way.
+/// SASL exchange in progress.
 #[derive(Debug)]
 pub struct SaslExchange {
     context: SaslContext,
     state: State,
 }
 
-/// Next task for the driver of an exchange.
+/// Next action for the driver of an exchange.
 #[derive(Debug)]
 #[must_use]
 pub enum SaslStep {
-    /// Send this to the client, in base64, and hand its answer to [`SaslExchange::respond`].
+    /// Send this challenge to the client in base64, and pass its response to
+    /// [`SaslExchange::respond`].
     Challenge(Vec<u8>),
-    /// Find this user's passwords, and hand them to [`SaslExchange::provide_credentials`]. If the directory cannot be
-    /// asked, the driver ends the exchange with a temporary failure.
+    /// Look up this user's passwords and pass them to [`SaslExchange::provide_credentials`]. If the
+    /// directory is unavailable, the driver ends the exchange with a temporary failure.
     Lookup(String),
-    /// Find the user of this token, and hand the verdict to [`SaslExchange::provide_token_verdict`]. If the issuer
-    /// cannot be asked, the driver ends the exchange with a temporary failure.
+    /// Verify this token and pass the result to [`SaslExchange::provide_token_verdict`]. If the
+    /// issuer is unavailable, the driver ends the exchange with a temporary failure.
     Token(BearerToken),
-    /// Decide by [`PasswordCheck::check_cache`] or [`PasswordCheck::check_hash`], and hand the verdict to
-    /// [`SaslExchange::provide_password_verdict`].
+    /// Verify the password with [`PasswordCheck::check_cache`] or [`PasswordCheck::check_hash`],
+    /// and pass the result to [`SaslExchange::provide_password_verdict`].
     Check(PasswordCheck),
     /// The client is authenticated.
     Done(SaslSuccess),
-    /// The client is not authenticated, or broke the protocol.
+    /// Authentication failed, or the client violated the protocol.
     Failed(SaslFailure),
 }
 
 /// Result of a successful exchange.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SaslSuccess {
-    /// Name that was looked up.
+    /// Login name of the authenticated user, as looked up in the directory.
     pub user: String,
-    /// Index in [`AccountPasswords::verifiers`]; `None` if it was a token.
+    /// Index of the matching password in [`AccountPasswords::verifiers`]; `None` for a token login.
     pub credential: Option<usize>,
     /// Mechanism; `None` for a password without SASL.
     pub mechanism: Option<Mechanism>,
 }
 
-/// Reason of a failed exchange. Clients may learn these differences; an unknown user is [`SaslFailure::Credentials`]
-/// like a wrong password.
+/// Reason why an exchange failed. Safe to report to clients: both an unknown user and a wrong
+/// password yield [`SaslFailure::Credentials`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum SaslFailure {
     /// Unknown user, or wrong password.
     #[error("invalid credentials")]
     Credentials,
-    /// The client sent no token, to learn which one is wanted.
-    #[error("a token is missing")]
+    /// The client sent no token, to query the token requirements.
+    #[error("missing bearer token")]
     NoToken,
-    /// The client wants to act as somebody else.
+    /// The client requested another user's authorization identity.
     #[error("authorization identity refused")]
     AuthzidRefused,
-    /// The client's TLS connection is not ours, or somebody removed -PLUS from our announcement.
+    /// The channel binding does not match our TLS connection, or -PLUS was stripped from our
+    /// mechanism list.
     #[error("channel binding mismatch")]
     ChannelBinding,
-    /// The client broke the mechanism's grammar.
+    /// The client's message violates the mechanism's syntax.
     #[error("malformed authentication message")]
     Malformed,
-    /// A message came that was not due. The fault may be the driver's.
+    /// A message arrived in the wrong state. This may be a bug in the driver.
     #[error("authentication message out of order")]
     OutOfOrder,
-    /// The fault is ours: no random bytes, for example. The client may try again.
+    /// Server-side error, such as a random number generator failure. The client may retry.
     #[error("temporary authentication failure")]
     Temporary,
 }
 
-/// State, named by what it awaits.
+/// State of the exchange, named after the input that it awaits.
 enum State {
     PlainResponse,
     LoginUser,
@@ -113,7 +117,7 @@ enum State {
     TokenResponse(Mechanism),
     TokenVerdict(Mechanism, Option<String>),
     TokenAccount(Mechanism, SaslIdentities),
-    /// The error was sent; whatever the client answers ends the exchange.
+    /// The error challenge has been sent; any response ends the exchange.
     TokenRefused(TokenRefusal),
     Over,
 }
@@ -125,8 +129,8 @@ pub(crate) struct SaslIdentities {
 }
 
 impl SaslContext {
-    /// Form of a client's name that is looked up: without the blank that a phone's keyboard puts behind a word, and
-    /// with a domain.
+    /// Normalizes a login name for lookup: strips the trailing space that phone keyboards add, and
+    /// appends the default domain.
     fn complete_name(&self, name: &str) -> String {
         let name = name.trim();
         match &self.default_domain {
@@ -161,7 +165,7 @@ impl SaslIdentities {
         Ok(SaslIdentities { authcid, authzid })
     }
 
-    /// Completes both names.
+    /// Normalizes both identities for lookup.
     fn with_complete_names(self, context: &SaslContext) -> SaslIdentities {
         SaslIdentities {
             authcid: context.complete_name(&self.authcid),
@@ -169,7 +173,7 @@ impl SaslIdentities {
         }
     }
 
-    /// True if the client acts for itself: no user may act for another one.
+    /// True if the client acts as its own user.
     pub(crate) fn is_authorized(&self) -> bool {
         self.authzid
             .as_ref()
@@ -178,7 +182,7 @@ impl SaslIdentities {
 }
 
 impl SaslExchange {
-    /// Begins an exchange, with the client's initial response if it sent one.
+    /// Starts an exchange, with the client's initial response if it sent one.
     pub fn start(
         mechanism: Mechanism,
         initial: Option<&[u8]>,
@@ -201,7 +205,8 @@ impl SaslExchange {
         (exchange, step)
     }
 
-    /// Begins with a name and a password that came without SASL: IMAP's LOGIN, POP3's USER and PASS.
+    /// Starts an exchange from a name and password received without SASL: IMAP LOGIN, or POP3 USER
+    /// and PASS.
     pub fn with_password(
         user: &[u8],
         password: &[u8],
@@ -218,7 +223,7 @@ impl SaslExchange {
         (exchange, step)
     }
 
-    /// Continues with the client's answer to a challenge, decoded.
+    /// Continues with the client's decoded response to a challenge.
     pub fn respond(&mut self, response: &[u8]) -> SaslStep {
         if response.len() > RESPONSE_BASE64_LEN_MAX {
             return self.fail(SaslFailure::Malformed);
@@ -257,8 +262,8 @@ impl SaslExchange {
                 self.state = State::ScramAcknowledgement(success);
                 Ok(SaslStep::Challenge(server_final))
             }
-            // RFC 4954 and RFC 9051 carry no data with success: the server's proof went out as a challenge, and the
-            // client's answer is empty.
+            // RFC 4954 and RFC 9051 allow no additional data with success, so the server's proof
+            // was sent as a challenge and the client's response is empty.
             State::ScramAcknowledgement(success) if response.is_empty() => {
                 Ok(SaslStep::Done(success))
             }
@@ -276,7 +281,8 @@ impl SaslExchange {
                     None => Ok(self.refuse_token(mechanism, TokenRefusal::NoToken)),
                 }
             }
-            // RFC 7628 §3.2.3: the client answers `%x01`, with XOAUTH2 nothing; it makes no difference.
+            // RFC 7628 §3.2.3: the client responds with `%x01`, or with nothing for XOAUTH2. The
+            // content is ignored.
             State::TokenRefused(refusal) => Err(refusal.failure()),
             State::PasswordCredentials(..)
             | State::PasswordVerdict(..)
@@ -299,7 +305,7 @@ impl SaslExchange {
         SaslStep::Lookup(user)
     }
 
-    /// Continues with the verdict on a token.
+    /// Continues with the result of token verification.
     pub fn provide_token_verdict(&mut self, verdict: TokenVerdict) -> SaslStep {
         let (mechanism, authzid) = match mem::replace(&mut self.state, State::Over) {
             State::TokenVerdict(mechanism, authzid) => (mechanism, authzid),
@@ -312,8 +318,8 @@ impl SaslExchange {
                 return self.refuse_token(mechanism, TokenRefusal::InsufficientScope);
             }
         };
-        // A token of another user is as good as none. The issuer has to name its user in full: its `alice` may be
-        // somebody else here.
+        // A token for another user is treated as invalid. The issuer must give a fully qualified
+        // name, because its `alice` may be a different person here.
         let authzid = authzid.map(|name| self.context.complete_name(&name));
         let names = SaslIdentities::new(user.as_bytes(), authzid.as_ref().map(String::as_bytes));
         match names {
@@ -325,8 +331,8 @@ impl SaslExchange {
         }
     }
 
-    /// Failure that is certain, though the exchange still waits: the client has been told that its token is refused,
-    /// and may never answer.
+    /// Returns the failure if the exchange is certain to fail but still awaits a response. The
+    /// client has been told that its token was rejected, and may never respond.
     pub fn pending_failure(&self) -> Option<SaslFailure> {
         match &self.state {
             State::TokenRefused(refusal) => Some(refusal.failure()),
@@ -345,13 +351,36 @@ impl SaslExchange {
         }
     }
 
-    /// Continues with the passwords from the directory: `None` if there is no such user, or none that may log in
-    /// here.
+    /// True if the pending [`SaslStep::Lookup`] is for a password, and not for a verified token.
+    pub fn is_by_password(&self) -> bool {
+        matches!(
+            self.state,
+            State::PasswordCredentials(..) | State::ScramCredentials(_)
+        )
+    }
+
+    /// Takes the name of another user that the client wants to act as. Call this in response to
+    /// [`SaslStep::Lookup`]. The exchange then no longer fails with
+    /// [`SaslFailure::AuthzidRefused`]: authorization is left to the driver.
+    pub fn take_authzid(&mut self) -> Option<String> {
+        let names = match &mut self.state {
+            State::PasswordCredentials(_, names, _) => names,
+            State::ScramCredentials(first) => &mut first.names,
+            _ => return None,
+        };
+        match names.is_authorized() {
+            true => None,
+            false => names.authzid.take(),
+        }
+    }
+
+    /// Continues with the passwords from the directory; `None` if the user does not exist or may
+    /// not log in here.
     pub fn provide_credentials(&mut self, found: Option<AccountPasswords>) -> SaslStep {
         let exists = found.is_some();
         let found = found.filter(|credentials| !credentials.verifiers.is_empty());
         match mem::replace(&mut self.state, State::Over) {
-            // A token needs no password beside it.
+            // A token login does not require the account to have a password.
             State::TokenAccount(mechanism, names) if exists => SaslStep::Done(SaslSuccess {
                 user: names.authcid,
                 credential: None,
@@ -380,11 +409,12 @@ impl SaslExchange {
         }
     }
 
-    /// Continues with the verdict on a password.
+    /// Continues with the result of the password check.
     pub fn provide_password_verdict(&mut self, verdict: PasswordVerdict) -> SaslStep {
         match mem::replace(&mut self.state, State::Over) {
             State::PasswordVerdict(mechanism, names) => match verdict.credential() {
-                // Only a client that knows the password hears this, as it tells that the user exists.
+                // This error reveals that the user exists, so return it only if the password is
+                // correct.
                 Some(_) if !names.is_authorized() => self.fail(SaslFailure::AuthzidRefused),
                 Some(credential) => SaslStep::Done(SaslSuccess {
                     user: names.authcid,

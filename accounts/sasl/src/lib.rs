@@ -1,8 +1,9 @@
-//! SASL (RFC 4422) on the server's side: PLAIN, LOGIN, SCRAM-SHA-256, SCRAM-SHA-256-PLUS, OAUTHBEARER and XOAUTH2 as
-//! state machines, and the stored form of passwords.
+//! Server-side SASL (RFC 4422): state machines for PLAIN, LOGIN, SCRAM-SHA-256, SCRAM-SHA-256-PLUS,
+//! OAUTHBEARER and XOAUTH2, and the stored password format.
 //!
-//! An [`SaslExchange`] is driven step by step. Its driver sends the challenges, looks the user up, has tokens
-//! checked, and runs the one costly step, [`PasswordCheck::check_hash`], off the async threads:
+//! A [`SaslExchange`] is driven step by step. The driver sends the challenges, looks up the user,
+//! verifies tokens, and runs the one expensive step, [`PasswordCheck::check_hash`], off the async
+//! threads:
 //!
 //! ```text
 //! let (mut exchange, mut step) = SaslExchange::start(mechanism, initial_response, context);
@@ -18,16 +19,17 @@
 //! }
 //! ```
 //!
-//! An unknown user takes the same steps as a wrong password: the same challenges, the same costs, the same end. An
-//! unknown user with a valid token hears the same as one with an invalid token.
+//! An unknown user is indistinguishable from a wrong password: the challenges, the cost and the
+//! outcome are the same. Likewise, a valid token for an unknown user gets the same response as an
+//! invalid token.
 //!
-//! With the feature `client`, `SaslClient` is the other side, for smart hosts and for tests.
+//! The `client` feature adds `SaslClient`, the client side, for relay hosts and tests.
 //!
-//! *Architecture Invariant:* this crate knows no sockets, no directory and no async runtime; it never learns the
-//! reason for which a user was not found. No password, token, proof or key appears in a `Debug` output.
+//! *Architecture Invariant:* this crate knows nothing of sockets, the directory or an async
+//! runtime, and never learns why a user was not found. No password, token, proof or key appears in
+//! `Debug` output.
 
 mod app_password;
-mod base64_response;
 mod bearer;
 mod cache;
 #[cfg(any(test, feature = "client"))]
@@ -43,14 +45,13 @@ mod token;
 mod verifier;
 
 pub use app_password::AppPassword;
-pub use base64_response::{
-    ClientResponse, ClientResponseError, RESPONSE_BASE64_LEN_MAX, encode_challenge,
-};
 pub use cache::PasswordCache;
 #[cfg(any(test, feature = "client"))]
 pub use client::{SaslClient, SaslClientError};
-pub use exchange::{SaslContext, SaslExchange, SaslFailure, SaslStep, SaslSuccess};
-pub use mechanism::{ChannelBindings, Mechanism, MechanismPolicy};
+pub use exchange::{
+    RESPONSE_BASE64_LEN_MAX, SaslContext, SaslExchange, SaslFailure, SaslStep, SaslSuccess,
+};
+pub use mechanism::{ChannelBindings, Mechanism};
 pub use password::{AccountPasswords, Password, PasswordCheck, PasswordError, PasswordVerdict};
 pub use password_quality::{PasswordWeakness, is_password_hash, password_weakness};
 pub use token::{BearerToken, TOKEN_LEN_MAX, TokenRequirements, TokenVerdict};

@@ -1,4 +1,4 @@
-//! Mechanisms, the selection to announce, and the channels that they may bind to.
+//! SASL mechanisms, the rules for advertising them, and channel bindings.
 
 use std::{fmt, str::FromStr};
 
@@ -11,36 +11,27 @@ pub enum Mechanism {
     ScramSha256,
     /// RFC 4616.
     Plain,
-    /// draft-murchison-sasl-login-00: obsolete, and the only one that some clients speak.
+    /// draft-murchison-sasl-login-00: obsolete, but the only mechanism that some clients support.
     Login,
     /// RFC 7628.
     OAuthBearer,
-    /// Forerunner of OAUTHBEARER by Google and Microsoft, which most clients speak.
+    /// Google's and Microsoft's predecessor of OAUTHBEARER, which most clients support.
     XOAuth2,
 }
 
-/// Channel binding data of the surrounding TLS connection. Both are absent on a plain connection.
+/// Channel binding data of the underlying TLS connection. Both fields are `None` without TLS.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct ChannelBindings {
-    /// `tls-exporter` (RFC 9266), of TLS 1.3 connections.
+    /// `tls-exporter` (RFC 9266), for TLS 1.3 connections.
     pub tls_exporter: Option<[u8; 32]>,
     /// `tls-server-end-point` (RFC 5929 §4): a hash of our certificate.
     pub tls_server_end_point: Option<Vec<u8>>,
 }
 
-/// Restriction of the mechanisms that a session may offer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MechanismPolicy {
-    /// The connection is confidential, or the site permits passwords without TLS.
-    Everything,
-    /// No mechanism that shows the password to an eavesdropper.
-    NoPlaintext,
-}
-
 impl Mechanism {
-    /// All mechanisms. Those with a password come first, the strongest before the others: clients are told to take
-    /// the first that they know. Those with a token come last, where a client that has a password does not run into
-    /// them; one that has a token looks for nothing else.
+    /// All mechanisms, in advertised order. Password mechanisms come first, strongest first,
+    /// because clients are advised to pick the first one that they support. Token mechanisms come
+    /// last, so that password clients do not pick them; a client with a token looks only for those.
     pub const ALL: [Mechanism; 6] = [
         Mechanism::ScramSha256Plus,
         Mechanism::ScramSha256,
@@ -50,7 +41,7 @@ impl Mechanism {
         Mechanism::XOAuth2,
     ];
 
-    /// Mechanisms with a password.
+    /// Password-based mechanisms.
     pub const PASSWORD: [Mechanism; 4] = [
         Mechanism::ScramSha256Plus,
         Mechanism::ScramSha256,
@@ -70,22 +61,22 @@ impl Mechanism {
         }
     }
 
-    /// True if the secret crosses the wire as it is.
-    pub const fn sends_plaintext_secret(self) -> bool {
-        matches!(self, Mechanism::Plain | Mechanism::Login) || self.uses_token()
-    }
-
     /// True if the client authenticates by a bearer token.
     pub const fn uses_token(self) -> bool {
         matches!(self, Mechanism::OAuthBearer | Mechanism::XOAuth2)
     }
 
-    /// Mechanisms to announce, in the order of [`Mechanism::ALL`]. `tokens` is true if bearer tokens can be checked.
-    /// -PLUS is announced exactly when there is something to bind to: the check for downgrades (RFC 5802 §6) rests on
-    /// that, so announce no other list.
+    /// True for the SCRAM mechanisms, in which the server never sees the password.
+    pub const fn is_scram(self) -> bool {
+        matches!(self, Mechanism::ScramSha256Plus | Mechanism::ScramSha256)
+    }
+
+    /// Mechanisms to advertise, in the order of [`Mechanism::ALL`]. `tokens` is true if bearer
+    /// tokens can be verified. -PLUS is included exactly when a channel binding is available.
+    /// Downgrade detection (RFC 5802 §6) relies on this, so advertise either all of its SCRAM
+    /// mechanisms or none.
     pub fn offered(
         bindings: &ChannelBindings,
-        policy: MechanismPolicy,
         tokens: bool,
     ) -> impl Iterator<Item = Mechanism> + use<> {
         let plus = bindings.is_available();
@@ -93,22 +84,19 @@ impl Mechanism {
             .into_iter()
             .filter(move |mechanism| match mechanism {
                 Mechanism::ScramSha256Plus => plus,
-                Mechanism::ScramSha256 => true,
-                Mechanism::Plain | Mechanism::Login => policy == MechanismPolicy::Everything,
-                Mechanism::OAuthBearer | Mechanism::XOAuth2 => {
-                    tokens && policy == MechanismPolicy::Everything
-                }
+                Mechanism::ScramSha256 | Mechanism::Plain | Mechanism::Login => true,
+                Mechanism::OAuthBearer | Mechanism::XOAuth2 => tokens,
             })
     }
 }
 
 impl ChannelBindings {
-    /// True if there is anything to bind to.
+    /// True if any channel binding is available.
     pub fn is_available(&self) -> bool {
         self.tls_exporter.is_some() || self.tls_server_end_point.is_some()
     }
 
-    /// Data of the channel binding with that registered name.
+    /// Returns the data of the channel binding with the given registered name.
     pub(crate) fn binding_data(&self, name: &str) -> Option<&[u8]> {
         match name {
             "tls-exporter" => self.tls_exporter.as_ref().map(<[u8; 32]>::as_slice),
@@ -134,7 +122,7 @@ impl fmt::Display for Mechanism {
     }
 }
 
-/// Reads a mechanism's name in any case, as clients write it.
+/// Parses a mechanism name, ignoring case.
 impl FromStr for Mechanism {
     type Err = ();
 
@@ -152,34 +140,23 @@ mod tests {
 
     #[test]
     fn offers_what_the_connection_permits() {
-        let names_with = |bindings: &ChannelBindings, policy, tokens| {
-            Mechanism::offered(bindings, policy, tokens)
+        let names_with = |bindings: &ChannelBindings, tokens| {
+            Mechanism::offered(bindings, tokens)
                 .map(Mechanism::name)
                 .collect::<Vec<_>>()
                 .join(" ")
         };
-        let names = |bindings: &ChannelBindings, policy| names_with(bindings, policy, false);
+        let names = |bindings: &ChannelBindings| names_with(bindings, false);
         let none = ChannelBindings::default();
         let tls = ChannelBindings {
             tls_exporter: Some([7; 32]),
             tls_server_end_point: None,
         };
-        assert_eq!(names(&none, MechanismPolicy::NoPlaintext), "SCRAM-SHA-256");
+        assert_eq!(names(&none), "SCRAM-SHA-256 PLAIN LOGIN");
+        assert_eq!(names(&tls), "SCRAM-SHA-256-PLUS SCRAM-SHA-256 PLAIN LOGIN");
         assert_eq!(
-            names(&none, MechanismPolicy::Everything),
-            "SCRAM-SHA-256 PLAIN LOGIN"
-        );
-        assert_eq!(
-            names(&tls, MechanismPolicy::Everything),
-            "SCRAM-SHA-256-PLUS SCRAM-SHA-256 PLAIN LOGIN"
-        );
-        assert_eq!(
-            names_with(&none, MechanismPolicy::Everything, true),
+            names_with(&none, true),
             "SCRAM-SHA-256 PLAIN LOGIN OAUTHBEARER XOAUTH2"
-        );
-        assert_eq!(
-            names_with(&none, MechanismPolicy::NoPlaintext, true),
-            "SCRAM-SHA-256"
         );
         assert_eq!("xoauth2".parse(), Ok(Mechanism::XOAuth2));
         assert_eq!("scram-sha-256-plus".parse(), Ok(Mechanism::ScramSha256Plus));

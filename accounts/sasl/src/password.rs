@@ -1,4 +1,4 @@
-//! Passwords in the clear: their preparation, and their check against what is stored.
+//! Plaintext passwords: preparation, and verification against stored verifiers.
 
 use std::{fmt, str};
 
@@ -12,15 +12,18 @@ use crate::{
     verifier::{Argon2Hash, StoredHash},
 };
 
-/// Longest password, in bytes: it bounds the cost of preparing and hashing one. Far above what anybody types; PLAIN
-/// carries no more than that in practice.
+/// Maximum password length in bytes, which bounds the cost of preparing and hashing. Far longer
+/// than any typed password; in practice PLAIN carries no more.
 const PASSWORD_LEN_MAX: usize = 1_024;
 
-/// Prepared password. It is wiped from memory when it is dropped.
+/// Prepared password. Zeroized on drop.
 #[derive(Clone)]
-pub struct Password(Zeroizing<Vec<u8>>);
+pub struct Password {
+    prepared: Zeroizing<Vec<u8>>,
+    sent: Zeroizing<Vec<u8>>,
+}
 
-/// Error of bytes that are no password.
+/// Reason why a byte string is not a valid password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum PasswordError {
     /// Not UTF-8.
@@ -30,27 +33,27 @@ pub enum PasswordError {
     #[error("a password must not be empty")]
     Empty,
     /// More than 1,024 bytes.
-    #[error("a password may have 1,024 bytes at most")]
+    #[error("a password must not exceed 1,024 bytes")]
     TooLong,
     /// A line break or another control character, which no protocol carries reliably.
-    #[error("a password must not hold control characters")]
+    #[error("a password must not contain control characters")]
     ControlCharacter,
 }
 
-/// Passwords of an account that may log in here, as the directory holds them.
+/// An account's passwords that are valid for this login, as stored in the directory.
 #[derive(Clone, Debug)]
 pub struct AccountPasswords {
-    /// Account that they belong to.
+    /// Account that the passwords belong to.
     pub account: AccountId,
-    /// Version, which changes whenever one of the account's passwords is set, removed or disabled: cached checks of
-    /// older versions do not count.
+    /// Credentials version. Changes whenever one of the account's passwords is set, removed or
+    /// disabled, which invalidates cached checks.
     pub version: u64,
     /// One verifier for each password. [`SaslSuccess::credential`](crate::SaslSuccess::credential) is an index into
     /// this list.
     pub verifiers: Vec<PasswordVerifier>,
 }
 
-/// Password that is still to be compared with the stored ones.
+/// Password awaiting verification against the stored verifiers.
 pub struct PasswordCheck {
     password: Password,
     credentials: Option<AccountPasswords>,
@@ -62,8 +65,9 @@ pub struct PasswordCheck {
 pub struct PasswordVerdict(Option<usize>);
 
 impl Password {
-    /// Prepares a password as SASLprep does (RFC 4013). A password that SASLprep refuses because Unicode 3.2 did not
-    /// know a character yet (an emoji, for example) is taken as it is, as PostgreSQL does: clients send it so.
+    /// Prepares a password with SASLprep (RFC 4013). A password that SASLprep rejects for a
+    /// character unassigned in Unicode 3.2 (an emoji, for example) is used unchanged, as in
+    /// PostgreSQL, because clients send it that way.
     pub fn prepare(password: &[u8]) -> Result<Password, PasswordError> {
         if password.len() > PASSWORD_LEN_MAX {
             return Err(PasswordError::TooLong);
@@ -79,21 +83,32 @@ impl Password {
         if prepared.is_empty() {
             return Err(PasswordError::Empty);
         }
-        Ok(Password(prepared))
+        let sent = Zeroizing::new(password.to_vec());
+        Ok(Password { prepared, sent })
     }
 
-    /// Letters and digits need no preparation.
+    /// The password as the client sent it, in UTF-8. Other servers do not prepare passwords.
+    pub fn as_sent(&self) -> &[u8] {
+        &self.sent
+    }
+
+    /// Wraps ASCII letters and digits, which need no preparation.
     pub(crate) fn from_ascii(text: &str) -> Password {
-        Password(Zeroizing::new(text.as_bytes().to_vec()))
+        let sent = Zeroizing::new(text.as_bytes().to_vec());
+        Password {
+            prepared: sent.clone(),
+            sent,
+        }
     }
 
     pub(crate) fn as_bytes(&self) -> &[u8] {
-        &self.0
+        &self.prepared
     }
 }
 
 impl PasswordCheck {
-    pub(crate) fn new(
+    /// Prepares a check against `credentials`. Without any, the password is hashed with `fake_salt`.
+    pub fn new(
         password: Password,
         credentials: Option<AccountPasswords>,
         fake_salt: PasswordSalt,
@@ -105,13 +120,18 @@ impl PasswordCheck {
         }
     }
 
+    /// The password to be checked.
+    pub fn password(&self) -> &Password {
+        &self.password
+    }
+
     /// Digest of the password, see [`PasswordCache::fingerprint`].
     pub fn fingerprint(&self, cache: &PasswordCache) -> [u8; 16] {
         cache.fingerprint(self.password.as_bytes())
     }
 
-    /// Looks the password up among the app passwords and in the cache, within microseconds. `None` means that
-    /// [`PasswordCheck::check_hash`] must decide; this never says no.
+    /// Fast path: checks the app passwords and the cache, within microseconds. Never rejects a
+    /// password; `None` means that [`PasswordCheck::check_hash`] must decide.
     pub fn check_cache(&self, cache: &PasswordCache) -> Option<PasswordVerdict> {
         let credentials = self.credentials.as_ref()?;
         let index = self
@@ -120,8 +140,9 @@ impl PasswordCheck {
         Some(PasswordVerdict(Some(index)))
     }
 
-    /// Hashes the password and compares: tens of milliseconds and 19 MiB, so run it off the async threads, and only a
-    /// few at once. An unknown user costs as much as a known one.
+    /// Hashes the password and compares it with the verifiers. Takes tens of milliseconds and 19
+    /// MiB, so run it off the async threads with limited concurrency. The cost is the same for an
+    /// unknown user.
     pub fn check_hash(self, cache: &PasswordCache) -> PasswordVerdict {
         let Some(credentials) = &self.credentials else {
             Argon2Hash::fake(self.fake_salt).compute(self.password.as_bytes());
@@ -145,8 +166,8 @@ impl PasswordCheck {
         })
     }
 
-    /// Finds the matching verifier among those of chosen passwords. One hash serves all verifiers that share a salt, as
-    /// those of an account do.
+    /// Finds the matching verifier among the user-chosen passwords. Verifiers that share a salt, as
+    /// an account's do, need only one hash computation.
     fn find_by_hash(&self, verifiers: &[PasswordVerifier]) -> Option<usize> {
         let mut computed: Vec<(&Argon2Hash, [u8; 32])> = Vec::with_capacity(1);
         let mut found = None;
@@ -168,7 +189,8 @@ impl PasswordCheck {
             }
         }
         if computed.is_empty() {
-            // A user who has app passwords alone costs as much as any other.
+            // Compute a dummy hash, so that a user with only app passwords takes as long as any
+            // other.
             Argon2Hash::fake(self.fake_salt).compute(self.password.as_bytes());
         }
         found
@@ -176,6 +198,12 @@ impl PasswordCheck {
 }
 
 impl PasswordVerdict {
+    /// Verdict for a password that the driver has verified by other means. `credential` is reported
+    /// as [`SaslSuccess::credential`](crate::SaslSuccess::credential).
+    pub const fn verified(credential: usize) -> PasswordVerdict {
+        PasswordVerdict(Some(credential))
+    }
+
     /// Index of the matching password in [`AccountPasswords::verifiers`]; `None` if none matched.
     pub const fn credential(self) -> Option<usize> {
         self.0
@@ -184,7 +212,7 @@ impl PasswordVerdict {
 
 impl PartialEq for Password {
     fn eq(&self, other: &Password) -> bool {
-        self.0.ct_eq(&other.0).into()
+        self.prepared.ct_eq(&other.prepared).into()
     }
 }
 
@@ -211,7 +239,8 @@ mod tests {
     #[test]
     fn prepares_as_rfc_4013_shows() {
         let prepared = |text: &str| {
-            Password::prepare(text.as_bytes()).map(|p| String::from_utf8(p.0.to_vec()).unwrap())
+            Password::prepare(text.as_bytes())
+                .map(|p| String::from_utf8(p.prepared.to_vec()).unwrap())
         };
         // RFC 4013 §3.
         assert_eq!(prepared("I\u{ad}X").as_deref(), Ok("IX"));

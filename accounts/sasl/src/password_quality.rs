@@ -1,15 +1,15 @@
-//! Checks of a password that a person has chosen.
+//! Strength checks for user-chosen passwords.
 //!
-//! As NIST SP 800-63B §5.1.1.2 asks, there are no composition rules: a password is weak if it is short, a common word,
-//! a repetition, a sequence, or the user's own name.
+//! Following NIST SP 800-63B §5.1.1.2, there are no composition rules: a password is weak if it is
+//! short, a common word, a repetition, a sequence, or the user's own name.
 
 use mailrook_types::Address;
 use thiserror::Error;
 
-/// Shortest password that is not weak.
+/// Minimum length of a password that is not considered weak.
 const CHARS_MIN: usize = 8;
 
-/// Words that guessers try first, with and without digits after them.
+/// Words that attackers try first, with or without trailing digits.
 const COMMON_WORDS: &str = "admin administrator azerty baseball basketball changeme computer contrasena default \
     dragon email football geheim hallo hello iloveyou internet letmein login mail mailrook master monkey motdepasse \
     pass passwd password passwort princess qwerty qwertz root secret shadow starwars summer sunshine superman test \
@@ -27,7 +27,7 @@ const SEQUENCES: [&str; 8] = [
     "1qaz2wsx3edc4rfv5tgb",
 ];
 
-/// Dovecot's and OpenLDAP's password schemes, by the start of their names.
+/// Name prefixes of Dovecot and OpenLDAP password schemes.
 const HASH_SCHEMES: [&str; 19] = [
     "APR1",
     "ARGON2",
@@ -55,32 +55,34 @@ const CRYPT_METHODS: [&str; 14] = [
     "1", "2a", "2b", "2x", "2y", "5", "6", "7", "y", "gy", "apr1", "argon2d", "argon2i", "argon2id",
 ];
 
-/// Length of the digest of the shortest of them, MD5-crypt.
+/// Length of the shortest crypt digest, that of MD5-crypt.
 const CRYPT_DIGEST_CHARS_MIN: usize = 22;
 
 /// Reason why a password is easy to guess.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum PasswordWeakness {
-    /// It has too few characters.
-    #[error("a password has at least {CHARS_MIN} characters")]
+    /// The password is too short.
+    #[error("a password must have at least {CHARS_MIN} characters")]
     Short,
-    /// It is a common word, a sequence or a repetition.
+    /// The password is a common word, a sequence or a repetition.
     #[error(
         "the password is a common word or pattern: choose another, such as four unrelated words"
     )]
     Common,
-    /// It is the address, or a part of it.
-    #[error("the password is made of the address: choose another, such as four unrelated words")]
+    /// The password is the user's address or a part of it.
+    #[error(
+        "the password is based on the email address: choose another, such as four unrelated words"
+    )]
     OwnName,
 }
 
-/// Weakness of a password for the account `user`, if it has one.
+/// Returns the reason why a password is weak for the account `user`, if it is.
 pub fn password_weakness(password: &str, user: &Address) -> Option<PasswordWeakness> {
     if password.chars().count() < CHARS_MIN {
         return Some(PasswordWeakness::Short);
     }
     let password = password.to_lowercase();
-    // `summer2026!` is `summer`.
+    // Reduce `summer2026!` to `summer`.
     let stem = password.trim_end_matches(|c: char| c.is_ascii_digit() || c.is_ascii_punctuation());
     let is_word = |word: &str| stem == word || without_substitutions(stem) == word;
     let user = user.to_string().to_lowercase();
@@ -93,11 +95,11 @@ pub fn password_weakness(password: &str, user: &Address) -> Option<PasswordWeakn
     is_common.then_some(PasswordWeakness::Common)
 }
 
-/// True if the text is the stored form of a password: `{SSHA}…`, `$6$…`.
+/// True if the text looks like a password hash: `{SSHA}…`, `$6$…`.
 pub fn is_password_hash(text: &str) -> bool {
     if let Some((scheme, value)) = text.strip_prefix('{').and_then(|rest| rest.split_once('}')) {
         let scheme = scheme.to_ascii_uppercase();
-        // Variants go on with a size or an encoding: `SHA512-CRYPT`, `SSHA.b64`, `ARGON2ID`.
+        // Variants append a size or an encoding: `SHA512-CRYPT`, `SSHA.b64`, `ARGON2ID`.
         let is_variant = |rest: &str| {
             matches!(rest, "" | "I" | "ID" | "TEXT") || !rest.starts_with(char::is_alphabetic)
         };

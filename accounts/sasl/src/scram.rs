@@ -1,4 +1,4 @@
-//! The messages of SCRAM (RFC 5802 §7) as the server reads and writes them, and the proof.
+//! Server-side parsing and formatting of SCRAM messages (RFC 5802 §7), and proof verification.
 
 use std::str;
 
@@ -13,9 +13,10 @@ use crate::{
     verifier::{ScramVerifier, hmac_sha256},
 };
 
-/// Longest nonce taken from a client: far above the 32 bytes that clients use; it is echoed.
+/// Maximum length of a client nonce, which the server echoes. Far above the 32 bytes that clients
+/// use.
 const CLIENT_NONCE_LEN_MAX: usize = 256;
-/// Length of our nonce: 18 bytes give 24 characters of base64, and are far beyond guessing.
+/// Length of the server nonce: 18 bytes, or 24 base64 characters, which is infeasible to guess.
 const SERVER_NONCE_LEN: usize = 18;
 
 /// The client's first message.
@@ -25,23 +26,24 @@ pub(crate) struct ClientFirst {
     /// Message without the GS2 header, as it is signed.
     bare: String,
     nonce: String,
-    /// Value that `c=` must repeat: the GS2 header and the data of the channel binding.
+    /// Expected value of the client's `c=` attribute: the GS2 header and the channel binding data.
     expected_binding: Vec<u8>,
 }
 
-/// Our first message, and the data to judge the answer by.
+/// The server's first message, and the state needed to verify the client's response.
 pub(crate) struct ServerFirst {
     /// Message on the wire.
     pub(crate) message: String,
     client: ClientFirst,
     nonce: String,
-    /// Verifiers that the proof may fit; at least one, all with the salt and iterations that the message names.
+    /// Verifiers that the proof may match. There is at least one, and all have the salt and
+    /// iteration count sent in the message.
     candidates: Vec<Candidate>,
 }
 
 struct Candidate {
-    /// Index in [`AccountPasswords::verifiers`]; `None` for the made-up verifier of an unknown user, which no proof
-    /// fits.
+    /// Index of the password in [`AccountPasswords::verifiers`]; `None` for the fake verifier of an
+    /// unknown user, which matches no proof.
     credential: Option<usize>,
     verifier: ScramVerifier,
 }
@@ -54,14 +56,14 @@ pub(crate) struct ClientFinal<'a> {
     proof: [u8; 32],
 }
 
-/// Valid proof of the client, with our own for the last message.
+/// Result of a valid client proof, with the server signature for the final message.
 pub(crate) struct VerifiedProof {
     pub(crate) success: SaslSuccess,
     pub(crate) server_final: Vec<u8>,
 }
 
 impl ClientFirst {
-    /// Reads `gs2-header client-first-message-bare`. `plus` is true if the client chose -PLUS.
+    /// Parses `gs2-header client-first-message-bare`. `plus` is true if the client chose -PLUS.
     pub(crate) fn parse(
         message: &[u8],
         plus: bool,
@@ -77,7 +79,7 @@ impl ClientFirst {
             None => return Err(SaslFailure::Malformed),
         };
 
-        // `m=` would announce a mandatory extension (RFC 5802 §5.1); we know none.
+        // `m=` would announce a mandatory extension (RFC 5802 §5.1); we support none.
         let mut attributes = bare.split(',');
         let user = attributes
             .next()
@@ -114,7 +116,8 @@ impl ClientFirst {
     }
 }
 
-/// Data to bind to, if the client's flag agrees with our announcement (RFC 5802 §6).
+/// Returns the channel binding data, if the client's flag is consistent with the advertised
+/// mechanisms (RFC 5802 §6).
 fn check_binding_flag<'a>(
     flag: &str,
     plus: bool,
@@ -122,13 +125,14 @@ fn check_binding_flag<'a>(
 ) -> Result<&'a [u8], SaslFailure> {
     match (flag, plus) {
         ("n", false) => Ok(&[]),
-        // The flag `y` claims that we offer no binding: false if we did.
+        // The flag `y` means that the client saw no -PLUS mechanism. If we advertised one, this is
+        // a downgrade.
         ("y", false) if !bindings.is_available() => Ok(&[]),
         ("y", false) => Err(SaslFailure::ChannelBinding),
         ("n" | "y", true) => Err(SaslFailure::Malformed),
         _ => {
             let name = flag.strip_prefix("p=").ok_or(SaslFailure::Malformed)?;
-            // A client that binds must choose -PLUS.
+            // A client that uses channel binding must choose -PLUS.
             if !plus {
                 return Err(SaslFailure::Malformed);
             }
@@ -192,7 +196,8 @@ impl ServerFirst {
                 verifier: ScramVerifier::fake(fake_salt),
             });
         }
-        // An exchange has one salt: only the passwords with that of the first one can be proven.
+        // An exchange has a single salt, so only passwords that share the first one's salt are
+        // candidates.
         let (salt, iterations) = (
             candidates[0].verifier.salt.clone(),
             candidates[0].verifier.iterations,
@@ -210,7 +215,7 @@ impl ServerFirst {
 }
 
 impl ClientFinal<'_> {
-    /// Reads `c=…,r=…[,extensions],p=…`.
+    /// Parses `c=…,r=…[,extensions],p=…`.
     pub(crate) fn parse(message: &[u8]) -> Result<ClientFinal<'_>, SaslFailure> {
         let text = str::from_utf8(message).map_err(|_| SaslFailure::Malformed)?;
         let (without_proof, proof) = text.rsplit_once(",p=").ok_or(SaslFailure::Malformed)?;

@@ -1,5 +1,5 @@
-//! Bearer tokens in an exchange: the client's token, the driver's verdict on it, and the answer to a client whose
-//! token is refused.
+//! Bearer tokens in a SASL exchange: the client's token, the driver's verification result, and the
+//! error challenge for a rejected token.
 
 use std::fmt;
 
@@ -8,15 +8,16 @@ use zeroize::Zeroizing;
 
 use crate::{Mechanism, SaslFailure};
 
-/// Longest token that is accepted, in bytes. Issuers' tokens have one to four thousand; with the longest name beside
-/// it, it fits the longest response ([`RESPONSE_BASE64_LEN_MAX`](crate::RESPONSE_BASE64_LEN_MAX): 9,216 bytes).
+/// Maximum token length in bytes. Typical tokens have 1,000 to 4,000 bytes. Together with the
+/// longest name, this fits in the longest response
+/// ([`RESPONSE_BASE64_LEN_MAX`](crate::RESPONSE_BASE64_LEN_MAX): 9,216 bytes).
 pub const TOKEN_LEN_MAX: usize = 8_192;
 
-/// Bearer token, which lets in whoever has it. It is wiped from memory when it is dropped, and never shown.
+/// Bearer token, which grants access to whoever holds it. Zeroized on drop and never printed.
 #[derive(Clone)]
 pub struct BearerToken(Zeroizing<String>);
 
-/// Requirements for tokens, which a client hears when its own is refused.
+/// Token requirements, sent to a client whose token is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenRequirements {
     /// Scope that a token must have.
@@ -25,7 +26,7 @@ pub struct TokenRequirements {
     pub openid_configuration: String,
 }
 
-/// Verdict of the driver on a token.
+/// Result of the driver's token verification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenVerdict {
     /// The token is valid for this user.
@@ -36,17 +37,17 @@ pub enum TokenVerdict {
     InsufficientScope,
 }
 
-/// Reason of a refused token, kept until the client has acknowledged the refusal.
+/// Reason why a token was rejected, kept until the client acknowledges the error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TokenRefusal {
-    /// The client asked for the requirements, by sending no token (RFC 7628 §4.3).
+    /// The client sent no token, in order to query the token requirements (RFC 7628 §4.3).
     NoToken,
     Invalid,
     InsufficientScope,
 }
 
 impl BearerToken {
-    /// Reads a `b64token` (RFC 6750 §2.1).
+    /// Parses a `b64token` (RFC 6750 §2.1).
     pub(crate) fn parse(text: &str) -> Result<BearerToken, SaslFailure> {
         let body = text.trim_end_matches('=');
         let fits = |byte: u8| {
@@ -58,7 +59,7 @@ impl BearerToken {
         Ok(BearerToken(Zeroizing::new(text.to_owned())))
     }
 
-    /// Text of the token, to be checked, and stored nowhere.
+    /// Token text, for verification only. It must not be stored.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -71,7 +72,7 @@ impl fmt::Debug for BearerToken {
 }
 
 impl TokenRefusal {
-    /// Error challenge: RFC 7628 §3.2.2, and the equivalent of XOAUTH2.
+    /// Builds the error challenge of RFC 7628 §3.2.2, or its XOAUTH2 equivalent.
     pub(crate) fn challenge(self, mechanism: Mechanism, service: &TokenRequirements) -> Vec<u8> {
         let insufficient = self == TokenRefusal::InsufficientScope;
         let mut message = match mechanism {
@@ -90,7 +91,7 @@ impl TokenRefusal {
         message.to_string().into_bytes()
     }
 
-    /// Failure that the exchange ends with.
+    /// Converts the token rejection to the failure that ends the SASL exchange.
     pub(crate) fn failure(self) -> SaslFailure {
         match self {
             TokenRefusal::NoToken => SaslFailure::NoToken,

@@ -1,15 +1,19 @@
-//! Stored form of a password: keys for SCRAM, and a hash for the mechanisms that send the password. It is argon2id for
-//! passwords that people choose, and a keyed hash for [app passwords](crate::AppPassword).
+//! Stored password format: SCRAM keys, plus a hash for mechanisms that send the plaintext password.
+//! The hash is argon2id for user-chosen passwords and a keyed hash for [app
+//! passwords](crate::AppPassword).
 //!
-//! The text form, which is also what serde stores, has its version in front:
+//! The text form, which serde also uses, starts with a version:
 //!
 //! ```text
 //! 1 SCRAM-SHA-256$<iterations>:<salt>$<StoredKey>:<ServerKey> $argon2id$v=19$m=19456,t=2,p=1$<salt>$<hash>
 //! 2 SCRAM-SHA-256$<iterations>:<salt>$<StoredKey>:<ServerKey> <keyed hash>
 //! ```
 //!
-//! The middle is RFC 5803's form, the end of the first the PHC string format. All passwords of an account share one
-//! [`PasswordSalt`]: then one argon2 hash is compared with all of them, and one SCRAM exchange may prove any of them.
+//! The middle field is in the format of RFC 5803, and the last field of version 1 is in the PHC
+//! string format. All passwords of an account share one [`PasswordSalt`], so a single argon2 hash
+//! can be compared with all of them, and a single SCRAM exchange can verify any of them.
+//!
+//! Versions 3 to 5 are taken: the directory uses them for passwords from other servers.
 
 use std::{fmt, str::FromStr};
 
@@ -24,18 +28,20 @@ use zeroize::Zeroizing;
 
 use crate::{Password, app_password::AppPasswordHash};
 
-/// PBKDF2 rounds of new verifiers. RFC 7677 §4 demands 4,096 and recommends what takes 0.1 s on a modern machine; the
-/// client pays them, and Cyrus SASL's client refuses more than 65,536.
+/// PBKDF2 iterations for new verifiers. RFC 7677 §4 requires at least 4,096 and recommends a count
+/// that takes 0.1 s on a modern machine. The client bears the cost, and the Cyrus SASL client
+/// rejects more than 65,536.
 pub(crate) const ITERATIONS: u32 = 50_000;
-/// RFC 7677 §4.
+/// Minimum PBKDF2 iteration count (RFC 7677 §4).
 const ITERATIONS_MIN: u32 = 4_096;
-/// Most rounds of an imported verifier, which bounds its cost for the client.
+/// Maximum iteration count of an imported verifier, which bounds the cost for the client.
 const ITERATIONS_MAX: u32 = 10_000_000;
-/// OWASP's Password Storage Cheat Sheet (2025), the second of its equivalent choices for argon2id.
+/// Argon2id memory cost: the second of the equivalent settings in OWASP's Password Storage Cheat
+/// Sheet (2025).
 const ARGON2_MEMORY_KIB: u32 = 19_456;
 const ARGON2_PASSES: u32 = 2;
 const ARGON2_LANES: u32 = 1;
-/// Highest costs of an imported verifier, which we pay at each login: 256 MiB, 16 passes.
+/// Maximum costs of an imported verifier, which the server pays at each login: 256 MiB, 16 passes.
 const ARGON2_MEMORY_KIB_MAX: u32 = 262_144;
 const ARGON2_PASSES_MAX: u32 = 16;
 
@@ -51,12 +57,12 @@ pub struct PasswordVerifier {
     pub(crate) hash: StoredHash,
 }
 
-/// Hash that a password is compared with which a client sends.
+/// Hash against which a plaintext password from a client is verified.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum StoredHash {
-    /// Of a password that somebody has chosen.
+    /// Hash of a user-chosen password.
     Argon2(Argon2Hash),
-    /// Of an app password.
+    /// Hash of an app password.
     App(AppPasswordHash),
 }
 
@@ -79,22 +85,23 @@ pub(crate) struct Argon2Hash {
     hash: [u8; 32],
 }
 
-/// Key that makes up salts for users that do not exist, always the same for the same name. Every node of a cluster
-/// must use the same key, for as long as it can; otherwise asking twice tells who exists.
+/// Key for deriving deterministic fake salts for nonexistent users. All nodes of a cluster must use
+/// the same key and keep it as long as possible; otherwise, comparing two responses reveals whether
+/// a user exists.
 #[derive(Clone)]
 pub struct FakeSaltKey([u8; 32]);
 
-/// Error of a text that is no verifier.
+/// Error from parsing or creating a password verifier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum PasswordVerifierError {
-    /// A newer Mailrook wrote it.
-    #[error("password verifier of an unknown version")]
+    /// The verifier was written by a newer version of Mailrook.
+    #[error("unknown password verifier version")]
     Version,
-    /// It is damaged, or its costs are out of bounds.
+    /// The verifier is corrupt, or its cost parameters are out of range.
     #[error("malformed password verifier")]
     Malformed,
-    /// The system gave no random bytes.
-    #[error("no random bytes from the system")]
+    /// The system random number generator failed.
+    #[error("cannot generate random bytes")]
     NoRandomness,
 }
 
@@ -106,14 +113,15 @@ impl PasswordSalt {
         Ok(PasswordSalt(bytes))
     }
 
-    /// Salt that was chosen elsewhere.
+    /// Wraps an existing salt.
     pub const fn from_bytes(bytes: [u8; 16]) -> PasswordSalt {
         PasswordSalt(bytes)
     }
 }
 
 impl PasswordVerifier {
-    /// Hashes a password. Costs tens of milliseconds and 19 MiB: not for an async task.
+    /// Hashes a password. Takes tens of milliseconds and 19 MiB, so do not call this on an async
+    /// task.
     ///
     /// `salt` is that of the account's other passwords ([`PasswordVerifier::salt`]), or a random one for the first.
     pub fn new(password: &Password, salt: PasswordSalt) -> PasswordVerifier {
@@ -125,19 +133,20 @@ impl PasswordVerifier {
         }
     }
 
-    /// Stored form, for a directory that does not look into it: the text form as bytes.
+    /// Serializes the verifier as its text form, which the directory stores as opaque bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
         String::from(self.clone()).into_bytes()
     }
 
-    /// Reads [`PasswordVerifier::to_bytes`].
+    /// Parses the output of [`PasswordVerifier::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<PasswordVerifier, PasswordVerifierError> {
         std::str::from_utf8(bytes)
             .map_err(|_| PasswordVerifierError::Malformed)?
             .parse()
     }
 
-    /// Salt, for the account's next password; `None` for an imported verifier with a salt of another length.
+    /// Salt to reuse for the account's next password; `None` for an imported verifier with a
+    /// different salt length.
     pub fn salt(&self) -> Option<PasswordSalt> {
         self.scram.salt.as_slice().try_into().ok().map(PasswordSalt)
     }
@@ -154,7 +163,7 @@ impl Argon2Hash {
         }
     }
 
-    /// Hash that no password has, to spend a real one's time on.
+    /// Dummy hash that matches no password, used to equalize timing.
     pub(crate) fn fake(salt: PasswordSalt) -> Argon2Hash {
         Argon2Hash::unset(salt.0.to_vec())
     }
@@ -162,15 +171,16 @@ impl Argon2Hash {
     /// Hashes a password with the salt and costs of this hash.
     pub(crate) fn compute(&self, password: &[u8]) -> [u8; 32] {
         let params = Params::new(self.memory_kib, self.passes, self.lanes, Some(32))
-            .expect("the costs are checked where the hash is read");
+            .expect("cost parameters are validated when the hash is parsed");
         let mut hash = [0; 32];
         Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
             .hash_password_into(password, &self.salt, &mut hash)
-            .expect("password, salt and output are of lengths that argon2 accepts");
+            .expect("password, salt and output lengths are valid for argon2");
         hash
     }
 
-    /// True if `hash`, computed for `other`, is comparable with this hash.
+    /// True if `other` has the same salt and costs, so that one computed hash can be compared with
+    /// both.
     pub(crate) fn same_inputs(&self, other: &Argon2Hash) -> bool {
         let key = |h: &Argon2Hash| (h.memory_kib, h.passes, h.lanes);
         key(self) == key(other) && self.salt == other.salt
@@ -180,7 +190,7 @@ impl Argon2Hash {
         self.hash.ct_eq(hash)
     }
 
-    /// Reads the PHC string format.
+    /// Parses the PHC string format.
     fn parse(text: &str) -> Option<Argon2Hash> {
         let phc = PasswordHash::new(text).ok()?;
         if phc.algorithm.as_str() != "argon2id" || phc.version != Some(u32::from(Version::V0x13)) {
@@ -225,7 +235,8 @@ impl ScramKeys {
 }
 
 impl ScramVerifier {
-    /// Keys of a password. All of an account's have the same salt and iterations, so that one exchange can prove any.
+    /// Derives the SCRAM keys of a password. All of an account's passwords share the salt and
+    /// iteration count, so one exchange can verify any of them.
     pub(crate) fn new(password: &Password, salt: PasswordSalt) -> ScramVerifier {
         let keys = ScramKeys::derive(password.as_bytes(), &salt.0, ITERATIONS);
         ScramVerifier {
@@ -236,7 +247,7 @@ impl ScramVerifier {
         }
     }
 
-    /// Verifier that looks like a real user's, and that no proof fits.
+    /// Fake verifier that looks like a real user's but matches no proof.
     pub(crate) fn fake(salt: PasswordSalt) -> ScramVerifier {
         ScramVerifier {
             iterations: ITERATIONS,
@@ -246,7 +257,7 @@ impl ScramVerifier {
         }
     }
 
-    /// Reads RFC 5803's form.
+    /// Parses the format of RFC 5803.
     fn parse(text: &str) -> Option<ScramVerifier> {
         let (costs, keys) = text.strip_prefix("SCRAM-SHA-256$")?.split_once('$')?;
         let (iterations, salt) = costs.split_once(':')?;
@@ -269,12 +280,13 @@ impl ScramVerifier {
 }
 
 impl FakeSaltKey {
-    /// Key from a secret that the cluster shares.
+    /// Creates the key from a cluster-wide secret.
     pub const fn new(secret: [u8; 32]) -> FakeSaltKey {
         FakeSaltKey(secret)
     }
 
-    /// The made-up salt of a name. Names that the directory takes for equal have one salt, so must these.
+    /// Derives the fake salt for a name. Names that the directory treats as equal must get the same
+    /// fake salt, as they would a real one.
     pub(crate) fn salt(&self, user: &str) -> PasswordSalt {
         let digest = hmac_sha256(
             &self.0,
@@ -286,7 +298,7 @@ impl FakeSaltKey {
     }
 }
 
-/// HMAC-SHA-256 over the parts, one after the other.
+/// HMAC-SHA-256 of the concatenated parts.
 pub(crate) fn hmac_sha256(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     parts.iter().for_each(|part| mac.update(part));
@@ -367,7 +379,7 @@ impl TryFrom<String> for PasswordVerifier {
     }
 }
 
-/// Enough to guess passwords with, so not for logs.
+/// Redacted, because a verifier allows offline password guessing.
 impl fmt::Debug for PasswordVerifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("PasswordVerifier(…)")

@@ -1,12 +1,12 @@
-//! Domains, accounts and what belongs to them.
+//! Domains, accounts, and their passwords, aliases and mailboxes.
 
 use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 
-/// The name of a password that was given none.
+/// Default name of a password.
 pub const FIRST_PASSWORD: &str = "main";
 
-/// Service that a password is good for.
+/// Service for which a password is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "lowercase")]
@@ -15,11 +15,12 @@ pub enum PasswordScope {
     Imap,
     /// POP3
     Pop3,
-    /// Sending mail
+    /// SMTP submission
     Smtp,
     /// JMAP
     Jmap,
-    /// The login form of the site, for which a second factor is needed. The server gives it; nobody can ask for it.
+    /// The web login form, which requires a second factor. Assigned by the server; it cannot be
+    /// requested.
     #[cfg_attr(feature = "clap", value(skip))]
     Browser,
 }
@@ -29,7 +30,10 @@ pub enum PasswordScope {
 pub struct DomainInfo {
     pub domain: Domain,
     pub catch_all: Option<Address>,
-    /// RFC 3339.
+    /// External back end of the unknown users.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backend: Option<String>,
+    /// Creation time (RFC 3339).
     pub created: String,
 }
 
@@ -43,48 +47,55 @@ pub struct AccountInfo {
     pub quota_bytes: Option<u64>,
     pub quota_messages: Option<u64>,
     pub passwords: usize,
-    /// True if logins in a browser need a second factor, and mail programs an app password.
+    /// True if browser logins require a second factor and mail clients require an app password.
     #[serde(default)]
     pub second_factor: bool,
-    /// RFC 3339.
+    /// External back end that holds the mail; `None` if this cluster does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub home: Option<crate::AccountHomeInfo>,
+    /// Form of a password from another server that no login has upgraded yet: `SSHA hash`, or
+    /// `at back end old`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub imported_password: Option<String>,
+    /// Creation time (RFC 3339).
     pub created: String,
 }
 
-/// Storage that an account uses.
+/// Storage used by an account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountUsage {
     pub bytes: u64,
     pub messages: u64,
 }
 
-/// A password, as far as it may be shown.
+/// Metadata of a password, without its verifier.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PasswordInfo {
     pub name: String,
-    /// None: everything.
+    /// Services for which the password is valid; empty means all.
     pub scopes: Vec<PasswordScope>,
-    /// RFC 3339.
+    /// Creation time (RFC 3339).
     pub created: String,
 }
 
-/// An app password, as far as it may be shown.
+/// Metadata of an app password, without the secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppPasswordInfo {
     pub name: String,
     pub scopes: Vec<PasswordScope>,
-    /// RFC 3339.
+    /// Creation time (RFC 3339).
     pub created: String,
-    /// None if it was never used.
+    /// Last use; `None` if the password was never used.
     pub last_use: Option<AppPasswordUse>,
 }
 
-/// Last use of an app password. Later ones within an hour are not recorded.
+/// Last use of an app password, updated at most once an hour.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppPasswordUse {
-    /// RFC 3339.
+    /// Time of the use (RFC 3339).
     pub at: String,
     pub protocol: PasswordScope,
-    /// Address of the client, or the network of an IPv6 address.
+    /// IP address of the client; for IPv6, only its network prefix.
     pub network: Option<String>,
 }
 
@@ -112,8 +123,8 @@ pub struct MailboxInfo {
 pub struct AccountLocation {
     pub user: Address,
     pub shard: u32,
-    /// The name of the node that leads the shard, where known; of a node that is alone its host's.
+    /// Name of the shard's leader, if known; the host name on a standalone server.
     pub leader: Option<String>,
-    /// The names of the nodes with a copy.
+    /// Names of the nodes that hold a replica.
     pub replicas: Vec<String>,
 }

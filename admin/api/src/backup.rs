@@ -1,4 +1,4 @@
-//! Backups: where they go, and how they fare.
+//! Backup destinations and status.
 
 use std::path::PathBuf;
 
@@ -6,15 +6,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::Secret;
 
-/// Place for a backup, if it is not the configured one.
+/// Backup repository to use instead of the configured one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupDestination {
-    /// Folder, or `s3://BUCKET/PREFIX`.
+    /// Directory, or `s3://BUCKET/PREFIX`.
     pub to: String,
-    /// Public keys of those who can read it; empty for the configured ones, or those of the backup that is there.
+    /// Public keys to encrypt the backup to; if empty, the configured keys or those of the existing
+    /// repository.
     #[serde(default)]
     pub recipients: Vec<String>,
-    /// Login at the S3-compatible store; what is missing is taken from the configuration.
+    /// Credentials for the S3-compatible store; missing values come from the configuration.
     #[serde(default)]
     pub s3: S3Access,
 }
@@ -22,7 +23,7 @@ pub struct BackupDestination {
 /// Access to an S3-compatible store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct S3Access {
-    /// URL of the store; by default Amazon's.
+    /// URL of the store; defaults to Amazon S3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -32,42 +33,42 @@ pub struct S3Access {
     pub access_key: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_key: Option<Secret>,
-    /// True to log in with the role of the EC2 instance.
+    /// True to authenticate with the EC2 instance role.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub instance_role: bool,
     /// True to put the bucket into the host name instead of the path.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub virtual_hosted: bool,
-    /// File with the CAs of the store's certificate.
+    /// File with the CA certificates used to verify the store's TLS certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
 }
 
-/// State of a snapshot that is being made, or was.
+/// State of a running or finished backup job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupRun {
-    /// Name by which it is asked for.
+    /// ID for querying the job.
     pub id: String,
     pub to: String,
-    /// RFC 3339.
+    /// Start time (RFC 3339).
     pub started: String,
-    /// Groups that are read, and all there are: the shards, and the directory.
+    /// Number of Raft groups (the shards and the directory) read so far, out of `groups`.
     pub groups_done: u32,
     pub groups: u32,
-    /// Bytes that were read.
+    /// Bytes read so far.
     pub read_bytes: u64,
-    /// None while it goes on.
+    /// Outcome; `None` while the job is running.
     #[serde(default)]
     pub outcome: Option<BackupOutcome>,
 }
 
-/// End of a run.
+/// Outcome of a backup job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum BackupOutcome {
-    /// A whole snapshot.
+    /// The snapshot is complete.
     Done(BackupSnapshot),
-    /// Nothing that could be taken for a backup; the next one goes on from there.
+    /// The job failed and left no usable snapshot; the next job resumes from its data.
     Failed(String),
 }
 
@@ -75,33 +76,33 @@ pub enum BackupOutcome {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupSnapshot {
     pub id: String,
-    /// Moment as of which all is there; RFC 3339.
+    /// Point in time up to which the snapshot is complete (RFC 3339).
     pub time: String,
-    /// Size of all that it needs.
+    /// Total size of the data that the snapshot references.
     pub bytes: u64,
-    /// Part of it that was not there before.
+    /// Size of the data that this snapshot added to the repository.
     pub new_bytes: u64,
 }
 
-/// Result of removing old snapshots, or what it would be.
+/// Result of pruning old snapshots, or of a dry run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupPruned {
     pub to: String,
-    /// True if nothing was removed.
+    /// True for a dry run, which removes nothing.
     pub dry_run: bool,
-    /// Snapshots that went, and that are left.
+    /// Number of snapshots removed.
     pub removed: u64,
     pub kept: u64,
     pub freed_bytes: u64,
-    /// Bytes that nothing needs any more, and that a later run frees.
+    /// Unreferenced bytes that a later run will free.
     pub later_bytes: u64,
 }
 
-/// Backups by themselves, as `status` shows them.
+/// State of scheduled backups, as shown by `status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupStatus {
     pub to: String,
-    /// Node that does the work.
+    /// Node that coordinates the backups.
     #[serde(default)]
     pub node: Option<String>,
     #[serde(default)]
@@ -111,22 +112,23 @@ pub struct BackupStatus {
     /// Age of the last snapshot.
     #[serde(default)]
     pub last_age_seconds: Option<u64>,
-    /// Moment up to which everything is archived; RFC 3339.
+    /// Time up to which all changes are archived (RFC 3339).
     #[serde(default)]
     pub archived_until: Option<String>,
-    /// Time since that moment.
+    /// Seconds since `archived_until`.
     #[serde(default)]
     pub lag_seconds: Option<u64>,
-    /// Last time that all of it was read and found whole; RFC 3339.
+    /// Time of the last successful full verification (RFC 3339).
     #[serde(default)]
     pub verified: Option<String>,
-    /// Snapshot that is being made.
+    /// Backup job in progress.
     #[serde(default)]
     pub run: Option<BackupRun>,
-    /// Reasons for which it does not go on, or has a gap.
+    /// Errors that stop the backups or have left a gap in them.
     #[serde(default)]
     pub troubles: Vec<String>,
-    /// True if the place was read for this status. Otherwise `troubles` may lack what `backup verify` has just found.
+    /// True if the backup repository was read to build this status. Otherwise `troubles` may omit
+    /// recent findings of `backup verify`.
     #[serde(default)]
     pub probed: bool,
 }

@@ -1,28 +1,28 @@
-//! Training of the junk filter. The server gets the messages' tokens, never the messages.
+//! Training of the spam classifier. The server receives only tokens, never the messages.
 
 use mailrook_types::BlobHash;
 use serde::{Deserialize, Serialize};
 
-/// A message of which something is to be learnt.
+/// A message to train on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BayesTrainingMessage {
-    /// The BLAKE3 of its octets.
+    /// BLAKE3 digest of the message.
     pub digest: BlobHash,
-    /// As [`MessageTokens::to_text`] gives them.
+    /// Tokens in the format of `MessageTokens::to_text`.
     pub tokens: String,
 }
 
 /// Size of the training data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BayesStatistics {
-    /// Junk messages.
+    /// Number of spam messages.
     pub junk: u32,
-    /// Good messages.
+    /// Number of ham messages.
     pub good: u32,
-    /// Words, pairs of words and other marks that stood in them.
+    /// Number of tokens: words, word pairs and other features of the messages.
     pub tokens: usize,
-    /// Memory that it takes at a front end.
+    /// Memory that the training data uses on a front end.
     pub memory_bytes: usize,
 }
 
@@ -31,10 +31,10 @@ pub struct BayesStatistics {
 pub struct BayesClassification {
     /// `junk`, `good` or `unsure`.
     pub verdict: String,
-    /// In thousandths, from 0, good, to 1000, junk.
+    /// Spam score from 0 (ham) to 1000 (spam).
     pub score: u32,
-    /// As a header field says it.
+    /// Summary of the classification, as it appears in the message header.
     pub summary: String,
-    /// Tokens that counted, each with the probability, in thousandths, that a message with it is junk.
+    /// Tokens that contributed to the score, each with its spam probability in thousandths.
     pub clues: Vec<(String, u32)>,
 }

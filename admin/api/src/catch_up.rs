@@ -1,22 +1,22 @@
-//! Progress of replicas that the leader's log no longer reaches.
+//! Progress of replicas that are too far behind to catch up from the leader's Raft log.
 
 use serde::{Deserialize, Serialize};
 
-/// A replica that receives what it lacks from its leader.
+/// A replica that is fetching missing data from its leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaCatchUp {
     /// Name of the node with the replica.
     pub node: String,
     /// Number of the shard; zero is the meta group.
     pub shard: u32,
-    /// Estimated share of the present attempt that is done.
+    /// Estimated progress of the current attempt.
     pub percent: u8,
     /// Bytes received in all attempts.
     pub received_bytes: u64,
-    /// Estimated time to the end; none at the start and between attempts.
+    /// Estimated time remaining; `None` at the start and between attempts.
     pub remaining_seconds: Option<u64>,
-    /// Attempts in a row that failed without getting further.
+    /// Consecutive attempts that failed without making progress.
     pub failures: u32,
-    /// Reason of the last of these failures.
+    /// Error of the last failed attempt.
     pub last_error: Option<String>,
 }

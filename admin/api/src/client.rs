@@ -1,4 +1,4 @@
-//! The asking side, over a server's socket.
+//! Client for the admin API on a server's Unix socket.
 
 use std::{
     io,
@@ -6,21 +6,22 @@ use std::{
     time::Duration,
 };
 
-use hyper::{StatusCode, header};
+use hyper::{StatusCode, body::Bytes, header};
 use mailrook_net::send_http_request;
 use thiserror::Error;
 use tokio::{net::UnixStream, time::timeout};
 
-use crate::{AdminReply, AdminRequest, ErrorBody, RestoreBatch};
+use crate::{AdminReply, AdminRequest, ErrorBody, RESTORE_BYTES_MAX, RestoreBatch};
 
-/// A page of accounts has about 250 KB; a page of aliases with 500 targets each is the largest.
+/// Maximum response size. A page of accounts is about 250 KB; the largest is a page of aliases with
+/// 500 targets each.
 const REPLY_BYTES_MAX: usize = 256 << 20;
-/// Beyond the server's own deadline only a server that hangs.
+/// Extra time allowed beyond the server's own deadline; only a hung server exceeds it.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Time for a batch of messages, which may be one of a gibibyte.
+/// Timeout for transferring a batch of messages, which may be as large as 1 GiB.
 const RESTORE_DEADLINE: Duration = Duration::from_secs(600);
 
-/// Speaks to a running server.
+/// Client for a running server's admin API.
 pub struct AdminClient {
     socket: PathBuf,
 }
@@ -28,24 +29,24 @@ pub struct AdminClient {
 /// Failure of a request.
 #[derive(Debug, Error)]
 pub enum AdminClientError {
-    /// Nobody is there, or not for us.
+    /// The server is not running, or this user cannot connect to it.
     #[error("cannot reach the server at {socket}: {why}")]
     Unreachable {
-        /// Where.
+        /// Path of the admin socket.
         socket: PathBuf,
-        /// Why.
+        /// Cause of the failure.
         why: String,
     },
-    /// The server cannot do it now.
+    /// The server is temporarily unable to handle the request.
     #[error("{0}")]
     Unavailable(String),
-    /// The server does not do it.
+    /// The server refused the request.
     #[error("{0}")]
     Refused(String),
 }
 
 impl AdminClient {
-    /// A client of the server with that socket.
+    /// Creates a client for the server at `socket`.
     pub fn new(socket: &Path) -> AdminClient {
         AdminClient {
             socket: socket.to_owned(),
@@ -59,11 +60,11 @@ impl AdminClient {
         };
         match timeout(deadline + PATIENCE, self.exchange(request)).await {
             Ok(result) => result,
-            Err(_) => Err(self.unreachable("it does not answer".to_owned())),
+            Err(_) => Err(self.unreachable("the request timed out".to_owned())),
         }
     }
 
-    /// Gives messages from a backup back to a mailbox. `octets` has them as the store does.
+    /// Restores messages from a backup to a mailbox. `octets` contains them in the store's format.
     pub async fn restore(
         &self,
         batch: &RestoreBatch,
@@ -76,7 +77,22 @@ impl AdminClient {
         let sent = self.post("/v1/restore", "application/octet-stream", body);
         match timeout(RESTORE_DEADLINE, sent).await {
             Ok(result) => result,
-            Err(_) => Err(self.unreachable("it does not answer".to_owned())),
+            Err(_) => Err(self.unreachable("the request timed out".to_owned())),
+        }
+    }
+
+    /// Sends an encoded request of an import or export, and returns the encoded response. Their
+    /// format is private to `mailrook-migrate-mailbox`.
+    pub async fn mail(&self, request: Vec<u8>) -> Result<Bytes, AdminClientError> {
+        let sent = self.send(
+            "/v1/mail",
+            "application/octet-stream",
+            request,
+            RESTORE_BYTES_MAX,
+        );
+        match timeout(RESTORE_DEADLINE, sent).await {
+            Ok(result) => result,
+            Err(_) => Err(self.unreachable("the request timed out".to_owned())),
         }
     }
 
@@ -92,6 +108,22 @@ impl AdminClient {
         content_type: &str,
         body: Vec<u8>,
     ) -> Result<AdminReply, AdminClientError> {
+        let body = self.send(path, content_type, body, REPLY_BYTES_MAX).await?;
+        serde_json::from_slice(&body).map_err(|error| {
+            AdminClientError::Refused(format!(
+                "cannot parse the server's response ({error}); is the server running a different version?"
+            ))
+        })
+    }
+
+    /// Sends a request, and returns the body of a successful response.
+    async fn send(
+        &self,
+        path: &str,
+        content_type: &str,
+        body: Vec<u8>,
+        reply_bytes_max: usize,
+    ) -> Result<Bytes, AdminClientError> {
         let stream = UnixStream::connect(&self.socket)
             .await
             .map_err(|error| self.no_connection(&error))?;
@@ -102,18 +134,14 @@ impl AdminClient {
         let answer = send_http_request(stream, http, body.into()).await;
         let answer = answer.map_err(|error| broken(&error))?;
         let status = answer.status();
-        let body = answer.body(REPLY_BYTES_MAX).await;
+        let body = answer.body(reply_bytes_max).await;
         let body = body.map_err(|error| broken(&error))?;
         if status.is_success() {
-            return serde_json::from_slice(&body).map_err(|error| {
-                AdminClientError::Refused(format!(
-                    "the server's reply cannot be read ({error}); is it of another version?"
-                ))
-            });
+            return Ok(body);
         }
         let said = serde_json::from_slice::<ErrorBody>(&body);
         let said = said.map_or_else(
-            |_| format!("the server answered {status}"),
+            |_| format!("the server responded with {status}"),
             |body| body.error,
         );
         Err(match status {
@@ -124,7 +152,9 @@ impl AdminClient {
 
     fn no_connection(&self, error: &io::Error) -> AdminClientError {
         self.unreachable(match error.kind() {
-            io::ErrorKind::NotFound => "there is no such socket; is the server running?".to_owned(),
+            io::ErrorKind::NotFound => {
+                "the socket does not exist; is the server running?".to_owned()
+            }
             io::ErrorKind::ConnectionRefused => "the server is not running".to_owned(),
             io::ErrorKind::PermissionDenied => {
                 "permission denied; run this as root or as the server's user".to_owned()

@@ -1,18 +1,18 @@
-//! Status of a cluster, its nodes and its copies.
+//! Status of a cluster, its nodes and its replicas.
 
 use mailrook_types::{NodeRole, ShardId};
 use serde::{Deserialize, Serialize};
 
 use crate::shards;
 
-/// View of a single node while the directory cannot be reached.
+/// One node's view of the cluster while the directory is unreachable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalClusterView {
-    /// Reason why it cannot.
+    /// Reason why the directory is unreachable.
     pub error: String,
-    /// The other nodes, as they were known last.
+    /// Last known state of the other nodes.
     pub nodes: Vec<PeerNodeStatus>,
-    /// The copies of this node.
+    /// Replicas on this node.
     pub copies: Vec<LocalReplicaStatus>,
 }
 
@@ -22,14 +22,14 @@ pub struct PeerNodeStatus {
     pub id: u64,
     pub name: String,
     pub address: String,
-    /// `up`, `down`, `refused` (nobody listens there) or `silent`
+    /// Link state: `up`, `down`, `refused` (connection refused) or `silent`.
     pub link: String,
-    /// Reason why it is not up, where known.
+    /// Reason why the link is not up, if known.
     pub trouble: Option<String>,
 }
 
 impl PeerNodeStatus {
-    /// `n2 (10.0.0.2:7424): refused: …`
+    /// Formats the state, such as `n2 (10.0.0.2:7424): refused: …`.
     pub fn in_words(&self) -> String {
         let PeerNodeStatus {
             name,
@@ -45,62 +45,63 @@ impl PeerNodeStatus {
     }
 }
 
-/// This node's copy of a group, as it tells of itself.
+/// Self-reported state of a replica on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalReplicaStatus {
     pub shard: u32,
     /// `leader`, `follower`, `learner`, `candidate` or `stopped`
     pub role: String,
     pub stopped_because: Option<String>,
-    /// The names of nodes, as below; as far as the copy knows.
+    /// Node name of the leader, as known to this replica. The following fields also hold node
+    /// names.
     pub leader: Option<String>,
     pub term: u64,
     pub last_index: u64,
     pub voters: Vec<String>,
 }
 
-/// A cluster at one moment.
+/// Point-in-time status of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterStatus {
-    /// Copies that each shard is to have.
+    /// Target number of replicas per shard.
     pub copies: u8,
-    /// Time after which the copies of a lost node are made elsewhere.
+    /// Time after which the replicas of an unreachable node are rebuilt on other nodes.
     pub heal_after_ms: u64,
-    /// Feature level that is in use.
+    /// Current feature level.
     pub feature_level: u32,
-    /// A higher one that all nodes know.
+    /// A higher feature level that all nodes support, if any.
     #[serde(default)]
     pub feature_level_possible: Option<u32>,
-    /// CA of the nodes' certificates; none in a cluster's first seconds.
+    /// CA of the node certificates; `None` in the first seconds of a new cluster.
     #[serde(default)]
     pub ca: Option<ClusterCaStatus>,
     pub nodes: Vec<ClusterNodeStatus>,
     pub groups: Vec<RaftGroupStatus>,
-    /// Shards with fewer copies than they should have, in words.
+    /// Descriptions of the under-replicated shards.
     pub under_replicated: Vec<String>,
-    /// The same, each reason once.
+    /// Under-replicated shards, grouped by reason.
     #[serde(default)]
     pub few_copies: Vec<MissingReplicas>,
-    /// Repairs of placement and table slots that are under way, in words.
+    /// Descriptions of the placement and table slot repairs in progress.
     pub healing: Vec<String>,
-    /// Copies that are to leave their nodes and cannot: their nodes wait for another.
+    /// Replicas that cannot be moved off their nodes until another node is available.
     #[serde(default)]
     pub stuck: Vec<BlockedReplicaMoves>,
-    /// Effects that the loss of each node would have at this moment.
+    /// Impact of losing each node right now.
     pub losing: Vec<NodeLossImpact>,
-    /// The same for each zone; empty unless the nodes with replicas are in several.
+    /// Impact of losing each zone; empty unless replicas are spread over several zones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub losing_zones: Vec<ZoneLossImpact>,
-    /// Zone whose nodes lead the groups while they can.
+    /// Zone whose nodes are preferred as leaders.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preferred_zone: Option<String>,
-    /// Automatic rebalancing; none while it is off.
+    /// State of automatic rebalancing; `None` if it is disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_rebalance: Option<AutoRebalanceStatus>,
 }
 
 impl ClusterStatus {
-    /// Named zones with an active node that may keep a leadership, in order.
+    /// Sorted names of the zones that have an active node eligible to be a leader.
     pub fn zones_for_leaders(&self) -> Vec<&str> {
         let nodes = self.nodes.iter();
         let able =
@@ -112,9 +113,9 @@ impl ClusterStatus {
         zones
     }
 
-    /// Lists what lacks copies, each reason once.
+    /// Describes the under-replicated shards, one line per reason.
     pub fn few_copies_in_words(&self) -> Vec<String> {
-        // Servers of before say it for each shard.
+        // Older servers send one description per shard instead.
         if self.few_copies.is_empty() {
             return self.under_replicated.clone();
         }
@@ -122,42 +123,42 @@ impl ClusterStatus {
             let shards: Vec<ShardId> = few.shards.iter().copied().map(ShardId).collect();
             let (have, want, why) = (few.have, few.want, &few.why);
             let shards = shards::list_shards(&shards);
-            format!("{have} of {want} copies of {shards}: {why}")
+            format!("{have} of {want} replicas of {shards}: {why}")
         };
         self.few_copies.iter().map(line).collect()
     }
 }
 
-/// Shards that have fewer copies than they should have, for the same reason.
+/// Shards that are under-replicated for the same reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingReplicas {
-    /// Which; zero is the meta group.
+    /// Shard numbers; zero is the meta group.
     pub shards: Vec<u32>,
-    /// Copies that each has.
+    /// Current number of replicas of each shard.
     pub have: usize,
-    /// Copies that each is to have.
+    /// Target number of replicas of each shard.
     pub want: usize,
-    /// Why, in words.
+    /// Human-readable reason.
     pub why: String,
 }
 
-/// Copies that cannot leave a node.
+/// Replicas that cannot be moved off a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockedReplicaMoves {
     /// Name of the node.
     pub node: String,
-    /// Of which groups.
+    /// Shards that the replicas belong to.
     pub shards: Vec<u32>,
-    /// Why, and what helps, in words.
+    /// Human-readable reason and remedy.
     pub why: String,
 }
 
 /// CA that signs the nodes' certificates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterCaStatus {
-    /// The SHA-256 of its certificate, in hexadecimal digits.
+    /// SHA-256 of the CA certificate, in hexadecimal.
     pub fingerprint: String,
-    /// Progress of a rotation, in words; none if there is none.
+    /// Human-readable progress of a CA rotation; `None` if none is in progress.
     pub rotation: Option<String>,
 }
 
@@ -166,48 +167,50 @@ pub struct ClusterCaStatus {
 pub struct ClusterNodeStatus {
     pub id: u64,
     pub name: String,
-    /// Address at which the other nodes reach it.
+    /// Address that the other nodes use to connect to this node.
     pub address: String,
     pub zone: String,
     /// `active`, `draining` or `removed`
     pub state: String,
-    /// Roles of a node without a store: `front`, `proxy`. None for a node that has one, whatever else it does.
+    /// Roles of a node that holds no replicas: `front`, `proxy`. `None` for a storage node.
     #[serde(default)]
     pub front: Option<Vec<String>>,
-    /// True if it votes and serves no clients.
+    /// True for a witness, which votes but serves no clients.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub witness: bool,
-    /// Highest feature level that its program supports.
+    /// Highest feature level that the node's version supports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feature_level_max: Option<u32>,
-    /// Free space for replicas; none if it cannot be reached or has no store.
+    /// Free disk space for replicas; `None` if the node is unreachable or is not a storage node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_free_bytes: Option<u64>,
-    /// Present while its clients are to leave, whatever its state.
+    /// Set while clients are being drained from the node, regardless of `state`.
     #[serde(default)]
     pub client_drain: Option<ClientDrainStatus>,
     pub reachable: bool,
-    /// A node that reaches this one, if the node that was asked does not.
+    /// Name of a node that can reach this node, if the node that reports the status cannot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reached_by: Option<String>,
     pub disk_full: bool,
-    /// By how much its clock is ahead of that of most nodes, as the node that was asked has heard last.
+    /// Offset by which the node's clock is ahead of the majority of nodes, as last measured by the
+    /// node that reports the status.
     #[serde(default)]
     pub clock_ahead_ms: Option<i64>,
-    /// Number of its copies.
+    /// Number of replicas on the node.
     pub copies: usize,
-    /// Number of groups that it leads.
+    /// Number of Raft groups that the node leads.
     pub leads: usize,
-    /// Log entries that its copies are behind, in all.
+    /// Total number of Raft log entries by which the node's replicas lag.
     pub lag: u64,
-    /// End of its certificate's validity, RFC 3339; none if it did not say.
+    /// Expiry time of the node's certificate (RFC 3339); `None` if it was not reported.
     #[serde(default)]
     pub certificate_expires: Option<String>,
 }
 
 impl ClusterNodeStatus {
-    /// True if it stays and may serve in this role. Nodes with a store do not tell their other roles, and count as having all,
-    /// unless they are witnesses.
+    /// True if the node is not leaving the cluster and may serve in this role. Nodes with a store
+    /// do not report their other roles and are assumed to have all of them, unless they are
+    /// witnesses.
     pub fn has_role(&self, role: NodeRole) -> bool {
         let named = |roles: &Vec<String>| roles.iter().any(|known| known == role.name());
         let is_possible = !self.witness || role == NodeRole::Store;
@@ -215,59 +218,61 @@ impl ClusterNodeStatus {
     }
 }
 
-/// Departure of a node's clients.
+/// State of draining a node's clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientDrainStatus {
-    /// Time at which the sessions that are left are ended, RFC 3339; none: they go on.
+    /// Time at which the remaining sessions are closed (RFC 3339); `None` leaves them open.
     #[serde(default)]
     pub sessions_until: Option<String>,
 }
 
-/// A group of a cluster: a shard, or the meta group, which has number 0.
+/// A Raft group of the cluster: a shard, or the meta group (number 0).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftGroupStatus {
     pub shard: u32,
-    /// The names of nodes, as all below.
+    /// Name of the leader. The following fields also hold node names.
     pub leader: Option<String>,
     pub term: u64,
     pub voters: Vec<String>,
     pub learners: Vec<String>,
-    /// True while its members are being changed.
+    /// True while a membership change is in progress.
     pub changing: bool,
     pub last_index: u64,
 }
 
-/// Effects of the loss of a node.
+/// Impact of losing a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeLossImpact {
-    /// Which.
+    /// Name of the node.
     pub node: String,
-    /// Shards that would stand still.
+    /// Shards that would lose their quorum.
     pub without_quorum: Vec<u32>,
-    /// Shards that would take no new mail, or soon none, as too few disks would have room.
+    /// Shards that would refuse new mail, at once or soon, because too few disks would have free
+    /// space.
     #[serde(default)]
     pub without_room: Vec<u32>,
-    /// Shards of which it has the only copy that can be reached.
+    /// Shards whose only reachable replica is on this node.
     pub without_copy: Vec<u32>,
-    /// Groups that would elect another leader.
+    /// Number of groups that would need a leader election.
     pub elections: usize,
 }
 
-/// Effects of the loss of all nodes of a zone.
+/// Impact of losing all nodes of a zone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZoneLossImpact {
     /// Name of the zone; empty for the nodes without one.
     pub zone: String,
     /// Shards that would lose their quorum.
     pub without_quorum: Vec<u32>,
-    /// Shards that would take no new mail, or soon none, as too few disks would have room.
+    /// Shards that would refuse new mail, at once or soon, because too few disks would have free
+    /// space.
     pub without_room: Vec<u32>,
     /// Shards without a complete replica in another zone.
     pub without_copy: Vec<u32>,
 }
 
 impl ZoneLossImpact {
-    /// `zone east`
+    /// Formats the zone's name, such as `zone east`.
     pub fn in_words(&self) -> String {
         match self.zone.as_str() {
             "" => "the nodes without a zone".to_owned(),
@@ -279,13 +284,13 @@ impl ZoneLossImpact {
 /// State of automatic rebalancing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AutoRebalanceStatus {
-    /// Limit on the average rate of its moves.
+    /// Average rate limit of the account moves that automatic rebalancing starts.
     pub bytes_per_second: u64,
-    /// Its last reported activity, in words.
+    /// Description of the last reported activity.
     pub activity: String,
 }
 
-/// The copies of one group.
+/// Verification result for the replicas of one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardVerification {
     pub shard: u32,
@@ -293,27 +298,28 @@ pub struct ShardVerification {
     pub copies: Vec<ReplicaDigest>,
 }
 
-/// Result of comparing a group's copies.
+/// Result of comparing a group's replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum VerificationVerdict {
-    /// All could be read, and are equal.
+    /// All replicas were read and are identical.
     Equal,
-    /// Some differ, as of the same entry.
+    /// Some replicas differ at the same log index.
     Differ,
-    /// Some could not be read; the others are equal.
+    /// Some replicas could not be read; the others are identical.
     Unreadable,
-    /// They could not be read as of the same entry: they are being written, or filled.
+    /// The replicas could not be read at the same log index, because they are being written or are
+    /// still receiving their initial data.
     NotComparable,
 }
 
-/// One copy.
+/// Digest of one replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaDigest {
     pub node: String,
     pub applied_index: Option<u64>,
-    /// BLAKE3 of the content, in hexadecimal digits.
+    /// BLAKE3 digest of the content, in hexadecimal.
     pub digest: Option<String>,
-    /// Reason why it could not be read.
+    /// Reason why the replica could not be read.
     pub error: Option<String>,
 }

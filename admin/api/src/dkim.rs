@@ -1,31 +1,31 @@
-//! Keys that sign a domain's mail.
+//! DKIM signing keys.
 
 use mailrook_types::Domain;
 use serde::{Deserialize, Serialize};
 
-/// A kind of key.
+/// Algorithm of a DKIM key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "lowercase")]
 pub enum DkimKeyKind {
-    /// 2,048 bits, which everybody verifies
+    /// RSA with 2,048 bits, supported by all verifiers
     Rsa,
-    /// Short and fast, and not verified by everybody yet
+    /// Short and fast, but not yet supported by all verifiers
     Ed25519,
 }
 
-/// A key, as far as it may be shown.
+/// A DKIM key, without its private part.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DkimKey {
     pub domain: Domain,
     pub selector: String,
     pub algorithm: DkimKeyKind,
-    /// `next`: to be published; `active`: signs; `retired`: signs no more
+    /// `next` (to be published), `active` (used for signing) or `retired` (no longer used).
     pub state: String,
-    /// RFC 3339.
+    /// Time of the last state change (RFC 3339).
     pub since: String,
-    /// DNS name that the record belongs to.
+    /// DNS name of the key's record.
     pub name: String,
-    /// Its record, of the type TXT.
+    /// Value of the key's TXT record.
     pub record: String,
 }

@@ -1,21 +1,21 @@
-//! Records that a domain publishes.
+//! DNS records that a domain should publish.
 
 use serde::{Deserialize, Serialize};
 
-/// A record to publish.
+/// A DNS record to publish.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsRecord {
-    /// Whole, without the last dot.
+    /// Fully qualified name, without the trailing dot.
     pub name: String,
     /// `MX`, `TXT` or `SRV`
     pub kind: String,
-    /// As a zone file has it; texts without quotes.
+    /// Value in zone file syntax, except that TXT values are unquoted.
     pub value: String,
-    /// Purpose, for people.
+    /// Human-readable purpose of the record.
     pub purpose: String,
 }
 
-/// The records as a piece of a zone file, each kind under what it is for.
+/// Formats the records as a zone file fragment, with each purpose as a comment above its records.
 pub fn zone_text(records: &[DnsRecord]) -> String {
     let width = records.iter().map(|record| record.name.len()).max();
     let width = width.unwrap_or(0) + 1;
@@ -36,7 +36,8 @@ pub fn zone_text(records: &[DnsRecord]) -> String {
     text
 }
 
-/// A text as strings of at most 255 octets (RFC 1035 §3.3.14). What we publish is ASCII without quotes.
+/// Splits a TXT value into quoted strings of at most 255 octets (RFC 1035 §3.3.14). The values are
+/// ASCII and contain no quotes.
 pub fn quoted(text: &str) -> String {
     let strings = text.as_bytes().chunks(255);
     let strings = strings.map(|string| format!("\"{}\"", String::from_utf8_lossy(string)));

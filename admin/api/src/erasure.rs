@@ -7,17 +7,17 @@ use serde::{Deserialize, Serialize};
 pub struct ErasureReport {
     /// Names of the nodes that have erased all their replicas.
     pub erased_on: Vec<String>,
-    /// Places where deleted mail may be left; empty if there is none.
+    /// Locations where deleted mail may remain; empty if erasure is complete.
     pub remaining: Vec<ErasureGap>,
 }
 
-/// Place where deleted mail may be left.
+/// A location where deleted mail may remain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErasureGap {
-    /// Name of the node; none for all nodes.
+    /// Name of the node; `None` means all nodes.
     pub node: Option<String>,
-    /// Shards, of which zero is the meta group; empty if it is not about particular ones.
+    /// Affected shards (zero is the meta group); empty if the gap is not specific to any shard.
     pub shards: Vec<u32>,
-    /// Reason, in words.
+    /// Human-readable reason.
     pub reason: String,
 }

@@ -1,40 +1,40 @@
-//! Results of an examination, with advice.
+//! Results of diagnostic checks, with advice.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Weight of a finding; the worst comes first.
+/// Severity of a finding, ordered from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// Mail does not arrive, or others refuse ours.
+    /// Mail is not delivered, or remote hosts reject our mail.
     Broken,
-    /// It works, and some will mistrust it, or it will break.
+    /// Mail works, but some receivers will distrust it, or it is going to break.
     Warning,
-    /// It could not be looked at.
+    /// The check could not be run.
     Unknown,
-    /// It would be better otherwise.
+    /// An improvement is recommended.
     Advice,
-    /// As it should be.
+    /// The check passed.
     Good,
 }
 
-/// One thing that was looked at.
+/// Result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    /// Its weight.
+    /// Severity of the finding.
     pub severity: Severity,
     /// Name of the check: `mx`, `spf`.
     pub check: String,
-    /// Of what: a domain, a host, an address.
+    /// Subject of the check: a domain, host or address.
     pub about: String,
-    /// The finding, in a sentence.
+    /// One-sentence description of the finding.
     pub found: String,
-    /// Remedy, if there is one to name.
+    /// Suggested remedy, if any.
     #[serde(default)]
     pub advice: Option<String>,
-    /// Part of the running server that it is about; none for checks of DNS, TLS and ports.
+    /// Affected subsystem of the running server; `None` for DNS, TLS and port checks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subsystem: Option<Subsystem>,
 }
@@ -45,6 +45,8 @@ pub struct Finding {
 pub enum Subsystem {
     /// Ordering and renewal of certificates.
     Acme,
+    /// External back ends.
+    Backend,
     /// Snapshots, the log archive, pruning and verification.
     Backup,
     /// Certificates in use.
@@ -59,19 +61,22 @@ pub enum Subsystem {
     Filter,
     /// Errors that were logged.
     Log,
+    /// Migrations from external back ends.
+    Migration,
     /// Outbound mail.
     Queue,
     /// Nodes, replicas and quorums.
     Replica,
-    /// Readiness, and any subsystem that only a newer version knows.
+    /// Readiness, and any subsystem unknown to this version.
     #[serde(other)]
     Server,
 }
 
 impl Subsystem {
     /// All subsystems.
-    pub const ALL: [Subsystem; 11] = [
+    pub const ALL: [Subsystem; 13] = [
         Subsystem::Acme,
+        Subsystem::Backend,
         Subsystem::Backup,
         Subsystem::Certificate,
         Subsystem::Clock,
@@ -79,6 +84,7 @@ impl Subsystem {
         Subsystem::Disk,
         Subsystem::Filter,
         Subsystem::Log,
+        Subsystem::Migration,
         Subsystem::Queue,
         Subsystem::Replica,
         Subsystem::Server,
@@ -88,6 +94,7 @@ impl Subsystem {
     pub fn name(self) -> &'static str {
         match self {
             Subsystem::Acme => "acme",
+            Subsystem::Backend => "backend",
             Subsystem::Backup => "backup",
             Subsystem::Certificate => "certificate",
             Subsystem::Clock => "clock",
@@ -95,6 +102,7 @@ impl Subsystem {
             Subsystem::Disk => "disk",
             Subsystem::Filter => "filter",
             Subsystem::Log => "log",
+            Subsystem::Migration => "migration",
             Subsystem::Queue => "queue",
             Subsystem::Replica => "replica",
             Subsystem::Server => "server",
@@ -103,14 +111,14 @@ impl Subsystem {
 }
 
 impl Severity {
-    /// True if something has to be done.
+    /// True if the finding requires action.
     pub fn is_trouble(self) -> bool {
         self <= Severity::Warning
     }
 }
 
 impl Finding {
-    /// Without advice.
+    /// Creates a finding without advice.
     pub fn new(
         severity: Severity,
         check: &str,
@@ -127,14 +135,14 @@ impl Finding {
         }
     }
 
-    /// Assigns it to a subsystem.
+    /// Assigns the finding to a subsystem.
     #[must_use]
     pub fn in_subsystem(mut self, subsystem: Subsystem) -> Finding {
         self.subsystem = Some(subsystem);
         self
     }
 
-    /// With what to do.
+    /// Adds a suggested remedy.
     #[must_use]
     pub fn with_advice(mut self, advice: impl Into<String>) -> Finding {
         self.advice = Some(advice.into());

@@ -1,17 +1,22 @@
-//! The administration of a running server, as others ask for it: requests, replies, and a client.
+//! Admin API of a running server: request and reply types, and a client.
 //!
-//! JSON over HTTP: `POST /v1/command` with `{"command":"account-add","address":"user@example.test","password":"…"}` answers 200
-//! with the reply, 409 when it is refused, 400 when it is not understood, 503 when the store cannot be reached. Lists come in pages of
-//! at most 1,000 records, fewer where they are long; `after` is the last one seen, and nothing comes after the last. Fields are only ever
+//! The protocol is JSON over HTTP: `POST /v1/command` with a body such as
+//! `{"command":"account-add","address":"user@example.test","password":"…"}`. The server returns 200
+//! with the reply, 409 if it refuses the request, 400 if the request is malformed, and 503 if the
+//! store is unreachable. Lists are returned in pages of at most 1,000 records, fewer if the records
+//! are large. Pass the last record seen as `after` until no more are returned. Fields are only ever
 //! added.
 //!
-//! *Architecture Invariant:* this crate knows no store and no server, so that whoever administers one builds neither.
+//! *Architecture Invariant:* this crate depends on neither the store nor the server, so admin tools
+//! do not have to build them.
 #![allow(
     missing_docs,
-    reason = "fields are named as in the JSON; those that need a word have it"
+    reason = "field names match the JSON; only those that need an explanation are documented"
 )]
 
 mod account;
+mod account_import;
+mod backend;
 mod backup;
 mod bayes;
 mod catch_up;
@@ -22,6 +27,7 @@ mod dns_record;
 mod erasure;
 mod finding;
 mod lockout;
+mod migration;
 mod moves;
 mod queue;
 mod reply;
@@ -32,12 +38,20 @@ mod secret;
 mod session;
 mod shards;
 mod share;
+mod sieve;
 mod status;
 mod subject;
 
 pub use account::{
     AccountInfo, AccountLocation, AccountUsage, AliasInfo, AppPasswordInfo, AppPasswordUse,
     DomainInfo, FIRST_PASSWORD, MailboxInfo, PasswordInfo, PasswordScope,
+};
+pub use account_import::{
+    IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult, ImportedAccount, ImportedSecret,
+};
+pub use backend::{
+    AccountHomeInfo, BackendChange, BackendDeliveryTarget, BackendInfo, BackendLogin, BackendProbe,
+    BackendSecurity, BackendServer, BackendSetting, ClientAddressMethod,
 };
 pub use backup::{
     BackupDestination, BackupOutcome, BackupPruned, BackupRun, BackupSnapshot, BackupStatus,
@@ -57,6 +71,10 @@ pub use dns_record::{DnsRecord, quoted, zone_text};
 pub use erasure::{ErasureGap, ErasureReport};
 pub use finding::{Finding, Severity, Subsystem};
 pub use lockout::AccountLockout;
+pub use migration::{
+    MIGRATION_BATCH_MAX, MIGRATION_PREVIEW_MAX, MigrationAccount, MigrationAction, MigrationInfo,
+    MigrationOutcome, MigrationPreview, MigrationState, MigrationSummary,
+};
 pub use moves::{
     AccountMoveInfo, AccountMoveRequest, AccountMoveRequestOutcome, AccountMoveTarget, ShardLoad,
 };
@@ -70,7 +88,7 @@ pub use reply::{AdminReply, ErrorBody, ReloadResult};
 pub use request::AdminRequest;
 pub use restore::{
     RESTORE_BYTES_MAX, RestoreBatch, RestoreReply, RestoreStep, RestoredPassword,
-    RestoredSecondFactor, StoredMessageInfo,
+    RestoredSecondFactor, RestoredUidl, StoredMessageInfo,
 };
 pub use scrub::{DamagedMessage, ReplicaDamage, ScrubStatus};
 pub use secret::Secret;
@@ -80,4 +98,5 @@ pub use session::{
 };
 pub use shards::list_shards;
 pub use share::{MailboxShare, ShareGrantee};
+pub use sieve::{AccountSieveInfo, ForwardingInfo, ScriptOwner, SieveScriptInfo, VacationInfo};
 pub use status::{CertificateInfo, FailedOrderInfo, ListenerInfo, ServerHealth, ServerStatus};

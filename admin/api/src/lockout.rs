@@ -4,22 +4,26 @@ use serde::{Deserialize, Serialize};
 
 use crate::{AccountInfo, MailboxShare, SessionsEnded};
 
-/// Changes that a lockout has made.
+/// Changes made by a lockout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountLockout {
-    /// The account afterwards. One that had no password gets none, and one that was disabled stays so.
+    /// The account after the lockout. An account without a password does not get one, and a
+    /// disabled account stays disabled.
     pub account: AccountInfo,
-    /// Names of the passwords that were removed, app passwords among them.
+    /// Names of the removed passwords, including app passwords.
     pub removed_passwords: Vec<String>,
     pub second_factor_removed: bool,
-    /// Connections and browser sessions.
+    /// Connections and browser sessions that were closed.
     pub sessions: SessionsEnded,
-    /// Queued jobs of the user that are held now.
+    /// Number of the user's queued jobs that are now on hold.
     pub held_jobs: u64,
-    /// Jobs that were being sent, and may arrive.
+    /// Number of jobs that were in flight and may still be delivered.
     pub sending_jobs: u64,
-    /// Shares of the account's mailboxes. They stay, though the intruder may have added some.
+    /// Shares of the account's mailboxes. They are kept, although the intruder may have added some.
     pub shares: Vec<MailboxShare>,
+    /// Descriptions of the forwarding, Sieve script and vacation reply that were turned off.
+    #[serde(default)]
+    pub turned_off: Vec<String>,
     /// Steps that failed, each with its cause.
     pub failures: Vec<String>,
 }

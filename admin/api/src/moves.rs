@@ -1,30 +1,30 @@
-//! Accounts that move between shards.
+//! Account moves between shards.
 
 use mailrook_types::Address;
 use serde::{Deserialize, Serialize};
 
-/// Destination of accounts that are to move.
+/// Destination of an account move.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum AccountMoveTarget {
-    /// To a shard.
+    /// A specific shard.
     Shard(u32),
-    /// To one of the shards that a node leads.
+    /// Any shard that the named node leads.
     Node(String),
 }
 
 impl AccountMoveTarget {
-    /// Reads `shard:3`, or a node's name.
+    /// Parses `shard:3` or a node name.
     pub fn parse(text: &str) -> Result<AccountMoveTarget, String> {
         match text.strip_prefix("shard:") {
             Some(number) => match number.parse() {
                 Ok(number) if number > 0 => Ok(AccountMoveTarget::Shard(number)),
                 _ => Err(format!(
-                    "{number:?} is no shard's number; `shard:3` would be"
+                    "{number:?} is not a shard number; expected a target such as `shard:3`"
                 )),
             },
             None if text.is_empty() => {
-                Err("a shard is named, as in `shard:3`, or a node".to_owned())
+                Err("expected a shard, such as `shard:3`, or a node name".to_owned())
             }
             None => Ok(AccountMoveTarget::Node(text.to_owned())),
         }
@@ -48,38 +48,38 @@ impl From<AccountMoveTarget> for String {
     }
 }
 
-/// Answer for one account that was to move.
+/// Result of a move request for one account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountMoveRequest {
     pub user: Address,
     pub from: u32,
     pub to: u32,
     pub outcome: AccountMoveRequestOutcome,
-    /// The move, if there is one.
+    /// ID of the move, if there is one.
     pub id: Option<u64>,
     /// Messages in the account.
     pub messages: u64,
     pub bytes: u64,
-    /// Reason for the move, if nobody asked for this very account.
+    /// Reason why the account was chosen for the move, if the administrator did not name it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }
 
-/// Result of asking for a move.
+/// Outcome of a move request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AccountMoveRequestOutcome {
-    /// It moves there, or did already.
+    /// The move is queued, by this request or an earlier one.
     Asked,
-    /// It is there.
+    /// The account is already at the destination.
     There,
-    /// It is moving to another shard already.
+    /// The account is already moving to a different shard.
     MovesElsewhere,
-    /// It would move.
+    /// Dry run: the account would be moved.
     WouldMove,
 }
 
-/// A move.
+/// State of an account move.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountMoveInfo {
     pub id: u64,
@@ -87,22 +87,22 @@ pub struct AccountMoveInfo {
     pub user: String,
     pub from: u32,
     pub to: u32,
-    /// `waiting`, `copying`, `moved` (what is left where it was is still kept), `abandoned` (what was copied is still to be
-    /// removed), `done` or `failed`
+    /// `waiting`, `copying`, `moved` (the source shard still keeps the old data), `abandoned` (the
+    /// copied data has yet to be removed), `done` or `failed`.
     pub state: String,
-    /// Reason of the failure.
+    /// Cause of the failure.
     pub cause: Option<String>,
-    /// True once the move is decided and the account is served from one place.
+    /// True once the move is committed or aborted, and a single shard serves the account.
     pub settled: bool,
-    /// Messages that were copied.
+    /// Number of messages copied.
     pub messages: u64,
     pub bytes: u64,
-    /// For how long the account was not served.
+    /// Time for which the account was unavailable.
     pub pause_ms: u32,
     pub paused: bool,
-    /// RFC 3339.
+    /// Time of the request (RFC 3339).
     pub asked: String,
-    /// RFC 3339.
+    /// Time of the last state change (RFC 3339).
     pub changed: String,
 }
 
@@ -112,10 +112,10 @@ pub struct ShardLoad {
     pub shard: u32,
     pub accounts: u64,
     pub bytes: u64,
-    /// Accounts that it would hold, or will.
+    /// Number of accounts on the shard after the planned moves.
     pub accounts_after: u64,
     pub bytes_after: u64,
-    /// Requests an hour; none where that is not known.
+    /// Requests per hour; `None` if unknown.
     #[serde(default)]
     pub load: Option<u64>,
     #[serde(default)]

@@ -4,12 +4,13 @@ use mailrook_types::Address;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AccountInfo, AccountLocation, AccountMoveInfo, AccountMoveRequest, AccountUsage, AliasInfo,
-    AppPasswordInfo, BackupPruned, BackupRun, BayesClassification, BayesStatistics,
-    ClusterNodeStatus, DkimKey, DnsRecord, DomainInfo, ErasureReport, Finding, MailboxInfo,
-    MailboxShare, PasswordInfo, QueueOverview, QueuePage, QueuedMessageInfo, QueuedMessageName,
-    RestoreReply, Secret, ServerHealth, ServerStatus, SessionDetail, SessionPage, SessionsEnded,
-    ShardLoad, ShardVerification, UnreachedNode, UnreachedShard,
+    AccountInfo, AccountLocation, AccountMoveInfo, AccountMoveRequest, AccountSieveInfo,
+    AccountUsage, AliasInfo, AppPasswordInfo, BackupPruned, BackupRun, BayesClassification,
+    BayesStatistics, ClusterNodeStatus, DkimKey, DnsRecord, DomainInfo, ErasureReport, Finding,
+    MailboxInfo, MailboxShare, PasswordInfo, QueueOverview, QueuePage, QueuedMessageInfo,
+    QueuedMessageName, RestoreReply, Secret, ServerHealth, ServerStatus, SessionDetail,
+    SessionPage, SessionsEnded, ShardLoad, ShardVerification, SieveScriptInfo, UnreachedNode,
+    UnreachedShard,
 };
 
 /// A reply.
@@ -18,11 +19,23 @@ use crate::{
 pub enum AdminReply {
     /// Accounts.
     Accounts { accounts: Vec<AccountInfo> },
+    /// Results of an import, one per account.
+    AccountsImported {
+        imported_accounts: Vec<crate::ImportOutcome>,
+    },
     /// Domains.
     Domains { domains: Vec<DomainInfo> },
+    /// External back ends.
+    Backends { backends: Vec<crate::BackendInfo> },
+    /// One external back end.
+    Backend { backend: Box<crate::BackendInfo> },
+    /// Result of checking an external back end.
+    BackendProbes {
+        backend_probes: Vec<crate::BackendProbe>,
+    },
     /// Records to publish.
     Records { records: Vec<DnsRecord> },
-    /// Keys that sign a domain's mail.
+    /// DKIM signing keys.
     DkimKeys { dkim_keys: Vec<DkimKey> },
     /// Aliases.
     Aliases { aliases: Vec<AliasInfo> },
@@ -30,7 +43,7 @@ pub enum AdminReply {
     Passwords { passwords: Vec<PasswordInfo> },
     /// App passwords.
     AppPasswords { app_passwords: Vec<AppPasswordInfo> },
-    /// A new app password. It is a secret.
+    /// A newly generated app password, which must be kept secret.
     AppPassword { app_password: Secret },
     /// Mailboxes.
     Mailboxes {
@@ -43,7 +56,7 @@ pub enum AdminReply {
     Sessions(SessionPage),
     /// One session.
     Session(Box<SessionDetail>),
-    /// Sessions that were told to end.
+    /// Sessions that are being closed.
     Ended(SessionsEnded),
     /// Result of a lockout.
     Lockout { lockout: Box<crate::AccountLockout> },
@@ -53,27 +66,28 @@ pub enum AdminReply {
     QueuedMessage {
         queued_message: Box<QueuedMessageInfo>,
     },
-    /// Queued messages by their name in the log.
+    /// Queued messages that match a log ID.
     QueueFound {
         found_messages: Vec<QueuedMessageName>,
     },
-    /// A piece of one.
+    /// A chunk of a queued message.
     QueuedOctets {
-        /// In Base64.
+        /// The chunk, in Base64.
         octets: String,
-        /// True for the last piece.
+        /// True for the last chunk.
         ends: bool,
     },
-    /// Result of a change of queued mail.
+    /// Result of an action on queued mail.
     QueueChanged {
         changed_jobs: u64,
-        /// Of those that were given up, such as their senders are told of.
+        /// Number of removed jobs whose senders get a bounce.
         #[serde(default)]
         reported_jobs: u64,
-        /// Those that were to be given up, and are being sent at this moment: they are held instead.
+        /// Number of jobs that could not be bounced because they are in flight; they are put on
+        /// hold instead.
         #[serde(default)]
         under_way_jobs: u64,
-        /// Shards whose jobs may be changed or not.
+        /// Unreachable shards, whose jobs may or may not have been changed.
         #[serde(default)]
         unreached: Vec<UnreachedShard>,
     },
@@ -83,8 +97,13 @@ pub enum AdminReply {
     Findings { findings: Vec<Finding> },
     /// Shard and nodes of an account.
     Where(AccountLocation),
-    /// Moves that were asked for, account by account.
+    /// Results of a move request, one per account.
     MovesAsked { asked: Vec<AccountMoveRequest> },
+    /// A page of pinned accounts. More pages follow while `next` is set, even after an empty page.
+    Pins {
+        pinned: Vec<Address>,
+        next: Option<Address>,
+    },
     /// Moves.
     Moves {
         moves: Vec<AccountMoveInfo>,
@@ -92,11 +111,22 @@ pub enum AdminReply {
         paused: bool,
         rate_bytes_per_second: Option<u64>,
     },
-    /// Balance of the shards, and the moves that would make or make them more even.
+    /// Results of a migration request, one per account.
+    MigrationOutcomes {
+        #[serde(rename = "migration_outcomes")]
+        outcomes: Vec<crate::MigrationOutcome>,
+    },
+    /// Migrations.
+    Migrations {
+        migrations: Vec<crate::MigrationInfo>,
+        rate_bytes_per_second: Option<u64>,
+    },
+    /// Load of the shards, and the moves that are planned or requested to balance it.
     Balance {
         shards: Vec<ShardLoad>,
         moves: Vec<AccountMoveRequest>,
-        /// Nodes that did not say what is asked for through them: load was left out of account for that.
+        /// Nodes that did not report their request load. If there are any, the rebalancing plan
+        /// ignores request load.
         #[serde(default)]
         unreached: Vec<UnreachedNode>,
     },
@@ -105,27 +135,48 @@ pub enum AdminReply {
         account: AccountInfo,
         #[serde(default)]
         usage: Option<AccountUsage>,
+        /// Only in the reply to `account-show`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        sieve: Option<Box<AccountSieveInfo>>,
     },
-    /// A token that lets one node join. It is a secret.
+    /// Script list, vacation and forwarding of an account.
+    Sieve {
+        sieve: Box<AccountSieveInfo>,
+        /// True if the request changed them.
+        changed: bool,
+    },
+    /// Sieve scripts, ascending by name.
+    SieveScripts { scripts: Vec<SieveScriptInfo> },
+    /// Text of a Sieve script, in Base64.
+    SieveScript { script: String },
+    /// Result of storing a Sieve script.
+    SieveStored {
+        active: bool,
+        /// Name of a running script that includes this one.
+        included_by: Option<String>,
+        warnings: Vec<String>,
+    },
+    /// A join token for one node, which must be kept secret.
     Token {
         token: Secret,
-        /// RFC 3339.
+        /// Expiry time (RFC 3339).
         expires: String,
     },
     /// Nodes.
     Nodes { nodes: Vec<ClusterNodeStatus> },
-    /// The copies' contents.
+    /// Result of comparing the replicas.
     Verified {
-        /// True if all copies of each shard could be read and are equal.
+        /// True if all replicas of every shard were read and are identical.
         equal: bool,
         shards: Vec<ShardVerification>,
     },
-    /// Result of training the junk filter.
+    /// Result of training the spam classifier.
     BayesLearnt {
-        /// Messages of which something else was known, or nothing.
+        /// Number of messages that were newly trained, or retrained from spam to ham or the
+        /// reverse.
         learnt: usize,
         read: usize,
-        /// There are more messages, after this one.
+        /// Cursor for the next request, if more messages remain.
         #[serde(default)]
         next: Option<u32>,
     },
@@ -139,35 +190,35 @@ pub enum AdminReply {
     Erasure { erasure: ErasureReport },
     /// Result of a reload.
     Reloaded(ReloadResult),
-    /// Snapshot that is being made, or was.
+    /// State of a running or finished backup job.
     BackupRun { backup_run: BackupRun },
-    /// Old snapshots that were removed, or would be.
+    /// Result of pruning old snapshots, or of a dry run.
     BackupPruned { backup_pruned: BackupPruned },
     /// Result of a step of a restore.
     Restored { restored: RestoreReply },
     /// Status of the server.
     Status(Box<ServerStatus>),
-    /// Fitness of the server for clients.
+    /// Result of a health check.
     Health { health: ServerHealth },
-    /// It is as asked, and there is something to be said.
+    /// The request succeeded, with a note for the administrator.
     Noted { done: bool, note: String },
-    /// It is as asked.
+    /// The request succeeded.
     Done { done: bool },
 }
 
-/// Result of reading the configuration again.
+/// Result of reloading the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReloadResult {
-    /// Settings that are in force.
+    /// Settings that were applied.
     pub reloaded: Vec<String>,
-    /// Changed settings that wait for a restart.
+    /// Changed settings that require a restart.
     pub needs_restart: Vec<String>,
-    /// Changed settings that count for a new data directory alone.
+    /// Changed settings that apply only to a new data directory.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without_effect: Vec<String>,
 }
 
-/// The body of an answer that is no reply.
+/// Body of an error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorBody {
     pub error: String,

@@ -1,4 +1,4 @@
-//! Requests that a server takes.
+//! Requests of the admin API.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AccountMoveTarget, BackupDestination, BayesTrainingMessage, DkimKeyKind, PasswordScope,
-    QueueAction, QueueCursor, QueueFilter, QueuedJobName, QueuedMessageName, RestoreStep, Secret,
-    SessionProtocol, ShareGrantee,
+    QueueAction, QueueCursor, QueueFilter, QueuedJobName, QueuedMessageName, RestoreStep,
+    ScriptOwner, Secret, SessionProtocol, ShareGrantee, VacationInfo,
 };
 
 /// A request.
@@ -18,7 +18,7 @@ pub enum AdminRequest {
     /// Adds a domain.
     DomainAdd {
         domain: Domain,
-        /// True if its keys are made later, by `dkim-create`.
+        /// True to skip DKIM key generation; `dkim-create` can add keys later.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         without_keys: bool,
     },
@@ -29,34 +29,74 @@ pub enum AdminRequest {
     },
     /// Removes an empty domain.
     DomainRemove { domain: Domain },
-    /// Says who gets the mail of unknown users.
+    /// Sets the catch-all recipient for unknown users of a domain.
     DomainCatchAll {
         domain: Domain,
         target: Option<Address>,
     },
-    /// Says what a domain publishes in the DNS.
+    /// Sets the external back end of a domain's unknown users.
+    DomainBackend {
+        domain: Domain,
+        backend: Option<String>,
+    },
+    /// Adds an external back end.
+    BackendAdd {
+        name: String,
+        settings: Box<crate::BackendChange>,
+    },
+    /// Changes the settings of an external back end.
+    BackendSet {
+        name: String,
+        settings: Box<crate::BackendChange>,
+    },
+    /// Lists all external back ends.
+    BackendList,
+    /// Shows an external back end.
+    BackendShow { name: String },
+    /// Connects to each server of an external back end.
+    BackendCheck {
+        name: String,
+        /// User to log in as, with the master or OAuth credentials.
+        #[serde(default)]
+        user: Option<Address>,
+    },
+    /// Removes an external back end that no account or domain names.
+    BackendRemove { name: String },
+    /// Sets an account's home, without copying mail. With a back end, adds a missing account.
+    AccountHome {
+        address: Address,
+        /// Name of the back end; `None` for this cluster.
+        backend: Option<String>,
+        /// Login name there, if it does not follow the back end's format.
+        #[serde(default)]
+        login: Option<String>,
+        /// True to proceed even if the account has mail here, or is switching.
+        #[serde(default)]
+        force: bool,
+    },
+    /// Lists the DNS records that a domain should publish.
     DomainDns { domain: Domain },
-    /// Makes keys that sign a domain's mail.
+    /// Generates DKIM keys for a domain.
     DkimCreate {
         domain: Domain,
         algorithms: Vec<DkimKeyKind>,
-        /// Without one it has the kind and the date.
+        /// Selector; by default derived from the algorithm and the date.
         #[serde(default)]
         selector: Option<String>,
     },
-    /// Shows a domain's keys, as far as they may be shown.
+    /// Lists a domain's DKIM keys, without their private parts.
     DkimList { domain: Domain },
-    /// Signs with a key, in place of the one of its kind that does.
+    /// Starts signing with a key, replacing the active key of the same algorithm.
     DkimActivate {
         domain: Domain,
         selector: String,
-        /// Also if its record cannot be seen in the DNS.
+        /// Activates the key even if its record is not visible in DNS.
         #[serde(default)]
         unseen: bool,
     },
-    /// Signs with a key no more.
+    /// Stops signing with a key.
     DkimRetire { domain: Domain, selector: String },
-    /// Forgets a key that does not sign.
+    /// Deletes a key that is not active.
     DkimRemove { domain: Domain, selector: String },
     /// Adds an account.
     AccountAdd {
@@ -66,6 +106,12 @@ pub enum AdminRequest {
         quota_bytes: Option<u64>,
         #[serde(default)]
         quota_messages: Option<u64>,
+    },
+    /// Adds accounts from another server, or brings them up to date.
+    AccountImport {
+        accounts: Vec<crate::ImportedAccount>,
+        #[serde(default)]
+        dry_run: bool,
     },
     /// Lists accounts.
     AccountList {
@@ -78,13 +124,13 @@ pub enum AdminRequest {
     AccountShow { address: Address },
     /// Removes an account with its mail.
     AccountRemove { address: Address },
-    /// Gives it another address.
+    /// Changes an account's address.
     AccountRename { from: Address, to: Address },
-    /// Lets it log in, or not.
+    /// Enables or disables logins to an account.
     AccountEnable { address: Address, enabled: bool },
     /// Locks an intruder out: ends all sessions, leaves `password` as the only credential, and holds queued mail.
     AccountLockout { address: Address, password: Secret },
-    /// Says how much it may hold.
+    /// Sets an account's quota.
     AccountQuota {
         address: Address,
         quota_bytes: Option<u64>,
@@ -97,7 +143,7 @@ pub enum AdminRequest {
         scopes: Vec<PasswordScope>,
         password: Secret,
     },
-    /// Replaces a password that is there.
+    /// Replaces an existing password.
     PasswordSet {
         address: Address,
         name: String,
@@ -107,11 +153,11 @@ pub enum AdminRequest {
     PasswordList { address: Address },
     /// Removes a password.
     PasswordRemove { address: Address, name: String },
-    /// Makes an app password up.
+    /// Generates an app password.
     AppPasswordAdd {
         address: Address,
         name: String,
-        /// None: all. IMAP and POP3 go together.
+        /// Allowed services; empty means all. IMAP and POP3 are granted together.
         #[serde(default)]
         scopes: Vec<PasswordScope>,
     },
@@ -133,25 +179,25 @@ pub enum AdminRequest {
         #[serde(default)]
         after: Option<Address>,
     },
-    /// Removes targets, or the alias.
+    /// Removes targets from an alias, or removes the whole alias.
     AliasRemove {
         address: Address,
         targets: Vec<Address>,
     },
     /// Lists an account's mailboxes.
     MailboxList { address: Address },
-    /// Says which shard and node hold an account.
+    /// Shows the shard and nodes that hold an account.
     MailboxWhere { address: Address },
-    /// Gives somebody rights to a mailbox in place of those that he has.
+    /// Sets a user's rights to a mailbox, replacing any existing rights.
     MailboxShare {
         owner: Address,
         mailbox: String,
         /// An address, or `anyone`: all users of the owner's domain.
         with: ShareGrantee,
-        /// The letters of RFC 4314; none takes all rights away.
+        /// RFC 4314 rights letters; an empty string revokes all rights.
         rights: String,
     },
-    /// Lists whom an account shares its mailboxes with, or one of them.
+    /// Lists the shares of all mailboxes of an account, or of one mailbox.
     MailboxShares {
         owner: Address,
         #[serde(default)]
@@ -165,73 +211,104 @@ pub enum AdminRequest {
         #[serde(default)]
         special_use: Option<String>,
     },
-    /// Has accounts move to another shard.
+    /// Moves accounts to another shard.
     MailboxMove {
         users: Vec<Address>,
-        /// `shard:3`, or the name of a node: one of the shards that it leads.
+        /// Destination: `shard:3`, or a node name for any shard that the node leads.
         to: AccountMoveTarget,
-        /// Only says which would move.
+        /// Reports which accounts would move, without moving them.
         #[serde(default)]
         dry_run: bool,
     },
     /// Lists moves, ascending by id.
     MoveList {
-        /// Those that are not over.
+        /// Lists only unfinished moves.
         #[serde(default)]
         pending: bool,
         #[serde(default)]
         after: Option<u64>,
     },
-    /// Shows some moves, those that are known.
+    /// Shows the moves with these IDs, skipping unknown IDs.
     MoveShow { ids: Vec<u64> },
-    /// Has moves rest, or go on; without ids all of them, also those that are asked for later.
+    /// Pauses or resumes moves. Without IDs, applies to all moves, including future ones.
     MovePause {
         #[serde(default)]
         ids: Vec<u64>,
         paused: bool,
     },
-    /// Has moves that are not decided come to nothing.
+    /// Cancels account moves that have not been committed yet.
     MoveCancel { ids: Vec<u64> },
-    /// Says how fast all moves together copy at most; none: as fast as they can.
+    /// Lists pinned accounts.
+    MovePins {
+        /// Pagination cursor: `next` from the previous reply.
+        #[serde(default)]
+        after: Option<Address>,
+    },
+    /// Lets automatic rebalancing move an account again.
+    MoveUnpin { address: Address },
+    /// Sets the combined rate limit of all moves; `None` removes the limit.
     MoveRate { bytes_per_second: Option<u64> },
-    /// Evens out the shards, or says which moves that would be.
+    /// Rebalances accounts across shards, or only returns the plan.
     Rebalance {
         #[serde(default)]
         plan: bool,
     },
-    /// Lets one node join.
+    /// Starts to migrate accounts from their back ends, or retries their migrations.
+    MigrationStart {
+        accounts: Vec<crate::MigrationAccount>,
+        /// Only logs in and counts.
+        #[serde(default)]
+        dry_run: bool,
+    },
+    /// Requests a change to migrations. `migration-list` shows the result.
+    MigrationChange {
+        users: Vec<Address>,
+        action: crate::MigrationAction,
+        /// Only checks that the change applies.
+        #[serde(default)]
+        dry_run: bool,
+    },
+    /// Shows the migrations of these accounts, or lists all migrations in one reply.
+    MigrationList {
+        #[serde(default)]
+        users: Vec<Address>,
+    },
+    /// Sets the combined rate limit of all migrations; `None` removes the limit.
+    MigrationRate { bytes_per_second: Option<u64> },
+    /// Creates a join token for one node.
     NodeToken {
-        /// Time for which the token holds.
+        /// Lifetime of the token.
         lifetime_seconds: u64,
     },
     /// Lists the nodes.
     NodeList,
-    /// Has a node send its clients elsewhere and hand over what it has, or take part again.
+    /// Drains a node of its clients and replicas, or undrains it.
     NodeDrain {
         name: String,
         draining: bool,
-        /// Only clients leave. Not sent in vain, as older servers refuse what they do not know.
+        /// Drains only the clients. Omitted when false, because older servers refuse unknown
+        /// fields.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         keep_copies: bool,
-        /// Time after which the sessions that are left are ended; none: they go on.
+        /// Time after which the remaining sessions are closed; `None` leaves them open.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         end_sessions_after_seconds: Option<u64>,
     },
-    /// Removes a node that has nothing left.
+    /// Removes a fully drained node.
     NodeRemove { name: String },
-    /// Removes a node that is lost for good.
+    /// Removes a node that is permanently lost.
     NodeReplace {
         name: String,
         #[serde(default)]
         force: bool,
     },
-    /// Begins to rotate the CA.
+    /// Starts a rotation of the cluster's CA.
     ClusterRotateCa,
-    /// Sets the time of the Raft logs back to the clock.
+    /// Resets the timestamps of the Raft logs to the current time, after a clock ran ahead.
     ClusterRewindTime,
     /// Raises the feature level.
     ClusterUpgrade,
-    /// Changes how the cluster is kept.
+    /// Changes cluster-wide settings.
     ClusterSet {
         #[serde(default)]
         copies: Option<u8>,
@@ -246,44 +323,44 @@ pub enum AdminRequest {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         auto_rebalance_bytes_per_second: Option<u64>,
     },
-    /// Compares all copies.
+    /// Compares the replicas of every shard.
     ClusterVerify,
     /// Starts a scrub of all replicas on all nodes.
     ClusterScrub,
-    /// Learns what messages are: for all, and for a user.
+    /// Trains the global spam classifier, and optionally a user's, on messages.
     BayesLearn {
         #[serde(default)]
         user: Option<Address>,
-        /// None takes back what was learnt.
+        /// Label to train the messages with, spam or ham; `None` untrains them.
         label: Option<TrainingLabel>,
         messages: Vec<BayesTrainingMessage>,
     },
-    /// The same of some messages of a mailbox.
+    /// Trains the spam classifier on a batch of messages from a mailbox.
     BayesLearnMailbox {
         user: Address,
         mailbox: String,
         label: Option<TrainingLabel>,
-        /// Value of `next` in the reply before.
+        /// Pagination cursor: `next` from the previous reply.
         #[serde(default)]
         after: Option<u32>,
     },
-    /// Says how much was learnt, from all or from a user.
+    /// Shows the size of the global or a user's training data.
     BayesStats {
         #[serde(default)]
         user: Option<Address>,
     },
-    /// Says what a message with such tokens is thought to be.
+    /// Classifies a message by its tokens.
     BayesScore {
         #[serde(default)]
         user: Option<Address>,
         tokens: String,
     },
-    /// Forgets what was learnt, from all or from a user.
+    /// Deletes the global or a user's training data.
     BayesForget {
         #[serde(default)]
         user: Option<Address>,
     },
-    /// Lists sessions at all nodes, in pages.
+    /// Lists the sessions on all nodes, in pages.
     SessionList {
         #[serde(default)]
         user: Option<Address>,
@@ -293,103 +370,147 @@ pub enum AdminRequest {
         node: Option<String>,
         #[serde(default)]
         protocol: Option<SessionProtocol>,
-        /// Value of `next` in the page before.
+        /// Pagination cursor: `next` from the previous page.
         #[serde(default)]
         after: Option<String>,
     },
-    /// One session, and what it lived through.
+    /// Shows one session and its recent stalls.
     SessionShow { id: String },
-    /// Ends a session, or all of a user's.
+    /// Closes one session, or all sessions of a user.
     SessionKill {
         #[serde(default)]
         id: Option<String>,
         #[serde(default)]
         user: Option<Address>,
-        /// Text for the client.
+        /// Reason sent to the client.
         #[serde(default)]
         reason: Option<String>,
     },
-    /// Mail under way to other systems, in pages.
+    /// Lists the outbound queue, in pages.
     QueueList {
         #[serde(default)]
         filter: QueueFilter,
-        /// Value of `next` in the page before.
+        /// Pagination cursor: `next` from the previous page.
         #[serde(default)]
         after: Option<QueueCursor>,
     },
     /// One queued message.
     QueueShow { id: QueuedMessageName },
-    /// Finds queued messages by their name in the log.
+    /// Finds queued messages by their log ID.
     QueueFind { log_id: String },
-    /// A piece of a queued message as it is sent, counted from zero.
+    /// Reads a chunk of a queued message as it would be sent. Chunks are numbered from zero.
     QueueRead { id: QueuedMessageName, piece: u32 },
-    /// Changes at most 1,000 jobs. Those that are not there are passed over.
+    /// Applies an action to at most 1,000 jobs, skipping those that no longer exist.
     QueueChange {
         jobs: Vec<QueuedJobName>,
         change: QueueAction,
     },
-    /// Sums up the queue and its destinations.
+    /// Summarizes the queue by destination.
     QueueSummary,
-    /// Looks whether all is there that mail needs: at a domain, or else at this machine.
+    /// Runs the `doctor` checks for a domain, or for this machine if no domain is given.
     Doctor {
         #[serde(default)]
         domain: Option<Domain>,
-        /// A mail server to connect to, to see whether mail can leave.
+        /// Remote mail server to connect to as a test of outbound delivery.
         #[serde(default)]
         try_out: Option<Domain>,
     },
-    /// Begins a snapshot, to the configured place or another one.
+    /// Starts a backup job, to the configured repository or another one.
     BackupCreate {
         #[serde(default)]
         destination: Option<BackupDestination>,
-        /// True to create a repository in a place that has lost its own.
+        /// True to initialize a new backup repository if the existing one is missing.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         init: bool,
     },
-    /// Shows how a snapshot fares that was begun.
+    /// Shows the progress of a backup job.
     BackupRun { id: String },
-    /// Removes snapshots that are older than configured, or says what that would free.
+    /// Prunes snapshots that are past their retention, or reports how much space that would free.
     BackupPrune {
         #[serde(default)]
         destination: Option<BackupDestination>,
         #[serde(default)]
         dry_run: bool,
     },
-    /// Takes a step by which an account gets mail back from a backup.
+    /// Performs one step of restoring an account's mail from a backup.
     Restore { user: Address, step: RestoreStep },
     /// Shows the server's status.
     Status,
-    /// Says if clients may be sent to the server, as far as it knows without asking anybody. Programs ask it every second.
+    /// Reports whether the server can accept clients, from local state only. Health checks send
+    /// this every second.
     Health,
-    /// Renews the ACME certificate with this name now, or all of the node.
+    /// Renews the ACME certificate with this name now, or all certificates of the node.
     CertificateRenew {
         #[serde(default)]
         name: Option<Domain>,
         #[serde(default)]
         new_key: bool,
     },
-    /// Reads certificates and settings again.
+    /// Reloads certificates and settings.
     Reload,
-    /// Erases deleted mail from the files of all nodes, and waits for that.
+    /// Erases deleted mail from the files of all nodes, and waits for completion.
     EraseDeleted {
-        /// Leaves out mail that was deleted in the last five minutes, instead of waiting until it may go.
+        /// Skips mail deleted in the last five minutes instead of waiting until it can be erased.
         #[serde(default)]
         no_wait: bool,
     },
-    /// Removes the errors that this node has logged from its status.
+    /// Clears the logged errors from this node's status.
     ClearErrors,
     /// Stops the server gracefully.
     Stop,
+    /// Shows an account's script list, vacation and forwarding.
+    SieveShow { address: Address },
+    /// Lists Sieve scripts.
+    SieveList { owner: ScriptOwner },
+    /// Reads a Sieve script.
+    SieveGet { owner: ScriptOwner, name: String },
+    /// Checks and stores a Sieve script.
+    SievePut {
+        owner: ScriptOwner,
+        name: String,
+        /// Text of the script, in Base64.
+        script: String,
+    },
+    /// Makes a script the account's active one; without a name, deactivates the active one.
+    SieveActivate {
+        address: Address,
+        name: Option<String>,
+    },
+    /// Removes a Sieve script.
+    SieveRemove { owner: ScriptOwner, name: String },
+    /// Replaces an account's vacation response.
+    VacationSet {
+        address: Address,
+        vacation: VacationInfo,
+    },
+    /// Disables an account's vacation response, keeping its text.
+    VacationOff { address: Address },
+    /// Replaces an account's forwarding; without targets, turns it off.
+    ForwardSet {
+        address: Address,
+        targets: Vec<Address>,
+        #[serde(default)]
+        keep_copy: bool,
+    },
 }
 
 impl AdminRequest {
-    /// Name of the request for logs, which must not show all of it: the name that stands in the JSON, or the opposite's.
+    /// Command name for the log, which must not contain the whole request. This is the JSON name,
+    /// or that of the inverse command, such as `account-disable`.
     pub fn name(&self) -> &'static str {
         match self {
             AdminRequest::DomainAdd { .. } => "domain-add",
             AdminRequest::DomainList { .. } => "domain-list",
             AdminRequest::DomainRemove { .. } => "domain-remove",
             AdminRequest::DomainCatchAll { .. } => "domain-catch-all",
+            AdminRequest::DomainBackend { .. } => "domain-backend",
+            AdminRequest::BackendAdd { .. } => "backend-add",
+            AdminRequest::BackendSet { .. } => "backend-set",
+            AdminRequest::BackendList => "backend-list",
+            AdminRequest::BackendShow { .. } => "backend-show",
+            AdminRequest::BackendCheck { .. } => "backend-check",
+            AdminRequest::BackendRemove { .. } => "backend-remove",
+            AdminRequest::AccountHome { .. } => "account-home",
             AdminRequest::DomainDns { .. } => "domain-dns",
             AdminRequest::DkimCreate { .. } => "dkim-create",
             AdminRequest::DkimList { .. } => "dkim-list",
@@ -397,6 +518,7 @@ impl AdminRequest {
             AdminRequest::DkimRetire { .. } => "dkim-retire",
             AdminRequest::DkimRemove { .. } => "dkim-remove",
             AdminRequest::AccountAdd { .. } => "account-add",
+            AdminRequest::AccountImport { .. } => "account-import",
             AdminRequest::AccountList { .. } => "account-list",
             AdminRequest::AccountShow { .. } => "account-show",
             AdminRequest::AccountRemove { .. } => "account-remove",
@@ -428,8 +550,14 @@ impl AdminRequest {
             AdminRequest::MovePause { paused: false, .. } => "move-resume",
             AdminRequest::MovePause { .. } => "move-pause",
             AdminRequest::MoveCancel { .. } => "move-cancel",
+            AdminRequest::MovePins { .. } => "move-pins",
+            AdminRequest::MoveUnpin { .. } => "move-unpin",
             AdminRequest::MoveRate { .. } => "move-rate",
             AdminRequest::Rebalance { .. } => "rebalance",
+            AdminRequest::MigrationStart { .. } => "migration-start",
+            AdminRequest::MigrationChange { .. } => "migration-change",
+            AdminRequest::MigrationList { .. } => "migration-list",
+            AdminRequest::MigrationRate { .. } => "migration-rate",
             AdminRequest::NodeToken { .. } => "node-token",
             AdminRequest::NodeList => "node-list",
             AdminRequest::NodeDrain {
@@ -444,6 +572,17 @@ impl AdminRequest {
             AdminRequest::ClusterSet { .. } => "cluster-set",
             AdminRequest::ClusterVerify => "cluster-verify",
             AdminRequest::ClusterScrub => "cluster-scrub",
+            AdminRequest::SieveShow { .. } => "sieve-show",
+            AdminRequest::SieveList { .. } => "sieve-list",
+            AdminRequest::SieveGet { .. } => "sieve-get",
+            AdminRequest::SievePut { .. } => "sieve-put",
+            AdminRequest::SieveActivate { name: None, .. } => "sieve-deactivate",
+            AdminRequest::SieveActivate { .. } => "sieve-activate",
+            AdminRequest::SieveRemove { .. } => "sieve-remove",
+            AdminRequest::VacationSet { .. } => "vacation-set",
+            AdminRequest::VacationOff { .. } => "vacation-off",
+            AdminRequest::ForwardSet { targets, .. } if targets.is_empty() => "forward-off",
+            AdminRequest::ForwardSet { .. } => "forward-set",
             AdminRequest::BayesLearn { .. } => "bayes-learn",
             AdminRequest::BayesLearnMailbox { .. } => "bayes-learn-mailbox",
             AdminRequest::BayesStats { .. } => "bayes-stats",
@@ -473,16 +612,16 @@ impl AdminRequest {
         }
     }
 
-    /// Time limit of the request: the store's own patience and a password's hash. None for what reads everything, which
-    /// takes as long as it does, and ends when its asker goes.
+    /// Timeout of the request, which covers the store's own timeout plus a password hash. `None`
+    /// for requests that read all data; these run until they finish or the client disconnects.
     pub fn deadline(&self) -> Option<Duration> {
         match self {
-            // A store may have 100,000 files to remove, each by a request.
+            // An object store may have 100,000 files to delete, with one request each.
             AdminRequest::ClusterVerify
             | AdminRequest::EraseDeleted { .. }
             | AdminRequest::Rebalance { .. }
             | AdminRequest::BackupPrune { .. } => None,
-            // The DNS may have many questions to answer late, each within its own time.
+            // The checks make many DNS queries, each of which may be slow and has its own timeout.
             AdminRequest::Doctor { .. } => Some(Duration::from_secs(300)),
             _ => Some(Duration::from_secs(60)),
         }

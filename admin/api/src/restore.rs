@@ -1,26 +1,26 @@
-//! Mail that an account gets back from a backup. Whoever restores reads the backup himself, with its secret key, and hands over what the
-//! account lacks.
+//! Restoring an account's mail from a backup. The client reads the backup with its secret key and
+//! sends the server the messages that the account is missing.
 
-use mailrook_types::Address;
+use mailrook_types::{Address, Uid};
 use serde::{Deserialize, Serialize};
 
-use crate::{PasswordScope, Secret};
+use crate::{ForwardingInfo, PasswordScope, Secret};
 
-/// Longest batch of messages, and thus longest message: what the store takes, and a mebibyte for what is said of it.
+/// Maximum size of a batch, and thus of a message: the store's limit plus 1 MiB for metadata.
 pub const RESTORE_BYTES_MAX: usize = (1 << 30) + (1 << 20);
 
 /// Step of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "step", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum RestoreStep {
-    /// Lists some messages of a mailbox, ascending by UID.
+    /// Lists a page of a mailbox's messages in ascending UID order.
     List {
         mailbox: String,
-        /// Last UID of the page before.
+        /// Last UID of the previous page.
         #[serde(default)]
         after: Option<u32>,
     },
-    /// Adds the account, with passwords that only their verifiers are known of.
+    /// Creates the account, with passwords given as verifiers.
     Account {
         enabled: bool,
         quota_bytes: Option<u64>,
@@ -29,35 +29,52 @@ pub enum RestoreStep {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         second_factor: Option<RestoredSecondFactor>,
     },
-    /// Makes a mailbox if it is missing, and has it take over its old numbers if it never had a message.
+    /// Creates the mailbox if it is missing, and restores its old UIDVALIDITY and UIDs if it has
+    /// never held a message.
     Begin {
         mailbox: String,
-        /// As in `\Sent`.
+        /// Special-use attribute, such as `\Sent`.
         #[serde(default)]
         special_use: Option<String>,
         uid_validity: u32,
         highest_modseq: u64,
     },
-    /// Ends the messages of a mailbox that took over its old numbers.
+    /// Finishes a mailbox that was restored with its old UIDs.
     End {
         mailbox: String,
         uid_next: u32,
-        /// Its name from then on.
+        /// New name of the mailbox.
         #[serde(default)]
         rename_to: Option<String>,
-        /// True to subscribe to it.
+        /// True to subscribe to the mailbox.
         #[serde(default)]
         subscribed: bool,
     },
-    /// Removes a mailbox that was not finished, or that the account did not have.
+    /// Removes a mailbox that was only partly restored, or that the backed-up account did not have.
     Discard { mailbox: String },
-    /// Records that the account replaces a removed one. It has a new id, and only this links the two.
+    /// Records that the account replaces a removed one. The new account has a new ID, so this
+    /// record is the only link between them.
     MarkRestored {
         /// Id and creation time of the removed account.
         origin: String,
     },
-    /// Looks up the account that replaced a removed one. The user of the request need not exist.
+    /// Looks up the account that was restored in place of a removed one. The request's `user` need
+    /// not exist.
     FindRestored { origin: String },
+    /// Adds an inactive Sieve script, given in Base64. An existing one is never replaced.
+    Script { name: String, script: String },
+    /// Sets the forwarding of a new account, whose targets need not exist yet.
+    Forwarding { forwarding: ForwardingInfo },
+    /// Stores the POP3 UIDLs of messages in INBOX that have kept their UIDs.
+    Uidls { uidls: Vec<RestoredUidl> },
+}
+
+/// POP3 UIDL that a message had on another server, with its position in the maildrop.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoredUidl {
+    pub uid: Uid,
+    pub order: u32,
+    pub uidl: String,
 }
 
 /// Password of a restored account.
@@ -65,50 +82,53 @@ pub enum RestoreStep {
 pub struct RestoredPassword {
     pub name: String,
     pub scopes: Vec<PasswordScope>,
-    /// As the store has it, in Base64.
+    /// Password verifier in the store's format, in Base64.
     pub verifier: Secret,
 }
 
-/// Second factor of a restored account, as the store has it.
+/// Second factor of a restored account, in the store's format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoredSecondFactor {
-    /// In Base64.
+    /// TOTP key, in Base64.
     pub totp_key: Secret,
-    /// Hashes, in Base64.
+    /// Hashes of the recovery codes, in Base64.
     pub recovery_codes: Vec<String>,
 }
 
-/// Reply to a step.
+/// Reply to a restore step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RestoreReply {
     /// Messages of a mailbox; none if there is no such mailbox.
     Messages(Vec<StoredMessageInfo>),
-    /// The mailbox is ready. Its messages keep their UIDs if it has its old UIDVALIDITY and no message.
+    /// The mailbox is ready for messages. They keep their original UIDs if the mailbox is empty and
+    /// has its original UIDVALIDITY.
     Mailbox { uid_validity: u32, keeps_uids: bool },
-    /// UIDs of the messages that were added, as in `4:7,9`, in their order.
+    /// UIDs assigned to the added messages, in message order, such as `4:7,9`.
     Added { uids: String },
-    /// The step was taken.
+    /// The step succeeded.
     Done,
-    /// Id of the account that replaced a removed one, if it was ever restored.
+    /// ID of the account that was restored in place of a removed one; `None` if it was never
+    /// restored.
     RestoredAs { id: Option<String> },
 }
 
-/// Message that an account has, as far as it tells whether another one is the same.
+/// Identity of a stored message, used to detect duplicates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredMessageInfo {
     pub uid: u32,
-    /// EMAILID, which it keeps in other mailboxes of the account.
+    /// EMAILID, which is the same in all mailboxes of the account.
     pub id: String,
-    /// BLAKE3 of its body, in hexadecimal.
+    /// BLAKE3 digest of the message body, in hexadecimal.
     pub digest: String,
 }
 
-/// Messages to add to a mailbox. They follow, as the store has them, so that nothing is parsed or compressed again.
+/// Header of a batch of messages to add to a mailbox. The messages follow in the store's format, so
+/// they need not be parsed or compressed again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreBatch {
     pub user: Address,
     pub mailbox: String,
-    /// UID that each message had, ascending.
+    /// Original UID of each message, in ascending order.
     pub uids: Vec<u32>,
 }

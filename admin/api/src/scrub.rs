@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 pub struct ScrubStatus {
     /// Interval between passes; 0 if passes run only on request.
     pub every_seconds: u64,
-    /// Time since which every replica was read in full (RFC 3339); none until all were read once.
+    /// Start time of the last scrub pass that covered every replica (RFC 3339); `None` until the
+    /// first full pass.
     pub last_pass: Option<String>,
-    /// Longest time for which a replica has not been read in full.
+    /// Longest time for which any replica has gone without a full scrub pass.
     pub unverified_seconds: u64,
     /// Number of replicas on the node.
     pub replicas: usize,
@@ -32,9 +33,9 @@ pub struct ReplicaDamage {
     pub shard: u32,
     /// Error of the storage engine.
     pub cause: String,
-    /// Reason why it is not repaired.
+    /// Reason why the damage has not been repaired.
     pub obstacle: String,
-    /// The first of the messages whose bodies cannot be read.
+    /// The first few messages whose bodies cannot be read.
     pub messages: Vec<DamagedMessage>,
 }
 

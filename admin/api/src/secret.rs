@@ -1,11 +1,11 @@
-//! Passwords and tokens, on their way to the server.
+//! Passwords and tokens sent to the server.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-/// A password in clear, on its way to be hashed. It is wiped when dropped, and never printed.
+/// A plaintext password or token. It is zeroized on drop and never printed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Zeroizing<String>);
 
@@ -22,12 +22,12 @@ impl<'de> Deserialize<'de> for Secret {
 }
 
 impl Secret {
-    /// Takes a password.
+    /// Wraps a secret.
     pub fn new(text: String) -> Secret {
         Secret(Zeroizing::new(text))
     }
 
-    /// The password itself.
+    /// Returns the plaintext.
     pub fn reveal(&self) -> &str {
         &self.0
     }

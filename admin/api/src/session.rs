@@ -1,4 +1,4 @@
-//! Sessions: who is connected.
+//! Client sessions.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,26 +11,29 @@ pub enum SessionProtocol {
     Imap,
     /// POP3
     Pop3,
-    /// SMTP, of other servers and of those who send mail
+    /// SMTP, including submission
     Smtp,
     /// LMTP
     Lmtp,
+    /// ManageSieve
+    #[cfg_attr(feature = "clap", value(name = "managesieve"))]
+    ManageSieve,
 }
 
-/// Sessions, node by node, each node's oldest first.
+/// A page of sessions, ordered by node, then oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionPage {
     pub sessions: Vec<SessionInfo>,
-    /// Nodes whose sessions are missing.
+    /// Unreachable nodes, whose sessions are missing.
     #[serde(default)]
     pub unreached: Vec<UnreachedNode>,
-    /// Cursor for the next page; none if nothing follows.
+    /// Cursor for the next page; `None` on the last page.
     #[serde(default)]
     pub next: Option<String>,
-    /// Browsers that are logged in, which belong to no node. On the first page only.
+    /// Browser sessions, which are not tied to a node. Included on the first page only.
     #[serde(default)]
     pub browsers: Vec<BrowserSessionInfo>,
-    /// Reason why browsers may be missing.
+    /// Reason why the list of browser sessions may be incomplete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub browsers_incomplete: Option<String>,
 }
@@ -38,96 +41,100 @@ pub struct SessionPage {
 /// A browser that is logged in, whether or not it is connected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrowserSessionInfo {
-    /// `browser-`, the account's number and the session's id.
+    /// `browser-` followed by the account number and the session ID.
     pub id: String,
     pub user: String,
-    /// Address of the login.
+    /// Client address at login.
     pub peer: Option<String>,
     /// `User-Agent` of the login.
     pub device: String,
-    /// RFC 3339.
+    /// Start time (RFC 3339).
     pub since: String,
-    /// RFC 3339, give or take an hour.
+    /// Time of last use (RFC 3339), accurate to an hour.
     pub last_used: String,
 }
 
-/// A node that did not answer.
+/// A node that did not respond.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnreachedNode {
     pub node: String,
     pub why: String,
 }
 
-/// A session of a mail client, or of one that sends mail.
+/// An IMAP, POP3, ManageSieve, SMTP or LMTP session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionInfo {
-    /// The node's name, and what the session is called in its log: `mail1-5kx0c2m9rt`.
+    /// Node name and the session's ID in that node's log, such as `mail1-5kx0c2m9rt`.
     pub id: String,
     pub node: String,
-    /// `imaps`
+    /// Service name, such as `imaps`.
     pub service: String,
     pub peer: String,
     pub tls: bool,
-    /// User who has logged in.
+    /// Authenticated user.
     pub user: Option<String>,
-    /// RFC 3339.
+    /// Start time (RFC 3339).
     pub since: String,
-    /// The mailbox that is selected.
+    /// External back end to which the session is proxied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backend: Option<String>,
+    /// Selected mailbox.
     pub mailbox: Option<String>,
-    /// The command under way.
+    /// Command in progress.
     pub command: Option<String>,
-    /// Duration of that command, or of the silence since the last one.
+    /// Duration of the current command, or idle time since the last one.
     pub lasting_ms: u64,
-    /// The shard that holds the account, as far as the node has heard.
+    /// Shard that holds the account, according to the node's cache.
     pub shard: Option<u32>,
-    /// The name of the node that leads the shard, as far as the node has heard.
+    /// Name of the shard's leader, according to the node's cache.
     pub leader: Option<String>,
-    /// Without TLS's own.
+    /// Bytes received, excluding TLS overhead.
     pub received_bytes: u64,
     pub sent_bytes: u64,
-    /// Commands that were held up by a fail-over or a move, and went on.
+    /// Number of commands that stalled during a failover or account move and then completed.
     pub resumed: u32,
-    /// Calls to the store that were sent again.
+    /// Number of retried store requests.
     pub replayed: u32,
-    /// Text that it was ended with; it is on its way out.
+    /// Reason given for closing the session; set while it is closing.
     pub ended: Option<String>,
 }
 
-/// A session, and what it lived through.
+/// A session and its recent stalls.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionDetail {
     pub session: SessionInfo,
-    /// Last few interruptions, the oldest first.
+    /// Most recent stalls, oldest first.
     pub stalls: Vec<SessionStall>,
 }
 
-/// Interruption of a command.
+/// A stall of one command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionStall {
-    /// Time at which it went on or was given up, RFC 3339.
+    /// Time at which the command resumed or failed (RFC 3339).
     pub at: String,
     pub command: Option<String>,
     /// `fail-over` or `move`
     pub cause: String,
     pub shard: u32,
-    /// The names of nodes, where known.
+    /// Name of the shard's leader before the stall, if known. The next field has the leader after
+    /// it.
     pub leader_before: Option<String>,
     pub leader_after: Option<String>,
     pub stalled_ms: u64,
-    /// Calls that were sent again meanwhile.
+    /// Number of store requests retried during the stall.
     pub replays: u32,
     /// `done` or `given up`
     pub outcome: String,
 }
 
-/// Sessions that were told to end. They are gone some seconds later at the latest.
+/// Sessions that were asked to close. They end within a few seconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionsEnded {
     /// Number of sessions.
     pub ended: u64,
-    /// Which, but for those beyond the first thousand.
+    /// IDs of the first 1,000 sessions.
     pub ids: Vec<String>,
-    /// Nodes that may have more of them.
+    /// Unreachable nodes, which may have more matching sessions.
     #[serde(default)]
     pub unreached: Vec<UnreachedNode>,
 }
@@ -140,29 +147,34 @@ impl SessionProtocol {
             "pop3" | "pop3s" => SessionProtocol::Pop3,
             "smtp" | "submission" | "submissions" => SessionProtocol::Smtp,
             "lmtp" => SessionProtocol::Lmtp,
+            "managesieve" => SessionProtocol::ManageSieve,
             _ => return None,
         })
     }
 
-    /// In a word, as in the figures: `imap`.
+    /// Protocol name as used in metrics, such as `imap`.
     pub fn name(self) -> &'static str {
         match self {
             SessionProtocol::Imap => "imap",
             SessionProtocol::Pop3 => "pop3",
             SessionProtocol::Smtp => "smtp",
             SessionProtocol::Lmtp => "lmtp",
+            SessionProtocol::ManageSieve => "managesieve",
         }
     }
 }
 
 impl SessionInfo {
-    /// Describes its activity: `INBOX: UID FETCH for 12s`.
+    /// Describes the session's activity, such as `INBOX: UID FETCH for 12s`.
     pub fn doing(&self) -> String {
         let lasting = format_duration_ms(self.lasting_ms);
         let doing = match (&self.command, &self.ended) {
-            (_, Some(_)) => "told to end".to_owned(),
+            (_, Some(_)) => "closing".to_owned(),
             (Some(command), None) => format!("{command} for {lasting}"),
-            (None, None) => format!("waits for {lasting}"),
+            (None, None) => match &self.backend {
+                Some(backend) => format!("proxied to {backend} for {lasting}"),
+                None => format!("idle for {lasting}"),
+            },
         };
         match &self.mailbox {
             Some(mailbox) => format!("{mailbox}: {doing}"),
@@ -171,7 +183,7 @@ impl SessionInfo {
     }
 }
 
-/// A time in its largest unit.
+/// Formats a duration in its largest unit.
 pub fn format_duration_ms(ms: u64) -> String {
     const UNITS: [(&str, u64); 4] = [
         ("d", 86_400_000),

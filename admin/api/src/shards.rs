@@ -1,8 +1,8 @@
-//! Shards, as people call them.
+//! Human-readable lists of shards.
 
 use mailrook_types::ShardId;
 
-/// `the meta group and shards 1 to 8`
+/// Formats a list such as `the meta group and shards 1 to 8`.
 pub fn list_shards(shards: &[ShardId]) -> String {
     let mut numbers: Vec<u32> = shards.iter().map(|shard| shard.0).collect();
     numbers.sort_unstable();
@@ -17,7 +17,7 @@ pub fn list_shards(shards: &[ShardId]) -> String {
     }
 }
 
-/// `1, 2, 4 to 7`, of ascending numbers.
+/// Formats ascending numbers as ranges, such as `1, 2, 4 to 7`.
 fn ranges(numbers: &[u32]) -> String {
     let runs = numbers.chunk_by(|one, next| one + 1 == *next);
     let run = |run: &[u32]| match run {

@@ -14,7 +14,7 @@ pub enum ShareGrantee {
 }
 
 impl ShareGrantee {
-    /// Reads `anyone` or an address.
+    /// Parses `anyone` or an address.
     pub fn parse(text: &str) -> Result<ShareGrantee, String> {
         if text.eq_ignore_ascii_case("anyone") {
             return Ok(ShareGrantee::Anyone);
@@ -46,13 +46,13 @@ impl From<ShareGrantee> for String {
     }
 }
 
-/// Somebody's rights to a mailbox.
+/// A grantee's rights to a mailbox.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MailboxShare {
     /// The mailbox.
     pub mailbox: String,
     /// Holder of the rights.
     pub with: ShareGrantee,
-    /// The letters of RFC 4314.
+    /// RFC 4314 rights letters.
     pub rights: String,
 }

@@ -12,93 +12,101 @@ pub struct ServerStatus {
     pub pid: u32,
     pub hostname: Domain,
     pub uptime_seconds: u64,
-    /// True if it takes its work; the next field says why it does not.
+    /// True if the server is ready; otherwise `not_ready_because` has the reasons.
     pub ready: bool,
     pub not_ready_because: Vec<String>,
-    /// True while new clients are sent to other nodes, as an administrator asked. It serves whoever comes.
+    /// True while the node is being drained, so that new clients go to other nodes. The server
+    /// still serves any client that connects.
     #[serde(default)]
     pub draining: bool,
-    /// Work that it refuses although it is ready, with the reason: `new mail is refused, as the disk is full: …`
+    /// Operations that the server refuses although it is ready, each with the reason, such as `new
+    /// mail is refused because the disk is full: …`.
     #[serde(default)]
     pub refuses: Vec<String>,
     pub listeners: Vec<ListenerInfo>,
-    /// The back end, as it tells of itself.
+    /// Status reported by the storage back end.
     pub node: serde_json::Value,
-    /// Those that clients are shown; none while the store is being opened.
+    /// Certificates presented to clients; empty while the store is opening.
     #[serde(default)]
     pub certificates: Vec<CertificateInfo>,
-    /// Failed orders, and all other problems of `[acme]`. Empty if there is none.
+    /// Failed ACME certificate orders, and any other problems with `[acme]`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_orders: Vec<FailedOrderInfo>,
-    /// Mail under way to other systems; none while the store is being opened.
+    /// The outbound queue; `None` while the store is opening.
     #[serde(default)]
     pub queue: Option<QueueOverview>,
-    /// The cluster, as far as this node can see; none for a node that is alone.
+    /// The cluster as seen from this node; `None` on a standalone server.
     #[serde(default)]
     pub cluster: Option<ClusterStatus>,
-    /// Replacement for `cluster` while the cluster's directory cannot be reached.
+    /// This node's local view of the cluster, set instead of `cluster` while the account directory
+    /// is unreachable.
     #[serde(default)]
     pub cluster_unreached: Option<LocalClusterView>,
-    /// Replicas on any node that are catching up beyond the log's reach.
+    /// Replicas on any node that are too far behind to catch up from the Raft log.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub catch_ups: Vec<crate::ReplicaCatchUp>,
-    /// Backups; none if they are not configured.
+    /// Backup status; `None` if backups are not configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,
     /// Scrub of this node's replicas; none if it has no replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scrub: Option<crate::ScrubStatus>,
-    /// Problems that do not follow from the other fields: logged errors, unresponsive filters,
+    /// Migrations from external back ends; `None` if all have ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub migrations: Option<crate::MigrationSummary>,
+    /// Problems that cannot be derived from the other fields: logged errors, unresponsive filters,
     /// settings that differ between nodes, and the local problems of the other nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reported_problems: Vec<Finding>,
 }
 
-/// Fitness of a server for clients.
+/// Health check result: the server's readiness to serve clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerHealth {
-    /// True if it takes its work.
+    /// True if the server is ready.
     pub ready: bool,
-    /// True if it can tell clients to try later where no server is ready. One that stops cannot, and one that is cut off from the others should
-    /// not: they may be well.
+    /// True if the server can serve as a fallback that returns temporary errors when no server is
+    /// ready. False while it is stopping, or while it is partitioned from other nodes that may be
+    /// healthy.
     pub usable: bool,
     pub not_ready_because: Vec<String>,
 }
 
-/// A certificate that clients are shown.
+/// A certificate presented to clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateInfo {
-    /// Its file.
+    /// File name of the certificate.
     pub name: String,
-    /// RFC 3339.
+    /// Expiry time (RFC 3339).
     pub expires: String,
-    /// Negative once it has expired.
+    /// Seconds until expiry; negative once the certificate has expired.
     pub expires_in_seconds: i64,
-    /// Whole time of its validity; none from older servers.
+    /// Total validity period; older servers omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lifetime_seconds: Option<u64>,
 }
 
-/// A certificate that could not be ordered or renewed. An old one stays in use.
+/// A certificate that could not be ordered or renewed. Any existing certificate stays in use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedOrderInfo {
-    /// Its first name.
+    /// First DNS name of the certificate.
     pub certificate: String,
-    /// The authority's words, or ours if it was not reached.
+    /// Error from the CA, or the local error if the CA was unreachable.
     pub reason: String,
-    /// Failed attempts in a row.
+    /// Consecutive failed attempts.
     pub attempts: u32,
-    /// RFC 3339.
+    /// Time of the next attempt (RFC 3339).
     pub next_attempt: String,
-    /// Expiration of the old one, if there is any. RFC 3339.
+    /// Expiry time of the existing certificate, if any (RFC 3339).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
-    /// Remedy of a problem that is not a failed order. Then `attempts` is 0, and `next_attempt` is empty.
+    /// Remedy for a problem other than a failed order. If set, `attempts` is 0 and `next_attempt`
+    /// is empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advice: Option<String>,
 }
 
-/// A service that listens.
+/// A listening service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListenerInfo {
     pub service: String,

@@ -1,16 +1,17 @@
-//! Subjects of requests, for the log: all that an administrator has to be able to read there later, and never a password, a token or a
-//! message.
+//! Descriptions of requests for the log. They contain what an administrator needs for auditing, and
+//! never a password, token or message.
 
 use std::fmt::Display;
 
 use crate::AdminRequest;
 use mailrook_types::Address;
 
-/// Of a long list so many are named.
+/// Maximum number of list items to show.
 const NAMED_MAX: usize = 5;
 
 impl AdminRequest {
-    /// Names whom or what it is about, in the words of the command line; none where the command's name says all.
+    /// Describes the request's target in command-line terms; `None` if the command name is
+    /// sufficient.
     pub fn subject(&self) -> Option<String> {
         let given = |value: &Option<Address>| value.as_ref().map(ToString::to_string);
         match self {
@@ -19,6 +20,20 @@ impl AdminRequest {
             | AdminRequest::DomainDns { domain }
             | AdminRequest::DkimCreate { domain, .. }
             | AdminRequest::DkimList { domain } => Some(domain.to_string()),
+            AdminRequest::BackendAdd { name, .. }
+            | AdminRequest::BackendSet { name, .. }
+            | AdminRequest::BackendShow { name }
+            | AdminRequest::BackendCheck { name, .. }
+            | AdminRequest::BackendRemove { name } => Some(format!("{name:?}")),
+            AdminRequest::DomainBackend { domain, backend } => {
+                Some(format!("{domain}: {:?}", backend.as_deref().unwrap_or("-")))
+            }
+            AdminRequest::AccountHome {
+                address, backend, ..
+            } => Some(format!(
+                "{address}: {:?}",
+                backend.as_deref().unwrap_or("-")
+            )),
             AdminRequest::DomainCatchAll { domain, target } => {
                 let target = target
                     .as_ref()
@@ -43,16 +58,36 @@ impl AdminRequest {
             | AdminRequest::SecondFactorOff { address }
             | AdminRequest::MailboxList { address }
             | AdminRequest::MailboxWhere { address }
+            | AdminRequest::MoveUnpin { address }
+            | AdminRequest::SieveShow { address }
+            | AdminRequest::SieveActivate {
+                address,
+                name: None,
+            }
+            | AdminRequest::VacationSet { address, .. }
+            | AdminRequest::VacationOff { address }
             | AdminRequest::Restore { user: address, .. } => Some(address.to_string()),
+            AdminRequest::AccountImport { accounts, dry_run } => {
+                let users: Vec<&Address> = accounts.iter().map(|new| &new.address).collect();
+                let mode = if *dry_run { " (dry run)" } else { "" };
+                Some(format!("{}{mode}", some(&users)))
+            }
             AdminRequest::AccountRename { from, to } => Some(format!("{from} to {to}")),
             AdminRequest::PasswordAdd { address, name, .. }
             | AdminRequest::PasswordSet { address, name, .. }
             | AdminRequest::PasswordRemove { address, name }
+            | AdminRequest::SieveActivate {
+                address,
+                name: Some(name),
+            }
             | AdminRequest::AppPasswordAdd { address, name, .. }
             | AdminRequest::AppPasswordRemove { address, name } => {
                 Some(format!("{name:?} of {address}"))
             }
             AdminRequest::AliasAdd { address, targets }
+            | AdminRequest::ForwardSet {
+                address, targets, ..
+            }
             | AdminRequest::AliasRemove { address, targets } => Some(match targets.is_empty() {
                 true => address.to_string(),
                 false => format!("{address}: {}", some(targets)),
@@ -63,6 +98,10 @@ impl AdminRequest {
                 with,
                 rights,
             } => Some(format!("{owner}/{mailbox} with {with}: {rights}")),
+            AdminRequest::SieveList { owner } => Some(owner.to_string()),
+            AdminRequest::SieveGet { owner, name }
+            | AdminRequest::SievePut { owner, name, .. }
+            | AdminRequest::SieveRemove { owner, name } => Some(format!("{name:?} of {owner}")),
             AdminRequest::MailboxShares { owner, .. } => Some(owner.to_string()),
             AdminRequest::MailboxSpecialUse {
                 address,
@@ -89,7 +128,7 @@ impl AdminRequest {
                 auto_rebalance_bytes_per_second,
             } => Some(
                 [
-                    copies.map(|copies| format!("copies {copies}")),
+                    copies.map(|copies| format!("replicas {copies}")),
                     heal_after_ms.map(|ms| format!("heal-after {ms} ms")),
                     shards.map(|shards| format!("shards {shards}")),
                     (preferred_zone.as_ref()).map(|zone| format!("preferred-zone {zone:?}")),
@@ -108,6 +147,13 @@ impl AdminRequest {
             AdminRequest::BayesLearnMailbox { user, mailbox, .. } => {
                 Some(format!("{user}/{mailbox}"))
             }
+            AdminRequest::MigrationStart { accounts, .. } => {
+                let users: Vec<_> = accounts.iter().map(|account| &account.user).collect();
+                Some(some(&users))
+            }
+            AdminRequest::MigrationChange { users, action, .. } => {
+                Some(format!("{action:?}: {}", some(users)))
+            }
             AdminRequest::SessionShow { id } => Some(id.clone()),
             AdminRequest::SessionKill { id, user, .. } => id.clone().or_else(|| given(user)),
             AdminRequest::QueueFind { log_id } => Some(log_id.clone()),
@@ -125,9 +171,13 @@ impl AdminRequest {
             AdminRequest::BackupRun { id } => Some(id.clone()),
             AdminRequest::Doctor { domain, .. } => domain.as_ref().map(ToString::to_string),
             AdminRequest::DomainList { .. }
+            | AdminRequest::BackendList
             | AdminRequest::AccountList { .. }
             | AdminRequest::AliasList { .. }
+            | AdminRequest::MigrationList { .. }
+            | AdminRequest::MigrationRate { .. }
             | AdminRequest::MoveList { .. }
+            | AdminRequest::MovePins { .. }
             | AdminRequest::MoveRate { .. }
             | AdminRequest::Rebalance { .. }
             | AdminRequest::NodeToken { .. }
@@ -150,7 +200,7 @@ impl AdminRequest {
     }
 }
 
-/// `a, b and 40 more`
+/// Formats a truncated list, such as `a, b and 40 more`.
 fn some(all: &[impl Display]) -> String {
     let named: Vec<String> = all
         .iter()

@@ -1,5 +1,6 @@
 //! `mailrook account …`
 
+use chrono::Local;
 use clap::Subcommand;
 use mailrook_admin_api::{AccountInfo, AccountUsage, AdminReply, AdminRequest};
 use mailrook_config::ByteSize;
@@ -7,131 +8,152 @@ use mailrook_types::{Address, Domain};
 use serde_json::json;
 
 use super::{
-    CliError, Context, app_password,
+    CliError, Context,
+    account_import::{self, ImportArguments},
+    app_password,
     confirm::confirm,
     dependents::Dependents,
+    forward,
     lockout::{self, LockoutArguments},
     new_address,
     output::{bound, human_bytes, table},
     password::{self, NewPassword, PasswordSource},
-    unexpected_reply,
+    unexpected_reply, vacation,
 };
 
-/// Accounts and their passwords.
+/// Subcommands of `mailrook account`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Add an account; its password is asked for
+    /// Add an account, prompting for its password
     #[command(
         after_help = "Examples:\n  mailrook account add alice@example.org\n  mailrook account add alice@example.org --generate\n  printf %s \"$PASSWORD\" | mailrook account add alice@example.org --password-stdin --quota 5GB"
     )]
     Add {
-        /// Its address
+        /// Email address of the account
         #[arg(value_parser = new_address::parse)]
         address: Address,
         /// Source of the password
         #[command(flatten)]
         source: PasswordSource,
-        /// Without a password: nobody can log in until one is added
+        /// Create the account without a password; logins fail until one is added
         #[arg(long, conflicts_with_all = ["password_stdin", "generate"])]
         no_password: bool,
-        /// Storage quota, as in 5GB
+        /// Storage quota, such as 5GB
         #[arg(long, value_parser = ByteSize::parse, value_name = "SIZE")]
         quota: Option<ByteSize>,
-        /// Largest number of messages
+        /// Maximum number of messages
         #[arg(long, value_name = "N")]
         quota_messages: Option<u64>,
     },
+    /// Import accounts with their password hashes, quotas and aliases from another server
+    #[command(
+        after_help = "Examples:\n  mailrook account import /etc/dovecot/users --dry-run\n  mailrook account \
+         import /etc/shadow --domain example.org\n  mailrook account import users.csv --scheme PLAIN \
+         --backend old\n\nThe import can be repeated. It exits with status 1 if any row failed."
+    )]
+    Import(ImportArguments),
     /// List the accounts
     #[command(
         after_help = "Examples:\n  mailrook account list\n  mailrook account list --domain example.org --json"
     )]
     List {
-        /// Of this domain only
+        /// Filter by domain
         #[arg(long, value_parser = Domain::parse)]
         domain: Option<Domain>,
     },
-    /// Show an account and how much it holds
+    /// Show an account and its usage
     #[command(after_help = "Example:\n  mailrook account show alice@example.org")]
     Show {
-        /// Its address
+        /// Email address of the account
         #[arg(value_parser = Address::parse)]
         address: Address,
     },
     /// Remove an account and all its mail
     #[command(
-        after_help = "Example:\n  mailrook account remove alice@example.org --yes\n\nAliases that lead to it lose that target."
+        after_help = "Example:\n  mailrook account remove alice@example.org --yes\n\nThe account is also \
+         removed from the targets of all aliases."
     )]
     Remove {
-        /// Its address
+        /// Email address of the account
         #[arg(value_parser = Address::parse)]
         address: Address,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
-    /// Give an account another address; its mail stays, and aliases follow
+    /// Change an account's address; its mail is kept, and aliases are updated
     #[command(
         after_help = "Example:\n  mailrook account rename alice@example.org alice.smith@example.org"
     )]
     Rename {
-        /// The present address
+        /// Current address
         #[arg(value_parser = Address::parse)]
         from: Address,
-        /// The new one
+        /// New address
         #[arg(value_parser = new_address::parse)]
         to: Address,
     },
-    /// Let an account log in again
+    /// Allow a disabled account to log in again
     #[command(after_help = "Example:\n  mailrook account enable alice@example.org")]
     Enable {
-        /// Its address
+        /// Email address of the account
         #[arg(value_parser = Address::parse)]
         address: Address,
     },
-    /// End an account's sessions and refuse its logins; its mail is still accepted
+    /// Close an account's sessions and refuse its logins; its mail is still accepted
     #[command(after_help = "Example:\n  mailrook account disable alice@example.org")]
     Disable {
-        /// Its address
+        /// Email address of the account
         #[arg(value_parser = Address::parse)]
         address: Address,
     },
-    /// Lock an intruder out: new password, no other passwords, second factor or sessions; queued mail is held
+    /// Secure a compromised account: reset its password, revoke its other credentials and sessions,
+    /// hold its queued mail
     #[command(
-        after_help = "Example:\n  mailrook account lockout alice@example.org\n\nPrints the new password, which is for the account's owner."
+        after_help = "Example:\n  mailrook account lockout alice@example.org\n\nPrints the new password; give \
+         it to the account's owner."
     )]
     Lockout(LockoutArguments),
-    /// Say how much an account may hold
+    /// Set an account's quota
     #[command(
         after_help = "Examples:\n  mailrook account quota alice@example.org 5GB\n  mailrook account quota alice@example.org 5GB --messages 100000\n  mailrook account quota alice@example.org none"
     )]
     Quota {
-        /// Its address
+        /// Email address of the account
         #[arg(value_parser = Address::parse)]
         address: Address,
-        /// As in 5GB, or "none" for no limit; unchanged if left out
+        /// Storage quota, such as 5GB, or "none" for no limit; unchanged if omitted
         #[arg(required_unless_present = "messages")]
         size: Option<String>,
-        /// Largest number of messages, or "none"; unchanged if left out
+        /// Maximum number of messages, or "none" for no limit; unchanged if omitted
         #[arg(long, value_name = "N")]
         messages: Option<String>,
     },
-    /// Passwords of an account
+    /// Manage an account's vacation (out-of-office) reply
+    #[command(subcommand)]
+    Vacation(vacation::Command),
+    /// Forward an account's mail to other addresses
+    #[command(subcommand)]
+    Forward(forward::Command),
+    /// Manage an account's passwords
     #[command(subcommand)]
     Password(password::Command),
-    /// App passwords: made up by the server, one for each device or program
+    /// Manage app passwords: generated by the server, one per device or mail client
     #[command(subcommand)]
     AppPassword(app_password::Command),
-    /// Second factor of an account's logins in a browser
+    /// Manage two-factor authentication for browser logins
     #[command(subcommand)]
     SecondFactor(SecondFactorCommand),
 }
 
-/// Second factors.
+/// Subcommands of `mailrook account second-factor`.
 #[derive(Debug, Subcommand)]
 pub enum SecondFactorCommand {
-    /// Turn it off, for somebody who has lost the phone and the recovery codes
+    /// Turn off the second factor, for a user who has lost both the authenticator and the recovery
+    /// codes
     #[command(
-        after_help = "Example:\n  mailrook account second-factor off alice@example.org\n\nMake sure that it is the user who asks: from then on, the password alone is enough."
+        after_help = "Example:\n  mailrook account second-factor off alice@example.org\n\nVerify the user's \
+         identity first: afterwards the password alone is enough to log in."
     )]
     Off {
         /// Address of the account
@@ -163,11 +185,12 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             };
             add(context, &request, chosen)
         }
+        Command::Import(arguments) => account_import::run(&arguments, context),
         Command::List { domain } => list(domain, context),
         Command::Show { address } => show(address, context),
         Command::Remove { address, yes } => remove(address, yes, context),
         Command::Rename { from, to } => {
-            let said = format!("{from} is now {to}.");
+            let said = format!("Renamed {from} to {to}.");
             change(context, AdminRequest::AccountRename { from, to }, |_| said)
         }
         Command::Enable { address } => change(
@@ -186,7 +209,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             },
             |a| {
                 format!(
-                    "{} cannot log in, and its open sessions end; its mail is still taken.",
+                    "{} cannot log in, and its open sessions are being closed. Mail for it is still accepted.",
                     a.user
                 )
             },
@@ -197,10 +220,14 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             size,
             messages,
         } => set_quota(context, address, size.as_deref(), messages.as_deref()),
+        Command::Vacation(command) => vacation::run(command, context),
+        Command::Forward(command) => forward::run(command, context),
         Command::Password(command) => password::run(command, context),
         Command::AppPassword(command) => app_password::run(command, context),
         Command::SecondFactor(SecondFactorCommand::Off { address }) => {
-            let said = format!("{address} logs in with the password alone.");
+            let said = format!(
+                "Turned off the second factor of {address}; the password alone is enough to log in."
+            );
             match context.ask(&AdminRequest::SecondFactorOff { address })? {
                 AdminReply::Done { done } => {
                     context.output.print(&json!({"done": done}), || said);
@@ -225,7 +252,7 @@ fn remove(address: Address, yes: bool, context: &Context) -> Result<(), CliError
     let result = json!({"account": &account, "dependents": dependents});
     context
         .output
-        .print(&result, || format!("{} is removed.{effects}", account.user));
+        .print(&result, || format!("Removed {}.{effects}", account.user));
     Ok(())
 }
 
@@ -294,7 +321,7 @@ fn add(
     Ok(())
 }
 
-/// A change of one account, told with `said`.
+/// Sends a request that changes one account, and prints the message that `said` builds.
 fn change(
     context: &Context,
     request: AdminRequest,
@@ -309,48 +336,73 @@ fn change(
 
 pub(super) fn one(reply: AdminReply) -> Result<(AccountInfo, Option<AccountUsage>), CliError> {
     match reply {
-        AdminReply::Account { account, usage } => Ok((account, usage)),
+        AdminReply::Account { account, usage, .. } => Ok((account, usage)),
         other => Err(unexpected_reply(&other)),
     }
 }
 
 fn show(address: Address, context: &Context) -> Result<(), CliError> {
-    let (account, usage) = one(context.ask(&AdminRequest::AccountShow { address })?)?;
+    let (account, usage, sieve) = match context.ask(&AdminRequest::AccountShow { address })? {
+        AdminReply::Account {
+            account,
+            usage,
+            sieve,
+        } => (account, usage, sieve),
+        other => return Err(unexpected_reply(&other)),
+    };
     let text = || {
         let used = |show: fn(&AccountUsage) -> String| usage.as_ref().map_or("-".to_owned(), show);
-        let rows = [
+        let mut rows = vec![
             ("address", account.user.to_string()),
             ("id", account.id.clone()),
             ("shard", account.shard.to_string()),
             (
-                "may log in",
+                "login enabled",
                 if account.enabled { "yes" } else { "no" }.to_owned(),
             ),
-            ("passwords", account.passwords.to_string()),
+            ("passwords", passwords(&account)),
             (
                 "second factor",
                 if account.second_factor { "yes" } else { "no" }.to_owned(),
             ),
-            ("holds", used(|usage| human_bytes(usage.bytes))),
-            ("may hold", bound(account.quota_bytes, human_bytes)),
+            ("storage used", used(|usage| human_bytes(usage.bytes))),
+            ("storage quota", bound(account.quota_bytes, human_bytes)),
             ("messages", used(|usage| usage.messages.to_string())),
             (
-                "messages at most",
+                "message quota",
                 bound(account.quota_messages, |n| n.to_string()),
             ),
             ("since", account.created.clone()),
         ];
-        rows.map(|(name, value)| format!("{name:<18}{value}"))
-            .join("\n")
+        rows.extend(account.home.as_ref().map(|home| ("home", home.to_string())));
+        if let Some(sieve) = &sieve {
+            if sieve.vacation.enabled {
+                rows.push(("vacation", vacation::status(&sieve.vacation, &Local::now())));
+            }
+            if !sieve.forwarding.targets.is_empty() {
+                rows.push(("forwarding", sieve.forwarding_status()));
+            }
+            rows.extend(
+                sieve
+                    .active_script()
+                    .map(|name| ("Sieve script", name.to_owned())),
+            );
+        }
+        let lines = rows
+            .iter()
+            .map(|(name, value)| format!("{name:<18}{value}"));
+        lines.collect::<Vec<_>>().join("\n")
     };
-    context
-        .output
-        .print(&json!({"account": account, "usage": usage}), text);
+    context.output.print(
+        &json!({"account": account, "usage": usage, "sieve": sieve}),
+        text,
+    );
     Ok(())
 }
 
-fn list(domain: Option<Domain>, context: &Context) -> Result<(), CliError> {
-    let accounts = context.ask_all(|client| async move {
+/// Fetches the accounts of one domain, or of all.
+pub(super) fn all(domain: Option<Domain>, context: &Context) -> Result<Vec<AccountInfo>, CliError> {
+    context.ask_all(|client| async move {
         let mut all: Vec<AccountInfo> = Vec::new();
         loop {
             let after = all.last().map(|last| last.user.clone());
@@ -371,24 +423,47 @@ fn list(domain: Option<Domain>, context: &Context) -> Result<(), CliError> {
                 other => return Err(unexpected_reply(&other)),
             }
         }
-    })?;
+    })
+}
+
+/// Number of passwords, with the form of one that no login has upgraded yet.
+fn passwords(account: &AccountInfo) -> String {
+    match &account.imported_password {
+        Some(form) => format!("{} ({form})", account.passwords),
+        None => account.passwords.to_string(),
+    }
+}
+
+fn list(domain: Option<Domain>, context: &Context) -> Result<(), CliError> {
+    let accounts = all(domain, context)?;
     let row = |account: &AccountInfo| {
         vec![
             account.user.to_string(),
             if account.enabled { "yes" } else { "no" }.to_owned(),
-            account.passwords.to_string(),
+            passwords(account),
             bound(account.quota_bytes, human_bytes),
             account.shard.to_string(),
             account.created.clone(),
         ]
     };
     let text = || {
-        let rows: Vec<_> = accounts.iter().map(row).collect();
-        let heads = ["USER", "LOGIN", "PASSWORDS", "QUOTA", "SHARD", "SINCE"];
+        let mut rows: Vec<_> = accounts.iter().map(row).collect();
+        let mut heads = vec!["USER", "LOGIN", "PASSWORDS", "QUOTA", "SHARD", "SINCE"];
+        if accounts.iter().any(|account| account.home.is_some()) {
+            heads.push("HOME");
+            for (row, account) in rows.iter_mut().zip(&accounts) {
+                row.push(
+                    account
+                        .home
+                        .as_ref()
+                        .map_or("here".to_owned(), ToString::to_string),
+                );
+            }
+        }
         table(
             &heads,
             &rows,
-            "There are no accounts yet: mailrook account add alice@example.org",
+            "There are no accounts yet. Add one: mailrook account add alice@example.org",
         )
     };
     context.output.print(&accounts, text);

@@ -2,25 +2,27 @@
 
 use clap::Subcommand;
 use mailrook_admin_api::{AdminReply, AdminRequest, AliasInfo};
-use mailrook_types::{Address, Domain};
+use mailrook_types::{Address, Domain, LocalPart};
 use serde_json::json;
 
 use super::{
     CliError, Context, dependents::Dependents, domain, new_address, output::table, unexpected_reply,
 };
 
-/// Addresses that lead to others.
+/// Subcommands of `mailrook alias`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Add targets to an alias, and make it if it is new
+    /// Add targets to an alias, creating the alias if needed
     #[command(
-        after_help = "Examples:\n  mailrook alias add team@example.org alice@example.org bob@example.org\n  mailrook alias add postmaster@example.org alice@example.org\n  mailrook alias add @example.org alice@example.org        all users that do not exist, as `mailrook domain catch-all`"
+        after_help = "Examples:\n  mailrook alias add team@example.org alice@example.org bob@example.org\n  \
+         mailrook alias add postmaster@example.org alice@example.org\n  mailrook alias add \
+         @example.org alice@example.org        same as `mailrook domain catch-all`"
     )]
     Add {
-        /// The address that is no account's
+        /// Alias address; must not belong to an account
         #[arg(value_parser = parse_new_alias)]
         alias: Address,
-        /// Recipients of its mail: accounts, other aliases, addresses elsewhere
+        /// Targets of the alias: accounts, other aliases or remote addresses
         #[arg(value_parser = new_address::parse, required = true)]
         targets: Vec<Address>,
     },
@@ -29,7 +31,7 @@ pub enum Command {
         after_help = "Examples:\n  mailrook alias list\n  mailrook alias list --domain example.org --json"
     )]
     List {
-        /// Of this domain only
+        /// Filter by domain
         #[arg(long, value_parser = Domain::parse)]
         domain: Option<Domain>,
     },
@@ -38,19 +40,19 @@ pub enum Command {
         after_help = "Examples:\n  mailrook alias remove team@example.org bob@example.org\n  mailrook alias remove team@example.org"
     )]
     Remove {
-        /// The alias
+        /// Alias address
         #[arg(value_parser = parse_alias)]
         alias: Address,
-        /// Targets to remove; without any, the alias itself is removed
+        /// Targets to remove; if omitted, the alias itself is removed
         #[arg(value_parser = Address::parse)]
         targets: Vec<Address>,
     },
 }
 
-/// The user that other programs write for all users of a domain who do not exist.
+/// Wildcard local part (`*@example.org`), which other mail servers use for a catch-all.
 const ANYBODY: &str = "*";
 
-/// An address; `@example.org` is all of a domain, as Postfix has it.
+/// Parses an alias address; `@example.org` is the domain's catch-all, as in Postfix.
 fn parse_alias(text: &str) -> Result<Address, String> {
     let whole = text.starts_with('@').then(|| format!("{ANYBODY}{text}"));
     Address::parse(whole.as_deref().unwrap_or(text)).map_err(|error| error.to_string())
@@ -70,7 +72,8 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         Command::Add { alias, targets } if is_anybody(&alias) => {
             let [target] = targets.as_slice() else {
                 return Err(CliError::Usage(format!(
-                    "the mail of all other users of {0} goes to one address: make an alias for these {1}, and say `mailrook domain catch-all {0} ALIAS`",
+                    "the catch-all of {0} must be a single address: create an alias for these {1} \
+                     targets, then run `mailrook domain catch-all {0} ALIAS`",
                     alias.domain,
                     targets.len()
                 )));
@@ -83,7 +86,8 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             match targets.as_slice() {
                 [] => domain::set_catch_all(context, alias.domain, None),
                 _ => Err(CliError::Usage(format!(
-                    "the mail of all other users of {0} goes to one address: `mailrook domain catch-all {0} --none` refuses it",
+                    "the catch-all of {0} is a single address: remove it with `mailrook domain \
+                     catch-all {0} --none`",
                     alias.domain
                 ))),
             }
@@ -107,7 +111,7 @@ fn add(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(), 
     };
     let result = json!({"done": true, "added": added, "targets": after});
     context.output.print(&result, || {
-        format!("{change}\n{alias} leads to {}.", joined(&after))
+        format!("{change}\n{alias} expands to {}.", joined(&after))
     });
     Ok(())
 }
@@ -123,7 +127,7 @@ fn remove(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(
     let removed = missing_from(&after, &before);
     if removed.is_empty() {
         return Err(CliError::Refused(format!(
-            "nothing changed: {alias} does not lead to {}; it leads to {}",
+            "nothing changed: {alias} does not include {}; it expands to {}",
             joined(&unknown),
             joined(&after)
         )));
@@ -131,7 +135,7 @@ fn remove(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(
     if !unknown.is_empty() {
         context
             .output
-            .warn(&format!("{alias} did not lead to {}", joined(&unknown)));
+            .warn(&format!("{alias} did not include {}", joined(&unknown)));
     }
     let (dependents, text) = match after.is_empty() {
         true => {
@@ -140,7 +144,7 @@ fn remove(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(
             (
                 dependents,
                 format!(
-                    "{alias} is removed. It led to {}.{effects}",
+                    "Removed the alias {alias}, which expanded to {}.{effects}",
                     joined(&removed)
                 ),
             )
@@ -148,7 +152,7 @@ fn remove(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(
         false => (
             Dependents::default(),
             format!(
-                "Removed {}.\n{alias} leads to {}.",
+                "Removed {}.\n{alias} expands to {}.",
                 joined(&removed),
                 joined(&after)
             ),
@@ -160,7 +164,7 @@ fn remove(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(
     Ok(())
 }
 
-/// Addresses of `candidates` that `list` lacks, in any letter case.
+/// Returns the addresses of `candidates` that are not in `list`, ignoring case.
 fn missing_from(list: &[Address], candidates: &[Address]) -> Vec<Address> {
     let list: Vec<Address> = list.iter().map(Address::to_lowercase).collect();
     let is_missing = |address: &&Address| !list.contains(&address.to_lowercase());
@@ -179,9 +183,38 @@ fn is_anybody(alias: &Address) -> bool {
 /// Targets of an alias; empty if it does not exist.
 fn targets_of(alias: &Address, context: &Context) -> Result<Vec<Address>, CliError> {
     let wanted = alias.to_lowercase();
-    let mut aliases = all(Some(alias.domain.clone()), context)?.into_iter();
-    let found = aliases.find(|known| known.alias.to_lowercase() == wanted);
-    Ok(found.map_or_else(Vec::new, |alias| alias.targets))
+    let mut after = address_before(&wanted);
+    loop {
+        let domain = Some(wanted.domain.clone());
+        let page = match context.ask(&AdminRequest::AliasList { domain, after })? {
+            AdminReply::Aliases { aliases } => aliases,
+            other => return Err(unexpected_reply(&other)),
+        };
+        after = page.last().map(|last| last.alias.to_lowercase());
+        if let Some(found) = page
+            .into_iter()
+            .find(|known| known.alias.to_lowercase() == wanted)
+        {
+            return Ok(found.targets);
+        }
+        if (after.as_ref()).is_none_or(|last| last.local.as_str() > wanted.local.as_str()) {
+            return Ok(Vec::new());
+        }
+    }
+}
+
+/// Returns an address that sorts just before `address`, as a cursor that skips the domain's earlier
+/// aliases.
+fn address_before(address: &Address) -> Option<Address> {
+    let text = address.local.as_str();
+    let mut prefixes = text.char_indices().rev().map(|(end, _)| &text[..end]);
+    let local = prefixes.find_map(|prefix| {
+        LocalPart::parse(prefix)
+            .ok()
+            .filter(|local| local.as_str() == prefix)
+    })?;
+    let domain = address.domain.clone();
+    Some(Address { local, domain })
 }
 
 /// Fetches the aliases of one domain, or of all.
@@ -219,4 +252,21 @@ fn list(domain: Option<Domain>, context: &Context) -> Result<(), CliError> {
     };
     context.output.print(&aliases, text);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lookup_starts_just_before_the_alias() {
+        for (alias, expected) in [
+            ("sales@a.test", Some("sale@a.test")),
+            ("ann.b@a.test", Some("ann@a.test")),
+            ("a@a.test", None),
+        ] {
+            let before = address_before(&Address::parse(alias).unwrap());
+            assert_eq!(before.map(|one| one.to_string()).as_deref(), expected);
+        }
+    }
 }

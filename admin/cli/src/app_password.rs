@@ -9,21 +9,23 @@ use super::{
     CliError, Context, output::table, password::scopes_text, session::undone, unexpected_reply,
 };
 
-/// App passwords of an account.
+/// Subcommands of `mailrook account app-password`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Make an app password up, and print it
+    /// Generate an app password and print it
     #[command(
-        after_help = "Examples:\n  mailrook account app-password add alice@example.org --name \"Old phone\" --scope imap,smtp\n  mailrook account app-password add alice@example.org --name Laptop\n\nIt cannot be shown again."
+        after_help = "Examples:\n  mailrook account app-password add alice@example.org --name \"Old phone\" \
+         --scope imap,smtp\n  mailrook account app-password add alice@example.org --name \
+         Laptop\n\nThe password is shown only once."
     )]
     Add {
         /// Address of the account
         #[arg(value_parser = Address::parse)]
         address: Address,
-        /// Name of the device or program
+        /// Name of the device or mail client
         #[arg(long)]
         name: String,
-        /// Services that it is good for, as in imap,smtp; without any, all of them. imap includes pop3
+        /// Services that accept the password, such as imap,smtp; all by default. imap includes pop3 and ManageSieve
         #[arg(long = "scope", value_enum, value_delimiter = ',')]
         scopes: Vec<PasswordScope>,
     },
@@ -34,7 +36,7 @@ pub enum Command {
         #[arg(value_parser = Address::parse)]
         address: Address,
     },
-    /// Remove an app password, and end the sessions that logged in with it
+    /// Remove an app password, and close the sessions that logged in with it
     #[command(
         after_help = "Example:\n  mailrook account app-password remove alice@example.org --name \"Old phone\""
     )]
@@ -85,7 +87,7 @@ fn list(address: Address, context: &Context) -> Result<(), CliError> {
     };
     let text = || {
         let rows: Vec<_> = passwords.iter().map(row).collect();
-        let heads = ["NAME", "OPENS", "SINCE", "LAST USE", "BY", "FROM"];
+        let heads = ["NAME", "SCOPE", "SINCE", "LAST USE", "BY", "FROM"];
         table(&heads, &rows, "There are no app passwords.")
     };
     context.output.print(&passwords, text);
@@ -107,15 +109,15 @@ fn row(password: &AppPasswordInfo) -> Vec<String> {
 }
 
 fn remove(address: Address, name: String, context: &Context) -> Result<(), CliError> {
-    let said = format!("The app password {name:?} is removed");
+    let said = format!("Removed the app password {name:?}");
     let ended = match context.ask(&AdminRequest::AppPasswordRemove { address, name })? {
         AdminReply::Ended(ended) => ended,
         other => return Err(unexpected_reply(&other)),
     };
     context.output.print(&ended, || match ended.ended {
         0 => format!("{said}."),
-        1 => format!("{said}, and its session was told to end."),
-        count => format!("{said}, and its {count} sessions were told to end."),
+        1 => format!("{said}; closing its session."),
+        count => format!("{said}; closing its {count} sessions."),
     });
     undone(&ended).map_or(Ok(()), |text| Err(CliError::Unreachable(text)))
 }

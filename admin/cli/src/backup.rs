@@ -16,27 +16,38 @@ use tokio::time::Instant;
 
 use super::{CliError, Context, output::human_bytes, unexpected_reply};
 
-/// Pauses between looks at the progress: a twentieth of the time so far.
+/// Bounds of the progress polling interval, which is a twentieth of the elapsed time.
 const LOOK_PAUSE_MIN: Duration = Duration::from_millis(10);
 const LOOK_PAUSE_MAX: Duration = Duration::from_millis(300);
 
-/// A server that has not answered for so long is not waited for any more.
+/// Time without a response from the server after which the command stops waiting.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 
-/// Beginning of the line with the public key in a key file, as `age-keygen` writes it.
+/// Prefix of the public key line in a key file, as `age-keygen` writes it.
 const PUBLIC_KEY: &str = "# public key: ";
 
-/// Backup commands that a running server carries out.
+/// Backup commands that need a running server.
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
-    /// Make a backup now, while the server runs
+    /// Back up the running server now
     #[command(
-        after_help = "Examples:\n  mailrook backup create                                       to the place in the configuration\n  mailrook backup create --to /mnt/backup --recipient backup.key\n  mailrook backup create --to s3://mail-backup/example.org --recipient age1…\n\nThe first one reads everything; later ones in the same place store what has changed. A folder belongs on another disk, and\nthe server's user must be able to write there. The login at an S3-compatible store is taken from AWS_ACCESS_KEY_ID,\nAWS_SECRET_ACCESS_KEY, AWS_ENDPOINT_URL and AWS_REGION, or else from [backup] in the configuration.\nCtrl-C ends the waiting, and not the backup."
+        after_help = "Examples:\n  mailrook backup create                                       to the \
+         configured repository\n  mailrook backup create --to /mnt/backup --recipient \
+         backup.key\n  mailrook backup create --to s3://mail-backup/example.org --recipient \
+         age1…\n\nThe first backup is a full one; later backups to the same repository are \
+         incremental. A directory should be on a separate\ndisk, and must be writable by the \
+         server's user. S3 credentials are read from AWS_ACCESS_KEY_ID, \
+         AWS_SECRET_ACCESS_KEY,\nAWS_ENDPOINT_URL and AWS_REGION, or else from [backup] in the \
+         configuration.\nCtrl-C only stops waiting; the backup continues."
     )]
     Create(CreateArguments),
-    /// Remove backups that are older than the configuration says, as happens after each scheduled one
+    /// Remove backups beyond the configured retention; this also runs after each scheduled backup
     #[command(
-        after_help = "Examples:\n  mailrook backup prune --dry-run                 what would go, and how much space it takes\n  mailrook backup prune --from /mnt/backup        also where `backup create --to` made them\n\n[backup] keep, keep_daily, keep_weekly and keep_monthly say what stays. What a removed backup alone needed is gone a day\nlater, as one that is being made may need it."
+        after_help = "Examples:\n  mailrook backup prune --dry-run                 show what would be removed, \
+         and its size\n  mailrook backup prune --from /mnt/backup        prune a repository of \
+         `backup create --to`\n\nRetention is set by keep, keep_daily, keep_weekly and \
+         keep_monthly in [backup]. Data that only removed backups referenced\nis deleted a day \
+         later, because a running backup may still need it."
     )]
     Prune(PruneArguments),
 }
@@ -44,10 +55,10 @@ pub enum BackupCommand {
 /// Arguments of `mailrook backup prune`.
 #[derive(Debug, Args)]
 pub struct PruneArguments {
-    /// Folder, or s3://BUCKET/PREFIX; by default the place in the configuration
+    /// Backup repository: a directory or s3://BUCKET/PREFIX; by default the configured one
     #[arg(long, value_name = "DIR|s3://…")]
     from: Option<String>,
-    /// Only say what would go
+    /// Only show what would be removed
     #[arg(long)]
     dry_run: bool,
 }
@@ -55,18 +66,20 @@ pub struct PruneArguments {
 /// Arguments of `mailrook backup create`.
 #[derive(Debug, Args)]
 pub struct CreateArguments {
-    /// Folder, or s3://BUCKET/PREFIX; by default the place in the configuration
+    /// Backup repository: a directory or s3://BUCKET/PREFIX; by default the configured one
     #[arg(long, value_name = "DIR|s3://…")]
     to: Option<String>,
-    /// Public key of who can read it, or the file that `mailrook backup key` has made; may be repeated
+    /// Public key to encrypt the backup to, or a key file from `mailrook backup key`; may be
+    /// repeated
     #[arg(long, value_name = "KEY|FILE", requires = "to")]
     recipient: Vec<String>,
-    /// Start a new repository where one has been before, as on a replaced disk
+    /// Initialize a new backup repository if the existing one is missing, for example after a disk
+    /// was replaced
     #[arg(long)]
     init: bool,
 }
 
-/// Runs a command about backups.
+/// Runs a `mailrook backup` subcommand.
 pub fn run_backup(command: BackupCommand, context: &Context) -> Result<(), CliError> {
     match command {
         BackupCommand::Create(arguments) => create(arguments, context),
@@ -100,11 +113,13 @@ fn prune(arguments: PruneArguments, context: &Context) -> Result<(), CliError> {
         let (removed, kept, to) = (pruned.removed, pruned.kept, &pruned.to);
         match pruned.dry_run {
             true => format!(
-                "Of {} backups in {to}, {removed} would go.\nThat frees {freed} at once. {later} more, which no other needs, are free within days.",
+                "Of {} backups in {to}, {removed} would be removed.\nThat frees {freed} at once, \
+                 and another {later} of unreferenced data within days.",
                 removed + kept
             ),
             false => format!(
-                "{removed} backups in {to} are removed, and {kept} are left.\n{freed} are free, and {later} more within days: later runs remove them.",
+                "Removed {removed} backups in {to}; {kept} are left.\nFreed {freed}; later runs \
+                 will free another {later} within days.",
             ),
         }
     });
@@ -131,7 +146,7 @@ fn create(arguments: CreateArguments, context: &Context) -> Result<(), CliError>
         tokio::select! {
             ended = wait(&client, begun, shows) => ended,
             Ok(()) = tokio::signal::ctrl_c() => Err(CliError::Interrupted(
-                "the waiting has ended, and the backup goes on: `mailrook status` shows it".to_owned(),
+                "stopped waiting; the backup continues, and `mailrook status` shows its progress".to_owned(),
             )),
         }
     })?;
@@ -141,15 +156,15 @@ fn create(arguments: CreateArguments, context: &Context) -> Result<(), CliError>
             Ok(())
         }
         Some(BackupOutcome::Failed(cause)) => Err(CliError::Refused(format!(
-            "the backup failed: {cause}\nWhat it has stored makes the next one shorter."
+            "the backup failed: {cause}\nThe next backup will reuse the data already stored."
         ))),
-        None => Err(CliError::Refused("the backup has not ended".to_owned())),
+        None => Err(CliError::Refused("the backup has not finished".to_owned())),
     }
 }
 
 fn done(run: &BackupRun, snapshot: &BackupSnapshot) -> String {
     format!(
-        "Backed up to {}: all as of {}.\n{} were read, {} of them new. It is called {}",
+        "Backed up to {}, as of {}.\n{} read, {} new. Backup ID: {}",
         run.to,
         snapshot.time,
         human_bytes(run.read_bytes),
@@ -158,20 +173,20 @@ fn done(run: &BackupRun, snapshot: &BackupSnapshot) -> String {
     )
 }
 
-/// Waits for the end, and shows how far it is.
+/// Waits for the backup to finish, showing its progress.
 async fn wait(
     client: &AdminClient,
     mut run: BackupRun,
     shows: bool,
 ) -> Result<BackupRun, CliError> {
     let shows = shows && io::stderr().is_terminal();
-    // Nobody minds a line that could not be shown.
+    // Errors in writing the progress line are ignored.
     let show = |text: &str| shows.then(|| write!(io::stderr(), "\r\x1b[K{text}"));
     let begun = Instant::now();
     let mut answered = begun;
     while run.outcome.is_none() {
         show(&format!(
-            "{} of {} parts, {} read",
+            "{} of {} shards, {} read",
             run.groups_done,
             run.groups,
             human_bytes(run.read_bytes)
@@ -199,26 +214,28 @@ fn backup_run(reply: AdminReply) -> Result<BackupRun, CliError> {
     }
 }
 
-/// The server has another working directory.
+/// Makes a path absolute, because the server has a different working directory.
 fn absolute(to: String) -> Result<String, CliError> {
     if to.contains("://") {
         return Ok(to);
     }
-    let path = std::path::absolute(&to)
-        .map_err(|error| CliError::Usage(format!("{to:?} is no folder: {error}")))?;
+    let path = std::path::absolute(&to).map_err(|error| {
+        CliError::Usage(format!("{to:?} is not a valid directory path: {error}"))
+    })?;
     match path.into_os_string().into_string() {
         Ok(path) => Ok(path),
-        Err(path) => Err(CliError::Usage(format!("{path:?} is not written in UTF-8"))),
+        Err(path) => Err(CliError::Usage(format!("{path:?} is not valid UTF-8"))),
     }
 }
 
-/// Reads a public key, or takes it from a key file. The secret key stays where it is.
+/// Accepts a public key, or extracts it from a key file. The file's secret key is never sent to the
+/// server.
 fn public_key(given: &str) -> Result<String, CliError> {
     if given.starts_with("age1")
         || given.starts_with("AGE-SECRET-KEY-")
         || !Path::new(given).exists()
     {
-        // The server checks it.
+        // The server validates the key.
         return Ok(given.to_owned());
     }
     let text = fs::read_to_string(given)
@@ -226,12 +243,13 @@ fn public_key(given: &str) -> Result<String, CliError> {
     let public = text.lines().find_map(|line| line.strip_prefix(PUBLIC_KEY));
     public.map(|key| key.trim().to_owned()).ok_or_else(|| {
         CliError::Usage(format!(
-            "{given} has no line \"{PUBLIC_KEY}age1…\": name the file that `mailrook backup key` has made, or the public key itself"
+            "{given} has no line \"{PUBLIC_KEY}age1…\": specify the file created by `mailrook \
+             backup key`, or the public key itself"
         ))
     })
 }
 
-/// Access as other S3 clients read it from the environment.
+/// Reads S3 settings and credentials from the standard AWS environment variables.
 fn s3_access() -> S3Access {
     let variable = |names: &[&str]| {
         let set = names.iter().filter_map(|name| env::var(name).ok());

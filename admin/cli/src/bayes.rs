@@ -11,7 +11,7 @@ use mailrook_admin_api::{
     AdminClient, AdminReply, AdminRequest, BayesClassification, BayesStatistics,
     BayesTrainingMessage,
 };
-use mailrook_junk_tokens::MessageTokens;
+use mailrook_filter_tokens::MessageTokens;
 use mailrook_types::{Address, BlobHash, TrainingLabel};
 
 use super::{
@@ -22,82 +22,91 @@ use super::{
     unexpected_reply,
 };
 
-/// 20 messages in one request: half a megabyte of tokens at most.
+/// Messages per training request: 20 yield at most half a megabyte of tokens.
 const MESSAGES_AT_ONCE: usize = 20;
 
-/// Tokens that `score` shows: those that say most.
+/// Number of most significant tokens that `score` shows.
 const CLUES_SHOWN: usize = 20;
 
-/// So much of a word is shown: it is the message's.
+/// Maximum displayed length of a token, which is untrusted message content.
 const CLUE_CHARS_MAX: usize = 60;
 
-/// Skipped files that are named: a screenful.
+/// Maximum number of skipped files to list: one screenful.
 const SKIPPED_NAMED_MAX: usize = 20;
 
-/// Training data of the junk filter.
+/// Subcommands of `mailrook bayes`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Teach what is junk and what is good mail
+    /// Train the filter on spam or ham
     #[command(
-        after_help = "Examples:\n  mailrook bayes train --junk ~/spam.mbox /srv/old/.Junk/cur\n  mailrook bayes train --good alice@example.org/Archive\n\nFiles may be messages or mboxes. What a mailbox holds counts for its user, too."
+        after_help = "Examples:\n  mailrook bayes train --spam ~/spam.mbox /srv/old/.Junk/cur\n  mailrook \
+         bayes train --ham alice@example.org/Archive\n\nFiles may be single messages or mboxes. \
+         Training on a mailbox also trains its owner's personal filter."
     )]
     Train {
-        /// It is junk
-        #[arg(long, required_unless_present = "good", conflicts_with = "good")]
-        junk: bool,
-        /// It is good mail
-        #[arg(long)]
-        good: bool,
-        /// Messages to learn from
+        /// Train the messages as spam
+        #[arg(
+            long,
+            alias = "junk",
+            required_unless_present = "ham",
+            conflicts_with = "ham"
+        )]
+        spam: bool,
+        /// Train the messages as ham (legitimate mail)
+        #[arg(long, alias = "good")]
+        ham: bool,
+        /// Messages to train on
         #[command(flatten)]
         from: TrainingInput,
     },
-    /// Take back what was learnt of messages
+    /// Undo the training of messages
     #[command(after_help = "Example:\n  mailrook bayes untrain message.eml")]
     Untrain {
-        /// Of which
+        /// Messages to untrain
         #[command(flatten)]
         from: TrainingInput,
     },
-    /// Show how much was learnt, from all or from a user
+    /// Show training statistics, global or for one user
     #[command(
         after_help = "Examples:\n  mailrook bayes stats\n  mailrook bayes stats alice@example.org"
     )]
     Stats {
-        /// User whose training data is meant; without it, the data of all users
+        /// User whose training data to show; if omitted, the global data
         #[arg(value_parser = Address::parse)]
         user: Option<Address>,
     },
-    /// Say what a message is thought to be, and which words say so
+    /// Score a message, and show the most significant tokens
     #[command(after_help = "Example:\n  mailrook bayes score message.eml --user alice@example.org")]
     Score {
-        /// The message
+        /// Message file
         file: PathBuf,
-        /// For whom
+        /// Use this user's training data
         #[arg(long, value_parser = Address::parse)]
         user: Option<Address>,
     },
-    /// Forget what was learnt from a user, or what was learnt for all users
+    /// Delete a user's training data, or the global training data
     #[command(
-        after_help = "Examples:\n  mailrook bayes forget alice@example.org\n  mailrook bayes forget --yes\n\nWhat a user has taught also counts for all, and goes on to do so."
+        after_help = "Examples:\n  mailrook bayes forget alice@example.org\n  mailrook bayes forget --yes\n\nA \
+         user's training also contributes to the global data; that contribution is kept."
     )]
     Forget {
-        /// User whose training data is meant; without it, the data for all users, beside which each has their own
+        /// User whose training data to delete; if omitted, the global data is deleted and per-user
+        /// data is kept
         #[arg(value_parser = Address::parse)]
         user: Option<Address>,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
 }
 
-/// Messages to learn from.
+/// Messages to train on.
 #[derive(Debug, Args)]
 pub struct TrainingInput {
-    /// Files, folders with files, or mailboxes as USER/MAILBOX
-    #[arg(required = true, value_name = "FILE|FOLDER|MAILBOX")]
+    /// Files, directories, or mailboxes as USER/MAILBOX
+    #[arg(required = true, value_name = "FILE|DIR|MAILBOX")]
     what: Vec<String>,
-    /// User for whom messages in files count, too
+    /// Also update this user's training data with the messages from files
     #[arg(long, value_parser = Address::parse)]
     user: Option<Address>,
 }
@@ -105,8 +114,8 @@ pub struct TrainingInput {
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
-        Command::Train { junk, from, .. } => {
-            let label = if junk {
+        Command::Train { spam, from, .. } => {
+            let label = if spam {
                 TrainingLabel::Junk
             } else {
                 TrainingLabel::Good
@@ -125,13 +134,13 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         Command::Forget { user, yes } => {
             if user.is_none() && !yes {
                 confirm(
-                    "Forget what was learnt of junk for all users? What each user has taught for themselves stays.",
+                    "Delete the global training data of the spam filter? Per-user training data is kept.",
                 )?;
             }
             let reply = context.ask(&AdminRequest::BayesForget { user })?;
             context
                 .output
-                .print(&reply, || "It is forgotten.".to_owned());
+                .print(&reply, || "Deleted the training data.".to_owned());
             Ok(())
         }
     }
@@ -139,7 +148,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
 
 fn say_known(known: &BayesStatistics) -> String {
     format!(
-        "Learnt from {} junk and {} good messages: {} words, pairs of words and other marks, {} in memory.",
+        "Trained on {} spam and {} ham messages: {} tokens, {} in memory.",
         known.junk,
         known.good,
         known.tokens,
@@ -156,7 +165,7 @@ fn score(context: &Context, file: &Path, user: Option<Address>) -> Result<(), Cl
     };
     let AdminReply::BayesOpinion(mut opinion) = context.ask(&request)? else {
         return Err(CliError::Refused(
-            "the server's answer does not fit the question".to_owned(),
+            "unexpected response from the server".to_owned(),
         ));
     };
     let names: HashMap<String, String> = names
@@ -178,7 +187,11 @@ fn say_opinion(opinion: &BayesClassification) -> String {
         vec![percent, one_line(name, CLUE_CHARS_MAX)]
     };
     let rows: Vec<_> = opinion.clues.iter().take(CLUES_SHOWN).map(row).collect();
-    let clues = table(&["JUNK", "WORDS"], &rows, "No word in it was seen before.");
+    let clues = table(
+        &["SPAM", "TOKEN"],
+        &rows,
+        "The message contains no known tokens.",
+    );
     format!("{}\n\n{clues}", opinion.summary)
 }
 
@@ -234,19 +247,13 @@ impl TrainingResult {
     fn text(&self, label: Option<TrainingLabel>) -> String {
         let read = counted(self.read as u64, "message", "messages");
         match label {
-            Some(_) => format!(
-                "Read {read}, of which {} taught something new.",
-                self.learnt
-            ),
-            None => format!(
-                "Read {read}, and took back what {} had taught.",
-                self.learnt
-            ),
+            Some(_) => format!("Read {read}; {} newly trained.", self.learnt),
+            None => format!("Read {read}; {} untrained.", self.learnt),
         }
     }
 }
 
-/// `alice@example.org/Junk`
+/// Parses a mailbox argument such as `alice@example.org/Junk`.
 fn as_mailbox(what: &str) -> Option<(Address, &str)> {
     let at = what.find('@')?;
     let slash = at + what[at..].find('/')?;
@@ -275,7 +282,7 @@ async fn learn_mailbox(
     }
 }
 
-/// Trains with the mail below `path`, and returns what it skipped, with the reasons.
+/// Trains on the messages under `path`, and returns the skipped files with reasons.
 async fn learn_files(
     client: &AdminClient,
     path: &Path,
@@ -361,7 +368,7 @@ mod tests {
         let learnt = TrainingResult { read: 1, learnt: 0 };
         assert_eq!(
             learnt.text(Some(TrainingLabel::Junk)),
-            "Read 1 message, of which 0 taught something new."
+            "Read 1 message; 0 newly trained."
         );
     }
 

@@ -8,7 +8,7 @@ use mailrook_types::ShardId;
 
 use super::output::{human_bytes, shard_name, table};
 
-/// Table of the catch-ups; `None` if there is none.
+/// Formats the catch-ups as a table; `None` if there are none.
 pub fn catch_up_table(catch_ups: &[ReplicaCatchUp]) -> Option<String> {
     let row = |catch_up: &ReplicaCatchUp| {
         vec![
@@ -24,7 +24,7 @@ pub fn catch_up_table(catch_ups: &[ReplicaCatchUp]) -> Option<String> {
     (!rows.is_empty()).then(|| table(&heads, &rows, ""))
 }
 
-/// Rounds up, to minutes from one minute on.
+/// Formats a remaining time, rounded up to seconds or, from one minute, to minutes.
 fn estimate(seconds: u64) -> String {
     let seconds = match seconds {
         0..60 => seconds + 1,

@@ -6,15 +6,15 @@ use mailrook_types::Domain;
 
 use super::{CliError, Context, unexpected_reply};
 
-/// Certificates of `[acme]`.
+/// Subcommands of `mailrook certificate`, for certificates configured in `[acme]`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Renew certificates now, at this node's CA
+    /// Renew certificates now, from this node's ACME CA
     #[command(
         after_help = "Examples:\n  mailrook certificate renew\n  mailrook certificate renew mail.example.org --new-key\n\nThe order runs in the background; `mailrook status` shows the new expiry date, or the failure."
     )]
     Renew {
-        /// Name in the certificate; by default all certificates of this node
+        /// Host name in the certificate; by default all certificates of this node
         #[arg(value_parser = Domain::parse)]
         name: Option<Domain>,
         /// Replace the private key, which invalidates TLSA records for it

@@ -22,49 +22,63 @@ use super::{
     unexpected_reply,
 };
 
-/// The cluster as a whole.
+/// Subcommands of `mailrook cluster`.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Change how the cluster is kept
+    /// Change cluster settings
     #[command(
-        after_help = "Examples:\n  mailrook cluster set --copies 5\n  mailrook cluster set --heal-after 30m\n  mailrook cluster set --shards 16\n  mailrook cluster set --preferred-zone east\n  mailrook cluster set --auto-rebalance on\n\nShards can be added, and not taken away."
+        after_help = "Examples:\n  mailrook cluster set --replicas 5\n  mailrook cluster set --heal-after \
+         30m\n  mailrook cluster set --shards 16\n  mailrook cluster set --preferred-zone east\n  \
+         mailrook cluster set --auto-rebalance on\n\nThe number of shards can be increased, but \
+         never decreased."
     )]
     Set {
         /// Settings to change.
         #[command(flatten)]
         change: SetArguments,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
-    /// Compare all copies of all shards
+    /// Verify that the replicas of every shard match
     #[command(
-        after_help = "Example:\n  mailrook cluster verify\n\nReads everything that is stored on all nodes, which may take hours; Ctrl-C ends it. Copies of a shard are read as of the
-same entry of its log, also while mail comes in. Ends with 1 if copies differ, cannot be read, or never were at the same
-entry: it says which."
+        after_help = "Example:\n  mailrook cluster verify\n\nReads all data on all nodes, which may take \
+         hours; Ctrl-C stops it. The replicas of a shard are compared at the same\nRaft log index, even \
+         while mail is arriving. Exits with status 1, and gives the reason, if replicas differ, cannot be \
+         read,\nor never reached the same index."
     )]
     Verify,
-    /// Check the disks of all nodes for damage now, and repair it
+    /// Check the data on all nodes for corruption now, and repair it
     #[command(
-        after_help = "Example:\n  mailrook cluster scrub\n  mailrook status --watch\n\nEach node reads its replicas in the background, at store.scrub_rate_max, as it does every store.scrub_every.\nA pass that is running starts over. This also works on a single node."
+        after_help = "Example:\n  mailrook cluster scrub\n  mailrook status --watch\n\nEach node reads its \
+         replicas in the background, limited by store.scrub_rate_max, as it does every \
+         store.scrub_every.\nA pass in progress starts over. Also works on a single node."
     )]
     Scrub,
-    /// Replace the CA that the nodes' certificates are signed with
+    /// Replace the CA that signs the nodes' certificates
     #[command(
-        after_help = "Example:\n  mailrook cluster rotate-ca\n  mailrook status --watch\n\nFirst all nodes trust the new CA beside the old one, then each gets a certificate of the new one, then the old one is\ntrusted no longer. Each step waits for every node, also for one that is switched off. No connection is dropped; those\nthat are open stay open. Join tokens that were made before are of no more use afterwards."
+        after_help = "Example:\n  mailrook cluster rotate-ca\n  mailrook status --watch\n\nAll nodes first \
+         trust both CAs, then get certificates from the new CA, and finally stop trusting the old \
+         CA. Each step\nwaits for every node, including nodes that are down. Open connections \
+         are not dropped. Existing join tokens become\ninvalid."
     )]
     RotateCa,
-    /// Set the time of the Raft logs back, after a clock ran ahead
+    /// Reset the Raft log timestamps to the current time after a node's clock ran ahead
     #[command(
-        after_help = "Example:\n  mailrook cluster rewind-time\n\nCorrect the clocks of all nodes first. It also works on a single server, and happens by itself after five minutes if the\nclocks agree. Pending deadlines move back with the time, deferred mail is retried, and unused join tokens are revoked."
+        after_help = "Example:\n  mailrook cluster rewind-time\n\nCorrect the clocks of all nodes first. Also \
+         works on a single server, and happens automatically after five minutes if the\nclocks \
+         agree. Pending deadlines move back with the time, deferred mail is retried, and unused \
+         join tokens are revoked."
     )]
     RewindTime,
-    /// Use what a new version brings, once all nodes run it
+    /// Raise the feature level, once all nodes run the new version
     #[command(
-        after_help = "Example:\n  mailrook cluster upgrade\n\nIt happens by itself when all nodes have run the new version for ten minutes. From then on the former version cannot be\nput back: at a terminal it asks first."
+        after_help = "Example:\n  mailrook cluster upgrade\n\nThe feature level is raised automatically once \
+         all nodes have run the new version for ten minutes. After that, you cannot\ndowngrade. \
+         Asks for confirmation on a terminal."
     )]
     Upgrade {
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
@@ -74,106 +88,125 @@ entry: it says which."
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub struct SetArguments {
-    /// Copies of each shard: 1, 3 or 5
-    #[arg(long)]
+    /// Replicas of each shard: 1, 3 or 5
+    #[arg(long = "replicas", alias = "copies", value_name = "REPLICAS")]
     pub copies: Option<u8>,
-    /// Time after which the copies of a node that is gone are made elsewhere, as in 10m
+    /// Time a node may be down before its replicas are rebuilt on other nodes, such as 10m
     #[arg(long, value_parser = TimeSpan::parse)]
     pub heal_after: Option<TimeSpan>,
     /// Number of shards
     #[arg(long)]
     pub shards: Option<u32>,
-    /// Zone whose nodes lead all shards while they can; "none" spreads the leaders again
+    /// Zone to keep all shard leaders in when possible; "none" spreads the leaders over all zones
     #[arg(long, value_name = "ZONE|none", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub preferred_zone: Option<String>,
-    /// Move accounts automatically to even out the shards, at most SIZE a second on average; "on" is 2MiB
+    /// Move accounts automatically to balance the shards, at an average rate of at most SIZE per
+    /// second; "on" means 2MiB
     #[arg(long, value_name = "on|off|SIZE", value_parser = parse_auto_rebalance)]
     pub auto_rebalance: Option<u64>,
 }
 
-/// Rate of `--auto-rebalance on`: 180 GB a day, and a sixtieth of a gigabit link.
+/// Rate for `--auto-rebalance on`: 180 GB per day, or a sixtieth of a gigabit link.
 const AUTO_REBALANCE_BYTES_PER_SECOND: u64 = 2 << 20;
 
-/// Parses the switch of automatic rebalancing into bytes per second; 0 is off.
+/// Parses the value of `--auto-rebalance` into bytes per second; 0 is off.
 fn parse_auto_rebalance(text: &str) -> Result<u64, String> {
-    match text {
+    match text.to_ascii_lowercase().as_str() {
         "on" => Ok(AUTO_REBALANCE_BYTES_PER_SECOND),
-        "off" => Ok(0),
-        size => ByteSize::parse(size)
-            .map(|size| size.0)
-            .map_err(|_| "expected on, off, or a size per second such as 5MB".to_owned()),
+        "off" | "none" => Ok(0),
+        // Other settings read a rate of zero as "no limit".
+        _ => (ByteSize::parse_rate(text).ok().map(|rate| rate.0))
+            .filter(|rate| *rate > 0)
+            .ok_or_else(|| "expected on, off, or a rate above zero such as 5MB/s".to_owned()),
     }
 }
 
-/// The machines that the cluster is made of.
+/// Subcommands of `mailrook node`.
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {
-    /// Print a token that lets one more machine join
+    /// Print a single-use token for joining a new node
     #[command(
-        after_help = "Example:\n  mailrook node token\n\nWhoever has the token can become a member of the cluster, once: keep it secret. The new machine says\n`mailrook setup --join -`."
+        after_help = "Example:\n  mailrook node token\n\nKeep the token secret: it lets anyone add one node to \
+         the cluster. On the new machine, run `mailrook setup --join -`."
     )]
     Token {
-        /// Lifetime of the token, as in 1h; at most 7d
+        /// Lifetime of the token, such as 1h; at most 7d
         #[arg(long, default_value = "1h", value_parser = TimeSpan::parse)]
         lifetime: TimeSpan,
     },
     /// List the nodes
     #[command(
-        after_help = "Examples:\n  mailrook node list\n  mailrook node list --json\n\nWith --json removed nodes are always there, with the state \"removed\"."
+        after_help = "Examples:\n  mailrook node list\n  mailrook node list --json\n\nJSON output always \
+         includes removed nodes, with the state \"removed\"."
     )]
     List {
-        /// Removed nodes, too
+        /// Include removed nodes
         #[arg(long)]
         all: bool,
     },
-    /// Send a node's clients elsewhere, and have it hand over all that it has
+    /// Drain a node: send new clients to other nodes, and move its replicas away
     #[command(
-        after_help = "Examples:\n  mailrook node drain node3.example.org\n  mailrook node drain node3.example.org --keep-copies --end-sessions-after 10m\n\nIt says at /readyz that it is not ready, so that balancers and moving addresses send new clients elsewhere. Those that are\nconnected stay, unless --end-sessions-after ends their sessions: spread over a minute, each once its command is answered.\n`mailrook status` shows when nothing is left on it. That needs another node for each of its copies: of three nodes with\nthree copies none can be emptied before a fourth joins.\n\nBefore a restart, --keep-copies is enough. `mailrook node undrain` takes it all back."
+        after_help = "Examples:\n  mailrook node drain node3.example.org\n  mailrook node drain \
+         node3.example.org --keep-replicas --end-sessions-after 10m\n\nThe node reports not ready \
+         at /readyz, so load balancers and virtual IPs send new clients to other nodes. Existing \
+         sessions\nstay open unless --end-sessions-after is given; they are then closed over one \
+         minute, each after its current command.\n`mailrook status` shows when the node is \
+         empty. Each replica needs another node to move to: with three nodes and three\nreplicas, \
+         no node can be emptied until a fourth joins.\n\nBefore a restart, --keep-replicas is \
+         enough. `mailrook node undrain` reverses the drain."
     )]
     Drain {
-        /// Its name
+        /// Node name
         name: String,
-        /// Only its clients leave, as before a restart
-        #[arg(long)]
+        /// Drain only clients and keep the replicas, for example before a restart
+        #[arg(long = "keep-replicas", alias = "keep-copies")]
         keep_copies: bool,
-        /// End the sessions that are left after this time, as in 10m
+        /// Close the remaining sessions after this time, such as 10m
         #[arg(long, value_name = "TIME", value_parser = TimeSpan::parse)]
         end_sessions_after: Option<TimeSpan>,
     },
-    /// Have a node take part again
+    /// Return a drained node to service
     #[command(after_help = "Example:\n  mailrook node undrain node3.example.org")]
     Undrain {
-        /// Its name
+        /// Node name
         name: String,
     },
-    /// Replace a node that is lost for good: its copies are made elsewhere at once
+    /// Replace a permanently lost node: rebuild its replicas on other nodes now
     #[command(
-        after_help = "Example:\n  mailrook node replace node3.example.org\n  mailrook node token\n\nIt is no node of the cluster from then on, and never again: if it comes back after all, it is refused and keeps its data.\nWithout it nobody waits for heal_after. A machine that takes its place joins with a token, also under the same name.\nOne that still works is drained instead: `mailrook node drain`."
+        after_help = "Example:\n  mailrook node replace node3.example.org\n  mailrook node token\n\nThe node \
+         is removed from the cluster permanently: if it comes back, it is refused and keeps its \
+         data. Its replicas are\nrebuilt without waiting for heal_after. A replacement machine \
+         joins with a token, and may reuse the name.\nFor a node that still works, use `mailrook \
+         node drain` instead."
     )]
     Replace {
-        /// Its name
+        /// Node name
         name: String,
-        /// Even if it can be reached, or too few other replicas can write
+        /// Proceed even if the node is reachable, or too few of the remaining replicas can accept
+        /// writes
         #[arg(long)]
         force: bool,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
-    /// Remove a node that has nothing left, for ever
+    /// Permanently remove a drained node
     #[command(
-        after_help = "Example:\n  mailrook node drain node3.example.org\n  mailrook node remove node3.example.org\n\nIts data directory is of no more use. A machine that comes back joins anew, as another node. One without the store role\nhas nothing to hand over, and is removed at once. At a terminal it asks first."
+        after_help = "Example:\n  mailrook node drain node3.example.org\n  mailrook node remove \
+         node3.example.org\n\nThe node's data directory cannot be reused; the machine can only \
+         rejoin as a new node. A node without the store role has\nno replicas to drain, and is \
+         removed at once. Asks for confirmation on a terminal."
     )]
     Remove {
-        /// Its name
+        /// Node name
         name: String,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
 }
 
-/// Runs a command about the cluster.
+/// Runs a `mailrook cluster` subcommand.
 pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), CliError> {
     match command {
         ClusterCommand::Set {
@@ -184,7 +217,7 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
                 && confirm::can_ask(yes)
             {
                 confirm::ask(&format!(
-                    "Have {shards} shards? They can be added, and never taken away."
+                    "Set the number of shards to {shards}? It can never be decreased."
                 ))?;
             }
             let request = AdminRequest::ClusterSet {
@@ -198,7 +231,11 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
                 }),
                 auto_rebalance_bytes_per_second: arguments.auto_rebalance,
             };
-            done(context, &request, "The cluster is changed.".to_owned())
+            done(
+                context,
+                &request,
+                "Updated the cluster settings.".to_owned(),
+            )
         }
         ClusterCommand::Verify => verify(context),
         ClusterCommand::Scrub => {
@@ -206,7 +243,7 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
             done(context, &AdminRequest::ClusterScrub, said.to_owned())
         }
         ClusterCommand::RotateCa => {
-            let said = "The CA is being rotated; `mailrook status` shows how far it is.";
+            let said = "CA rotation has started; `mailrook status` shows its progress.";
             done(context, &AdminRequest::ClusterRotateCa, said.to_owned())
         }
         ClusterCommand::RewindTime => {
@@ -219,7 +256,7 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
         }
         ClusterCommand::Upgrade { yes } => {
             if confirm::can_ask(yes) {
-                let question = "Use what the new version brings? The former version cannot be put back then, on any node.";
+                let question = "Raise the feature level? After that, no node can be downgraded to the previous version.";
                 confirm::ask(question)?;
             }
             upgrade(context)
@@ -227,7 +264,7 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
     }
 }
 
-/// Runs a command about nodes.
+/// Runs a `mailrook node` subcommand.
 pub fn run_node(command: NodeCommand, context: &Context) -> Result<(), CliError> {
     match command {
         NodeCommand::Token { lifetime } => token(context, lifetime.0),
@@ -238,11 +275,12 @@ pub fn run_node(command: NodeCommand, context: &Context) -> Result<(), CliError>
             end_sessions_after,
         } => {
             let copies = match keep_copies {
-                true => "keeps its copies",
-                false => "hands over what it has",
+                true => "keeps its replicas",
+                false => "moves its replicas to other nodes",
             };
             let said = format!(
-                "{name} {copies}, and tells balancers to send new clients elsewhere; `mailrook status` shows how far it is."
+                "{name} {copies}, and reports not ready to load balancers; `mailrook status` \
+                 shows the progress."
             );
             let request = AdminRequest::NodeDrain {
                 name,
@@ -254,7 +292,7 @@ pub fn run_node(command: NodeCommand, context: &Context) -> Result<(), CliError>
             done(context, &request, said)
         }
         NodeCommand::Undrain { name } => {
-            let said = format!("{name} takes part again.");
+            let said = format!("{name} is back in service.");
             let request = AdminRequest::NodeDrain {
                 name,
                 draining: false,
@@ -266,22 +304,23 @@ pub fn run_node(command: NodeCommand, context: &Context) -> Result<(), CliError>
         NodeCommand::Replace { name, force, yes } => {
             if confirm::can_ask(yes) {
                 confirm::ask(&format!(
-                    "Take {name} out of the cluster for good? Its copies of the mail are given up, and it never comes back with them. If it is \
-                     only being restarted, wait for it."
+                    "Permanently remove {name} from the cluster? Its replicas are abandoned, and \
+                     it can never rejoin with them. If it is only restarting, wait for it \
+                     instead."
                 ))?;
             }
             let said = format!(
-                "{name} is no node of this cluster any more; `mailrook status` shows where its copies are made."
+                "Removed {name} from the cluster; `mailrook status` shows where its replicas are being rebuilt."
             );
             done(context, &AdminRequest::NodeReplace { name, force }, said)
         }
         NodeCommand::Remove { name, yes } => {
             if confirm::can_ask(yes) {
                 confirm::ask(&format!(
-                    "Remove {name} from the cluster for good? Its data directory is of no more use then."
+                    "Permanently remove {name} from the cluster? Its data directory cannot be reused."
                 ))?;
             }
-            let said = format!("{name} is no node of this cluster any more.");
+            let said = format!("Removed {name} from the cluster.");
             done(context, &AdminRequest::NodeRemove { name }, said)
         }
     }
@@ -299,7 +338,7 @@ fn done(context: &Context, request: &AdminRequest, said: String) -> Result<(), C
 fn upgrade(context: &Context) -> Result<(), CliError> {
     match context.ask(&AdminRequest::ClusterUpgrade)? {
         reply @ AdminReply::Level { feature_level } => {
-            let text = || format!("The cluster is at feature level {feature_level} now.");
+            let text = || format!("The cluster is now at feature level {feature_level}.");
             context.output.print(&reply, text);
             Ok(())
         }
@@ -315,12 +354,13 @@ fn token(context: &Context, lifetime: Duration) -> Result<(), CliError> {
         AdminReply::Token { token, expires } => {
             let reply = json!({ "token": token.reveal(), "expires": expires });
             context.output.print(&reply, || {
-                // A pipe may lead to `node join -` on the new machine.
+                // Print only the token to a pipe, which may feed `node join -` on the new machine.
                 if !io::stdout().is_terminal() {
                     return token.reveal().to_owned();
                 }
                 format!(
-                    "On the new machine, before {expires}, say `mailrook setup --join -` and paste this.\n\n{}",
+                    "On the new machine, run `mailrook setup --join -` and paste this token. It \
+                     expires at {expires}.\n\n{}",
                     token.reveal()
                 )
             });
@@ -340,12 +380,12 @@ fn list(context: &Context, all: bool) -> Result<(), CliError> {
     }
 }
 
-/// The nodes, a line each; removed ones only if `all` are asked for.
+/// Formats the nodes as a table; includes removed nodes only if `all` is set.
 pub fn node_table(nodes: &[ClusterNodeStatus], all: bool) -> String {
     let row = |node: &ClusterNodeStatus| {
         let state = match (node.reachable, node.disk_full) {
             _ if node.state == "removed" => "removed".to_owned(),
-            (false, _) => format!("{}, not reached", node.state),
+            (false, _) => format!("{}, unreachable", node.state),
             (true, true) => format!("{}, disk full", node.state),
             (true, false) => node.state.clone(),
         };
@@ -378,7 +418,7 @@ pub fn node_table(nodes: &[ClusterNodeStatus], all: bool) -> String {
     let is_shown = |node: &&ClusterNodeStatus| all || node.state != "removed";
     let rows: Vec<_> = nodes.iter().filter(is_shown).map(row).collect();
     let heads = [
-        "NODE", "STATE", "ROLES", "COPIES", "LEADS", "BEHIND", "ZONE", "ADDRESS",
+        "NODE", "STATE", "ROLES", "REPLICAS", "LEADS", "BEHIND", "ZONE", "ADDRESS",
     ];
     table(&heads, &rows, "There are no nodes.")
 }
@@ -411,25 +451,28 @@ fn verify(context: &Context) -> Result<(), CliError> {
     }
 }
 
-/// `the copies of each of 9 shards are equal, on 3 nodes`
+/// Formats the success message: `the replicas of all 9 shards match, on 3 nodes`.
 fn all_equal(shards: &[ShardVerification]) -> String {
     let copies = shards.iter().flat_map(|shard| &shard.copies);
     let nodes: BTreeSet<&str> = copies.map(|copy| copy.node.as_str()).collect();
     format!(
-        "the copies of each of {} are equal, on {}",
+        "the replicas of all {} match, on {}",
         counted(shards.len() as u64, "shard", "shards"),
         counted(nodes.len() as u64, "node", "nodes")
     )
 }
 
-/// Lists what is wrong, worst first.
+/// Lists the verification failures, most severe first.
 fn verify_complaint(shards: &[ShardVerification]) -> String {
     let complaints = [
-        (VerificationVerdict::Differ, "copies differ"),
-        (VerificationVerdict::Unreadable, "copies could not be read"),
+        (VerificationVerdict::Differ, "replicas differ"),
+        (
+            VerificationVerdict::Unreadable,
+            "replicas could not be read",
+        ),
         (
             VerificationVerdict::NotComparable,
-            "not comparable, still writing (nothing is known to be wrong; try again)",
+            "not comparable because of ongoing writes (no damage found; try again)",
         ),
     ];
     let complaints = complaints.iter().filter_map(|(verdict, words)| {
@@ -440,7 +483,7 @@ fn verify_complaint(shards: &[ShardVerification]) -> String {
     complaints.collect::<Vec<_>>().join("; ")
 }
 
-/// Lists the replicas of the shards that failed.
+/// Lists the replicas of the shards that failed verification.
 fn verify_text(shards: &[ShardVerification]) -> String {
     let mut rows = Vec::new();
     for shard in shards

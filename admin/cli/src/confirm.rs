@@ -1,25 +1,26 @@
-//! Questions before something is done that cannot be taken back.
+//! Confirmation prompts for irreversible commands.
 
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 
 use super::CliError;
 
-/// Asks for a yes; without a terminal it has to be among the arguments.
+/// Asks for confirmation; without a terminal, fails and points to `--yes`.
 pub fn confirm(question: &str) -> Result<(), CliError> {
     if !io::stdin().is_terminal() {
         return Err(CliError::Usage(format!(
-            "{question} Say --yes, as there is no terminal to ask."
+            "{question} Pass --yes to confirm: standard input is not a terminal."
         )));
     }
     ask(question)
 }
 
-/// True if somebody can be asked at a terminal. Scripts that use a command without its `--yes` go on working.
+/// True if `--yes` is absent and there is a terminal to prompt on. Scripts without `--yes` keep
+/// working unprompted.
 pub fn can_ask(yes: bool) -> bool {
     !yes && io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
-/// Asks for a yes at the terminal.
+/// Prompts for confirmation on the terminal.
 pub fn ask(question: &str) -> Result<(), CliError> {
     let _ = write!(io::stderr(), "{question} [y/N] ");
     let mut answer = String::new();

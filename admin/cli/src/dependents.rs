@@ -1,4 +1,4 @@
-//! Aliases and catch-alls that depend on an address, named before and after it is removed.
+//! Aliases and catch-alls that depend on an address, reported before and after its removal.
 
 use std::collections::HashSet;
 
@@ -11,21 +11,21 @@ use super::{CliError, Context, alias, domain};
 /// Separator of `user+detail`.
 const SUBADDRESS_SEPARATOR: char = '+';
 
-/// Everything that names an address as its target.
+/// Aliases and catch-alls that have an address as their target.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Dependents {
     /// Aliases that have other targets too.
     pub aliases: Vec<Address>,
     /// Aliases that have no other target.
     pub sole_target_of: Vec<Address>,
-    /// Aliases that lead to one of `sole_target_of`.
+    /// Aliases that point to an alias in `sole_target_of`.
     pub indirect_aliases: Vec<Address>,
-    /// Domains with the address, or one of `sole_target_of`, as their catch-all.
+    /// Domains whose catch-all is the address, or an alias in `sole_target_of`.
     pub catch_alls: Vec<Domain>,
 }
 
 impl Dependents {
-    /// Asks the server.
+    /// Queries the server for the dependents of `address`.
     pub fn fetch(address: &Address, context: &Context) -> Result<Dependents, CliError> {
         let (aliases, domains) = (alias::all(None, context)?, domain::all(context)?);
         let targets = (aliases.iter().flat_map(|alias| &alias.targets))
@@ -43,7 +43,8 @@ impl Dependents {
         Ok(Dependents::find(address, &aliases, &domains, &registered))
     }
 
-    /// A subaddress in `registered` (lower case) is an account or alias itself, and does not depend on its base.
+    /// Finds the dependents of `address`. A subaddress in `registered` (lower case) is itself an
+    /// account or alias, so it does not depend on its base address.
     fn find(
         address: &Address,
         aliases: &[AliasInfo],
@@ -92,16 +93,16 @@ impl Dependents {
         }
     }
 
-    /// Effects of removing an account, each on a new line.
+    /// Describes the effects of removing an account, one per line.
     pub fn account_removal(&self) -> String {
         [
             line("Aliases that lose this target", &self.aliases),
             line(
-                "Aliases that are removed with it, as it is their only target",
+                "Aliases also removed, because this is their only target",
                 &self.sole_target_of,
             ),
             line(
-                "Aliases that lead to those, and keep a dead target",
+                "Aliases that point to a removed alias, and keep a dangling target",
                 &self.indirect_aliases,
             ),
             line("Domains whose catch-all stops working", &self.catch_alls),
@@ -109,15 +110,16 @@ impl Dependents {
         .concat()
     }
 
-    /// Effects of removing an alias, each on a new line. The server changes no dependent of an alias.
+    /// Describes the effects of removing an alias, one per line. The server leaves an alias's
+    /// dependents unchanged.
     pub fn alias_removal(&self) -> String {
         [
             line(
-                "Aliases that still list it, and keep a dead target",
+                "Aliases that still point to it, and keep a dangling target",
                 &self.aliases,
             ),
             line(
-                "Aliases that list nothing else, and now reject all mail",
+                "Aliases that have no other target, and now reject all mail",
                 &self.sole_target_of,
             ),
             line("Domains whose catch-all stops working", &self.catch_alls),

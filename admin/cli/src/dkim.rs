@@ -6,81 +6,88 @@ use mailrook_types::Domain;
 
 use super::{CliError, Context, confirm, output::table, unexpected_reply};
 
-/// Keys that sign a domain's mail.
+/// Subcommands of `mailrook dkim`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Make a key
+    /// Create a DKIM key
     #[command(
-        after_help = "Examples:\n  mailrook dkim create example.org\n  mailrook dkim create example.org --algorithm ed25519 --selector spring\n\nThe first key of a kind signs at once. A later one is `next`: publish its record, wait a day, and say `mailrook dkim activate`.\nThe private key stays in the cluster; nothing shows it."
+        after_help = "Examples:\n  mailrook dkim create example.org\n  mailrook dkim create example.org \
+         --algorithm ed25519 --selector spring\n\nThe first key of an algorithm is active at \
+         once. Later keys start as `next`: publish the DNS record, wait a day, then \
+         run\n`mailrook dkim activate`. The private key never leaves the cluster, and no command \
+         shows it."
     )]
     Create {
-        /// Domain whose mail it signs
+        /// Signing domain
         #[arg(value_parser = Domain::parse)]
         domain: Domain,
-        /// Kind of key
+        /// Signing algorithm
         #[arg(long, value_enum, default_value = "both")]
         algorithm: AlgorithmChoice,
-        /// Its name in the DNS; without it the kind and the date
+        /// DKIM selector; by default the algorithm and the date
         #[arg(long)]
         selector: Option<String>,
     },
-    /// List a domain's keys
+    /// List a domain's DKIM keys
     #[command(after_help = "Example:\n  mailrook dkim list example.org")]
     List {
-        /// Domain
+        /// Domain name
         #[arg(value_parser = Domain::parse)]
         domain: Domain,
     },
     /// Show a key's DNS record
     #[command(after_help = "Example:\n  mailrook dkim show example.org rsa-20260131")]
     Show(SelectorArguments),
-    /// Sign with this key from now on, in place of the one of its kind that does
+    /// Start signing with a key, replacing the active key of the same algorithm
     #[command(
-        after_help = "Example:\n  mailrook dkim activate example.org rsa-20260131\n\nIts record must be published by then. All front ends sign with it within a minute."
+        after_help = "Example:\n  mailrook dkim activate example.org rsa-20260131\n\nPublish the key's DNS \
+         record first. All front ends start signing with the key within a minute."
     )]
     Activate {
         #[command(flatten)]
         key: SelectorArguments,
-        /// Also if its record cannot be seen in the DNS from here
+        /// Activate the key even if its DNS record is not visible from this server
         #[arg(long)]
         unseen: bool,
     },
-    /// Sign with this key no more
+    /// Stop signing with a key
     #[command(
-        after_help = "Example:\n  mailrook dkim retire example.org rsa-20260131\n\nLeave its record in the DNS for a week: mail that it signed is still on its way."
+        after_help = "Example:\n  mailrook dkim retire example.org rsa-20260131\n\nKeep the DNS record for \
+         another week: mail signed with the key may still be in transit."
     )]
     Retire(SelectorArguments),
-    /// Forget a key that signs no more
+    /// Delete a key that is no longer active
     #[command(
-        after_help = "Example:\n  mailrook dkim remove example.org rsa-20260131\n\nAt a terminal it asks first: the private key is nowhere else."
+        after_help = "Example:\n  mailrook dkim remove example.org rsa-20260131\n\nAsks for confirmation on a \
+         terminal: there is no other copy of the private key."
     )]
     Remove {
         #[command(flatten)]
         key: SelectorArguments,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
 }
 
-/// One key.
+/// Arguments that identify one DKIM key.
 #[derive(Debug, clap::Args)]
 pub struct SelectorArguments {
-    /// Domain
+    /// Domain name
     #[arg(value_parser = Domain::parse)]
     domain: Domain,
-    /// Its selector, as `list` shows it
+    /// Selector of the key, as shown by `list`
     selector: String,
 }
 
-/// Kinds of keys to make.
+/// Algorithms to create keys for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum AlgorithmChoice {
-    /// 2,048 bits, which everybody verifies
+    /// RSA with 2,048 bits, which all receivers verify
     Rsa,
-    /// Short and fast, and not verified by everybody yet
+    /// Ed25519: short and fast, but not all receivers verify it yet
     Ed25519,
-    /// One of each: mail gets two signatures
+    /// One key of each algorithm; mail is signed with both
     Both,
 }
 
@@ -122,7 +129,8 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         }
         Command::Activate { key, unseen } => {
             let SelectorArguments { domain, selector } = key;
-            let said = format!("Mail of {domain} is signed with {selector} within a minute.");
+            let said =
+                format!("Mail from {domain} will be signed with {selector} within a minute.");
             let request = AdminRequest::DkimActivate {
                 domain,
                 selector,
@@ -131,7 +139,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             change(context, &request, said)
         }
         Command::Retire(SelectorArguments { domain, selector }) => {
-            let said = format!("Mail of {domain} is no longer signed with {selector}.");
+            let said = format!("Mail from {domain} is no longer signed with {selector}.");
             change(
                 context,
                 &AdminRequest::DkimRetire { domain, selector },
@@ -144,10 +152,11 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         } => {
             if confirm::can_ask(yes) {
                 confirm::ask(&format!(
-                    "Remove the key {selector} of {domain} for good? What it signed fails once its record is taken out of the DNS."
+                    "Permanently remove the key {selector} of {domain}? Its signatures fail to \
+                     verify once its DNS record is removed."
                 ))?;
             }
-            let said = format!("The key {selector} of {domain} is gone.");
+            let said = format!("Removed the key {selector} of {domain}.");
             change(
                 context,
                 &AdminRequest::DkimRemove { domain, selector },
@@ -171,7 +180,8 @@ fn keys(context: &Context, request: &AdminRequest) -> Result<Vec<DkimKey>, CliEr
 }
 
 fn list(domain: Domain, context: &Context) -> Result<(), CliError> {
-    let nothing = format!("Mail of {domain} is not signed: mailrook dkim create {domain}");
+    let nothing =
+        format!("Mail from {domain} is not signed. Create keys: mailrook dkim create {domain}");
     let keys = keys(context, &AdminRequest::DkimList { domain })?;
     let row = |key: &DkimKey| {
         let kind = match key.algorithm {
@@ -195,13 +205,13 @@ fn list(domain: Domain, context: &Context) -> Result<(), CliError> {
 
 fn made_text(key: &DkimKey) -> String {
     let then = match key.state.as_str() {
-        "active" => "It signs from now on. Publish:".to_owned(),
+        "active" => "The key is active. Publish this record:".to_owned(),
         _ => format!(
-            "Publish this, wait a day, then: mailrook dkim activate {} {}",
+            "Publish this record, wait a day, then run: mailrook dkim activate {} {}",
             key.domain, key.selector
         ),
     };
-    format!("Made {}. {then}\n{}", key.selector, record_text(key))
+    format!("Created {}. {then}\n{}", key.selector, record_text(key))
 }
 
 fn record_text(key: &DkimKey) -> String {

@@ -17,38 +17,39 @@ use super::{
     unexpected_reply,
 };
 
-/// Without a domain being named so many are looked at: each takes a second or two, and all of them a minute.
+/// Maximum number of domains checked when none is specified. Each takes a second or two, about a
+/// minute in total.
 const DOMAINS_MAX: usize = 200;
 
-/// Domains that are looked at at the same time. Most of it is waiting for the DNS.
+/// Number of domains checked concurrently. Most of the time is spent waiting for DNS.
 const DOMAINS_AT_ONCE: usize = 8;
 
-/// A finding is a sentence or two; the longest has an RSA key's record.
+/// Maximum displayed length of a finding; the longest ones contain the DNS record of an RSA key.
 const FOUND_CHARS_MAX: usize = 2_000;
 
 /// Arguments of `mailrook doctor`.
 #[derive(Debug, Args)]
 pub struct DoctorArguments {
-    /// This domain only, beside the server itself; without it all that mail is taken for
+    /// Check only this domain and the server itself; by default all local domains
     #[arg(value_parser = Domain::parse)]
     domain: Option<Domain>,
-    /// Connect to this mail server, to see whether mail can leave this machine
-    #[arg(long, value_parser = Domain::parse, value_name = "HOST")]
+    /// Connect to this mail server to test that outbound port 25 is open
+    #[arg(long = "test-outbound", alias = "try-out", value_parser = Domain::parse, value_name = "HOST")]
     try_out: Option<Domain>,
 }
 
-/// All that was found.
+/// Findings of all checks.
 #[derive(Debug, Default, Serialize)]
 struct Diagnosis {
     findings: Vec<Finding>,
 }
 
-/// Looks whether all is there that mail needs.
+/// Runs the checks and prints the findings.
 pub fn run(arguments: &DoctorArguments, context: &Context) -> Result<(), CliError> {
     let asked = context.ask_all(|client| async move { Ok(ask(&client, arguments).await) })?;
     let mut findings = match asked {
         Ok(findings) => findings,
-        // A server that is still waiting for its store can be asked for nothing else.
+        // A server that is still waiting for its store serves no other requests.
         Err(ExaminationError::Client(
             error @ (AdminClientError::Unreachable { .. } | AdminClientError::Unavailable(_)),
         )) => without_server(arguments, &error, context)?,
@@ -61,7 +62,7 @@ pub fn run(arguments: &DoctorArguments, context: &Context) -> Result<(), CliErro
     diagnosis.verdict()
 }
 
-/// Lists for people what has to be mended and what could not be examined; empty when all is well.
+/// Formats the problems and the incomplete checks for display; empty if there are none.
 pub fn troubles_text(findings: &[Finding]) -> String {
     let is_open =
         |finding: &&Finding| finding.severity.is_trouble() || finding.severity == Severity::Unknown;
@@ -93,16 +94,16 @@ async fn ask(
         && let AdminReply::Status(status) = client.call(&AdminRequest::Status).await?
         && let Some(unreached) = status.cluster_unreached
     {
-        // Listing the domains would only wait for its timeout.
-        findings.push(not_examined("the domains", &unreached.error));
+        // Listing the domains would only time out.
+        findings.push(not_examined("Domains", &unreached.error));
         return Ok(findings);
     }
     let (domains, more) = match &arguments.domain {
         Some(domain) => (vec![domain.clone()], false),
         None => match domains(client).await {
-            // What was found of the machine and its cluster says why.
+            // The findings for the host and its cluster already give the cause.
             Err(ExaminationError::Client(AdminClientError::Unavailable(why))) => {
-                findings.push(not_examined("the domains", &why));
+                findings.push(not_examined("Domains", &why));
                 return Ok(findings);
             }
             other => other?,
@@ -113,14 +114,18 @@ async fn ask(
             Severity::Advice,
             "domain",
             &"this site",
-            "There are no domains yet, and no mail is taken.",
+            "There are no domains yet, so no mail is accepted.",
         );
         findings.push(found.with_advice("mailrook domain add example.org"));
     }
     if more {
-        let found = format!("Only the first {DOMAINS_MAX} domains were looked at.");
+        let found = format!("Only the first {DOMAINS_MAX} domains were checked.");
         let found = Finding::new(Severity::Unknown, "domain", &"this site", found);
-        findings.push(found.with_advice("Name the others one by one: mailrook doctor example.org"));
+        findings.push(
+            found.with_advice(
+                "Check the remaining domains individually: mailrook doctor example.org",
+            ),
+        );
     }
     let examined = domains
         .into_iter()
@@ -133,7 +138,7 @@ async fn ask(
     Ok(findings)
 }
 
-/// Examines a domain; gives a finding that says so if the server cannot do it now.
+/// Checks a domain; returns an `Unknown` finding if the server is temporarily unable to.
 async fn examine_domain(
     client: &AdminClient,
     domain: Domain,
@@ -147,7 +152,8 @@ async fn examine_domain(
 }
 
 fn not_examined(what: &str, why: &str) -> Finding {
-    let found = format!("{what}: not looked at, as the directory does not answer ({why}).");
+    let found =
+        format!("{what}: not checked, because the account directory is unavailable ({why}).");
     Finding::new(Severity::Unknown, "domain", &what, found)
 }
 
@@ -165,7 +171,7 @@ async fn examine(
     }
 }
 
-/// The first domains, and whether there are more.
+/// Returns the first `DOMAINS_MAX` domains, and whether there are more.
 async fn domains(client: &AdminClient) -> Result<(Vec<Domain>, bool), ExaminationError> {
     match client
         .call(&AdminRequest::DomainList { after: None })
@@ -180,7 +186,7 @@ async fn domains(client: &AdminClient) -> Result<(Vec<Domain>, bool), Examinatio
     }
 }
 
-/// Examines what the configuration alone shows.
+/// Runs the checks that need only the configuration, not a running server.
 fn without_server(
     arguments: &DoctorArguments,
     error: &AdminClientError,
@@ -189,12 +195,13 @@ fn without_server(
     let config = context.config()?;
     let (found, advice) = match error {
         AdminClientError::Unavailable(why) => (
-            format!("The server does not take its work: {why}."),
-            "`mailrook status` shows what it waits for. Until it is ready only the DNS and the certificate are looked at.",
+            format!("The server is not ready: {why}."),
+            "`mailrook status` shows what the server is waiting for. Until it is ready, only DNS \
+             and the certificate are checked.",
         ),
         _ => (
-            format!("The server does not run here ({error})."),
-            "Start it (`mailrook serve`). Without it only the DNS and the certificate are looked at.",
+            format!("The server is not running on this machine ({error})."),
+            "Start the server (`mailrook serve`). Without it, only DNS and the certificate are checked.",
         ),
     };
     let found = Finding::new(Severity::Broken, "node", &config.hostname, found);
@@ -219,13 +226,13 @@ impl Diagnosis {
         let heads = [
             (
                 Severity::Broken,
-                "Broken: mail does not arrive, or others refuse it",
+                "Broken: mail is not delivered, or is rejected",
             ),
             (
                 Severity::Warning,
-                "Warnings: some will mistrust it, or it will break",
+                "Warnings: delivery may suffer, or will fail later",
             ),
-            (Severity::Unknown, "Unknown: could not be looked at"),
+            (Severity::Unknown, "Unknown: could not be checked"),
             (Severity::Advice, "Advice"),
         ];
         let parts = heads.iter().map(|(severity, head)| {
@@ -243,7 +250,7 @@ impl Diagnosis {
         parts.collect::<String>() + &self.good()
     }
 
-    /// Lists the checks that passed, in a line for each domain, host and address.
+    /// Lists the checks that passed, one line per domain, host or address.
     fn good(&self) -> String {
         let mut by_subject: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for finding in self
@@ -267,7 +274,7 @@ impl Diagnosis {
         )
     }
 
-    /// The exit status: whether something is to be done, or is not known.
+    /// Derives the exit status: an error if there are problems or incomplete checks.
     fn verdict(&self) -> Result<(), CliError> {
         let count = |of: fn(Severity) -> bool| {
             self.findings
@@ -284,21 +291,21 @@ impl Diagnosis {
             (0, unknown) => {
                 let text = counted(
                     unknown,
-                    "thing could not be looked at",
-                    "things could not be looked at",
+                    "check could not be completed",
+                    "checks could not be completed",
                 );
                 Err(CliError::Unreachable(text))
             }
             (troubles, _) => Err(CliError::Refused(counted(
                 troubles,
-                "thing is to be mended",
-                "things are to be mended",
+                "problem found",
+                "problems found",
             ))),
         }
     }
 }
 
-/// Some of it others have written: what is in the DNS, and what servers say.
+/// Formats a finding, sanitising it because it may quote DNS records and remote servers.
 fn paragraph(finding: &Finding) -> String {
     let found = one_line(&finding.found, FOUND_CHARS_MAX);
     let mut text = format!("  {found} ({})\n", finding.check);
@@ -330,7 +337,7 @@ mod tests {
         };
         assert_eq!(
             diagnosis.text(),
-            "Broken: mail does not arrive, or others refuse it\n  No mail arrives. (mx)\n    -> Publish an MX record.\n\n\
+            "Broken: mail is not delivered, or is rejected\n  No mail arrives. (mx)\n    -> Publish an MX record.\n\n\
              Advice\n  It could be stricter. (dmarc)\n\nGood\n  example.org: spf, dkim\n"
         );
     }
@@ -351,6 +358,6 @@ mod tests {
         ));
         let error = verdict(&[Severity::Unknown, Severity::Warning, Severity::Broken]).unwrap_err();
         assert!(matches!(error, CliError::Refused(_)));
-        assert_eq!(error.to_string(), "2 things are to be mended");
+        assert_eq!(error.to_string(), "2 problems found");
     }
 }

@@ -6,52 +6,55 @@ use mailrook_types::{Address, Domain};
 
 use super::{CliError, Context, confirm, output::table, unexpected_reply};
 
-/// Domains that mail is taken for.
+/// Subcommands of `mailrook domain`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Take mail for a domain
+    /// Add a domain and accept mail for it
     #[command(
-        after_help = "Example:\n  mailrook domain add example.org\n\npostmaster@ and abuse@ exist from then on; their mail goes to the domain's oldest account, until there is an alias.\nThe domain gets keys that sign its mail; `mailrook domain dns` shows what to publish."
+        after_help = "Example:\n  mailrook domain add example.org\n\nMail to postmaster@ and abuse@ goes to \
+         the domain's oldest account, unless you add aliases for them.\nDKIM keys are created for \
+         the domain; `mailrook domain dns` shows the records to publish."
     )]
     Add {
-        /// As in example.org
+        /// Domain name, such as example.org
         #[arg(value_parser = Domain::parse)]
         domain: Domain,
     },
     /// List the domains
     #[command(after_help = "Example:\n  mailrook domain list --json")]
     List,
-    /// Take no more mail for a domain, which must have no accounts and aliases left
+    /// Remove a domain; it must have no accounts or aliases left
     #[command(
-        after_help = "Example:\n  mailrook domain remove example.org\n\nThe keys that sign its mail go with it, for good: at a terminal it asks first."
+        after_help = "Example:\n  mailrook domain remove example.org\n\nThe domain's DKIM keys are deleted \
+         permanently. Asks for confirmation on a terminal."
     )]
     Remove {
-        /// As in example.org
+        /// Domain name, such as example.org
         #[arg(value_parser = Domain::parse)]
         domain: Domain,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
-    /// Show what to publish in the DNS, as a piece of a zone file
+    /// Show the DNS records to publish, in zone file format
     #[command(after_help = "Example:\n  mailrook domain dns example.org")]
     Dns {
-        /// As in example.org
+        /// Domain name, such as example.org
         #[arg(value_parser = Domain::parse)]
         domain: Domain,
     },
-    /// Say who gets the mail of users that do not exist
+    /// Set the catch-all address, which receives mail for unknown users
     #[command(
         after_help = "Examples:\n  mailrook domain catch-all example.org alice@example.org\n  mailrook domain catch-all example.org --none"
     )]
     CatchAll {
-        /// As in example.org
+        /// Domain name, such as example.org
         #[arg(value_parser = Domain::parse)]
         domain: Domain,
-        /// Recipient of that mail
+        /// Address that receives mail for unknown users
         #[arg(value_parser = Address::parse, required_unless_present = "none", conflicts_with = "none")]
         target: Option<Address>,
-        /// Nobody: such mail is refused
+        /// Remove the catch-all, and reject mail for unknown users
         #[arg(long)]
         none: bool,
     },
@@ -67,13 +70,16 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 domain: domain.clone(),
                 without_keys: false,
             },
-            format!("Mail for {domain} is taken. What to publish: mailrook domain dns {domain}"),
+            format!(
+                "Mail for {domain} is now accepted. DNS records to publish: mailrook domain dns {domain}"
+            ),
         ),
         Command::Remove { domain, yes } => {
             if confirm::can_ask(yes) {
                 confirm::ask(&format!(
-                    "Take no more mail for {domain}, and remove the keys that sign its mail for good? Added again it gets others, \
-                     which the records in the DNS do not fit."
+                    "Stop accepting mail for {domain}, and permanently delete its DKIM keys and Sieve scripts? If \
+                     you add the domain again, its new keys will not match the published DNS \
+                     records."
                 ))?;
             }
             (
@@ -81,7 +87,8 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                     domain: domain.clone(),
                 },
                 format!(
-                    "Mail for {domain} is no longer taken. Its DKIM keys are gone, too: take their records out of the DNS."
+                    "Mail for {domain} is no longer accepted. Its DKIM keys were deleted: remove \
+                     their DNS records."
                 ),
             )
         }
@@ -95,7 +102,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Says who gets the mail of users that do not exist.
+/// Sets or removes a domain's catch-all address.
 pub(super) fn set_catch_all(
     context: &Context,
     domain: Domain,
@@ -103,7 +110,7 @@ pub(super) fn set_catch_all(
 ) -> Result<(), CliError> {
     let said = match &target {
         Some(target) => format!("Mail for unknown users of {domain} goes to {target}."),
-        None => format!("Mail for unknown users of {domain} is refused."),
+        None => format!("Mail for unknown users of {domain} is rejected."),
     };
     let reply = context.ask(&AdminRequest::DomainCatchAll { domain, target })?;
     context.output.print(&reply, || said);
@@ -115,7 +122,8 @@ fn dns(domain: Domain, context: &Context) -> Result<(), CliError> {
         AdminReply::Records { records } => {
             context.output.print(&records, || {
                 zone_text(&records)
-                    + "; If you have a web server for it, an MTA-STS policy keeps others from sending mail here without TLS (RFC 8461).\n"
+                    + "; If you have a web server to host it, an MTA-STS policy makes senders \
+                     require TLS for this domain (RFC 8461).\n"
             });
             Ok(())
         }
@@ -153,11 +161,18 @@ fn list(context: &Context) -> Result<(), CliError> {
         vec![domain.domain.to_string(), catch_all, domain.created.clone()]
     };
     let text = || {
-        let rows: Vec<_> = domains.iter().map(row).collect();
+        let mut rows: Vec<_> = domains.iter().map(row).collect();
+        let mut heads = vec!["DOMAIN", "CATCH-ALL", "SINCE"];
+        if domains.iter().any(|domain| domain.backend.is_some()) {
+            heads.push("BACK END");
+            for (row, domain) in rows.iter_mut().zip(&domains) {
+                row.push(domain.backend.as_deref().unwrap_or("-").to_owned());
+            }
+        }
         table(
-            &["DOMAIN", "CATCH-ALL", "SINCE"],
+            &heads,
             &rows,
-            "There are no domains yet: mailrook domain add example.org",
+            "There are no domains yet. Add one: mailrook domain add example.org",
         )
     };
     context.output.print(&domains, text);

@@ -5,7 +5,7 @@ use mailrook_types::ShardId;
 
 use super::{CliError, Context, unexpected_reply};
 
-/// Erases deleted mail on all nodes, and fails if some may be left.
+/// Erases deleted mail on all nodes, and fails if some may remain.
 pub fn run(no_wait: bool, context: &Context) -> Result<(), CliError> {
     let report = match context.ask(&AdminRequest::EraseDeleted { no_wait })? {
         AdminReply::Erasure { erasure } => erasure,
@@ -22,15 +22,15 @@ fn text(report: &ErasureReport) -> String {
     let nodes = report.erased_on.join(", ");
     let mut lines = Vec::new();
     if report.remaining.is_empty() {
-        lines.push(format!("Deleted mail is erased on {nodes}."));
+        lines.push(format!("Deleted mail was erased on {nodes}."));
     } else {
-        lines.push("Deleted mail may be left:".to_owned());
+        lines.push("Deleted mail may remain:".to_owned());
         lines.extend(report.remaining.iter().map(gap_line));
         if !nodes.is_empty() {
-            lines.push(format!("All other deleted mail is erased on {nodes}."));
+            lines.push(format!("All other deleted mail was erased on {nodes}."));
         }
     }
-    lines.push("Backups keep it until their snapshots are pruned.".to_owned());
+    lines.push("Backups keep deleted mail until their snapshots are pruned.".to_owned());
     lines.join("\n")
 }
 

@@ -1,11 +1,13 @@
-//! The commands that ask a running server: one file for each group of them.
+//! CLI commands that talk to a running server, one module per command group.
 //!
-//! *Architecture Invariant:* this crate knows no store and no server, only what they can be asked over a socket, and the
-//! configuration that says where that is.
+//! *Architecture Invariant:* this crate does not depend on the store or the server. It knows only
+//! the admin socket protocol, and the configuration that locates the socket.
 
 mod account;
+mod account_import;
 mod alias;
 mod app_password;
+mod backend;
 mod backup;
 mod bayes;
 mod catch_up;
@@ -17,9 +19,12 @@ mod dkim;
 mod doctor;
 mod domain;
 mod erasure;
+mod forward;
+mod json_names;
 mod lockout;
 mod mailbox;
 mod message_files;
+mod migrate;
 mod move_progress;
 mod moves;
 mod new_address;
@@ -29,7 +34,11 @@ mod queue;
 mod random_password;
 mod server;
 mod session;
+mod sieve;
+mod sieve_test;
 mod status;
+pub mod systemd;
+mod vacation;
 mod vip;
 
 use std::{
@@ -49,66 +58,85 @@ pub use doctor::troubles_text;
 pub use domain::all as list_domains;
 pub use output::{Output, counted, human_bytes, one_line, shard_name, table};
 pub use random_password::generate as generate_password;
+pub use sieve::list_scripts;
 
-/// Commands that a running server carries out.
+/// Commands that need a running server.
 #[derive(Debug, Subcommand)]
 pub enum ServerCommand {
-    /// Domains that mail is taken for
+    /// Manage local domains
     #[command(subcommand)]
     Domain(domain::Command),
-    /// Keys that sign a domain's mail (DKIM)
+    /// Manage DKIM signing keys
     #[command(subcommand)]
     Dkim(dkim::Command),
-    /// Certificates ordered by ACME
+    /// Manage ACME certificates
     #[command(subcommand)]
     Certificate(certificate::Command),
-    /// Accounts and their passwords
+    /// Manage accounts and passwords
     #[command(subcommand)]
     Account(account::Command),
-    /// Addresses that lead to others
+    /// Manage aliases
     #[command(subcommand)]
     Alias(alias::Command),
-    /// Mailboxes of accounts
+    /// Manage mailboxes, shares and account moves
     #[command(subcommand)]
     Mailbox(mailbox::Command),
-    /// Training data of the junk filter
+    /// Manage other mail servers that hold the mail of some users
+    #[command(subcommand)]
+    Backend(backend::Command),
+    /// Migrate accounts from another mail server
+    #[command(subcommand)]
+    Migrate(migrate::Command),
+    /// Manage Sieve scripts, which filter incoming mail
+    #[command(subcommand)]
+    Sieve(sieve::Command),
+    /// Train and inspect the Bayesian spam filter
     #[command(subcommand)]
     Bayes(bayes::Command),
-    /// Even out what the shards hold
+    /// Move accounts to balance the shards
     #[command(
-        after_help = "Examples:\n  mailrook rebalance --dry-run\n  mailrook rebalance --rate 20MB\n\nWhat it asks for are moves: `mailrook mailbox move list|pause|cancel` are for them, too."
+        after_help = "Examples:\n  mailrook rebalance --dry-run\n  mailrook rebalance --rate \
+         20MB\n\nRebalancing starts ordinary account moves: manage them with `mailrook mailbox \
+         move list|pause|cancel`."
     )]
     Rebalance(moves::RebalanceArguments),
-    /// Sessions: who is connected
+    /// List, inspect and close client sessions
     #[command(subcommand)]
     Session(session::Command),
-    /// The queue: mail under way to other systems
+    /// Manage the outbound mail queue
     #[command(subcommand)]
     Queue(queue::Command),
-    /// Show how the server fares
+    /// Show server status
     #[command(
         after_help = "Examples:\n  mailrook status\n  mailrook status --watch\n  mailrook status --json\n  mailrook status --ready > /dev/null"
     )]
     Status(status::StatusArguments),
-    /// Addresses that move to a node that is ready
+    /// Set up virtual IPs that fail over between nodes
     #[command(subcommand)]
     Vip(vip::Command),
-    /// Look whether all is right: DNS, certificate, ports, block lists, the server itself
+    /// Check DNS, certificates, ports, block lists and server health
     #[command(
-        after_help = "Examples:\n  mailrook doctor\n  mailrook doctor example.org\n  mailrook doctor --try-out mx.example.net\n  mailrook doctor --json\n\nSays what to do for each finding, the worst first. Without the server it sees less, and still the DNS and the certificate.\n\nExit status: 0 all is well, 1 something is to be mended, 3 something could not be looked at."
+        after_help = "Examples:\n  mailrook doctor\n  mailrook doctor example.org\n  mailrook doctor \
+         --test-outbound mx.example.net\n  mailrook doctor --json\n\nLists findings by severity, \
+         each with a suggested fix. If the server is not running, only DNS and the certificate \
+         are\nchecked.\n\nExit status: 0 all is well, 1 problems were found, 3 a check could not \
+         be completed."
     )]
     Doctor(doctor::DoctorArguments),
-    /// Read certificates and settings again, without dropping a session
+    /// Reload certificates and configuration without dropping sessions
     #[command(
-        after_help = "Example:\n  mailrook reload\n\nSays which changed settings need a restart."
+        after_help = "Example:\n  mailrook reload\n\nLists the changed settings that need a restart."
     )]
     Reload,
     /// Erase deleted mail from the disks of all nodes now
     #[command(
-        after_help = "Example:\n  mailrook erase-deleted\n\nRewrites the files that hold deleted mail, one node after the other, at store.gc_rate. That may take hours. No mail is\ndeleted by it, and backups are not changed. Exits with 1 if deleted mail may be left, and says where and why."
+        after_help = "Example:\n  mailrook erase-deleted\n\nRewrites the files that contain deleted mail, one \
+         node at a time, at store.gc_rate_max. This may take hours. It deletes no\nmail, and does not \
+         change backups. Exits with status 1 if deleted mail may remain, and reports where and \
+         why."
     )]
     EraseDeleted {
-        /// Do not wait five minutes for mail that was just deleted, and leave it out
+        /// Skip recently deleted mail instead of waiting five minutes for it
         #[arg(long)]
         no_wait: bool,
     },
@@ -120,7 +148,7 @@ pub enum ServerCommand {
 /// Runs the command.
 ///
 /// # Errors
-/// Why it did not do what it was asked for.
+/// Returns the reason why the command failed.
 pub fn run(command: ServerCommand, context: &Context) -> Result<(), CliError> {
     match command {
         ServerCommand::Domain(command) => domain::run(command, context),
@@ -129,6 +157,9 @@ pub fn run(command: ServerCommand, context: &Context) -> Result<(), CliError> {
         ServerCommand::Account(command) => account::run(command, context),
         ServerCommand::Alias(command) => alias::run(command, context),
         ServerCommand::Mailbox(command) => mailbox::run(command, context),
+        ServerCommand::Backend(command) => backend::run(command, context),
+        ServerCommand::Migrate(command) => migrate::run(command, context),
+        ServerCommand::Sieve(command) => sieve::run(command, context),
         ServerCommand::Bayes(command) => bayes::run(command, context),
         ServerCommand::Rebalance(arguments) => moves::rebalance(&arguments, context),
         ServerCommand::Session(command) => session::run(command, context),
@@ -145,28 +176,28 @@ pub fn run(command: ServerCommand, context: &Context) -> Result<(), CliError> {
 /// Failure of a command.
 #[derive(Debug, Error)]
 pub enum CliError {
-    /// It cannot be.
+    /// The command was refused or failed.
     #[error("{0}")]
     Refused(String),
-    /// It was asked for in a wrong way.
+    /// The command line is invalid.
     #[error("{0}")]
     Usage(String),
-    /// Nobody is there to do it.
+    /// The server or the cluster is unavailable.
     #[error("{0}")]
     Unreachable(String),
-    /// Whoever waited does not want to any more; what was asked for goes on.
+    /// The user stopped waiting; the operation continues on the server.
     #[error("{0}")]
     Interrupted(String),
 }
 
 impl CliError {
-    /// The exit status that says so.
+    /// Returns the exit status for this error.
     pub fn code(&self) -> ExitCode {
         ExitCode::from(match self {
             CliError::Refused(_) => 1,
             CliError::Usage(_) => 2,
             CliError::Unreachable(_) => 3,
-            // What a shell says of a program that Ctrl-C has ended.
+            // The status that shells report for a process killed by SIGINT.
             CliError::Interrupted(_) => 130,
         })
     }
@@ -188,7 +219,7 @@ impl From<ConfigError> for CliError {
     fn from(error: ConfigError) -> CliError {
         match &error {
             ConfigError::Read { path, .. } => CliError::Usage(format!(
-                "{error}\nName the file with --config FILE or MAILROOK_CONFIG; {} is what is taken otherwise.",
+                "{error}\nSpecify the file with --config FILE or MAILROOK_CONFIG; {} is the default.",
                 if path == Path::new(DEFAULT_PATH) {
                     "this"
                 } else {
@@ -200,18 +231,18 @@ impl From<ConfigError> for CliError {
     }
 }
 
-/// Connection and output of commands that ask a server.
+/// Server connection and output shared by all commands.
 pub struct Context {
-    /// The configuration file.
+    /// Path of the configuration file.
     config: PathBuf,
-    /// Socket of the server, once it was looked for.
+    /// Path of the server's admin socket, resolved on first use.
     socket: OnceLock<PathBuf>,
     /// Destination of results.
     pub output: Output,
 }
 
 impl Context {
-    /// For the server that the configuration file is of.
+    /// Creates a context for the server that the file `config` configures.
     pub fn new(config: PathBuf, output: Output) -> Context {
         Context {
             config,
@@ -220,17 +251,18 @@ impl Context {
         }
     }
 
-    /// The configuration file.
+    /// Path of the configuration file.
     pub fn config_path(&self) -> &Path {
         &self.config
     }
 
-    /// The configuration, checked.
+    /// Loads and validates the configuration.
     pub fn config(&self) -> Result<Config, CliError> {
         Ok(Config::load(&self.config)?)
     }
 
-    /// Finds the server's socket. A mistake elsewhere in the configuration keeps nobody from a server that runs.
+    /// Finds the server's admin socket. Errors elsewhere in the configuration only cause a warning,
+    /// so a running server stays manageable.
     fn socket(&self) -> Result<&Path, CliError> {
         if let Some(known) = self.socket.get() {
             return Ok(known);
@@ -238,18 +270,27 @@ impl Context {
         let found = AdminSocketConfig::find(&self.config)?;
         if let Some(problems) = found.problems {
             self.output.warn(&format!(
-                "a server would not start with this configuration; one that runs goes on with what it has read:\n{problems}"
+                "the server would not start with this configuration; a running server keeps its \
+                 current settings:\n{problems}"
             ));
         }
         Ok(self.socket.get_or_init(|| found.path))
     }
 
-    /// Asks the running server.
+    /// Returns the command that starts the server on this machine.
+    pub fn start_command(&self, config: &Config) -> &'static str {
+        match systemd::runs_server(config, &self.config) {
+            true => "systemctl start mailrook",
+            false => "mailrook serve",
+        }
+    }
+
+    /// Sends one request to the running server.
     pub fn ask(&self, request: &AdminRequest) -> Result<AdminReply, CliError> {
         self.ask_all(|client| async move { Ok(client.call(request).await?) })
     }
 
-    /// Asks the running server several things, one after the other.
+    /// Runs `conversation`, which may send several requests to the running server.
     pub fn ask_all<T, F>(&self, conversation: impl FnOnce(AdminClient) -> F) -> Result<T, CliError>
     where
         F: Future<Output = Result<T, CliError>>,
@@ -263,9 +304,7 @@ impl Context {
     }
 }
 
-/// The server answered something else than what was asked for.
+/// Returns the error for a response of the wrong type.
 fn unexpected_reply(reply: &AdminReply) -> CliError {
-    CliError::Refused(format!(
-        "the server's answer does not fit the question: {reply:?}"
-    ))
+    CliError::Refused(format!("unexpected response from the server: {reply:?}"))
 }

@@ -14,7 +14,7 @@ use super::{
     unexpected_reply,
 };
 
-/// Arguments of the command.
+/// Arguments of `mailrook account lockout`.
 #[derive(Debug, Args)]
 pub struct LockoutArguments {
     /// Address of the account
@@ -23,7 +23,7 @@ pub struct LockoutArguments {
     /// Read the new password from standard input; otherwise one is generated and printed
     #[arg(long)]
     password_stdin: bool,
-    /// Do not ask; required without a terminal
+    /// Do not ask for confirmation; required without a terminal
     #[arg(long)]
     yes: bool,
 }
@@ -37,7 +37,7 @@ pub fn run(arguments: LockoutArguments, context: &Context) -> Result<(), CliErro
     } = arguments;
     if !yes {
         confirm(&format!(
-            "Replace the password of {address}, and remove its other passwords and its second factor?"
+            "Replace the password of {address}, remove its other passwords and its second factor, and turn off its forwarding, Sieve script and vacation reply?"
         ))?;
     }
     let source = PasswordSource {
@@ -70,7 +70,7 @@ fn report(lockout: &AccountLockout, generated: Option<&str>) -> String {
         counted(lockout.sessions.ended, "session", "sessions")
     )];
     lines.push(match lockout.account.passwords {
-        0 => "The account had no main password, and gets none. Revoke any tokens at the identity provider.".to_owned(),
+        0 => "The account had no main password, so none was set. Revoke any tokens at the identity provider.".to_owned(),
         _ => "Replaced the password.".to_owned(),
     });
     if !lockout.removed_passwords.is_empty() {
@@ -79,6 +79,9 @@ fn report(lockout: &AccountLockout, generated: Option<&str>) -> String {
     }
     if lockout.second_factor_removed {
         lines.push("Turned the second factor off.".to_owned());
+    }
+    for part in &lockout.turned_off {
+        lines.push(format!("Turned off, for the user to review: {part}."));
     }
     if lockout.held_jobs > 0 {
         lines.push(format!(
@@ -102,7 +105,7 @@ fn report(lockout: &AccountLockout, generated: Option<&str>) -> String {
             })
             .collect();
         lines.push(
-            "These shares stay; `mailrook mailbox unshare` removes any that the intruder added:"
+            "These shares were kept; use `mailrook mailbox unshare` to remove any that the intruder added:"
                 .to_owned(),
         );
         lines.push(
@@ -113,7 +116,7 @@ fn report(lockout: &AccountLockout, generated: Option<&str>) -> String {
     }
     if !lockout.account.enabled {
         lines.push(format!(
-            "The account is disabled until `mailrook account enable {user}`."
+            "The account is disabled until you run `mailrook account enable {user}`."
         ));
     }
     lines.extend(generated.map(|password| format!("Password: {password}")));

@@ -10,7 +10,7 @@ use super::{
     unexpected_reply,
 };
 
-/// Mailboxes of accounts.
+/// Subcommands of `mailrook mailbox`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// List an account's mailboxes
@@ -20,31 +20,33 @@ pub enum Command {
         #[arg(value_parser = Address::parse)]
         address: Address,
     },
-    /// Say which shard and nodes hold an account
+    /// Show the shard and nodes that hold an account
     #[command(after_help = "Example:\n  mailrook mailbox where alice@example.org --json")]
     Where {
         /// Address of the account
         #[arg(value_parser = Address::parse)]
         address: Address,
     },
-    /// Share a mailbox with another user, or change his rights
+    /// Share a mailbox with another user, or change that user's rights
     #[command(
-        after_help = "Examples:\n  mailrook mailbox share info@example.org INBOX bob@example.org write\n  mailrook mailbox share info@example.org Archive anyone read\n\nBob finds it as `Other Users/info@example.org/INBOX`."
+        after_help = "Examples:\n  mailrook mailbox share info@example.org INBOX bob@example.org write\n  \
+         mailrook mailbox share info@example.org Archive anyone read\n\nBob sees the mailbox as \
+         `Other Users/info@example.org/INBOX`."
     )]
     Share {
         /// Owner of the mailbox
         #[arg(value_parser = Address::parse)]
         owner: Address,
-        /// Its name
+        /// Name of the mailbox
         mailbox: String,
-        /// With whom: an address, or `anyone` for all users of the owner's domain
+        /// User to share with: an address, or `anyone` for all users of the owner's domain
         #[arg(value_parser = ShareGrantee::parse)]
         user: ShareGrantee,
-        /// `read`, `write`, `all`, or letters of RFC 4314 such as `lrs`
+        /// Rights to grant: `read`, `write`, `all`, or RFC 4314 letters such as `lrs`
         #[arg(value_parser = parse_rights)]
         rights: Rights,
     },
-    /// Take all rights to a mailbox from a user
+    /// Revoke a user's rights to a mailbox
     #[command(
         after_help = "Example:\n  mailrook mailbox unshare info@example.org INBOX bob@example.org"
     )]
@@ -52,24 +54,26 @@ pub enum Command {
         /// Owner of the mailbox
         #[arg(value_parser = Address::parse)]
         owner: Address,
-        /// Its name
+        /// Name of the mailbox
         mailbox: String,
-        /// From whom: an address, or `anyone`
+        /// User whose rights to revoke: an address, or `anyone`
         #[arg(value_parser = ShareGrantee::parse)]
         user: ShareGrantee,
     },
-    /// List whom an account shares its mailboxes with
+    /// List an account's shared mailboxes and their users
     #[command(after_help = "Example:\n  mailrook mailbox shares info@example.org")]
     Shares {
         /// Owner of the mailboxes
         #[arg(value_parser = Address::parse)]
         owner: Address,
-        /// This one only
+        /// Show only this mailbox
         mailbox: Option<String>,
     },
     /// Make a mailbox the account's Sent, Drafts, Trash, Junk or Archive folder
     #[command(
-        after_help = "Examples:\n  mailrook mailbox special-use alice@example.org Papierkorb trash\n  mailrook mailbox special-use alice@example.org Archive none\n\nThe mailbox that had this use loses it, and keeps its messages."
+        after_help = "Examples:\n  mailrook mailbox special-use alice@example.org Papierkorb trash\n  mailrook \
+         mailbox special-use alice@example.org Archive none\n\nThe mailbox that had the \
+         attribute before loses it, but keeps its messages."
     )]
     SpecialUse {
         /// Address of the account
@@ -77,11 +81,11 @@ pub enum Command {
         address: Address,
         /// Name of the mailbox
         mailbox: String,
-        /// `sent`, `drafts`, `trash`, `junk`, `archive`, or `none`
+        /// Special use: `sent`, `drafts`, `trash`, `junk`, `archive`, or `none`
         #[arg(value_name = "USE", value_parser = parse_special_use)]
         special_use: SpecialUseArgument,
     },
-    /// Move accounts to another shard, while they are used
+    /// Move accounts to another shard while they stay online
     #[command(
         args_conflicts_with_subcommands = true,
         subcommand_negates_reqs = true,
@@ -90,7 +94,7 @@ pub enum Command {
     Move(moves::AccountMoveArguments),
 }
 
-/// Special use on the command line; `None` for `none`.
+/// Special-use attribute given on the command line; `None` for `none`.
 #[derive(Clone, Copy, Debug)]
 pub struct SpecialUseArgument(Option<SpecialUse>);
 
@@ -104,7 +108,8 @@ fn parse_special_use(text: &str) -> Result<SpecialUseArgument, &'static str> {
     }
 }
 
-/// Words for what is given most: to read and mark as read; to work with the messages as the owner does; everything.
+/// Parses RFC 4314 rights or a shorthand: `read` (read and set `\Seen`), `write` (manage messages
+/// like the owner) or `all`.
 fn parse_rights(text: &str) -> Result<Rights, UnknownRight> {
     match text {
         "read" => Rights::parse("lrs"),
@@ -143,7 +148,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 context.ask(&AdminRequest::MailboxList { address })?
             else {
                 return Err(CliError::Refused(
-                    "the server's answer does not fit the question".to_owned(),
+                    "unexpected response from the server".to_owned(),
                 ));
             };
             let row = |mailbox: &MailboxInfo| {
@@ -175,10 +180,10 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         Command::Where { address } => match context.ask(&AdminRequest::MailboxWhere { address })? {
             AdminReply::Where(found) => context.output.print(&found, || {
                 format!(
-                    "{} is on shard {}, led by {}, with copies on {}.",
+                    "{} is on shard {}, led by {}, with replicas on {}.",
                     found.user,
                     found.shard,
-                    found.leader.as_deref().unwrap_or("nobody just now"),
+                    found.leader.as_deref().unwrap_or("no node at present"),
                     found.replicas.join(", ")
                 )
             }),
@@ -191,7 +196,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             rights,
         } => {
             if rights.is_empty() {
-                let text = "give at least one right; `mailrook mailbox unshare` takes all away";
+                let text = "specify at least one right; use `mailrook mailbox unshare` to revoke all rights";
                 return Err(CliError::Usage(text.to_owned()));
             }
             let done = format!("{user} has the rights {rights} to {mailbox} of {owner}.");
@@ -207,8 +212,8 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         }
         Command::Shares { owner, mailbox } => {
             let none = match &mailbox {
-                Some(mailbox) => format!("{owner} shares {mailbox} with nobody."),
-                None => format!("{owner} shares no mailbox."),
+                Some(mailbox) => format!("{owner} does not share {mailbox}."),
+                None => format!("{owner} shares no mailboxes."),
             };
             match context.ask(&AdminRequest::MailboxShares { owner, mailbox })? {
                 AdminReply::Shares { shares } => {
@@ -265,7 +270,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Describes the uses that mailboxes lose when `target` gets `attribute`.
+/// Describes the special-use attributes that mailboxes lose when `target` gets `attribute`.
 fn lost_special_uses(before: &[MailboxInfo], target: &str, attribute: Option<&str>) -> Vec<String> {
     let describe = |mailbox: &MailboxInfo| {
         let (name, old) = (&mailbox.name, mailbox.special_use.as_deref()?);

@@ -5,6 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use mailrook_migrate_formats::mbox::{RawMessage, Splitter, starts_with_field};
+
 const MBOX_FROM: &[u8] = b"From ";
 
 /// Magic numbers of gzip, bzip2, xz, zstd and zip.
@@ -16,18 +18,18 @@ const COMPRESSED: [&[u8]; 5] = [
     b"PK\x03\x04",
 ];
 
-/// Files below a path that may hold mail.
+/// Files under a path that may contain mail.
 #[derive(Debug, Default)]
 pub struct MessageFiles {
-    /// Candidates, sorted.
+    /// Files that may contain mail, sorted by path.
     pub files: Vec<PathBuf>,
-    /// Folders and links that were left out, with the reason.
+    /// Skipped directories and symbolic links, with the reason.
     pub skipped: Vec<(PathBuf, &'static str)>,
 }
 
 impl MessageFiles {
-    /// Walks `path`. Of a Maildir it takes `cur` and `new` only: the other files are indexes, and a
-    /// subfolder such as `.Junk` may need another label than its parent.
+    /// Walks `path`. In a Maildir, only `cur` and `new` are read: the other files are indexes, and
+    /// a subfolder such as `.Junk` may need a different training label than its parent.
     pub fn find(path: &Path) -> io::Result<MessageFiles> {
         let mut found = MessageFiles::default();
         let mut pending = vec![path.to_owned()];
@@ -42,13 +44,14 @@ impl MessageFiles {
                 let (name, child) = (entry.file_name(), entry.path());
                 let is_hidden = name.as_encoded_bytes().starts_with(b".");
                 if (is_maildir || is_hidden) && child.join("cur").is_dir() {
-                    found
-                        .skipped
-                        .push((child, "a Maildir subfolder; name it to include it"));
+                    found.skipped.push((
+                        child,
+                        "a Maildir subfolder; specify it explicitly to include it",
+                    ));
                 } else if is_hidden || (is_maildir && name != "cur" && name != "new") {
                     continue;
                 } else if entry.file_type()?.is_symlink() {
-                    // Links could lead in circles.
+                    // Symbolic links could form a cycle.
                     found.skipped.push((child, "a symbolic link"));
                 } else {
                     pending.push(child);
@@ -64,90 +67,36 @@ impl MessageFiles {
 /// Splits a file into its messages.
 ///
 /// # Errors
-/// The reason why it is not mail.
+/// Returns the reason why the file is not mail.
 pub fn messages(file: &[u8]) -> Result<Vec<&[u8]>, &'static str> {
     let file = file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file);
     if COMPRESSED.iter().any(|magic| file.starts_with(magic)) {
-        return Err("it is compressed; unpack it first");
+        return Err("the file is compressed; decompress it first");
     }
     if file.starts_with(b"\xff\xfe") || file.starts_with(b"\xfe\xff") {
-        return Err("it is UTF-16; save it as UTF-8");
+        return Err("the file is UTF-16; save it as UTF-8");
     }
-    let mut rest = file.trim_ascii_start();
+    let rest = file.trim_ascii_start();
     if rest.is_empty() {
         return Ok(Vec::new());
     }
     let first_line = rest.split(|byte| *byte == b'\n').next().unwrap_or(rest);
     let is_mail = rest.starts_with(MBOX_FROM) || starts_with_field(rest);
     if is_mail && first_line.trim_ascii_end().contains(&b'\r') {
-        return Err("its lines end in CR alone; convert it with tr '\\r' '\\n'");
+        return Err("the file has bare CR line endings; convert it with tr '\\r' '\\n'");
     }
     if !rest.starts_with(MBOX_FROM) {
         return match starts_with_field(rest) {
             true => Ok(vec![rest]),
-            false => Err("it is neither a message nor an mbox file"),
+            false => Err("the file is neither a message nor an mbox"),
         };
     }
-    let mut messages = Vec::new();
-    while !rest.is_empty() {
-        let message = after_line(rest);
-        let next = next_separator(message);
-        messages.push(&message[..next.map_or(message.len(), |next| next - 1)]);
-        rest = &message[next.unwrap_or(message.len())..];
-    }
-    Ok(messages)
-}
-
-/// Offset of the next separator line (RFC 4155): `From ` between an empty line and a header field.
-/// Dovecot does not quote such lines in a body, and writes `Content-Length` instead (mboxcl2).
-fn next_separator(message: &[u8]) -> Option<usize> {
-    let is_separator = |&at: &usize| {
-        message[at..].starts_with(MBOX_FROM)
-            && (message[..at].ends_with(b"\n\n") || message[..at].ends_with(b"\n\r\n"))
-            && starts_with_field(after_line(&message[at..]))
-    };
-    // Other programs leave a stale length: it counts only if a message ends there.
-    let is_end = |&end: &usize| {
-        let following = message[end..].trim_ascii_start();
-        following.is_empty() || is_separator(&(message.len() - following.len()))
-    };
-    let body_end = declared_end(message).filter(is_end).unwrap_or(0);
-    (body_end..message.len()).find(is_separator)
-}
-
-/// End of the body according to `Content-Length`.
-fn declared_end(message: &[u8]) -> Option<usize> {
-    let (mut header_len, mut length) = (0_usize, None);
-    for line in message.split_inclusive(|byte| *byte == b'\n') {
-        header_len += line.len();
-        if line == b"\n" || line == b"\r\n" {
-            return header_len
-                .checked_add(length?)
-                .filter(|end| *end <= message.len());
-        }
-        if let Some((name, value)) = std::str::from_utf8(line)
-            .ok()
-            .and_then(|line| line.split_once(':'))
-            && name.eq_ignore_ascii_case("content-length")
-        {
-            length = value.trim().parse().ok();
-        }
-    }
-    None
-}
-
-fn after_line(text: &[u8]) -> &[u8] {
-    let end = text.iter().position(|byte| *byte == b'\n');
-    &text[end.map_or(text.len(), |end| end + 1)..]
-}
-
-/// RFC 5322 §3.6.8: a field name is printable ASCII up to a colon.
-fn starts_with_field(text: &[u8]) -> bool {
-    let name = text
-        .iter()
-        .take_while(|byte| byte.is_ascii_graphic() && **byte != b':')
-        .count();
-    name > 0 && text.get(name) == Some(&b':')
+    let slice =
+        |raw: RawMessage| &rest[raw.offset as usize + raw.separator.len()..][..raw.content.len()];
+    let messages = Splitter::new(rest, rest.len())?.map(|raw| raw.map(slice));
+    messages
+        .collect::<Result<_, _>>()
+        .map_err(|_| "the mbox cannot be split into messages")
 }
 
 #[cfg(test)]
@@ -188,7 +137,7 @@ mod tests {
     #[test]
     fn files_that_are_not_mail_are_refused_with_the_cause() {
         let old_mac = b"From a\rA: 1\r\rb\r\rFrom c\rA: 2\r\rd\r";
-        assert!(messages(old_mac).unwrap_err().contains("CR alone"));
+        assert!(messages(old_mac).unwrap_err().contains("bare CR"));
         assert!(
             messages(b"\x1f\x8b\x08\0")
                 .unwrap_err()

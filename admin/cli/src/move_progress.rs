@@ -1,7 +1,7 @@
-//! Waits for moves of accounts, and shows how far they are.
+//! Waits for account moves, and shows their progress.
 //!
-//! The moves do not depend on who waits: a server that does not answer for a while, as its node died or leaders change, ends the
-//! waiting no more than the moves, and Ctrl-C ends the waiting alone.
+//! Moves run independently of this command. If the server is briefly unresponsive, because a node
+//! died or leaders changed, both the moves and the wait continue. Ctrl-C stops only the wait.
 
 use std::{
     collections::BTreeSet,
@@ -16,17 +16,17 @@ use tokio::time::Instant;
 
 use super::{CliError, moves::AT_ONCE, unexpected_reply};
 
-/// Interval at which the progress of moves is looked up.
+/// Polling interval for the progress of moves.
 const LOOK_EVERY: Duration = Duration::from_millis(300);
 
-/// A server that has not answered for so long is not waited for any more: a node is started again within that, and a move is
-/// remembered for longer.
+/// Time without a response after which the command stops waiting. It covers a node restart, and is
+/// shorter than the retention of move records.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 
-/// Between two questions to a server that does not answer.
+/// Retry interval while the server does not respond.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 
-/// Waits until all of them are where they are to be, and says how they went.
+/// Waits until all requested moves have finished, and returns their results.
 pub(super) async fn wait(
     client: &AdminClient,
     asked: &[AccountMoveRequest],
@@ -39,7 +39,7 @@ pub(super) async fn wait(
     };
     let interrupted = async {
         if tokio::signal::ctrl_c().await.is_err() {
-            // It ends the program then, as it does by itself.
+            // Without a signal handler, Ctrl-C terminates the process as usual.
             std::future::pending::<()>().await;
         }
     };
@@ -54,13 +54,15 @@ async fn wait_unless(
         biased;
         settled = settled => settled,
         () = interrupted => Err(CliError::Interrupted(
-            "the waiting has ended, and the moves go on: `mailrook mailbox move list` shows them, `mailrook mailbox move cancel` ends them"
+            "stopped waiting; the moves continue: `mailrook mailbox move list` shows them, \
+             `mailrook mailbox move cancel` cancels them"
                 .to_owned(),
         )),
     }
 }
 
-/// Asks by `look`, for all that are left at once, or as many as a request takes.
+/// Polls the unfinished moves through `look`, in batches of the maximum request size, until none is
+/// left.
 async fn until_settled(
     look: impl AsyncFn(&[u64]) -> Result<AdminReply, AdminClientError>,
     asked: &[AccountMoveRequest],
@@ -89,7 +91,10 @@ async fn until_settled(
         left = still;
         if rests && !left.is_empty() && !told {
             told = true;
-            bar.say("they rest until `mailrook mailbox move resume`; Ctrl-C ends the waiting, and not the moves");
+            bar.say(
+                "the moves are paused until `mailrook mailbox move resume`; Ctrl-C stops waiting \
+             without cancelling them",
+            );
         }
         let copied = settled.iter().map(|info| info.messages).sum::<u64>() + under_way;
         bar.show(settled.len(), settled.len() + left.len(), copied, all);
@@ -102,7 +107,8 @@ async fn until_settled(
     Ok(settled)
 }
 
-/// Asks for the state of moves. A server that cannot be reached, or cannot answer, is asked again for a while.
+/// Fetches the state of moves, retrying for up to `SILENCE_MAX` while the server is unreachable or
+/// unavailable.
 async fn patiently(
     look: &impl AsyncFn(&[u64]) -> Result<AdminReply, AdminClientError>,
     ids: &[u64],
@@ -118,13 +124,14 @@ async fn patiently(
         };
         if begun.elapsed() >= SILENCE_MAX {
             return Err(CliError::Unreachable(format!(
-                "{error}; the moves go on without this: `mailrook mailbox move list`, here or on another node, shows them"
+                "{error}; the moves continue in the background: run `mailrook mailbox move list` \
+                 on any node to see them"
             )));
         }
         if !told {
             told = true;
             bar.say(&format!(
-                "{error}; the moves go on without this. Asking again for up to {} s",
+                "{error}; the moves continue in the background. Retrying for up to {} s",
                 SILENCE_MAX.as_secs()
             ));
         }
@@ -137,7 +144,7 @@ struct ProgressBar {
     shows: bool,
 }
 
-/// Characters of a bar that is full.
+/// Width of the bar in characters.
 const BAR_CHARS: usize = 30;
 
 impl ProgressBar {
@@ -148,7 +155,7 @@ impl ProgressBar {
 
     fn show(&mut self, arrived: usize, of: usize, messages: u64, all: u64) {
         if self.shows {
-            // Nobody minds a line that could not be shown.
+            // Errors in writing the progress line are ignored.
             let _ = write!(
                 io::stderr(),
                 "\r\x1b[K{}",
@@ -157,7 +164,7 @@ impl ProgressBar {
         }
     }
 
-    /// A line for whoever waits, in the place of the bar.
+    /// Clears the bar and prints a message in its place.
     fn say(&mut self, text: &str) {
         self.end();
         let _ = writeln!(io::stderr(), "{text}");
@@ -171,7 +178,8 @@ impl ProgressBar {
 }
 
 fn bar_text(arrived: usize, of: usize, messages: u64, all: u64) -> String {
-    // What changes on the way is copied again, and what came meanwhile, too.
+    // The count can exceed the total: messages that change or arrive during the move are copied
+    // too.
     let (messages, all) = (messages.min(all), all.max(1));
     let full = usize::try_from(messages * BAR_CHARS as u64 / all).unwrap_or(BAR_CHARS);
     let full = if arrived == of { BAR_CHARS } else { full };
@@ -247,7 +255,7 @@ mod tests {
         let all = asked(1..1_501);
         let settled = until_settled(&look, &all, false).await.unwrap();
         assert_eq!(settled.len(), 1_500);
-        // All in a request, or as many as it takes.
+        // The moves are polled in batches of the maximum request size.
         let looks = looks.into_inner();
         assert_eq!((looks[0], looks[1]), (1_000, 500));
     }
@@ -257,10 +265,10 @@ mod tests {
         let begun = Instant::now();
         let look = async |_: &[u64]| Err(away());
         let error = until_settled(look, &asked(1..2), false).await.unwrap_err();
-        let text = "no leader; the moves go on without this: ";
+        let text = "no leader; the moves continue in the background: ";
         assert!(error.to_string().starts_with(text), "{error}");
         assert!(begun.elapsed() <= SILENCE_MAX + RETRY_EVERY);
-        // What is refused is so the next time, too.
+        // A refusal is permanent, so it is not retried.
         let begun = Instant::now();
         let look = async |_: &[u64]| Err(AdminClientError::Refused("no".to_owned()));
         let error = until_settled(look, &asked(1..2), false).await.unwrap_err();
@@ -277,7 +285,7 @@ mod tests {
         let all = asked(1..2);
         let waited = wait_unless(interrupted, until_settled(look, &all, false)).await;
         let error = waited.unwrap_err();
-        assert!(error.to_string().contains("the moves go on"), "{error}");
+        assert!(error.to_string().contains("the moves continue"), "{error}");
         assert!(matches!(error, CliError::Interrupted(_)));
     }
 

@@ -22,13 +22,13 @@ use super::{
     unexpected_reply,
 };
 
-/// As many accounts are asked for in one request, and as many moves are shown in one.
+/// Maximum number of accounts or moves per request.
 pub(super) const AT_ONCE: usize = 1_000;
 
-/// A file of addresses may be so long: a million of them.
+/// Maximum size of an address list file: enough for a million addresses.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// Arguments of `mailrook mailbox move`: accounts and their destination, or a command about moves.
+/// Arguments of `mailrook mailbox move`: accounts and their destination, or a subcommand.
 #[derive(Debug, Args)]
 pub struct AccountMoveArguments {
     #[command(subcommand)]
@@ -36,29 +36,30 @@ pub struct AccountMoveArguments {
     /// Addresses of the accounts
     #[arg(value_parser = Address::parse, value_name = "USER", required_unless_present_any = ["domain", "file"])]
     users: Vec<Address>,
-    /// All accounts of a domain
+    /// Move all accounts of this domain
     #[arg(long, value_parser = Domain::parse, conflicts_with_all = ["users", "file"])]
     domain: Option<Domain>,
-    /// The accounts that a file names, one address a line
+    /// Move the accounts listed in this file, one address per line
     #[arg(long, value_name = "FILE", conflicts_with = "users")]
     file: Option<PathBuf>,
-    /// Destination: shard:N, or a node, for one of the shards that it leads
+    /// Destination: shard:N, or a node name to pick a shard that the node leads
     #[arg(long, value_parser = AccountMoveTarget::parse, value_name = "SHARD|NODE", required = true)]
     to: Option<AccountMoveTarget>,
-    /// Only say what would move
+    /// Only show what would be moved
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
     how: MoveOptions,
 }
 
-/// Options for carrying out moves.
+/// Options shared by `mailbox move` and `rebalance`.
 #[derive(Debug, Args)]
 struct MoveOptions {
-    /// Rate limit of all moves together from now on, in bytes a second; "none" for no limit
+    /// Set the combined rate limit of all moves, including later ones, in bytes per second; "none"
+    /// for no limit
     #[arg(long, value_parser = MoveRate::parse, value_name = "SIZE|none")]
     rate: Option<MoveRate>,
-    /// Do not wait until they have moved
+    /// Do not wait for the moves to finish
     #[arg(long)]
     no_wait: bool,
 }
@@ -66,61 +67,71 @@ struct MoveOptions {
 /// Arguments of `mailrook rebalance`.
 #[derive(Debug, Args)]
 pub struct RebalanceArguments {
-    /// Only say what would move
+    /// Only show what would be moved
     #[arg(long = "dry-run", alias = "plan", conflicts_with = "stop")]
     plan: bool,
-    /// Cancel the moves that are under way; those that have arrived stay where they are
+    /// Cancel all pending moves; completed moves are not undone
     #[arg(long)]
     stop: bool,
     #[command(flatten)]
     how: MoveOptions,
 }
 
-/// Commands about moves.
+/// Subcommands of `mailrook mailbox move`.
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// List moves that are under way
+    /// List pending moves
     #[command(after_help = "Example:\n  mailrook mailbox move list --all")]
     List {
-        /// Those that are over, too
+        /// Include finished moves
         #[arg(long)]
         all: bool,
     },
     /// Show one move
     #[command(after_help = "Example:\n  mailrook mailbox move show 17")]
     Show {
-        /// Its number, as `list` shows it
+        /// Move ID, as shown by `list`
         id: u64,
     },
-    /// Have moves rest; without numbers all of them, and those to come
+    /// Pause moves; without IDs, pause all current and future moves
     #[command(after_help = "Example:\n  mailrook mailbox move pause")]
     Pause {
-        /// Their numbers
+        /// Move IDs
         ids: Vec<u64>,
     },
-    /// Have moves go on; without numbers all of them
+    /// Resume moves; without IDs, resume all moves
     #[command(after_help = "Example:\n  mailrook mailbox move resume")]
     Resume {
-        /// Their numbers
+        /// Move IDs
         ids: Vec<u64>,
     },
-    /// Leave accounts where they are that have not arrived yet
+    /// Cancel unfinished moves; the accounts stay on their current shards
     #[command(after_help = "Example:\n  mailrook mailbox move cancel 17")]
     Cancel {
-        /// The moves' numbers
+        /// Move IDs
         #[arg(required = true)]
         ids: Vec<u64>,
     },
-    /// Say how much all moves together copy in a second
+    /// List pinned accounts, which automatic rebalancing does not move
+    #[command(after_help = "Example:\n  mailrook mailbox move pins")]
+    Pins,
+    /// Let automatic rebalancing move an account again
+    #[command(after_help = "Example:\n  mailrook mailbox move unpin alice@example.org")]
+    Unpin {
+        /// Address of the account
+        #[arg(value_parser = Address::parse)]
+        address: Address,
+    },
+    /// Set the combined rate limit of all moves
     #[command(after_help = "Example:\n  mailrook mailbox move rate 20MB")]
     Rate {
-        /// The limit; "none" for no limit
+        /// Bytes per second; "none" for no limit
         #[arg(value_parser = MoveRate::parse, value_name = "SIZE|none")]
         rate: MoveRate,
     },
 }
 
-/// Bytes a second, or as many as it goes.
+/// Rate limit in bytes per second; `None` for unlimited.
 #[derive(Clone, Copy, Debug)]
 struct MoveRate(Option<u64>);
 
@@ -129,9 +140,10 @@ impl MoveRate {
         match text {
             "none" => Ok(MoveRate(None)),
             size => match ByteSize::parse(size)?.0 {
-                0 => {
-                    Err("0 bytes a second would be never: `mailrook mailbox move pause`".to_owned())
-                }
+                0 => Err(
+                    "the rate must be above 0; to pause moves, use `mailrook mailbox move pause`"
+                        .to_owned(),
+                ),
                 bytes => Ok(MoveRate(Some(bytes))),
             },
         }
@@ -147,18 +159,23 @@ pub fn run(arguments: AccountMoveArguments, context: &Context) -> Result<(), Cli
         Some(Command::Pause { ids }) => done(
             context,
             &AdminRequest::MovePause { ids, paused: true },
-            "They rest.",
+            "Moves paused.",
         ),
         Some(Command::Resume { ids }) => done(
             context,
             &AdminRequest::MovePause { ids, paused: false },
-            "They go on.",
+            "Moves resumed.",
         ),
         Some(Command::Cancel { ids }) => done(
             context,
             &AdminRequest::MoveCancel { ids },
-            "The accounts stay where they are.",
+            "Moves cancelled; the accounts stay on their current shards.",
         ),
+        Some(Command::Pins) => pins(context),
+        Some(Command::Unpin { address }) => {
+            let text = format!("{address} is no longer pinned.");
+            done(context, &AdminRequest::MoveUnpin { address }, &text)
+        }
         Some(Command::Rate { rate }) => set_rate(rate, context),
     }
 }
@@ -175,14 +192,35 @@ fn done(context: &Context, request: &AdminRequest, text: &str) -> Result<(), Cli
     }
 }
 
+fn pins(context: &Context) -> Result<(), CliError> {
+    let (mut all, mut after) = (Vec::new(), None);
+    loop {
+        match context.ask(&AdminRequest::MovePins { after })? {
+            AdminReply::Pins { pinned, next } => {
+                all.extend(pinned);
+                after = next;
+            }
+            other => return Err(unexpected_reply(&other)),
+        }
+        if after.is_none() {
+            break;
+        }
+    }
+    context.output.print(&all, || {
+        let rows: Vec<_> = all.iter().map(|user| vec![user.to_string()]).collect();
+        table(&["USER"], &rows, "No account is pinned.")
+    });
+    Ok(())
+}
+
 fn set_rate(rate: MoveRate, context: &Context) -> Result<(), CliError> {
     let bytes_per_second = rate.0;
     let text = match bytes_per_second {
         Some(bytes) => format!(
-            "Moves copy at most {} a second from now on.",
+            "Moves are now limited to {} per second.",
             human_bytes(bytes)
         ),
-        None => "Moves copy as fast as they can from now on.".to_owned(),
+        None => "Moves are no longer rate-limited.".to_owned(),
     };
     done(context, &AdminRequest::MoveRate { bytes_per_second }, &text)
 }
@@ -204,7 +242,7 @@ impl MoveOptions {
 
 fn ask(arguments: &AccountMoveArguments, context: &Context) -> Result<(), CliError> {
     let Some(to) = arguments.to.clone() else {
-        // The grammar asks for one.
+        // Unreachable: clap requires `--to`.
         return Err(CliError::Usage("--to is missing".to_owned()));
     };
     let is_json = context.output.is_json();
@@ -250,7 +288,7 @@ fn ask(arguments: &AccountMoveArguments, context: &Context) -> Result<(), CliErr
     fail_with(&asked, &moves)
 }
 
-/// Describes the result of an account's move, for programs.
+/// Returns the result of an account move as JSON.
 fn result(of: &AccountMoveRequest, moves: &[AccountMoveInfo]) -> Value {
     let of_move = moves.iter().find(|info| Some(info.id) == of.id);
     let failed = of_move.filter(|info| info.cause.is_some());
@@ -268,7 +306,8 @@ fn result(of: &AccountMoveRequest, moves: &[AccountMoveInfo]) -> Value {
     if let Some(error) = failed.and_then(|info| info.cause.clone()) {
         value["error"] = Value::String(error);
     } else if of.outcome == AccountMoveRequestOutcome::MovesElsewhere {
-        value["error"] = Value::String("it was moving to another shard already".to_owned());
+        value["error"] =
+            Value::String("the account was already moving to another shard".to_owned());
     }
     value
 }
@@ -278,11 +317,11 @@ fn result_text(asked: &[AccountMoveRequest], moves: &[AccountMoveInfo]) -> Strin
     for of in asked {
         let info = moves.iter().find(|info| Some(info.id) == of.id);
         lines.push(match (of.outcome, info) {
-            (AccountMoveRequestOutcome::There, _) => format!("{} is on shard {} already.", of.user, of.to),
+            (AccountMoveRequestOutcome::There, _) => format!("{} is already on shard {}.", of.user, of.to),
             (_, Some(info)) => match &info.cause {
                 Some(cause) => format!("{} stays on shard {}: {cause}", of.user, info.from),
                 None => format!(
-                    "{} moved from shard {} to shard {}: {} messages, {} copied, not served for {} ms.",
+                    "{} moved from shard {} to shard {}: {} messages, {} copied, unavailable for {} ms.",
                     of.user,
                     info.from,
                     info.to,
@@ -292,7 +331,8 @@ fn result_text(asked: &[AccountMoveRequest], moves: &[AccountMoveInfo]) -> Strin
                 ),
             },
             (_, None) => format!(
-                "{} was to move to shard {}; how it went is forgotten by now: `mailrook mailbox where {}`",
+                "The move of {} to shard {} is no longer on record; check the result with \
+                 `mailrook mailbox where {}`",
                 of.user, of.to, of.user
             ),
         });
@@ -300,7 +340,7 @@ fn result_text(asked: &[AccountMoveRequest], moves: &[AccountMoveInfo]) -> Strin
     lines.join("\n")
 }
 
-/// Says it with the exit code, too, when an account stayed where it was.
+/// Fails if any account was not moved, so that the exit status shows it.
 fn fail_with(asked: &[AccountMoveRequest], moves: &[AccountMoveInfo]) -> Result<(), CliError> {
     let failed = moves.iter().filter(|info| info.cause.is_some()).count();
     let elsewhere = (asked.iter())
@@ -309,10 +349,11 @@ fn fail_with(asked: &[AccountMoveRequest], moves: &[AccountMoveInfo]) -> Result<
     let problem = match (failed, elsewhere) {
         (0, 0) => return Ok(()),
         (0, _) => format!(
-            "{elsewhere} of {} accounts were moving to another shard already: `mailrook mailbox move list` shows them, `cancel` ends that",
+            "{elsewhere} of {} accounts were already moving to another shard: see `mailrook \
+             mailbox move list`, and `cancel` those moves if needed",
             asked.len()
         ),
-        _ => format!("{failed} of {} accounts have not moved", asked.len()),
+        _ => format!("{failed} of {} accounts were not moved", asked.len()),
     };
     Err(CliError::Refused(problem))
 }
@@ -321,8 +362,8 @@ fn asked_table(asked: &[AccountMoveRequest]) -> String {
     let row = |of: &AccountMoveRequest| {
         let outcome = match of.outcome {
             AccountMoveRequestOutcome::Asked => "moves",
-            AccountMoveRequestOutcome::There => "is there",
-            AccountMoveRequestOutcome::MovesElsewhere => "is moving elsewhere",
+            AccountMoveRequestOutcome::There => "already there",
+            AccountMoveRequestOutcome::MovesElsewhere => "moving to another shard",
             AccountMoveRequestOutcome::WouldMove => "would move",
         };
         vec![
@@ -341,7 +382,10 @@ fn asked_table(asked: &[AccountMoveRequest]) -> String {
     table(&heads, &rows, "There is nothing to move.")
 }
 
-async fn accounts_of(client: &AdminClient, domain: &Domain) -> Result<Vec<Address>, CliError> {
+pub(super) async fn accounts_of(
+    client: &AdminClient,
+    domain: &Domain,
+) -> Result<Vec<Address>, CliError> {
     let mut all: Vec<Address> = Vec::new();
     loop {
         let request = AdminRequest::AccountList {
@@ -358,14 +402,14 @@ async fn accounts_of(client: &AdminClient, domain: &Domain) -> Result<Vec<Addres
     }
 }
 
-/// Reads addresses, one a line; empty lines and those that begin with # are passed over.
+/// Reads one address per line, skipping empty lines and lines that start with #.
 fn read_addresses(file: &Path) -> Result<Vec<Address>, CliError> {
     let name = file.display();
     let failed = |error: io::Error| CliError::Refused(format!("{name}: {error}"));
     let len = fs::metadata(file).map_err(failed)?.len();
     if len > FILE_BYTES_MAX {
         return Err(CliError::Refused(format!(
-            "{name} has {len} bytes; a list of addresses has at most {FILE_BYTES_MAX}"
+            "{name} is too large for a list of addresses: {len} bytes, the limit is {FILE_BYTES_MAX}"
         )));
     }
     let text = fs::read_to_string(file).map_err(failed)?;
@@ -380,7 +424,7 @@ fn addresses_in(text: &str) -> Result<Vec<Address>, String> {
             continue;
         }
         let address = Address::parse(line)
-            .map_err(|error| format!("line {number}: {line:?} is no address: {error}"))?;
+            .map_err(|error| format!("line {number}: {line:?} is not a valid address: {error}"))?;
         if seen.insert(address.clone()) {
             all.push(address);
         }
@@ -415,10 +459,10 @@ fn list(all: bool, context: &Context) -> Result<(), CliError> {
     context.output.print(&value, || {
         let mut text = String::new();
         if paused {
-            text += "All moves rest: `mailrook mailbox move resume` has them go on.\n";
+            text += "All moves are paused: run `mailrook mailbox move resume` to continue.\n";
         }
         if let Some(rate) = rate {
-            text += &format!("They copy at most {} a second.\n", human_bytes(rate));
+            text += &format!("Moves are limited to {} per second.\n", human_bytes(rate));
         }
         text + &moves_table(&moves)
     });
@@ -433,7 +477,7 @@ fn moves_table(moves: &[AccountMoveInfo]) -> String {
             info.user.clone(),
             info.from.to_string(),
             info.to.to_string(),
-            if rests { "rests" } else { &info.state }.to_owned(),
+            if rests { "paused" } else { &info.state }.to_owned(),
             info.messages.to_string(),
             human_bytes(info.bytes),
             format!("{} ms", info.pause_ms),
@@ -453,7 +497,7 @@ fn show(id: u64, context: &Context) -> Result<(), CliError> {
         AdminReply::Moves { moves, .. } => {
             let Some(info) = moves.first() else {
                 return Err(CliError::Refused(format!(
-                    "there is no move {id}; `mailrook mailbox move list --all` shows them"
+                    "there is no move {id}; see `mailrook mailbox move list --all`"
                 )));
             };
             context.output.print(info, || show_text(info));
@@ -465,28 +509,28 @@ fn show(id: u64, context: &Context) -> Result<(), CliError> {
 
 fn show_text(info: &AccountMoveInfo) -> String {
     let state = match info.state.as_str() {
-        "waiting" => "waits for its turn".to_owned(),
-        "copying" => "is copied while it is used".to_owned(),
+        "waiting" => "is queued to move".to_owned(),
+        "copying" => "is being copied while in use".to_owned(),
         "moved" => format!(
-            "has moved; what is left on shard {} is kept for an hour after that",
+            "has moved; its old data on shard {} is kept for an hour",
             info.from
         ),
-        "abandoned" => "stays; what was copied is being removed".to_owned(),
+        "abandoned" => "was not moved; the partial copy is being removed".to_owned(),
         "done" => "has moved".to_owned(),
-        _ => "has not moved".to_owned(),
+        _ => "was not moved".to_owned(),
     };
     let mut text = format!(
         "Move {} of {} from shard {} to shard {}\n  the account    {state}\n",
         info.id, info.user, info.from, info.to
     );
     if let Some(cause) = &info.cause {
-        text += &format!("  because        {cause}\n");
+        text += &format!("  cause          {cause}\n");
     }
     if info.paused && !info.settled {
-        text += "  rests          until `mailrook mailbox move resume`\n";
+        text += "  paused         until `mailrook mailbox move resume`\n";
     }
     text += &format!(
-        "  copied         {} messages, {}\n  not served     {} ms\n  asked for      {}\n  last changed   {}",
+        "  copied         {} messages, {}\n  unavailable    {} ms\n  requested      {}\n  last changed   {}",
         info.messages,
         human_bytes(info.bytes),
         info.pause_ms,
@@ -531,7 +575,7 @@ pub fn rebalance(arguments: &RebalanceArguments, context: &Context) -> Result<()
         &json!({"shards": shards, "moves": results, "unreached": unreached}),
         || {
             let then = match (asked.is_empty(), waited) {
-                (true, _) => "The shards are even: nothing is to move.".to_owned(),
+                (true, _) => "The shards are balanced: nothing to move.".to_owned(),
                 (false, true) => result_text(&asked, &moves),
                 (false, false) => asked_table(&asked),
             };
@@ -542,7 +586,7 @@ pub fn rebalance(arguments: &RebalanceArguments, context: &Context) -> Result<()
     fail_with(&asked, &moves)
 }
 
-/// Explains why load was no part of the plan.
+/// Explains why the rebalancing plan ignores request load.
 fn uncounted(unreached: &[UnreachedNode]) -> String {
     if unreached.is_empty() {
         return String::new();
@@ -550,7 +594,7 @@ fn uncounted(unreached: &[UnreachedNode]) -> String {
     let why = |node: &UnreachedNode| format!("  {}: {}\n", node.node, node.why);
     let whys: String = unreached.iter().map(why).collect();
     format!(
-        "\nPlanned by size and number alone. These nodes did not say what is asked for there:\n{whys}"
+        "\nPlanned by size and account count only. These nodes did not report their load:\n{whys}"
     )
 }
 
@@ -599,7 +643,8 @@ fn stop(context: &Context) -> Result<(), CliError> {
         }
         let mut stopped = 0;
         for id in ids {
-            // One that has arrived meanwhile stays there.
+            // Cancelling fails for a move that has finished in the meantime; the account stays on
+            // its new shard.
             if client
                 .call(&AdminRequest::MoveCancel { ids: vec![id] })
                 .await
@@ -614,7 +659,7 @@ fn stop(context: &Context) -> Result<(), CliError> {
         .output
         .print(&json!({ "cancelled": stopped }), || match stopped {
             0 => "No account was moving.".to_owned(),
-            _ => format!("{stopped} moves are cancelled; what has arrived stays there."),
+            _ => format!("Cancelled {stopped} moves; accounts that have already moved stay on their new shards."),
         });
     Ok(())
 }
@@ -631,7 +676,7 @@ mod tests {
         assert_eq!(all, ["a@example.org", "b@example.org"]);
         let error = addresses_in("a@example.org\nnobody\n").unwrap_err();
         assert!(
-            error.starts_with("line 2: \"nobody\" is no address: "),
+            error.starts_with("line 2: \"nobody\" is not a valid address: "),
             "{error}"
         );
     }

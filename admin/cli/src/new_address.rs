@@ -1,9 +1,10 @@
-//! Addresses that a command creates. One with an invisible character would look right in every list,
-//! and get no mail. Existing addresses are not checked, so that they can be renamed or removed.
+//! Validation of newly created addresses. An address with an invisible character would look correct
+//! in every list, but receive no mail. Existing addresses are not checked, so that they can be
+//! renamed or removed.
 
 use mailrook_types::Address;
 
-/// Parses an address, without the byte-order mark and the white space that a spreadsheet adds.
+/// Parses an address, stripping the byte-order mark and white space that spreadsheets add.
 pub fn parse(text: &str) -> Result<Address, String> {
     let text = text.trim_matches(|c: char| c == '\u{feff}' || c.is_whitespace());
     let mut previous = '@';
@@ -13,7 +14,7 @@ pub fn parse(text: &str) -> Result<Address, String> {
         if is_invisible(c) && !joins_letters {
             let (position, code) = (index + 1, u32::from(c));
             return Err(format!(
-                "character {position} is the invisible U+{code:04X}; remove it"
+                "character {position} is invisible (U+{code:04X}); remove it"
             ));
         }
         previous = c;
@@ -21,7 +22,7 @@ pub fn parse(text: &str) -> Result<Address, String> {
     Address::parse(text).map_err(|error| error.to_string())
 }
 
-/// Spaces outside ASCII, and Unicode's Default_Ignorable_Code_Point.
+/// True for non-ASCII spaces and for Unicode's Default_Ignorable_Code_Point characters.
 fn is_invisible(c: char) -> bool {
     (!c.is_ascii() && c.is_whitespace())
         || matches!(u32::from(c),
@@ -41,7 +42,7 @@ mod tests {
         }
         assert_eq!(
             parse("an\u{200b}n@a.test").unwrap_err(),
-            "character 3 is the invisible U+200B; remove it"
+            "character 3 is invisible (U+200B); remove it"
         );
         assert!(parse("a\u{a0}b@a.test").unwrap_err().contains("U+00A0"));
         assert!(parse("a\u{200d}b@a.test").is_err());

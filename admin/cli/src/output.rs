@@ -1,4 +1,5 @@
-//! Results for people (aligned tables) and for programs (JSON). Never colours: a pipe and a terminal get the same.
+//! Human-readable output (aligned tables) and JSON output. There are no colours, so pipes and
+//! terminals get the same text.
 
 use std::{
     io::{self, Write},
@@ -9,32 +10,32 @@ use mailrook_types::ShardId;
 use serde::Serialize;
 use unicode_width::UnicodeWidthStr;
 
-/// First failure to write to standard output. The process has one, whoever writes to it.
+use crate::json_names::with_current_names;
+
+/// First error in writing to standard output. Global, because all writers share that stream.
 static FAILURE: OnceLock<io::Error> = OnceLock::new();
 
-/// Writer of results, for people or for programs.
+/// Prints results as text or as JSON.
 #[derive(Clone, Copy, Debug)]
 pub struct Output {
     json: bool,
 }
 
 impl Output {
-    /// For programs, or for people.
+    /// Creates an output that prints JSON if `json` is set, and text otherwise.
     pub const fn new(json: bool) -> Output {
         Output { json }
     }
 
-    /// True if a program reads it.
+    /// True if the output is JSON.
     pub const fn is_json(&self) -> bool {
         self.json
     }
 
-    /// Prints a text for people, or a value for programs.
+    /// Prints `value` as JSON, or the result of `text`, depending on the mode.
     pub fn print(&self, value: &impl Serialize, text: impl FnOnce() -> String) {
         if self.json {
-            // A value of ours has neither odd keys nor a serializer that fails.
-            let line = serde_json::to_string(value).unwrap_or_default();
-            self.raw(&format!("{line}\n"));
+            self.raw(&(with_current_names(value) + "\n"));
         } else {
             let text = escaped_lines(&text());
             let end = if text.is_empty() || text.ends_with('\n') {
@@ -46,36 +47,37 @@ impl Output {
         }
     }
 
-    /// Prints as it is.
+    /// Prints `text` verbatim.
     pub fn raw(&self, text: &str) {
         let mut stdout = io::stdout().lock();
         let written = stdout
             .write_all(text.as_bytes())
             .and_then(|()| stdout.flush());
         if let Err(error) = written {
-            // The first one tells why.
+            // Keep only the first error, which is the cause.
             let _ = FAILURE.set(error);
         }
     }
 
-    /// True if nobody gets what is printed.
+    /// True if a write to standard output has failed.
     pub fn has_failed(&self) -> bool {
         FAILURE.get().is_some()
     }
 
-    /// Reason why something that was printed is lost. Whoever closed the pipe does not want to know more, and misses nothing.
+    /// Returns the error that caused output to be lost. A broken pipe does not count: the reader
+    /// wanted no more.
     pub fn loss(&self) -> Option<&'static io::Error> {
         let error = FAILURE.get()?;
         (error.kind() != io::ErrorKind::BrokenPipe).then_some(error)
     }
 
-    /// Prints octets of somebody else's, for a file or another program.
+    /// Writes untrusted bytes unescaped, for redirection to a file or another program.
     pub fn octets(&self, octets: &[u8]) -> io::Result<()> {
         let mut stdout = io::stdout().lock();
         stdout.write_all(octets).and_then(|()| stdout.flush())
     }
 
-    /// Says on standard error what is to be known beside the result.
+    /// Prints a warning to standard error.
     pub fn warn(&self, text: &str) {
         let line = if self.json {
             serde_json::json!({ "warning": text }).to_string()
@@ -85,7 +87,7 @@ impl Output {
         let _ = writeln!(io::stderr(), "{line}");
     }
 
-    /// Says on standard error what went wrong.
+    /// Prints an error to standard error.
     pub fn error(&self, text: &str) {
         let line = if self.json {
             serde_json::json!({ "error": text }).to_string()
@@ -96,7 +98,7 @@ impl Output {
     }
 }
 
-/// Names a shard as people do.
+/// Returns the display name of a shard: its number, or `meta`.
 pub fn shard_name(shard: ShardId) -> String {
     match shard {
         ShardId::META => "meta".to_owned(),
@@ -104,8 +106,8 @@ pub fn shard_name(shard: ShardId) -> String {
     }
 }
 
-/// A table with aligned columns; numbers to the right. Without rows, the text `empty`. Cells may hold a user's
-/// text: control characters are escaped.
+/// Formats a table with aligned columns and right-aligned numbers, or returns `empty` if there are
+/// no rows. Cells may contain untrusted text, so control characters are escaped.
 pub fn table(heads: &[&str], rows: &[Vec<String>], empty: &str) -> String {
     if rows.is_empty() {
         return empty.to_owned();
@@ -122,7 +124,7 @@ pub fn table(heads: &[&str], rows: &[Vec<String>], empty: &str) -> String {
     let widths: Vec<usize> = (0..heads.len()).map(width).collect();
     let is_number = |column: usize| {
         let mut cells = rows.iter().filter_map(|row| row.get(column));
-        // Counts and sizes, not dates and names.
+        // Right-align counts and sizes, but not dates and names.
         let counts = |cell: &String| {
             cell.starts_with(|c: char| c.is_ascii_digit()) && !cell.contains([':', '@', '-'])
         };
@@ -145,12 +147,12 @@ pub fn table(heads: &[&str], rows: &[Vec<String>], empty: &str) -> String {
     text
 }
 
-/// Writes characters that move a terminal's cursor or reorder its line as `\u{202e}`.
+/// Escapes control and bidirectional formatting characters, as in `\u{202e}`.
 pub(crate) fn escaped(text: &str) -> String {
     escaped_except(text, &[])
 }
 
-/// Escapes a text of several lines, in which any name may be a user's.
+/// Escapes multi-line text that may contain untrusted names, keeping newlines and tabs.
 pub(crate) fn escaped_lines(text: &str) -> String {
     escaped_except(text, &['\n', '\t'])
 }
@@ -168,7 +170,7 @@ fn escaped_except(text: &str, kept: &[char]) -> String {
     safe
 }
 
-/// Bytes for people: `1.5 MB`.
+/// Formats a size for display: `1.5 MB`.
 pub fn human_bytes(bytes: u64) -> String {
     const UNITS: [(&str, u64); 4] = [
         ("TB", 1_000_000_000_000),
@@ -178,7 +180,7 @@ pub fn human_bytes(bytes: u64) -> String {
     ];
     match UNITS.iter().find(|(_, factor)| bytes >= *factor) {
         Some((unit, factor)) => {
-            // Tenths, without floats: rounding is then the same everywhere.
+            // Compute tenths with integers, so that rounding is the same on all platforms.
             let tenths = bytes / (factor / 10);
             format!("{}.{} {unit}", tenths / 10, tenths % 10)
         }
@@ -186,7 +188,8 @@ pub fn human_bytes(bytes: u64) -> String {
     }
 }
 
-/// Puts a foreign text on one line, without what moves a terminal's cursor, cut at so many characters.
+/// Collapses untrusted text to one line without control characters, truncated to `chars_max`
+/// characters.
 pub fn one_line(text: &str, chars_max: usize) -> String {
     let words = text.split(|c: char| c.is_control() || c.is_whitespace());
     let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
@@ -197,7 +200,7 @@ pub fn one_line(text: &str, chars_max: usize) -> String {
     }
 }
 
-/// `1 job`, `2,113 jobs`
+/// Formats a count with its noun: `1 job`, `2,113 jobs`.
 pub fn counted(count: u64, one: &str, many: &str) -> String {
     let digits = count.to_string();
     let mut text = String::new();
@@ -210,7 +213,7 @@ pub fn counted(count: u64, one: &str, many: &str) -> String {
     format!("{text} {}", if count == 1 { one } else { many })
 }
 
-/// A bound, or that there is none.
+/// Formats an optional limit; `-` if there is none.
 pub fn bound(value: Option<u64>, show: impl Fn(u64) -> String) -> String {
     value.map_or("-".to_owned(), show)
 }

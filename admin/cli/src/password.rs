@@ -1,5 +1,5 @@
-//! `mailrook account password …`, and where passwords come from. They never stand among a command's arguments, where
-//! every user of the machine could read them.
+//! `mailrook account password …`, and password input. Passwords are never accepted as command-line
+//! arguments, which every local user could read.
 
 use std::io::{self, BufRead, IsTerminal, Read};
 
@@ -14,13 +14,14 @@ use serde_json::json;
 use super::{CliError, Context, account::one, confirm, output::table, unexpected_reply};
 use crate::random_password::generate;
 
-/// Longer than any password; bounds what a wrong pipe makes us read.
+/// Maximum bytes read for a password. Longer than any password; it guards against piping in the
+/// wrong input.
 const PASSWORD_BYTES_MAX: u64 = 4096;
 
-/// Passwords of an account.
+/// Subcommands of `mailrook account password`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Add a password, as for one more device
+    /// Add another password, for example for a second device
     #[command(
         after_help = "Examples:\n  mailrook account password add alice@example.org phone --generate\n  mailrook account password add alice@example.org scanner --scope smtp --generate\n  mailrook account password add alice@example.org laptop --scope imap,smtp"
     )]
@@ -30,7 +31,7 @@ pub enum Command {
         address: Address,
         /// Name of the password
         name: String,
-        /// Services that it is good for, as in imap,smtp; without any, all of them
+        /// Services that accept the password, such as imap,smtp; all by default
         #[arg(long = "scope", value_enum, value_delimiter = ',')]
         scopes: Vec<PasswordScope>,
         /// Source of the password
@@ -39,7 +40,10 @@ pub enum Command {
     },
     /// Replace a password
     #[command(
-        after_help = "Examples:\n  mailrook account password set alice@example.org\n  mailrook account password set alice@example.org phone --generate\n\nSessions that logged in with the old password end. App passwords stay valid: if the password was stolen, use\n`mailrook account lockout`."
+        after_help = "Examples:\n  mailrook account password set alice@example.org\n  mailrook account \
+         password set alice@example.org phone --generate\n\nSessions that logged in with the old \
+         password are closed. App passwords stay valid: if the password was stolen, \
+         use\n`mailrook account lockout`."
     )]
     Set {
         /// Address of the account
@@ -52,7 +56,7 @@ pub enum Command {
         #[command(flatten)]
         source: PasswordSource,
     },
-    /// List the passwords' names and what they open
+    /// List the names and scopes of an account's passwords
     #[command(after_help = "Example:\n  mailrook account password list alice@example.org")]
     List {
         /// Address of the account
@@ -61,7 +65,8 @@ pub enum Command {
     },
     /// Remove a password
     #[command(
-        after_help = "Example:\n  mailrook account password remove alice@example.org phone\n\nAt a terminal it asks before the last one goes."
+        after_help = "Example:\n  mailrook account password remove alice@example.org phone\n\nAsks for \
+         confirmation on a terminal before removing the last password."
     )]
     Remove {
         /// Address of the account
@@ -69,19 +74,19 @@ pub enum Command {
         address: Address,
         /// Name of the password
         name: String,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
 }
 
-/// Source of a password; without a flag it is asked for.
+/// Source of a password; without a flag, the user is prompted.
 #[derive(Debug, Args)]
 pub struct PasswordSource {
-    /// Read the password from standard input, up to the end of the line
+    /// Read the password from the first line of standard input
     #[arg(long, conflicts_with = "generate")]
     pub password_stdin: bool,
-    /// Make a password up, and print it
+    /// Generate a password and print it
     #[arg(long)]
     pub generate: bool,
 }
@@ -95,17 +100,18 @@ pub struct NewPassword {
 }
 
 impl NewPassword {
-    /// The password, if nobody knows it yet.
+    /// Returns the password if it was generated, and so must be shown.
     pub fn generated(&self) -> Option<String> {
         self.is_generated.then(|| self.secret.reveal().to_owned())
     }
 }
 
 impl PasswordSource {
-    /// Gets the password. A weak one is taken with a warning, as scripts and migrations depend on it.
+    /// Reads or generates the password. A weak password is accepted with a warning, because scripts
+    /// and migrations depend on that.
     pub fn obtain(&self, address: &Address, context: &Context) -> Result<NewPassword, CliError> {
         let refused =
-            |error: io::Error| CliError::Refused(format!("no password was read: {error}"));
+            |error: io::Error| CliError::Refused(format!("cannot read the password: {error}"));
         let (text, is_generated) = if self.generate {
             (generate().map_err(CliError::Refused)?, true)
         } else if self.password_stdin {
@@ -113,7 +119,8 @@ impl PasswordSource {
         } else if io::stdin().is_terminal() {
             (ask_twice(address).map_err(refused)?, false)
         } else {
-            let text = "a password is needed: --password-stdin reads it, --generate makes one up, a terminal is asked";
+            let text = "a password is required: use --password-stdin or --generate, or run the command on a \
+             terminal to be prompted";
             return Err(CliError::Usage(text.to_owned()));
         };
         if let Some(weakness) = password_weakness(&text, address) {
@@ -128,14 +135,14 @@ impl PasswordSource {
     }
 }
 
-/// One line without its end.
-fn read_line(input: &mut impl BufRead) -> io::Result<String> {
+/// Reads one line, without its line ending.
+pub(crate) fn read_line(input: &mut impl BufRead) -> io::Result<String> {
     let mut text = String::new();
     input.take(PASSWORD_BYTES_MAX).read_line(&mut text)?;
     let len = text.trim_end_matches(['\r', '\n']).len();
     text.truncate(len);
     if text.is_empty() {
-        Err(io::Error::other("it is empty"))
+        Err(io::Error::other("the input is empty"))
     } else {
         Ok(text)
     }
@@ -143,11 +150,11 @@ fn read_line(input: &mut impl BufRead) -> io::Result<String> {
 
 fn ask_twice(address: &Address) -> io::Result<String> {
     let first = rpassword::prompt_password(format!("Password for {address}: "))?;
-    let second = rpassword::prompt_password("Once more: ")?;
+    let second = rpassword::prompt_password("Retype password: ")?;
     match first == second {
-        true if first.is_empty() => Err(io::Error::other("it is empty")),
+        true if first.is_empty() => Err(io::Error::other("the input is empty")),
         true => Ok(first),
-        false => Err(io::Error::other("the two are not the same")),
+        false => Err(io::Error::other("the two entries do not match")),
     }
 }
 
@@ -189,7 +196,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             if confirm::can_ask(yes) {
                 ask_for_last(context, &address, &name)?;
             }
-            let said = format!("The password {name:?} is removed.");
+            let said = format!("Removed the password {name:?}.");
             let (account, _) = one(context.ask(&AdminRequest::PasswordRemove { address, name })?)?;
             if account.passwords == 0 {
                 let user = &account.user;
@@ -203,7 +210,8 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     }
 }
 
-/// Without a password nobody can log in, and nobody knows what the removed one was.
+/// Asks for confirmation before the last password is removed: that prevents all logins, and the
+/// password cannot be recovered.
 fn ask_for_last(context: &Context, address: &Address, name: &str) -> Result<(), CliError> {
     let request = AdminRequest::PasswordList {
         address: address.clone(),
@@ -211,7 +219,7 @@ fn ask_for_last(context: &Context, address: &Address, name: &str) -> Result<(), 
     match context.ask(&request)? {
         AdminReply::Passwords { passwords } if matches!(passwords.as_slice(), [last] if last.name == name) => {
             confirm::ask(&format!(
-                "Remove the last password of {address}? Nobody can log in then."
+                "Remove the last password of {address}? Nobody will be able to log in to the account."
             ))
         }
         AdminReply::Passwords { .. } => Ok(()),
@@ -227,7 +235,7 @@ fn set(
 ) -> Result<(), CliError> {
     let AdminReply::Account { account, .. } = context.ask(request)? else {
         return Err(CliError::Refused(
-            "the server's answer does not fit the question".to_owned(),
+            "unexpected response from the server".to_owned(),
         ));
     };
     let generated = chosen.generated();
@@ -240,7 +248,7 @@ fn set(
     let text = || {
         let mut said = format!("{} can log in with the password {name:?}.", account.user);
         if replaces {
-            said += " Sessions of the old one end.";
+            said += " Sessions that used the old password are being closed.";
         }
         generated.as_ref().map_or(said.clone(), |password| {
             format!("{said}\nPassword: {password}")
@@ -252,7 +260,8 @@ fn set(
     Ok(())
 }
 
-/// Names the passwords that outlive the change of one: a thief may have added them.
+/// Lists the passwords that stay valid after one is changed, because an intruder may have added
+/// them.
 fn other_passwords_warning(context: &Context, address: &Address, changed: &str) -> String {
     let request = AdminRequest::PasswordList {
         address: address.clone(),
@@ -262,7 +271,7 @@ fn other_passwords_warning(context: &Context, address: &Address, changed: &str) 
             let names = passwords.iter().map(|password| &password.name);
             quoted_names(names.filter(|name| *name != changed))
         }
-        // The change is made, and must not be reported as failed.
+        // The change has succeeded, so it must not be reported as failed.
         _ => "see `mailrook account password list`".to_owned(),
     };
     format!(
@@ -270,7 +279,7 @@ fn other_passwords_warning(context: &Context, address: &Address, changed: &str) 
     )
 }
 
-/// `"Old phone", "Laptop"`, with control characters escaped.
+/// Formats names as `"Old phone", "Laptop"`, with control characters escaped.
 pub(super) fn quoted_names<'a>(names: impl Iterator<Item = &'a String>) -> String {
     let names: Vec<_> = names.map(|name| format!("{name:?}")).collect();
     names.join(", ")
@@ -291,16 +300,16 @@ fn list(address: Address, context: &Context) -> Result<(), CliError> {
     let text = || {
         let rows: Vec<_> = passwords.iter().map(row).collect();
         table(
-            &["NAME", "OPENS", "SINCE"],
+            &["NAME", "SCOPE", "SINCE"],
             &rows,
-            "There are no passwords: nobody can log in.",
+            "The account has no passwords, so nobody can log in to it.",
         )
     };
     context.output.print(&passwords, text);
     Ok(())
 }
 
-/// Services that a password opens: `imap, smtp`.
+/// Formats the scopes of a password: `imap, smtp`.
 pub(super) fn scopes_text(scopes: &[PasswordScope]) -> String {
     if scopes.is_empty() {
         return "everything".to_owned();

@@ -1,16 +1,16 @@
-//! Passwords that are made up.
+//! Random password generation.
 
-/// Without letters that look like others.
+/// Alphabet without easily confused characters.
 const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
 
-/// A new password: 20 characters of 5 bits each, in groups that can be read out.
+/// Generates a password of 20 characters with 5 bits each, grouped for reading aloud.
 ///
 /// # Errors
-/// When the system gives no random bytes.
+/// Fails if the operating system provides no random bytes.
 pub fn generate() -> Result<String, String> {
     let mut bytes = [0; 20];
     getrandom::fill(&mut bytes)
-        .map_err(|error| format!("no random bytes from the system: {error}"))?;
+        .map_err(|error| format!("cannot get random bytes from the operating system: {error}"))?;
     let mut text = String::with_capacity(24);
     for (n, byte) in bytes.iter().enumerate() {
         if n > 0 && n % 5 == 0 {

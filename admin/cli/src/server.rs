@@ -4,7 +4,7 @@ use mailrook_admin_api::{AdminReply, AdminRequest, ReloadResult};
 
 use super::{CliError, Context, unexpected_reply};
 
-/// Makes the server read certificates and settings again.
+/// Makes the server reload its certificates and configuration.
 pub fn reload(context: &Context) -> Result<(), CliError> {
     match context.ask(&AdminRequest::Reload)? {
         AdminReply::Reloaded(reloaded) => {
@@ -22,20 +22,20 @@ fn text(told: &ReloadResult) -> String {
         without_effect,
     } = told;
     let mut text = match reloaded.is_empty() {
-        true => "The configuration was read again, and changes nothing in the running server."
-            .to_owned(),
+        true => "Reloaded the configuration; nothing changed in the running server.".to_owned(),
         false => format!("Reloaded: {}.", reloaded.join(", ")),
     };
     if !needs_restart.is_empty() {
         text += &format!(
-            "\nChanged, and in force only after a restart: {}.",
+            "\nChanged, but effective only after a restart: {}.",
             needs_restart.join(", ")
         );
     }
     if !without_effect.is_empty() {
         text += &format!(
-            "\nChanged, and of no effect, also after a restart: {}. It counts only when the data directory is new; a cluster gets more shards by \
-             `mailrook cluster set --shards`.",
+            "\nChanged, but without effect even after a restart: {}. This setting applies only to \
+             a new data directory; to add shards to a cluster, use `mailrook cluster set \
+             --shards`.",
             without_effect.join(", ")
         );
     }
@@ -66,9 +66,9 @@ mod tests {
             })
         };
         assert_eq!(told(&["certificates"], &[], &[]), "Reloaded: certificates.");
-        assert!(told(&[], &[], &[]).ends_with("changes nothing in the running server."));
+        assert!(told(&[], &[], &[]).ends_with("nothing changed in the running server."));
         let shards = told(&[], &[], &["store.shards"]);
         assert!(!shards.contains("only after a restart"), "{shards}");
-        assert!(shards.contains("of no effect"), "{shards}");
+        assert!(shards.contains("without effect"), "{shards}");
     }
 }

@@ -13,47 +13,56 @@ use super::{
     unexpected_reply,
 };
 
-/// Sessions of mail clients and of those who send mail.
+/// Subcommands of `mailrook session`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List who is connected, node by node, the oldest first; then the browsers that are logged in
+    /// List connections by node, oldest first, followed by browser logins
     #[command(
-        after_help = "Examples:\n  mailrook session list\n  mailrook session list --user alice@example.org\n  mailrook session list --node mail1 --protocol imap --json\n\nBehind the node's name the id is the one in its log. A node that does not answer is named on standard error."
+        after_help = "Examples:\n  mailrook session list\n  mailrook session list --user alice@example.org\n  \
+         mailrook session list --node mail1 --protocol imap --json\n\nA session ID is the node \
+         name followed by the ID in that node's log. Unreachable nodes are reported on standard \
+         error."
     )]
     List {
-        /// Of this user only
+        /// Filter by user
         #[arg(long, value_parser = Address::parse, value_name = "ADDRESS", conflicts_with = "domain")]
         user: Option<Address>,
-        /// Of users of this domain only
+        /// Filter by the user's domain
         #[arg(long, value_parser = Domain::parse)]
         domain: Option<Domain>,
-        /// Connected to this node only
+        /// Filter by node
         #[arg(long)]
         node: Option<String>,
-        /// That speak this only
+        /// Filter by protocol
         #[arg(long, value_enum)]
         protocol: Option<SessionProtocol>,
     },
-    /// Show a session, and how it was held up by fail-overs and moves
+    /// Show a session, including stalls caused by failovers and account moves
     #[command(
-        after_help = "Example:\n  mailrook session show mail1-5kx0c2m9rt\n\nThe id as `mailrook session list` shows it; as it is in a log, all nodes are asked."
+        after_help = "Example:\n  mailrook session show mail1-5kx0c2m9rt\n\nUse the ID from `mailrook session \
+         list`. An ID from a log, without the node name, is looked up on all nodes."
     )]
     Show {
         /// Session ID
         id: String,
     },
-    /// End a session, or all of a user's, also in browsers: each is told why, and may log in again
+    /// Close a session, or all sessions of a user including browser logins; clients may log in
+    /// again
     #[command(
-        after_help = "Examples:\n  mailrook session kill mail1-5kx0c2m9rt\n  mailrook session kill --user alice@example.org --reason \"your password was changed\"\n\nA command under way is finished first; after five seconds (with --user, one) the connection is dropped. To keep somebody\nout, use `mailrook account disable` or `mailrook account lockout`.\nIf a node is not reached, at which sessions may go on, the command ends with 3."
+        after_help = "Examples:\n  mailrook session kill mail1-5kx0c2m9rt\n  mailrook session kill --user \
+         alice@example.org --reason \"your password was changed\"\n\nA command in progress may \
+         finish first; after five seconds (one second with --user) the connection is dropped. To \
+         prevent\nnew logins, use `mailrook account disable` or `mailrook account \
+         lockout`.\nExits with status 3 if a node that may have matching sessions is unreachable."
     )]
     Kill {
         /// Session ID
         #[arg(required_unless_present = "user", conflicts_with = "user")]
         id: Option<String>,
-        /// All of this user
+        /// Close all sessions of this user
         #[arg(long, value_parser = Address::parse, value_name = "ADDRESS")]
         user: Option<Address>,
-        /// Text for the client
+        /// Reason to send to the client
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
     },
@@ -106,9 +115,10 @@ fn list(
     context.output.print(&all, || {
         let rows: Vec<_> = all.sessions.iter().map(row).collect();
         let heads = [
-            "ID", "USER", "SERVICE", "CLIENT", "TLS", "SINCE", "DOES", "SHARD", "LEADER", "RESUMED",
+            "ID", "USER", "SERVICE", "CLIENT", "TLS", "SINCE", "ACTIVITY", "SHARD", "LEADER",
+            "RESUMED",
         ];
-        let connections = table(&heads, &rows, "Nobody is connected.");
+        let connections = table(&heads, &rows, "No clients are connected.");
         if all.browsers.is_empty() {
             return connections;
         }
@@ -117,11 +127,11 @@ fn list(
         format!("{}\n\n{}", connections.trim_end(), table(&heads, &rows, ""))
     });
     if let Some(why) = &all.browsers_incomplete {
-        context
-            .output
-            .warn(&format!("browser sessions are missing: {why}"));
+        context.output.warn(&format!(
+            "the list of browser sessions is incomplete: {why}"
+        ));
     }
-    if let Some(text) = missing(&all.unreached, "not heard of:") {
+    if let Some(text) = missing(&all.unreached, "unreachable nodes:") {
         context.output.warn(&text);
     }
     Ok(())
@@ -154,7 +164,7 @@ fn browser_row(session: &BrowserSessionInfo) -> Vec<String> {
     ]
 }
 
-/// Names the nodes whose sessions are missing; nothing if none are.
+/// Lists the unreachable nodes under the heading `what`; `None` if there are none.
 fn missing(unreached: &[UnreachedNode], what: &str) -> Option<String> {
     if unreached.is_empty() {
         return None;
@@ -178,11 +188,11 @@ fn text(detail: &SessionDetail) -> String {
     let session = &detail.session;
     let shard = match (session.shard, &session.leader) {
         (Some(shard), Some(leader)) => format!("{}, led by {leader}", shard_name(ShardId(shard))),
-        (Some(shard), None) => format!("{}, no leader is known", shard_name(ShardId(shard))),
+        (Some(shard), None) => format!("{}, leader unknown", shard_name(ShardId(shard))),
         (None, _) => "-".to_owned(),
     };
     let resumed = format!(
-        "{} commands, {} calls sent again",
+        "{} commands, {} requests retried",
         session.resumed, session.replayed
     );
     let lines = [
@@ -192,7 +202,7 @@ fn text(detail: &SessionDetail) -> String {
         ("Client", session.peer.clone()),
         ("TLS", if session.tls { "yes" } else { "no" }.to_owned()),
         ("Since", session.since.clone()),
-        ("Does", escaped(&session.doing())),
+        ("Activity", escaped(&session.doing())),
         ("Shard", shard),
         (
             "Traffic",
@@ -209,12 +219,12 @@ fn text(detail: &SessionDetail) -> String {
         .map(|(name, value)| format!("{name:<9}{value}\n"));
     let rows: Vec<_> = detail.stalls.iter().map(stall).collect();
     let heads = [
-        "AT", "COMMAND", "CAUSE", "SHARD", "BEFORE", "AFTER", "HELD UP", "REPLAYS", "OUTCOME",
+        "AT", "COMMAND", "CAUSE", "SHARD", "BEFORE", "AFTER", "STALLED", "REPLAYS", "OUTCOME",
     ];
     format!(
         "{}\n{}",
         lines.collect::<String>(),
-        table(&heads, &rows, "Nothing has held it up.")
+        table(&heads, &rows, "The session has never stalled.")
     )
 }
 
@@ -242,20 +252,20 @@ fn kill(request: &AdminRequest, context: &Context) -> Result<(), CliError> {
     undone(&ended).map_or(Ok(()), |text| Err(CliError::Unreachable(text)))
 }
 
-/// Names the nodes at which sessions may go on that were to end.
+/// Lists the unreachable nodes, where sessions that should have been closed may still be open.
 pub(super) fn undone(ended: &SessionsEnded) -> Option<String> {
     let nodes: Vec<_> = ended.unreached.iter().map(|node| &*node.node).collect();
     let nodes = nodes.join(", ");
-    let what = format!("sessions at {nodes} may go on; not reached:");
+    let what = format!("sessions on {nodes} may still be open; unreachable nodes:");
     missing(&ended.unreached, &what)
 }
 
 fn told(ended: &SessionsEnded) -> String {
     match (ended.ended, ended.ids.as_slice()) {
         (0, _) if ended.unreached.is_empty() => "There is no such session.".to_owned(),
-        (0, _) => "The nodes that were reached have no such session.".to_owned(),
-        (1, [id]) => format!("{id} was told to end."),
-        (count, ids) => format!("{count} sessions were told to end:\n  {}", ids.join("\n  ")),
+        (0, _) => "There is no such session on the reachable nodes.".to_owned(),
+        (1, [id]) => format!("Closing session {id}."),
+        (count, ids) => format!("Closing {count} sessions:\n  {}", ids.join("\n  ")),
     }
 }
 
@@ -265,6 +275,7 @@ mod tests {
 
     fn session() -> SessionInfo {
         SessionInfo {
+            backend: None,
             id: "mail1-5kx0c2m9rt".to_owned(),
             node: "mail1".to_owned(),
             service: "imaps".to_owned(),
@@ -304,7 +315,7 @@ mod tests {
         let text = text(&detail);
         for part in [
             "Session  mail1-5kx0c2m9rt\n",
-            "Does     INBOX: IDLE for 5m\n",
+            "Activity INBOX: IDLE for 5m\n",
             "Shard    3, led by mail2\n",
             "Traffic  4.1 KB received, 1.2 MB sent\n",
             "UID FETCH  fail-over",
@@ -316,30 +327,33 @@ mod tests {
             stalls: Vec::new(),
             ..detail
         };
-        assert!(super::text(&quiet).ends_with("Nothing has held it up."));
+        assert!(super::text(&quiet).ends_with("The session has never stalled."));
     }
 
     #[test]
     fn who_does_not_answer_is_named() {
         let unreached = [UnreachedNode {
             node: "mail3".to_owned(),
-            why: "nothing is heard of it".to_owned(),
+            why: "the node is not connected".to_owned(),
         }];
-        let said = missing(&unreached, "not heard of:");
-        let text = "not heard of:\n  mail3: nothing is heard of it";
+        let said = missing(&unreached, "unreachable nodes:");
+        let text = "unreachable nodes:\n  mail3: the node is not connected";
         assert_eq!(said.as_deref(), Some(text));
-        assert_eq!(missing(&[], "not heard of:"), None);
+        assert_eq!(missing(&[], "unreachable nodes:"), None);
         let ended = |ids: &[&str], unreached: &[UnreachedNode]| SessionsEnded {
             ended: ids.len() as u64,
             ids: ids.iter().map(|id| (*id).to_owned()).collect(),
             unreached: unreached.to_vec(),
         };
         let one = ended(&["mail1-5kx0c2m9rt"], &unreached);
-        assert_eq!(told(&one), "mail1-5kx0c2m9rt was told to end.");
+        assert_eq!(told(&one), "Closing session mail1-5kx0c2m9rt.");
         assert_eq!(told(&ended(&[], &[])), "There is no such session.");
-        assert!(told(&ended(&[], &unreached)).starts_with("The nodes that were reached"));
+        assert!(told(&ended(&[], &unreached)).ends_with("on the reachable nodes."));
         assert_eq!(undone(&ended(&[], &[])), None);
         let text = undone(&one).unwrap();
-        assert!(text.starts_with("sessions at mail3 may go on"), "{text}");
+        assert!(
+            text.starts_with("sessions on mail3 may still be open"),
+            "{text}"
+        );
     }
 }

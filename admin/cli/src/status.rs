@@ -1,4 +1,4 @@
-//! `mailrook status`: first whether mail is taken and served and what is wrong, then the lists.
+//! `mailrook status`: readiness and problems first, then the tables.
 
 use std::{
     io::{self, IsTerminal},
@@ -8,8 +8,8 @@ use std::{
 use clap::Args;
 use mailrook_admin_api::{
     AdminReply, AdminRequest, BackupStatus, ClusterStatus, Finding, ListenerInfo, LocalClusterView,
-    LocalReplicaStatus, NodeLossImpact, PeerNodeStatus, QueueOverview, RaftGroupStatus,
-    ScrubStatus, ServerStatus,
+    LocalReplicaStatus, MigrationSummary, NodeLossImpact, PeerNodeStatus, QueueOverview,
+    RaftGroupStatus, ScrubStatus, ServerStatus,
 };
 use mailrook_config::TimeSpan;
 use mailrook_doctor::problems;
@@ -28,16 +28,16 @@ use super::{
 /// Arguments of `mailrook status`.
 #[derive(Debug, Args)]
 pub struct StatusArguments {
-    /// Show it again every second, until Ctrl-C
+    /// Refresh every second until Ctrl-C
     #[arg(long, conflicts_with = "json")]
     watch: bool,
-    /// End with 3 unless mail is taken and served: for whoever looks after containers
+    /// Exit with status 3 unless the server is ready: for container health checks
     #[arg(long, conflicts_with = "watch")]
     ready: bool,
     /// Exit with status 1 if there is any problem: for cron and monitoring checks
     #[arg(long, conflicts_with = "watch")]
     check: bool,
-    /// First clear the notices of errors that this node has logged
+    /// Clear this node's logged-error warnings before showing the status
     #[arg(long)]
     clear_errors: bool,
 }
@@ -50,13 +50,13 @@ struct StatusReport<'a> {
     problems: &'a [Finding],
 }
 
-/// Interval at which `--watch` looks.
+/// Refresh interval of `--watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
-/// A finding is a sentence or two.
+/// Maximum displayed length of a finding, which is a sentence or two.
 const FOUND_CHARS_MAX: usize = 500;
 
-/// Shows how the server fares.
+/// Shows the server status.
 pub fn run(arguments: &StatusArguments, context: &Context) -> Result<(), CliError> {
     if arguments.clear_errors {
         context.ask(&AdminRequest::ClearErrors)?;
@@ -85,14 +85,14 @@ pub fn run(arguments: &StatusArguments, context: &Context) -> Result<(), CliErro
     }
 }
 
-/// Shows it again and again; ends with an error that no patience mends, and with whoever reads it.
+/// Refreshes the status until a permanent error occurs or standard output is closed.
 fn watch(context: &Context) -> Result<(), CliError> {
     let is_terminal = io::stdout().is_terminal();
     while !context.output.has_failed() {
         let shown = match context.ask(&AdminRequest::Status) {
             Ok(AdminReply::Status(status)) => text(&status),
             Ok(other) => return Err(unexpected_reply(&other)),
-            // It may come back.
+            // The server may come back, so keep polling.
             Err(error @ CliError::Unreachable(_)) => error.to_string(),
             Err(error) => return Err(error),
         };
@@ -105,11 +105,15 @@ fn watch(context: &Context) -> Result<(), CliError> {
     Ok(())
 }
 
-/// The text from a terminal's first line on, however few it has: each line is put into its row, and the last row takes all that would be
-/// below it, so that nothing scrolls (ECMA-48: ED, CUP, EL; lines are cut in place of being wrapped).
+/// Draws `text` from the top of a terminal of any height without scrolling. Each line is positioned
+/// in its own row, excess lines overwrite the last row, and long lines are truncated instead of
+/// wrapped (ECMA-48: ED, CUP, EL).
 fn screen(text: &str) -> String {
     let mut screen = "\x1b[2J\x1b[?7l".to_owned();
-    let last = ["", "Ctrl-C ends it; `mailrook status` shows all."];
+    let last = [
+        "",
+        "Press Ctrl-C to quit; `mailrook status` shows the full output.",
+    ];
     for (row, line) in text.lines().chain(last).enumerate() {
         screen += &format!("\x1b[{};1H\x1b[K{line}", row + 1);
     }
@@ -129,7 +133,7 @@ fn text(status: &ServerStatus) -> String {
     parts.join("\n\n")
 }
 
-/// Says whether mail is taken and served, and what has to be done.
+/// Formats the readiness line, followed by the problems and their fixes.
 fn headline(status: &ServerStatus) -> String {
     let lines: Vec<String> = problems(status).iter().map(trouble).collect();
     let host = &status.hostname;
@@ -137,7 +141,7 @@ fn headline(status: &ServerStatus) -> String {
     let state = match (status.ready, refuses.is_empty(), lines.is_empty()) {
         (false, ..) => "not ready.".to_owned(),
         (true, true, true) if status.draining => {
-            return format!("{host}: ready, being drained: new clients go elsewhere.");
+            return format!("{host}: ready, being drained: new clients go to other nodes.");
         }
         (true, true, false) if status.draining => "ready, being drained, with problems:".to_owned(),
         (true, false, _) => format!("ready, but {refuses}."),
@@ -149,15 +153,15 @@ fn headline(status: &ServerStatus) -> String {
 
 fn trouble(finding: &Finding) -> String {
     let mut text = format!("  {}\n", one_line(&finding.found, FOUND_CHARS_MAX));
-    // What it shows stands below.
+    // Omit advice that only points to `mailrook status`: its output follows below.
     let advice = finding.advice.as_ref();
-    if let Some(advice) = advice.filter(|advice| !advice.contains("mailrook status")) {
+    if let Some(advice) = advice.filter(|advice| !advice.starts_with("`mailrook status`")) {
         text += &format!("    -> {}\n", one_line(advice, FOUND_CHARS_MAX));
     }
     text
 }
 
-/// The process, and what it keeps.
+/// Describes this node: its queue, store, scrub, backup, certificates and process.
 fn own(status: &ServerStatus) -> String {
     let uptime = TimeSpan(Duration::from_secs(status.uptime_seconds));
     let groups = status.node["groups"].as_array().map_or(0, Vec::len);
@@ -168,17 +172,18 @@ fn own(status: &ServerStatus) -> String {
     };
     let scrub = status.scrub.as_ref().map_or(String::new(), scrub_line);
     let backup = status.backup.as_ref().map_or(String::new(), backup_line);
+    let migrations = (status.migrations.as_ref()).map_or(String::new(), migrations_line);
     let certificates = status.certificates.iter();
     let certificates: String = certificates
         .map(|certificate| {
             format!(
-                "certificate: until {}, {}\n",
+                "certificate: expires {}, {}\n",
                 certificate.expires, certificate.name
             )
         })
         .collect();
     format!(
-        "{}store: {groups} groups, log {}, free disk {}\n{scrub}{backup}{certificates}program: mailrook {}, process {}, up {uptime}",
+        "{}store: {groups} groups, log {}, free disk {}\n{scrub}{backup}{migrations}{certificates}program: mailrook {}, process {}, up {uptime}",
         status.queue.as_ref().map_or(String::new(), queue_lines),
         number("log_bytes"),
         number("disk_free_bytes"),
@@ -187,7 +192,17 @@ fn own(status: &ServerStatus) -> String {
     )
 }
 
-/// Describes the last full pass of the scrub, and the present one.
+/// Counts the migrations in each state.
+fn migrations_line(summary: &MigrationSummary) -> String {
+    let states = summary.states.iter();
+    let mut parts: Vec<_> = states
+        .map(|(state, count)| format!("{count} {}", state.name()))
+        .collect();
+    parts.extend(summary.node.iter().map(|node| format!("run by {node}")));
+    format!("migrations: {}\n", parts.join(", "))
+}
+
+/// Describes the last full scrub pass, and the one in progress.
 fn scrub_line(scrub: &ScrubStatus) -> String {
     let mut line = match &scrub.last_pass {
         Some(time) => format!("scrub: last full pass at {time}"),
@@ -195,7 +210,7 @@ fn scrub_line(scrub: &ScrubStatus) -> String {
     };
     if scrub.pending_replicas > 0 {
         line += &format!(
-            ", {} of {} replicas to go",
+            ", {} of {} replicas pending",
             scrub.pending_replicas, scrub.replicas
         );
     }
@@ -208,21 +223,22 @@ fn scrub_line(scrub: &ScrubStatus) -> String {
     line + "\n"
 }
 
-/// Says how old the last backup is, how far the archive is behind, when all was last verified, and how far the next one is.
+/// Describes the age of the last backup, the archive lag, the last verification, and the progress
+/// of a running backup.
 fn backup_line(backup: &BackupStatus) -> String {
     let span = |seconds: u64| TimeSpan(Duration::from_secs(seconds));
     let last = match backup.last_age_seconds {
-        Some(age @ ..60) => format!("the last {} ago", span(age)),
-        Some(age) => format!("the last {} ago", span(age - age % 60)),
+        Some(age @ ..60) => format!("latest {} old", span(age)),
+        Some(age) => format!("latest {} old", span(age - age % 60)),
         None => "none yet".to_owned(),
     };
     let lag = match backup.lag_seconds {
-        Some(lag) => format!(", the log archived up to {} ago", span(lag)),
-        None => ", the log not known to be archived".to_owned(),
+        Some(lag) => format!(", Raft log archived up to {} ago", span(lag)),
+        None => ", Raft log archive state unknown".to_owned(),
     };
     let run = backup.run.as_ref().map(|run| {
         format!(
-            ", one under way: {} of {} parts",
+            ", in progress: {} of {} shards",
             run.groups_done, run.groups
         )
     });
@@ -230,7 +246,7 @@ fn backup_line(backup: &BackupStatus) -> String {
         .verified
         .as_ref()
         .filter(|_| backup.troubles.is_empty())
-        .map(|time| format!(", found whole at {time}"));
+        .map(|time| format!(", verified at {time}"));
     format!(
         "backup: {last}{}{}{}, in {}\n",
         lag,
@@ -240,7 +256,7 @@ fn backup_line(backup: &BackupStatus) -> String {
     )
 }
 
-/// Describes the queue, and names the shards whose numbers are missing.
+/// Describes the queue, and lists the shards that could not be counted.
 fn queue_lines(queue: &QueueOverview) -> String {
     let missing = missing(&queue.unreached, "\n  not counted:");
     let missing = missing.unwrap_or_default().replace("\n  shard", " shard");
@@ -259,11 +275,11 @@ fn listeners(status: &ServerStatus) -> String {
     table(
         &["SERVICE", "ADDRESS", "CONNECTIONS"],
         &rows,
-        "nothing listens",
+        "no listeners",
     )
 }
 
-/// Describes what this node knows by itself while the directory cannot be reached.
+/// Describes this node's local view while the account directory is unreachable.
 fn unreached(known: &LocalClusterView) -> [String; 3] {
     let node = |node: &PeerNodeStatus| {
         let trouble = node.trouble.clone().unwrap_or_default();
@@ -275,7 +291,7 @@ fn unreached(known: &LocalClusterView) -> [String; 3] {
         vec![
             shard_name(ShardId(copy.shard)),
             stopped.map_or(copy.role.clone(), |cause| format!("{}: {cause}", copy.role)),
-            copy.leader.clone().unwrap_or("nobody".to_owned()),
+            copy.leader.clone().unwrap_or("none".to_owned()),
             copy.term.to_string(),
             copy.last_index.to_string(),
             copy.voters.join(", "),
@@ -284,24 +300,34 @@ fn unreached(known: &LocalClusterView) -> [String; 3] {
     let nodes: Vec<_> = known.nodes.iter().map(node).collect();
     let copies: Vec<_> = known.copies.iter().map(copy).collect();
     [
-        format!("The cluster cannot be seen from here: {}", known.error),
+        format!(
+            "Cluster status is unavailable on this node: {}",
+            known.error
+        ),
         table(
             &["OTHER NODE", "LINK", "ADDRESS", ""],
             &nodes,
-            "No other node is known here.",
+            "This node knows no other nodes.",
         ),
         table(
-            &["COPY HERE", "ROLE", "LEADER", "TERM", "ENTRIES", "COPIES"],
+            &[
+                "LOCAL REPLICA",
+                "ROLE",
+                "LEADER",
+                "TERM",
+                "ENTRIES",
+                "REPLICAS",
+            ],
             &copies,
-            "There are no copies here that can be used.",
+            "This node has no usable replicas.",
         ),
     ]
 }
 
-/// The cluster, as this node sees it.
+/// Describes the cluster as this node sees it.
 fn cluster(cluster: &ClusterStatus) -> Vec<String> {
     let mut parts = vec![node_table(&cluster.nodes, false)];
-    // The same may be to be done with many shards.
+    // The same action may be pending for many shards; list it once.
     let mut healing = Vec::new();
     for line in &cluster.healing {
         if !healing.contains(line) {
@@ -309,8 +335,8 @@ fn cluster(cluster: &ClusterStatus) -> Vec<String> {
         }
     }
     for (head, lines) in [
-        ("Too few copies:", cluster.few_copies_in_words()),
-        ("To be done:", healing),
+        ("Under-replicated:", cluster.few_copies_in_words()),
+        ("Pending actions:", healing),
     ] {
         if !lines.is_empty() {
             parts.push(format!("{head}\n  {}", lines.join("\n  ")));
@@ -320,17 +346,17 @@ fn cluster(cluster: &ClusterStatus) -> Vec<String> {
         let stuck = cluster.stuck.iter();
         let lines = stuck.map(|stuck| format!("\n  {}: {}", named(&stuck.shards), stuck.why));
         parts.push(format!(
-            "Cannot leave their nodes:{}",
+            "Replicas that cannot be moved:{}",
             lines.collect::<String>()
         ));
     }
-    parts.push(format!("Losing a node now:{}", losses(&cluster.losing)));
+    parts.push(format!("If a node fails now:{}", losses(&cluster.losing)));
     if !cluster.losing_zones.is_empty() {
         let lines = cluster.losing_zones.iter().map(|zone| {
             let text = consequence(&zone.without_quorum, &zone.without_room, &zone.without_copy);
             format!("\n  {}: {text}", zone.in_words())
         });
-        parts.push(format!("Losing a zone now:{}", lines.collect::<String>()));
+        parts.push(format!("If a zone fails now:{}", lines.collect::<String>()));
     }
     parts.push(upkeep(cluster));
     parts.push(groups(&cluster.groups));
@@ -341,27 +367,28 @@ fn groups(groups: &[RaftGroupStatus]) -> String {
     let row = |group: &RaftGroupStatus| {
         let learners = match group.learners.is_empty() {
             true => String::new(),
-            false => format!(" (filling {})", group.learners.join(", ")),
+            false => format!(" (learners: {})", group.learners.join(", ")),
         };
         vec![
             shard_name(ShardId(group.shard)),
-            group.leader.clone().unwrap_or("nobody".to_owned()),
+            group.leader.clone().unwrap_or("none".to_owned()),
             group.term.to_string(),
             group.last_index.to_string(),
             format!("{}{learners}", group.voters.join(", ")),
         ]
     };
     let rows: Vec<_> = groups.iter().map(row).collect();
-    let heads = ["SHARD", "LEADER", "TERM", "ENTRIES", "COPIES"];
+    let heads = ["SHARD", "LEADER", "TERM", "ENTRIES", "REPLICAS"];
     table(&heads, &rows, "no groups")
 }
 
-/// Describes the settings that all nodes share.
+/// Describes the cluster-wide settings.
 fn upkeep(cluster: &ClusterStatus) -> String {
     let mut text = format!("Feature level {}", cluster.feature_level);
     if let Some(possible) = cluster.feature_level_possible {
         text += &format!(
-            "; all nodes know {possible}: `mailrook cluster upgrade`, or it is raised by itself in some minutes"
+            "; all nodes support level {possible}: it will be raised automatically within \
+             minutes, or run `mailrook cluster upgrade`"
         );
     }
     if let Some(zone) = &cluster.preferred_zone {
@@ -370,7 +397,7 @@ fn upkeep(cluster: &ClusterStatus) -> String {
     if let Some(auto) = &cluster.auto_rebalance {
         let rate = human_bytes(auto.bytes_per_second);
         text += &format!(
-            "\nAutomatic rebalancing, up to {rate} a second: {}",
+            "\nAutomatic rebalancing, up to {rate} per second: {}",
             auto.activity
         );
     }
@@ -388,7 +415,7 @@ fn named(numbers: &[u32]) -> String {
     mailrook_admin_api::list_shards(&numbers)
 }
 
-/// Describes the effects of losing each node, each text once.
+/// Describes the impact of losing each node, grouping nodes with the same impact.
 fn losses(all: &[NodeLossImpact]) -> String {
     let mut lines: Vec<(String, Vec<&str>)> = Vec::new();
     for losing in all {
@@ -409,22 +436,22 @@ fn losses(all: &[NodeLossImpact]) -> String {
 fn consequence(without_quorum: &[u32], without_room: &[u32], without_copy: &[u32]) -> String {
     let mut parts = Vec::new();
     if !without_quorum.is_empty() {
-        parts.push(format!(
-            "too few copies are left to go on with {}",
-            named(without_quorum)
-        ));
+        parts.push(format!("quorum is lost for {}", named(without_quorum)));
     }
     if !without_room.is_empty() {
         parts.push(format!(
-            "no new mail is taken by {}, as too few of the other disks have room",
+            "{} cannot accept new mail, because too few other replicas have disk space",
             named(without_room)
         ));
     }
     if !without_copy.is_empty() {
-        parts.push(format!("nobody else has {}", named(without_copy)));
+        parts.push(format!(
+            "no intact replica is left of {}",
+            named(without_copy)
+        ));
     }
     if parts.is_empty() {
-        parts.push("nothing is lost, all goes on".to_owned());
+        parts.push("no data loss, no outage".to_owned());
     }
     parts.join("; ")
 }
@@ -443,10 +470,10 @@ mod tests {
         let mut backup: BackupStatus = serde_json::from_value(backup).unwrap();
         assert_eq!(
             backup_line(&backup),
-            "backup: the last 42s ago, the log not known to be archived, found whole at noon, in /b\n"
+            "backup: latest 42s old, Raft log archive state unknown, verified at noon, in /b\n"
         );
         backup.troubles.push("damaged".to_owned());
-        assert!(!backup_line(&backup).contains("whole"));
+        assert!(!backup_line(&backup).contains("verified"));
     }
 
     fn status() -> ServerStatus {
@@ -470,7 +497,7 @@ mod tests {
             lifetime_seconds: None,
         }];
         let shown = text(&status);
-        let wanted = "mail.example.org: ready, with problems:\n  The certificate /etc/a.pem has expired at 2026-01-01T00:00:00Z";
+        let wanted = "mail.example.org: ready, with problems:\n  The certificate /etc/a.pem expired at 2026-01-01T00:00:00Z";
         assert!(shown.starts_with(wanted), "{shown}");
         status.certificates.clear();
         status.refuses = vec!["new mail is refused, as the disk is full".to_owned()];
@@ -491,7 +518,8 @@ mod tests {
                    "copies": 9, "leads": 1, "lag": 0})
         };
         let losing = |node: &str| json!({"node": node, "without_quorum": [0, 1, 2, 3, 4], "without_copy": [], "elections": 0});
-        let copies = |shard: u32| format!("shard {shard} has 2 of 3 copies: n2 cannot be reached");
+        let copies =
+            |shard: u32| format!("shard {shard} has 2 of 3 replicas: n2 cannot be reached");
         let mut status = status();
         status.cluster = serde_json::from_value(json!({
             "copies": 3, "heal_after_ms": 1, "feature_level": 8, "groups": [], "healing": [],
@@ -509,9 +537,7 @@ mod tests {
             "{shown}"
         );
         assert!(
-            shown.contains(
-                "  n1, n3: too few copies are left to go on with the meta group and shards 1 to 4"
-            ),
+            shown.contains("  n1, n3: quorum is lost for the meta group and shards 1 to 4"),
             "{shown}"
         );
         assert!(shown.lines().count() < 35, "{shown}");
@@ -537,7 +563,7 @@ mod tests {
     fn a_low_screen_begins_with_the_first_line() {
         assert_eq!(
             screen("a\nb"),
-            "\x1b[2J\x1b[?7l\x1b[1;1H\x1b[Ka\x1b[2;1H\x1b[Kb\x1b[3;1H\x1b[K\x1b[4;1H\x1b[KCtrl-C ends it; `mailrook status` shows all.\x1b[?7h"
+            "\x1b[2J\x1b[?7l\x1b[1;1H\x1b[Ka\x1b[2;1H\x1b[Kb\x1b[3;1H\x1b[K\x1b[4;1H\x1b[KPress Ctrl-C to quit; `mailrook status` shows the full output.\x1b[?7h"
         );
     }
 }

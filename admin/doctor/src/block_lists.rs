@@ -1,4 +1,4 @@
-//! Checks that the addresses that mail leaves from are on no block list that many receivers ask.
+//! Checks that the outbound addresses are not on widely used DNS block lists.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -10,7 +10,7 @@ use mailrook_dns::{
 
 use super::{SiteFacts, findings_builder::FindingsBuilder};
 
-/// The lists that most receivers ask, and where one asks to be taken off. Both answer small sites for nothing.
+/// The most widely used block lists, with their delisting URLs. Both are free for small sites.
 const LISTS: [(&str, &str); 2] = [
     ("zen.spamhaus.org", "https://check.spamhaus.org/"),
     ("bl.spamcop.net", "https://www.spamcop.net/bl.shtml"),
@@ -19,11 +19,12 @@ const LISTS: [(&str, &str); 2] = [
 pub(super) async fn examine(site: &SiteFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
     if site.smart_host.is_some() {
-        // Others see its address, which is its operator's care. Lists have many that only users dial in from.
+        // Receivers see only the relay host's address, which is its operator's responsibility. Our
+        // own address may well be listed as a dial-up range.
         return findings;
     }
     for (zone, place) in LISTS {
-        let zone = DnsName::parse(zone).expect("a name that stands above");
+        let zone = DnsName::parse(zone).expect("the zones in LISTS are valid DNS names");
         let list = DnsList {
             zone,
             weights: BTreeMap::new(),
@@ -50,14 +51,16 @@ fn judge(
             let codes: Vec<String> = codes.iter().map(ToString::to_string).collect();
             notes.add(
                 Severity::Broken,
-                format!("{zone} lists {address} ({}): many refuse mail from there.", codes.join(", ")),
-                format!("{place} says why, and how to be taken off. See first that no account sends spam: `mailrook queue summary`."),
+                format!("{zone} lists {address} ({}): many receivers reject mail from this address.", codes.join(", ")),
+                format!("See {place} for the reason and for delisting. First make sure that no account is \
+                 sending spam: `mailrook queue summary`."),
             );
         }
         Err(error) => notes.add(
             Severity::Unknown,
-            format!("{zone} does not say whether it lists {address}: {error}."),
-            "Lists do not answer large public DNS servers: ask by a resolver of your own, such as unbound on this machine.",
+            format!("The lookup of {address} in {zone} failed: {error}."),
+            "Block lists refuse queries from large public resolvers: use your own resolver, such \
+             as unbound on this machine.",
         ),
     }
     notes.into_findings()

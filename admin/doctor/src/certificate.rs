@@ -1,4 +1,4 @@
-//! The certificate that clients and other servers are shown.
+//! Checks the TLS certificate presented to clients and remote hosts.
 
 use std::time::Duration;
 
@@ -12,16 +12,18 @@ use webpki::{EndEntityCert, Error, KeyUsage};
 
 use super::{SiteFacts, findings_builder::FindingsBuilder, node::days};
 
-/// Certificates are renewed a month before their end: one that has two weeks left was not.
+/// Remaining lifetime that indicates a failed renewal. Certificates are normally renewed a month
+/// before they expire.
 const RENEWED_BEFORE: Duration = Duration::from_secs(14 * 86_400);
 
-/// Time before its end at which a certificate should have been renewed. Those that live for days are renewed when a
-/// third of that is left.
+/// Returns the remaining lifetime below which renewal is overdue. Short-lived certificates are
+/// renewed when a third of their lifetime is left.
 pub fn renewed_before(lifetime: Duration) -> Duration {
     RENEWED_BEFORE.min(lifetime / 4)
 }
 
-/// No certificate in use now holds so long (the year 2500): asked about that time, each says when it ends.
+/// A time after every certificate's expiry (the year 2500). Verifying at that time fails with an
+/// error that contains the expiry date.
 const FAR: Duration = Duration::from_secs(16_725_225_600);
 
 pub(super) fn judge(site: &SiteFacts, now: Timestamp) -> Vec<Finding> {
@@ -29,24 +31,24 @@ pub(super) fn judge(site: &SiteFacts, now: Timestamp) -> Vec<Finding> {
     if site.is_chain_unknown {
         notes.add(
             Severity::Unknown,
-            "The server orders its certificates, and only a running one knows them.",
-            "Start it, and ask again.",
+            "Certificates obtained by ACME can only be checked while the server is running.",
+            "Start the server, and run this check again.",
         );
         return notes.into_findings();
     }
     let Some((leaf, above)) = site.chain.split_first() else {
         notes.add(
             Severity::Broken,
-            "There is no certificate: users cannot log in, and mail comes and goes unencrypted.",
-            "Have the server order one, by the table [acme], or name yours in [[tls.certificate]].",
+            "There is no certificate: users cannot log in, and mail is transferred unencrypted.",
+            "Configure [acme] to obtain one automatically, or specify your own in [[tls.certificate]].",
         );
         return notes.into_findings();
     };
     let Ok(certificate) = EndEntityCert::try_from(leaf) else {
         notes.add(
             Severity::Broken,
-            "The certificate cannot be read.",
-            "Have another one made.",
+            "The certificate cannot be parsed.",
+            "Replace the certificate.",
         );
         return notes.into_findings();
     };
@@ -69,26 +71,29 @@ pub(super) fn judge(site: &SiteFacts, now: Timestamp) -> Vec<Finding> {
     match (trust_now, trust_later) {
         _ if end.is_some_and(|end| end <= now) => notes.add(
             Severity::Broken,
-            format!("The certificate has expired {ends}: clients do not connect."),
-            "Have it renewed, then say `mailrook reload`.",
+            format!("The certificate expired {ends}: clients will not connect."),
+            "Renew it, then run `mailrook reload`.",
         ),
-        (Ok(()), Ok(())) => notes.good(format!("The certificate is trusted, and holds until {}.", ends.trim_start_matches("at "))),
+        (Ok(()), Ok(())) => notes.good(format!("The certificate is trusted, and valid until {}.", ends.trim_start_matches("at "))),
         _ if end.is_some_and(|end| end <= now.saturating_add(before_end)) => notes.add(
             Severity::Warning,
-            format!("The certificate expires {ends}, in {}, and was not renewed.", days(end.unwrap_or(now).saturating_since(now))),
-            "See why the renewal does not run; after it, `mailrook reload` has the new one used.",
+            format!("The certificate expires {ends}, in {}, and has not been renewed.", days(end.unwrap_or(now).saturating_since(now))),
+            "Find out why renewal is not running. After renewing, run `mailrook reload` to load \
+             the new certificate.",
         ),
         (Ok(()), Err(_)) => notes.add(
             Severity::Warning,
-            "A certificate between this one and its CA expires sooner, and soon.",
-            "Have it renewed with its whole chain.",
+            "An intermediate certificate in the chain expires soon, before the server certificate.",
+            "Renew the certificate together with its full chain.",
         ),
         (Err(error), _) => notes.add(
             Severity::Warning,
-            format!("The certificate is not by a CA that this machine trusts ({error}): mail programs warn of it, or refuse."),
+            format!("The certificate is not issued by a CA that this machine trusts ({error}): mail \
+             clients will warn, or refuse to connect."),
             match above {
-                [] => "Have one made by a public CA. If this one is, the file lacks the others of its chain: Let's Encrypt has all in fullchain.pem.",
-                _ => "Have one made by a public CA. If this one is your own CA's, all clients must know it.",
+                [] => "Get a certificate from a public CA. If you already have one, the file lacks the \
+                 intermediate certificates: with Let's Encrypt, use fullchain.pem.",
+                _ => "Get a certificate from a public CA. If you use a private CA, all clients must trust it.",
             },
         ),
     }
@@ -104,12 +109,12 @@ fn judge_name(notes: &mut FindingsBuilder, site: &SiteFacts, certificate: &EndEn
     notes.add(
         Severity::Warning,
         format!(
-            "The certificate is for {}, and not for {}.",
+            "The certificate is valid for {}, but not for {}.",
             names.join(", "),
             site.hostname
         ),
         format!(
-            "Have one made that names {}, and all names that mail programs are set to.",
+            "Get a certificate that covers {} and every other host name that mail clients use.",
             site.hostname
         ),
     );
@@ -128,7 +133,8 @@ fn verify(
         .map(drop)
 }
 
-/// A certificate's own time is looked at before its chain.
+/// Returns the expiry time. This works without a chain, because the validity period is checked
+/// first.
 fn end_of(certificate: &EndEntityCert<'_>) -> Option<Timestamp> {
     match verify(certificate, &[], &[], UnixTime::since_unix_epoch(FAR)) {
         Err(Error::CertExpired { not_after, .. }) => i64::try_from(not_after.as_secs())
@@ -138,7 +144,7 @@ fn end_of(certificate: &EndEntityCert<'_>) -> Option<Timestamp> {
     }
 }
 
-/// The same for its beginning: 1970, if it names none.
+/// Returns the start of the validity period, or the Unix epoch if it is unknown.
 fn begin_of(certificate: &EndEntityCert<'_>) -> Timestamp {
     let begin = match verify(
         certificate,
@@ -179,7 +185,7 @@ mod tests {
 
         test.site.roots = std::sync::Arc::new(rustls::RootCertStore::empty());
         let found = judge(&test.site, at(2026));
-        assert!(found[0].found.contains("not by a CA"), "{found:?}");
+        assert!(found[0].found.contains("not issued by a CA"), "{found:?}");
         test.site.hostname = mailrook_types::Domain::parse("other.example.test").unwrap();
         assert_eq!(
             severities(&test.site, at(2026)),

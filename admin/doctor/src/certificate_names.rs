@@ -1,4 +1,4 @@
-//! Names for which the server orders certificates: the authority must reach it under each.
+//! Checks that the CA can reach this server at each host name in its ACME certificate orders.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -11,14 +11,14 @@ use super::{
     SiteFacts, findings_builder::FindingsBuilder, ports::try_port, site::ResolvedAddresses,
 };
 
-/// A name that the server orders a certificate for.
+/// A host name for which the server orders an ACME certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OrderedName {
-    /// The name.
+    /// The host name.
     pub name: Domain,
-    /// True if a certificate in use has it.
+    /// True if a current certificate covers the name.
     pub is_covered: bool,
-    /// Port at which the authority checks it: 80, or 443 for handshakes.
+    /// Port that the CA validates on: 80, or 443 for TLS-ALPN challenges.
     pub port: u16,
 }
 
@@ -39,26 +39,30 @@ async fn examine_name(site: &SiteFacts, ordered: &OrderedName) -> Vec<Finding> {
         ([], Some(error)) => notes.unknown(&dns_name, error),
         ([], None) => notes.add(
             Severity::Broken,
-            format!("{name} has no address in the DNS: nobody certifies it."),
-            format!(
-                "Publish an A or AAAA record for {name}, or leave it out of names under [acme]."
-            ),
+            format!("{name} has no address in the DNS, so no CA can validate it."),
+            format!("Publish an A or AAAA record for {name}, or remove it from acme.names."),
         ),
         (found, _) => {
             let closed = closed_addresses(found, *port).await;
             if !closed.is_empty() {
                 notes.add(
-                    // Some routers let nobody from inside reach their public address.
-                    if ordered.is_covered { Severity::Advice } else { Severity::Warning },
+                    // Routers without hairpin NAT make the public address unreachable from inside.
+                    if ordered.is_covered {
+                        Severity::Advice
+                    } else {
+                        Severity::Warning
+                    },
                     format!(
-                        "Port {port} of {name} cannot be reached from here: {}. Certificate authorities ask there.",
+                        "Port {port} of {name} is unreachable from this machine: {}. The CA \
+                         connects to that port for validation.",
                         closed.join("; ")
                     ),
-                    "Open the port in the firewall, and have the router pass it on; see acme and https in [listen].",
+                    "Open the port in the firewall, and forward it on the router; see listen.acme \
+                     and listen.https.",
                 );
             } else if ordered.is_covered {
                 notes.good(format!(
-                    "{name} has a certificate, and authorities find the way."
+                    "{name} has a certificate, and its ACME validation port is reachable."
                 ));
             }
         }
@@ -66,7 +70,7 @@ async fn examine_name(site: &SiteFacts, ordered: &OrderedName) -> Vec<Finding> {
     notes.into_findings()
 }
 
-/// Addresses that do not answer at a port, each with the error.
+/// Returns the addresses that do not accept connections on `port`, each with its error.
 async fn closed_addresses(addresses: &[IpAddr], port: u16) -> Vec<String> {
     let tried = addresses.iter().map(|address| async move {
         let error = try_port(SocketAddr::new(*address, port)).await.err()?;

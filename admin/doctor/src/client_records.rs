@@ -1,4 +1,5 @@
-//! Records by which mail programs find the servers of a domain (RFC 6186), and the documents about it.
+//! Checks the DNS records for mail client autoconfiguration: SRV records (RFC 6186), and the host
+//! names that serve a domain's configuration documents.
 
 use futures::future::join_all;
 use mailrook_admin_api::{DnsRecord, Finding, Severity};
@@ -10,7 +11,8 @@ use mailrook_types::Domain;
 
 use super::{SiteFacts, findings_builder::FindingsBuilder, site::ResolvedAddresses};
 
-/// Looks whether the records of these kinds are published; other checks look for the rest.
+/// Checks that the expected SRV and CNAME records are published; other checks cover the remaining
+/// types.
 pub(super) async fn examine(
     site: &SiteFacts,
     domain: &Domain,
@@ -39,13 +41,15 @@ pub(super) async fn examine(
         notes.add(
             Severity::Advice,
             format!(
-                "Mail programs do not find the servers by themselves: {} is missing, or leads elsewhere.",
+                "Mail clients cannot discover the servers automatically: {} is missing or incorrect.",
                 missing.join(", ")
             ),
-            format!("Publish what `mailrook domain dns {domain}` prints."),
+            format!("Publish the records that `mailrook domain dns {domain}` prints."),
         );
     } else if count > 0 && notes.is_empty() {
-        notes.good(format!("Mail programs find the servers of {domain}."));
+        notes.good(format!(
+            "Mail clients can discover the servers of {domain} automatically."
+        ));
     }
     notes.into_findings()
 }

@@ -1,10 +1,11 @@
-//! Checks that the DANE records of this site's mail servers fit the certificate that is in use (RFC 7672).
+//! Checks that the DANE TLSA records of this site's MX hosts match the current certificate
+//! (RFC 7672).
 
 use mailrook_admin_api::{Finding, Severity};
 use mailrook_dns::{
     DnsName,
-    dane::{TlsaRecord, TlsaUsage, strongest_usable_records},
     resolve::QueryType,
+    tlsa::{TlsaRecord, TlsaUsage, strongest_usable_records},
 };
 use rustls::pki_types::CertificateDer;
 
@@ -13,7 +14,7 @@ use super::{SiteFacts, findings_builder::FindingsBuilder, mx::MxLookup};
 pub(super) async fn examine(site: &SiteFacts, hosts: &MxLookup) -> Vec<Finding> {
     let mut findings = Vec::new();
     for host in hosts.ours() {
-        // Another node's certificate is not known here: it is for its own doctor.
+        // Another node's certificate is not known here; running `doctor` on that node checks it.
         if host.name.as_str() != site.hostname.as_str() || site.chain.is_empty() {
             continue;
         }
@@ -59,25 +60,30 @@ fn judge(
     if !is_secure {
         notes.add(
             Severity::Advice,
-            format!("The records at {name} are not signed (DNSSEC), and nobody goes by them."),
-            "Have the zone signed, or remove them. If it is signed, this machine's DNS servers do not say so.",
+            format!("The TLSA records at {name} are not DNSSEC-signed, so senders ignore them."),
+            "Sign the zone, or remove the records. If the zone is signed, this machine's resolver \
+             does not report it as validated.",
         );
     } else if usable.is_empty() {
         notes.add(
             Severity::Warning,
-            format!("None of the records at {name} is of a kind that mail goes by."),
-            "Publish 3 1 1: the SHA-256 of the server's public key.",
+            format!("None of the TLSA records at {name} is usable for SMTP."),
+            "Publish a 3 1 1 record: the SHA-256 hash of the server's public key.",
         );
     } else if usable.iter().any(fits) {
         notes.good(format!(
-            "The records at {name} fit the certificate that is in use."
+            "The TLSA records at {name} match the current certificate."
         ));
     } else {
         notes.add(
             Severity::Broken,
-            format!("The records at {name} do not fit the certificate that is in use: who goes by them sends no mail here."),
-            "Publish the record of this certificate at once (3 1 1). Before the next change publish the new one two days ahead, or keep the \
-             key when the certificate is renewed.",
+            format!(
+                "The TLSA records at {name} do not match the current certificate: senders that \
+             enforce DANE cannot deliver mail here."
+            ),
+            "Publish a 3 1 1 record for the current certificate now. In future, publish the new \
+             record two days before changing the key, or keep the key when renewing the \
+             certificate.",
         );
     }
 }
@@ -85,8 +91,8 @@ fn judge(
 #[cfg(test)]
 mod tests {
     use mailrook_dns::{
-        dane::{TlsaMatchingType, TlsaSelector},
         resolve::{DnssecStatus, RecordData},
+        tlsa::{TlsaMatchingType, TlsaSelector},
     };
     use ring::digest::{SHA256, digest};
 

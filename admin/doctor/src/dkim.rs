@@ -1,4 +1,4 @@
-//! Checks that the keys that sign a domain's mail are published (RFC 6376).
+//! Checks that a domain's DKIM keys are published (RFC 6376).
 
 use mailrook_admin_api::{Finding, Severity, quoted};
 use mailrook_dns::{
@@ -10,13 +10,13 @@ use mailrook_types::Domain;
 
 use super::{SiteFacts, findings_builder::FindingsBuilder};
 
-/// A key that there is here.
+/// A DKIM key stored in the cluster.
 struct LocalKey {
-    /// DNS name of its record.
+    /// DNS name of the key's TXT record.
     name: DnsName,
-    /// Value that the record has to have.
+    /// Expected value of the TXT record.
     record: String,
-    /// True if it signs already.
+    /// True if the key is active.
     signs: bool,
 }
 
@@ -29,10 +29,11 @@ pub(super) async fn examine(
     let keys = match keys {
         Ok(keys) => in_use(domain, keys),
         Err(why) => {
-            let advice = "`mailrook status` shows whether the cluster's directory answers.";
+            let advice =
+                "`mailrook status` shows whether the cluster's account directory is available.";
             notes.add(
                 Severity::Unknown,
-                format!("The keys of {domain} cannot be read: {why}."),
+                format!("The DKIM keys of {domain} cannot be read: {why}."),
                 advice,
             );
             return notes.into_findings();
@@ -42,9 +43,10 @@ pub(super) async fn examine(
         notes.add(
             Severity::Warning,
             format!(
-                "Mail of {domain} is not signed: large receivers refuse it, or take it for spam."
+                "Mail from {domain} is not DKIM-signed: large providers reject it, or treat it as spam."
             ),
-            format!("mailrook dkim create {domain}; then publish what `mailrook domain dns {domain}` shows."),
+            format!("Run `mailrook dkim create {domain}`, then publish the records that `mailrook domain \
+             dns {domain}` prints."),
         );
     }
     for key in keys {
@@ -54,7 +56,8 @@ pub(super) async fn examine(
     notes.into_findings()
 }
 
-/// Examines the published record of a key; finds nothing if all is well, or if there is no such key.
+/// Checks the published record of one key. Returns `None` if the record is correct, or if there is
+/// no such key.
 pub async fn examine_key(
     site: &SiteFacts,
     keys: &DomainDkimKeys,
@@ -78,7 +81,7 @@ pub async fn examine_key(
     ))
 }
 
-/// Those that sign, or are about to.
+/// Returns the active and next keys, omitting retired ones.
 fn in_use(domain: &Domain, keys: &DomainDkimKeys) -> Vec<LocalKey> {
     let keys = keys.keys().iter();
     let used = keys.filter(|key| key.state != DkimKeyState::Retired);
@@ -117,7 +120,7 @@ fn judge(notes: &mut FindingsBuilder, key: &LocalKey, said: &LookupResult) {
         }
         Ok(_) => notes.add(
             severity,
-            format!("The record at {name} has another key than mail is signed with."),
+            format!("The record at {name} does not match the DKIM signing key."),
             advice,
         ),
         Err(error) if error.is_not_found() => notes.add(
@@ -129,7 +132,7 @@ fn judge(notes: &mut FindingsBuilder, key: &LocalKey, said: &LookupResult) {
     }
 }
 
-/// The key in a record (`p=`, RFC 6376 §3.6.1), without the blanks that it may have.
+/// Extracts the public key from a record (`p=`, RFC 6376 §3.6.1), with white space removed.
 fn public_key(record: &[u8]) -> Option<Vec<u8>> {
     let tags = record.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
     let value = tags.filter_map(|tag| tag.strip_prefix(b"p=")).next()?;
@@ -195,7 +198,7 @@ mod tests {
         keys.create("s3", DkimAlgorithm::Rsa, DkimKeyState::Next, Timestamp(0))
             .unwrap();
         let found = examine(&test.site, &domain, &Ok(keys.clone())).await;
-        // No string of a record is longer than 255 octets, and a zone takes it as it stands here.
+        // The record is split into strings of at most 255 octets, ready to paste into a zone.
         let record = quoted(&keys.keys()[2].record().unwrap());
         assert!(record.contains("\" \"") && found[2].advice.as_ref().unwrap().ends_with(&record));
         let away = examine(&test.site, &domain, &Err("no leader".to_owned())).await;

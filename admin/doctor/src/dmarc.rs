@@ -1,4 +1,4 @@
-//! Checks a domain's DMARC policy, its wish for mail that only claims to be its own (RFC 9989).
+//! Checks a domain's DMARC policy (RFC 9989).
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use mailrook_mailauth::{
 
 use super::{SiteFacts, findings_builder::FindingsBuilder};
 
-/// For all names at which there may be a policy: as long as somebody waits who looks for a fault.
+/// Timeout for the whole DNS tree walk; an administrator is waiting for the result.
 const PATIENCE: Duration = Duration::from_secs(15);
 
 pub(super) async fn examine(site: &SiteFacts, domain: &DnsName) -> Vec<Finding> {
@@ -24,12 +24,12 @@ fn judge(domain: &DnsName, tree: &DmarcTreeWalk) -> Vec<Finding> {
     let mut notes = FindingsBuilder::new("dmarc", domain);
     let example =
         |at: &DnsName| format!("_dmarc.{at}. TXT \"v=DMARC1; p=none; rua=mailto:postmaster@{at}\"");
-    // The lowest name that says something, or should.
+    // Find the most specific name that has a record, or whose lookup failed.
     let mut said = tree_walk_names(domain).filter_map(|name| {
         let entry = tree.entry(&name)?;
         let is_silent = match entry {
             DmarcLookupResult::NotFound { .. } => true,
-            // What nobody can ask of `org` troubles everybody else as much.
+            // Ignore a failed lookup at a top-level domain: it affects all domains under it alike.
             DmarcLookupResult::LookupFailed(_) => name.parent().is_none(),
             _ => false,
         };
@@ -38,18 +38,23 @@ fn judge(domain: &DnsName, tree: &DmarcTreeWalk) -> Vec<Finding> {
     match said.next() {
         None => notes.add(
             Severity::Warning,
-            format!("{domain} has no DMARC record: large receivers want one of who sends much, and anybody can write in its name."),
+            format!(
+                "{domain} has no DMARC record: large providers require one from bulk senders, and \
+             anyone can spoof the domain."
+            ),
             format!("Publish: {}", example(&organisational_domain(domain))),
         ),
-        Some((at, DmarcLookupResult::LookupFailed(error))) => notes.unknown(&format!("_dmarc.{at}"), error),
+        Some((at, DmarcLookupResult::LookupFailed(error))) => {
+            notes.unknown(&format!("_dmarc.{at}"), error)
+        }
         Some((at, DmarcLookupResult::InvalidRecord)) => notes.add(
             Severity::Broken,
-            format!("The DMARC record at _dmarc.{at} cannot be read, and counts as none."),
-            format!("A right one begins as in: {}", example(&at)),
+            format!("The DMARC record at _dmarc.{at} is invalid, so receivers ignore it."),
+            format!("Example of a valid record: {}", example(&at)),
         ),
         Some((at, DmarcLookupResult::MultipleRecords(records))) => notes.add(
             Severity::Broken,
-            format!("_dmarc.{at} has {records} DMARC records: then none counts."),
+            format!("_dmarc.{at} has {records} DMARC records, so receivers ignore all of them."),
             "Remove all but one.",
         ),
         Some((_, DmarcLookupResult::Record(_) | DmarcLookupResult::NotFound { .. })) => {
@@ -70,21 +75,22 @@ fn judge_policy(notes: &mut FindingsBuilder, domain: &DnsName, tree: &DmarcTreeW
     if policy == DmarcPolicyAction::None {
         notes.add(
             Severity::Advice,
-            format!("The DMARC record at _dmarc.{at} asks for nothing ({tag}=none)."),
-            // RFC 9989 §7.4: `reject` is not for domains whose users write to mailing lists.
-            format!("Once the reports show that all its mail passes, ask for {tag}=quarantine; for {tag}=reject only if nobody writes to mailing lists from it."),
+            format!("The DMARC record at _dmarc.{at} does not enforce a policy ({tag}=none)."),
+            // RFC 9989 §7.4: `reject` is not for domains whose users post to mailing lists.
+            format!("Once DMARC reports show that all the domain's mail passes, set {tag}=quarantine; use \
+             {tag}=reject only if its users do not post to mailing lists."),
         );
     } else if record.is_test {
         notes.add(
             Severity::Advice,
-            format!("The DMARC record at _dmarc.{at} only tries its policy (t=y): receivers do less than it says."),
-            "Once the reports show that all its mail passes, remove t=y.",
+            format!(
+                "The DMARC record at _dmarc.{at} is in test mode (t=y): receivers apply a weaker \
+             policy than it states."
+            ),
+            "Once DMARC reports show that all the domain's mail passes, remove t=y.",
         );
     } else {
-        notes.good(format!(
-            "{domain} asks for {} of what is not its own.",
-            policy.name()
-        ));
+        notes.good(format!("{domain} has the DMARC policy {}.", policy.name()));
     }
 }
 
@@ -104,7 +110,7 @@ mod tests {
                 &["v=DMARC1; p=none; rua=mailto:a@example.com"],
                 Severity::Advice,
             ),
-            // What counts below it.
+            // The subdomain policy applies.
             (&["v=DMARC1; p=reject; sp=none"], Severity::Advice),
             (&["v=DMARC1; p=reject; t=y"], Severity::Advice),
             (&["v=DMARC1; p=rejct"], Severity::Broken),
@@ -114,7 +120,7 @@ mod tests {
             ),
         ] {
             let test = Test::new();
-            // By a wildcard; it is no word on DMARC.
+            // A TXT record from a wildcard is not a DMARC record.
             test.dns.add("_dmarc.mail.example.com", txt("v=spf1 -all"));
             for record in records {
                 test.dns.add("_dmarc.example.com", txt(record));

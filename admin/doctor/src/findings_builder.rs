@@ -49,12 +49,13 @@ impl FindingsBuilder {
     pub(super) fn unknown(&mut self, name: &dyn fmt::Display, error: &LookupError) {
         let advice = match error {
             LookupError::Bogus => {
-                "The zone's signatures are wrong: to everybody who validates, the name does not exist. Its DNS provider, or \
-                                   the DS record above it, is at fault."
+                "DNSSEC validation failed, so validating resolvers cannot resolve the name. Check \
+                 the zone's signatures at the DNS provider, and the DS record in the parent \
+                 zone."
             }
-            _ => "Try again; if it stays so, see whether this machine's DNS servers work.",
+            _ => "Try again; if the error persists, check this machine's DNS resolvers.",
         };
-        // Signatures that are wrong are the domain's fault, and as bad as no record.
+        // Bogus DNSSEC signatures are the domain's fault, and as bad as a missing record.
         let severity = match error {
             LookupError::Bogus => Severity::Broken,
             _ => Severity::Unknown,

@@ -1,4 +1,4 @@
-//! The name that the server greets with, and the names of the addresses that its mail comes from.
+//! Checks the HELO name, and the reverse DNS of the outbound addresses.
 
 use std::net::IpAddr;
 
@@ -19,10 +19,11 @@ pub(super) async fn examine(site: &SiteFacts) -> Vec<Finding> {
         notes.add(
             Severity::Broken,
             format!(
-                "This server greets as {}, which is no full name: others refuse its mail.",
+                "The HELO name {} is not fully qualified: remote hosts reject mail from this server.",
                 site.hostname
             ),
-            "Set hostname in the configuration to a name that the DNS has, as in mail.example.org.",
+            "Set `hostname` in the configuration to a fully qualified name that resolves, such as \
+             mail.example.org.",
         );
         return notes.into_findings();
     };
@@ -43,20 +44,22 @@ fn judge_hostname(site: &SiteFacts, name: &DnsName, addresses: &ResolvedAddresse
         ([], Some(error)) => notes.unknown(name, error),
         ([], None) => notes.add(
             Severity::Broken,
-            format!("{name}, which this server greets with, has no address in the DNS: many refuse mail from such a name."),
-            format!("Publish an A or AAAA record for {name}, or set hostname to a name that has one."),
+            format!("The HELO name {name} has no address in the DNS: many receivers reject mail from such hosts."),
+            format!("Publish an A or AAAA record for {name}, or set `hostname` to a name that has one."),
         ),
         (found, _) => {
             let list: Vec<String> = found.iter().map(ToString::to_string).collect();
-            notes.good(format!("{name} has {}.", list.join(", ")));
+            notes.good(format!("{name} resolves to {}.", list.join(", ")));
         }
     }
     let is_seen = site.smart_host.is_none();
     if is_seen && site.sources.addresses.is_empty() && !addresses.found.is_empty() {
         notes.add(
             Severity::Unknown,
-            "This machine has no public address, and the hostname names none either: it is not known as whom others see its mail.",
-            "Behind a translator, publish its public address for the hostname. Or have a smart host take the mail ([[outgoing.route]]).",
+            "Neither this machine nor its hostname has a public address, so the source address of \
+             outbound mail is unknown.",
+            "Behind NAT, publish the public address for the hostname. Or send through a relay \
+             host ([[outgoing.route]]).",
         );
     }
     notes.into_findings()
@@ -64,25 +67,27 @@ fn judge_hostname(site: &SiteFacts, name: &DnsName, addresses: &ResolvedAddresse
 
 fn judge_reverse(hostname: &DnsName, address: IpAddr, called: &ReverseDnsStatus) -> Vec<Finding> {
     let mut notes = FindingsBuilder::new("ptr", &address);
-    let whose = "Whoever gave you the address sets it: the provider's panel calls it reverse DNS, rDNS or PTR.";
+    let whose = "The provider of the IP address sets this record: look for reverse DNS, rDNS or PTR in its control panel.";
     match called {
-        ReverseDnsStatus::Confirmed(name) if name == hostname => notes.good(format!("{address} is called {name}, and {name} has it.")),
+        ReverseDnsStatus::Confirmed(name) if name == hostname => notes.good(format!("The PTR record of {address} is {name}, which resolves back to that address.")),
         ReverseDnsStatus::Confirmed(name) => notes.add(
             Severity::Advice,
-            format!("{address} is called {name}, and mail from there greets as {hostname}. Few mind."),
-            format!("Have it called {hostname}. {whose}"),
+            format!("The PTR record of {address} is {name}, but the HELO name is {hostname}. Few \
+             receivers object to that."),
+            format!("Set the PTR record to {hostname}. {whose}"),
         ),
         ReverseDnsStatus::Unconfirmed(name) => notes.add(
             Severity::Broken,
-            format!("{address}, from which mail leaves, is called {name}, and {name} does not have that address: many refuse such mail."),
-            format!("Have it called {hostname}, and {hostname} have the address. {whose}"),
+            format!("The PTR record of the outbound address {address} is {name}, which does not resolve \
+             back to that address: many receivers reject such mail."),
+            format!("Set the PTR record to {hostname}, and make {hostname} resolve to the address. {whose}"),
         ),
         ReverseDnsStatus::NoName => notes.add(
             Severity::Broken,
-            format!("{address}, from which mail leaves, has no name (PTR): many refuse mail from such addresses."),
-            format!("Have it called {hostname}. {whose}"),
+            format!("The outbound address {address} has no PTR record: many receivers reject mail from such addresses."),
+            format!("Set the PTR record to {hostname}. {whose}"),
         ),
-        ReverseDnsStatus::LookupFailed(error) => notes.unknown(&format!("The name of {address}"), error),
+        ReverseDnsStatus::LookupFailed(error) => notes.unknown(&format!("The PTR record of {address}"), error),
     }
     notes.into_findings()
 }
@@ -156,7 +161,7 @@ mod tests {
             test.site.hostname = mailrook_types::Domain::parse(name).unwrap();
             let found = examine(&test.site).await;
             assert!(
-                found[0].found.contains("no full name") && found.len() == 1,
+                found[0].found.contains("not fully qualified") && found.len() == 1,
                 "{found:?}"
             );
         }

@@ -1,10 +1,13 @@
-//! Looks whether all is there that mail needs to flow: names, records, certificates, ports, and what the node itself tells.
+//! Checks of everything that mail delivery depends on: host names, DNS records, certificates,
+//! ports, and the node's own status.
 //!
-//! Each check is a file: what it asks for, and a function that judges the answers and asks nobody. What could not be asked is
-//! [`Severity::Unknown`], and never taken for something that is missing.
+//! Each check is a module with two parts: the lookups, and a function without I/O that evaluates
+//! their results. A failed lookup is [`Severity::Unknown`], and is never treated as a missing
+//! record.
 //!
-//! *Architecture Invariant:* nothing is changed here, no mail is sent, and nobody is asked but the DNS, the policies' web servers, this
-//! site's own ports, and a host that the operator names.
+//! *Architecture Invariant:* this crate changes nothing and sends no mail. It contacts only the
+//! DNS, the web servers of MTA-STS policies, this site's own ports, and a host that the operator
+//! specifies.
 
 mod block_lists;
 mod certificate;
@@ -16,6 +19,7 @@ mod dmarc;
 mod findings_builder;
 mod host_names;
 mod loss_forecast;
+mod migrations;
 mod mta_sts;
 mod mx;
 mod node;
@@ -45,27 +49,31 @@ pub use loss_forecast::stopped_mail;
 pub use node::{CLOCK_OFF_MS, SEEDS_ADVICE, clock_off, problems};
 pub use site::SiteFacts;
 
-/// Facts that only a running server knows of itself.
+/// Facts about the host that only a running server can provide.
 pub struct RunningServerFacts<'a> {
-    /// Its status.
+    /// Server status.
     pub status: &'a ServerStatus,
     /// Address of each service; `None` for a unix socket.
     pub listeners: Vec<(&'static str, Option<SocketAddr>)>,
-    /// The keys of the domain from which others get reports, if they get any and the keys can be read.
+    /// Configured services that have no listener, because another program was using their port.
+    pub skipped_services: Vec<&'static str>,
+    /// DKIM keys of the domain that DMARC and TLS reports are sent from, if reporting is enabled
+    /// and the keys are readable.
     pub reporter: Option<DomainDkimKeys>,
 }
 
-/// Facts that only a running server knows of a domain.
+/// Facts about a domain that only a running server can provide.
 pub struct ServerDomainFacts {
-    /// True if mail for it is taken.
+    /// True if the server accepts mail for the domain.
     pub is_ours: bool,
-    /// Keys that sign its mail, or the reason why they are not known.
+    /// DKIM keys of the domain, or the error in reading them.
     pub keys: Result<DomainDkimKeys, String>,
-    /// Records that it should publish; none if they are not known.
+    /// DNS records that the domain should publish; empty if unknown.
     pub records: Vec<DnsRecord>,
 }
 
-/// Looks at this machine and its addresses. `try_out` is a mail server to connect to, as outgoing mail does.
+/// Checks this host and its addresses. `try_out` is a remote mail server for testing outbound
+/// connections.
 pub async fn examine_host(
     site: &SiteFacts,
     running: Option<&RunningServerFacts<'_>>,
@@ -76,10 +84,11 @@ pub async fn examine_host(
             return Vec::new();
         };
         let ports = ports::examine(&running.listeners).await;
+        let skipped = ports::judge_skipped(&running.skipped_services);
         let relay = relay::examine(&running.listeners).await;
         let reports = running.reporter.as_ref().map(reports::judge);
         let reports = reports.unwrap_or_default();
-        [node::judge(running.status), ports, relay, reports].concat()
+        [node::judge(running.status), ports, skipped, relay, reports].concat()
     };
     let out = async {
         match try_out {
@@ -98,15 +107,16 @@ pub async fn examine_host(
     sorted([own, names, certificate, ordered, lists, out].concat())
 }
 
-/// Looks at what a domain publishes.
+/// Checks the DNS records and policies that a domain publishes.
 pub async fn examine_domain(
     site: &SiteFacts,
     domain: &Domain,
     registered: Option<&ServerDomainFacts>,
 ) -> Vec<Finding> {
     let Ok(name) = DnsName::parse(domain.as_str()) else {
-        let found =
-            format!("{domain} is an address: it has no records, and few systems send mail there.");
+        let found = format!(
+            "{domain} is an address literal: it has no DNS records, and few MTAs send mail to it."
+        );
         return vec![Finding::new(Severity::Warning, "mx", domain, found)];
     };
     let hosts = mx::ask(site, &name).await;
@@ -128,14 +138,14 @@ pub async fn examine_domain(
     );
     let mut all = mx::judge(site, &name, &hosts);
     if registered.is_some_and(|registered| !registered.is_ours) {
-        let found = format!("Mail for {domain} is refused here: it is not one of the domains.");
+        let found = format!("Mail for {domain} is rejected: it is not a local domain.");
         let finding = Finding::new(Severity::Broken, "domain", domain, found);
         all.push(finding.with_advice(format!("mailrook domain add {domain}")));
     }
     sorted([all, spf, dkim, dmarc, sts, dane, tlsrpt, clients].concat())
 }
 
-/// The worst first; of the same weight as they were found.
+/// Sorts findings by severity, most severe first, keeping the order of equal ones.
 fn sorted(mut findings: Vec<Finding>) -> Vec<Finding> {
     findings.sort_by_key(|finding| finding.severity);
     findings

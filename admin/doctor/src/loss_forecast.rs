@@ -5,17 +5,17 @@ use mailrook_types::ShardId;
 
 use super::findings_builder::FindingsBuilder;
 
-/// Fewest replicas that survive a failure.
+/// Minimum number of replicas that survives a node failure.
 const REDUNDANT_REPLICAS_MIN: usize = 3;
 
-/// Names the mail that stops when these groups lose their quorum or their disk space, as in `all mail`; `None` if
-/// none does.
+/// Describes which mail is affected if these Raft groups lose their quorum or run out of disk
+/// space, such as `all mail`; `None` if no mail is.
 pub fn stopped_mail(
     cluster: &ClusterStatus,
     without_quorum: &[u32],
     without_room: &[u32],
 ) -> Option<String> {
-    // Mail needs the directory to answer, and not to be written.
+    // Mail delivery only reads the account directory, so the meta group needs no free disk space.
     let stopped = without_quorum.iter().chain(without_room);
     let mut shards: Vec<ShardId> = stopped.copied().map(ShardId).collect();
     shards.retain(|shard| *shard != ShardId::META);
@@ -45,7 +45,7 @@ pub(super) fn judge(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
     let (severity, advice) = match is_redundant {
         true => (
             Severity::Warning,
-            "Stop no node until every replica can write again: `mailrook status` shows which cannot.",
+            "Do not stop any node until every replica can write and every link works again: `mailrook status` shows the cause.",
         ),
         false => (
             Severity::Advice,
@@ -92,7 +92,7 @@ fn judge_preferred_zone(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
     {
         notes.add(
             Severity::Warning,
-            format!("No node in the preferred zone, {zone}, can lead."),
+            format!("No node in the preferred zone, {zone}, can become a leader."),
             "Choose another zone with `mailrook cluster set --preferred-zone`, or none.",
         );
     }
@@ -176,7 +176,7 @@ mod tests {
         cluster.nodes[2].witness = true;
         assert_eq!(
             warnings(&cluster),
-            ["No node in the preferred zone, c, can lead."]
+            ["No node in the preferred zone, c, can become a leader."]
         );
     }
 }

@@ -1,12 +1,9 @@
-//! Checks that a domain's MTA-STS policy can be fetched and names the servers that its mail goes to (RFC 8461).
+//! Checks that a domain's MTA-STS policy can be fetched, and lists the domain's MX hosts
+//! (RFC 8461).
 
 use mailrook_admin_api::{Finding, Severity};
-use mailrook_dns::{
-    DnsName,
-    https::HttpsError,
-    mta_sts::{MtaStsMode, MtaStsPolicy, MtaStsRecord},
-    resolve::QueryType,
-};
+use mailrook_dns::{DnsName, https::HttpsError, resolve::QueryType};
+use mailrook_routing::mta_sts::{MtaStsMode, MtaStsPolicy, MtaStsRecord};
 
 use super::{SiteFacts, findings_builder::FindingsBuilder, mx::MxLookup};
 
@@ -20,7 +17,8 @@ pub(super) async fn examine(site: &SiteFacts, domain: &DnsName, hosts: &MxLookup
         Err(error) if error.is_not_found() => {
             notes.add(
                 Severity::Advice,
-                format!("{domain} has no MTA-STS policy: who stands in the way can read its mail, by having senders do without TLS."),
+                format!("{domain} has no MTA-STS policy: an attacker on the path can strip TLS and read \
+                 its inbound mail."),
                 format!("Publish {name}. TXT \"v=STSv1; id=1\", and a policy at https://mta-sts.{domain}/.well-known/mta-sts.txt."),
             );
             return notes.into_findings();
@@ -33,8 +31,8 @@ pub(super) async fn examine(site: &SiteFacts, domain: &DnsName, hosts: &MxLookup
     if record.is_none() {
         notes.add(
             Severity::Warning,
-            format!("The record at {name} cannot be read, or there are several: there is no policy then."),
-            "A right one is: \"v=STSv1; id=1\", with another id for each new policy.",
+            format!("The record at {name} is invalid or duplicated, so senders ignore the MTA-STS policy."),
+            "Example of a valid record: \"v=STSv1; id=1\". Change the id whenever the policy changes.",
         );
         return notes.into_findings();
     }
@@ -48,9 +46,10 @@ pub(super) async fn examine(site: &SiteFacts, domain: &DnsName, hosts: &MxLookup
 fn told(notes: &mut FindingsBuilder, domain: &DnsName, error: &HttpsError) {
     notes.add(
         Severity::Warning,
-        format!("{domain} says that it has an MTA-STS policy, which cannot be fetched: {error}."),
+        format!("{domain} announces an MTA-STS policy, but it cannot be fetched: {error}."),
         format!(
-            "https://mta-sts.{domain}/.well-known/mta-sts.txt must answer with 200 and text/plain, under a certificate for mta-sts.{domain}."
+            "https://mta-sts.{domain}/.well-known/mta-sts.txt must return status 200 and \
+             text/plain, with a certificate valid for mta-sts.{domain}."
         ),
     );
 }
@@ -61,7 +60,9 @@ fn judge(notes: &mut FindingsBuilder, domain: &DnsName, hosts: &MxLookup, text: 
         Err(error) => {
             notes.add(
                 Severity::Warning,
-                format!("The MTA-STS policy of {domain} counts as none: {error}."),
+                format!(
+                    "The MTA-STS policy of {domain} is invalid, so senders ignore it: {error}."
+                ),
                 "RFC 8461 §3.2 has an example.",
             );
             return;
@@ -76,20 +77,20 @@ fn judge(notes: &mut FindingsBuilder, domain: &DnsName, hosts: &MxLookup, text: 
     match policy.mode {
         MtaStsMode::None => notes.add(
             Severity::Advice,
-            format!("The MTA-STS policy of {domain} is switched off (mode: none)."),
-            "Say mode: testing, and once reports show no failures, mode: enforce.",
+            format!("The MTA-STS policy of {domain} is disabled (mode: none)."),
+            "Set mode: testing, then mode: enforce once TLS reports show no failures.",
         ),
         _ if !missing.is_empty() => notes.add(
             if policy.mode == MtaStsMode::Enforce { Severity::Broken } else { Severity::Warning },
-            format!("The MTA-STS policy of {domain} does not name {}: who goes by it sends no mail there.", missing.join(", ")),
-            format!("Add to the policy: mx: {}. Then give the record at _mta-sts.{domain} another id.", missing.join(", mx: ")),
+            format!("The MTA-STS policy of {domain} does not list {}: senders that enforce it will not deliver there.", missing.join(", ")),
+            format!("Add to the policy: mx: {}. Then change the id in the record at _mta-sts.{domain}.", missing.join(", mx: ")),
         ),
         MtaStsMode::Testing => notes.add(
             Severity::Advice,
-            format!("The MTA-STS policy of {domain} fits, and is only tested."),
-            "Once reports show no failures, say mode: enforce.",
+            format!("The MTA-STS policy of {domain} matches its MX hosts, but is in testing mode."),
+            "Once TLS reports show no failures, set mode: enforce.",
         ),
-        MtaStsMode::Enforce => notes.good(format!("{domain} has others send its mail by TLS alone.")),
+        MtaStsMode::Enforce => notes.good(format!("{domain} requires TLS for inbound mail (MTA-STS mode: enforce).")),
     }
 }
 

@@ -8,35 +8,35 @@ use mailrook_dns::{
 
 use super::{SiteFacts, findings_builder::FindingsBuilder, site::ResolvedAddresses};
 
-/// Mail servers that are looked at; senders try a handful.
+/// Maximum number of MX hosts to check; senders try only a few.
 const HOSTS_MAX: usize = 16;
 
-/// Mail servers that a domain names.
+/// Result of a domain's MX lookup.
 pub(super) enum MxLookup {
-    /// These, the preferred ones first.
+    /// The MX hosts, in order of preference.
     Known(Vec<MailHost>),
-    /// It has no MX records, and so mail goes to its own addresses (RFC 5321 §5.1).
+    /// No MX records, so mail goes to the domain's own addresses (implicit MX, RFC 5321 §5.1).
     Itself(ResolvedAddresses),
-    /// It takes no mail (RFC 7505).
+    /// Null MX: the domain accepts no mail (RFC 7505).
     Refused,
-    /// It does not exist.
+    /// The domain does not exist.
     NoName,
-    /// It could not be asked.
+    /// The lookup failed.
     Unknown(LookupError),
 }
 
-/// A mail server.
+/// An MX host.
 pub(super) struct MailHost {
     pub name: DnsName,
-    /// True if the name is another one's alias, which it must not be.
+    /// True if the name is a CNAME, which an MX record must not point to.
     pub is_alias: bool,
     pub addresses: ResolvedAddresses,
-    /// True if it is one of this site's.
+    /// True if the host belongs to this site.
     pub is_ours: bool,
 }
 
 impl MxLookup {
-    /// Those of this site.
+    /// Returns the MX hosts that belong to this site.
     pub fn ours(&self) -> impl Iterator<Item = &MailHost> {
         self.known().iter().filter(|host| host.is_ours)
     }
@@ -89,25 +89,25 @@ pub(super) fn judge(site: &SiteFacts, domain: &DnsName, hosts: &MxLookup) -> Vec
         }
         MxLookup::Itself(addresses) if site.has(domain, &addresses.found) => notes.add(
             Severity::Advice,
-            format!("{domain} has no MX record; mail comes here as its own address leads here."),
+            format!("{domain} has no MX record; mail arrives only because the domain itself resolves to this server."),
             publish,
         ),
         MxLookup::Itself(_) => notes.add(
             Severity::Broken,
-            format!("{domain} has no MX record, and its own address does not lead here: its mail does not arrive."),
+            format!("{domain} has no MX record, and does not resolve to this server: its mail does not arrive."),
             publish,
         ),
         MxLookup::Refused => notes.add(
             Severity::Broken,
-            format!("{domain} says that it takes no mail (a null MX): nobody sends it any."),
+            format!("{domain} has a null MX record, so senders deliver no mail to it."),
             publish,
         ),
         MxLookup::NoName => notes.add(
             Severity::Broken,
-            format!("{domain} does not exist in the DNS: it gets no mail, and what it sends is refused."),
-            format!("Register it, or correct its name servers. {publish}"),
+            format!("{domain} does not exist in the DNS: it receives no mail, and mail from it is rejected."),
+            format!("Register the domain, or correct its name servers. {publish}"),
         ),
-        MxLookup::Unknown(error) => notes.unknown(&format!("Where mail for {domain} goes"), error),
+        MxLookup::Unknown(error) => notes.unknown(&format!("The MX records of {domain}"), error),
     }
     notes.into_findings()
 }
@@ -123,9 +123,9 @@ fn judge_hosts(notes: &mut FindingsBuilder, domain: &DnsName, hosts: &[MailHost]
         true => notes.add(
             Severity::Broken,
             format!("Mail for {domain} goes to {}, which is not this site.", names.join(", ")),
-            format!("{publish} If that system passes mail on to here, all is well; name it in outgoing.own_names."),
+            format!("{publish} If that host relays mail to this server, just add it to outgoing.own_names."),
         ),
-        false => notes.good(format!("Mail for {domain} comes to {}.", ours.join(", "))),
+        false => notes.good(format!("Mail for {domain} is delivered to {}.", ours.join(", "))),
     }
     for MailHost {
         name,
@@ -142,7 +142,7 @@ fn judge_hosts(notes: &mut FindingsBuilder, domain: &DnsName, hosts: &[MailHost]
                 } else {
                     Severity::Warning
                 },
-                format!("The mail server {name} has no address."),
+                format!("The MX host {name} has no address."),
                 format!("Publish an A or AAAA record for {name}, or remove that MX record."),
             ),
             (false, _) => {}
@@ -150,8 +150,10 @@ fn judge_hosts(notes: &mut FindingsBuilder, domain: &DnsName, hosts: &[MailHost]
         if *is_alias {
             notes.add(
                 Severity::Warning,
-                format!("The mail server {name} is an alias (CNAME), which an MX record must not name; some senders refuse it."),
-                format!("Give {name} its addresses, or name in the MX record what it stands for (RFC 2181 §10.3)."),
+                format!("The MX host {name} is an alias (CNAME), which is not allowed in an MX record; \
+                 some senders will not deliver to it."),
+                format!("Replace the CNAME of {name} with address records, or put its canonical name in \
+                 the MX record (RFC 2181 §10.3)."),
             );
         }
     }

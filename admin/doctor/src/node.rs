@@ -1,5 +1,5 @@
-//! Health checks over a server's status. `mailrook status`, `mailrook doctor` and the metric
-//! `mailrook_problems` all show what these find, so that they cannot disagree.
+//! Health checks on a server's status. `mailrook status`, `mailrook doctor` and the metric
+//! `mailrook_problems` all use these checks, so they cannot disagree.
 
 use std::time::Duration;
 
@@ -11,17 +11,18 @@ use mailrook_types::ShardId;
 
 use super::{certificate::renewed_before, findings_builder::FindingsBuilder, loss_forecast, queue};
 
-/// Half as much again as must stay free: time to do something.
+/// Warn when free space falls below 1.5 times the reserve, which leaves time to act.
 const ROOM: (u64, u64) = (3, 2);
 
-/// The cluster goes by the majority's time from five seconds on; certificates and DKIM bear some minutes, and a clock that is so far off
-/// is not kept by anybody.
+/// Clock offset that triggers a warning, because it shows that the clock is not synchronised. From
+/// five seconds, the cluster follows the majority's time; certificates and DKIM tolerate minutes.
 pub const CLOCK_OFF_MS: u64 = 2_000;
 
-/// The archive of the log is usually less than a minute behind, and longer while it moves to another node.
+/// Archive lag that triggers a warning. The Raft log archive usually lags by less than a minute,
+/// and by more while archiving moves to another node.
 const ARCHIVE_LAG_SECONDS: u64 = 300;
 
-/// Advice for a node that reaches no other one.
+/// Advice for a node that cannot reach any peer.
 pub const SEEDS_ADVICE: &str = "If all nodes have new addresses, list them as `seeds` under [cluster] and restart: see docs/renumbering.md.";
 
 /// Findings that need an administrator; empty if all is well.
@@ -38,7 +39,7 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
         for why in &status.not_ready_because {
             notes.add(
                 Severity::Broken,
-                format!("The server does not take its work: {why}."),
+                format!("The server is not ready: {why}."),
                 "`mailrook status` shows the state of the nodes and their replicas.",
             );
         }
@@ -62,6 +63,11 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
     if let Some(backup) = &status.backup {
         notes.subsystem(Subsystem::Backup, |notes| judge_backup(notes, backup));
     }
+    if let Some(summary) = &status.migrations {
+        notes.subsystem(Subsystem::Migration, |notes| {
+            super::migrations::judge(notes, summary)
+        });
+    }
     for failed in &status.failed_orders {
         notes.subsystem(Subsystem::Acme, |notes| judge_order(notes, failed));
     }
@@ -71,7 +77,7 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
         });
     }
     if status.ready && status.cluster_unreached.is_none() {
-        notes.good("The server takes its work.");
+        notes.good("The server is ready.");
     }
     [notes.into_findings(), status.reported_problems.clone()].concat()
 }
@@ -80,7 +86,7 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
     notes.add(
         Severity::Broken,
         format!("This node has no quorum: {}.", view.error),
-        "See that a majority of the nodes runs and that they reach each other: `mailrook status`.",
+        "Make sure that a majority of the nodes are running and can reach each other: `mailrook status`.",
     );
     if !view.nodes.is_empty() && view.nodes.iter().all(|node| node.link != "up") {
         notes.add(
@@ -108,11 +114,11 @@ fn judge_expiry(notes: &mut FindingsBuilder, certificate: &CertificateInfo) {
     let (severity, found) = match u64::try_from(certificate.expires_in_seconds) {
         Err(_) | Ok(0) => (
             Severity::Broken,
-            format!("The certificate {name} has expired at {expires}: clients do not connect."),
+            format!("The certificate {name} expired at {expires}: clients will not connect."),
         ),
         Ok(seconds) if seconds <= renewed_before(lifetime).as_secs() => (
             Severity::Warning,
-            format!("The certificate {name} expires at {expires}, and was not renewed."),
+            format!("The certificate {name} expires at {expires}, and has not been renewed."),
         ),
         Ok(_) => return,
     };
@@ -127,21 +133,21 @@ fn judge_disk(notes: &mut FindingsBuilder, free: u64, reserve: u64) {
         notes.add(
             Severity::Broken,
             format!(
-                "The disk is full: {} are free, and {} must stay so. No new mail is taken.",
+                "The disk is full: {} free, below the reserve of {}. This node stores no new mail.",
                 megabytes(free),
                 megabytes(reserve)
             ),
-            "Make room, or have more disk; removing mail works still.",
+            "Free up space, or enlarge the disk. Deleting mail works while 64 MiB or an eighth of the reserve is free.",
         );
     } else if free < reserve.saturating_mul(times) / of {
         notes.add(
             Severity::Warning,
             format!(
-                "The disk is nearly full: {} are free, and from {} on no new mail is taken.",
+                "The disk is nearly full: {} free; below {}, no new mail is accepted.",
                 megabytes(free),
                 megabytes(reserve)
             ),
-            "Make room, or have more disk.",
+            "Free up space, or enlarge the disk.",
         );
     }
 }
@@ -161,7 +167,9 @@ fn judge_order(notes: &mut FindingsBuilder, failed: &FailedOrderInfo) {
     let (severity, state) = match &failed.expires {
         Some(expires) => (
             Severity::Warning,
-            format!("The certificate for {certificate} is not renewed, and expires at {expires}"),
+            format!(
+                "The certificate for {certificate} has not been renewed, and expires at {expires}"
+            ),
         ),
         None => (
             Severity::Broken,
@@ -171,19 +179,22 @@ fn judge_order(notes: &mut FindingsBuilder, failed: &FailedOrderInfo) {
     notes.add(
         severity,
         format!("{state}: {reason}."),
-        format!("Once that is mended, `mailrook reload` tries again at once; else it is tried at {next_attempt}."),
+        format!(
+            "After fixing the cause, run `mailrook reload` to retry at once; otherwise the next \
+         attempt is at {next_attempt}."
+        ),
     );
 }
 
 fn judge_backup(notes: &mut FindingsBuilder, backup: &BackupStatus) {
-    let advice = "`mailrook backup create` tries it now, and says what is wrong.";
+    let advice = "Run `mailrook backup create` to start a backup now and see any error.";
     let because = match backup.troubles.first() {
         Some(trouble) => format!(": {trouble}"),
         None => String::new(),
     };
     let is_running = backup.run.is_some();
     match backup.last_age_seconds {
-        // One that runs is waited for: the first may take a day.
+        // Do not warn while the first backup is running: it may take a day.
         None if is_running && backup.troubles.is_empty() => {}
         None => notes.add(
             Severity::Warning,
@@ -205,19 +216,20 @@ fn judge_backup(notes: &mut FindingsBuilder, backup: &BackupStatus) {
         {
             notes.add(
                 Severity::Warning,
-                format!("What has happened lately is in no backup{because}."),
-                "It goes on by itself once the place of the backups can be written to.",
+                format!("Recent changes have not been backed up{because}."),
+                "Archiving resumes automatically once the backup repository is writable.",
             );
         }
         Some(_) if !backup.troubles.is_empty() => notes.add(
             Severity::Warning,
             format!("Backups have a problem{because}."),
-            "`mailrook backup create` tries a backup now; `mailrook backup verify` lists what is damaged or missing.",
+            "`mailrook backup create` starts a backup now; `mailrook backup verify` lists damaged \
+             or missing data.",
         ),
         Some(age) => {
             let proof = match &backup.verified {
-                Some(time) => format!("all were found whole at {time}"),
-                None => "none was read again yet".to_owned(),
+                Some(time) => format!("all backups were verified at {time}"),
+                None => "no backup has been verified yet".to_owned(),
             };
             notes.good(format!(
                 "The last backup is {} old; {proof}.",
@@ -225,13 +237,13 @@ fn judge_backup(notes: &mut FindingsBuilder, backup: &BackupStatus) {
             ));
         }
     }
-    // The first one is part of the finding above.
+    // The first error is already part of the finding above.
     for trouble in backup.troubles.iter().skip(1) {
         notes.add(Severity::Warning, format!("Backup: {trouble}."), advice);
     }
 }
 
-/// `5 h`, `3 days`
+/// Formats an age: `5 h`, `3 days`.
 fn days_or_hours(seconds: u64) -> String {
     match seconds {
         0..172_800 => format!("{} h", seconds / 3_600),
@@ -245,10 +257,12 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
         if !node.reachable {
             let advice = match &node.reached_by {
                 Some(by) => format!(
-                    "It is running, and {by} reaches it: check the network between the nodes."
+                    "The node is running, and {by} can reach it: check the network between the nodes."
                 ),
                 None => {
-                    format!("Start it again. If it is lost for good: mailrook node replace {name}")
+                    format!(
+                        "Restart the node. If it is permanently lost: mailrook node replace {name}"
+                    )
                 }
             };
             notes.add(
@@ -260,15 +274,15 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
         if node.disk_full {
             let found = format!("The disk of the node {name} is full.");
             notes.subsystem(Subsystem::Disk, |notes| {
-                notes.add(Severity::Warning, found, "Free space there.");
+                notes.add(Severity::Warning, found, "Free up space on that node.");
             });
         }
         if let Some(ms) = node.clock_ahead_ms
             && ms.unsigned_abs() > CLOCK_OFF_MS
         {
             let off = clock_off(ms);
-            let found = format!("The clock of the node {name} is {off} the other nodes'.");
-            let advice = "Synchronise it by NTP (chrony or systemd-timesyncd).";
+            let found = format!("The clock of the node {name} is {off} the other nodes.");
+            let advice = "Synchronise the clock with NTP (chrony or systemd-timesyncd).";
             notes.subsystem(Subsystem::Clock, |notes| {
                 notes.add(Severity::Warning, found, advice);
             });
@@ -276,10 +290,11 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
     }
     if !cluster.under_replicated.is_empty() {
         let found = format!(
-            "There are too few copies: {}.",
+            "There are too few replicas: {}.",
             cluster.few_copies_in_words().join("; ")
         );
-        notes.add(Severity::Warning, found, "They are made by themselves once there are nodes for them: `mailrook status` shows how far it is.");
+        notes.add(Severity::Warning, found, "Replicas are rebuilt automatically once nodes are available for them: `mailrook status` \
+         shows the progress.");
     }
     let leaderless = cluster.groups.iter().filter(|group| group.leader.is_none());
     let leaderless: Vec<ShardId> = leaderless.map(|group| ShardId(group.shard)).collect();
@@ -287,7 +302,7 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
         notes.add(
             Severity::Broken,
             format!("There is no leader for {}.", list_shards(&leaderless)),
-            "An election takes seconds. If it lasts, start the missing nodes, or see docs/repair.md.",
+            "An election takes seconds. If this persists, start the missing nodes, or see docs/repair.md.",
         );
     }
     loss_forecast::judge(notes, cluster);
@@ -295,7 +310,7 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
         notes.add(
             Severity::Warning,
             format!(
-                "Replicas cannot leave the node {}: {}.",
+                "Replicas cannot be moved off the node {}: {}.",
                 blocked.node, blocked.why
             ),
             format!(
@@ -308,15 +323,15 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
         notes.add(
             Severity::Advice,
             format!(
-                "All nodes know feature level {possible}, and the cluster is at {}.",
+                "All nodes support feature level {possible}, but the cluster is at {}.",
                 cluster.feature_level
             ),
-            "It is raised by itself in some minutes; `mailrook cluster upgrade` does it now.",
+            "The level will be raised automatically within minutes; `mailrook cluster upgrade` raises it now.",
         );
     }
 }
 
-/// `3 days ahead of`, `9 s behind`
+/// Formats a clock offset: `3 days ahead of`, `9 s behind`.
 pub fn clock_off(ahead_ms: i64) -> String {
     let way = if ahead_ms > 0 { "ahead of" } else { "behind" };
     let seconds = ahead_ms.unsigned_abs() / 1_000;
@@ -329,7 +344,7 @@ pub fn clock_off(ahead_ms: i64) -> String {
     format!("{off} {way}")
 }
 
-/// `1 day`, `12 days`
+/// Formats a duration in days: `1 day`, `12 days`.
 pub(super) fn days(time: Duration) -> String {
     match time.as_secs() / 86_400 {
         1 => "1 day".to_owned(),
@@ -367,14 +382,17 @@ mod tests {
             let mut status = status();
             status.backup = Some(serde_json::from_value(backup).unwrap());
             let mut found = judge(&status);
-            found.retain(|finding| finding.found.to_lowercase().contains("backup"));
+            found.retain(|finding| {
+                let text = finding.found.to_lowercase();
+                text.contains("backup") || text.contains("backed up")
+            });
             found.pop().map(|finding| finding.found)
         };
         let good = json!({"to": "/b", "every_seconds": 86_400, "last_age_seconds": 90_000, "lag_seconds": 20});
         let said = found(good.clone()).unwrap();
         assert_eq!(
             said,
-            "The last backup is 25 h old; none was read again yet."
+            "The last backup is 25 h old; no backup has been verified yet."
         );
         let with = |name: &str, value: serde_json::Value| {
             let mut backup = good.clone();
@@ -389,10 +407,10 @@ mod tests {
             with("last_age_seconds", json!(null)),
             "There is no backup yet."
         );
-        assert!(with("lag_seconds", json!(900)).starts_with("What has happened lately"));
+        assert!(with("lag_seconds", json!(900)).starts_with("Recent changes have not"));
         assert!(
             with("verified", json!("2026-12-01T03:00:00Z"))
-                .ends_with("whole at 2026-12-01T03:00:00Z.")
+                .ends_with("verified at 2026-12-01T03:00:00Z.")
         );
         assert!(
             with("troubles", json!(["a pack is damaged"])).ends_with("problem: a pack is damaged.")
@@ -436,7 +454,7 @@ mod tests {
     fn the_cluster_is_judged_node_by_node() {
         let mut cluster: ClusterStatus = serde_json::from_value(json!({
             "copies": 3, "heal_after_ms": 1, "feature_level": 7, "feature_level_possible": 8, "groups": [], "healing": [], "losing": [],
-            "under_replicated": ["shard 1 has 2 of 3 copies: n3 is away"],
+            "under_replicated": ["shard 1 has 2 of 3 replicas: n3 is away"],
             "nodes": [
                 {"id": 1, "name": "n1", "address": "", "zone": "", "state": "active", "reachable": true, "disk_full": false,
                  "copies": 1, "leads": 1, "lag": 0, "clock_ahead_ms": -9000},
@@ -454,7 +472,7 @@ mod tests {
         assert_eq!(texts.len(), 5, "{texts:?}");
         assert_eq!(
             texts[0],
-            "The clock of the node n1 is 9 s behind the other nodes'."
+            "The clock of the node n1 is 9 s behind the other nodes."
         );
         assert_eq!(texts[1], "The node n3 cannot be reached.");
         let advises_replacement =

@@ -1,4 +1,4 @@
-//! Checks that this machine may connect to other systems' port 25, which many providers close.
+//! Checks that this host can connect to port 25 of a remote host, which many providers block.
 
 use std::{io, time::Duration};
 
@@ -8,7 +8,8 @@ use tokio::{io::AsyncReadExt, net::TcpStream, time::timeout};
 
 use super::findings_builder::FindingsBuilder;
 
-/// RFC 5321 §4.5.3.2.1 grants a greeting five minutes; nobody waits that long for this.
+/// Greeting timeout. RFC 5321 §4.5.3.2.1 allows five minutes, which is too long for an interactive
+/// check.
 const GREETED_WITHIN: Duration = Duration::from_secs(20);
 
 pub(super) async fn examine(host: &Domain) -> Vec<Finding> {
@@ -31,16 +32,22 @@ async fn greeting(host: &str, port: u16) -> io::Result<bool> {
 fn judge(host: &Domain, greeted: &io::Result<bool>) -> Vec<Finding> {
     let mut notes = FindingsBuilder::new("outbound", host);
     match greeted {
-        Ok(true) => notes.good(format!("{host} answers on port 25: mail can leave this machine.")),
+        Ok(true) => notes.good(format!(
+            "{host} responds on port 25: outbound SMTP works from this machine."
+        )),
         Ok(false) => notes.add(
             Severity::Warning,
-            format!("{host} can be reached on port 25, and does not want to talk to this machine."),
-            "Its answer stands in `mailrook queue list` once there is mail for it. See whether a block list has this machine's address.",
+            format!(
+                "{host} is reachable on port 25, but its greeting refuses service to this machine."
+            ),
+            "`mailrook queue list` shows its response once mail is queued for it. Check whether \
+             this machine's address is on a block list.",
         ),
         Err(error) => notes.add(
             Severity::Broken,
             format!("{host} cannot be reached on port 25: {error}."),
-            "If no other host can either, the provider closes that port: have it opened, or send through a smart host ([outgoing] route).",
+            "If other hosts are unreachable too, your provider blocks outbound port 25: ask to \
+             have it opened, or send through a relay host ([outgoing] route).",
         ),
     }
     notes.into_findings()

@@ -1,4 +1,4 @@
-//! Checks that this machine's own ports answer, and that none is missing.
+//! Checks that this host's listeners accept connections, and that none is missing.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -11,14 +11,15 @@ use tokio::{net::TcpStream, time::timeout};
 
 use super::findings_builder::FindingsBuilder;
 
-/// On one machine a connection takes no time; a server that has so many waiting that this is not enough is of no use.
+/// Connect timeout. Local connections are instant, so a server with a backlog this long is
+/// effectively down.
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 
 /// Services that most sites need, and the effect of their absence.
 const NEEDED: [(&[&str], &str, Severity); 3] = [
     (
         &["smtp"],
-        "no mail comes in from other systems",
+        "remote hosts cannot deliver mail",
         Severity::Advice,
     ),
     (
@@ -44,7 +45,23 @@ pub(super) async fn examine(listeners: &[(&'static str, Option<SocketAddr>)]) ->
     judge(&services, &tried)
 }
 
-/// Finds the address at which a service that listens there can be reached from here.
+/// Reports the services that were skipped at startup.
+pub(super) fn judge_skipped(services: &[&str]) -> Vec<Finding> {
+    let mut notes = FindingsBuilder::new("ports", &"this machine");
+    for service in services {
+        notes.add(
+            Severity::Advice,
+            format!("There is no {service} listener: another program had its port at startup."),
+            format!(
+                "Stop that program and restart Mailrook, or set {service} in [listen] to another \
+                 address, or to []."
+            ),
+        );
+    }
+    notes.into_findings()
+}
+
+/// Returns an address for connecting to a local listener: a wildcard address becomes loopback.
 pub(super) fn reachable(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -58,7 +75,7 @@ pub(super) async fn try_port(address: SocketAddr) -> Result<(), String> {
     match timeout(CONNECT_WITHIN, TcpStream::connect(reachable(address))).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("no answer".to_owned()),
+        Err(_) => Err("connection timed out".to_owned()),
     }
 }
 
@@ -69,11 +86,11 @@ fn judge(services: &[&str], tried: &[(&str, SocketAddr, Result<(), String>)]) ->
             notes.add(
                 severity,
                 format!(
-                    "Nothing listens for {}: {without}, unless another node does it.",
+                    "There is no {} listener: {without}, unless another node provides one.",
                     any_of[0]
                 ),
                 format!(
-                    "Set {} in [listen], and see that roles has \"front\" and \"proxy\".",
+                    "Set `{}` in [listen], and make sure that `roles` includes \"front\" and \"proxy\".",
                     any_of[0]
                 ),
             );
@@ -85,14 +102,18 @@ fn judge(services: &[&str], tried: &[(&str, SocketAddr, Result<(), String>)]) ->
             Ok(()) => good.push(format!("{service} ({})", address.port())),
             Err(error) => notes.add(
                 Severity::Broken,
-                format!("{service} does not answer at {address}: {error}."),
-                "See the server's log; a packet filter may be in the way even on one machine.",
+                format!("{service} does not accept connections at {address}: {error}."),
+                "Check the server's log; a packet filter can block even local connections.",
             ),
         }
     }
     if !good.is_empty() {
         good.dedup();
-        notes.good(format!("These answer on this machine: {}. Whether a firewall lets others in shows only from outside.", good.join(", ")));
+        notes.good(format!(
+            "These listeners accept local connections: {}. Test from outside to see whether the \
+         firewall allows remote clients.",
+            good.join(", ")
+        ));
     }
     notes.into_findings()
 }

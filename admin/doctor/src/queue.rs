@@ -8,11 +8,12 @@ use mailrook_types::ShardId;
 
 use super::findings_builder::FindingsBuilder;
 
-/// Jobs for unreachable destinations that are a problem at any age. A few are routine: users mistype
-/// domains. This many mean that a relay host or a large provider is down, or that port 25 is blocked.
+/// Number of jobs for unreachable destinations that triggers a warning regardless of their age. A
+/// few are routine, because users mistype domains. This many suggest that a relay host or a large
+/// provider is down, or that port 25 is blocked.
 const UNREACHABLE_JOBS_MIN: u64 = 20;
 
-/// Destinations that a finding names.
+/// Maximum number of destinations listed in a finding.
 const NAMED_MAX: usize = 3;
 
 const ADVICE: &str = "`mailrook queue summary` shows the last error for each destination.";
@@ -35,8 +36,8 @@ pub(super) fn judge(notes: &mut FindingsBuilder, queue: &QueueOverview) {
     if queue.held > 0 {
         notes.add(
             Severity::Advice,
-            format!("{} jobs in the queue are held, and stay until they are released.", queue.held),
-            "`mailrook queue list --state held` shows them, `mailrook queue release` sends them on.",
+            format!("{} jobs in the queue are held, and will not be delivered until released.", queue.held),
+            "`mailrook queue list --state held` lists them, and `mailrook queue release` releases them.",
         );
     }
 }
@@ -44,7 +45,7 @@ pub(super) fn judge(notes: &mut FindingsBuilder, queue: &QueueOverview) {
 fn judge_deferred(notes: &mut FindingsBuilder, queue: &QueueOverview) {
     let destinations = || queue.destinations.iter();
     if let Some(late_after_ms) = queue.late_after_ms {
-        // Scheduled mail is old without having failed.
+        // Require an error: scheduled mail can be old without having failed.
         let late: Vec<_> = destinations()
             .filter(|to| to.last.is_some() && to.oldest_age_ms >= Some(late_after_ms))
             .collect();
@@ -70,7 +71,7 @@ fn judge_deferred(notes: &mut FindingsBuilder, queue: &QueueOverview) {
     }
 }
 
-/// `a.example, b.example, c.example and 4 more`
+/// Lists destinations: `a.example, b.example, c.example and 4 more`.
 fn names(destinations: &[&DestinationBacklog]) -> String {
     let named = destinations.iter().take(NAMED_MAX);
     let named: Vec<&str> = named.map(|to| to.destination.as_str()).collect();

@@ -1,8 +1,10 @@
-//! Checks that strangers cannot send mail through this server to others: a conversation with its own port 25, up to the recipient.
+//! Checks that this server is not an open relay, by running an SMTP session with its own port 25 up
+//! to `RCPT`.
 
 use std::{io, net::SocketAddr, time::Duration};
 
 use mailrook_admin_api::{Finding, Severity};
+use smtp_proto::{Error, Response, response::parser::ResponseReceiver};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::TcpStream,
@@ -11,13 +13,15 @@ use tokio::{
 
 use super::{findings_builder::FindingsBuilder, ports::reachable};
 
-/// For all of it. Servers may let strangers wait for some seconds before they greet.
+/// Timeout for the whole session. The server may delay its greeting to unknown clients by some
+/// seconds.
 const TALK_WITHIN: Duration = Duration::from_secs(30);
 
-/// Lines that are read; a reply has a dozen.
+/// Maximum number of bytes read in the session; a reply has about a dozen lines.
 const REPLY_BYTES_MAX: u64 = 64 << 10;
 
-/// For ever nobody's (RFC 2606 §3): it gets no mail, as the conversation ends before there is any.
+/// Test recipient in a reserved domain (RFC 2606 §3). It gets no mail, because the session ends
+/// before `DATA`.
 const STRANGER: &str = "relay-test@example.com";
 
 pub(super) async fn examine(listeners: &[(&'static str, Option<SocketAddr>)]) -> Vec<Finding> {
@@ -29,28 +33,28 @@ pub(super) async fn examine(listeners: &[(&'static str, Option<SocketAddr>)]) ->
     };
     let said = match timeout(TALK_WITHIN, talk(reachable(address))).await {
         Ok(said) => said,
-        Err(_) => Err(io::Error::other("it does not answer in time")),
+        Err(_) => Err(io::Error::other("the SMTP session timed out")),
     };
     judge(address, &said)
 }
 
-/// Gets the server's reply to a recipient elsewhere.
-async fn talk(address: SocketAddr) -> io::Result<String> {
+/// Returns the server's reply to `RCPT` for a remote recipient.
+async fn talk(address: SocketAddr) -> io::Result<Response<String>> {
     let stream = TcpStream::connect(address).await?;
     let mut stream = BufReader::new(stream.take(REPLY_BYTES_MAX));
-    expect(&reply(&mut stream).await?, "2")?;
-    for (command, code) in [("EHLO localhost", "2"), ("MAIL FROM:<>", "2")] {
-        expect(&ask(&mut stream, command).await?, code)?;
+    expect_success(&reply(&mut stream).await?)?;
+    for command in ["EHLO localhost", "MAIL FROM:<>"] {
+        expect_success(&ask(&mut stream, command).await?)?;
     }
     let said = ask(&mut stream, &format!("RCPT TO:<{STRANGER}>")).await?;
-    // What it says to that is of no interest.
+    // The reply to QUIT does not matter.
     let _ = ask(&mut stream, "QUIT").await;
     Ok(said)
 }
 
 type Stream = BufReader<tokio::io::Take<TcpStream>>;
 
-async fn ask(stream: &mut Stream, command: &str) -> io::Result<String> {
+async fn ask(stream: &mut Stream, command: &str) -> io::Result<Response<String>> {
     let line = format!("{command}\r\n");
     stream
         .get_mut()
@@ -60,44 +64,62 @@ async fn ask(stream: &mut Stream, command: &str) -> io::Result<String> {
     reply(stream).await
 }
 
-/// The last line of a reply (RFC 5321 §4.2.1).
-async fn reply(stream: &mut Stream) -> io::Result<String> {
+/// Reads a reply (RFC 5321 §4.2).
+async fn reply(stream: &mut Stream) -> io::Result<Response<String>> {
+    let mut receiver = ResponseReceiver::default();
     loop {
-        let mut line = String::new();
-        if stream.read_line(&mut line).await? == 0 {
+        let mut line = Vec::new();
+        if stream.read_until(b'\n', &mut line).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        if line.as_bytes().get(3) != Some(&b'-') {
-            return Ok(line.trim_end().to_owned());
+        match receiver.parse(&mut line.iter()) {
+            Err(Error::NeedsMoreData { .. }) => {}
+            parsed => return parsed.map_err(io::Error::other),
         }
     }
 }
 
-fn expect(said: &str, code: &str) -> io::Result<()> {
-    match said.starts_with(code) {
-        true => Ok(()),
-        false => Err(io::Error::other(format!("it said {said:?}"))),
+fn expect_success(said: &Response<String>) -> io::Result<()> {
+    match said.code / 100 {
+        2 => Ok(()),
+        _ => Err(io::Error::other(format!(
+            "the server replied {}",
+            quoted(said)
+        ))),
     }
 }
 
-fn judge(address: SocketAddr, said: &io::Result<String>) -> Vec<Finding> {
+fn quoted(reply: &Response<String>) -> String {
+    format!("{:?}", format!("{} {}", reply.code, reply.message))
+}
+
+fn judge(address: SocketAddr, said: &io::Result<Response<String>>) -> Vec<Finding> {
     let mut notes = FindingsBuilder::new("relay", &address);
     match said {
-        Ok(said) if said.starts_with('2') => notes.add(
+        Ok(said) if said.code / 100 == 2 => notes.add(
             Severity::Broken,
-            format!("Port {} takes mail for others from who has not logged in (it said {said:?}): spammers find that within hours.", address.port()),
-            "If this machine is allowed to on purpose, ask from another one. Else close the port, and see what the configuration trusts.",
+            format!(
+                "Port {} is an open relay: it accepts remote recipients without authentication \
+             (reply: {}). Spammers find open relays within hours.",
+                address.port(),
+                quoted(said)
+            ),
+            "If this machine is deliberately allowed to relay, test from another one. Otherwise \
+             close the port, and review which clients the configuration trusts.",
         ),
-        Ok(said) if said.starts_with('5') => notes.good("Strangers cannot send mail through this server to others."),
+        Ok(said) if said.code / 100 == 5 => notes.good("This server is not an open relay."),
         Ok(said) => notes.add(
             Severity::Unknown,
-            format!("Whether strangers can send through this server is not known: it said {said:?}."),
+            format!(
+                "The open relay test was inconclusive: the server replied {}.",
+                quoted(said)
+            ),
             "Try again in a minute.",
         ),
         Err(error) => notes.add(
             Severity::Unknown,
-            format!("Whether strangers can send through this server is not known: {error}."),
-            "See the server's log.",
+            format!("The open relay test was inconclusive: {error}."),
+            "Check the server's log.",
         ),
     }
     notes.into_findings()
@@ -152,6 +174,10 @@ mod tests {
             ),
             (&["554 go away"], Severity::Unknown),
             (&["220 hi"], Severity::Unknown),
+            (
+                &["220 hi", "250 hi", "250 ok", "2nd try"],
+                Severity::Unknown,
+            ),
         ] {
             let found = examine(&[("imap", None), ("smtp", Some(server(lines).await))]).await;
             assert_eq!(

@@ -1,22 +1,30 @@
-//! Checks that reports to other domains are signed: those about TLS must be (RFC 8460 §3).
+//! Checks that outgoing DMARC and TLS reports are DKIM-signed, which TLS reports must be
+//! (RFC 8460 §3).
 
 use mailrook_admin_api::{Finding, Severity};
 use mailrook_mailauth::{DkimKeyState, DomainDkimKeys};
 
 use super::findings_builder::FindingsBuilder;
 
-/// Judges the keys of the domain from which they are.
+/// Checks that the reporting domain has an active DKIM key.
 pub(super) fn judge(keys: &DomainDkimKeys) -> Vec<Finding> {
     let domain = keys.domain();
     let mut notes = FindingsBuilder::new("reports", domain);
     let mut all = keys.keys().iter();
     match all.any(|key| key.state == DkimKeyState::Active) {
-        true => notes.good(format!("Reports to other domains are signed for {domain}.")),
+        true => notes.good(format!(
+            "Outgoing DMARC and TLS reports are DKIM-signed for {domain}."
+        )),
         false => notes.add(
             Severity::Warning,
-            format!("Reports to other domains are from {domain}, which has no key that signs: those about TLS are thrown away."),
             format!(
-                "mailrook dkim create {domain}; then publish what `mailrook domain dns {domain}` shows. Or name an address of a domain with keys as `from` in [reports]."
+                "Outgoing reports are sent from {domain}, which has no active DKIM key: receivers \
+             discard unsigned TLS reports."
+            ),
+            format!(
+                "Run `mailrook dkim create {domain}`, then publish the records that `mailrook \
+                 domain dns {domain}` prints. Or set `from` in [reports] to an address in a \
+                 domain that has keys."
             ),
         ),
     }

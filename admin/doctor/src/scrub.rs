@@ -7,13 +7,14 @@ use mailrook_types::ShardId;
 
 use super::{findings_builder::FindingsBuilder, node::days};
 
-/// Messages that a finding names. `status --json` has more.
+/// Maximum number of messages listed in a finding. `status --json` lists more.
 const NAMED_MESSAGES_MAX: usize = 3;
 
-/// Least delay that is overdue, for short intervals: a pass takes its time.
+/// Minimum time before a scrub pass counts as overdue, because a pass may take longer than a short
+/// scrub interval.
 const OVERDUE_SECONDS_MIN: u64 = 86_400;
 
-/// Reports unrepaired damage, and a pass that is late by a whole interval.
+/// Reports unrepaired damage, and a scrub pass that is overdue by a full interval.
 pub(super) fn judge(notes: &mut FindingsBuilder, scrub: &ScrubStatus) {
     for damage in &scrub.damage {
         notes.add(

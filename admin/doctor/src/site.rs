@@ -1,4 +1,4 @@
-//! Facts of this machine that are known before anything is asked.
+//! Facts about this host that the checks use as input.
 
 use std::{
     collections::BTreeSet,
@@ -10,52 +10,56 @@ use std::{
 use mailrook_config::Config;
 use mailrook_dns::{
     DnsName, Resolve,
-    mta_sts::{HttpsPolicyFetcher, MtaStsPolicyFetcher},
     resolve::{LookupError, QueryType, open_resolver},
 };
 use mailrook_net::{Certificates, is_public_address};
+use mailrook_routing::mta_sts::{HttpsPolicyFetcher, MtaStsPolicyFetcher};
 use mailrook_types::Domain;
 use rustls::{RootCertStore, pki_types::CertificateDer};
 
 use super::OrderedName;
 
-/// This machine, as one of a site's mail servers.
+/// Names, addresses and certificate of this mail server, as input to the checks.
 pub struct SiteFacts {
-    /// Name in its greeting.
+    /// HELO name.
     pub hostname: Domain,
     /// All names of the site's mail servers.
     pub names: BTreeSet<DnsName>,
-    /// Addresses that outgoing mail comes from, as others see them.
+    /// Source addresses of outbound mail, as remote hosts see them.
     pub sources: SourceAddresses,
-    /// Host that takes all outgoing mail without a route of its own: then nobody else sees where it comes from.
+    /// Relay host for all outbound mail without a specific route. If it is set, other remote hosts
+    /// never see the source addresses.
     pub smart_host: Option<String>,
-    /// Certificates that TLS clients see who ask for `hostname`; empty without TLS.
+    /// Certificate chain presented to TLS clients that request `hostname`; empty without TLS.
     pub chain: Vec<CertificateDer<'static>>,
-    /// True if only a running server knows its certificates, and none was asked.
+    /// True if the certificate chain is unknown, because it comes from ACME and the server is not
+    /// running.
     pub is_chain_unknown: bool,
-    /// Names that a running server orders certificates for.
+    /// Host names for which the running server orders ACME certificates.
     pub ordered_names: Vec<OrderedName>,
     /// CAs that this machine trusts.
     pub roots: Arc<RootCertStore>,
-    /// The domain from which others get reports, if they get any.
+    /// Domain that DMARC and TLS reports are sent from, if reporting is enabled.
     pub reports_from: Option<Domain>,
-    /// Asks the DNS.
+    /// DNS resolver.
     pub dns: Arc<dyn Resolve>,
-    /// Asks for MTA-STS policies.
+    /// Fetcher of MTA-STS policies.
     pub policies: Arc<dyn MtaStsPolicyFetcher>,
 }
 
-/// Addresses from which mail leaves.
+/// Source addresses of outbound mail.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SourceAddresses {
-    /// Public ones.
+    /// The public source addresses.
     pub addresses: Vec<IpAddr>,
-    /// True if they are the hostname's addresses, as this machine is behind an address translator and has no public ones.
+    /// True if this host is behind NAT and has no public address, so the hostname's addresses are
+    /// used instead.
     pub translated: bool,
 }
 
 impl SourceAddresses {
-    /// Those that are configured, or else those that the system would choose; behind a translator what the hostname has.
+    /// Returns the configured source addresses, or else those that the kernel would choose. Behind
+    /// NAT, returns the addresses that the hostname resolves to.
     pub async fn find(
         configured: &[IpAddr],
         hostname: &Domain,
@@ -89,9 +93,10 @@ impl SourceAddresses {
     }
 }
 
-/// Finds the addresses that the system would send from, by a socket that is connected and sends nothing.
+/// Finds the source addresses that the kernel would choose, by connecting a UDP socket without
+/// sending anything.
 fn chosen() -> Vec<IpAddr> {
-    // Anything beyond this network; these are for documents alone (RFC 5737, RFC 3849).
+    // Any non-local destination will do; these are documentation addresses (RFC 5737, RFC 3849).
     let ways: [(IpAddr, IpAddr); 2] = [
         (
             Ipv4Addr::UNSPECIFIED.into(),
@@ -110,11 +115,11 @@ fn chosen() -> Vec<IpAddr> {
     ways.into_iter().filter_map(source).collect()
 }
 
-/// A name's addresses, as far as they are known.
+/// Addresses that a name resolves to, possibly incomplete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ResolvedAddresses {
     pub found: Vec<IpAddr>,
-    /// Error that may have hidden more of them.
+    /// Lookup error that may have hidden further addresses.
     pub trouble: Option<LookupError>,
 }
 
@@ -133,11 +138,12 @@ impl ResolvedAddresses {
 }
 
 impl SiteFacts {
-    /// This machine as it is configured. `chain` is what TLS clients are shown, `nodes` are the names of the cluster's nodes. The DNS is asked
-    /// anew, and not by what the server remembers: whoever has just mended a record wants to see that.
+    /// Builds the facts from the configuration. `chain` is the certificate chain presented to TLS
+    /// clients, and `nodes` are the cluster's node names. Uses a fresh resolver instead of the
+    /// server's cache, so that a record that was just fixed shows at once.
     ///
     /// # Errors
-    /// What is wrong with the configuration.
+    /// Returns a description of the configuration error.
     pub async fn new(
         config: &Config,
         chain: Vec<CertificateDer<'static>>,
@@ -169,10 +175,11 @@ impl SiteFacts {
         })
     }
 
-    /// The same without a server that runs: with the certificate that one would take, if it can be read.
+    /// Builds the facts without a running server, using the configured certificate if it is
+    /// readable.
     ///
     /// # Errors
-    /// What is wrong with the configuration.
+    /// Returns a description of the configuration error.
     pub async fn configured(config: &Config) -> Result<SiteFacts, String> {
         let chain = match config.tls.certificate.is_empty() {
             true => Vec::new(),
@@ -190,7 +197,7 @@ impl SiteFacts {
         })
     }
 
-    /// True for a mail server of the site: by its name, or by its addresses.
+    /// True if `host` is one of the site's mail servers, by name or by address.
     pub(super) fn has(&self, host: &DnsName, addresses: &[IpAddr]) -> bool {
         self.names.contains(host)
             || addresses

@@ -1,4 +1,4 @@
-//! Checks that a domain's SPF record permits the addresses that its mail leaves from (RFC 7208).
+//! Checks that a domain's SPF record authorises the outbound addresses (RFC 7208).
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -12,7 +12,7 @@ use mailrook_types::{Address, Domain, ReversePath};
 
 use super::{SiteFacts, findings_builder::FindingsBuilder};
 
-/// For documents alone (RFC 5737): to see whether there is a record at all.
+/// Documentation address (RFC 5737), used to test whether an SPF record exists at all.
 const NOBODYS: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
 
 pub(super) async fn examine(site: &SiteFacts, domain: &Domain) -> Vec<Finding> {
@@ -32,7 +32,7 @@ pub(super) async fn examine(site: &SiteFacts, domain: &Domain) -> Vec<Finding> {
             .check_spf(*address, site.hostname.as_str(), &sender)
             .await;
         findings.extend(judge(domain, *address, &spf));
-        // Of the others the same is to be said.
+        // The result would be the same for the remaining addresses.
         if matches!(
             spf.result,
             SpfResult::None | SpfResult::PermError | SpfResult::TempError
@@ -46,42 +46,61 @@ pub(super) async fn examine(site: &SiteFacts, domain: &Domain) -> Vec<Finding> {
 fn judge(domain: &Domain, address: IpAddr, spf: &SpfOutcome) -> Vec<Finding> {
     let mut notes = FindingsBuilder::new("spf", domain);
     let kind = if address.is_ipv4() { "ip4" } else { "ip6" };
-    let problem = spf.problem.as_deref().unwrap_or("it cannot be read");
+    let problem = spf
+        .problem
+        .as_deref()
+        .unwrap_or("the record cannot be parsed");
     match spf.result {
-        SpfResult::Pass => notes.good(format!("{domain} permits {address}.")),
+        SpfResult::Pass => notes.good(format!("The SPF record of {domain} authorises {address}.")),
         SpfResult::None => notes.add(
             Severity::Warning,
-            format!("{domain} has no SPF record: large receivers refuse its mail, or take it for spam."),
+            format!(
+                "{domain} has no SPF record: large providers reject its mail, or treat it as spam."
+            ),
             format!("Publish: {domain}. TXT \"v=spf1 mx {kind}:{address} ~all\""),
         ),
         SpfResult::Fail | SpfResult::SoftFail | SpfResult::Neutral => notes.add(
-            if spf.result == SpfResult::Neutral { Severity::Warning } else { Severity::Broken },
-            format!("The SPF record of {domain} does not permit {address}, from which its mail leaves."),
-            format!("Put {kind}:{address} into it, before its \"all\"."),
+            if spf.result == SpfResult::Neutral {
+                Severity::Warning
+            } else {
+                Severity::Broken
+            },
+            format!(
+                "The SPF record of {domain} does not authorise the outbound address {address}."
+            ),
+            format!("Add {kind}:{address} to the record, before \"all\"."),
         ),
         SpfResult::PermError => notes.add(
             Severity::Broken,
-            format!("The SPF record of {domain} is wrong, and counts as none or as a failure: {problem}."),
-            "It may ask the DNS ten times at most (include, a, mx, redirect …): name networks by ip4: and ip6: in their place. There must be \
-             one such record.",
+            format!(
+                "The SPF record of {domain} is invalid (permerror), so receivers ignore it or fail \
+             the check: {problem}."
+            ),
+            "SPF allows at most ten DNS lookups (include, a, mx, redirect …): use ip4: and ip6: \
+             instead. A domain must have exactly one SPF record.",
         ),
         SpfResult::TempError => notes.add(
             Severity::Unknown,
-            format!("Whether {domain} permits {address} could not be found out: {problem}."),
+            format!("The SPF check of {domain} for {address} failed temporarily: {problem}."),
             "Try again.",
         ),
     }
     notes.into_findings()
 }
 
-/// From which addresses a smart host sends only its operator knows.
+/// Checks only that a valid record exists, because the relay host's source addresses are unknown.
 fn judge_relayed(domain: &Domain, smart_host: &str, spf: &SpfOutcome) -> Vec<Finding> {
     let mut notes = FindingsBuilder::new("spf", domain);
     match spf.result {
         SpfResult::None => notes.add(
             Severity::Warning,
-            format!("{domain} has no SPF record: large receivers refuse its mail, or take it for spam."),
-            format!("Publish the one that the operator of {smart_host} names, through which mail leaves: \"v=spf1 mx include:… ~all\"."),
+            format!(
+                "{domain} has no SPF record: large providers reject its mail, or treat it as spam."
+            ),
+            format!(
+                "Publish the record that the operator of your relay host {smart_host} specifies: \
+             \"v=spf1 mx include:… ~all\"."
+            ),
         ),
         SpfResult::PermError | SpfResult::TempError => return judge(domain, NOBODYS, spf),
         _ => notes.good(format!("{domain} has an SPF record.")),

@@ -1,4 +1,4 @@
-//! Fixtures for the checks' tests: a site whose DNS knows what a test tells it.
+//! Test fixtures for the checks: a site with a fake resolver.
 
 use std::sync::Arc;
 
@@ -8,16 +8,17 @@ use mailrook_admin_api::{Finding, ServerStatus, Severity};
 use mailrook_dns::{
     DnsName,
     https::HttpsError,
-    mta_sts::MtaStsPolicyFetcher,
     resolve::{FakeResolver, MxRecord, RecordData},
 };
+use mailrook_routing::mta_sts::MtaStsPolicyFetcher;
 use mailrook_types::Domain;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::{RootCertStore, pki_types::CertificateDer};
 
 use super::{SiteFacts, site::SourceAddresses};
 
-/// `mail.example.test`, which sends from 198.51.100.7, with a certificate that holds until 2040.
+/// The site `mail.example.test`, which sends from 198.51.100.7, with a certificate valid until
+/// 2040.
 pub(super) struct Test {
     pub dns: Arc<FakeResolver>,
     pub site: SiteFacts,
@@ -90,7 +91,7 @@ pub(super) fn txt(text: &str) -> RecordData {
     RecordData::Txt(text.as_bytes().into())
 }
 
-/// Shortens findings to their severity and check.
+/// Reduces findings to their severity and check.
 pub(super) fn short(findings: &[Finding]) -> Vec<(Severity, String)> {
     let of = |finding: &Finding| {
         (
@@ -106,7 +107,7 @@ pub(super) fn told(expected: &[(Severity, &str)]) -> Vec<(Severity, String)> {
     expected.iter().map(of).collect()
 }
 
-/// Of a node that is alone, and well.
+/// Returns the status of a healthy standalone node.
 pub(super) fn status() -> ServerStatus {
     ServerStatus {
         version: "0".to_owned(),
@@ -127,6 +128,7 @@ pub(super) fn status() -> ServerStatus {
         catch_ups: Vec::new(),
         backup: None,
         scrub: None,
+        migrations: None,
         reported_problems: Vec::new(),
     }
 }

@@ -1,7 +1,9 @@
-//! Checks that others know where to report that TLS with a domain's mail servers failed (RFC 8460).
+//! Checks that a domain publishes a TLSRPT record, which gives senders an address for reporting TLS
+//! failures (RFC 8460).
 
 use mailrook_admin_api::{Finding, Severity};
-use mailrook_dns::{DnsName, resolve::QueryType, tlsrpt::TlsrptRecord};
+use mailrook_dns::{DnsName, resolve::QueryType};
+use mailrook_routing::tlsrpt::TlsrptRecord;
 
 use super::{SiteFacts, findings_builder::FindingsBuilder};
 
@@ -13,18 +15,18 @@ pub(super) async fn examine(site: &SiteFacts, domain: &DnsName) -> Vec<Finding> 
     let example = format!("{name}. TXT \"v=TLSRPTv1; rua=mailto:postmaster@{domain}\"");
     match site.dns.lookup(&name, QueryType::Txt).await {
         Ok(answer) => match TlsrptRecord::from_txt_records(answer.txt_records()) {
-            Some(_) => notes.good(format!("Others report to {domain} how TLS went.")),
+            Some(_) => notes.good(format!("{domain} requests TLS reports (TLSRPT).")),
             None => notes.add(
                 Severity::Warning,
                 format!(
-                    "The record at {name} cannot be read, or there are several: nobody reports."
+                    "The record at {name} is invalid or duplicated, so senders send no TLS reports."
                 ),
-                format!("A right one is: {example}"),
+                format!("Example of a valid record: {example}"),
             ),
         },
         Err(error) if error.is_not_found() => notes.add(
             Severity::Advice,
-            format!("Nobody tells {domain} when mail cannot be sent to it by TLS."),
+            format!("{domain} has no TLSRPT record, so senders do not report TLS failures."),
             format!("Publish: {example}"),
         ),
         Err(error) => notes.unknown(&name, &error),

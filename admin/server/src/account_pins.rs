@@ -1,92 +1,156 @@
-//! Record of who placed an account on its shard, so that automatic rebalancing never undoes an administrator's
-//! `mailbox move`.
+//! Account pins, which keep automatic rebalancing from undoing an administrator's `mailbox move`.
 //!
-//! The record is a setting in the directory, written before the move is requested. An account that has moved and
-//! has no record was moved by an older program, and counts as pinned.
+//! A pin is a setting in the directory. An account that has moved but has no pin may have been
+//! moved by an older version, so it counts as pinned unless a second setting releases it. Automatic
+//! rebalancing writes only the release setting, so it cannot overwrite a pin.
 
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use mailrook_store_api::meta::{MetaAnswer, MetaCommand, MetaQuery};
-use mailrook_types::{AccountId, Timestamp};
+use mailrook_admin_api::AdminReply;
+use mailrook_store_api::meta::{AccountMove, MetaAnswer, MetaCommand, MetaQuery};
+use mailrook_types::{AccountId, Address, Timestamp};
 
-use super::request_handler::{AdminError, RequestHandler, unexpected_answer};
+use super::request_handler::{
+    AdminError, AdminResult, DONE, PAGE, RequestHandler, unexpected_answer,
+};
 
-/// Records that are read or written at a time.
+/// Number of records read or written concurrently.
 pub(super) const RECORDS_AT_ONCE: usize = 16;
 
-/// Time for which automatic rebalancing leaves an account alone after a move, also a failed or cancelled one: a
-/// week, so that no weekly pattern of load moves it back and forth.
+/// Time for which automatic rebalancing skips an account after a move, even a failed or cancelled
+/// one. A week, so that weekly load patterns do not move the account back and forth.
 const MOVE_COOLDOWN: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Chooser of an account's shard.
+/// Initiator of the move that placed an account on its shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PlacedBy {
-    /// `mailbox move`.
+    /// `mailbox move`, which pins the account.
     Administrator,
-    /// `rebalance`, by hand or automatic.
-    Balancer,
+    /// `rebalance`, which unpins the account.
+    Rebalance,
+    /// Automatic rebalancing, which leaves the account's pin unchanged.
+    AutoRebalance,
 }
 
-impl PlacedBy {
-    /// Value of the setting. Stored: never changed.
-    fn stored(self) -> &'static [u8] {
-        match self {
-            PlacedBy::Administrator => b"administrator",
-            PlacedBy::Balancer => b"balancer",
-        }
-    }
+/// Name of the setting that pins an account. Persisted; must not change.
+fn pin(account: AccountId) -> String {
+    format!("pinned-{}", account.0)
 }
 
-/// Name of the setting. Stored: never changed.
-fn setting_name(account: AccountId) -> String {
-    format!("placed-by-{}", account.0)
+/// Name of the directory setting that marks an account as unpinned even though it has been moved.
+/// Persisted; must not change.
+fn release(account: AccountId) -> String {
+    format!("released-{}", account.0)
 }
 
 impl RequestHandler {
-    /// Records who places these accounts.
+    /// Records who initiated the moves of these accounts, which pins or unpins them.
     pub(super) async fn record_placed_by(
         &self,
         accounts: Vec<AccountId>,
         placed_by: PlacedBy,
     ) -> Result<(), AdminError> {
-        let writes = stream::iter(accounts).map(|account| {
-            self.change(MetaCommand::PutSetting {
-                name: setting_name(account),
-                value: Some(placed_by.stored().to_vec()),
-            })
+        let writes = stream::iter(accounts).map(|account| async move {
+            match placed_by {
+                PlacedBy::Administrator => self.set_flag(pin(account), true).await,
+                PlacedBy::Rebalance => self.unpin(account).await,
+                PlacedBy::AutoRebalance => self.set_flag(release(account), true).await,
+            }
         });
-        let written = writes.buffer_unordered(RECORDS_AT_ONCE);
-        written.try_collect::<Vec<_>>().await.map(drop)
+        writes.buffer_unordered(RECORDS_AT_ONCE).try_collect().await
     }
 
-    /// Deletes the record of a removed account.
+    /// Deletes the pin settings of a removed account.
     pub(super) async fn forget_placed_by(&self, account: AccountId) -> Result<(), AdminError> {
-        let name = setting_name(account);
-        if self.setting(&name).await?.is_some() {
-            self.change(MetaCommand::PutSetting { name, value: None })
-                .await?;
-        }
-        Ok(())
+        self.set_flag(pin(account), false).await?;
+        self.set_flag(release(account), false).await
     }
 
-    /// True if the account is not pinned, and has not moved lately.
+    /// Lists the pinned accounts within one page of accounts.
+    pub(super) async fn pins(&self, after: Option<Address>) -> AdminResult {
+        self.require_moves().await?;
+        let query = MetaQuery::Accounts {
+            domain: None,
+            after,
+            limit: PAGE,
+        };
+        let page = match self.directory.query(query).await? {
+            MetaAnswer::Accounts(page) => page,
+            other => return Err(unexpected_answer(&other)),
+        };
+        let next = page.last().map(|last| last.address.clone());
+        let checks = stream::iter(page).map(|record| async move {
+            let (has_moved, _) = self.last_move(record.id).await?;
+            let is_pinned = self.is_pinned(record.id, has_moved).await?;
+            Ok::<_, AdminError>(is_pinned.then_some(record.address))
+        });
+        let pinned: Vec<Option<Address>> = checks.buffered(RECORDS_AT_ONCE).try_collect().await?;
+        let pinned = pinned.into_iter().flatten().collect();
+        Ok(AdminReply::Pins { pinned, next })
+    }
+
+    /// Removes an account's pin, and refuses if it has none.
+    pub(super) async fn unpin_account(&self, address: &Address) -> AdminResult {
+        self.require_moves().await?;
+        let account = self.known_account(address).await?.id;
+        let (has_moved, _) = self.last_move(account).await?;
+        if !self.is_pinned(account, has_moved).await? {
+            return Err(AdminError::Refused(format!(
+                "{address} is not pinned: `mailrook mailbox move pins` lists the pinned accounts"
+            )));
+        }
+        self.unpin(account).await?;
+        Ok(DONE)
+    }
+
+    /// True if the account is not pinned and has not moved recently.
     pub(super) async fn may_move_automatically(
         &self,
         account: AccountId,
     ) -> Result<bool, AdminError> {
-        let query = MetaQuery::LastAccountMove(account);
-        let (has_moved, last) = match self.directory.query(query).await? {
-            MetaAnswer::LastAccountMove { moved, last } => (moved, last),
-            other => return Err(unexpected_answer(&other)),
-        };
+        let (has_moved, last) = self.last_move(account).await?;
         let now = Timestamp::now();
         if last.is_some_and(|last| now.saturating_since(last.state_changed_at) < MOVE_COOLDOWN) {
             return Ok(false);
         }
-        Ok(match self.setting(&setting_name(account)).await? {
-            Some(value) => value == PlacedBy::Balancer.stored(),
-            None => !has_moved,
-        })
+        Ok(!self.is_pinned(account, has_moved).await?)
+    }
+
+    async fn is_pinned(&self, account: AccountId, has_moved: bool) -> Result<bool, AdminError> {
+        Ok(self.has_flag(&pin(account)).await?
+            || has_moved && !self.has_flag(&release(account)).await?)
+    }
+
+    async fn unpin(&self, account: AccountId) -> Result<(), AdminError> {
+        self.set_flag(release(account), true).await?;
+        self.set_flag(pin(account), false).await
+    }
+
+    /// Returns whether the account has ever moved, and its last move if the record still exists.
+    async fn last_move(
+        &self,
+        account: AccountId,
+    ) -> Result<(bool, Option<Box<AccountMove>>), AdminError> {
+        match self
+            .directory
+            .query(MetaQuery::LastAccountMove(account))
+            .await?
+        {
+            MetaAnswer::LastAccountMove { moved, last } => Ok((moved, last)),
+            other => Err(unexpected_answer(&other)),
+        }
+    }
+
+    async fn has_flag(&self, name: &str) -> Result<bool, AdminError> {
+        Ok(self.directory.setting(name).await?.is_some())
+    }
+
+    async fn set_flag(&self, name: String, is_set: bool) -> Result<(), AdminError> {
+        if self.has_flag(&name).await? != is_set {
+            let value = is_set.then(|| b"1".to_vec());
+            self.change(MetaCommand::PutSetting { name, value }).await?;
+        }
+        Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! The server's side of the admin API.
+//! HTTP listener for the admin API.
 
 use std::{
     fs, io,
@@ -31,34 +31,36 @@ use tracing::{field::display, info, warn};
 
 use super::{admin_service::AdminEntryPoint, request_handler::AdminError};
 
-/// An alias with 500 targets of 320 bytes has 160 KB.
-const BODY_BYTES_MAX: usize = 1 << 20;
-/// Time that requests under way may take when the server stops.
+/// Maximum request body size. A Sieve script of 1 MiB takes 1.4 MB in Base64.
+const BODY_BYTES_MAX: usize = 2 << 20;
+/// Grace period for in-flight requests at shutdown.
 const DRAIN: Duration = Duration::from_secs(5);
-/// `sun_path` of unix(7) has 108 bytes, the last one zero.
+/// Maximum length of a Unix socket path: `sun_path` in unix(7) holds 108 bytes, including the
+/// terminating NUL.
 pub const SOCKET_PATH_BYTES_MAX: usize = 107;
 
 /// Failure to open the sockets for admin commands.
 #[derive(Debug, Error)]
 pub enum AdminListenerError {
-    /// A socket or the token cannot be made.
+    /// A socket or the token file cannot be created.
     #[error("cannot open the admin socket {place}: {error}")]
     Open {
-        /// Where.
+        /// Path or address that could not be opened.
         place: String,
-        /// Why.
+        /// Underlying I/O error.
         error: io::Error,
     },
-    /// A socket's path is bounded by the kernel.
+    /// The socket path exceeds the kernel's length limit.
     #[error(
-        "the admin socket's path has {0} bytes, and the kernel takes {max} at most; set a shorter one: socket = \"…\" in [admin]",
+        "the admin socket path is {0} bytes long, but the kernel allows at most {max}; set a \
+         shorter one: socket = \"…\" in [admin]",
         max = SOCKET_PATH_BYTES_MAX
     )]
     PathTooLong(usize),
 }
 
-/// A socket that nobody but this process's user can ever connect to, whatever the folder's mode: the kernel makes its file with
-/// the mode that the socket has when it is bound.
+/// Binds a socket that only this process's user can connect to, regardless of the directory's mode.
+/// The kernel creates the socket file with the mode that the socket has at bind time.
 fn bind_private(path: &Path) -> io::Result<UnixListener> {
     let socket = UnixSocket::new_stream()?;
     rustix::fs::fchmod(&socket, Mode::RUSR | Mode::WUSR)?;
@@ -66,7 +68,7 @@ fn bind_private(path: &Path) -> io::Result<UnixListener> {
     socket.listen(BACKLOG)
 }
 
-/// Admin commands that wait to be taken.
+/// Listen backlog of the admin socket.
 const BACKLOG: u32 = 64;
 
 /// Open sockets for admin commands.
@@ -78,7 +80,8 @@ pub struct AdminListener {
 }
 
 impl AdminListener {
-    /// Opens the socket, readable by this process's user alone, and what is asked for on loopback.
+    /// Opens the Unix socket, accessible only to this process's user, and any configured loopback
+    /// ports.
     pub fn open(
         path: &Path,
         listen: &[ListenAddress],
@@ -119,7 +122,7 @@ impl AdminListener {
         })
     }
 
-    /// Loopback addresses that it listens at.
+    /// Loopback addresses that the listener is bound to.
     pub fn tcp_addresses(&self) -> Vec<SocketAddr> {
         self.tcp
             .iter()
@@ -127,7 +130,7 @@ impl AdminListener {
             .collect()
     }
 
-    /// Answers requests until shutdown.
+    /// Serves requests until shutdown.
     pub async fn serve(self, desk: Arc<AdminEntryPoint>, shutdown: ShutdownSignal) {
         let AdminListener {
             path,
@@ -152,9 +155,9 @@ impl AdminListener {
         }
         let mut shutdown = shutdown;
         shutdown.wait_for_request().await;
-        // A client that keeps its connection open must not hold up the end.
+        // A client that keeps its connection open must not delay shutdown.
         if timeout(DRAIN, servers.join_all()).await.is_err() {
-            warn!("admin requests did not end in time");
+            warn!("timed out waiting for admin requests to finish");
         }
         let _ = fs::remove_file(path);
     }
@@ -167,6 +170,10 @@ fn router(desk: Arc<AdminEntryPoint>) -> Router {
         .route(
             "/v1/restore",
             post(restore).layer(DefaultBodyLimit::max(RESTORE_BYTES_MAX)),
+        )
+        .route(
+            "/v1/mail",
+            post(mail).layer(DefaultBodyLimit::max(RESTORE_BYTES_MAX)),
         )
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .with_state(desk)
@@ -186,7 +193,8 @@ async fn status(State(desk): State<Arc<AdminEntryPoint>>) -> Response {
     answer(desk, AdminRequest::Status).await
 }
 
-/// Messages from a backup: the length of what is said of them as four bytes, that as JSON, and they themselves.
+/// Handles a batch of restored messages. The body is a four-byte header length, the JSON header,
+/// then the messages.
 async fn restore(State(desk): State<Arc<AdminEntryPoint>>, body: Bytes) -> Response {
     let batch = body.split_first_chunk::<4>().and_then(|(len, rest)| {
         let (head, _) = rest.split_at_checked(u32::from_be_bytes(*len) as usize)?;
@@ -194,14 +202,19 @@ async fn restore(State(desk): State<Arc<AdminEntryPoint>>, body: Bytes) -> Respo
         Some((batch, 4 + head.len()))
     });
     let Some((batch, messages_at)) = batch else {
-        return error(
-            StatusCode::BAD_REQUEST,
-            "this is no batch of messages".to_owned(),
-        );
+        return error(StatusCode::BAD_REQUEST, "invalid message batch".to_owned());
     };
     let about = format!("{}/{}", batch.user, batch.mailbox);
     let outcome = desk.restore(batch, body.slice(messages_at..)).await;
     reply("restore-messages", Some(about), outcome)
+}
+
+/// Handles a request of an import or export.
+async fn mail(State(desk): State<Arc<AdminEntryPoint>>, body: Bytes) -> Response {
+    match desk.mail(&body).await {
+        Ok(response) => response.into_response(),
+        Err(failure) => reply("mail", None, Err(failure)),
+    }
 }
 
 async fn answer(desk: Arc<AdminEntryPoint>, request: AdminRequest) -> Response {
@@ -210,20 +223,20 @@ async fn answer(desk: Arc<AdminEntryPoint>, request: AdminRequest) -> Response {
         None => desk.handle(request).await,
         Some(deadline) => timeout(deadline, desk.handle(request))
             .await
-            .unwrap_or_else(|_| Err(AdminError::Unavailable("no answer in time".to_owned()))),
+            .unwrap_or_else(|_| Err(AdminError::Unavailable("the request timed out".to_owned()))),
     };
     reply(name, about, outcome)
 }
 
-/// Records the outcome of a request in the log, and sends it.
+/// Logs the outcome of a request and builds the response.
 fn reply(name: &str, about: Option<String>, outcome: Result<AdminReply, AdminError>) -> Response {
     let about = about.as_deref().map(display);
-    // Never the request itself: it may hold a password.
+    // Never log the request itself: it may contain a password.
     match &outcome {
-        // A line for each second would hide the others.
+        // Health checks arrive every second and would flood the log.
         Ok(AdminReply::Health { .. }) => {}
-        Ok(_) if name == "backup-run" => {}
-        Ok(_) => info!(command = name, about, "admin command carried out"),
+        Ok(_) if matches!(name, "backup-run" | "migration-list") => {}
+        Ok(_) => info!(command = name, about, "admin command completed"),
         Err(why) => info!(command = name, about, %why, "admin command failed"),
     }
     match outcome {
@@ -244,7 +257,7 @@ fn error(status: StatusCode, error: String) -> Response {
     (status, Json(ErrorBody { error })).into_response()
 }
 
-/// A browser on this machine can reach a loopback port, and so can every user of it; the token they have not.
+/// Requires the bearer token, because any local user or browser can connect to a loopback port.
 async fn check_token(State(token): State<Arc<str>>, request: HttpRequest, next: Next) -> Response {
     let given = request
         .headers()
@@ -258,12 +271,12 @@ async fn check_token(State(token): State<Arc<str>>, request: HttpRequest, next: 
     } else {
         error(
             StatusCode::UNAUTHORIZED,
-            "the token in admin.token is needed, as in \"Authorization: Bearer …\"".to_owned(),
+            "authentication required: send the token from admin.token as \"Authorization: Bearer …\"".to_owned(),
         )
     }
 }
 
-/// In a time that tells nothing of where they differ.
+/// Compares in constant time.
 fn is_equal(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len()
         && a.iter()
@@ -272,12 +285,13 @@ fn is_equal(a: &[u8], b: &[u8]) -> bool {
             == 0
 }
 
-/// A new token for each start, readable by this process's user alone.
+/// Generates a new token at each start and writes it to a file that only this process's user can
+/// read.
 fn make_token(path: &Path) -> io::Result<String> {
     use std::{io::Write, os::unix::fs::OpenOptionsExt};
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).map_err(|error| io::Error::other(error.to_string()))?;
-    let token: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let token = hex::encode(bytes);
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}

@@ -1,30 +1,32 @@
-//! Entry for admin requests. At first it only says how the start goes on; then it has a handler for all of them.
+//! Entry point for admin requests. During startup it only reports progress; afterwards it passes
+//! all requests to the handler.
 
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use mailrook_admin_api::{AdminReply, AdminRequest, RestoreBatch, ServerHealth, ServerStatus};
+use mailrook_migrate_mailbox::serve_request;
 
 use super::request_handler::{AdminError, AdminResult, DONE, RequestHandler};
 
-/// Process whose store is not open yet, as an admin can ask it.
+/// Admin interface of a server whose store is not open yet.
 pub trait StartupHost: Send + Sync + 'static {
-    /// Its status: not ready, and the reason.
+    /// Returns a not-ready status with the reason.
     fn status(&self) -> ServerStatus;
-    /// Its fitness for clients, who could be told to try later.
+    /// Returns the health of the starting server, which can still give clients a temporary error.
     fn health(&self) -> ServerHealth;
-    /// Asks it to stop.
+    /// Requests a shutdown.
     fn stop(&self);
 }
 
-/// Answers requests from the start of the process on.
+/// Handles admin requests from the moment the process starts.
 pub struct AdminEntryPoint {
     starting: Arc<dyn StartupHost>,
     admin: OnceLock<RequestHandler>,
 }
 
 impl AdminEntryPoint {
-    /// Of a process that starts.
+    /// Creates the entry point for a starting server.
     pub fn new(starting: Arc<dyn StartupHost>) -> Arc<AdminEntryPoint> {
         Arc::new(AdminEntryPoint {
             starting,
@@ -32,13 +34,13 @@ impl AdminEntryPoint {
         })
     }
 
-    /// From now on everything can be asked.
+    /// Installs the handler, which enables all requests.
     pub fn open(&self, admin: RequestHandler) {
-        // It is called once.
+        // Called only once, so this cannot fail.
         let _ = self.admin.set(admin);
     }
 
-    /// Gives messages from a backup back to a mailbox.
+    /// Restores messages from a backup to a mailbox.
     pub async fn restore(&self, batch: RestoreBatch, octets: Bytes) -> AdminResult {
         match self.admin.get() {
             Some(admin) => admin.restore_messages(batch, octets).await,
@@ -46,7 +48,15 @@ impl AdminEntryPoint {
         }
     }
 
-    /// Carries out one request.
+    /// Handles an encoded request of an import or export.
+    pub async fn mail(&self, request: &[u8]) -> Result<Vec<u8>, AdminError> {
+        match self.admin.get() {
+            Some(admin) => Ok(serve_request(admin.stores(), request).await),
+            None => Err(self.not_ready()),
+        }
+    }
+
+    /// Handles one request.
     pub async fn handle(&self, request: AdminRequest) -> AdminResult {
         match (self.admin.get(), request) {
             (Some(admin), request) => admin.handle(request).await,

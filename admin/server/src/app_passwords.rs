@@ -1,4 +1,4 @@
-//! Requests about app passwords and second factors.
+//! Handlers for app password and second factor requests.
 
 use mailrook_admin_api::{
     AdminReply, AdminRequest, AppPasswordInfo, AppPasswordUse, Secret, SessionsEnded,
@@ -53,7 +53,8 @@ impl RequestHandler {
                     let (user, name) = (record.address.clone(), name.clone());
                     sessions.end_of_password(user, record.id, name, reason.clone())
                 };
-                // The removal ends the sessions by itself. Telling the nodes first lets the reply name them.
+                // Removing the password would close its sessions anyway. Notifying the nodes first
+                // lets the reply list them.
                 let mut passwords = record.credentials.iter();
                 let mut ended =
                     match passwords.any(|known| known.name == name && is_app_password(known)) {
@@ -61,7 +62,8 @@ impl RequestHandler {
                         false => SessionsEnded::default(),
                     };
                 mailrook_auth::remove_app_password(directory, &address, &name).await?;
-                // A client may have logged in again at once, on a node of an older version, which follows no revocation log.
+                // A client may have logged in again immediately on a node of an older version,
+                // which does not follow the revocation log.
                 let late = end_sessions().await?;
                 ended.ended += late.ended;
                 ended.ids.extend(late.ids);
@@ -72,7 +74,7 @@ impl RequestHandler {
                 mailrook_auth::turn_off_second_factor(directory, &address).await?;
                 Ok(DONE)
             }
-            other => Err(AdminError::Internal(format!("nobody handles {other:?}"))),
+            other => Err(AdminError::Internal(format!("no handler for {other:?}"))),
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Automatic rebalancing: the leader of the meta group plans account moves about once an hour, and requests them a
 //! few at a time.
 //!
-//! The plan is in memory only, and the cluster's health is checked before each batch. So a failure, the switch or
-//! another leader ends the plan, and leaves at most one batch to finish.
+//! The plan is kept only in memory, and cluster health is checked before each batch. A failure,
+//! disabling rebalancing or a leader change therefore discards the plan, leaving at most one batch
+//! to finish.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -16,60 +17,60 @@ use mailrook_admin_api::{
 use mailrook_placement::{AccountUsage, AutoBalancer, PlannedAccountMove};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
-    meta::{
-        AccountRecord, MOVES_PER_COMMAND_MAX, MetaAnswer, MetaCommand, MetaQuery,
-        SETTING_MOVES_PAUSED,
-    },
-    unexpected_reply,
+    meta::{AccountRecord, MOVES_PER_COMMAND_MAX, MetaCommand, SETTING_MOVES_PAUSED},
 };
 use mailrook_types::{AccountId, ShardId};
 use tokio::time::Instant;
 
 use super::{
     account_pins::{PlacedBy, RECORDS_AT_ONCE},
-    request_handler::{AdminError, RequestHandler, unexpected_answer},
+    request_handler::{AdminError, RequestHandler},
 };
 
-/// Interval at which [`AutoRebalancer::tick`] is to be called.
+/// Interval at which to call [`AutoRebalancer::tick`].
 pub const AUTO_REBALANCE_TICK: Duration = Duration::from_secs(5);
 
-/// Setting that turns it on: the rate limit in bytes per second, as decimal digits. Stored: never changed.
+/// Setting that enables automatic rebalancing: the rate limit in bytes per second, in decimal.
+/// Persisted; must not change.
 const SETTING_RATE: &str = "auto-rebalance-rate";
-/// Setting with its last activity in words, for `status` at any node. Stored: never changed.
+/// Setting that describes the last activity, so that `status` can show it on any node. Persisted;
+/// must not change.
 const SETTING_ACTIVITY: &str = "auto-rebalance-activity";
 
-/// Time between plans, and the lifetime of one. Planning reads the size of every account.
+/// Interval between plans, and the lifetime of a plan. Planning reads the size of every account.
 const PLAN_INTERVAL: Duration = Duration::from_secs(50 * 60);
 
 /// Time for which the cluster must have been healthy, unless `heal_after` is shorter: longer than the pause between
 /// two nodes of a rolling restart.
 const HEALTHY_FOR: Duration = Duration::from_secs(10 * 60);
 
-/// Most accounts in a batch.
+/// Maximum number of accounts per batch.
 const BATCH_ACCOUNTS_MAX: usize = 8;
 
-/// A batch takes at most this fraction, as a divisor, of any node's free space. Log and tables may hold it twice,
-/// which leaves a disk that is not nearly full (1.5 times its reserve) above its reserve.
+/// Divisor that limits a batch of moves to a fraction of any node's free disk space. The Raft log
+/// and the database may each hold a copy, which still keeps a disk that is not nearly full (1.5
+/// times its reserve) above its reserve.
 const FREE_SPACE_PARTS: u64 = 10;
 
 /// State of automatic rebalancing on the leader of the meta group.
 #[derive(Default)]
 pub struct AutoRebalancer {
     balancer: AutoBalancer,
-    /// Moves that are not requested yet, with the bytes of each account.
+    /// Planned moves that have not been requested yet, each with the account's size in bytes.
     plan: VecDeque<(PlannedAccountMove, u64)>,
     planned_at: Option<Instant>,
     has_failed_to_plan: bool,
     healthy_since: Option<Instant>,
-    /// Time and bytes of the last batch, which the rate limit makes up for before the next.
+    /// Time and size of the last batch, from which the rate limit derives the delay before the
+    /// next.
     last_batch: Option<(Instant, u64)>,
 }
 
 impl AutoRebalancer {
-    /// Takes the next step, if automatic rebalancing is on and one is due.
+    /// Runs the next step if automatic rebalancing is enabled and a step is due.
     ///
     /// # Errors
-    /// The directory or a shard cannot be reached. The next call goes on.
+    /// The directory or a shard is unreachable. The next call retries.
     pub async fn tick(&mut self, admin: &RequestHandler) -> Result<(), AdminError> {
         let Some(known) = fetch_auto_rebalance(&*admin.directory).await? else {
             *self = AutoRebalancer::default();
@@ -82,7 +83,7 @@ impl AutoRebalancer {
         let result = self.step(admin, &status, known.bytes_per_second).await;
         let activity = match &result {
             Ok(activity) => activity.clone(),
-            Err(error) => format!("failed, and will try again: {error}"),
+            Err(error) => format!("failed, will retry: {error}"),
         };
         if activity != known.activity {
             let (name, value) = (SETTING_ACTIVITY.to_owned(), Some(activity.into_bytes()));
@@ -105,7 +106,8 @@ impl AutoRebalancer {
             .is_none_or(|at| at.elapsed() >= PLAN_INTERVAL)
     }
 
-    /// Plans if that is due, and requests the next batch. Returns the activity in words.
+    /// Computes a plan if one is due, and requests the next batch. Returns a description of the
+    /// activity.
     pub(super) async fn step(
         &mut self,
         admin: &RequestHandler,
@@ -117,7 +119,7 @@ impl AutoRebalancer {
             Err(obstacle) => {
                 (self.healthy_since, self.planned_at) = (None, None);
                 self.plan.clear();
-                return Ok(format!("waiting, as {obstacle}"));
+                return Ok(format!("waiting because {obstacle}"));
             }
         };
         let healthy_for = self
@@ -127,11 +129,16 @@ impl AutoRebalancer {
         if healthy_for < HEALTHY_FOR.min(Duration::from_millis(cluster.heal_after_ms)) {
             return Ok("checking that the cluster stays healthy".to_owned());
         }
-        if admin.setting(SETTING_MOVES_PAUSED).await?.is_some() {
-            return Ok("waiting, as moves are paused".to_owned());
+        if admin
+            .directory
+            .setting(SETTING_MOVES_PAUSED)
+            .await?
+            .is_some()
+        {
+            return Ok("waiting because moves are paused".to_owned());
         }
         if admin.moves_pending().await? {
-            return Ok("waiting for the moves that are under way".to_owned());
+            return Ok("waiting for pending moves to finish".to_owned());
         }
         let room = room_bytes(cluster);
         if self.is_plan_due() {
@@ -141,20 +148,20 @@ impl AutoRebalancer {
             if let Err(error) = planned {
                 self.healthy_since = None;
                 if failed_before {
-                    // An error in the log is a problem in `status`.
-                    tracing::error!(%error, "automatic rebalancing keeps failing to plan");
+                    // `status` reports logged errors as problems.
+                    tracing::error!(%error, "automatic rebalancing repeatedly failed to compute a plan");
                 }
                 return Err(error);
             }
             if !self.plan.is_empty() && started.elapsed() >= AUTO_REBALANCE_TICK {
-                // Planning may take minutes: the next step checks the health again.
+                // Planning may take minutes, so the next step checks cluster health again.
                 return Ok(format!("planned {} moves", self.plan.len()));
             }
         }
         let wanted = bytes_per_second.saturating_mul(AUTO_REBALANCE_TICK.as_secs());
         self.request_batch(admin, wanted, room).await?;
         if self.plan.is_empty() {
-            // The health is not watched until the next plan is due.
+            // Cluster health is not tracked until the next plan is due.
             self.healthy_since = None;
             return Ok("nothing more to move until the next check, in an hour".to_owned());
         }
@@ -193,7 +200,7 @@ impl AutoRebalancer {
         Ok(())
     }
 
-    /// Requests moves of about `wanted` bytes, and of at most `room`.
+    /// Requests a batch of account moves totalling about `wanted` bytes, and at most `room` bytes.
     async fn request_batch(
         &mut self,
         admin: &RequestHandler,
@@ -220,7 +227,7 @@ impl AutoRebalancer {
             self.last_batch = Some((Instant::now(), batch_bytes));
             tracing::info!(user = %record.address, to = %planned.to, reason = planned.reason, "rebalancing: moving an account");
             admin
-                .place(vec![record], planned.to, PlacedBy::Balancer)
+                .place(vec![record], planned.to, PlacedBy::AutoRebalance)
                 .await?;
         }
         Ok(())
@@ -234,26 +241,16 @@ impl AutoRebalancer {
 pub async fn fetch_auto_rebalance(
     directory: &dyn AccountDirectory,
 ) -> Result<Option<AutoRebalanceStatus>, StoreError> {
-    let rate = text_setting(directory, SETTING_RATE).await?;
+    let rate = directory.text_setting(SETTING_RATE).await?;
     let rate = rate.and_then(|rate| rate.parse::<u64>().ok());
     let Some(bytes_per_second) = rate.filter(|rate| *rate > 0) else {
         return Ok(None);
     };
-    let activity = text_setting(directory, SETTING_ACTIVITY).await?;
+    let activity = directory.text_setting(SETTING_ACTIVITY).await?;
     Ok(Some(AutoRebalanceStatus {
         bytes_per_second,
         activity: activity.unwrap_or_else(|| "starting".to_owned()),
     }))
-}
-
-async fn text_setting(
-    directory: &dyn AccountDirectory,
-    name: &str,
-) -> Result<Option<String>, StoreError> {
-    match directory.query(MetaQuery::Setting(name.to_owned())).await? {
-        MetaAnswer::Setting(value) => Ok(value.and_then(|value| String::from_utf8(value).ok())),
-        other => Err(unexpected_reply(&other)),
-    }
 }
 
 /// Commands that set the rate limit; 0 turns automatic rebalancing off.
@@ -268,15 +265,16 @@ pub(super) fn auto_rebalance_commands(bytes_per_second: u64) -> Vec<MetaCommand>
     }
 }
 
-/// Returns the cluster if accounts may move, or else the reason why not.
+/// Returns the cluster status if the cluster is healthy enough to move accounts, or else the reason
+/// why not.
 fn healthy_cluster(status: &ServerStatus) -> Result<&ClusterStatus, String> {
     let cluster = status
         .cluster
         .as_ref()
-        .ok_or("the cluster cannot be seen")?;
+        .ok_or("the cluster status is unavailable")?;
     for node in cluster.nodes.iter().filter(|node| node.state != "removed") {
         let obstacle = if !node.reachable {
-            "cannot be reached"
+            "is unreachable"
         } else if node.disk_full {
             "has a full disk"
         } else if node.state == "draining" || node.client_drain.is_some() {
@@ -303,7 +301,7 @@ fn healthy_cluster(status: &ServerStatus) -> Result<&ClusterStatus, String> {
     }
 }
 
-/// Bytes that one batch may add to any node.
+/// Maximum bytes that one batch of moves may add to any node.
 fn room_bytes(cluster: &ClusterStatus) -> u64 {
     let has_replicas = |node: &&ClusterNodeStatus| node.copies > 0;
     let nodes = cluster.nodes.iter().filter(has_replicas);
@@ -311,7 +309,7 @@ fn room_bytes(cluster: &ClusterStatus) -> u64 {
     free.unwrap_or(0) / FREE_SPACE_PARTS
 }
 
-/// Accounts that are pinned, have moved lately, or are larger than `room`.
+/// Accounts that must stay in place: pinned, recently moved, or larger than `room`.
 async fn fixed_accounts(
     admin: &RequestHandler,
     accounts: Vec<AccountUsage>,
@@ -328,20 +326,15 @@ async fn fixed_accounts(
     Ok(fixed.into_iter().flatten().collect())
 }
 
-/// Record of an account that has not been removed, moved or pinned since the plan.
+/// Returns the account's record, unless the account was removed, moved or pinned after the plan was
+/// computed.
 async fn still_movable(
     admin: &RequestHandler,
     account: AccountId,
     from: ShardId,
 ) -> Result<Option<AccountRecord>, AdminError> {
-    let record = match admin
-        .directory
-        .query(MetaQuery::AccountById(account))
-        .await?
-    {
-        MetaAnswer::Account(record) => record.filter(|record| record.shard == from),
-        other => return Err(unexpected_answer(&other)),
-    };
+    let record = admin.directory.account_by_id(account).await?;
+    let record = record.filter(|record| record.shard == from);
     let may_move = admin.may_move_automatically(account).await?;
     Ok(record.filter(|_| may_move).map(|record| *record))
 }

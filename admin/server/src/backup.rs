@@ -1,25 +1,26 @@
-//! Requests about backups.
+//! Handlers for backup requests.
 
 use futures::future::BoxFuture;
 use mailrook_admin_api::{AdminReply, AdminRequest, BackupDestination, BackupPruned, BackupRun};
 
 use super::request_handler::{AdminError, AdminResult, RequestHandler};
 
-/// Backups of the process that the requests are about.
+/// Backup operations of the running server.
 pub trait BackupHost: Send + Sync + 'static {
-    /// Begins a snapshot, to the configured place or another one. With `init`, a place that has lost its repository gets a new one.
+    /// Starts a backup job, to the configured repository or another one. With `init`, a missing
+    /// repository is created again.
     fn create(
         &self,
         destination: Option<BackupDestination>,
         init: bool,
     ) -> BoxFuture<'_, Result<BackupRun, AdminError>>;
-    /// Removes snapshots that are older than configured, or says what that would free.
+    /// Prunes snapshots that are past their retention, or reports how much space that would free.
     fn prune(
         &self,
         destination: Option<BackupDestination>,
         is_dry: bool,
     ) -> BoxFuture<'_, Result<BackupPruned, AdminError>>;
-    /// State of a snapshot that was begun.
+    /// Returns the state of a backup job.
     fn run(&self, id: String) -> BoxFuture<'_, Result<BackupRun, AdminError>>;
 }
 
@@ -39,7 +40,7 @@ impl RequestHandler {
                 let backup_pruned = backups.prune(destination, dry_run).await?;
                 return Ok(AdminReply::BackupPruned { backup_pruned });
             }
-            other => return Err(AdminError::Internal(format!("nobody handles {other:?}"))),
+            other => return Err(AdminError::Internal(format!("no handler for {other:?}"))),
         };
         Ok(AdminReply::BackupRun { backup_run })
     }

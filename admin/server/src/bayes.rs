@@ -1,4 +1,4 @@
-//! Requests about the junk filter. Messages do not come here: whoever asks sends their tokens.
+//! Handlers for spam classifier requests. Clients send tokens, not messages.
 
 use mailrook_admin_api::{
     AdminReply, AdminRequest, BayesClassification, BayesStatistics, BayesTrainingMessage,
@@ -8,7 +8,7 @@ use mailrook_types::{AccountId, Address, MailboxName, TrainingLabel, Uid, UidSet
 
 use super::request_handler::{AdminError, AdminResult, DONE, RequestHandler};
 
-/// 20 messages of a mailbox in one request: some tens of milliseconds.
+/// Messages of a mailbox trained per request; 20 take tens of milliseconds.
 const MESSAGES_AT_ONCE: u32 = 20;
 
 impl RequestHandler {
@@ -50,7 +50,7 @@ impl RequestHandler {
                 self.bayes.forget(self.account_of(user).await?).await?;
                 Ok(DONE)
             }
-            other => Err(AdminError::Internal(format!("nobody handles {other:?}"))),
+            other => Err(AdminError::Internal(format!("no handler for {other:?}"))),
         }
     }
 
@@ -100,7 +100,8 @@ impl RequestHandler {
     async fn score(&self, user: Option<Address>, tokens: &str) -> AdminResult {
         let account = self.account_of(user).await?;
         let opinion = self.bayes.classify(account, &self::tokens(tokens)?).await;
-        let opinion = opinion.map_err(|none| AdminError::Refused(format!("no opinion: {none}")))?;
+        let opinion = opinion
+            .map_err(|none| AdminError::Refused(format!("cannot classify the message: {none}")))?;
         let thousandths = |share: f64| (share * 1000.0).round() as u32;
         let clues = opinion.significant_tokens.iter();
         Ok(AdminReply::BayesOpinion(BayesClassification {

@@ -1,5 +1,6 @@
-//! Browser sessions in `session list` and `session kill`. They are in the store and not at a node, and these commands
-//! must also work while the store does not answer; so each step has a timeout.
+//! Browser sessions for `session list` and `session kill`. These sessions live in the store rather
+//! than on a node. Each step has a timeout, because the commands must still work while the store is
+//! unavailable.
 
 use std::time::Duration;
 
@@ -9,13 +10,15 @@ use mailrook_auth::{
 };
 use mailrook_store_api::StoreError;
 use mailrook_types::{AccountId, Address};
+use murder_proxy::SessionFilter;
 
-use crate::{AdminError, RequestHandler, SessionFilter};
+use crate::{AdminError, RequestHandler};
 
-/// Time for a step: enough for a fail-over.
+/// Timeout of each step, long enough for a failover.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Account of a browser session's id; `None` for other ids, which have no dot after their node's name.
+/// Extracts the account from a browser session ID; `None` for other session IDs, which have no dot
+/// after the node name.
 pub(super) fn account_of_browser_id(id: &str) -> Option<AccountId> {
     let (account, _) = id.strip_prefix("browser-")?.split_once('.')?;
     u64::from_str_radix(account, 16).ok().map(AccountId)
@@ -31,13 +34,13 @@ async fn with_timeout<T>(
     match tokio::time::timeout(STORE_TIMEOUT, step).await {
         Ok(result) => Ok(result?),
         Err(_) => Err(AdminError::Unavailable(format!(
-            "the store did not answer within {STORE_TIMEOUT:?}"
+            "the store did not respond within {STORE_TIMEOUT:?}"
         ))),
     }
 }
 
 impl RequestHandler {
-    /// Browser sessions that the filter selects, and the reason why some may be missing.
+    /// Lists the browser sessions that match the filter, with the reason if the list is incomplete.
     pub(super) async fn list_browsers(
         &self,
         filter: &SessionFilter,
@@ -60,7 +63,7 @@ impl RequestHandler {
         };
         let truncated = list
             .is_truncated
-            .then(|| "there are too many for one list; name a user".to_owned());
+            .then(|| "too many sessions to list; specify a user".to_owned());
         (
             list.sessions.into_iter().filter_map(info).collect(),
             truncated,
@@ -94,7 +97,8 @@ impl RequestHandler {
         })
     }
 
-    /// Revokes all sessions of an account in the store, and returns the ids of those in browsers.
+    /// Revokes all sessions of an account in the store, and returns the IDs of its browser
+    /// sessions.
     pub(super) async fn revoke_sessions(
         &self,
         account: AccountId,

@@ -1,28 +1,27 @@
-//! Requests about the cluster and its nodes.
+//! Handlers for cluster and node requests.
 
 use std::time::Duration;
 
 use mailrook_admin_api::{
     AdminReply, AdminRequest, ClusterNodeStatus, ClusterStatus, LocalClusterView,
-    VerificationVerdict,
+    VerificationVerdict, list_shards,
 };
-use mailrook_cluster::SHARDS_MAX;
 use mailrook_store_api::meta::{
     ClusterSettings, LEVEL_SITES, MetaAnswer, MetaCommand, MetaQuery, NodeRecord, NodeState,
     SETTING_PREFERRED_ZONE,
 };
-use mailrook_types::Timestamp;
+use mailrook_types::{SHARDS_MAX, ShardId, Timestamp};
+use murder_proxy::ClientDrain;
 
 use super::{
     auto_rebalance::auto_rebalance_commands,
-    client_drain::ClientDrain,
     node_name::find_node,
     request_handler::{
         AdminError, AdminResult, ClusterHost, DONE, RequestHandler, unexpected_answer,
     },
 };
 
-/// Nodes among which one is looked for by its name.
+/// Maximum number of nodes searched when resolving a name.
 const NODES_MAX: u32 = 1000;
 
 impl RequestHandler {
@@ -53,7 +52,8 @@ impl RequestHandler {
                     .iter()
                     .any(|other| other.id != node.id.0 && takes_clients(other))
                 {
-                    let text = "no other node would take its clients: bring one back, or `mailrook node undrain` one, first";
+                    let text = "no other node is available for this node's clients: first start another \
+                     node, or run `mailrook node undrain` on one";
                     return Err(AdminError::Refused(text.to_owned()));
                 }
                 let sessions_until = end_sessions_after_seconds
@@ -67,7 +67,7 @@ impl RequestHandler {
                     let done = self.change(clients).await?;
                     return Ok(with_loss_warning(done, &status, &node.name));
                 }
-                // First what may be refused.
+                // Do the step that can be refused first.
                 let done = self.set_draining(&node, true).await?;
                 self.change(clients).await?;
                 Ok(with_stuck_copies(done, &*cluster, &node.name).await)
@@ -82,7 +82,7 @@ impl RequestHandler {
             AdminRequest::NodeRemove { name } => {
                 let node = self.node_named(name).await?;
                 let removed = self.change(MetaCommand::RemoveNode(node.id)).await?;
-                // It takes a few bytes, and nobody reads it any more.
+                // A failure is harmless: the record is a few bytes and is no longer read.
                 let _ = self.change(ClientDrain::command(node.id, None)).await;
                 Ok(removed)
             }
@@ -109,7 +109,8 @@ impl RequestHandler {
                     heal_after_ms,
                     shards,
                 };
-                // All of it before the first change: half of what was asked for is worse than nothing.
+                // Validate everything before the first change, so that the request is not half
+                // applied.
                 let now = cluster.status().await.map_err(unreached)?;
                 asked.check(&now)?;
                 let preferred_zone = preferred_zone.map(|zone| preferred_zone_command(&now, zone));
@@ -137,11 +138,11 @@ impl RequestHandler {
                     shards,
                 })
             }
-            other => Err(AdminError::Internal(format!("nobody handles {other:?}"))),
+            other => Err(AdminError::Internal(format!("no handler for {other:?}"))),
         }
     }
 
-    /// The cluster as it is now.
+    /// Returns the current cluster status.
     pub(super) async fn cluster_status(&self) -> Result<ClusterStatus, AdminError> {
         let cluster = self.host.cluster().ok_or_else(alone)?;
         cluster.status().await.map_err(unreached)
@@ -169,16 +170,16 @@ impl RequestHandler {
 }
 
 fn alone() -> AdminError {
-    let text = "this node is alone: `mailrook setup --cluster` makes it the first one of a cluster";
+    let text = "this is a standalone server: run `mailrook setup --cluster` to make it the first node of a cluster";
     AdminError::Refused(text.to_owned())
 }
 
-/// Explains why the nodes are not known, and names those that were known last.
-/// True if balancers send new clients to the node.
+/// True if load balancers send new clients to the node.
 fn takes_clients(node: &ClusterNodeStatus) -> bool {
     node.reachable && node.state != "removed" && node.client_drain.is_none() && !node.witness
 }
 
+/// Builds the error for an unreachable directory, with the last known state of each node.
 fn unreached(cluster: LocalClusterView) -> AdminError {
     let mut text = cluster.error;
     for node in &cluster.nodes {
@@ -187,9 +188,10 @@ fn unreached(cluster: LocalClusterView) -> AdminError {
     AdminError::Unavailable(text)
 }
 
-/// Says it when a node that is drained cannot be rid of its copies: nothing would tell otherwise, and nothing would happen.
+/// Adds a note if the replicas of a draining node cannot be moved; otherwise the drain would stall
+/// silently.
 async fn with_stuck_copies(done: AdminReply, cluster: &dyn ClusterHost, name: &str) -> AdminReply {
-    // It is drained all the same if the rest of the cluster cannot be seen now.
+    // The drain has been accepted even if the cluster status is unavailable.
     let Ok(status) = cluster.status().await else {
         return done;
     };
@@ -203,18 +205,24 @@ async fn with_stuck_copies(done: AdminReply, cluster: &dyn ClusterHost, name: &s
     }
 }
 
-/// Warns against stopping a node that the cluster cannot do without now.
+/// Adds a warning if the cluster cannot currently tolerate stopping the node.
 fn with_loss_warning(done: AdminReply, status: &ClusterStatus, name: &str) -> AdminReply {
-    let impact = status.losing.iter().find(|impact| impact.node == name);
-    let stopped = impact.and_then(|impact| {
-        mailrook_doctor::stopped_mail(status, &impact.without_quorum, &impact.without_room)
-    });
-    match stopped {
-        Some(mail) => AdminReply::Noted {
-            done: true,
-            note: format!("Stopping {name} now would stop {mail}: `mailrook status` says why."),
-        },
-        None => done,
+    let Some(impact) = status.losing.iter().find(|impact| impact.node == name) else {
+        return done;
+    };
+    let stopped =
+        mailrook_doctor::stopped_mail(status, &impact.without_quorum, &impact.without_room);
+    let effect = match stopped {
+        Some(mail) => format!("stop {mail}"),
+        None if impact.without_copy.is_empty() => return done,
+        None => {
+            let shards: Vec<ShardId> = impact.without_copy.iter().copied().map(ShardId).collect();
+            format!("leave no intact replica of {}", list_shards(&shards))
+        }
+    };
+    AdminReply::Noted {
+        done: true,
+        note: format!("Stopping {name} now would {effect}: `mailrook status` says why."),
     }
 }
 
@@ -228,7 +236,7 @@ fn require_sites_level(now: &ClusterStatus, option: &str) -> Result<(), AdminErr
     )))
 }
 
-/// Command that prefers a zone for leaders, or none if `zone` is empty.
+/// Builds the command that sets the preferred zone for leaders, or clears it if `zone` is empty.
 fn preferred_zone_command(now: &ClusterStatus, zone: String) -> Result<MetaCommand, AdminError> {
     let name = SETTING_PREFERRED_ZONE.to_owned();
     if zone.is_empty() {
@@ -248,7 +256,7 @@ fn preferred_zone_command(now: &ClusterStatus, zone: String) -> Result<MetaComma
     Ok(MetaCommand::PutSetting { name, value })
 }
 
-/// Settings that are to be changed.
+/// Requested changes to the cluster settings.
 struct ClusterSettingsChange {
     copies: Option<u8>,
     heal_after_ms: Option<u64>,
@@ -269,7 +277,8 @@ impl ClusterSettingsChange {
             None => present,
         };
         if wanted < present {
-            let text = format!("there are {present} shards: they can be added, and not taken away");
+            let text =
+                format!("the cluster has {present} shards: shards can be added but not removed");
             return Err(AdminError::Refused(text));
         }
         let copies = self.copies.unwrap_or(now.copies);
@@ -280,25 +289,27 @@ impl ClusterSettingsChange {
     }
 }
 
-/// Refuses shards and copies for which the nodes have no room: the copies would never be made, and shards cannot be taken away again.
+/// Refuses shard and replica counts that exceed the nodes' capacity: the replicas would never be
+/// created, and shards cannot be removed.
 fn check_room(now: &ClusterStatus, shards: usize, copies: u8) -> Result<(), AdminError> {
     let able = |node: &&ClusterNodeStatus| node.state == "active" && node.front.is_none();
     let nodes = now.nodes.iter().filter(able).count();
-    // With fewer nodes than copies there is one copy on each.
+    // With fewer nodes than replicas, each node holds one replica.
     let copies = usize::from(copies).min(nodes).max(1);
     let max = nodes * SHARDS_MAX as usize / copies;
     if shards <= max {
         return Ok(());
     }
     let text = format!(
-        "{shards} shards with {copies} copies each have no room: {nodes} nodes of at most {SHARDS_MAX} shards hold {max}; add nodes first"
+        "not enough nodes for {shards} shards with {copies} replicas each: {nodes} nodes with at \
+         most {SHARDS_MAX} replicas each can hold {max} shards; add nodes first"
     );
     Err(AdminError::Refused(text))
 }
 
 #[cfg(test)]
 mod tests {
-    use mailrook_admin_api::RaftGroupStatus;
+    use mailrook_admin_api::{NodeLossImpact, RaftGroupStatus};
 
     use super::*;
 
@@ -368,6 +379,25 @@ mod tests {
     }
 
     #[test]
+    fn a_drain_of_the_last_intact_replica_warns() {
+        let mut now = status(3, 2);
+        let impact = |node: &str, without_copy: Vec<u32>| NodeLossImpact {
+            node: node.to_owned(),
+            without_quorum: Vec::new(),
+            without_room: Vec::new(),
+            without_copy,
+            elections: 0,
+        };
+        now.losing = vec![impact("n1", Vec::new()), impact("n2", vec![2])];
+        let note = |name: &str| match with_loss_warning(DONE, &now, name) {
+            AdminReply::Noted { note, .. } => note,
+            _ => String::new(),
+        };
+        assert_eq!(note("n1"), "");
+        assert!(note("n2").contains("would leave no intact replica of shard 2"));
+    }
+
+    #[test]
     fn a_preferred_zone_needs_a_node_that_can_lead() {
         let mut now = status(3, 1);
         for (node, zone) in now.nodes.iter_mut().zip(["east", "west", "far"]) {
@@ -390,7 +420,7 @@ mod tests {
     fn what_cannot_be_is_refused_before_anything_is_changed() {
         let three = status(3, 8);
         for (shards, word) in [
-            (4, "not taken away"),
+            (4, "added but not removed"),
             (64, "add nodes first"),
             (4096, "hold 63"),
         ] {

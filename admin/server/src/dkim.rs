@@ -1,23 +1,23 @@
-//! Requests about the keys that sign a domain's mail, and about what a domain publishes.
+//! Handlers for DKIM key and DNS record requests.
 //!
-//! Private keys go into the directory and stay there: no request gives one out.
+//! Private keys are stored in the directory, and no request returns them.
 
 use mailrook_admin_api::{AdminReply, AdminRequest, DkimKey, DkimKeyKind};
 use mailrook_doctor::examine_key;
 use mailrook_mailauth::{
     DkimAlgorithm, DkimKeyError, DkimKeyState, DkimSelectorKey, DomainDkimKeys,
 };
-use mailrook_store_api::meta::{MetaAnswer, MetaCommand, MetaQuery, MetaRefusal};
+use mailrook_store_api::meta::{MetaCommand, MetaRefusal};
 use mailrook_types::{Domain, Timestamp};
 use tokio::sync::Mutex;
 
 use super::{
     records::{SiteHost, host_spf_records, mx_hosts, publish},
-    request_handler::{AdminError, AdminResult, DONE, RequestHandler, unexpected_answer},
+    request_handler::{AdminError, AdminResult, DONE, RequestHandler},
 };
 
-/// Keys are read, changed and written as a whole: one after the other, as far as this node's admins are concerned. Of two who do so at
-/// different nodes in the same moment the later one wins, which `mailrook dkim list` shows.
+/// Serializes the read-modify-write of a domain's keys on this node. If administrators change them
+/// on different nodes at the same time, the last write wins; `mailrook dkim list` shows the result.
 static CHANGING: Mutex<()> = Mutex::const_new(());
 
 fn algorithm_of(kind: DkimKeyKind) -> DkimAlgorithm {
@@ -78,12 +78,13 @@ impl RequestHandler {
                     .await
             }
             AdminRequest::DomainDns { domain } => self.records(&domain).await,
-            other => Err(AdminError::Internal(format!("nobody handles {other:?}"))),
+            other => Err(AdminError::Internal(format!("no handler for {other:?}"))),
         }
     }
 
-    /// Adds a domain, with keys of both kinds that sign at once. Until their records are published nobody can verify the signatures, and
-    /// takes the mail for unsigned, as it would be without them (RFC 6376 §6.1). A domain that was added before keeps the keys it has.
+    /// Adds a domain with an active DKIM key of each algorithm. Until the records are published,
+    /// receivers cannot verify the signatures and treat the mail as unsigned (RFC 6376 §6.1). An
+    /// existing domain keeps its keys.
     pub(super) async fn add_domain(&self, domain: Domain) -> AdminResult {
         let added = self.change(MetaCommand::AddDomain(domain.clone())).await?;
         match self.create_first_keys(&domain).await {
@@ -91,7 +92,8 @@ impl RequestHandler {
             Err(failure) => Ok(AdminReply::Noted {
                 done: true,
                 note: format!(
-                    "Its mail is not signed yet, as no keys could be made: {failure}. Say `mailrook dkim create {domain}`."
+                    "The domain's mail is not signed yet because DKIM key generation failed: \
+                     {failure}. Run `mailrook dkim create {domain}`."
                 ),
             }),
         }
@@ -106,19 +108,25 @@ impl RequestHandler {
         Ok(())
     }
 
-    /// Removes a domain, and its keys with it.
+    /// Removes a domain and its DKIM keys.
     pub(super) async fn remove_domain(&self, domain: Domain) -> AdminResult {
         let _turn = CHANGING.lock().await;
+        let had_scripts = !self.sieve.shared_scripts(Some(&domain)).await?.is_empty();
         let removed = self
             .change(MetaCommand::RemoveDomain(domain.clone()))
             .await?;
         let name = DomainDkimKeys::setting_name(&domain);
         self.change(MetaCommand::PutSetting { name, value: None })
             .await?;
+        if had_scripts {
+            let note = "Its Sieve scripts were deleted.".to_owned();
+            return Ok(AdminReply::Noted { done: true, note });
+        }
         Ok(removed)
     }
 
-    /// Makes keys. One signs at once if there is none of its kind that does; else it waits until it is published.
+    /// Generates DKIM keys. A new key is active at once if no key of its algorithm is active;
+    /// otherwise it waits to be published.
     async fn create_keys(
         &self,
         domain: &Domain,
@@ -126,7 +134,9 @@ impl RequestHandler {
         selector: Option<&str>,
     ) -> AdminResult {
         if kinds.is_empty() || kinds.len() > 2 {
-            return Err(AdminError::Invalid("one or two kinds of keys".to_owned()));
+            return Err(AdminError::Invalid(
+                "specify one or two key algorithms".to_owned(),
+            ));
         }
         let _turn = CHANGING.lock().await;
         let mut keys = self.keys(domain).await?;
@@ -146,7 +156,7 @@ impl RequestHandler {
                 true => DkimKeyState::Next,
                 false => DkimKeyState::Active,
             };
-            // An RSA key is half a second's work.
+            // Generating an RSA key takes half a second.
             let make = move || {
                 let made = keys.create(&selector, algorithm, state, now);
                 made.map(|()| keys)
@@ -170,7 +180,8 @@ impl RequestHandler {
         Ok(DONE)
     }
 
-    /// Mail that is signed with a key that nobody can see looks forged, and is refused where the domain's own DMARC record asks for that.
+    /// Checks that the key's record is visible in DNS. Mail signed with an unpublished key looks
+    /// forged, and is rejected if the domain's DMARC policy says so.
     async fn must_be_published(&self, domain: &Domain, selector: &str) -> Result<(), AdminError> {
         let keys = self.keys(domain).await?;
         let examined = self
@@ -180,7 +191,7 @@ impl RequestHandler {
             .map_err(AdminError::Unavailable)?;
         match examine_key(&examined.site, &keys, selector).await {
             Some(trouble) => Err(AdminError::Refused(format!(
-                "{trouble} If you know better: --unseen"
+                "{trouble} To skip this check, use --unseen"
             ))),
             None => Ok(()),
         }
@@ -193,16 +204,11 @@ impl RequestHandler {
         Ok(())
     }
 
-    /// A domain's keys.
+    /// Reads a domain's DKIM keys.
     pub(super) async fn keys(&self, domain: &Domain) -> Result<DomainDkimKeys, AdminError> {
-        let query = MetaQuery::Setting(DomainDkimKeys::setting_name(domain));
-        match self.directory.query(query).await? {
-            MetaAnswer::Setting(stored) => {
-                Ok(DomainDkimKeys::from_stored(domain, stored.as_deref())?)
-            }
-            // Not the answer itself: there may be keys in it.
-            _ => Err(unexpected_answer(&"no setting")),
-        }
+        let name = DomainDkimKeys::setting_name(domain);
+        let stored = self.directory.setting(&name).await?;
+        Ok(DomainDkimKeys::from_stored(domain, stored.as_deref())?)
     }
 
     async fn known_domain(&self, domain: &Domain) -> Result<(), AdminError> {
@@ -234,7 +240,8 @@ impl RequestHandler {
     }
 }
 
-/// A selector by date: a name that was used for another key may still be remembered.
+/// Returns an unused date-based selector. Reusing a name is unsafe because resolvers may have
+/// cached the old key.
 fn free_selector(keys: &DomainDkimKeys, algorithm: DkimAlgorithm, now: Timestamp) -> String {
     let date: String = now
         .rfc3339()

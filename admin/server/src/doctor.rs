@@ -1,4 +1,4 @@
-//! Requests to look whether all is right.
+//! Handler for `mailrook doctor` requests.
 
 use std::net::SocketAddr;
 
@@ -13,18 +13,21 @@ use mailrook_types::{Address, Domain};
 
 use super::request_handler::{AdminError, AdminResult, RequestHandler, unexpected_answer};
 
-/// Facts about the process that others can see, for the examination.
+/// Externally visible facts about the server, used as input to the checks.
 pub struct ExaminationInput {
-    /// Its names, addresses and certificate.
+    /// The server's names, addresses and certificate.
     pub site: SiteFacts,
     /// Address of each service; `None` for a unix socket.
     pub listeners: Vec<(&'static str, Option<SocketAddr>)>,
+    /// Configured services that have no listener, because another program was using their port.
+    pub skipped_services: Vec<&'static str>,
     /// Recipient of mail for this machine's users, if it is not the postmaster.
     pub local_mail_to: Option<Address>,
 }
 
 impl RequestHandler {
-    /// Looks at a domain, or else at this machine; `try_out` is a mail server to connect to.
+    /// Runs the checks for a domain, or for this machine if none is given. `try_out` is a remote
+    /// mail server for testing outbound connections.
     pub(super) async fn diagnose(
         &self,
         domain: Option<Domain>,
@@ -43,11 +46,11 @@ impl RequestHandler {
                     findings.extend(self.examine_recipients(&domain).await?);
                     findings
                 }
-                // The DNS can be asked all the same.
+                // The DNS checks can still run.
                 Err(AdminError::Unavailable(why)) => {
                     let mut findings = examine_domain(&examined.site, &domain, None).await;
                     let found = format!(
-                        "Whether mail for {domain} is taken, and what signs it, is not known now: {why}."
+                        "Cannot check whether {domain} is a local domain and has DKIM keys: {why}."
                     );
                     findings.push(Finding::new(Severity::Unknown, "domain", &domain, found));
                     findings
@@ -65,6 +68,7 @@ impl RequestHandler {
                 let running = RunningServerFacts {
                     status: &status,
                     listeners: examined.listeners,
+                    skipped_services: examined.skipped_services,
                     reporter: reporter.and_then(|registered| registered.keys.ok()),
                 };
                 let mut findings =
@@ -79,7 +83,7 @@ impl RequestHandler {
         Ok(AdminReply::Findings { findings })
     }
 
-    /// Checks that somebody gets what cron tells `root`.
+    /// Checks that mail for `root`, such as cron output, has a recipient.
     async fn local_mail(
         &self,
         hostname: &Domain,
@@ -89,7 +93,8 @@ impl RequestHandler {
             Some(reader) => Ok(reader),
             None => match local_domain(&*self.directory, hostname).await {
                 Ok(domain) => Address::parse(&format!("postmaster@{domain}")),
-                // Without a domain there is no mail at all, or the directory is away, of which others tell.
+                // Either there is no domain and so no mail, or the directory is unreachable, which
+                // other checks report.
                 Err(_) => return Ok(None),
             },
         };
@@ -102,15 +107,15 @@ impl RequestHandler {
             return Ok(None);
         }
         let text = format!(
-            "Nobody gets mail for root and other users of this machine: {reader} does not exist."
+            "Mail for root and other system users cannot be delivered: {reader} does not exist."
         );
         let finding = Finding::new(Severity::Warning, "local mail", hostname, text);
-        let advice = "Name somebody in the configuration, as in mail_to = \"admin@example.org\" under [local], or add the account.";
+        let advice = "Add the account, or set another recipient under [local], such as mail_to = \"admin@example.org\".";
         Ok(Some(finding.with_advice(advice)))
     }
 
     async fn registered(&self, domain: &Domain) -> Result<ServerDomainFacts, AdminError> {
-        // Every domain here has a postmaster (RFC 5321 §4.5.1).
+        // Every local domain has a postmaster (RFC 5321 §4.5.1).
         let postmaster = Address::parse(&format!("postmaster@{domain}"));
         let postmaster = postmaster.map_err(|error| AdminError::Invalid(error.to_string()))?;
         let is_ours = self.directory.resolve(&postmaster).await? != RecipientResolution::NotLocal
@@ -127,7 +132,7 @@ impl RequestHandler {
             Ok(other) => return Err(unexpected_answer(&other)),
             Err(error) => Err(error.to_string()),
         };
-        // Without them, the other checks are worth as much.
+        // The other checks are still useful without the expected records.
         let records = match self.records(domain).await {
             Ok(AdminReply::Records { records }) if is_ours => records,
             _ => Vec::new(),

@@ -1,22 +1,24 @@
-//! The answering side of the administration: JSON over HTTP on a socket in the data directory that only the server's user can
-//! open, and if asked for on loopback, behind a token.
+//! Server side of the admin API: JSON over HTTP on a Unix socket in the data directory that only
+//! the server's user can open, and optionally on a loopback port with token authentication.
 //!
-//! *Architecture Invariant:* requests are carried out against the traits of the store and of the host process. This crate starts
-//! nothing and knows no database.
+//! *Architecture Invariant:* requests are handled through the traits of the store and of the host
+//! process. This crate starts nothing and depends on no database.
 
+mod account_import;
 mod account_pins;
 mod admin_listener;
 mod admin_service;
 mod app_passwords;
 mod auto_rebalance;
+mod backends;
 mod backup;
 mod bayes;
 mod browser_sessions;
-mod client_drain;
 mod cluster;
 mod dkim;
 mod doctor;
 mod lockout;
+mod migration;
 mod moves;
 mod node_name;
 mod queue;
@@ -27,6 +29,7 @@ mod request_handler;
 mod restore;
 mod sessions;
 mod shares;
+mod sieve;
 mod special_use;
 mod staged_accounts;
 #[cfg(test)]
@@ -36,11 +39,11 @@ pub use admin_listener::AdminListener;
 pub use admin_service::{AdminEntryPoint, StartupHost};
 pub use auto_rebalance::{AUTO_REBALANCE_TICK, AutoRebalancer, fetch_auto_rebalance};
 pub use backup::BackupHost;
-pub use client_drain::ClientDrain;
 pub use doctor::ExaminationInput;
+pub use migration::MigrationHost;
 pub use node_name::find_node;
 pub use queue::{ShardQueueSummaries, queue_status};
 pub use records::{PublicSite, mx_hosts};
 pub use request_handler::{AdminError, ClusterHost, RequestHandler, ServerHost};
-pub use sessions::{AccountLoads, SESSION_PAGE, SessionFilter, SessionHost, SessionTarget};
+pub use sessions::{AccountLoads, SessionHost};
 pub use staged_accounts::unfinished_restores;

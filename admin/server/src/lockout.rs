@@ -1,7 +1,8 @@
 //! Locking an intruder out of an account.
 //!
-//! The account is disabled while its credentials are replaced, so that the intruder cannot add one behind the sweep. An
-//! interrupted lockout therefore leaves the account disabled, and never open to the intruder.
+//! The account is disabled while its credentials are replaced, so that the intruder cannot add a
+//! new one in the meantime. An interrupted lockout therefore leaves the account disabled, never
+//! open to the intruder.
 
 use mailrook_admin_api::{
     AccountLockout, AdminReply, AdminRequest, CHANGED_MAX, DeliveryState, FIRST_PASSWORD,
@@ -22,7 +23,7 @@ impl RequestHandler {
     pub(super) async fn lock_out(&self, address: &Address, password: &Secret) -> AdminResult {
         let record = self.known_account(address).await?;
         let address = &record.address;
-        // With a new salt, as no other password stays.
+        // Use a new salt, since no other password is kept.
         let hashed = hash_password(
             &self.hashing,
             None,
@@ -43,21 +44,25 @@ impl RequestHandler {
             held_jobs: 0,
             sending_jobs: 0,
             shares: Vec::new(),
+            turned_off: Vec::new(),
             failures: Vec::new(),
         };
-        // Requests under way end meanwhile, and sessions that logged in again at once.
+        // Wait for in-flight requests to finish, and for sessions that logged in again immediately
+        // to close.
         tokio::time::sleep(REVOCATION_DELAY_MAX).await;
         let interrupted = |error: AdminError| {
             AdminError::Unavailable(format!(
-                "{address} is disabled, but its credentials are not all replaced; repeat the command, then run `mailrook account enable {address}`: {error}"
+                "{address} is disabled, but not all of its credentials were replaced; retry the \
+                 command, then run `mailrook account enable {address}`: {error}"
             ))
         };
-        // Nodes of an older version follow no revocation log, and have to be told.
+        // Nodes of an older version do not follow the revocation log and must be notified directly.
         let late = self.end_sessions_of(address.clone(), SessionEndMessage::default());
         lockout.sessions.unreached = late.await.map_err(interrupted)?.unreached;
         let replaced = self.replace_credentials(address, credential, &mut lockout);
         replaced.await.map_err(interrupted)?;
-        // From here on the caller must learn the result, as the new password is in force.
+        // The new password is now in effect, so the caller must get the result even if later steps
+        // fail.
         if record.enabled
             && let Err(error) = self.set_enabled(address, true).await
         {
@@ -66,6 +71,11 @@ impl RequestHandler {
                 .push(format!("the account may still be disabled: {error}"));
         } else {
             lockout.account.enabled = record.enabled;
+        }
+        // A forwarding rule would keep sending the user's mail to the intruder.
+        if let Err(error) = self.stop_sieve(record.id, &mut lockout.turned_off).await {
+            let failure = format!("forwarding or a Sieve script may still be active: {error}");
+            lockout.failures.push(failure);
         }
         if let Err(error) = self.hold_queued_mail(address, &mut lockout).await {
             lockout
@@ -112,7 +122,8 @@ impl RequestHandler {
                 lockout.removed_passwords.push(name.clone());
             }
         }
-        // The new password opens no more than an old one did. An account that has only tokens or app passwords gets none.
+        // The new password grants no more access than an old one did. An account with only tokens
+        // or app passwords gets no password.
         let passwords = || record.credentials.iter();
         let model = passwords()
             .find(|known| known.scopes.is_empty())

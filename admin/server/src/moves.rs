@@ -1,4 +1,4 @@
-//! Requests about accounts that move from shard to shard.
+//! Handlers for requests to move accounts between shards.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -19,11 +19,11 @@ use super::{
     request_handler::{AdminError, AdminResult, DONE, PAGE, RequestHandler, unexpected_answer},
 };
 
-/// Accounts whose addresses are looked up at a time.
+/// Number of account addresses looked up concurrently.
 const NAMES_AT_ONCE: usize = 32;
 
 impl RequestHandler {
-    /// Has accounts move, or says which would.
+    /// Moves accounts, or in a dry run reports which would move.
     pub(super) async fn move_accounts(
         &self,
         users: Vec<Address>,
@@ -31,12 +31,12 @@ impl RequestHandler {
         dry_run: bool,
     ) -> AdminResult {
         if users.is_empty() || users.len() > MOVES_PER_COMMAND_MAX {
-            let text = format!("1 to {MOVES_PER_COMMAND_MAX} accounts move at once");
+            let text = format!("one command can move 1 to {MOVES_PER_COMMAND_MAX} accounts");
             return Err(AdminError::Invalid(text));
         }
         let mut targets = self.targets(&to).await?;
         let mut wanted: BTreeMap<ShardId, Vec<AccountRecord>> = BTreeMap::new();
-        // Nothing is asked for before all of it is known to make sense.
+        // Validate all accounts before requesting any move.
         for user in users {
             let record = *self.known_account(&user).await?;
             let to = targets.for_one(record.shard);
@@ -53,7 +53,7 @@ impl RequestHandler {
         Ok(AdminReply::MovesAsked { asked })
     }
 
-    /// The shards that accounts may go to, and how many accounts each has.
+    /// Returns the eligible target shards with their account counts.
     async fn targets(&self, to: &AccountMoveTarget) -> Result<TargetShards, AdminError> {
         let status = self.require_moves().await?;
         let all = self.shards().await?;
@@ -75,10 +75,12 @@ impl RequestHandler {
         if counts.is_empty() {
             let text = match to {
                 AccountMoveTarget::Shard(number) => format!(
-                    "there is no shard {number} that has accounts; `mailrook status` shows the shards"
+                    "shard {number} does not exist or cannot hold accounts; `mailrook status` lists the shards"
                 ),
                 AccountMoveTarget::Node(name) => {
-                    format!("{name} leads no shard just now: name a shard, as in `--to shard:3`")
+                    format!(
+                        "{name} leads no shard (a witness never does): name a shard, such as `--to shard:3`"
+                    )
                 }
             };
             return Err(AdminError::Refused(text));
@@ -86,20 +88,21 @@ impl RequestHandler {
         Ok(TargetShards(counts))
     }
 
-    /// Insists that all nodes know what a move is.
+    /// Fails unless the cluster's feature level supports account moves.
     pub(super) async fn require_moves(&self) -> Result<ClusterStatus, AdminError> {
         let status = self.cluster_status().await?;
         if status.feature_level < LEVEL_ACCOUNT_MOVES {
             let now = status.feature_level;
             let text = format!(
-                "accounts move from feature level {LEVEL_ACCOUNT_MOVES} on, and the cluster is at {now}: once every node runs a version that knows it, say `mailrook cluster upgrade`"
+                "moving accounts requires feature level {LEVEL_ACCOUNT_MOVES}, but the cluster is \
+                 at {now}: upgrade every node, then run `mailrook cluster upgrade`"
             );
             return Err(AdminError::Refused(text));
         }
         Ok(status)
     }
 
-    /// The shards that accounts are put on, with how many each has.
+    /// Returns the shards that can hold accounts, with their account counts.
     pub(super) async fn shards(&self) -> Result<Vec<(ShardId, u64)>, AdminError> {
         match self.directory.query(MetaQuery::Shards).await? {
             MetaAnswer::Shards(shards) => Ok(shards),
@@ -133,16 +136,21 @@ impl RequestHandler {
         Ok(all)
     }
 
-    /// Records who places the accounts, and requests their moves.
+    /// Requests the account moves, and records the initiator of each accepted move.
     pub(super) async fn place(
         &self,
         records: Vec<AccountRecord>,
         to: ShardId,
         placed_by: PlacedBy,
     ) -> Result<Vec<AccountMoveRequest>, AdminError> {
-        let accounts = records.iter().map(|record| record.id).collect();
-        self.record_placed_by(accounts, placed_by).await?;
-        self.ask_for_moves(records, to).await
+        let accounts: Vec<AccountId> = records.iter().map(|record| record.id).collect();
+        let asked = self.ask_for_moves(records, to).await?;
+        let placed = (accounts.into_iter().zip(&asked))
+            .filter(|(_, asked)| asked.outcome != AccountMoveRequestOutcome::MovesElsewhere)
+            .map(|(account, _)| account)
+            .collect();
+        self.record_placed_by(placed, placed_by).await?;
+        Ok(asked)
     }
 
     async fn ask_for_moves(
@@ -189,12 +197,12 @@ impl RequestHandler {
         self.moves_reply(moves).await
     }
 
-    /// Those of them that are known.
+    /// Returns the moves with these IDs, skipping unknown IDs.
     pub(super) async fn show_moves(&self, ids: Vec<u64>) -> AdminResult {
         self.require_moves().await?;
         let mut left: BTreeSet<u64> = ids.into_iter().collect();
         let mut moves = Vec::with_capacity(left.len());
-        // Those that were asked for together have ids beside each other: one look, as a rule.
+        // Moves requested together have consecutive IDs, so one query usually suffices.
         while let (Some(first), Some(last)) = (left.first(), left.last()) {
             let limit = u32::try_from((last - first).saturating_add(1)).unwrap_or(PAGE);
             let limit = limit.min(PAGE);
@@ -230,32 +238,17 @@ impl RequestHandler {
     }
 
     async fn info_of(&self, of: AccountMove) -> Result<AccountMoveInfo, AdminError> {
-        let query = MetaQuery::AccountById(of.account);
-        match self.directory.query(query).await? {
-            MetaAnswer::Account(record) => Ok(move_info(&of, record.map(|record| record.address))),
-            other => Err(unexpected_answer(&other)),
-        }
+        let record = self.directory.account_by_id(of.account).await?;
+        Ok(move_info(&of, record.map(|record| record.address)))
     }
 
     async fn setting_number(&self, name: &str) -> Result<Option<u64>, AdminError> {
-        let value = self.setting(name).await?;
-        let text = value.and_then(|value| String::from_utf8(value).ok());
+        let text = self.directory.text_setting(name).await?;
         Ok(text.and_then(|text| text.parse().ok()))
     }
 
-    pub(super) async fn setting(&self, name: &str) -> Result<Option<Vec<u8>>, AdminError> {
-        match self
-            .directory
-            .query(MetaQuery::Setting(name.to_owned()))
-            .await?
-        {
-            MetaAnswer::Setting(value) => Ok(value),
-            other => Err(unexpected_answer(&other)),
-        }
-    }
-
     pub(super) async fn pause_moves(&self, ids: Vec<u64>, paused: bool) -> AdminResult {
-        // Programs of before would stop at such a command.
+        // Nodes of an older version would halt on this command.
         self.require_moves().await?;
         if ids.is_empty() {
             let name = SETTING_MOVES_PAUSED.to_owned();
@@ -295,11 +288,12 @@ impl RequestHandler {
     }
 }
 
-/// Shards that accounts may go to, with how many accounts each has or is to have.
+/// Eligible target shards, with their account counts including planned moves.
 struct TargetShards(BTreeMap<ShardId, u64>);
 
 impl TargetShards {
-    /// Chooses the shard for an account that is on `shard`: that one if it is a target, else the emptiest.
+    /// Chooses the target for an account on `shard`: the same shard if it is eligible, otherwise
+    /// the one with the fewest accounts.
     fn for_one(&mut self, shard: ShardId) -> ShardId {
         if self.0.contains_key(&shard) {
             return shard;

@@ -1,14 +1,14 @@
-//! Finds the node that an admin names.
+//! Resolves node names given by an administrator.
 
 use super::AdminError;
 
-/// Names in an error; who has more nodes has `node list`.
+/// Maximum number of node names in an error message; `node list` shows the rest.
 const NAMED_MAX: usize = 10;
 
-/// The one of `nodes` that is `given`: by its whole name, or by the first label of it, where no other has the same.
+/// Finds the node whose full name is `given`, or whose first label matches it unambiguously.
 ///
 /// # Errors
-/// There is none, or more than one. Says which there are.
+/// No node or several nodes match. The error lists the candidates.
 pub fn find_node<T>(
     nodes: impl IntoIterator<Item = T>,
     name: impl Fn(&T) -> &str,
@@ -34,14 +34,13 @@ pub fn find_node<T>(
         Some(node) => {
             nodes.push(node);
             let text = format!(
-                "{given:?} may be any of {}: say the whole name",
+                "{given:?} is ambiguous and matches {}: use the full name",
                 names(&nodes)
             );
             Err(AdminError::Refused(text))
         }
         None => {
-            let text =
-                format!("there is no node {given:?}; `mailrook node list` shows them: {all}");
+            let text = format!("there is no node {given:?}; `mailrook node list` shows: {all}");
             Err(AdminError::Refused(text))
         }
     }

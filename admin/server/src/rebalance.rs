@@ -1,8 +1,9 @@
-//! Evening out what the shards hold, and what is asked of them.
+//! Rebalancing of storage and request load across shards.
 //!
-//! A plan is a list of moves, made of what every account holds now and what the nodes have counted that it asks for; carrying it out is
-//! asking for those moves, which then are listed, throttled, paused and cancelled like any others. Which node leads a shard is evened
-//! out all the time by the placement.
+//! A plan is a list of account moves, computed from each account's size and the request load that
+//! the nodes have measured. Executing the plan requests those moves, which can then be listed,
+//! throttled, paused and cancelled like any others. Leadership is balanced separately and
+//! continuously by placement.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -18,10 +19,10 @@ use super::{
     sessions::AccountLoads,
 };
 
-/// Questions to shards that are under way at a time.
+/// Maximum number of concurrent shard queries.
 const ASKED_AT_ONCE: usize = 16;
 
-/// All accounts, and the shards that they may be on.
+/// All accounts, and the shards that can hold them.
 pub(super) struct AccountLoadView {
     pub(super) shards: BTreeSet<ShardId>,
     pub(super) accounts: Vec<AccountUsage>,
@@ -29,20 +30,22 @@ pub(super) struct AccountLoadView {
 }
 
 impl RequestHandler {
-    /// Evens out the shards, or says which moves that would be.
+    /// Rebalances accounts across shards, or only returns the plan.
     pub(super) async fn rebalance(&self, plan_only: bool) -> AdminResult {
         self.require_moves().await?;
         if self.moves_pending().await? && !plan_only {
-            let text = "accounts are moving already: `mailrook mailbox move list` shows them; rebalance once they have arrived";
+            let text = "account moves are already in progress (see `mailrook mailbox move list`); rebalance \
+             after they finish";
             return Err(AdminError::Refused(text.to_owned()));
         }
         let counted = self.host.sessions().loads().await;
-        // A part of the load is worse than none: shards would look idle whose clients are at a node that did not answer.
+        // Partial load data is worse than none: shards whose clients are on an unreachable node
+        // would look idle.
         let is_known = counted.unreached.is_empty();
         let known = is_known.then_some(&counted);
         let weighed = self.weigh_all(known).await?;
         let (shards, accounts) = (weighed.shards.clone(), weighed.accounts.clone());
-        // Milliseconds, of a million accounts seconds.
+        // Planning usually takes milliseconds, but seconds for a million accounts.
         let planning = tokio::task::spawn_blocking(move || {
             plan_account_moves(&shards, &accounts, MOVES_PER_COMMAND_MAX)
         });
@@ -58,7 +61,7 @@ impl RequestHandler {
         })
     }
 
-    /// Asks for the moves, or says what they would be.
+    /// Requests the planned moves, or only reports them.
     async fn carry_out(
         &self,
         weighed: &AccountLoadView,
@@ -78,7 +81,7 @@ impl RequestHandler {
         for (to, (records, whys)) in by_target {
             let asked = match plan_only {
                 true => self.would_move(records, to).await?,
-                false => self.place(records, to, PlacedBy::Balancer).await?,
+                false => self.place(records, to, PlacedBy::Rebalance).await?,
             };
             moves.extend(asked.into_iter().zip(whys).map(|(mut asked, why)| {
                 asked.why = Some(why);
@@ -110,7 +113,7 @@ impl RequestHandler {
         }
     }
 
-    /// All accounts, with what each holds and asks for.
+    /// Collects the size and request load of every account.
     pub(super) async fn weigh_all(
         &self,
         counted: Option<&AccountLoads>,
@@ -155,7 +158,7 @@ impl RequestHandler {
     }
 }
 
-/// Load of the shards, at this moment and once all has moved that is planned.
+/// Computes each shard's load now and after the planned moves.
 fn loads(
     weighed: &AccountLoadView,
     planned: &[PlannedAccountMove],

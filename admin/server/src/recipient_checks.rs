@@ -7,10 +7,10 @@ use mailrook_types::{Address, Domain};
 
 use super::request_handler::{AdminError, PAGE, RequestHandler, unexpected_answer};
 
-/// Concurrent lookups, which share their read barriers.
+/// Number of concurrent directory lookups; concurrent reads share a read barrier.
 const LOOKUPS_AT_ONCE: usize = 64;
 
-/// Dangling targets that are listed one by one.
+/// Maximum number of dangling alias targets listed individually.
 const LISTED_MAX: usize = 20;
 
 impl RequestHandler {
@@ -34,7 +34,7 @@ impl RequestHandler {
         }
         let dangling = self.dangling_targets(domain).await?;
         for (alias, target) in dangling.iter().take(LISTED_MAX) {
-            let found = format!("The alias {alias} leads to {target}, which does not exist.");
+            let found = format!("The alias {alias} points to {target}, which does not exist.");
             let finding = Finding::new(Severity::Warning, "alias", domain, found);
             findings.push(finding.with_advice(format!("mailrook alias remove {alias} {target}")));
         }
@@ -48,7 +48,8 @@ impl RequestHandler {
         Ok(findings)
     }
 
-    /// Pairs of an alias and a local target that is neither an account nor an alias.
+    /// Finds the aliases with a local target that is neither an account nor an alias, as (alias,
+    /// target) pairs.
     async fn dangling_targets(
         &self,
         domain: &Domain,

@@ -1,35 +1,39 @@
-//! Records that a domain publishes in the DNS, so that its mail arrives, is believed, and its users' programs find the servers.
+//! DNS records that a domain publishes so that it receives mail, its outbound mail authenticates,
+//! and mail clients find the servers.
 
 use mailrook_admin_api::{DnsRecord, ServerStatus};
 use mailrook_mailauth::{DkimKeyError, DkimKeyState, DomainDkimKeys};
 use mailrook_types::{Domain, NodeRole};
 
-/// Service for other systems' mail, as `[listen]` calls it.
+/// Name in `[listen]` of the service for mail from remote hosts.
 const SMTP: &str = "smtp";
 
-/// Services that mail programs look for (RFC 6186, RFC 8314 §5.1), with priority and port: with TLS from the first byte first.
-const SERVICES: [(&str, u8, u16); 6] = [
+/// Services that mail clients discover by SRV record (RFC 6186, RFC 8314 §5.1, RFC 5804 §1.8),
+/// with priority and port. Implicit TLS is preferred.
+const SERVICES: [(&str, u8, u16); 7] = [
     ("submissions", 0, 465),
     ("submission", 10, 587),
     ("imaps", 0, 993),
     ("imap", 10, 143),
     ("pop3s", 20, 995),
     ("pop3", 30, 110),
+    ("managesieve", 0, 4190),
 ];
 
-/// A host of the site.
+/// One of the site's mail servers, with its services.
 pub(super) struct SiteHost {
     pub name: Domain,
-    /// Its services, as `[listen]` calls them.
+    /// The host's services, named as in `[listen]`.
     pub services: Vec<String>,
 }
 
 impl SiteHost {
-    /// Those that are known to the node with this status, itself first.
+    /// Lists the hosts in a node's status, starting with that node.
     pub fn all(status: ServerStatus) -> Vec<SiteHost> {
         let listeners = status.listeners.into_iter();
         let own: Vec<String> = listeners.map(|listener| listener.service).collect();
-        // What a site does without, such as POP3, it does without at each node: this one knows it of its own roles.
+        // Assume that a service disabled on this node, such as POP3, is disabled on all nodes. This
+        // node can only tell for its own roles.
         let is_offered = |service: &str, role: NodeRole| {
             let of_role = |own: &String| NodeRole::for_service(own) == Some(role);
             !own.iter().any(of_role) || own.iter().any(|own| own == service)
@@ -39,7 +43,7 @@ impl SiteHost {
             services: own.clone(),
         }];
         for node in status.cluster.into_iter().flat_map(|cluster| cluster.nodes) {
-            // A node's name is its name in the DNS unless somebody gave it another one.
+            // A node's name is its DNS name unless a different name was configured.
             let Ok(name) = Domain::parse(&node.name) else {
                 continue;
             };
@@ -63,18 +67,18 @@ impl SiteHost {
         self.services.iter().any(|served| served == service)
     }
 
-    /// True if mail leaves from there: whoever takes some in sends, too.
+    /// True if the host sends outbound mail, as every host that accepts mail does.
     fn sends(&self) -> bool {
         let mut services = self.services.iter();
         services.any(|service| NodeRole::for_service(service) == Some(NodeRole::Front))
     }
 }
 
-/// Hosts of the site that take mail from other systems, in the same order at every node.
+/// Hosts that accept mail from remote hosts, in the same order on every node.
 pub fn mx_hosts(mut status: ServerStatus) -> Vec<Domain> {
     let nodes = status.cluster.iter_mut();
     for node in nodes.flat_map(|cluster| &mut cluster.nodes) {
-        // A node that hands over its copies takes mail until it is removed.
+        // A node that is draining its replicas accepts mail until it is removed.
         if node.state == "draining" {
             node.state = "active".to_owned();
         }
@@ -86,28 +90,30 @@ pub fn mx_hosts(mut status: ServerStatus) -> Vec<Domain> {
     names
 }
 
-/// Public HTTPS site, which serves documents about each domain.
+/// Public HTTPS site, which serves each domain's autoconfiguration files and MTA-STS policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicSite {
-    /// Name that leads to it.
+    /// Host name of the site.
     pub host: Domain,
-    /// Mode of the MTA-STS policies; `None` if it has none.
+    /// Mode of the MTA-STS policies; `None` if none are served.
     pub mta_sts: Option<&'static str>,
 }
 
-/// Hosts under a domain's name that lead to the site.
+/// Subdomain labels under each mail domain that resolve to the public HTTPS site.
 const AUTOCONFIG: &str = "autoconfig";
 const MTA_STS: &str = "mta-sts";
 
 impl PublicSite {
-    /// Hosts of the documents about a domain, each of which needs a certificate.
+    /// Host names that serve a domain's autoconfiguration files and MTA-STS policy; each needs a
+    /// certificate.
     pub fn document_hosts(&self, domain: &Domain) -> Vec<Domain> {
         let prefixes = [Some(AUTOCONFIG), self.mta_sts.map(|_| MTA_STS)];
         let host = |prefix| Domain::parse(&format!("{prefix}.{domain}")).ok();
         prefixes.into_iter().flatten().filter_map(host).collect()
     }
 
-    /// Records that lead to the documents about a domain whose mail `mx_hosts` take.
+    /// DNS records for the autoconfiguration and MTA-STS policy of a domain whose MX hosts are
+    /// `mx_hosts`.
     pub(super) fn records(&self, domain: &Domain, mx_hosts: &[Domain]) -> Vec<DnsRecord> {
         let alias = |prefix: &str, purpose: &str| DnsRecord {
             name: format!("{prefix}.{domain}"),
@@ -118,37 +124,40 @@ impl PublicSite {
         let mut records = vec![
             alias(
                 AUTOCONFIG,
-                "where Thunderbird and others find the servers; needs a certificate for this name",
+                "autoconfiguration for Thunderbird and other mail clients; needs a certificate for this name",
             ),
             DnsRecord {
                 name: format!("_autodiscover._tcp.{domain}"),
                 kind: "SRV".to_owned(),
                 value: format!("0 1 443 {}.", self.host),
-                purpose: "where Outlook finds the servers".to_owned(),
+                purpose: "Autodiscover for Outlook".to_owned(),
             },
             // RFC 8620 §2.2
             DnsRecord {
                 name: format!("_jmap._tcp.{domain}"),
                 kind: "SRV".to_owned(),
                 value: format!("0 1 443 {}.", self.host),
-                purpose: "where JMAP clients find the servers".to_owned(),
+                purpose: "service discovery for JMAP clients".to_owned(),
             },
         ];
         if let Some(mode) = self.mta_sts {
-            let purpose = "where others read that mail comes over verified TLS (MTA-STS); needs a certificate for this name";
+            let purpose = "host of the MTA-STS policy, which asks senders to use verified TLS; needs a \
+             certificate for this name";
             records.push(alias(MTA_STS, purpose));
             records.push(DnsRecord {
                 name: format!("_mta-sts.{domain}"),
                 kind: "TXT".to_owned(),
                 value: format!("v=STSv1; id={}", policy_id(mode, mx_hosts)),
-                purpose: "tells them to read it again; changes with the policy".to_owned(),
+                purpose:
+                    "MTA-STS policy ID; changes with the policy, so that senders fetch it again"
+                        .to_owned(),
             });
         }
         records
     }
 }
 
-/// Id of an MTA-STS policy, which depends on what the policy says (RFC 8461 §3.1: up to 32 letters and digits).
+/// ID of an MTA-STS policy, derived from its content (RFC 8461 §3.1: up to 32 letters and digits).
 fn policy_id(mode: &str, hosts: &[Domain]) -> String {
     let mut hasher = blake3::Hasher::new();
     hasher.update(mode.as_bytes());
@@ -168,14 +177,14 @@ pub(super) fn host_spf_records(domain: &Domain, hosts: &[SiteHost]) -> Vec<DnsRe
         .map(|host| DnsRecord {
             name: host.name.to_string(),
             kind: "TXT".to_owned(),
-            // Any node may send a bounce that another one wrote.
+            // Any node may send a bounce that another node generated.
             value: format!("v=spf1 a redirect={domain}"),
-            purpose: "SPF for this server's hostname, which its bounces come from".to_owned(),
+            purpose: "SPF for this server's hostname, which applies to its bounces".to_owned(),
         })
         .collect()
 }
 
-/// All records of a domain that `hosts` serve.
+/// Returns all DNS records for a domain that `hosts` serve.
 pub(super) fn publish(
     keys: &DomainDkimKeys,
     hosts: &[SiteHost],
@@ -194,7 +203,7 @@ pub(super) fn publish(
             own.clone(),
             "MX",
             format!("10 {}.", host.name),
-            "where its mail goes",
+            "mail server for the domain (MX)",
         ));
     }
     let others = hosts
@@ -202,17 +211,16 @@ pub(super) fn publish(
         .filter(|host| host.sends() && !host.serves(SMTP));
     let others: String = others.map(|host| format!(" a:{}", host.name)).collect();
     let spf = format!("v=spf1 mx{others} -all");
-    let purpose =
-        "who may send its mail (SPF): this site's servers, and nobody else; add others before -all";
+    let purpose = "hosts allowed to send the domain's mail (SPF): only this site's servers; add others before -all";
     records.push(record(own.clone(), "TXT", spf, purpose));
     for key in keys.keys() {
         let purpose = match key.state {
             DkimKeyState::Next => {
-                "a key that is to sign its mail (DKIM); once this can be seen: mailrook dkim activate"
+                "next DKIM signing key; once this record is visible in DNS, run: mailrook dkim activate"
             }
-            DkimKeyState::Active => "a key that signs its mail (DKIM)",
+            DkimKeyState::Active => "active DKIM signing key",
             DkimKeyState::Retired => {
-                "a key that signed its mail (DKIM), some of which is still on its way; a week later: mailrook dkim remove"
+                "retired DKIM key, kept for mail still in transit; after a week, run: mailrook dkim remove"
             }
         };
         records.push(record(
@@ -223,10 +231,11 @@ pub(super) fn publish(
         ));
     }
     let policy = format!("v=DMARC1; p=none; rua=mailto:postmaster@{domain}");
-    let purpose = "what becomes of mail that is neither (DMARC); p=quarantine once the reports show no mail of yours";
+    let purpose = "policy for mail that passes neither SPF nor DKIM (DMARC); use p=quarantine once reports show \
+     that none of your mail fails";
     records.push(record(format!("_dmarc.{domain}"), "TXT", policy, purpose));
     let reports = format!("v=TLSRPTv1; rua=mailto:postmaster@{domain}");
-    let purpose = "where others report that they could not encrypt (TLSRPT)";
+    let purpose = "address for reports of TLS failures (TLSRPT)";
     records.push(record(
         format!("_smtp._tls.{domain}"),
         "TXT",
@@ -236,9 +245,12 @@ pub(super) fn publish(
     for (service, priority, port) in SERVICES {
         for host in hosts.iter().filter(|host| host.serves(service)) {
             let value = format!("{priority} 1 {port} {}.", host.name);
-            let purpose = "where mail programs find the servers (RFC 6186)";
+            let (label, purpose) = match service {
+                "managesieve" => ("sieve", "service discovery for Sieve editors (RFC 5804)"),
+                _ => (service, "service discovery for mail clients (RFC 6186)"),
+            };
             records.push(record(
-                format!("_{service}._tcp.{domain}"),
+                format!("_{label}._tcp.{domain}"),
                 "SRV",
                 value,
                 purpose,
@@ -274,7 +286,7 @@ mod tests {
         let hosts = [
             host("mx1.example.net", &["smtp", "submissions"]),
             host("mx2.example.net", &["smtp"]),
-            host("imap.example.net", &["imaps", "http"]),
+            host("imap.example.net", &["imaps", "managesieve", "http"]),
             host("out.example.net", &["submission"]),
         ];
         let site = PublicSite {
@@ -297,6 +309,7 @@ mod tests {
             &format!("s1._domainkey.example.org.      IN TXT \"{key}\""),
             "_submissions._tcp.example.org.  IN SRV 0 1 465 mx1.example.net.",
             "_imaps._tcp.example.org.        IN SRV 0 1 993 imap.example.net.",
+            "_sieve._tcp.example.org.        IN SRV 0 1 4190 imap.example.net.",
             "_jmap._tcp.example.org.         IN SRV 0 1 443 mail.example.net.",
             "mta-sts.example.org.            IN CNAME mail.example.net.",
         ];
@@ -305,7 +318,7 @@ mod tests {
         }
         // Nobody is sent to where nobody listens.
         let counted = |kind: &str| text.matches(kind).count();
-        assert_eq!((counted(" MX "), counted(" SRV ")), (2, 5));
+        assert_eq!((counted(" MX "), counted(" SRV ")), (2, 6));
         assert!(
             text.lines()
                 .all(|line| line.starts_with([';', 'a', 'e', 'm', 's', '_']))

@@ -1,4 +1,4 @@
-//! Carries out admin requests against the store's traits.
+//! Handles admin requests through the store's traits.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,6 +12,7 @@ use mailrook_auth::hash_password;
 use mailrook_bayes::JunkClassifier;
 use mailrook_net::{BlockingPool, PoolOverloaded};
 use mailrook_sender::DsnGenerator;
+use mailrook_sieve_store::SieveStore;
 use mailrook_store_api::{
     AccountDirectory, MailQueue, Mailstore, SharedTables, StoreError,
     meta::{
@@ -26,26 +27,26 @@ use super::{
     backup::BackupHost, doctor::ExaminationInput, records::PublicSite, sessions::SessionHost,
 };
 
-/// Records in one reply; who wants more asks for those after the last.
+/// Maximum records per reply. Clients request the next page with `after`.
 pub(super) const PAGE: u32 = 1000;
 
-/// Process that the requests are about.
+/// Interface to the running server process.
 pub trait ServerHost: Send + Sync + 'static {
-    /// In whose name senders are told what became of their mail.
+    /// Generator for the DSNs sent to senders.
     fn reporter(&self) -> DsnGenerator;
-    /// Its status.
+    /// Returns the server's status.
     fn status(&self) -> BoxFuture<'_, ServerStatus>;
-    /// Its status for frequent checks: the parts about the queue and the backups may be cached.
+    /// Returns the status for frequent checks; the queue and backup parts may be cached.
     fn cached_status(&self) -> BoxFuture<'_, ServerStatus> {
         self.status()
     }
-    /// Its fitness for clients, known without a request to anybody.
+    /// Returns the server's health, from local state only.
     fn health(&self) -> ServerHealth;
-    /// Facts that others can see of it, or the reason why they are not known.
+    /// Returns the input for the `doctor` checks, or the reason why it is unavailable.
     fn examined(&self) -> BoxFuture<'_, Result<ExaminationInput, String>>;
-    /// Sessions at this node and at others.
+    /// Returns the sessions of all nodes.
     fn sessions(&self) -> Arc<dyn SessionHost>;
-    /// Reads certificates and settings again; says what changed and what needs a restart.
+    /// Reloads certificates and settings, and reports what changed and what needs a restart.
     fn reload(&self) -> Result<ReloadResult, String>;
     /// Removes the logged errors from the status.
     fn clear_errors(&self);
@@ -61,23 +62,28 @@ pub trait ServerHost: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<String, AdminError>> {
         Box::pin(async {
             Err(AdminError::Refused(
-                "this server orders no certificates".to_owned(),
+                "this server does not order certificates".to_owned(),
             ))
         })
     }
-    /// Sets the time of the Raft logs back to the clock, and returns the number of groups that were ahead.
+    /// Resets the timestamps of the Raft logs to the current time, and returns the number of Raft
+    /// groups that were ahead.
     fn rewind_time(&self) -> BoxFuture<'_, Result<u32, AdminError>> {
         Box::pin(async { Ok(0) })
     }
     /// Erases deleted mail from the files of all nodes.
     fn erase_deleted(&self, _no_wait: bool) -> BoxFuture<'_, Result<ErasureReport, AdminError>> {
-        Box::pin(async { Err(AdminError::Refused("this server has no files".to_owned())) })
+        Box::pin(async {
+            Err(AdminError::Refused(
+                "this server has no data files".to_owned(),
+            ))
+        })
     }
-    /// Asks it to stop.
+    /// Requests a shutdown.
     fn stop(&self);
     /// Public site of the cluster, if this node serves it.
     fn public_site(&self) -> Option<PublicSite>;
-    /// Its cluster; none of a node that is alone.
+    /// Returns the cluster; `None` on a standalone server.
     fn cluster(&self) -> Option<Arc<dyn ClusterHost>>;
     /// True if a `[[rewrite]]` rule accepts recipients of this domain.
     fn rewrites_domain(&self, _domain: &Domain) -> bool {
@@ -87,60 +93,67 @@ pub trait ServerHost: Send + Sync + 'static {
     fn has_route_for(&self, _domain: &Domain) -> bool {
         false
     }
-    /// Its backups; none once the store is closed.
+    /// Returns the migration service; `None` once the store is closed.
+    fn migrations(&self) -> Option<Arc<dyn crate::MigrationHost>> {
+        None
+    }
+    /// Returns the backup service; `None` once the store is closed.
     fn backups(&self) -> Option<Arc<dyn BackupHost>> {
         None
     }
 }
 
-/// Cluster that the requests are about.
+/// Interface to the cluster.
 pub trait ClusterHost: Send + Sync + 'static {
-    /// Its status; within seconds what this node knows by itself, if the directory cannot be reached.
+    /// Returns the cluster status. If the directory is unreachable, returns this node's local view
+    /// within seconds.
     fn status(&self) -> BoxFuture<'_, Result<ClusterStatus, LocalClusterView>>;
-    /// Compares all copies.
+    /// Compares the replicas of every shard.
     fn verify(&self) -> BoxFuture<'_, Result<Vec<ShardVerification>, StoreError>>;
-    /// A token that lets one node join, and until when it holds.
+    /// Creates a join token for one node, and returns it with its expiry time.
     fn token(&self, lifetime: Duration) -> BoxFuture<'_, Result<(Secret, Timestamp), AdminError>>;
-    /// Removes a node that is lost for good; `force` even if it can be reached.
+    /// Removes a permanently lost node; with `force`, even if it is reachable.
     fn replace(&self, name: String, force: bool) -> BoxFuture<'_, Result<(), AdminError>>;
-    /// Begins to rotate the CA.
+    /// Starts a rotation of the cluster's CA.
     fn rotate_ca(&self) -> BoxFuture<'_, Result<(), AdminError>>;
-    /// Raises the feature level to what all nodes know, and gives it.
+    /// Raises the feature level to the highest that all nodes support, and returns it.
     fn upgrade(&self) -> BoxFuture<'_, Result<u32, AdminError>>;
 }
 
-/// Handler of all admin requests. Clones share everything.
+/// Handler of all admin requests. Clones share the same state.
 #[derive(Clone)]
 pub struct RequestHandler {
     /// Accounts, domains and aliases.
     pub directory: Arc<dyn AccountDirectory>,
-    /// Their mail.
+    /// Mailboxes and messages.
     pub mailstore: Arc<dyn Mailstore>,
-    /// Tables that say who shares mailboxes with whom.
+    /// Cluster-wide tables that record mailbox shares.
     pub tables: Arc<dyn SharedTables>,
-    /// Mail under way to other systems.
+    /// The outbound queue.
     pub queue: Arc<dyn MailQueue>,
-    /// Hashes passwords.
+    /// Thread pool for password hashing.
     pub hashing: BlockingPool,
-    /// Junk classifier.
+    /// Spam classifier.
     pub bayes: Arc<JunkClassifier>,
-    /// The process.
+    /// Sieve scripts, vacation and forwarding.
+    pub sieve: SieveStore,
+    /// The server process.
     pub host: Arc<dyn ServerHost>,
 }
 
 /// Failure of a request.
 #[derive(Debug, Error)]
 pub enum AdminError {
-    /// The request is right, and cannot be carried out.
+    /// The request is well-formed but cannot be carried out.
     #[error("{0}")]
     Refused(String),
-    /// The request itself is wrong.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// Not now.
+    /// Temporary failure; the request can be retried.
     #[error("{0}")]
     Unavailable(String),
-    /// We are at fault.
+    /// Internal server error.
     #[error("{0}")]
     Internal(String),
 }
@@ -173,7 +186,7 @@ pub(super) type AdminResult = Result<AdminReply, AdminError>;
 pub(super) const DONE: AdminReply = AdminReply::Done { done: true };
 
 impl RequestHandler {
-    /// Carries out one request.
+    /// Handles one request.
     pub async fn handle(&self, request: AdminRequest) -> AdminResult {
         match request {
             AdminRequest::DomainAdd {
@@ -187,6 +200,30 @@ impl RequestHandler {
                 self.change(MetaCommand::SetCatchAll { domain, target })
                     .await
             }
+            AdminRequest::DomainBackend { domain, backend } => {
+                self.change(MetaCommand::SetDomainBackend { domain, backend })
+                    .await
+            }
+            AdminRequest::BackendAdd { name, settings } => {
+                self.put_backend(name, *settings, true).await
+            }
+            AdminRequest::BackendSet { name, settings } => {
+                self.put_backend(name, *settings, false).await
+            }
+            AdminRequest::BackendList => self.list_backends().await,
+            AdminRequest::BackendShow { name } => self.show_backend(&name).await,
+            AdminRequest::BackendCheck { name, user } => {
+                Box::pin(self.check_backend(&name, user)).await
+            }
+            AdminRequest::BackendRemove { name } => {
+                self.change(MetaCommand::RemoveBackend(name)).await
+            }
+            AdminRequest::AccountHome {
+                address,
+                backend,
+                login,
+                force,
+            } => self.set_account_home(address, backend, login, force).await,
             AdminRequest::DomainDns { .. }
             | AdminRequest::DkimCreate { .. }
             | AdminRequest::DkimList { .. }
@@ -228,9 +265,15 @@ impl RequestHandler {
             AdminRequest::MoveShow { ids } => self.show_moves(ids).await,
             AdminRequest::MovePause { ids, paused } => self.pause_moves(ids, paused).await,
             AdminRequest::MoveCancel { ids } => self.cancel_moves(ids).await,
+            AdminRequest::MovePins { after } => self.pins(after).await,
+            AdminRequest::MoveUnpin { address } => self.unpin_account(&address).await,
             AdminRequest::MoveRate { bytes_per_second } => {
                 self.set_move_rate(bytes_per_second).await
             }
+            AdminRequest::MigrationStart { .. }
+            | AdminRequest::MigrationChange { .. }
+            | AdminRequest::MigrationList { .. }
+            | AdminRequest::MigrationRate { .. } => self.handle_migration(request).await,
             AdminRequest::Rebalance { plan } => self.rebalance(plan).await,
             AdminRequest::NodeToken { .. }
             | AdminRequest::NodeList
@@ -249,6 +292,15 @@ impl RequestHandler {
             | AdminRequest::BayesStats { .. }
             | AdminRequest::BayesScore { .. }
             | AdminRequest::BayesForget { .. } => self.handle_bayes(request).await,
+            AdminRequest::SieveShow { .. }
+            | AdminRequest::SieveList { .. }
+            | AdminRequest::SieveGet { .. }
+            | AdminRequest::SievePut { .. }
+            | AdminRequest::SieveActivate { .. }
+            | AdminRequest::SieveRemove { .. }
+            | AdminRequest::VacationSet { .. }
+            | AdminRequest::VacationOff { .. }
+            | AdminRequest::ForwardSet { .. } => self.handle_sieve(request).await,
             AdminRequest::Status => Ok(AdminReply::Status(Box::new(self.host.status().await))),
             AdminRequest::Health => Ok(AdminReply::Health {
                 health: self.host.health(),
@@ -271,8 +323,8 @@ impl RequestHandler {
             AdminRequest::ClusterRewindTime => {
                 let note = match self.host.rewind_time().await? {
                     0 => "No Raft log is ahead of the clock; nothing was changed.".to_owned(),
-                    1 => "The time of 1 Raft log was set back to the clock.".to_owned(),
-                    logs => format!("The time of {logs} Raft logs was set back to the clock."),
+                    1 => "Rewound the time of 1 Raft log to the system clock.".to_owned(),
+                    logs => format!("Rewound the time of {logs} Raft logs to the system clock."),
                 };
                 Ok(AdminReply::Noted { done: true, note })
             }
@@ -321,6 +373,9 @@ impl RequestHandler {
                 }))
                 .await
             }
+            AdminRequest::AccountImport { accounts, dry_run } => {
+                self.import_accounts(accounts, dry_run).await
+            }
             AdminRequest::AccountList { domain, after } => self.accounts(domain, after).await,
             AdminRequest::AccountShow { address } => {
                 let record = self.known_account(&address).await?;
@@ -329,9 +384,14 @@ impl RequestHandler {
                     bytes: usage.storage_bytes,
                     messages: usage.messages,
                 });
+                let sieve = match usage {
+                    Some(_) => Some(self.describe_sieve(record.id).await?),
+                    None => None,
+                };
                 Ok(AdminReply::Account {
                     account: account_info(&record),
                     usage,
+                    sieve: sieve.map(Box::new),
                 })
             }
             AdminRequest::AccountRemove { address } => {
@@ -341,8 +401,13 @@ impl RequestHandler {
                     .await?;
                 let removed = self.change(MetaCommand::RemoveAccount(address)).await?;
                 if let MetaAnswer::Account(Some(record)) = known {
-                    // The account is gone either way, and a record that stays takes a few bytes.
+                    // Ignore errors: the account is already removed, and a leftover record takes
+                    // only a few bytes.
                     let _ = self.forget_placed_by(record.id).await;
+                    if let Some(migrations) = self.host.migrations() {
+                        // After an error, the migration's next pass erases it.
+                        let _ = migrations.forget(record.id).await;
+                    }
                 }
                 Ok(removed)
             }
@@ -379,14 +444,14 @@ impl RequestHandler {
                 password,
             } => {
                 if scopes.contains(&PasswordScope::Browser) {
-                    let text =
-                        "the scope \"browser\" comes with a second factor, and cannot be given";
+                    let text = "the scope \"browser\" cannot be set directly: it is assigned when a \
+                         second factor is enabled";
                     return Err(AdminError::Invalid(text.to_owned()));
                 }
                 let record = self.known_account(&address).await?;
                 if record.credentials.iter().any(|known| known.name == name) {
                     let text = format!(
-                        "{address} has a password named {name:?} already; `set` replaces it"
+                        "{address} already has a password named {name:?}; use `set` to replace it"
                     );
                     return Err(AdminError::Refused(text));
                 }
@@ -405,7 +470,7 @@ impl RequestHandler {
             } => {
                 let record = self.known_account(&address).await?;
                 let known = record.credentials.iter().find(|known| known.name == name);
-                // The first password may be set before there is one.
+                // `set` may create the first password if the account has none yet.
                 let scopes = match known {
                     Some(known) => known.scopes.clone(),
                     None if name == FIRST_PASSWORD => Vec::new(),
@@ -485,7 +550,7 @@ impl RequestHandler {
         }))
     }
 
-    /// The names of the node that leads a shard and of those that have copies.
+    /// Returns the names of a shard's leader and of the nodes that hold its replicas.
     async fn replicas(&self, shard: u32) -> (Option<String>, Vec<String>) {
         let status = self.host.status().await;
         if let Some(cluster) = status.cluster {
@@ -509,6 +574,7 @@ impl RequestHandler {
         let info = |record: DomainRecord| DomainInfo {
             domain: record.domain,
             catch_all: record.catch_all,
+            backend: record.backend,
             created: record.created.rfc3339(),
         };
         match self
@@ -575,6 +641,7 @@ impl RequestHandler {
             MetaReply::Account(record) | MetaReply::Removed(record) => Ok(AdminReply::Account {
                 account: account_info(&record),
                 usage: None,
+                sieve: None,
             }),
             MetaReply::Refused(refusal) => Err(refusal.into()),
             other => Err(unexpected_answer(&other)),
@@ -584,7 +651,7 @@ impl RequestHandler {
 
 pub(super) fn unexpected_answer(answer: &dyn std::fmt::Debug) -> AdminError {
     AdminError::Internal(format!(
-        "the directory's answer does not fit the question: {answer:?}"
+        "unexpected response from the directory: {answer:?}"
     ))
 }
 
@@ -597,6 +664,8 @@ pub(super) fn account_info(record: &AccountRecord) -> AccountInfo {
         quota_bytes: record.quota_storage_bytes,
         quota_messages: record.quota_messages,
         passwords: record.credentials.len(),
+        home: super::backends::home_info(&record.home),
+        imported_password: super::account_import::foreign_password(record),
         second_factor: (record.credentials.iter())
             .any(|password| password.scopes == [CredentialScope::Browser]),
         created: record.created.rfc3339(),

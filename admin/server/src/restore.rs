@@ -1,4 +1,5 @@
-//! Mail that accounts get back from a backup. The backup itself is read by whoever restores, with a key that the server never has.
+//! Restores accounts' mail from a backup. The client reads the backup, with a key that the server
+//! never sees.
 
 use std::{fmt::Display, sync::Arc};
 
@@ -7,8 +8,10 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use mailrook_admin_api::{
     AdminReply, RestoreBatch, RestoreReply, RestoreStep, RestoredPassword, RestoredSecondFactor,
-    StoredMessageInfo,
+    RestoredUidl, StoredMessageInfo,
 };
+use mailrook_migrate_mailbox::{AccountMail, MailError, StoredUidl, Stores, Uidl};
+use mailrook_sieve_store::Forwarding;
 use mailrook_store_api::{
     PreparedMessage, RestoreRequest, RestoredMessage, StoreError,
     meta::{
@@ -29,9 +32,10 @@ use super::request_handler::{
     AdminError, AdminResult, PAGE, RequestHandler, meta_scope, unexpected_answer,
 };
 
-/// Messages in one command, unless one is larger: few commands, each of which delays others by some ten milliseconds.
+/// Maximum message bytes per store command, unless a single message is larger. This keeps commands
+/// few, while each delays others by only tens of milliseconds.
 const COMMAND_BYTES: usize = 1 << 20;
-/// Parts of a batch that are checked at a time.
+/// Number of parts of a batch that are validated concurrently.
 const PREPARED_AT_ONCE: usize = 2;
 
 fn restored(reply: RestoreReply) -> AdminResult {
@@ -41,7 +45,8 @@ fn restored(reply: RestoreReply) -> AdminResult {
 fn refused(refusal: CommandRefusal) -> AdminError {
     AdminError::Refused(match refusal {
         CommandRefusal::OverQuota => {
-            "the account would be over its quota: raise it with `mailrook account quota`, and say this again".to_owned()
+            "the account would exceed its quota: raise it with `mailrook account quota`, then retry"
+                .to_owned()
         }
         other => other.to_string(),
     })
@@ -54,7 +59,9 @@ fn origin_setting(origin: &str) -> String {
 
 fn mailbox_name(text: &str) -> Result<MailboxName, AdminError> {
     let name = MailboxName::parse(text);
-    name.map_err(|error| AdminError::Invalid(format!("{text:?} is no mailbox name: {error}")))
+    name.map_err(|error| {
+        AdminError::Invalid(format!("{text:?} is not a valid mailbox name: {error}"))
+    })
 }
 
 impl RequestHandler {
@@ -96,6 +103,22 @@ impl RequestHandler {
                 .await?;
                 restored(RestoreReply::Done)
             }
+            RestoreStep::Script { name, script } => {
+                let text = crate::sieve::decode_script(&script)?;
+                self.sieve.restore_script(account.id, &name, text).await?;
+                restored(RestoreReply::Done)
+            }
+            RestoreStep::Forwarding { forwarding } => {
+                let forwarding = Forwarding {
+                    targets: forwarding.targets,
+                    keep_copy: forwarding.keep_copy,
+                };
+                self.sieve
+                    .restore_forwarding(account.id, forwarding)
+                    .await?;
+                restored(RestoreReply::Done)
+            }
+            RestoreStep::Uidls { uidls } => self.restore_uidls(account.id, uidls).await,
             RestoreStep::List { mailbox, after } => {
                 let name = mailbox_name(&mailbox)?;
                 let messages = self.stored_messages(&account, name, after).await?;
@@ -170,9 +193,39 @@ impl RequestHandler {
                 restored(RestoreReply::Done)
             }
             other @ (RestoreStep::Account { .. } | RestoreStep::FindRestored { .. }) => {
-                Err(AdminError::Internal(format!("nobody handles {other:?}")))
+                Err(AdminError::Internal(format!("no handler for {other:?}")))
             }
         }
+    }
+
+    /// Returns the parts of the store that hold an account's mail and its shares.
+    pub(super) fn stores(&self) -> Stores {
+        Stores {
+            mailstore: Arc::clone(&self.mailstore),
+            directory: Arc::clone(&self.directory),
+            tables: Arc::clone(&self.tables),
+        }
+    }
+
+    async fn restore_uidls(&self, account: AccountId, uidls: Vec<RestoredUidl>) -> AdminResult {
+        let stored = |RestoredUidl { uid, order, uidl }| {
+            let uidl = Uidl::try_from(uidl).map_err(|why| AdminError::Invalid(why.to_owned()))?;
+            Ok(StoredUidl { uid, order, uidl })
+        };
+        let uidls = uidls
+            .into_iter()
+            .map(stored)
+            .collect::<Result<_, AdminError>>()?;
+        let failed = |error: MailError| match error {
+            MailError::Unavailable(text) => AdminError::Unavailable(text),
+            other => AdminError::Refused(other.to_string()),
+        };
+        let mail = AccountMail::open(self.stores(), account);
+        let folders = mail.folders().await.map_err(failed)?.folders;
+        let inbox = folders.iter().find(|folder| folder.name.is_inbox());
+        let inbox = inbox.ok_or_else(|| refused(CommandRefusal::NoSuchMailbox))?;
+        mail.set_uidls(inbox, uidls).await.map_err(failed)?;
+        restored(RestoreReply::Done)
     }
 
     async fn operate(
@@ -198,20 +251,21 @@ impl RequestHandler {
         self.record_staging(&address).await?;
         let mut commands = vec![MetaCommand::AddAccount(new)];
         if !enabled {
-            // Before the passwords, so that no login ever succeeds.
+            // Disable the account before adding passwords, so that no login can succeed.
             let address = address.clone();
             commands.push(MetaCommand::SetEnabled { address, enabled });
         }
         for password in passwords {
             let verifier = STANDARD.decode(password.verifier.reveal());
-            let invalid = |_| AdminError::Invalid("a verifier is no Base64".to_owned());
+            let invalid =
+                |_| AdminError::Invalid("a password verifier is not valid Base64".to_owned());
             commands.push(MetaCommand::PutCredential {
                 address: address.clone(),
                 credential: Credential {
                     name: password.name,
                     scopes: password.scopes.into_iter().map(meta_scope).collect(),
                     verifier: verifier.map_err(invalid)?,
-                    // Both are given when the command is applied.
+                    // The version and creation time are assigned when the command is applied.
                     version: 0,
                     created: Timestamp(0),
                 },
@@ -258,7 +312,7 @@ impl RequestHandler {
         let mut uids: UidSet = index.iter().map(|entry| entry.uid).collect();
         let mut messages = Vec::with_capacity(index.len());
         let mut index = index.into_iter().peekable();
-        // A page of details may be shorter.
+        // A page of details may cover fewer UIDs than requested.
         while !uids.is_empty() {
             let details = self
                 .mailstore
@@ -268,7 +322,7 @@ impl RequestHandler {
                 break;
             };
             for detail in details {
-                // Whatever was removed meanwhile has no details.
+                // Skip messages that were expunged in the meantime and have no details.
                 while index.next_if(|entry| entry.uid < detail.uid).is_some() {}
                 if let Some(entry) = index.next_if(|entry| entry.uid == detail.uid) {
                     messages.push(StoredMessageInfo {
@@ -295,7 +349,7 @@ impl RequestHandler {
             let create = AccountOperation::CreateMailbox(new.clone());
             match self.operate(account, create).await? {
                 Ok(_) | Err(CommandRefusal::MailboxExists) => break,
-                // It has gone to another mailbox since.
+                // The special use has since been assigned to another mailbox.
                 Err(CommandRefusal::SpecialUseTaken) if new.special_use.is_some() => {
                     new.special_use = None;
                 }
@@ -328,7 +382,7 @@ impl RequestHandler {
         let prepared = parts
             .into_iter()
             .map(|part| spawn_blocking(move || prepare(part)));
-        // The next messages are checked while the ones before them are committed.
+        // Validate the next messages while the previous ones are being committed.
         let mut prepared = stream::iter(prepared).buffered(PREPARED_AT_ONCE);
         let mut sequence = self.mailstore.open_operation_sequence().await?;
         let mut uids = UidSet::new();
@@ -350,7 +404,7 @@ impl RequestHandler {
 }
 
 fn stored_second_factor(restored: &RestoredSecondFactor) -> Result<SecondFactor, AdminError> {
-    let invalid = || AdminError::Invalid("a second factor is not as the store has it".to_owned());
+    let invalid = || AdminError::Invalid("malformed second factor".to_owned());
     let code = |hash: &String| -> Option<[u8; 32]> { STANDARD.decode(hash).ok()?.try_into().ok() };
     let codes = restored.recovery_codes.iter().map(code);
     let key = STANDARD.decode(restored.totp_key.reveal());
@@ -362,20 +416,24 @@ fn stored_second_factor(restored: &RestoredSecondFactor) -> Result<SecondFactor,
 }
 
 fn zero(what: &str) -> AdminError {
-    AdminError::Invalid(format!("a {what} is never zero"))
+    AdminError::Invalid(format!("a {what} must not be zero"))
 }
 
-/// Message of a batch, and the UID that it had.
+/// A message of a batch, with its original UID.
 type StoredMessage = (Uid, NewMessage);
 
 /// Reads a batch, and splits it into parts of [`COMMAND_BYTES`] or a single message.
 fn split_for_commands(uids: &[u32], octets: &[u8]) -> Result<Vec<Vec<StoredMessage>>, AdminError> {
     let invalid =
-        |error: &dyn Display| AdminError::Invalid(format!("no batch of messages: {error}"));
+        |error: &dyn Display| AdminError::Invalid(format!("invalid message batch: {error}"));
     let messages = AppendBatch::decode(octets).map_err(|error| invalid(&error))?;
     let messages = messages.messages;
     if messages.len() != uids.len() {
-        let text = format!("{} messages have {} UIDs", messages.len(), uids.len());
+        let text = format!(
+            "the batch has {} messages but {} UIDs",
+            messages.len(),
+            uids.len()
+        );
         return Err(invalid(&text));
     }
     let mut parts: Vec<Vec<StoredMessage>> = Vec::new();
@@ -403,7 +461,7 @@ fn stored_len(message: &NewMessage) -> usize {
     body + message.body.detail.len() + message.body.signature.len() + message.prefix.len()
 }
 
-/// Checks messages.
+/// Validates messages before they are stored.
 fn prepare(messages: Vec<StoredMessage>) -> Result<Vec<RestoredMessage>, AdminError> {
     let prepare = |(uid, message): StoredMessage| {
         Ok(RestoredMessage {

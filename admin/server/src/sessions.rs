@@ -1,28 +1,24 @@
-//! Requests about sessions: who is connected, and who is to go.
+//! Handlers for listing and closing sessions.
 
 use std::{collections::HashMap, time::Duration};
 
 use futures::future::BoxFuture;
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, SessionDetail, SessionPage, SessionProtocol, SessionsEnded,
-    UnreachedNode,
+    AdminReply, AdminRequest, SessionDetail, SessionPage, SessionsEnded, UnreachedNode,
 };
 use mailrook_net::SessionEndMessage;
 use mailrook_store_api::meta::{MetaRefusal, RecipientResolution};
-use mailrook_types::{AccountId, Address, Domain};
-use serde::{Deserialize, Serialize};
+use mailrook_types::{AccountId, Address};
+use murder_proxy::{SessionFilter, SessionTarget};
 
 use super::{
     browser_sessions::account_of_browser_id,
     request_handler::{AdminError, AdminResult, RequestHandler},
 };
 
-/// Sessions in one reply: 400 KB.
-pub const SESSION_PAGE: usize = 1_000;
-
-/// Sessions of all nodes. A node that does not answer is named in the answers.
+/// Sessions of all nodes. Responses list the nodes that did not respond.
 pub trait SessionHost: Send + Sync + 'static {
-    /// A page of them: at most [`SESSION_PAGE`], behind the one that `after` names.
+    /// Lists at most [`murder_proxy::SESSION_PAGE`] sessions, starting after the session `after`.
     fn list(
         &self,
         filter: SessionFilter,
@@ -30,10 +26,10 @@ pub trait SessionHost: Send + Sync + 'static {
         after: Option<String>,
     ) -> BoxFuture<'_, Result<SessionPage, AdminError>>;
 
-    /// One of them.
+    /// Shows one session.
     fn show(&self, id: String) -> BoxFuture<'_, Result<SessionDetail, AdminError>>;
 
-    /// Tells them to end. A user's `account` is named with the user, where it is known: names change.
+    /// Closes sessions. Pass the user's `account` if it is known, because addresses can be renamed.
     fn end(
         &self,
         whom: SessionTarget,
@@ -41,7 +37,7 @@ pub trait SessionHost: Send + Sync + 'static {
         reason: SessionEndMessage,
     ) -> BoxFuture<'_, Result<SessionsEnded, AdminError>>;
 
-    /// Tells those of an account to end that began with one of its passwords.
+    /// Closes an account's sessions that logged in with a given password.
     fn end_of_password(
         &self,
         user: Address,
@@ -54,61 +50,18 @@ pub trait SessionHost: Send + Sync + 'static {
     fn loads(&self) -> BoxFuture<'_, AccountLoads>;
 }
 
-/// Load of the accounts, as the nodes have counted it.
+/// Request load per account, as measured by the nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccountLoads {
-    /// Requests an hour, of all nodes that answered.
+    /// Requests per hour, summed over the nodes that responded.
     pub by_account: HashMap<AccountId, u64>,
     /// Nodes whose counts are missing.
     pub unreached: Vec<UnreachedNode>,
 }
 
-/// Time limit for the directory before names have to do: as long as another node is waited for.
+/// Timeout for the directory lookup before falling back to user names; the same as for requests to
+/// another node.
 const DIRECTORY_WITHIN: Duration = Duration::from_secs(2);
-
-/// Selection of sessions.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SessionFilter {
-    /// Of this user.
-    pub user: Option<Address>,
-    /// The account of `user`, where it is known. A program that does not know this field goes by the name.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub account: Option<AccountId>,
-    /// Of users of this domain.
-    pub domain: Option<Domain>,
-    /// That speak this.
-    pub protocol: Option<SessionProtocol>,
-}
-
-/// Sessions that are to end.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum SessionTarget {
-    /// This one: with its node's name in front, or without.
-    Session(String),
-    /// All of a user.
-    User(Address),
-}
-
-impl SessionFilter {
-    /// True if a session of `service` is selected, with `user` logged in to `account`. Users are told apart by their accounts where both
-    /// are known, else by their names.
-    pub fn takes(&self, service: &str, user: Option<&str>, account: Option<AccountId>) -> bool {
-        let of_user = |wanted: &Address| match (self.account, account) {
-            (Some(wanted), Some(account)) => wanted == account,
-            _ => user.is_some_and(|user| user.eq_ignore_ascii_case(&wanted.to_string())),
-        };
-        let of_domain = |wanted: &Domain| {
-            let domain = user.and_then(|user| Some(user.rsplit_once('@')?.1));
-            domain.is_some_and(|domain| domain.eq_ignore_ascii_case(&wanted.to_string()))
-        };
-        self.user.as_ref().is_none_or(of_user)
-            && self.domain.as_ref().is_none_or(of_domain)
-            && self
-                .protocol
-                .is_none_or(|wanted| SessionProtocol::of_service(service) == Some(wanted))
-    }
-}
 
 impl RequestHandler {
     pub(super) async fn handle_sessions(&self, request: AdminRequest) -> AdminResult {
@@ -147,8 +100,7 @@ impl RequestHandler {
                 }))
             }
             AdminRequest::SessionShow { id } if account_of_browser_id(&id).is_some() => {
-                let text =
-                    "a browser session has no more details than `mailrook session list` shows";
+                let text = "no details are available for a browser session beyond those in `mailrook session list`";
                 Err(AdminError::Refused(text.to_owned()))
             }
             AdminRequest::SessionShow { id } => {
@@ -160,7 +112,7 @@ impl RequestHandler {
                     (Some(id), None) => SessionTarget::Session(id),
                     (None, Some(user)) => SessionTarget::User(user),
                     _ => {
-                        let text = "name either one session or one user";
+                        let text = "specify either one session or one user";
                         return Err(AdminError::Invalid(text.to_owned()));
                     }
                 };
@@ -178,12 +130,13 @@ impl RequestHandler {
                 };
                 ended.map(AdminReply::Ended)
             }
-            other => Err(AdminError::Internal(format!("nobody handles {other:?}"))),
+            other => Err(AdminError::Internal(format!("no handler for {other:?}"))),
         }
     }
 
-    /// Ends all sessions of a user. The nodes are told first, so that clients get the reason and the reply names them.
-    /// The revocation then reaches browsers, and the nodes that did not answer.
+    /// Closes all sessions of a user. The nodes are notified first, so that clients get the reason
+    /// and the reply lists the sessions. The revocation then covers browsers and the nodes that did
+    /// not respond.
     pub(super) async fn end_sessions_of(
         &self,
         user: Address,
@@ -219,21 +172,25 @@ impl RequestHandler {
         Ok(ended)
     }
 
-    /// The account that `user` names, or the reason why the directory does not say. Connections are then listed and ended
-    /// by the name that they logged in with.
+    /// Resolves `user` to an account, or returns the directory's error. In that case, sessions are
+    /// listed and closed by login name.
     async fn account_if_known(&self, user: &Address) -> Result<Option<AccountId>, String> {
         let meant = tokio::time::timeout(DIRECTORY_WITHIN, self.account_meant(user)).await;
         let error = match meant {
             Ok(Ok(account)) => return Ok(account),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("the directory did not answer within {DIRECTORY_WITHIN:?}"),
+            Err(_) => format!("the directory did not respond within {DIRECTORY_WITHIN:?}"),
         };
-        tracing::warn!(error, "sessions are looked for by the user's name");
+        tracing::warn!(
+            error,
+            "cannot look up the account; matching sessions by user name"
+        );
         Err(error)
     }
 
-    /// The account that `user` names, by its own address or by an alias that leads to it alone. None if there is none (any more): sessions
-    /// of such a one are found by the name that they logged in with.
+    /// Resolves `user` to an account, by its address or by an alias with that account as its only
+    /// target. Returns `None` if there is no such account; its sessions are then matched by login
+    /// name.
     async fn account_meant(&self, user: &Address) -> Result<Option<AccountId>, AdminError> {
         if let Some(record) = self.directory.account_by_address(user).await? {
             return Ok(Some(record.id));
@@ -241,14 +198,15 @@ impl RequestHandler {
         let RecipientResolution::Local {
             accounts,
             elsewhere,
+            external,
         } = self.directory.resolve(user).await?
         else {
             return Ok(None);
         };
-        let ([target], []) = (accounts.as_slice(), elsewhere.as_slice()) else {
+        let ([target], [], []) = (&accounts[..], &elsewhere[..], &external[..]) else {
             return Ok(None);
         };
-        // Not by a catch-all, which a mistyped name leads to as well, nor by a subaddress.
+        // Ignore subaddresses and the catch-all, which would also match a mistyped name.
         let owner = self
             .directory
             .login_account(&target.address.to_string())
@@ -258,37 +216,5 @@ impl RequestHandler {
             senders.any(|sender| sender.eq_ignore_ascii_case(&user.to_string()))
         });
         Ok(is_alias.then_some(target.account))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn takes_what_is_asked_for() {
-        let (user, other) = (Some("One@Example.test"), Some("one@other.test"));
-        let of_user = SessionFilter {
-            user: Some(Address::parse("one@example.test").unwrap()),
-            ..SessionFilter::default()
-        };
-        let (one, two) = (Some(AccountId(1)), Some(AccountId(2)));
-        assert!(of_user.takes("imaps", user, one));
-        assert!(!of_user.takes("imaps", other, one) && !of_user.takes("imaps", None, None));
-        // The account decides where both sides know it.
-        let of_account = SessionFilter {
-            account: one,
-            ..of_user
-        };
-        assert!(of_account.takes("imaps", other, one) && of_account.takes("imaps", user, None));
-        assert!(!of_account.takes("imaps", user, two) && !of_account.takes("imaps", None, None));
-        let of_domain = SessionFilter {
-            domain: Some(Domain::parse("other.test").unwrap()),
-            protocol: Some(SessionProtocol::Smtp),
-            ..SessionFilter::default()
-        };
-        assert!(of_domain.takes("submission", other, two));
-        assert!(!of_domain.takes("pop3", other, two) && !of_domain.takes("submission", user, one));
-        assert!(SessionFilter::default().takes("lmtp", None, None));
     }
 }

@@ -1,20 +1,21 @@
-//! Requests about mailboxes that are shared with other users (RFC 4314).
+//! Handlers for mailbox sharing requests (RFC 4314).
 
 use mailrook_admin_api::{AdminReply, MailboxShare, ShareGrantee};
 use mailrook_store_api::{
     RevokedDomainAccess, SHARING_OWNERS_MAX, ShareAudience, SharingOwners,
-    meta::{AccountRecord, MetaAnswer, MetaCommand, MetaQuery},
+    meta::MetaCommand,
     shard::{AccountOperation, AclGrantee, LEVEL_SHARING, MailboxRef},
 };
-use mailrook_types::{AccountId, Address, MailboxName, Rights, RightsUpdate};
+use mailrook_types::{Address, MailboxName, Rights, RightsUpdate};
 
-use super::request_handler::{AdminError, AdminResult, DONE, RequestHandler, unexpected_answer};
+use super::request_handler::{AdminError, AdminResult, DONE, RequestHandler};
 
-/// 10,000 rights in one list, a megabyte: whoever has given more asks mailbox by mailbox.
+/// Maximum shares per listing, about a megabyte. Owners with more must be queried one mailbox at a
+/// time.
 const LISTED_MAX: usize = 10_000;
 
 impl RequestHandler {
-    /// Gives somebody these rights to a mailbox in place of those that he has; none takes them all.
+    /// Replaces a grantee's rights to a mailbox; empty rights revoke all access.
     pub(super) async fn share(
         &self,
         owner: &Address,
@@ -36,7 +37,7 @@ impl RequestHandler {
             ShareGrantee::User(user) => {
                 let user = self.known_account(user).await?.id;
                 if user == record.id {
-                    let text = format!("{owner} has all rights to his own mailboxes, always");
+                    let text = format!("{owner} owns the mailbox and always has all rights to it");
                     return Err(AdminError::Refused(text));
                 }
                 (AclGrantee::Account(user), ShareAudience::Account(user))
@@ -44,11 +45,13 @@ impl RequestHandler {
         };
         let status = self.mailstore.status(record.id, MailboxRef::Name(name));
         let id = status.await?.ok_or_else(no_mailbox)?.id;
-        // First, so that whoever has rights is shown the mailbox.
+        // Record the share first, so that anyone who has rights can see the mailbox.
         if !rights.is_empty()
             && !SharingOwners::record_owner(&*self.tables, &audience, record.id).await?
         {
-            let text = format!("{SHARING_OWNERS_MAX} accounts share mailboxes with {with} already");
+            let text = format!(
+                "{SHARING_OWNERS_MAX} accounts already share mailboxes with {with}, which is the limit"
+            );
             return Err(AdminError::Refused(text));
         }
         let change = AccountOperation::SetAcl {
@@ -68,7 +71,8 @@ impl RequestHandler {
         }
     }
 
-    /// Gives an account another address. What it shares with all users of its domain is not for those of another one.
+    /// Changes an account's address. Mailboxes shared with everyone in the old domain must not
+    /// become visible to the users of a new domain.
     pub(super) async fn rename_account(&self, from: Address, to: Address) -> AdminResult {
         let shares = match self.directory.account_by_address(&from).await? {
             Some(record) if record.address.domain != to.domain => {
@@ -83,7 +87,7 @@ impl RequestHandler {
         renamed
     }
 
-    /// Lists with whom an account shares its mailboxes, or one of them.
+    /// Lists the shares of all mailboxes of an account, or of one mailbox.
     pub(super) async fn shares(&self, owner: &Address, mailbox: Option<&str>) -> AdminResult {
         self.require_sharing().await?;
         let record = self.known_account(owner).await?;
@@ -102,14 +106,14 @@ impl RequestHandler {
             for entry in entries.await?.unwrap_or_default() {
                 let with = match entry.grantee {
                     AclGrantee::Anyone => ShareGrantee::Anyone,
-                    AclGrantee::Account(id) => match self.account_of_id(id).await? {
+                    AclGrantee::Account(id) => match self.directory.account_by_id(id).await? {
                         Some(user) => ShareGrantee::User(user.address),
-                        // Who was removed has no use of his rights.
+                        // Skip grantees whose accounts were removed.
                         None => continue,
                     },
                 };
                 if shares.len() >= LISTED_MAX {
-                    let text = format!("{owner} shares too much for one list: name a mailbox");
+                    let text = format!("{owner} has too many shares to list: specify a mailbox");
                     return Err(AdminError::Refused(text));
                 }
                 shares.push(MailboxShare {
@@ -130,20 +134,14 @@ impl RequestHandler {
         }
     }
 
-    async fn account_of_id(&self, id: AccountId) -> Result<Option<Box<AccountRecord>>, AdminError> {
-        match self.directory.query(MetaQuery::AccountById(id)).await? {
-            MetaAnswer::Account(account) => Ok(account),
-            other => Err(unexpected_answer(&other)),
-        }
-    }
-
-    /// Insists that all nodes know what an access list is.
+    /// Fails unless the cluster's feature level supports ACLs.
     async fn require_sharing(&self) -> Result<(), AdminError> {
         if self.mailstore.has_feature_level(LEVEL_SHARING).await? {
             return Ok(());
         }
         let text = format!(
-            "mailboxes are shared from feature level {LEVEL_SHARING} on: once every node runs a version that knows it, say `mailrook cluster upgrade`"
+            "sharing mailboxes requires feature level {LEVEL_SHARING}: upgrade every node, then \
+             run `mailrook cluster upgrade`"
         );
         Err(AdminError::Refused(text))
     }

@@ -6,7 +6,7 @@ use mailrook_types::{Address, MailboxName, SpecialUse};
 use super::request_handler::{AdminError, AdminResult, DONE, RequestHandler};
 
 impl RequestHandler {
-    /// Assigns a special use, which its previous mailbox loses, or removes one.
+    /// Assigns a special use to a mailbox, taking it from the previous mailbox, or removes it.
     pub(super) async fn set_special_use(
         &self,
         address: &Address,

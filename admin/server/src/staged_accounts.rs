@@ -1,21 +1,20 @@
-//! Accounts that a restore fills under a temporary address, and leaves there if it is killed.
+//! Staging accounts: a restore fills them under a temporary address, and leaves them behind if it
+//! is killed.
 //!
 //! A directory setting lists the addresses, so that `status` need not search all domains for them.
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
-use mailrook_store_api::{
-    AccountDirectory,
-    meta::{MetaAnswer, MetaCommand, MetaQuery},
-};
+use mailrook_store_api::{AccountDirectory, meta::MetaCommand};
 use mailrook_types::Address;
 
-use super::request_handler::{AdminError, RequestHandler, unexpected_answer};
+use super::request_handler::{AdminError, RequestHandler};
 
-/// Setting with one address on each line. An address without an account is that of a finished restore.
+/// Directory setting that lists the temporary addresses of restores, one per line. If an address
+/// has no account, its restore has finished.
 const SETTING: &str = "restore-staging";
 
-/// Problems for `status`: one for each staged account. None if the directory is unreachable, which is reported
-/// separately.
+/// Reports each staging account as an unfinished restore, for `status`. Returns nothing if the
+/// directory is unreachable, which is reported separately.
 pub async fn unfinished_restores(directory: &dyn AccountDirectory) -> Vec<Finding> {
     let problem = |address: &Address| {
         let found = format!("A restore into {address} is still running, or was interrupted.");
@@ -30,7 +29,8 @@ pub async fn unfinished_restores(directory: &dyn AccountDirectory) -> Vec<Findin
 }
 
 impl RequestHandler {
-    /// Records an address before its account is added, and forgets those of finished restores.
+    /// Records a staging address before its account is created, and removes the addresses of
+    /// finished restores.
     pub(super) async fn record_staging(&self, address: &Address) -> Result<(), AdminError> {
         let mut staged = staged_accounts(&*self.directory).await?;
         staged.retain(|other| other != address);
@@ -45,13 +45,7 @@ impl RequestHandler {
 }
 
 async fn staged_accounts(directory: &dyn AccountDirectory) -> Result<Vec<Address>, AdminError> {
-    let lines = match directory
-        .query(MetaQuery::Setting(SETTING.to_owned()))
-        .await?
-    {
-        MetaAnswer::Setting(value) => value.unwrap_or_default(),
-        other => return Err(unexpected_answer(&other)),
-    };
+    let lines = directory.setting(SETTING).await?.unwrap_or_default();
     let mut staged = Vec::new();
     for line in String::from_utf8_lossy(&lines).lines() {
         if let Ok(address) = Address::parse(line)

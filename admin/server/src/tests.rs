@@ -2,6 +2,7 @@
 
 mod app_passwords;
 mod auto_rebalance;
+mod backends;
 mod dkim;
 mod lockout;
 
@@ -17,11 +18,12 @@ use mailrook_net::{BlockingPool, SessionEndMessage, ShutdownTrigger};
 use mailrook_sender::DsnGenerator;
 use mailrook_store_api::{AccountDirectory, Mailstore, memory::MemoryCluster};
 use mailrook_types::{AccountId, Address, Domain};
+use murder_proxy::{SessionFilter, SessionTarget};
 use serde_json::{Value, json};
 
 use super::{
     AccountLoads, AdminEntryPoint, AdminError, AdminListener, ExaminationInput, RequestHandler,
-    ServerHost, SessionFilter, SessionHost, SessionTarget, StartupHost,
+    ServerHost, SessionHost, StartupHost,
 };
 
 mod queue;
@@ -49,6 +51,7 @@ fn status(not_ready_because: Vec<String>) -> ServerStatus {
         catch_ups: Vec::new(),
         backup: None,
         scrub: None,
+        migrations: None,
         reported_problems: Vec::new(),
     }
 }
@@ -131,6 +134,7 @@ fn unreached() -> Vec<UnreachedNode> {
 
 fn one_session() -> SessionInfo {
     SessionInfo {
+        backend: None,
         id: "m1-0123456789".to_owned(),
         node: "m1".to_owned(),
         service: "imaps".to_owned(),
@@ -248,6 +252,7 @@ fn start() -> Server {
     let address = door.tcp_addresses()[0];
     let twin = MemoryCluster::new();
     let admin = RequestHandler {
+        sieve: sieve_store(&twin),
         directory: Arc::new(twin.clone()) as Arc<dyn AccountDirectory>,
         mailstore: Arc::new(twin.clone()) as Arc<dyn Mailstore>,
         tables: Arc::new(twin.clone()),
@@ -334,7 +339,7 @@ async fn junk_is_taught_and_forgotten() {
         }
     }
     let score = server.ask(json!({"command": "bayes-score", "tokens": tokens}));
-    let refused = "no opinion: learnt from 0 junk and 0 good messages, of 200 each";
+    let refused = "cannot classify the message: trained on 0 spam and 0 ham messages; 200 of each are required";
     assert_eq!(score.await["refused"], refused);
     let mailbox = json!({"command": "bayes-learn-mailbox", "user": "a@example.test", "mailbox": "Junk", "label": "junk"});
     assert_eq!(server.ask(mailbox).await["read"], 0);
@@ -349,7 +354,7 @@ async fn a_file_in_the_sockets_place_is_left_alone() {
     let path = folder.path().join("admin.sock");
     std::fs::write(&path, "precious").unwrap();
     let said = AdminListener::open(&path, &[]).err().unwrap().to_string();
-    assert!(said.contains("no socket"), "{said}");
+    assert!(said.contains("is not a socket"), "{said}");
     assert_eq!(std::fs::read_to_string(&path).unwrap(), "precious");
 
     // What a dead process left is replaced.
@@ -379,13 +384,16 @@ async fn an_account_from_its_beginning_to_its_end() {
             json!({"command": "account-add", "address": "user1@example.test", "password": "other"}),
         )
         .await;
-    assert_eq!(again, json!({"refused": "user1@example.test is taken"}));
+    assert_eq!(
+        again,
+        json!({"refused": "user1@example.test already exists"})
+    );
     let nowhere = server
         .ask(json!({"command": "account-add", "address": "user1@other.test", "password": null}))
         .await;
     assert_eq!(
         nowhere,
-        json!({"refused": "other.test is not one of the domains here"})
+        json!({"refused": "other.test is not a local domain"})
     );
 
     let renamed = server
@@ -444,7 +452,7 @@ async fn passwords_are_kept_as_verifiers_that_share_a_salt() {
     assert_eq!(server.ask(phone.clone()).await["account"]["passwords"], 2);
     assert_eq!(
         server.ask(phone).await,
-        json!({"refused": "one@example.test has a password named \"phone\" already; `set` replaces it"})
+        json!({"refused": "one@example.test already has a password named \"phone\"; use `set` to replace it"})
     );
     let set =
         json!({"command": "password-set", "address": one, "name": "fone", "password": "staple"});
@@ -456,7 +464,7 @@ async fn passwords_are_kept_as_verifiers_that_share_a_salt() {
         json!({"command": "password-set", "address": one, "name": "phone", "password": "a\nb"});
     assert_eq!(
         server.ask(bad).await,
-        json!({"refused": "a password must not hold control characters"})
+        json!({"refused": "a password must not contain control characters"})
     );
     let list = server
         .ask(json!({"command": "password-list", "address": one}))
@@ -550,7 +558,7 @@ async fn unknown_is_not_absent() {
         show["unavailable"]
             .as_str()
             .unwrap()
-            .contains("cannot be reached"),
+            .contains("the mail store is unavailable"),
         "{show}"
     );
 }
@@ -596,7 +604,7 @@ async fn what_is_not_understood_is_said() {
     let mut answer = String::new();
     socket.read_to_string(&mut answer).await.unwrap();
     assert!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
-    assert!(answer.contains("is no domain name"), "{answer}");
+    assert!(answer.contains("is not a valid domain name"), "{answer}");
 }
 
 /// A port on loopback can be reached by everybody on this machine, and by what a browser runs.
@@ -832,4 +840,9 @@ async fn sessions_are_listed_shown_and_ended() {
         let refused = server.ask(request).await["refused"].to_string();
         assert!(refused.contains(word), "{refused}");
     }
+}
+
+fn sieve_store(twin: &MemoryCluster) -> mailrook_sieve_store::SieveStore {
+    let (twin, config) = (Arc::new(twin.clone()), Default::default());
+    mailrook_sieve_store::SieveStore::new(twin.clone(), twin, config)
 }

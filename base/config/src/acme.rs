@@ -1,4 +1,4 @@
-//! Table `[acme]`: certificates that the server orders by itself.
+//! Table `[acme]`: automatic certificate management.
 
 use std::{net::IpAddr, path::PathBuf};
 
@@ -7,31 +7,31 @@ use serde::Serialize;
 
 use super::{reader::TableReader, value};
 
-/// Directory of Let's Encrypt.
+/// ACME directory URL of Let's Encrypt.
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
-/// Longest URL: far above what authorities have.
+/// Maximum length of the directory URL; real ones are far shorter.
 const URL_LEN_MAX: usize = 2_048;
 
-/// Settings of certificates by ACME (RFC 8555).
+/// ACME settings (RFC 8555).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct AcmeConfig {
-    /// Always true: without the operator's consent nothing is ordered.
+    /// Always true: no certificate is ordered unless the operator accepts the CA's terms.
     pub accept_terms: bool,
-    /// Address that the authority writes to.
+    /// Contact address for the ACME account.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub email: Option<Address>,
-    /// URL of the authority's directory.
+    /// URL of the CA's ACME directory.
     pub directory: String,
-    /// CAs by which the authority's own server is trusted; by default those of the system.
+    /// CA certificates for verifying the ACME server; defaults to the system trust store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
-    /// Names of this server; by default the host name and `web.mail_host`.
+    /// DNS names to order certificates for; defaults to the host name and `web.mail_host`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub names: Option<Vec<Domain>>,
-    /// Key ID for external account binding; set together with the next field.
+    /// Key ID for external account binding; set together with `eab_key_file`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub eab_key_id: Option<String>,
-    /// File with the HMAC key of that binding, in Base64.
+    /// File with the Base64 HMAC key for external account binding.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub eab_key_file: Option<PathBuf>,
     /// Certificate profile of the CA.
@@ -41,7 +41,7 @@ pub struct AcmeConfig {
     pub reuse_key: bool,
 }
 
-/// Reads the table, if it is there and complete, and reports mistakes.
+/// Reads the table and reports errors. Returns `None` if the table is absent or incomplete.
 pub(super) fn read(section: &TableReader<'_, '_>) -> Option<AcmeConfig> {
     let accept_terms = section.get("accept_terms", value::boolean);
     let config = AcmeConfig {
@@ -64,8 +64,8 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> Option<AcmeConfig> {
         return None;
     }
     if accept_terms != Some(true) {
-        let text = "acme.accept_terms: certificates are ordered only if you accept the authority's terms of service \
-                    (Let's Encrypt's are at https://letsencrypt.org/repository); write accept_terms = true";
+        let text = "acme.accept_terms: ordering certificates requires accepting the CA's terms of service \
+         (for Let's Encrypt, see https://letsencrypt.org/repository); set accept_terms = true";
         section.reader.report(section.line_of("accept_terms"), text);
     }
     if config.eab_key_id.is_some() != config.eab_key_file.is_some() {
@@ -86,12 +86,13 @@ fn dns_name(text: &str) -> Result<Domain, String> {
     match name.as_str().contains('.') && !is_address {
         true => Ok(name),
         false => Err(format!(
-            "{text:?}: no public authority certifies this; a full name is expected, as in \"mail.example.org\""
+            "{text:?}: public CAs do not certify this name; expected a fully qualified domain \
+             name, such as \"mail.example.org\""
         )),
     }
 }
 
-/// RFC 8555 §6.1: all requests are by HTTPS.
+/// Parses the directory URL, which must use HTTPS (RFC 8555 §6.1).
 fn directory(text: &str) -> Result<String, String> {
     let is_plain =
         |byte: u8| byte.is_ascii_graphic() && !matches!(byte, b'"' | b'\\' | b'#' | b'@');
@@ -100,7 +101,7 @@ fn directory(text: &str) -> Result<String, String> {
     match has_host && text.len() <= URL_LEN_MAX && text.bytes().all(is_plain) {
         true => Ok(text.to_owned()),
         false => Err(format!(
-            "{text:?}: the URL of an authority's directory is expected, as in \"{LETS_ENCRYPT}\""
+            "{text:?}: expected the HTTPS URL of an ACME directory, such as \"{LETS_ENCRYPT}\""
         )),
     }
 }
@@ -128,7 +129,7 @@ mod tests {
     fn nothing_is_ordered_without_consent() {
         let terms = |text: &str| {
             let error = parse(text).unwrap_err();
-            assert!(error.contains("write accept_terms = true"), "{error}");
+            assert!(error.contains("set accept_terms = true"), "{error}");
         };
         terms("[acme]\n");
         terms("[acme]\naccept_terms = false");
@@ -145,7 +146,7 @@ mod tests {
             let text = format!("[acme]\naccept_terms = true\n{wrong}");
             let error = parse(&text).unwrap_err();
             assert!(
-                error.contains("expected") || error.contains("no mail address"),
+                error.contains("expected") || error.contains("not a valid mail address"),
                 "{error}"
             );
         }

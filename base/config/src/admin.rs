@@ -1,4 +1,4 @@
-//! Table `[admin]`, and the search for the socket of a running server.
+//! Table `[admin]`, and discovery of a running server's admin socket.
 
 use std::path::{Path, PathBuf};
 
@@ -13,22 +13,23 @@ use super::{
 /// Name of the admin socket in the data directory.
 const ADMIN_SOCKET: &str = "admin.sock";
 
-/// Access for admin commands.
+/// Endpoints for admin commands.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct AdminConfig {
-    /// Socket that `mailrook account …` and the like connect to.
+    /// Unix socket that admin commands connect to.
     pub socket: PathBuf,
-    /// TCP addresses for the same, on loopback, with the token beside the socket.
+    /// Loopback TCP addresses for admin commands. Requests need the token stored next to the
+    /// socket.
     pub listen: Vec<ListenAddress>,
 }
 
-/// Socket of a running server. Admin commands need nothing else of the configuration, which may have been broken
-/// since the server read it.
+/// Admin socket of a running server. Admin commands need nothing else from the configuration, which
+/// may have become invalid since the server loaded it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdminSocketConfig {
     /// Path of the socket.
     pub path: PathBuf,
-    /// Mistakes in the file: the server would not start with it.
+    /// Errors in the file that would prevent the server from starting.
     pub problems: Option<ConfigProblems>,
 }
 
@@ -36,7 +37,8 @@ impl AdminSocketConfig {
     /// Finds the socket for a configuration file.
     ///
     /// # Errors
-    /// The file cannot be read, or the mistake may be in the settings of the socket: another server could be there.
+    /// Fails if the file cannot be read, or if an error may affect the socket path: a guessed path
+    /// could belong to another server.
     pub fn find(path: &Path) -> Result<AdminSocketConfig, ConfigError> {
         let (path, text) = Config::read(path)?;
         Ok(AdminSocketConfig::from_text(&text, &path)?)

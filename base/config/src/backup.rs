@@ -1,4 +1,4 @@
-//! Table `[backup]`: where backups go, when they are made and how long they are kept.
+//! Table `[backup]`: backup repository, schedule and retention.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -9,35 +9,35 @@ use super::{
     value::{self, ByteSize, TimeSpan},
 };
 
-/// Beginning of a target in an S3-compatible store.
+/// URL prefix of an S3 repository.
 const S3: &str = "s3://";
 
-/// Settings of the backup.
+/// Backup settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct BackupConfig {
-    /// Folder, or `s3://BUCKET/PREFIX`; without one, no backups are made by themselves.
+    /// Repository: a directory or `s3://BUCKET/PREFIX`. `None` disables scheduled backups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    /// Public keys of those who can read the backup.
+    /// Public keys to which the backup is encrypted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub recipients: Vec<String>,
     /// Interval between snapshots.
     pub every: TimeSpan,
-    /// Beginning of a day's first snapshot.
+    /// Start time of the day's first snapshot.
     pub at: DayTime,
-    /// Age up to which everything is kept.
+    /// Retention period for point-in-time restore.
     pub keep: TimeSpan,
-    /// Number of days of which the last snapshot is kept.
+    /// Number of daily snapshots to keep.
     pub keep_daily: u64,
-    /// Number of weeks of which the last snapshot is kept.
+    /// Number of weekly snapshots to keep.
     pub keep_weekly: u64,
-    /// Number of months of which the last snapshot is kept.
+    /// Number of monthly snapshots to keep.
     pub keep_monthly: u64,
-    /// Interval at which all of it is read again; 0 is never.
+    /// Interval between full verifications of the repository; 0 disables them.
     pub verify_every: TimeSpan,
-    /// Bytes that a node reads for it in a second; 0 is any number.
+    /// Maximum bytes per second that a node reads for backups; 0 means no limit.
     pub rate_max: ByteSize,
-    /// URL of the S3-compatible store; by default Amazon's.
+    /// S3 endpoint URL; defaults to Amazon S3.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub s3_endpoint: Option<String>,
     /// Region of the bucket.
@@ -45,20 +45,20 @@ pub struct BackupConfig {
     /// ID of the access key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub s3_access_key: Option<String>,
-    /// File with the secret that belongs to the access key.
+    /// File containing the secret access key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub s3_secret_key_file: Option<PathBuf>,
-    /// True to log in with the role of the EC2 instance.
+    /// Authenticates with the EC2 instance role.
     pub s3_instance_role: bool,
-    /// True to put the bucket into the host name instead of the path.
+    /// Uses virtual-hosted addressing (bucket in the host name) instead of path-style.
     pub s3_virtual_hosted: bool,
-    /// File with the CAs of the store's certificate; by default the system's.
+    /// CA certificates for the S3 endpoint; defaults to the system trust store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub s3_ca_file: Option<PathBuf>,
 }
 
 impl BackupConfig {
-    /// Region of a bucket for which none is set.
+    /// Default S3 region.
     pub const DEFAULT_S3_REGION: &str = "us-east-1";
 }
 
@@ -67,7 +67,7 @@ impl BackupConfig {
 pub struct DayTime(pub Duration);
 
 impl DayTime {
-    /// Reads `01:30`.
+    /// Parses a time such as `01:30`.
     pub fn parse(text: &str) -> Result<DayTime, String> {
         let number =
             |digits: &str, end: u64| digits.parse::<u64>().ok().filter(|number| *number < end);
@@ -78,7 +78,7 @@ impl DayTime {
         match parsed {
             Some((hour, minute)) => Ok(DayTime(Duration::from_secs(hour * 3_600 + minute * 60))),
             None => Err(format!(
-                "{text:?} is no time of day; write hours and minutes in UTC, as in \"01:30\""
+                "{text:?} is not a time of day; use hours and minutes in UTC, such as \"01:30\""
             )),
         }
     }
@@ -114,7 +114,11 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> BackupConfig {
         keep_weekly: keep("keep_weekly", 12),
         keep_monthly: keep("keep_monthly", 12),
         verify_every: section.get_or("verify_every", days(30), value::span("0s", "3650d")),
-        rate_max: section.get_or("rate_max", ByteSize(0), value::size("0B", "1TB")),
+        rate_max: section.get_or("rate_max", ByteSize(0), |text| {
+            // Unlike other rates, this key has always accepted "10Mb", as megabytes.
+            value::rate("0B", "1TB")(text)
+                .or_else(|error| value::size("0B", "1TB")(text).map_err(|_| error))
+        }),
         s3_endpoint: section.get("s3_endpoint", value::parsed_string(endpoint)),
         s3_region: section.get_or(
             "s3_region",
@@ -138,19 +142,21 @@ fn check(backup: &BackupConfig, section: &TableReader<'_, '_>) {
     if has("to") && !has("recipients") {
         report(
             "to",
-            "backup.to needs recipients, who alone can read the backup: `mailrook backup key` makes a key, and prints the line",
+            "backup.to requires backup.recipients, the public keys that backups are encrypted to: \
+             `mailrook backup key` creates a key and prints the line to add",
         );
     }
     if backup.to.as_ref().is_some_and(|to| !to.starts_with(S3)) && backup.s3_endpoint.is_some() {
         report(
             "s3_endpoint",
-            "backup.s3_endpoint goes with to = \"s3://BUCKET/PREFIX\", and backup.to is a folder; remove one of them",
+            "backup.s3_endpoint requires to = \"s3://BUCKET/PREFIX\", but backup.to is a \
+             directory; remove one of them",
         );
     }
     if backup.s3_instance_role && has("s3_access_key") {
         report(
             "s3_instance_role",
-            "backup.s3_instance_role and s3_access_key are two ways to log in; remove one of them",
+            "backup.s3_instance_role and s3_access_key are mutually exclusive; remove one of them",
         );
     }
     if has("s3_access_key") != has("s3_secret_key_file") {
@@ -160,25 +166,26 @@ fn check(backup: &BackupConfig, section: &TableReader<'_, '_>) {
         };
         report(
             there,
-            "backup.s3_access_key and s3_secret_key_file belong together; the file has the secret, alone",
+            "backup.s3_access_key and s3_secret_key_file must be set together; the file contains \
+             only the secret key",
         );
     }
 }
 
-/// Reads a folder or a place in a bucket.
+/// Parses the repository location: a directory or an S3 URL.
 fn target(value: &TomlValue<'_, '_>) -> Result<String, String> {
     let text = value::string(value)?;
     if let Some(place) = text.strip_prefix(S3) {
         return match place.split('/').next() {
             Some(bucket) if !bucket.is_empty() => Ok(text),
             _ => Err(format!(
-                "{text:?} names no bucket; write \"s3://BUCKET/PREFIX\""
+                "{text:?} has no bucket name; use \"s3://BUCKET/PREFIX\""
             )),
         };
     }
     if text.contains("://") {
         return Err(format!(
-            "{text:?} is neither a folder nor \"s3://BUCKET/PREFIX\""
+            "{text:?} is neither a directory nor \"s3://BUCKET/PREFIX\""
         ));
     }
     if text
@@ -187,18 +194,21 @@ fn target(value: &TomlValue<'_, '_>) -> Result<String, String> {
         .is_some_and(|first| first.contains(':'))
     {
         return Err(format!(
-            "{text:?} looks like a remote path, which is not supported: mount the share and name its folder, or use \"s3://BUCKET/PREFIX\""
+            "{text:?} looks like a remote path, which is not supported: mount the share and use \
+             its mount point, or use \"s3://BUCKET/PREFIX\""
         ));
     }
     Ok(value::path(value)?.display().to_string())
 }
 
-/// Checks the form of an age recipient; its checksum shows when it is used.
+/// Checks the syntax of an age recipient. The checksum is verified when the key is used.
 fn recipient(text: &str) -> Result<String, String> {
     if text.starts_with("AGE-SECRET-KEY-") {
-        // It is not repeated: a mistake in the file may end in a log.
+        // Do not echo the secret key: configuration errors may be logged.
         return Err(
-            "this is the secret key, which belongs on no server: write the public one, which begins with \"age1\"".to_owned(),
+            "this is the secret key, which must not be stored on a server: use the public key, \
+             which begins with \"age1\""
+                .to_owned(),
         );
     }
     let is_key = text.strip_prefix("age1").is_some_and(|rest| {
@@ -210,7 +220,8 @@ fn recipient(text: &str) -> Result<String, String> {
     match is_key {
         true => Ok(text.to_owned()),
         false => Err(format!(
-            "{text:?} is no public key of `mailrook backup key`; it has 62 characters and begins with \"age1\""
+            "{text:?} is not a public key from `mailrook backup key`; expected 62 characters \
+             beginning with \"age1\""
         )),
     }
 }
@@ -222,7 +233,7 @@ fn endpoint(text: &str) -> Result<String, String> {
     match host {
         Some(host) if !host.is_empty() && !host.contains(['@', ' ']) => Ok(text.to_owned()),
         _ => Err(format!(
-            "{text:?} is no URL of a store; write it as in \"https://s3.example.net\""
+            "{text:?} is not an S3 endpoint; expected a URL such as \"https://s3.example.net\""
         )),
     }
 }
@@ -238,6 +249,15 @@ mod tests {
 
     fn parse(backup: &str) -> Result<Config, String> {
         parse_tables(&format!("[backup]\n{backup}\n"))
+    }
+
+    #[test]
+    fn rate_max_is_read_as_a_rate() {
+        let rate = |text| parse(&format!("rate_max = \"{text}\"")).map(|c| c.backup.rate_max.0);
+        for text in ["10MB", "10MB/s", "10Mb"] {
+            assert_eq!(rate(text), Ok(10_000_000), "{text}");
+        }
+        assert!(rate("10Mb/s").unwrap_err().contains("could mean bits"));
     }
 
     #[test]
@@ -258,20 +278,20 @@ mod tests {
     fn mistakes_get_the_right_word() {
         for (text, says) in [
             ("to = \"/b\"", "mailrook backup key"),
-            ("to = \"s3://\"", "names no bucket"),
-            ("to = \"ftp://a/b\"", "neither a folder nor"),
+            ("to = \"s3://\"", "has no bucket name"),
+            ("to = \"ftp://a/b\"", "neither a directory nor"),
             (
                 "recipients = [\"AGE-SECRET-KEY-1ABC\"]",
-                "belongs on no server",
+                "must not be stored on a server",
             ),
             ("recipients = [\"age1abc\"]", "62 characters"),
             ("to = \"backup@nas.example.org:/b\"", "mount the share"),
-            ("at = \"1:3\"", "as in \"01:30\""),
-            ("at = \"24:00\"", "as in \"01:30\""),
-            ("s3_access_key = \"a\"", "belong together"),
+            ("at = \"1:3\"", "such as \"01:30\""),
+            ("at = \"24:00\"", "such as \"01:30\""),
+            ("s3_access_key = \"a\"", "must be set together"),
             (
                 "s3_instance_role = true\ns3_access_key = \"a\"",
-                "two ways to log in",
+                "mutually exclusive",
             ),
             ("s3_endpoint = \"s3.example.net\"", "https://"),
         ] {

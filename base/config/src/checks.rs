@@ -1,5 +1,5 @@
-//! Checks of settings that are right one by one and cannot work with one another. Each mistake is reported with the
-//! line of one of them, and with a remedy.
+//! Checks for settings that are valid individually but conflict with each other. Each error gives
+//! the line of one of the settings and a suggested fix.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -11,35 +11,37 @@ use super::{
     reader::TableReader, relay::has_strangers,
 };
 
-/// Services with TLS from the first byte.
+/// Services that use implicit TLS.
 const IMPLICIT_TLS_SERVICES: &[&str] = &["submissions", "imaps", "pop3s", "https"];
 
-/// Services with logins after STARTTLS.
-const STARTTLS_SERVICES: &[&str] = &["submission", "imap", "pop3"];
+/// Services that require STARTTLS before login.
+const STARTTLS_SERVICES: &[&str] = &["submission", "imap", "pop3", "managesieve"];
 
-/// Settings that can work, but are probably a mistake.
+/// Returns warnings about settings that are valid but probably unintended.
 pub fn warnings(config: &Config) -> Vec<String> {
     let name = config.hostname.as_str();
     let is_address = name.parse::<IpAddr>().is_ok();
     let mut doubts = Vec::new();
-    // RFC 5321 §2.3.5: a fully-qualified name, which others can look up.
+    // RFC 5321 §2.3.5 requires a resolvable, fully qualified name.
     if is_address || !name.contains('.') || name.ends_with(".localdomain") {
         doubts.push(format!(
-            "hostname = \"{name}\" is no name that other mail servers can look up, and many refuse mail from who greets with it; write the \
-             full one that the DNS has, as in \"mail.example.org\""
+            "hostname = \"{name}\" cannot be resolved by other mail servers, and many reject such \
+             a HELO name; use the server's fully qualified domain name, such as \
+             \"mail.example.org\""
         ));
     }
     let listen = &config.listen;
     if config.acme.is_some() && listen.acme.is_empty() && listen.https.is_empty() {
-        let text = "[acme] orders no certificates at this node: authorities check names at port 80 or 443, and it listens at neither; \
-                    write acme = [\"*:80\"] in [listen], unless another node orders them";
+        let text = "[acme] orders no certificates on this node: CAs validate names on port 80 or 443, and \
+         the node listens on neither; set acme = [\"*:80\"] in [listen], unless another node \
+         orders them";
         doubts.push(text.to_owned());
     }
     doubts.extend(trusted_strangers(config));
     doubts
 }
 
-/// Warnings about settings that exempt strangers from checks.
+/// Returns warnings about settings that exempt untrusted hosts from checks.
 fn trusted_strangers(config: &Config) -> Vec<String> {
     let mut warnings = Vec::new();
     for address in &config.listen.lmtp {
@@ -73,7 +75,7 @@ fn trusted_strangers(config: &Config) -> Vec<String> {
     ] {
         for network in networks.iter().filter(|network| has_strangers(&network.0)) {
             warnings.push(format!(
-                "{key} has {}, which lets strangers {effect}; list only your own networks",
+                "{key} includes {}, which lets untrusted hosts {effect}; list only your own networks",
                 network.0
             ));
         }
@@ -81,7 +83,8 @@ fn trusted_strangers(config: &Config) -> Vec<String> {
     warnings
 }
 
-/// Each service belongs to a role of the node, and a node without the store needs others that have it.
+/// Checks that the node has the role for each listener, and that a node without the store role is
+/// part of a cluster.
 pub fn roles(config: &Config, root: &TableReader<'_, '_>, listen: &TableReader<'_, '_>) {
     for (name, addresses) in config.listen.services() {
         let Some(role) = NodeRole::for_service(name).filter(|role| !config.has_role(*role)) else {
@@ -89,36 +92,46 @@ pub fn roles(config: &Config, root: &TableReader<'_, '_>, listen: &TableReader<'
         };
         if !addresses.is_empty() {
             let role = role.name();
-            let text = format!(
-                "listen.{name} is of the role {role:?}, which roles leaves out: write {name} = [], or add {role:?} to roles"
-            );
+            let text = match config.cluster.witness {
+                true => format!(
+                    "listen.{name} is set, but a witness serves no clients: set {name} = [], or \
+                     remove cluster.witness"
+                ),
+                false => format!(
+                    "listen.{name} needs the role {role:?}: set {name} = [], or add {role:?} to roles"
+                ),
+            };
             listen.reader.report(listen.line_of(name), text);
         }
     }
     if !config.has_role(NodeRole::Store) && config.cluster.listen.is_empty() {
-        let text = "roles leaves \"store\" out: such a node has no mail of its own, and joins a cluster whose other nodes reach \
-                    it; write [cluster] with listen, as in listen = [\"10.0.0.1:7424\"], and see `mailrook node join --help`";
+        let text = "`roles` does not include \"store\", so this node stores no mail and must join a cluster; \
+         set cluster.listen, such as listen = [\"10.0.0.1:7424\"], and see `mailrook node join \
+         --help`";
         root.reader.report(root.line_of("roles"), text);
     }
 }
 
-/// A witness belongs to a cluster, holds replicas, and serves no clients.
+/// Checks that a witness belongs to a cluster, holds replicas and serves no clients.
 pub fn witness(config: &Config, cluster: &TableReader<'_, '_>) {
     let text = if !config.cluster.witness {
         return;
     } else if config.roles != [NodeRole::Store] {
-        "cluster.witness: a witness holds replicas and serves no clients: remove roles, or write roles = [\"store\"]"
+        "cluster.witness: a witness holds replicas and serves no clients: remove roles, or set \
+         roles = [\"store\"]"
     } else if !config.listen.https.is_empty() {
         "cluster.witness: a witness serves no clients: remove listen.https"
     } else if config.cluster.listen.is_empty() {
-        "cluster.witness: a witness joins a cluster: set cluster.listen, as in listen = [\"10.0.0.1:7424\"]"
+        "cluster.witness: a witness must join a cluster: set cluster.listen, such as listen = \
+         [\"10.0.0.1:7424\"]"
     } else {
         return;
     };
     cluster.reader.report(cluster.line_of("witness"), text);
 }
 
-/// TLS from the first byte needs a certificate; logins without TLS need `login.plaintext`.
+/// Checks that listeners have a certificate. STARTTLS listeners can go without one only if
+/// `login.plaintext` is set.
 pub fn tls(config: &Config, listen: &TableReader<'_, '_>) {
     if !config.tls.certificate.is_empty() || config.acme.is_some() {
         return;
@@ -130,20 +143,22 @@ pub fn tls(config: &Config, listen: &TableReader<'_, '_>) {
         };
         services.iter().find(listens).map(|(name, _)| *name)
     };
-    let remedy = "write [acme] to have one ordered, or [[tls.certificate]] with chain and key, or";
+    let remedy = "add [acme] to obtain one, add [[tls.certificate]] with chain and key, or set";
     let (name, text) = if let Some(name) = first(IMPLICIT_TLS_SERVICES) {
         (name, format!("needs a certificate: {remedy}"))
     } else if let Some(name) = first(STARTTLS_SERVICES).filter(|_| !config.login.plaintext) {
-        let text = format!("takes no password without TLS, so that nobody could log in: {remedy}");
+        let text = format!(
+            "needs a certificate, because passwords are not accepted without TLS: {remedy}"
+        );
         (name, text)
     } else {
         return;
     };
-    let text = format!("listen.{name} {text} {name} = [] to do without");
+    let text = format!("listen.{name} {text} {name} = [] to disable the listener");
     listen.reader.report(listen.line_of(name), text);
 }
 
-/// A password without TLS must not cross a network.
+/// Checks that plaintext passwords cannot cross a network.
 pub fn plaintext(config: &Config, login: &TableReader<'_, '_>) {
     if !config.login.plaintext {
         return;
@@ -155,32 +170,33 @@ pub fn plaintext(config: &Config, login: &TableReader<'_, '_>) {
             .find(|address| logs_in && !address.is_local())
         {
             let text = format!(
-                "login.plaintext is for this machine alone, and listen.{name} has {open}, which others can reach"
+                "login.plaintext is allowed only with local listeners, but listen.{name} includes \
+                 {open}, which other hosts can reach"
             );
             login.reader.report(login.line_of("plaintext"), text);
         }
     }
 }
 
-/// The admin port is for this machine: its token gives access to all mail.
+/// Checks that the admin port is on loopback, because its token gives access to all mail.
 pub fn admin(config: &Config, admin: &TableReader<'_, '_>) {
     for address in &config.admin.listen {
         let loopback = matches!(address, ListenAddress::Tcp(tcp) if tcp.ip().is_loopback());
         if !loopback {
             let text = format!(
-                "admin.listen takes loopback addresses only, as in \"127.0.0.1:8026\"; {address} is none"
+                "admin.listen accepts only loopback addresses, such as \"127.0.0.1:8026\", not {address}"
             );
             admin.reader.report(admin.line_of("listen"), text);
         }
     }
 }
 
-/// Other nodes connect over TCP, and must be told the address.
+/// Checks that the cluster listeners are TCP and that the advertised address is valid.
 pub fn cluster(config: &Config, cluster: &TableReader<'_, '_>) {
     for address in &config.cluster.listen {
         if !matches!(address, ListenAddress::Tcp(_) | ListenAddress::Any(_)) {
             let text = format!(
-                "cluster.listen takes addresses and ports, as in \"10.0.0.1:7424\"; {address} is none"
+                "cluster.listen accepts only TCP addresses, such as \"10.0.0.1:7424\", not {address}"
             );
             cluster.reader.report(cluster.line_of("listen"), text);
         }
@@ -191,14 +207,14 @@ pub fn cluster(config: &Config, cluster: &TableReader<'_, '_>) {
     });
     if !is_address {
         let text = format!(
-            "cluster.advertise is a host and a port, as in \"node1.example.org:7424\"; {:?} is not",
+            "cluster.advertise must be a host and port, such as \"node1.example.org:7424\", not {:?}",
             config.cluster.advertise
         );
         cluster.reader.report(cluster.line_of("advertise"), text);
     }
 }
 
-/// No two services listen on one address.
+/// Checks that no two services listen on the same address.
 pub fn addresses(
     config: &Config,
     listen: &TableReader<'_, '_>,
@@ -221,8 +237,8 @@ pub fn addresses(
             {
                 Some((other_name, other)) => {
                     let text = format!(
-                        "{full}: {address} cannot be opened beside {other} of {other_name}; give each service an address \
-                         or a port of its own"
+                        "{full}: {address} conflicts with {other} in {other_name}; give each \
+                         service its own address or port"
                     );
                     section.reader.report(section.line_of(name), text);
                 }
@@ -232,18 +248,19 @@ pub fn addresses(
     }
     let socket = ListenAddress::Unix(config.admin.socket.clone());
     if let Some((name, _)) = taken.iter().find(|(_, other)| **other == socket) {
-        let text = format!("admin.socket: {socket} is also in {name}; give it a path of its own");
+        let text =
+            format!("admin.socket: {socket} is also used by {name}; choose a different path");
         admin.reader.report(admin.line_of("socket"), text);
     }
 }
 
-/// True if the second of two addresses cannot be opened.
+/// True if the two addresses cannot both be bound.
 fn addresses_conflict(one: &ListenAddress, other: &ListenAddress) -> bool {
     let tcp = |one: &SocketAddr, other: &SocketAddr| {
         let same_ip = one.ip() == other.ip()
             || (one.is_ipv4() == other.is_ipv4()
                 && (one.ip().is_unspecified() || other.ip().is_unspecified()));
-        // The kernel chooses another port for each 0.
+        // Port 0 never conflicts: the kernel assigns a free port each time.
         same_ip && one.port() == other.port() && one.port() != 0
     };
     match (one, other) {
@@ -257,7 +274,7 @@ fn addresses_conflict(one: &ListenAddress, other: &ListenAddress) -> bool {
     }
 }
 
-/// The largest message must fit the memory for messages, or it would be put off for ever.
+/// Checks that the largest message fits in `memory_max`; otherwise it would be deferred forever.
 pub fn smtp_memory(smtp: &SmtpConfig, section: &TableReader<'_, '_>) {
     let needed = smtp_memory_min(smtp.message_size_max.0);
     check_memory(
@@ -270,7 +287,7 @@ pub fn smtp_memory(smtp: &SmtpConfig, section: &TableReader<'_, '_>) {
     );
 }
 
-/// The largest APPEND must fit, too; several messages may come in one command.
+/// Checks that the largest APPEND fits in `memory_max`. One command may carry several messages.
 pub fn imap_memory(imap: &ImapConfig, section: &TableReader<'_, '_>) {
     let needed = append_memory_min(imap.append_size_max.0);
     let factor = append_memory_min(1) - append_memory_min(0);
@@ -284,8 +301,9 @@ pub fn imap_memory(imap: &ImapConfig, section: &TableReader<'_, '_>) {
     );
 }
 
-/// Reports a memory limit below `needed`, which grows by `factor` with the size. The line is that of the size, or
-/// else of the memory: one of them is written.
+/// Reports an error if `memory_max` is below `needed`, which grows by `factor` bytes per byte of
+/// the message size limit. The error points at the size key if the file sets it, otherwise at
+/// `memory_max`.
 fn check_memory(
     section: &TableReader<'_, '_>,
     name: &'static str,
@@ -304,8 +322,8 @@ fn check_memory(
     let memory_min = ByteSize(needed.div_ceil(MB) * MB);
     let size_fits = ByteSize((size_max.0.saturating_sub(missing.div_ceil(factor))) / MB * MB);
     let text = format!(
-        "{}: messages of {size_max} do not fit {} = \"{memory_max}\": write memory_max = \"{memory_min}\" or more, or \
-         {name} = \"{size_fits}\" or less",
+        "{}: messages of {size_max} do not fit in {} = \"{memory_max}\": set memory_max = \
+         \"{memory_min}\" or more, or {name} = \"{size_fits}\" or less",
         section.full_key(name),
         section.full_key("memory_max"),
     );
@@ -315,8 +333,8 @@ fn check_memory(
     section.reader.report(line, text);
 }
 
-/// A part's limit must not exceed that of the whole: otherwise it limits nothing, and one address, or clients that
-/// never log in, can keep all others out.
+/// Checks that no connection limit exceeds the overall limit that contains it. Such a limit would
+/// have no effect, so one address, or clients that never log in, could lock out all other clients.
 pub fn connections(connections: &ConnectionsConfig, section: &TableReader<'_, '_>) {
     let all = ("max", connections.max);
     let of_address = ("per_address_max", connections.per_address_max);
@@ -333,7 +351,7 @@ pub fn connections(connections: &ConnectionsConfig, section: &TableReader<'_, '_
     ] {
         if part.1 > whole.1 {
             let text = format!(
-                "{} = {} is above {} = {}, of which it is a part; write {} or less, or raise {}",
+                "{} = {} exceeds {} = {}; set it to {} or less, or raise {}",
                 section.full_key(part.0),
                 part.1,
                 section.full_key(whole.0),

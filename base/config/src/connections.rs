@@ -1,9 +1,9 @@
-//! Tables `[connections]` and `[login]`: limits for clients, and logins by password.
+//! Tables `[connections]` and `[login]`: connection limits and password authentication.
 
 use std::time::Duration;
 
 use mailrook_net::IpNetwork;
-use mailrook_types::Domain;
+use mailrook_types::{Address, Domain};
 use serde::Serialize;
 
 use super::{
@@ -12,46 +12,49 @@ use super::{
     value::{self, TimeSpan},
 };
 
-/// Limits for connections.
+/// Connection limits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ConnectionsConfig {
-    /// Most connections of each service.
+    /// Maximum connections per service.
     pub max: u64,
-    /// Most connections of one address with each service, at all nodes together.
+    /// Maximum connections per address and service, cluster-wide.
     pub per_address_max: u64,
-    /// Most sessions of one user with all services, at all nodes together.
+    /// Maximum sessions per user across all services, cluster-wide.
     pub per_user_max: u64,
-    /// Most connections without a login.
+    /// Maximum unauthenticated connections.
     pub pending_max: u64,
-    /// Most connections of one address without a login, once half of `pending_max` is taken.
+    /// Maximum unauthenticated connections per address; enforced once half of `pending_max` is in
+    /// use.
     pub pending_per_address_max: u64,
-    /// Longest time until the login.
+    /// Time allowed for a client to log in.
     pub login_timeout: TimeSpan,
-    /// Time that sessions may go on for when the server stops.
+    /// Grace period for open sessions at shutdown.
     pub drain_timeout: TimeSpan,
-    /// Networks that the limits for one address do not apply to.
+    /// Networks exempt from the per-address limits.
     pub exempt: Vec<NetworkSetting>,
-    /// Networks of balancers that speak the PROXY protocol.
+    /// Networks of load balancers that use the PROXY protocol.
     pub proxies: Vec<NetworkSetting>,
 }
 
-/// Settings of logins by password.
+/// Password authentication settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct LoginConfig {
-    /// Accepts passwords without TLS, from this machine.
+    /// Accepts passwords without TLS from loopback addresses.
     pub plaintext: bool,
-    /// Domain of login names without one.
+    /// Domain appended to login names that have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub default_domain: Option<Domain>,
-    /// Networks whose users are not delayed for others' failed logins.
+    /// Accounts that may log in as any other user.
+    pub masters: Vec<Address>,
+    /// Networks in which one user's failed logins do not delay other users.
     pub trusted: Vec<NetworkSetting>,
-    /// Time that a successful password check is cached for.
+    /// Lifetime of a cached successful password check.
     pub cache_lifetime: TimeSpan,
-    /// Number of successful password checks that are cached.
+    /// Capacity of the cache of successful password checks.
     pub cache_entries: u64,
 }
 
-/// Network that serialises as the operator writes it.
+/// IP network that serialises in the notation of the configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NetworkSetting(pub IpNetwork);
 
@@ -63,7 +66,7 @@ impl Serialize for NetworkSetting {
 
 pub(super) fn read(section: &TableReader<'_, '_>) -> ConnectionsConfig {
     let count = |name, default| section.get_or(name, default, value::number(1, 10_000_000));
-    // A part's default is at most the whole, so that the whole can be lowered alone.
+    // Defaults are capped by the enclosing limit, so that `max` can be lowered on its own.
     let max = count("max", 20_000);
     let per_address_max = count("per_address_max", 2_000.min(max));
     // Twenty people who share an account, each with two devices that open five connections.
@@ -101,7 +104,12 @@ pub(super) fn read_login(
     let login = LoginConfig {
         plaintext: section.get_or("plaintext", false, value::boolean),
         default_domain: section.get("default_domain", value::parsed_string(value::hostname)),
-        // A network that is exempt from the limits for one address speaks for many users.
+        masters: section.get_or(
+            "masters",
+            Vec::new(),
+            value::string_list(value::ascii_address),
+        ),
+        // A network exempt from the per-address limits is assumed to be shared by many users.
         trusted: read_networks(section, "trusted", || connections.exempt.clone()),
         cache_lifetime: section.get_or("cache_lifetime", minutes(60), value::span("0s", "7d")),
         cache_entries: section.get_or("cache_entries", 100_000, value::number(0, 10_000_000)),

@@ -1,4 +1,4 @@
-//! Table `[dns]`: DNS servers, and validation.
+//! Table `[dns]`: name servers and DNSSEC validation.
 
 use std::{
     fmt,
@@ -20,26 +20,26 @@ const PORT: u16 = 53;
 /// Settings of the DNS resolver.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct DnsConfig {
-    /// Servers that are asked; without any, those of the system.
+    /// Name servers to query; if empty, the system's are used.
     pub servers: Vec<DnsServerAddress>,
-    /// Validation of answers.
+    /// DNSSEC validation mode.
     pub dnssec: DnssecMode,
-    /// File with keys to trust in place of the root's.
+    /// File with keys that replace the root trust anchor.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trust_anchor: Option<PathBuf>,
-    /// Zones that are not validated, with all names below them.
+    /// Zones exempt from validation, including their subdomains.
     pub insecure_zones: Vec<DnsName>,
 }
 
-/// DNS server, over UDP and TCP.
+/// Address of a DNS server, used for both UDP and TCP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DnsServerAddress(pub SocketAddr);
 
-/// Mode of validation (DNSSEC).
+/// DNSSEC validation mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DnssecMode {
-    /// Validates if the servers pass signatures on.
+    /// Validates if the servers return signatures.
     Auto,
     /// Always validates.
     On,
@@ -66,7 +66,7 @@ impl DnsConfig {
         }
     }
 
-    /// Mode of validation, as the resolver names it.
+    /// Converts the DNSSEC mode to the resolver's type.
     pub fn validation(&self) -> Validation {
         match self.dnssec {
             DnssecMode::Auto => Validation::Auto,
@@ -77,15 +77,15 @@ impl DnsConfig {
 }
 
 impl DnsServerAddress {
-    /// Reads an address, with a port or without.
+    /// Parses an IP address with an optional port.
     pub fn parse(text: &str) -> Result<DnsServerAddress, String> {
         if let Ok(address) = text.parse::<IpAddr>() {
             return Ok(DnsServerAddress(SocketAddr::new(address, PORT)));
         }
         text.parse().map(DnsServerAddress).map_err(|_| {
             format!(
-                "{text:?} is no address of a DNS server; write \"192.0.2.53\", \"2001:db8::53\" or, with a port, \
-                 \"192.0.2.53:5353\""
+                "{text:?} is not a DNS server address; use \"192.0.2.53\", \"2001:db8::53\" or, \
+                 with a port, \"192.0.2.53:5353\""
             )
         })
     }
@@ -124,7 +124,7 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> DnsConfig {
     };
     section.report_unknown_keys();
     if dns.dnssec == DnssecMode::Off && dns.trust_anchor.is_some() {
-        let text = "dns.trust_anchor is about DNSSEC, which dnssec = \"off\" does without; remove one of them";
+        let text = "dns.trust_anchor has no effect with dnssec = \"off\"; remove one of them";
         section.reader.report(section.line_of("trust_anchor"), text);
     }
     dns
@@ -132,7 +132,7 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> DnsConfig {
 
 fn zone(text: &str) -> Result<DnsName, String> {
     DnsName::parse(text).map_err(|_| {
-        format!("{text:?} is not a zone name; write it as in \"corp.lan\", which includes all names below it")
+        format!("{text:?} is not a zone name; use a name such as \"corp.lan\", which includes its subdomains")
     })
 }
 

@@ -1,4 +1,4 @@
-//! Table `[filter]`: spam filter for mail from other systems.
+//! Table `[filter]`: the spam filter for inbound mail.
 
 use std::{collections::BTreeMap, fmt, net::Ipv4Addr, time::Duration};
 
@@ -13,43 +13,43 @@ use super::{
     value::{self, TimeSpan},
 };
 
-/// Most lists. All are asked at the same time, about each message.
+/// Maximum number of DNS lists. All are queried concurrently for each message.
 const LISTS_MAX: usize = 16;
 
-/// Highest score, in tenths of a point: twenty times that of junk.
+/// Maximum score, in tenths of a point: twenty times the default spam threshold.
 const POINTS_MAX: i32 = 1_000;
 
 /// Settings of the spam filter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SpamFilterConfig {
-    /// Switches the filter on.
-    pub judge: bool,
-    /// Networks whose mail is not judged.
+    /// Enables the filter.
+    pub enabled: bool,
+    /// Networks whose mail bypasses the filter.
     pub trusted: Vec<NetworkSetting>,
-    /// Score from which a message goes into Junk.
-    pub junk_from: SpamScoreConfig,
-    /// Score from which a message is refused.
+    /// Score at which a message is filed into Junk.
+    pub spam_threshold: SpamScoreConfig,
+    /// Score at which a message is rejected.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub refuse_from: Option<SpamScoreConfig>,
-    /// Forwards junk, too, through addresses that lead elsewhere.
-    pub forward_junk: bool,
-    /// Treatment of mail that fails DMARC.
+    pub reject_threshold: Option<SpamScoreConfig>,
+    /// Forwards spam through aliases with remote targets.
+    pub forward_spam: bool,
+    /// Handling of mail that fails DMARC.
     pub dmarc: DmarcEnforcementConfig,
-    /// Domains that may forward others' mail.
+    /// Domains of trusted forwarders.
     pub forwarders: Vec<DnsName>,
-    /// Selection of mail that is greylisted.
+    /// Selects which mail is greylisted.
     pub greylist: GreylistScopeConfig,
-    /// Time before which a greylisted message is put off again.
+    /// Minimum delay before a greylisted message is accepted.
     pub greylist_delay: TimeSpan,
-    /// Time within which a greylisted message must be repeated.
+    /// Window within which a greylisted message must be retried.
     pub greylist_retry_within: TimeSpan,
-    /// Time that a sender who repeated a message is remembered for.
+    /// Time for which a sender stays allowlisted after a successful retry.
     pub greylist_keep: TimeSpan,
-    /// Treatment of clients that send before they are asked.
+    /// Handling of early talkers: SMTP clients that send commands before the server has replied.
     pub early_talkers: EarlyTalkerConfig,
-    /// Pause before the greeting of a suspicious client.
+    /// Delay of the SMTP greeting for suspicious clients.
     pub greeting_pause: TimeSpan,
-    /// Lists in the DNS.
+    /// DNS blocklists and allowlists.
     pub list: Vec<DnsListConfig>,
 }
 
@@ -71,62 +71,62 @@ impl Serialize for SpamScoreConfig {
     }
 }
 
-/// Treatment of mail that fails the DMARC policy of its author's domain.
+/// Handling of mail that fails the DMARC policy of its From domain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DmarcEnforcementConfig {
-    /// Mail goes into Junk if the domain asks for refusal or quarantine.
+    /// Files the message into Junk if the policy is reject or quarantine.
     Honour,
-    /// Mail is refused if the domain asks for that.
+    /// Rejects the message if the policy is reject.
     Refuse,
-    /// Failure adds to the score.
+    /// A DMARC failure only adds to the score.
     Score,
 }
 
-/// Selection of mail that is greylisted.
+/// Selects which mail is greylisted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum GreylistScopeConfig {
-    /// None.
+    /// No mail is greylisted.
     Never,
-    /// Mail with something suspicious about it.
+    /// Only suspicious mail is greylisted.
     Suspicious,
-    /// All mail of unknown senders.
+    /// All mail from unknown senders is greylisted.
     All,
 }
 
-/// Treatment of clients that send before they are asked.
+/// Handling of early talkers: SMTP clients that send commands before the server has replied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum EarlyTalkerConfig {
-    /// They are disconnected.
+    /// Disconnects the client.
     Refuse,
-    /// It adds to the score.
+    /// Adds to the spam score.
     Score,
 }
 
-/// List in the DNS.
+/// DNS blocklist or allowlist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct DnsListConfig {
-    /// Zone that is asked.
+    /// DNS zone of the list.
     pub zone: DnsName,
-    /// Kind of its entries.
+    /// Type of the listed entries: addresses or domains.
     pub of: DnsListSubjectConfig,
-    /// Score of an entry; `None` if only the entries in `codes` count.
+    /// Score of a listing; `None` if only the return codes in `codes` are scored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub points: Option<SpamScoreConfig>,
-    /// Scores of entries by the answer.
+    /// Scores by return code.
     #[serde(serialize_with = "as_texts")]
     pub codes: BTreeMap<Ipv4Addr, SpamScoreConfig>,
-    /// Refuses listed clients at the connection.
+    /// Rejects listed clients at connection time.
     pub refuse: bool,
 }
 
-/// Kind of a list's entries.
+/// Type of the entries in a DNS list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DnsListSubjectConfig {
-    /// Addresses of clients.
+    /// Client IP addresses.
     Address,
     /// Domains.
     Domain,
@@ -155,11 +155,11 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> SpamFilterConfig {
     let trusted = IpNetwork::loopback().map(NetworkSetting).to_vec();
     let network = |text: &str| value::network(text).map(NetworkSetting);
     let filter = SpamFilterConfig {
-        judge: section.get_or("judge", true, value::boolean),
+        enabled: section.get_or("enabled", true, value::boolean),
         trusted: section.get_or("trusted", trusted, value::string_list(network)),
-        junk_from: section.get_or("junk_from", SpamScoreConfig(50), parse_score(1)),
-        refuse_from: section.get("refuse_from", parse_score(1)),
-        forward_junk: section.get_or("forward_junk", false, value::boolean),
+        spam_threshold: section.get_or("spam_threshold", SpamScoreConfig(50), parse_score(1)),
+        reject_threshold: section.get("reject_threshold", parse_score(1)),
+        forward_spam: section.get_or("forward_spam", false, value::boolean),
         dmarc: section.get_or(
             "dmarc",
             DmarcEnforcementConfig::Honour,
@@ -196,12 +196,18 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> SpamFilterConfig {
         list: read_lists(section),
     };
     section.report_unknown_keys();
-    if let Some(refuse) = filter.refuse_from.filter(|from| *from < filter.junk_from) {
+    if let Some(refuse) = filter
+        .reject_threshold
+        .filter(|from| *from < filter.spam_threshold)
+    {
         let text = format!(
-            "filter.refuse_from = {refuse} is below junk_from = {}: what is hardly suspicious would be refused for good; write {} or more",
-            filter.junk_from, filter.junk_from
+            "filter.reject_threshold = {refuse} is below spam_threshold = {}, which would reject \
+             mail that is not classified as spam; set it to {} or more",
+            filter.spam_threshold, filter.spam_threshold
         );
-        section.reader.report(section.line_of("refuse_from"), text);
+        section
+            .reader
+            .report(section.line_of("reject_threshold"), text);
     }
     filter
 }
@@ -209,7 +215,7 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> SpamFilterConfig {
 fn read_lists(section: &TableReader<'_, '_>) -> Vec<DnsListConfig> {
     let tables = section.tables("list");
     if let Some((entry, line)) = tables.get(LISTS_MAX) {
-        let text = format!("filter.list: at most {LISTS_MAX} lists are expected");
+        let text = format!("filter.list: at most {LISTS_MAX} lists are allowed");
         entry.reader.report(Some(*line), text);
     }
     let lists = tables.iter();
@@ -230,13 +236,13 @@ fn read_list(entry: &TableReader<'_, '_>, line: usize) -> Option<DnsListConfig> 
     let refuse = entry.get_or("refuse", false, value::boolean);
     entry.report_unknown_keys();
     let missing = |name: &str, example: &str| {
-        let text = format!("filter.list: {name} is missing, as in {example}");
+        let text = format!("filter.list: {name} is missing; for example, {example}");
         entry.reader.report(Some(line), text);
     };
     if entry.line_of("zone").is_none() {
         missing("zone", "zone = \"bl.example.net\"");
     }
-    // Mistakes in them were reported.
+    // Invalid codes have already been reported.
     let has_codes = match &codes {
         Some(codes) => !codes.is_empty(),
         None => entry.line_of("codes").is_some(),
@@ -245,7 +251,8 @@ fn read_list(entry: &TableReader<'_, '_>, line: usize) -> Option<DnsListConfig> 
         missing("points", "points = 3.0");
     }
     if refuse && of == DnsListSubjectConfig::Domain {
-        let text = "filter.list.refuse: only lists of addresses can be asked at the door; give it more points instead";
+        let text = "filter.list.refuse: only address lists can be queried at connection time; raise the \
+         list's points instead";
         entry.reader.report(entry.line_of("refuse"), text);
     }
     Some(DnsListConfig {
@@ -260,30 +267,29 @@ fn read_list(entry: &TableReader<'_, '_>, line: usize) -> Option<DnsListConfig> 
 fn domain(text: &str) -> Result<DnsName, String> {
     match DnsName::parse(text) {
         Ok(name) if !name.is_root() => Ok(name),
-        _ => Err(format!("{text:?} is no domain name")),
+        _ => Err(format!("{text:?} is not a valid domain name")),
     }
 }
 
-/// Reads `127.0.0.2=4.0`: an answer and its score.
+/// Parses a return code and its score, such as `127.0.0.2=4.0`.
 fn parse_return_code(text: &str) -> Result<(Ipv4Addr, SpamScoreConfig), String> {
-    let wrong = || format!("{text:?} does not say what an answer counts, as in \"127.0.0.2=4.0\"");
+    let wrong = || format!("{text:?} is not a return code with a score, such as \"127.0.0.2=4.0\"");
     let (answer, counts) = text.split_once('=').ok_or_else(wrong)?;
     let answer: Ipv4Addr = answer.trim().parse().map_err(|_| wrong())?;
     let counts = parse_tenths(counts.trim()).ok_or_else(wrong)?;
     if !(-POINTS_MAX..=POINTS_MAX).contains(&counts) {
         let most = SpamScoreConfig(POINTS_MAX);
-        return Err(format!(
-            "{text:?}: points from -{most} to {most} are expected"
-        ));
+        return Err(format!("{text:?}: expected a score from -{most} to {most}"));
     }
-    // RFC 5782 §2.1, §5. Large lists answer 127.255.255.x to resolvers that they do not serve.
+    // RFC 5782 §2.1, §5. Large lists return 127.255.255.x to resolvers that they refuse to serve.
     match answer.octets() {
         [127, 0, 0, 0 | 1] | [127, 255, 255, _] => Err(format!(
-            "{answer} says that a list does not work, and never counts"
+            "{answer} is a DNS list error code and cannot have a score"
         )),
         [127, ..] => Ok((answer, SpamScoreConfig(counts))),
         _ => Err(format!(
-            "{answer} is no answer of a list: all are in 127.0.0.0/8, as in \"127.0.0.2=4.0\""
+            "{answer} is not a DNS list return code; expected an address in 127.0.0.0/8, such as \
+             \"127.0.0.2=4.0\""
         )),
     }
 }
@@ -296,7 +302,7 @@ fn parse_score(min: i32) -> impl Fn(&TomlValue<'_, '_>) -> Result<SpamScoreConfi
             DeValue::Float(number) => number.as_str(),
             _ => {
                 return Err(format!(
-                    "points are expected, as in 3.5; this is {}",
+                    "expected a score such as 3.5, found {}",
                     value.kind_name()
                 ));
             }
@@ -304,9 +310,7 @@ fn parse_score(min: i32) -> impl Fn(&TomlValue<'_, '_>) -> Result<SpamScoreConfi
         let found = parse_tenths(text).filter(|tenths| (min..=POINTS_MAX).contains(tenths));
         found.map(SpamScoreConfig).ok_or_else(|| {
             let (least, most) = (f64::from(min) / 10.0, f64::from(POINTS_MAX) / 10.0);
-            format!(
-                "points from {least} to {most} are expected, with at most one digit behind the dot"
-            )
+            format!("expected a score from {least} to {most}, with at most one decimal place")
         })
     }
 }
@@ -363,7 +367,7 @@ mod tests {
              refuse = true\n[[filter.list]]\nzone = \"dbl.example.net\"\nof = \"domain\"\npoints = 3.5\n",
         )
         .unwrap();
-        assert_eq!(config.filter.refuse_from, Some(SpamScoreConfig(125)));
+        assert_eq!(config.filter.reject_threshold, Some(SpamScoreConfig(125)));
         assert_eq!(
             config.filter.list[0].codes[&[127, 0, 0, 10].into()],
             SpamScoreConfig(-5)
@@ -375,34 +379,38 @@ mod tests {
     fn mistakes_are_named() {
         for (filter, expected) in [
             (
-                "junk_from = 0.05",
-                "6: filter.junk_from: points from 0.1 to 100 are expected, with at most one digit behind the dot",
+                "spam_threshold = 0.05",
+                "6: filter.spam_threshold: expected a score from 0.1 to 100, with at most one decimal place",
             ),
             (
-                "junk_from = \"5\"",
-                "6: filter.junk_from: points are expected, as in 3.5; this is a string",
+                "spam_threshold = \"5\"",
+                "6: filter.spam_threshold: expected a score such as 3.5, found a string",
             ),
             (
                 "[[filter.list]]\nof = \"domain\"\nrefuse = true",
-                "6: filter.list: zone is missing, as in zone = \"bl.example.net\"\n\
-                 6: filter.list: points is missing, as in points = 3.0\n\
-                 8: filter.list.refuse: only lists of addresses can be asked at the door; give it more points instead",
+                "6: filter.list: zone is missing; for example, zone = \"bl.example.net\"\n6: \
+                 filter.list: points is missing; for example, points = 3.0\n8: \
+                 filter.list.refuse: only address lists can be queried at connection time; raise \
+                 the list's points instead",
             ),
             (
                 "[[filter.list]]\nzone = \"a.test\"\ncodes = [\"127.0.0.2\"]\npoints = 1",
-                "8: filter.list.codes: \"127.0.0.2\" does not say what an answer counts, as in \"127.0.0.2=4.0\"",
+                "8: filter.list.codes: \"127.0.0.2\" is not a return code with a score, such as \
+                 \"127.0.0.2=4.0\"",
             ),
             (
-                "refuse_from = 4.5",
-                "6: filter.refuse_from = 4.5 is below junk_from = 5.0: what is hardly suspicious would be refused for good; write 5.0 or more",
+                "reject_threshold = 4.5",
+                "6: filter.reject_threshold = 4.5 is below spam_threshold = 5.0, which would \
+                 reject mail that is not classified as spam; set it to 5.0 or more",
             ),
             (
                 "[[filter.list]]\nzone = \"a.test\"\ncodes = [\"127.255.255.254=4.0\"]",
-                "8: filter.list.codes: 127.255.255.254 says that a list does not work, and never counts",
+                "8: filter.list.codes: 127.255.255.254 is a DNS list error code and cannot have a score",
             ),
             (
                 "[[filter.list]]\nzone = \"a.test\"\ncodes = [\"192.0.2.1=4.0\"]",
-                "8: filter.list.codes: 192.0.2.1 is no answer of a list: all are in 127.0.0.0/8, as in \"127.0.0.2=4.0\"",
+                "8: filter.list.codes: 192.0.2.1 is not a DNS list return code; expected an \
+                 address in 127.0.0.0/8, such as \"127.0.0.2=4.0\"",
             ),
         ] {
             assert_eq!(

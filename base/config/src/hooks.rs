@@ -1,4 +1,4 @@
-//! Tables `[[hook]]`: filters of the site's own, in the order in which they are asked.
+//! Tables `[[hook]]`: external filters, in the order in which they run.
 
 use std::{fmt, net::Ipv6Addr, path::PathBuf, time::Duration};
 
@@ -9,7 +9,7 @@ use super::{
     value::{self, TimeSpan},
 };
 
-/// Most filters of a site. All are asked about each message, one after the other.
+/// Maximum number of hooks. They run sequentially for each message.
 const HOOKS_MAX: usize = 16;
 
 /// Settings of a filter.
@@ -21,13 +21,13 @@ pub struct HookConfig {
     pub address: HookAddressConfig,
     /// Name in logs and header fields.
     pub name: String,
-    /// Mail that the filter judges; at least one kind.
-    pub judges: Vec<HookMailSource>,
-    /// Longest time for each answer.
+    /// Mail sources that the filter applies to; never empty.
+    pub applies_to: Vec<HookMailSource>,
+    /// Timeout for each response.
     pub timeout: TimeSpan,
-    /// Treatment of mail while the filter does not answer.
+    /// Action when the filter does not respond.
     pub on_failure: HookFailureConfig,
-    /// File with the password that rspamd asks for.
+    /// File containing the rspamd password.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password_file: Option<PathBuf>,
 }
@@ -36,29 +36,29 @@ pub struct HookConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HookProtocolConfig {
-    /// Protocol of Sendmail's and Postfix's filters.
+    /// The milter protocol of Sendmail and Postfix.
     Milter,
-    /// HTTP, as rspamd's normal worker does.
+    /// The HTTP protocol of rspamd's normal worker.
     Rspamd,
 }
 
-/// Kind of mail that a filter judges.
+/// Source of mail that a filter applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HookMailSource {
-    /// Mail from other systems.
+    /// Inbound mail from remote hosts.
     Inbound,
-    /// Mail from users.
+    /// Mail submitted by users.
     Submission,
 }
 
-/// Treatment of mail while a filter does not answer.
+/// Action when a filter does not respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HookFailureConfig {
-    /// It passes, marked.
+    /// Accepts the message and marks it.
     Accept,
-    /// The client is to try again later.
+    /// Defers the message.
     Defer,
 }
 
@@ -67,9 +67,9 @@ pub enum HookFailureConfig {
 pub enum HookAddressConfig {
     /// `127.0.0.1:8891`, `filter.example.org:11333`
     Tcp {
-        /// Host name or IP address, an IPv6 one without brackets.
+        /// Host name or IP address; IPv6 addresses have no brackets.
         host: String,
-        /// Port number above 0.
+        /// Port number; never 0.
         port: u16,
     },
     /// `unix:/run/opendkim/opendkim.sock`
@@ -80,8 +80,8 @@ impl HookAddressConfig {
     fn parse(text: &str) -> Result<HookAddressConfig, String> {
         let wrong = || {
             format!(
-                "{text:?} is no filter's address; write \"127.0.0.1:8891\", \"[::1]:8891\", \"filter.example.org:8891\" or \
-                 \"unix:/run/filter.sock\""
+                "{text:?} is not a filter address; use \"127.0.0.1:8891\", \"[::1]:8891\", \
+                 \"filter.example.org:8891\" or \"unix:/run/filter.sock\""
             )
         };
         if let Some(path) = text.strip_prefix("unix:") {
@@ -130,11 +130,11 @@ impl Serialize for HookAddressConfig {
     }
 }
 
-/// Reads all filters, and reports mistakes.
+/// Reads all `[[hook]]` tables and reports errors.
 pub(super) fn read(root: &TableReader<'_, '_>) -> Vec<HookConfig> {
     let tables = root.tables("hook");
     if let Some((entry, line)) = tables.get(HOOKS_MAX) {
-        let text = format!("hook: at most {HOOKS_MAX} filters are expected");
+        let text = format!("hook: at most {HOOKS_MAX} filters are allowed");
         entry.reader.report(Some(*line), text);
     }
     let mut hooks: Vec<HookConfig> = Vec::new();
@@ -145,7 +145,7 @@ pub(super) fn read(root: &TableReader<'_, '_>) -> Vec<HookConfig> {
         if hooks.iter().any(|other| other.name == hook.name) {
             let name = &hook.name;
             let text = format!(
-                "hook: another filter is called {name:?}, too; give this one a name of its own"
+                "hook: another filter is already named {name:?}; give this one a unique name"
             );
             entry.reader.report(Some(*line), text);
         }
@@ -166,12 +166,13 @@ fn read_hook(entry: &TableReader<'_, '_>, line: usize) -> Option<HookConfig> {
     let kind = entry.get("kind", value::choice(KINDS));
     let address = entry.get("address", value::parsed_string(HookAddressConfig::parse));
     let name = entry.get("name", value::single_line);
-    let judges = entry.get_or(
-        "judges",
+    let applies_to = entry.get_or(
+        "applies_to",
         vec![HookMailSource::Inbound],
         value::string_list(judged),
     );
-    // The longest value is that of a session's wait for all filters together; virus scanners take seconds.
+    // The maximum equals the session's time limit for all filters together. Virus scanners take
+    // seconds.
     let default = TimeSpan(Duration::from_secs(20));
     let timeout = entry.get_or("timeout", default, value::span("100ms", "90s"));
     let on_failure = entry.get_or(
@@ -183,17 +184,16 @@ fn read_hook(entry: &TableReader<'_, '_>, line: usize) -> Option<HookConfig> {
     entry.report_unknown_keys();
     for (name, example) in [("kind", "\"milter\""), ("address", "\"127.0.0.1:8891\"")] {
         if entry.line_of(name).is_none() {
-            let text = format!("hook: {name} is missing, as in {name} = {example}");
+            let text = format!("hook: {name} is missing; for example, {name} = {example}");
             entry.reader.report(Some(line), text);
         }
     }
-    if judges.is_empty() {
-        let text =
-            "hook.judges: at least one is expected; remove the hook if it is to judge nothing";
-        entry.reader.report(entry.line_of("judges"), text);
+    if applies_to.is_empty() {
+        let text = "hook.applies_to: expected at least one entry; to disable the hook, remove it";
+        entry.reader.report(entry.line_of("applies_to"), text);
     }
     if kind == Some(HookProtocolConfig::Milter) && password_file.is_some() {
-        let text = "hook.password_file goes with kind = \"rspamd\"; remove it";
+        let text = "hook.password_file requires kind = \"rspamd\"; remove it";
         entry.reader.report(entry.line_of("password_file"), text);
     }
     let address = address?;
@@ -201,7 +201,7 @@ fn read_hook(entry: &TableReader<'_, '_>, line: usize) -> Option<HookConfig> {
         kind: kind?,
         name: name.unwrap_or_else(|| address.to_string()),
         address,
-        judges,
+        applies_to,
         timeout,
         on_failure,
         password_file,
@@ -212,7 +212,9 @@ fn judged(text: &str) -> Result<HookMailSource, String> {
     match text {
         "inbound" => Ok(HookMailSource::Inbound),
         "submission" => Ok(HookMailSource::Submission),
-        _ => Err(format!("{text:?} is none of \"inbound\", \"submission\"")),
+        _ => Err(format!(
+            "{text:?} is not one of \"inbound\", \"submission\""
+        )),
     }
 }
 
@@ -225,7 +227,7 @@ mod tests {
     fn filters_are_read_in_their_order() {
         let config = parse(
             "[[hook]]\nkind = \"milter\"\naddress = \"unix:/run/a.sock\"\n\
-             [[hook]]\nkind = \"rspamd\"\naddress = \"[::1]:11333\"\nname = \"r\"\njudges = [\"submission\", \"inbound\"]\n\
+             [[hook]]\nkind = \"rspamd\"\naddress = \"[::1]:11333\"\nname = \"r\"\napplies_to = [\"submission\", \"inbound\"]\n\
              timeout = \"5s\"\non_failure = \"defer\"\npassword_file = \"secret\"\n",
         )
         .unwrap();
@@ -238,11 +240,11 @@ mod tests {
                 HookFailureConfig::Accept
             )
         );
-        assert_eq!(first.judges, [HookMailSource::Inbound]);
+        assert_eq!(first.applies_to, [HookMailSource::Inbound]);
         assert_eq!(second.kind, HookProtocolConfig::Rspamd);
         assert_eq!(second.password_file, Some("/etc/secret".into()));
         assert_eq!(second.on_failure, HookFailureConfig::Defer);
-        assert_eq!(second.judges.len(), 2);
+        assert_eq!(second.applies_to.len(), 2);
         assert_shown_whole(&config);
     }
 
@@ -278,21 +280,21 @@ mod tests {
         for (hook, expected) in [
             (
                 "name = \"x\"",
-                "5: hook: kind is missing, as in kind = \"milter\"\n\
-                 5: hook: address is missing, as in address = \"127.0.0.1:8891\"",
+                "5: hook: kind is missing; for example, kind = \"milter\"\n5: hook: address is \
+                 missing; for example, address = \"127.0.0.1:8891\"",
             ),
             (
                 "kind = \"miltre\"\naddress = \"a:1\"",
-                "6: hook.kind: \"miltre\" is none of \"milter\", \"rspamd\"; did you mean \"milter\"?",
+                "6: hook.kind: \"miltre\" is not one of \"milter\", \"rspamd\"; did you mean \"milter\"?",
             ),
             (
-                "kind = \"milter\"\naddress = \"a:1\"\njudges = []\npassword_file = \"x\"",
-                "8: hook.judges: at least one is expected; remove the hook if it is to judge nothing\n\
-                 9: hook.password_file goes with kind = \"rspamd\"; remove it",
+                "kind = \"milter\"\naddress = \"a:1\"\napplies_to = []\npassword_file = \"x\"",
+                "8: hook.applies_to: expected at least one entry; to disable the hook, remove \
+                 it\n9: hook.password_file requires kind = \"rspamd\"; remove it",
             ),
             (
-                "kind = \"milter\"\naddress = \"a:1\"\njudges = [\"all\"]",
-                "8: hook.judges: \"all\" is none of \"inbound\", \"submission\"",
+                "kind = \"milter\"\naddress = \"a:1\"\napplies_to = [\"all\"]",
+                "8: hook.applies_to: \"all\" is not one of \"inbound\", \"submission\"",
             ),
         ] {
             assert_eq!(parse(&format!("[[hook]]\n{hook}\n")).unwrap_err(), expected);
@@ -300,14 +302,14 @@ mod tests {
         let twice = "[[hook]]\nkind = \"milter\"\naddress = \"a:1\"\n".repeat(2);
         assert_eq!(
             parse(&twice).unwrap_err(),
-            "8: hook: another filter is called \"a:1\", too; give this one a name of its own"
+            "8: hook: another filter is already named \"a:1\"; give this one a unique name"
         );
         let many = (0..=HOOKS_MAX)
             .map(|n| format!("[[hook]]\nkind = \"milter\"\naddress = \"a:{}\"\n", n + 1));
         let many: String = many.collect();
         assert_eq!(
             parse(&many).unwrap_err(),
-            "53: hook: at most 16 filters are expected"
+            "53: hook: at most 16 filters are allowed"
         );
     }
 }

@@ -1,4 +1,5 @@
-//! Tables that each key belongs to, taken from the example: also those that a document leaves out.
+//! Maps each key to its tables. The map is built from the example configuration, so it also covers
+//! tables that a file omits.
 
 use std::{cmp::Reverse, sync::LazyLock};
 
@@ -19,7 +20,8 @@ impl KeyLocation {
     }
 }
 
-/// Locations of all keys. Read once: a file of another kind has thousands of keys that are looked up here.
+/// Locations of all keys. Built once, because an unrelated TOML file can cause thousands of
+/// lookups.
 static KEY_LOCATIONS: LazyLock<Vec<KeyLocation>> = LazyLock::new(read);
 
 fn read() -> Vec<KeyLocation> {
@@ -40,14 +42,14 @@ fn read() -> Vec<KeyLocation> {
     locations.collect()
 }
 
-/// True if a table has this key, or the document itself.
+/// True if the key exists in any table or at the top level.
 pub fn is_known(key: &str) -> bool {
     KEY_LOCATIONS
         .iter()
         .any(|location| location.key == key || location.table() == key)
 }
 
-/// Describes the nearest tables that a key belongs to, if `table` does not have it.
+/// Describes the closest tables, other than `table`, in which the key is valid.
 pub fn describe_location(key: &str, table: &str) -> Option<String> {
     let shared = |location: &KeyLocation| {
         let both = location.table().split('.').zip(table.split('.'));

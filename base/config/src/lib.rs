@@ -1,13 +1,13 @@
-//! Configuration: one TOML file, read strictly. [`EXAMPLE`] has all keys with their defaults, and
-//! `mailrook config example` prints it; a test keeps it complete.
+//! Configuration: one strictly validated TOML file. [`EXAMPLE`] lists all keys with their defaults,
+//! and `mailrook config example` prints it; a test keeps it complete.
 //!
-//! - `reader` walks the document: every key is known, or reported with its line and the nearest right name;
-//!   `syntax_errors` and `key_locations` word these reports.
-//! - `value` reads kinds of values: sizes, durations, addresses.
-//! - `checks` compares values with one another.
+//! - `reader` walks the document and reports each unknown key with its line and the closest valid
+//!   name; `syntax_errors` and `key_locations` build the messages.
+//! - `value` parses sizes, durations and addresses.
+//! - `checks` detects conflicts between settings.
 //!
-//! *Architecture Invariant:* this crate knows no server. It starts nothing and opens nothing but the file. Its values
-//! can be used as they are: nobody checks a setting again.
+//! *Architecture Invariant:* this crate depends on no server. It starts nothing and opens only the
+//! configuration file. Its values are fully validated, so callers do not check them again.
 
 mod acme;
 mod admin;
@@ -16,6 +16,7 @@ mod checks;
 mod connections;
 mod dns;
 mod filter;
+mod former_keys;
 mod hooks;
 mod key_locations;
 mod listen;
@@ -27,6 +28,7 @@ mod reader;
 mod relay;
 mod reports;
 mod rewrite;
+mod sieve;
 mod smtp;
 mod store;
 mod submission;
@@ -54,6 +56,7 @@ pub use filter::{
     DmarcEnforcementConfig, DnsListConfig, DnsListSubjectConfig, EarlyTalkerConfig,
     GreylistScopeConfig, SpamFilterConfig, SpamScoreConfig,
 };
+pub use former_keys::FORMER_KEYS;
 pub use hooks::{
     HookAddressConfig, HookConfig, HookFailureConfig, HookMailSource, HookProtocolConfig,
 };
@@ -72,95 +75,95 @@ use reader::{ConfigReader, TableReader};
 pub use relay::{DEFAULT_SPOOL, LocalMailConfig, RelayConfig, spool_path};
 pub use reports::ReportsConfig;
 pub use rewrite::{RewriteConfig, RewriteScope};
+pub use sieve::SieveConfig;
 pub use smtp::{BareNewlineConfig, SmtpConfig};
 pub use store::{ClusterConfig, StoreConfig};
 pub use submission::{AuthorPolicyConfig, SubmissionConfig};
 pub use value::{ByteSize, ListenAddress, TimeSpan};
 pub use web::{MtaStsConfig, WebConfig};
 
-/// Example of a configuration: all keys with their defaults, commented.
+/// Example configuration with all keys, their defaults and comments.
 pub const EXAMPLE: &str = include_str!("example.toml");
 
-/// Default path of the file.
+/// Default path of the configuration file.
 pub const DEFAULT_PATH: &str = "/etc/mailrook/mailrook.toml";
 
 /// Default data directory.
 pub const DEFAULT_DATA_DIR: &str = "/var/lib/mailrook";
 
-/// Most shards of a node: the limit of `mailrook-cluster`. The binary checks that both are equal.
-pub const SHARDS_MAX: u32 = 63;
-
-/// Largest file that is read, in case the path is wrong.
+/// Maximum size of the configuration file; guards against a wrong path.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Checked configuration.
+/// Validated configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Config {
-    /// Directory of all data.
+    /// Data directory.
     pub data_dir: PathBuf,
-    /// Name of this server in the DNS, and in SMTP greetings.
+    /// DNS name of this server, also used in SMTP greetings.
     pub hostname: Domain,
-    /// User that a server started as root changes to after the ports are open.
+    /// User to switch to after binding the ports, when started as root.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// Roles of this node; at least one.
     pub roles: Vec<NodeRole>,
-    /// Addresses of the services.
+    /// Listen addresses of the services.
     pub listen: ListenConfig,
     /// Certificates from files.
     pub tls: TlsConfig,
-    /// Certificates that the server orders; `None` if it orders none.
+    /// ACME settings; `None` if ACME is disabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub acme: Option<AcmeConfig>,
     /// Incoming mail.
     pub smtp: SmtpConfig,
     /// Submission of mail by users.
     pub submission: SubmissionConfig,
-    /// Spam filter for mail from other systems.
+    /// Spam filter for inbound mail.
     pub filter: SpamFilterConfig,
-    /// Delivery to other systems.
+    /// Sieve scripts, vacation and forwarding.
+    pub sieve: SieveConfig,
+    /// Outbound delivery.
     pub outgoing: OutgoingConfig,
     /// DNS resolver.
     pub dns: DnsConfig,
-    /// Reports to other domains.
+    /// DMARC and TLS reports to other domains.
     pub reports: ReportsConfig,
-    /// Filters of the site's own.
+    /// External filters (milters and rspamd).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hook: Vec<HookConfig>,
-    /// Rules that rewrite addresses.
+    /// Address rewriting rules.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rewrite: Vec<RewriteConfig>,
-    /// Networks whose devices send without a login.
+    /// Networks that may relay without authentication.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub relay: Vec<RelayConfig>,
-    /// Mail of this machine's own programs.
+    /// Mail from programs on this host.
     pub local: LocalMailConfig,
     /// Settings of IMAP.
     pub imap: ImapConfig,
     /// Settings of POP3.
     pub pop3: Pop3Config,
-    /// Logins by password.
+    /// Password authentication.
     pub login: LoginConfig,
-    /// Logins by token; `None` if tokens are not accepted.
+    /// OAuth authentication; `None` if disabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub oauth: Option<OauthConfig>,
-    /// Public site.
+    /// Public HTTPS site.
     pub web: WebConfig,
-    /// Limits for connections.
+    /// Connection limits.
     pub connections: ConnectionsConfig,
     /// Settings of the store.
     pub store: StoreConfig,
-    /// Connection with other nodes.
+    /// Cluster networking and node identity.
     pub cluster: ClusterConfig,
     /// Backups.
     pub backup: BackupConfig,
-    /// Settings of the log.
+    /// Logging settings.
     pub log: LogConfig,
-    /// Access for admin commands.
+    /// Endpoints for admin commands.
     pub admin: AdminConfig,
 }
 
-/// Error of a configuration that cannot be used.
+/// Failure to load the configuration.
 #[derive(Debug, Error)]
 pub enum ConfigError {
     /// The file cannot be read.
@@ -171,13 +174,13 @@ pub enum ConfigError {
         /// Reason.
         error: io::Error,
     },
-    /// The file has mistakes.
+    /// The file is invalid.
     #[error(transparent)]
     Invalid(#[from] ConfigProblems),
 }
 
 impl Config {
-    /// Reads and checks a file.
+    /// Reads and validates a configuration file.
     pub fn load(path: &Path) -> Result<Config, ConfigError> {
         let (path, text) = Config::read(path)?;
         Ok(Config::parse(&text, &path)?)
@@ -194,7 +197,7 @@ impl Config {
         io::Read::read_to_end(&mut io::Read::take(file, FILE_BYTES_MAX + 1), &mut bytes)
             .map_err(at_fault)?;
         if bytes.len() as u64 > FILE_BYTES_MAX {
-            let large = format!("it has more than {FILE_BYTES_MAX} bytes: is it the right file?");
+            let large = format!("the file has more than {FILE_BYTES_MAX} bytes; check the path");
             return Err(at_fault(io::Error::new(io::ErrorKind::FileTooLarge, large)));
         }
         match String::from_utf8(bytes) {
@@ -203,7 +206,8 @@ impl Config {
         }
     }
 
-    /// Checks a text. `path` is named in messages, and relative paths start in its folder.
+    /// Parses and validates `text`. `path` appears in error messages, and relative paths are
+    /// resolved against its directory.
     pub fn parse(text: &str, path: &Path) -> Result<Config, ConfigProblems> {
         let folder = path.parent().unwrap_or(Path::new("/"));
         let reader = ConfigReader::new(text, folder);
@@ -220,7 +224,7 @@ impl Config {
         }
     }
 
-    /// Sentences about settings that can work, but are probably a mistake.
+    /// Returns warnings about settings that are valid but probably unintended.
     pub fn warnings(&self) -> Vec<String> {
         checks::warnings(self)
     }
@@ -230,7 +234,17 @@ impl Config {
         self.roles.contains(&role)
     }
 
-    /// Files of the certificates, for the listeners.
+    /// Directory of the node's replicas.
+    pub fn store_dir(&self) -> PathBuf {
+        self.data_dir.join("store")
+    }
+
+    /// Directory of the node's credentials and member list.
+    pub fn cluster_dir(&self) -> PathBuf {
+        self.data_dir.join("cluster")
+    }
+
+    /// Certificate files for the listeners.
     pub fn certificate_files(&self) -> Vec<CertificateFiles> {
         let files = |certificate: &CertificateConfig| CertificateFiles {
             chain: certificate.chain.clone(),
@@ -254,14 +268,14 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
     let bounds = connections::read(&connections);
     let admin = root.table("admin");
     let cluster = root.table("cluster");
-    // A missing name is reported; the rest is checked all the same.
+    // A missing host name has been reported; use a placeholder to validate the rest.
     let hostname = hostname.or_else(|| value::hostname("localhost").ok())?;
     let node = store::read_cluster(&cluster, &hostname);
     let roles = roles.unwrap_or_else(|| match node.witness {
         true => vec![NodeRole::Store],
         false => NodeRole::ALL.to_vec(),
     });
-    let config = Config {
+    let mut config = Config {
         user,
         listen: listen::read(&listen, &roles, acme.is_some()),
         roles,
@@ -270,6 +284,7 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
         smtp: smtp::read(&smtp, &bounds),
         submission: submission::read(&root.table("submission")),
         filter: filter::read(&root.table("filter")),
+        sieve: sieve::read(&root.table("sieve")),
         outgoing: outgoing::read(&root.table("outgoing")),
         dns: dns::read(&root.table("dns")),
         reports: reports::read(&root.table("reports")),
@@ -292,6 +307,7 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
         data_dir,
     };
     root.report_unknown_keys();
+    listen::default_managesieve(&mut config, &listen);
     checks::roles(&config, root, &listen);
     checks::witness(&config, &cluster);
     checks::tls(&config, &listen);
@@ -305,7 +321,7 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
     Some(config)
 }
 
-/// Reads the host name, or takes the system's if that is fully qualified.
+/// Reads `hostname`, falling back to the system's host name if it is fully qualified.
 fn read_hostname(root: &TableReader<'_, '_>) -> Option<Domain> {
     if let Some(name) = root.get("hostname", value::parsed_string(value::hostname)) {
         return Some(name);
@@ -321,8 +337,8 @@ fn read_hostname(root: &TableReader<'_, '_>) -> Option<Domain> {
         .filter(|name| name.contains('.'));
     let own = own.and_then(|name| value::hostname(name).ok());
     if own.is_none() {
-        let text = "hostname is missing, and the system has no full one; say what this server is called in the DNS, \
-                    as in hostname = \"mail.example.org\"";
+        let text = "hostname is missing, and the system's hostname is not fully qualified; set this server's \
+         DNS name, such as hostname = \"mail.example.org\"";
         root.reader.report(None, text);
     }
     own

@@ -1,4 +1,4 @@
-//! Tables `[listen]` and `[tls]`: addresses of the services, and certificates.
+//! Tables `[listen]` and `[tls]`: listen addresses and certificates.
 
 use std::path::PathBuf;
 
@@ -6,48 +6,54 @@ use mailrook_types::NodeRole;
 use serde::Serialize;
 
 use super::{
+    Config,
     reader::TableReader,
     value::{self, ListenAddress},
 };
 
-/// Addresses that each service listens on; a service with an empty list is off.
+/// Port of ManageSieve (RFC 5804 §1.8).
+const MANAGESIEVE_PORT: u16 = 4190;
+
+/// Listen addresses per service; an empty list disables the service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ListenConfig {
-    /// Mail from other systems.
+    /// Inbound mail from remote hosts.
     pub smtp: Vec<ListenAddress>,
-    /// Mail from users, STARTTLS.
+    /// Submission with STARTTLS.
     pub submission: Vec<ListenAddress>,
-    /// Mail from users, TLS.
+    /// Submission with implicit TLS.
     pub submissions: Vec<ListenAddress>,
-    /// Mail from a local mail system.
+    /// LMTP from a local MTA.
     pub lmtp: Vec<ListenAddress>,
-    /// IMAP, STARTTLS.
+    /// IMAP with STARTTLS.
     pub imap: Vec<ListenAddress>,
-    /// IMAP, TLS.
+    /// IMAP with implicit TLS.
     pub imaps: Vec<ListenAddress>,
-    /// POP3, STLS.
+    /// POP3 with STLS.
     pub pop3: Vec<ListenAddress>,
-    /// POP3, TLS.
+    /// POP3 with implicit TLS.
     pub pop3s: Vec<ListenAddress>,
-    /// Health and metrics.
+    /// ManageSieve with STARTTLS.
+    pub managesieve: Vec<ListenAddress>,
+    /// Health checks and metrics.
     pub http: Vec<ListenAddress>,
-    /// Settings for mail programs, and policies of domains.
+    /// Public HTTPS site, including mail client autoconfiguration and MTA-STS policies.
     pub https: Vec<ListenAddress>,
-    /// Checks of names by certificate authorities; browsers are sent to `https`.
+    /// ACME HTTP-01 challenges; browsers are redirected to `https`.
     pub acme: Vec<ListenAddress>,
 }
 
 /// Certificates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct TlsConfig {
-    /// Certificates by host name. The first is for clients that name no host, or an unknown one.
+    /// Certificates, selected by SNI. The first is the default for a missing or unknown name.
     pub certificate: Vec<CertificateConfig>,
 }
 
 /// Certificate with its key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct CertificateConfig {
-    /// PEM file with the certificates, the server's first.
+    /// PEM file with the certificate chain, leaf first.
     pub chain: PathBuf,
     /// PEM file with the key.
     pub key: PathBuf,
@@ -55,7 +61,7 @@ pub struct CertificateConfig {
 
 impl ListenConfig {
     /// Names of the services with their addresses.
-    pub fn services(&self) -> [(&'static str, &Vec<ListenAddress>); 11] {
+    pub fn services(&self) -> [(&'static str, &Vec<ListenAddress>); 12] {
         [
             ("smtp", &self.smtp),
             ("submission", &self.submission),
@@ -65,14 +71,21 @@ impl ListenConfig {
             ("imaps", &self.imaps),
             ("pop3", &self.pop3),
             ("pop3s", &self.pop3s),
+            ("managesieve", &self.managesieve),
             ("http", &self.http),
             ("https", &self.https),
             ("acme", &self.acme),
         ]
     }
+
+    /// True if the server may start without this listener when its port is in use. This applies
+    /// only to ManageSieve's default address, which the administrator may not have configured.
+    pub fn is_optional(service: &str, address: &ListenAddress) -> bool {
+        service == "managesieve" && *address == ListenAddress::Any(MANAGESIEVE_PORT)
+    }
 }
 
-/// Reads the addresses. A service of a role that the node does not have is off by default.
+/// Reads the listen addresses. Services of roles that the node lacks are disabled by default.
 pub(super) fn read(
     section: &TableReader<'_, '_>,
     roles: &[NodeRole],
@@ -85,7 +98,7 @@ pub(super) fn read(
     };
     let any = |port| [ListenAddress::Any(port)];
     let has_clients = roles.iter().any(|role| *role != NodeRole::Store);
-    // Authorities ask at this port alone (RFC 8555 §8.3).
+    // CAs send HTTP-01 challenges only to this port (RFC 8555 §8.3).
     let acme = match orders_certificates && has_clients {
         true => any(80).to_vec(),
         false => Vec::new(),
@@ -99,13 +112,37 @@ pub(super) fn read(
         imaps: addresses("imaps", &any(993)),
         pop3: addresses("pop3", &any(110)),
         pop3s: addresses("pop3s", &any(995)),
+        // The default depends on other tables: see `default_managesieve`.
+        managesieve: addresses("managesieve", &[]),
         http: addresses("http", &[ListenAddress::Tcp(([127, 0, 0, 1], 8025).into())]),
-        // Off: many machines have a web server already.
+        // Disabled by default, because many hosts already run a web server.
         https: addresses("https", &[]),
         acme: addresses("acme", &acme),
     };
     section.report_unknown_keys();
     listen
+}
+
+/// Enables ManageSieve if the configuration does not mention it, and IMAP is on its default address.
+/// A site that has moved or restricted IMAP gets no new public port, and a configuration that is
+/// valid without ManageSieve stays valid.
+pub(super) fn default_managesieve(config: &mut Config, section: &TableReader<'_, '_>) {
+    let has_port = |address: &ListenAddress| match address {
+        ListenAddress::Any(port) => *port == MANAGESIEVE_PORT,
+        ListenAddress::Tcp(address) => address.port() == MANAGESIEVE_PORT,
+        ListenAddress::Unix(_) | ListenAddress::Systemd(_) => false,
+    };
+    let services = config.listen.services().map(|(_, addresses)| addresses);
+    let others = [&config.admin.listen, &config.cluster.listen];
+    let is_taken = services.into_iter().chain(others).flatten().any(has_port);
+    if section.line_of("managesieve").is_none()
+        && config.has_role(NodeRole::Proxy)
+        && config.listen.imap == [ListenAddress::Any(143)]
+        && !config.login.plaintext
+        && !is_taken
+    {
+        config.listen.managesieve = vec![ListenAddress::Any(MANAGESIEVE_PORT)];
+    }
 }
 
 pub(super) fn read_tls(section: &TableReader<'_, '_>) -> TlsConfig {

@@ -4,28 +4,28 @@ use serde::Serialize;
 
 use super::{reader::TableReader, value};
 
-/// Settings of the log.
+/// Logging settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct LogConfig {
-    /// Least severity of messages.
+    /// Minimum log level.
     pub level: LogLevel,
     /// Format of messages.
     pub format: LogFormat,
 }
 
-/// Least severity of messages that are logged.
+/// Minimum severity of logged messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogLevel {
-    /// Failures that an operator has to look at.
+    /// Failures that need an operator's attention.
     Error,
     /// Conditions that may become failures.
     Warn,
     /// Normal events.
     Info,
-    /// Events inside the server.
+    /// Internal events.
     Debug,
-    /// All steps.
+    /// Detailed tracing.
     Trace,
 }
 
@@ -33,9 +33,9 @@ pub enum LogLevel {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// Text for people.
+    /// Human-readable text.
     Text,
-    /// JSON object on each line.
+    /// One JSON object per line.
     Json,
 }
 

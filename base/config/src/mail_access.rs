@@ -11,13 +11,13 @@ use super::{
 /// Settings of IMAP.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ImapConfig {
-    /// Size of the largest message that APPEND accepts.
+    /// Maximum message size for APPEND.
     pub append_size_max: ByteSize,
-    /// Most memory for incoming messages by APPEND, of all sessions together.
+    /// Memory limit for messages being appended, shared by all sessions.
     pub memory_max: ByteSize,
-    /// Longest time without a command.
+    /// Inactivity timeout.
     pub idle_timeout: TimeSpan,
-    /// Text about the server that clients can show to users.
+    /// Server comment that clients can display.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub comment: Option<String>,
 }
@@ -25,7 +25,7 @@ pub struct ImapConfig {
 /// Settings of POP3.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Pop3Config {
-    /// Longest time without a command.
+    /// Inactivity timeout.
     pub idle_timeout: TimeSpan,
 }
 
@@ -36,7 +36,7 @@ pub(super) fn read_imap(section: &TableReader<'_, '_>) -> ImapConfig {
             ByteSize(50_000_000),
             value::size("64KB", "1GB"),
         ),
-        // Ten messages of the largest size at once, or 100,000 of the usual.
+        // Room for ten messages of the maximum size, or 100,000 typical ones.
         memory_max: section.get_or(
             "memory_max",
             ByteSize(512 << 20),

@@ -1,10 +1,9 @@
-//! Table `[oauth]`: logins by tokens of an identity provider.
+//! Table `[oauth]`: authentication with tokens from an identity provider.
 
 use std::{path::PathBuf, time::Duration};
 
-use mailrook_oauth::{
-    HttpUrl, JwksSource, JwtAlgorithm, TokenVerificationMethod, TokenVerifierSettings,
-};
+use mailrook_net::HttpUrl;
+use mailrook_types::JwtAlgorithm;
 use serde::Serialize;
 
 use super::{
@@ -12,7 +11,7 @@ use super::{
     value::{self, TimeSpan},
 };
 
-/// Settings of logins by token.
+/// OAuth settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct OauthConfig {
     /// Issuer of the tokens.
@@ -22,30 +21,30 @@ pub struct OauthConfig {
     pub audience: Vec<String>,
     /// Claim that names the account.
     pub account_claim: String,
-    /// Accepts addresses that the issuer does not say it has verified.
+    /// Accepts addresses that the issuer has not marked as verified.
     pub trust_email: bool,
     /// Accepts access tokens that look like ID tokens.
     pub accept_id_token_claims: bool,
     /// Scope that tokens must have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scope: Option<String>,
-    /// Longest time for an answer of the issuer.
+    /// Timeout for requests to the issuer.
     pub timeout: TimeSpan,
-    /// File with the CAs to trust for the issuer, in place of the system's.
+    /// CA certificates for the issuer, replacing the system trust store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
-    /// Method of the check.
+    /// Token verification method.
     #[serde(flatten)]
     pub source: TokenVerificationConfig,
 }
 
-/// Method by which tokens are checked.
+/// Token verification method.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum TokenVerificationConfig {
-    /// By the issuer's keys.
+    /// Local verification with the issuer's keys (JWKS).
     Keys(JwksConfig),
-    /// By asking the issuer.
+    /// Token introspection at the issuer.
     Introspection(IntrospectionConfig),
 }
 
@@ -57,11 +56,11 @@ pub struct JwksConfig {
     pub source: JwksSourceConfig,
     /// Accepted signature algorithms.
     pub algorithms: Vec<JwtAlgorithm>,
-    /// Time after which keys are read again.
+    /// Interval between key reloads.
     pub jwks_refresh: TimeSpan,
-    /// Time after which keys expire, if they cannot be read again.
+    /// Maximum age of the keys while reloading fails.
     pub jwks_keep: TimeSpan,
-    /// Shortest time before keys are read again because one is missing.
+    /// Minimum interval between reloads triggered by an unknown key.
     pub jwks_retry: TimeSpan,
 }
 
@@ -69,7 +68,7 @@ pub struct JwksConfig {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum JwksSourceConfig {
-    /// File on this machine.
+    /// Local file.
     File {
         /// Path of a JWK set.
         jwks_file: PathBuf,
@@ -92,52 +91,10 @@ pub struct IntrospectionConfig {
     pub client_secret_file: PathBuf,
     /// Accepts tokens for any audience and purpose.
     pub any_audience: bool,
-    /// Time that a valid token is cached for.
+    /// Lifetime of a cached valid token.
     pub cache_lifetime: TimeSpan,
-    /// Number of valid tokens that are cached.
+    /// Capacity of the token cache.
     pub cache_entries: u64,
-}
-
-impl OauthConfig {
-    /// Settings of the token verifier.
-    pub fn settings(&self) -> TokenVerifierSettings {
-        let source = match &self.source {
-            TokenVerificationConfig::Keys(keys) => TokenVerificationMethod::Keys {
-                from: match &keys.source {
-                    JwksSourceConfig::File { jwks_file } => JwksSource::File(jwks_file.clone()),
-                    JwksSourceConfig::Url { jwks_url } => JwksSource::Url(jwks_url.clone()),
-                },
-                algorithms: keys.algorithms.clone(),
-                refresh: keys.jwks_refresh.0,
-                keep: keys.jwks_keep.0,
-                retry: keys.jwks_retry.0,
-            },
-            TokenVerificationConfig::Introspection(asked) => {
-                TokenVerificationMethod::Introspection {
-                    url: asked.introspection_url.clone(),
-                    client_id: asked.client_id.clone(),
-                    client_secret_file: asked.client_secret_file.clone(),
-                    cache_entries: asked.cache_entries,
-                    cache_lifetime: asked.cache_lifetime.0,
-                }
-            }
-        };
-        TokenVerifierSettings {
-            issuer: self.issuer.clone(),
-            audiences: self.audience.clone(),
-            any_audience: match &self.source {
-                TokenVerificationConfig::Keys(_) => false,
-                TokenVerificationConfig::Introspection(asked) => asked.any_audience,
-            },
-            account_claim: self.account_claim.clone(),
-            trust_email: self.trust_email,
-            accept_id_token_claims: self.accept_id_token_claims,
-            scope: self.scope.clone(),
-            timeout: self.timeout.0,
-            ca_file: self.ca_file.clone(),
-            source,
-        }
-    }
 }
 
 /// Claim with the mail address (OpenID Connect Core §5.1).
@@ -147,7 +104,7 @@ const fn seconds(n: u64) -> TimeSpan {
     TimeSpan(Duration::from_secs(n))
 }
 
-/// Reads the table, if it is there and complete, and reports mistakes.
+/// Reads the table and reports errors. Returns `None` if the table is absent or incomplete.
 pub(super) fn read(section: &TableReader<'_, '_>) -> Option<OauthConfig> {
     let issuer = section.get("issuer", value::parsed_string(issuer));
     let audience = section.get("audience", value::string_list(audience));
@@ -166,23 +123,24 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> Option<OauthConfig> {
     require(
         section,
         "issuer",
-        "write the provider's name as it stands in its tokens, as in issuer = \"https://id.example.org/realms/mail\"",
+        "set it to the \"iss\" claim of the provider's tokens, such as issuer = \
+         \"https://id.example.org/realms/mail\"",
     )?;
     if audience.as_ref().is_some_and(Vec::is_empty) {
-        let text = "oauth.audience: at least one is expected";
+        let text = "oauth.audience: expected at least one entry";
         section.reader.report(section.line_of("audience"), text);
     }
     if trust_email && account_claim != EMAIL {
-        let text = "oauth.trust_email is about account_claim = \"email\"; remove one of them";
+        let text = "oauth.trust_email requires account_claim = \"email\"; remove one of them";
         section.reader.report(section.line_of("trust_email"), text);
     }
     let source = if uses_jwks(section)? {
-        let why = "without it a token that was made for somebody else would be good here; write what your provider puts \
-                   into \"aud\", as in audience = [\"mail\"]";
+        let why = "without it, tokens issued for other services would be accepted; set it to the \"aud\" \
+         claim of the provider's tokens, such as audience = [\"mail\"]";
         require(section, "audience", why)?;
         TokenVerificationConfig::Keys(keys?)
     } else {
-        let why = "the provider wants to know who asks";
+        let why = "token introspection requires client credentials";
         require(section, "client_id", why)?;
         require(section, "client_secret_file", why)?;
         let introspection = introspection?;
@@ -202,20 +160,20 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> Option<OauthConfig> {
     })
 }
 
-/// Reads the settings of keys, if their source is there.
+/// Reads the JWKS settings; `None` if no key source is set.
 fn read_keys(section: &TableReader<'_, '_>) -> Option<JwksConfig> {
     let file = section.get("jwks_file", value::path);
     let url = section.get("jwks_url", value::parsed_string(HttpUrl::parse));
     let algorithms = section.get_or("algorithms", JwtAlgorithm::ALL.to_vec(), algorithms);
     // Issuers publish keys with a lifetime of an hour to a day.
     let jwks_refresh = section.get_or("jwks_refresh", seconds(3600), value::span("1m", "7d"));
-    // One night without a repair of the provider; no less than the time between two readings.
+    // Long enough to survive an overnight provider outage, and at least the refresh interval.
     let a_night = TimeSpan(Duration::from_secs(86_400).max(jwks_refresh.0));
     let jwks_keep = section.get_or("jwks_keep", a_night, value::span("1h", "30d"));
     if jwks_keep.0 < jwks_refresh.0 {
         let text = format!(
-            "oauth.jwks_keep is {jwks_keep}, and jwks_refresh {jwks_refresh}: keys would be too old before they are read again; \
-             expected is at least jwks_refresh"
+            "oauth.jwks_keep is {jwks_keep}, but jwks_refresh is {jwks_refresh}: keys would \
+             expire before they are reloaded; set jwks_keep to at least jwks_refresh"
         );
         section.reader.report(section.line_of("jwks_keep"), text);
     }
@@ -234,13 +192,14 @@ fn read_keys(section: &TableReader<'_, '_>) -> Option<JwksConfig> {
     })
 }
 
-/// Reads the settings of introspection, if they are complete.
+/// Reads the introspection settings; `None` if they are incomplete.
 fn read_introspection(section: &TableReader<'_, '_>) -> Option<IntrospectionConfig> {
     let introspection_url = section.get("introspection_url", value::parsed_string(HttpUrl::parse));
     let client_id = section.get("client_id", value::single_line);
     let client_secret_file = section.get("client_secret_file", value::path);
     let any_audience = section.get_or("any_audience", false, value::boolean);
-    // After more than a minute, users that the issuer has locked out could still log in.
+    // Capped at a minute, because a cached token still works after the issuer has locked the user
+    // out.
     let cache_lifetime = section.get_or("cache_lifetime", seconds(60), value::span("0s", "1m"));
     let cache_entries = section.get_or("cache_entries", 10_000, value::number(0, 1_000_000));
     Some(IntrospectionConfig {
@@ -253,7 +212,7 @@ fn read_introspection(section: &TableReader<'_, '_>) -> Option<IntrospectionConf
     })
 }
 
-/// Reports a missing key. One that is there and wrong was reported.
+/// Reports a missing key. An invalid value has already been reported.
 fn require(section: &TableReader<'_, '_>, name: &str, why: &str) -> Option<()> {
     if section.line_of(name).is_some() {
         return Some(());
@@ -263,28 +222,29 @@ fn require(section: &TableReader<'_, '_>, name: &str, why: &str) -> Option<()> {
     None
 }
 
-/// Requires an audience or a scope: the provider knows the tokens of all its clients, and ours must be told from
-/// theirs.
+/// Requires an audience or a scope: introspection succeeds for the tokens of all the provider's
+/// clients, not only ours.
 fn require_purpose(section: &TableReader<'_, '_>, any_audience: bool) -> Option<()> {
     let has = |name: &str| section.line_of(name).is_some();
     let (line, text) = match (any_audience, has("audience") || has("scope")) {
         (false, true) | (true, false) => return Some(()),
         (false, false) => (
             None,
-            "oauth.audience or oauth.scope is missing: without one a token that was made for somebody else would be good \
-             here; write what your provider puts into \"aud\", as in audience = [\"mail\"], or, if all that it knows are to \
-             be good, any_audience = true",
+            "oauth.audience or oauth.scope is missing: without either, tokens issued for other \
+             services would be accepted; set the \"aud\" claim of the provider's tokens, such as \
+             audience = [\"mail\"], or set any_audience = true to accept all its tokens",
         ),
         (true, true) => (
             section.line_of("any_audience"),
-            "oauth.any_audience does without audience and scope; remove it, or them",
+            "oauth.any_audience cannot be combined with audience or scope; remove one or the other",
         ),
     };
     section.reader.report(line, text);
     None
 }
 
-/// True if tokens are checked by keys, false by introspection; `None` if that is not clear.
+/// True if tokens are verified with JWKS, false for introspection; `None` if the configuration is
+/// ambiguous.
 fn uses_jwks(section: &TableReader<'_, '_>) -> Option<bool> {
     const SOURCES: [&str; 3] = ["introspection_url", "jwks_file", "jwks_url"];
     const OF_KEYS: [&str; 4] = ["algorithms", "jwks_refresh", "jwks_keep", "jwks_retry"];
@@ -300,13 +260,10 @@ fn uses_jwks(section: &TableReader<'_, '_>) -> Option<bool> {
     let one_of = "one of jwks_url, jwks_file and introspection_url";
     let [source] = there[..] else {
         let (line, text) = match there.last() {
-            None => (
-                None,
-                format!("oauth needs {one_of}, to know which tokens are good"),
-            ),
+            None => (None, format!("oauth needs {one_of} to verify tokens")),
             Some(last) => (
                 section.line_of(last),
-                format!("oauth takes {one_of}; remove {}", there.join(" or ")),
+                format!("oauth accepts only {one_of}; remove {}", there.join(" or ")),
             ),
         };
         section.reader.report(line, text);
@@ -318,7 +275,7 @@ fn uses_jwks(section: &TableReader<'_, '_>) -> Option<bool> {
         false => (&OF_KEYS[..], "jwks_url or jwks_file"),
     };
     for name in misplaced.iter().filter(is_there) {
-        let text = format!("{} goes with {right}; remove it", section.full_key(name));
+        let text = format!("{} requires {right}; remove it", section.full_key(name));
         section.reader.report(section.line_of(name), text);
     }
     Some(from_keys)
@@ -328,14 +285,16 @@ fn issuer(text: &str) -> Result<HttpUrl, String> {
     let url = HttpUrl::parse(text)?;
     match url.has_query() {
         // RFC 8414 §2
-        true => Err(format!("{text:?} has a query, which no issuer's name has")),
+        true => Err(format!(
+            "{text:?} has a query string, which is not allowed in an issuer URL"
+        )),
         false => Ok(url),
     }
 }
 
 fn audience(text: &str) -> Result<String, String> {
     match text {
-        "" => Err("an audience that is empty fits no token".to_owned()),
+        "" => Err("an audience must not be empty".to_owned()),
         text => Ok(text.to_owned()),
     }
 }
@@ -345,7 +304,7 @@ fn scope(text: &str) -> Result<String, String> {
     let fits = |byte: u8| byte.is_ascii_graphic() && !matches!(byte, b'"' | b'\\');
     if text.is_empty() || text.len() > 256 || !text.bytes().all(fits) {
         return Err(format!(
-            "{text:?} is no scope; write one, without spaces and quotes, as in \"mail\""
+            "{text:?} is not a valid scope; use a single scope without spaces or quotes, such as \"mail\""
         ));
     }
     Ok(text.to_owned())
@@ -356,12 +315,12 @@ fn algorithms(value: &TomlValue<'_, '_>) -> Result<Vec<JwtAlgorithm>, String> {
         JwtAlgorithm::parse(text).ok_or_else(|| {
             let names = JwtAlgorithm::ALL.map(JwtAlgorithm::name);
             let known = names.map(|name| format!("{name:?}")).join(", ");
-            format!("{text:?} is none of {known}")
+            format!("{text:?} is not one of {known}")
         })
     };
     let algorithms = value::string_list(algorithm)(value)?;
     match algorithms.is_empty() {
-        true => Err("at least one is expected".to_owned()),
+        true => Err("expected at least one entry".to_owned()),
         false => Ok(algorithms),
     }
 }

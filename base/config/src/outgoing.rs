@@ -1,4 +1,4 @@
-//! Table `[outgoing]`: delivery to other systems, and its routes.
+//! Table `[outgoing]`: outbound delivery and routes.
 
 use std::{fmt, net::IpAddr, path::PathBuf, time::Duration};
 
@@ -13,34 +13,35 @@ use super::{
 /// Default port (RFC 5321 §4.5.4.2).
 const SMTP_PORT: u16 = 25;
 
-/// Port with TLS from the first byte (RFC 8314 §3.3).
+/// Submission port with implicit TLS (RFC 8314 §3.3).
 const SUBMISSIONS_PORT: u16 = 465;
 
-/// Most routes, which are searched for duplicates; a site with more of them has a smart host for it.
+/// Maximum number of routes; bounds the search for duplicates. Larger sites route through a relay
+/// host.
 const ROUTES_MAX: usize = 10_000;
 
-/// Settings of delivery to other systems.
+/// Outbound delivery settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct OutgoingConfig {
-    /// Switches delivery on.
+    /// Enables outbound delivery.
     pub send: bool,
-    /// Delays between attempts; the last is repeated.
+    /// Delays between delivery attempts; the last one repeats.
     pub retry: Vec<TimeSpan>,
-    /// Time after which a message is returned.
+    /// Time in the queue after which a message bounces.
     pub expire_after: TimeSpan,
-    /// Time after which the sender is told of the delay; zero for never.
+    /// Time after which the sender gets a delay warning; zero disables it.
     pub delay_notice_after: TimeSpan,
-    /// Most connections of this node to one destination.
+    /// Maximum connections from this node to one destination.
     pub connections_per_destination: u64,
-    /// Most connections of this node in all.
+    /// Maximum outbound connections of this node.
     pub connections_max: u64,
     /// Uses IPv4.
     pub ipv4: bool,
     /// Uses IPv6.
     pub ipv6: bool,
-    /// Source addresses: at most one of each family; without one, the system chooses.
+    /// Source addresses, at most one per address family. By default the system chooses.
     pub source_addresses: Vec<IpAddr>,
-    /// Further names of this site's mail servers.
+    /// Additional DNS names of this site's mail servers.
     pub own_names: Vec<DnsName>,
     /// Applies DANE.
     pub dane: bool,
@@ -48,52 +49,52 @@ pub struct OutgoingConfig {
     pub mta_sts: bool,
     /// Collects TLS results for reports to other domains.
     pub tls_reports: bool,
-    /// File with CAs to trust in place of the system's.
+    /// CA certificates that replace the system trust store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
-    /// Exceptions from the routes of the DNS.
+    /// Routes that override the MX lookup.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub route: Vec<MailRouteConfig>,
 }
 
-/// Route for the mail of some domains.
+/// Delivery route for a set of domains.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct MailRouteConfig {
-    /// Domains that the route is for.
+    /// Domains that the route applies to.
     pub domain: MailRouteDomain,
-    /// Target; `None` for the one in the DNS.
+    /// Next hop; `None` for the normal MX lookup.
     #[serde(flatten)]
     pub to: Option<MailRouteTargetConfig>,
-    /// Port of the target.
+    /// Port of the next hop.
     pub port: u16,
-    /// Requirements for TLS.
+    /// TLS security level.
     pub tls: MailRouteTlsConfig,
-    /// Names of which the certificate must have one, in place of the host's.
+    /// Names to match in the certificate instead of the host name; any one suffices.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub certificate_names: Vec<DnsName>,
-    /// Login at the target.
+    /// SMTP AUTH credentials for the next hop.
     #[serde(flatten)]
     pub login: Option<MailRouteCredentials>,
 }
 
-/// Domains that a route is for.
+/// Domains that a route applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MailRouteDomain {
     /// `example.org`
     Exactly(DnsName),
-    /// `*.example.org`: all domains below it.
+    /// `*.example.org`: all subdomains.
     Below(DnsName),
     /// `*`: all domains without another route.
     All,
 }
 
-/// Target of a route.
+/// Next hop of a route.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MailRouteTargetConfig {
     /// One host.
     Host(MailRouteHost),
-    /// Mail servers of a domain.
+    /// MX hosts of a domain.
     MxOf(DnsName),
 }
 
@@ -101,7 +102,7 @@ pub enum MailRouteTargetConfig {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum MailRouteHost {
-    /// Name, whose addresses are looked up.
+    /// Host name, resolved at delivery.
     Name(DnsName),
     /// IP address.
     Address(IpAddr),
@@ -117,11 +118,11 @@ impl fmt::Display for MailRouteTargetConfig {
     }
 }
 
-/// Requirements for TLS on a route.
+/// TLS security level of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MailRouteTlsConfig {
-    /// Policy of DANE and MTA-STS; without them, TLS if it is offered.
+    /// Follows DANE and MTA-STS; otherwise opportunistic TLS.
     Policy,
     /// No TLS.
     Never,
@@ -131,17 +132,17 @@ pub enum MailRouteTlsConfig {
     Verified,
 }
 
-/// Login at a smart host.
+/// Credentials for a relay host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct MailRouteCredentials {
     /// User name.
     pub user: String,
-    /// File that holds nothing but the password.
+    /// File containing only the password.
     pub password_file: PathBuf,
 }
 
 impl OutgoingConfig {
-    /// Target of all mail that has no other route, if there is one.
+    /// Returns the relay host (the next hop of the default route), if any.
     pub fn smart_host(&self) -> Option<&MailRouteTargetConfig> {
         let mut routes = self.route.iter();
         routes
@@ -152,7 +153,7 @@ impl OutgoingConfig {
 }
 
 impl MailRouteConfig {
-    /// True if TLS begins with the first byte.
+    /// True if the route uses implicit TLS.
     pub fn implicit_tls(&self) -> bool {
         self.port == SUBMISSIONS_PORT
     }
@@ -163,7 +164,8 @@ impl MailRouteDomain {
         let name = |name: &str| {
             domain_name(name).map_err(|_| {
                 format!(
-                    "{text:?} is no domain; write \"example.org\", \"*.example.org\" for all below it, or \"*\" for all others"
+                    "{text:?} is not a domain pattern; use \"example.org\", \"*.example.org\" for \
+                     its subdomains, or \"*\" for the default route"
                 )
             })
         };
@@ -192,7 +194,7 @@ impl Serialize for MailRouteDomain {
 }
 
 fn domain_name(text: &str) -> Result<DnsName, String> {
-    DnsName::parse(text).map_err(|_| format!("{text:?} is no name in the DNS"))
+    DnsName::parse(text).map_err(|_| format!("{text:?} is not a valid DNS name"))
 }
 
 fn host(text: &str) -> Result<MailRouteHost, String> {
@@ -200,18 +202,20 @@ fn host(text: &str) -> Result<MailRouteHost, String> {
         return Ok(MailRouteHost::Address(address));
     }
     let name = domain_name(text).map_err(|_| {
-        format!("{text:?} is no host; write its name or its address, and its port as port = 587")
+        format!(
+            "{text:?} is not a host name or IP address; set the port separately, such as port = 587"
+        )
     });
     name.map(MailRouteHost::Name)
 }
 
 fn ip_address(text: &str) -> Result<IpAddr, String> {
     text.parse()
-        .map_err(|_| format!("{text:?} is no address; write \"192.0.2.1\" or \"2001:db8::1\""))
+        .map_err(|_| format!("{text:?} is not an IP address; use \"192.0.2.1\" or \"2001:db8::1\""))
 }
 
-/// Default delays: short at first, as most failures are greylisting or a restart; then the half hour of RFC 5321
-/// §4.5.4.1 and more.
+/// Default retry delays: short at first, because most failures are greylisting or a restart, then
+/// at least the 30 minutes of RFC 5321 §4.5.4.1.
 fn default_retry_delays() -> Vec<TimeSpan> {
     let minutes = [1, 5, 10, 15, 30, 60, 120, 180];
     minutes.map(super::minutes).into()
@@ -261,7 +265,7 @@ fn parse_retry_delay(text: &str) -> Result<TimeSpan, String> {
     let bounds = Duration::from_secs(1)..=Duration::from_secs(7 * 86_400);
     match bounds.contains(&span.0) {
         true => Ok(span),
-        false => Err(format!("{text:?}: a duration from 1s to 7d is expected")),
+        false => Err(format!("{text:?}: expected a duration from 1s to 7d")),
     }
 }
 
@@ -271,15 +275,15 @@ fn check(outgoing: &OutgoingConfig, section: &TableReader<'_, '_>) {
         section.reader.report(section.line_of(name), text);
     };
     if outgoing.retry.is_empty() {
-        report("retry", "at least one duration is expected".to_owned());
+        report("retry", "expected at least one duration".to_owned());
     }
     if !outgoing.ipv4 && !outgoing.ipv6 {
-        let text = "without IPv4 and IPv6 no mail can leave; to keep it here, write send = false";
+        let text = "no mail can be sent with both IPv4 and IPv6 disabled; to hold mail in the queue, set send = false";
         report("ipv6", text.to_owned());
     }
     if outgoing.connections_per_destination > outgoing.connections_max {
         let text = format!(
-            "{} is above connections_max = {}, of which it is a part",
+            "{} exceeds connections_max = {}",
             outgoing.connections_per_destination, outgoing.connections_max
         );
         report("connections_per_destination", text);
@@ -287,7 +291,7 @@ fn check(outgoing: &OutgoingConfig, section: &TableReader<'_, '_>) {
     for is_ipv4 in [true, false] {
         let of_family = outgoing.source_addresses.iter();
         if of_family.filter(|ip| ip.is_ipv4() == is_ipv4).count() > 1 {
-            let text = "one IPv4 and one IPv6 address are expected at most";
+            let text = "at most one IPv4 and one IPv6 address are allowed";
             report("source_addresses", text.to_owned());
         }
     }
@@ -304,9 +308,9 @@ fn read_routes(section: &TableReader<'_, '_>) -> Vec<MailRouteConfig> {
             continue;
         };
         if routes.iter().any(|known| known.domain == route.domain) {
-            report(format!("there are two routes for {}", route.domain));
+            report(format!("duplicate route for {}", route.domain));
         } else if routes.len() == ROUTES_MAX {
-            report(format!("at most {ROUTES_MAX} routes are expected"));
+            report(format!("at most {ROUTES_MAX} routes are allowed"));
             break;
         } else {
             routes.push(route);
@@ -328,7 +332,7 @@ fn read_route(entry: &TableReader<'_, '_>, report: &dyn Fn(String)) -> Option<Ma
     let port = entry.get_or("port", SMTP_PORT.into(), value::number(1, 65_535));
     let user = entry.get("user", value::single_line);
     let password_file = entry.get("password_file", value::path);
-    // A password is sent only to a host with a valid certificate.
+    // By default, send a password only to a host with a verified certificate.
     let tls = match user {
         Some(_) => MailRouteTlsConfig::Verified,
         None => MailRouteTlsConfig::Policy,
@@ -341,11 +345,11 @@ fn read_route(entry: &TableReader<'_, '_>, report: &dyn Fn(String)) -> Option<Ma
     );
     entry.report_unknown_keys();
     if entry.line_of("domain").is_none() {
-        report("domain is missing; write domain = \"*\" for a smart host".to_owned());
+        report("`domain` is missing; set domain = \"*\" for a relay host".to_owned());
     }
     let to = match (host, mx_of) {
         (Some(_), Some(_)) => {
-            report("host and mx_of exclude each other".to_owned());
+            report("`host` and `mx_of` are mutually exclusive".to_owned());
             return None;
         }
         (Some(host), None) => Some(MailRouteTargetConfig::Host(host)),
@@ -359,7 +363,7 @@ fn read_route(entry: &TableReader<'_, '_>, report: &dyn Fn(String)) -> Option<Ma
         }),
         (None, None) => None,
         _ => {
-            report("user and password_file belong together".to_owned());
+            report("`user` and `password_file` must be set together".to_owned());
             return None;
         }
     };
@@ -387,21 +391,22 @@ fn check_route(route: &MailRouteConfig, report: &dyn Fn(String)) {
             MailRouteTlsConfig::Never | MailRouteTlsConfig::Policy
         )
     {
-        let text = "a password goes over TLS alone: write tls = \"verified\", or \"encrypted\" if nobody can come in between";
+        let text = "a password requires TLS: set tls = \"verified\", or \"encrypted\" if the network path is trusted";
         report(text.to_owned());
     }
     if route.login.is_some() && route.to.is_none() {
-        report("user is for a smart host: write host or mx_of, too".to_owned());
+        report("`user` requires a relay host: also set `host` or `mx_of`".to_owned());
     }
     if route.implicit_tls() && route.tls == MailRouteTlsConfig::Never {
-        report("port 465 is TLS from the first byte, and tls = \"never\" does without".to_owned());
+        report("port 465 uses implicit TLS, which conflicts with tls = \"never\"".to_owned());
     }
     if route.tls == MailRouteTlsConfig::Verified && by_address && !is_named {
-        let text = "an address has no name that its certificate could have: write certificate_names, or tls = \"encrypted\"";
+        let text = "an IP address has no name to verify the certificate against: set certificate_names, or \
+         tls = \"encrypted\"";
         report(text.to_owned());
     }
     if route.tls != MailRouteTlsConfig::Verified && is_named {
-        report("certificate_names are looked at with tls = \"verified\" alone".to_owned());
+        report("certificate_names requires tls = \"verified\"".to_owned());
     }
 }
 
@@ -416,50 +421,59 @@ mod tests {
     #[test]
     fn mistakes_are_named() {
         for (text, said) in [
-            ("retry = []", "outgoing.retry: at least one duration"),
+            (
+                "retry = []",
+                "outgoing.retry: expected at least one duration",
+            ),
             ("retry = [\"1ms\"]", "from 1s to 7d"),
-            ("ipv4 = false\nipv6 = false", "write send = false"),
+            ("ipv4 = false\nipv6 = false", "set send = false"),
             (
                 "connections_max = 5\nconnections_per_destination = 6",
-                "above connections_max = 5",
+                "exceeds connections_max = 5",
             ),
             (
                 "source_addresses = [\"192.0.2.1\", \"192.0.2.2\"]",
                 "one IPv4 and one IPv6 address",
             ),
-            ("[[outgoing.route]]\nhost = \"a.test\"", "domain is missing"),
-            ("[[outgoing.route]]\ndomain = \"*x\"", "is no domain; write"),
+            (
+                "[[outgoing.route]]\nhost = \"a.test\"",
+                "`domain` is missing",
+            ),
+            (
+                "[[outgoing.route]]\ndomain = \"*x\"",
+                "is not a domain pattern",
+            ),
             (
                 "[[outgoing.route]]\ndomain = \"*\"\nhost = \"a.test:587\"",
-                "and its port as port = 587",
+                "separately, such as port = 587",
             ),
             (
                 "[[outgoing.route]]\ndomain = \"*\"\nhost = \"a.test\"\nmx_of = \"b.test\"",
-                "exclude each other",
+                "mutually exclusive",
             ),
             (
                 "[[outgoing.route]]\ndomain = \"*\"\nhost = \"a.test\"\nuser = \"u\"",
-                "user and password_file belong together",
+                "`user` and `password_file` must be set together",
             ),
             (
                 "[[outgoing.route]]\ndomain = \"*\"\nhost = \"a.test\"\nuser = \"u\"\npassword_file = \"p\"\ntls = \"policy\"",
-                "a password goes over TLS alone",
+                "a password requires TLS",
             ),
             (
                 "[[outgoing.route]]\ndomain = \"*\"\nuser = \"u\"\npassword_file = \"p\"",
-                "user is for a smart host",
+                "`user` requires a relay host",
             ),
             (
                 "[[outgoing.route]]\ndomain = \"*\"\nhost = \"192.0.2.1\"\ntls = \"verified\"",
-                "an address has no name",
+                "an IP address has no name",
             ),
             (
                 "[[outgoing.route]]\ndomain = \"a.test\"\n[[outgoing.route]]\ndomain = \"A.test\"",
-                "there are two routes for a.test",
+                "duplicate route for a.test",
             ),
             (
                 "[dns]\nservers = [\"ns.test\"]",
-                "dns.servers: \"ns.test\" is no address of a DNS server",
+                "dns.servers: \"ns.test\" is not a DNS server address",
             ),
             (
                 "[dns]\ndnssec = \"off\"\ntrust_anchor = \"a\"",

@@ -1,36 +1,38 @@
-//! Strict reader of TOML documents: every key is known or reported with its line and the nearest right name, every
-//! value is of its kind or reported with the expected one. All mistakes are collected, so that one run shows them
-//! all.
+//! Strict TOML reader. Reports each unknown key with its line and the closest valid name, and each
+//! invalid value with the expected type. Errors are collected, so that one run shows them all.
 
 use std::{cell::RefCell, fmt, path::Path, string::FromUtf8Error};
 
 use toml::de::{DeTable, DeValue};
 
-use super::{key_locations, syntax_errors};
+use super::{former_keys::former_name, key_locations, syntax_errors};
 
-/// Most mistakes that are shown: as many as fit on a screen; a file of another kind would have thousands.
+/// Maximum number of errors shown: about one screenful. An unrelated file would produce thousands.
 const PROBLEMS_MAX: usize = 30;
 
-/// Mistake in a configuration file.
+/// Settings stored in the cluster that administrators may try to set in the file.
+const CLUSTER_WIDE: [&str; 4] = ["auto_rebalance", "heal_after", "preferred_zone", "replicas"];
+
+/// Error in a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigProblem {
-    /// Line from 1; `None` if something is missing.
+    /// Line number, starting at 1; `None` for a missing setting.
     pub line: Option<usize>,
-    /// Description, with a remedy.
+    /// Description and suggested fix.
     pub message: String,
 }
 
-/// Mistakes of a configuration that cannot be used.
+/// All errors of an invalid configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigProblems {
     /// Name of the file.
     pub file: String,
-    /// Mistakes by line; at least one.
+    /// Errors, sorted by line; never empty.
     pub problems: Vec<ConfigProblem>,
 }
 
 impl ConfigProblems {
-    /// Names the first line of a file that is in another encoding.
+    /// Reports the first line that is not valid UTF-8.
     pub(super) fn not_utf8(path: &Path, error: &FromUtf8Error) -> ConfigProblems {
         let bytes = error.as_bytes();
         let valid = &bytes[..error.utf8_error().valid_up_to()];
@@ -66,24 +68,24 @@ impl fmt::Display for ConfigProblems {
 
 impl std::error::Error for ConfigProblems {}
 
-/// Reader of a document, which collects its mistakes.
+/// Reads a TOML document and collects its errors.
 pub struct ConfigReader<'t> {
     text: &'t str,
-    /// Ends of the lines.
+    /// Byte offsets of the line ends.
     line_ends: Vec<usize>,
-    /// Folder in which the document's relative paths start.
+    /// Base directory for relative paths.
     pub folder: &'t Path,
     problems: RefCell<Vec<ConfigProblem>>,
-    /// Known keys with their tables, as far as they were read: a misspelt key is compared with them.
+    /// Valid keys read so far, with their tables; used to suggest corrections for misspelt keys.
     known: RefCell<Vec<(String, &'static str)>>,
     /// Unknown keys: table, name, offset.
     unknown: RefCell<Vec<(String, String, usize)>>,
 }
 
-/// Reader of a table; a missing one reads as empty.
+/// Reads one table. A missing table is treated as empty.
 pub struct TableReader<'r, 't> {
     pub reader: &'r ConfigReader<'t>,
-    /// Name of the table, `smtp`; empty for the document itself.
+    /// Table name, such as `smtp`; empty at the top level.
     pub path: String,
     table: Option<&'r DeTable<'t>>,
     requested_keys: RefCell<Vec<&'static str>>,
@@ -102,7 +104,7 @@ impl<'t> ConfigReader<'t> {
         }
     }
 
-    /// Parses the document, and reports an error of its grammar.
+    /// Parses the document and reports any syntax error.
     pub fn document(&self) -> Option<DeTable<'t>> {
         match DeTable::parse(self.text) {
             Ok(table) => Some(table.into_inner()),
@@ -116,12 +118,12 @@ impl<'t> ConfigReader<'t> {
         }
     }
 
-    /// Parses as much as possible of a document with errors in its grammar.
+    /// Parses as much as possible of a document with syntax errors.
     pub fn parse_recoverable(&self) -> DeTable<'t> {
         DeTable::parse_recoverable(self.text).0.into_inner()
     }
 
-    /// True if a line sets this key, or a misspelt one that means it.
+    /// True if a line sets this key or a likely misspelling of it.
     pub fn sets_key(&self, name: &str) -> bool {
         let means = |key: &str| {
             key == name
@@ -144,7 +146,7 @@ impl<'t> ConfigReader<'t> {
         }
     }
 
-    /// Collected mistakes, once every table was finished.
+    /// Returns the collected errors. Call this after all tables have been read.
     pub fn into_problems(self) -> Vec<ConfigProblem> {
         let known = self.known.take();
         for (path, name, at) in self.unknown.take() {
@@ -158,7 +160,7 @@ impl<'t> ConfigReader<'t> {
         problems
     }
 
-    /// Reports a mistake.
+    /// Records an error.
     pub fn report(&self, line: Option<usize>, message: impl Into<String>) {
         self.problems.borrow_mut().push(ConfigProblem {
             line,
@@ -172,7 +174,7 @@ impl<'t> ConfigReader<'t> {
 }
 
 impl<'r, 't> TableReader<'r, 't> {
-    /// Reads a key, if it is there and `parse` accepts it.
+    /// Reads a key. Returns `None` if it is absent or `parse` fails.
     pub fn get<T>(
         &self,
         name: &'static str,
@@ -183,6 +185,16 @@ impl<'r, 't> TableReader<'r, 't> {
             .known
             .borrow_mut()
             .push((self.path.clone(), name));
+        if let Some(former) = former_name(&self.path, name) {
+            self.requested_keys.borrow_mut().push(former);
+            if self.table?.contains_key(name) && self.table?.contains_key(former) {
+                let (old, new) = (self.full_key(former), self.full_key(name));
+                let text =
+                    format!("{old} is the former name of {new}, which is also set: remove one");
+                self.reader.report(self.line_of(former), text);
+            }
+        }
+        let name = self.written_name(name);
         let value = self.table?.get(name)?;
         match parse(&TomlValue {
             value: value.get_ref(),
@@ -198,7 +210,7 @@ impl<'r, 't> TableReader<'r, 't> {
         }
     }
 
-    /// Reads a key, with a default for a missing or wrong one.
+    /// Reads a key, returning `default` if it is absent or invalid.
     pub fn get_or<T>(
         &self,
         name: &'static str,
@@ -208,7 +220,7 @@ impl<'r, 't> TableReader<'r, 't> {
         self.get(name, parse).unwrap_or(default)
     }
 
-    /// Reader of a table in this one.
+    /// Returns a reader for a subtable.
     pub fn table(&self, name: &'static str) -> TableReader<'r, 't> {
         self.requested_keys.borrow_mut().push(name);
         self.reader
@@ -278,10 +290,17 @@ impl<'r, 't> TableReader<'r, 't> {
         self.table.is_some()
     }
 
-    /// Line of a key, for mistakes that show only when several values are compared.
+    /// Returns the line of a key, for errors that involve several values.
     pub fn line_of(&self, name: &str) -> Option<usize> {
-        let value = self.table?.get(name)?;
+        let value = self.table?.get(self.written_name(name))?;
         Some(self.reader.line(value.span().start))
+    }
+
+    /// Returns the name that the file uses for a key: the former name if only that is set.
+    fn written_name<'n>(&self, name: &'n str) -> &'n str {
+        let is_set = |key: &str| self.table.is_some_and(|table| table.contains_key(key));
+        let former = former_name(&self.path, name).filter(|former| is_set(former) && !is_set(name));
+        former.unwrap_or(name)
     }
 
     /// Reports all keys that were not read.
@@ -306,18 +325,18 @@ impl<'r, 't> TableReader<'r, 't> {
 pub struct TomlValue<'v, 't> {
     /// Value as parsed.
     pub value: &'v DeValue<'t>,
-    /// Folder in which relative paths start.
+    /// Base directory for relative paths.
     pub folder: &'v Path,
 }
 
 impl TomlValue<'_, '_> {
-    /// Kind of the value, for "a string is expected, this is …".
+    /// Describes the value's type, for "expected a string, found …".
     pub fn kind_name(&self) -> &'static str {
         match self.value {
             DeValue::String(_) => "a string",
             DeValue::Integer(_) => "a number",
-            DeValue::Float(_) => "a number with a fraction",
-            DeValue::Boolean(_) => "true or false",
+            DeValue::Float(_) => "a decimal number",
+            DeValue::Boolean(_) => "a boolean",
             DeValue::Datetime(_) => "a date",
             DeValue::Array(_) => "a list",
             DeValue::Table(_) => "a table",
@@ -335,11 +354,15 @@ fn join_key(path: &str, name: &str) -> String {
 
 fn describe_unknown_key(known: &[(String, &'static str)], path: &str, name: &str) -> String {
     let place = if path.is_empty() {
-        "outside the tables".to_owned()
+        "at the top level".to_owned()
     } else {
         format!("in [{path}]")
     };
-    let text = format!("there is no key {name:?} {place}");
+    let text = format!("unknown key {name:?} {place}");
+    if path == "cluster" && CLUSTER_WIDE.contains(&name) {
+        let option = name.replace('_', "-");
+        return format!("{text}; it applies to all nodes: run `mailrook cluster set --{option}`");
+    }
     let here = known
         .iter()
         .filter(|(other, _)| other == path)
@@ -354,9 +377,10 @@ fn describe_unknown_key(known: &[(String, &'static str)], path: &str, name: &str
     }
 }
 
-/// Finds the candidate nearest to `name`, if it is near enough to be meant.
+/// Returns the candidate closest to `name`, if it is close enough to suggest.
 pub fn nearest_name<'c>(name: &str, candidates: impl Iterator<Item = &'c str>) -> Option<&'c str> {
-    // Of ten letters three may be wrong; bounded, as the distance costs the product of both lengths.
+    // Allow about one edit per three letters. The length is capped, because edit distance is
+    // quadratic.
     let reach = name.chars().take(64).count().div_ceil(3);
     if name.len() > 64 {
         return None;

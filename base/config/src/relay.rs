@@ -1,5 +1,5 @@
-//! Tables `[[relay]]`, for networks that may send without a login, and `[local]`, for programs on this machine, and
-//! mail for its users.
+//! Tables `[[relay]]` (networks that may send without authentication) and `[local]` (mail from
+//! local programs and for system users).
 
 use std::{
     net::IpAddr,
@@ -16,43 +16,43 @@ use super::{
     value,
 };
 
-/// Most tables: all are compared with each connection.
+/// Maximum number of `[[relay]]` tables; each connection is matched against all of them.
 const RELAYS_MAX: usize = 100;
 
-/// Default spool for mail of this machine's programs, if the data directory is the default one: other users may not
-/// enter that.
+/// Default spool for local mail when the data directory is the default one, which other users
+/// cannot access.
 pub const DEFAULT_SPOOL: &str = "/var/spool/mailrook";
 
-/// Permission for a group of devices to send without a login.
+/// Permission for a group of devices to send without authentication.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RelayConfig {
     /// Networks of the devices; at least one.
     pub networks: Vec<NetworkSetting>,
-    /// Addresses that they may write from; at least one.
+    /// Permitted sender addresses; never empty.
     #[serde(serialize_with = "as_texts")]
     pub senders: Vec<AddressPattern>,
-    /// Allows mail to other systems.
-    pub elsewhere: bool,
-    /// Most messages of all devices within an hour; 0 means no limit.
+    /// Allows mail to remote recipients.
+    pub allow_remote: bool,
+    /// Maximum messages per hour from all the devices together; 0 means no limit.
     pub messages_per_hour: u64,
-    /// Most recipients of these messages; 0 means no limit.
+    /// Maximum total recipients in the same period; 0 means no limit.
     pub recipients_per_hour: u64,
 }
 
-/// Settings of mail of this machine's own programs.
+/// Settings for mail from programs on this host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct LocalMailConfig {
-    /// Recipient of mail for `root` and the like.
+    /// Recipient of mail for `root` and other system users.
     #[serde(serialize_with = "as_text", skip_serializing_if = "Option::is_none")]
     pub mail_to: Option<Address>,
-    /// Addresses that programs may write from, besides the domains here.
+    /// Permitted sender addresses outside the hosted domains.
     #[serde(serialize_with = "as_texts")]
     pub senders: Vec<AddressPattern>,
-    /// Most messages of one system user within an hour; 0 means no limit.
+    /// Maximum messages per system user and hour; 0 means no limit.
     pub messages_per_hour: u64,
-    /// Most recipients of these messages; 0 means no limit.
+    /// Maximum total recipients in the same period; 0 means no limit.
     pub recipients_per_hour: u64,
-    /// Directory in which their mail waits for the server.
+    /// Directory in which local mail waits for pickup.
     pub spool: PathBuf,
 }
 
@@ -64,11 +64,11 @@ fn as_texts<S: Serializer>(values: &[AddressPattern], serializer: S) -> Result<S
     serializer.collect_seq(values.iter().map(AddressPattern::to_string))
 }
 
-/// Reads all tables, and reports mistakes.
+/// Reads all `[[relay]]` tables and reports errors.
 pub(super) fn read(root: &TableReader<'_, '_>) -> Vec<RelayConfig> {
     let tables = root.tables("relay");
     if let Some((entry, line)) = tables.get(RELAYS_MAX) {
-        let text = format!("relay: at most {RELAYS_MAX} tables are expected");
+        let text = format!("relay: at most {RELAYS_MAX} tables are allowed");
         entry.reader.report(Some(*line), text);
     }
     let relays = tables.iter();
@@ -86,7 +86,7 @@ fn read_relay(entry: &TableReader<'_, '_>, line: usize) -> RelayConfig {
             Vec::new(),
             value::string_list(AddressPattern::parse),
         ),
-        elsewhere: entry.get_or("elsewhere", true, value::boolean),
+        allow_remote: entry.get_or("allow_remote", true, value::boolean),
         messages_per_hour: entry.get_or("messages_per_hour", 100, value::number(0, 1_000_000_000)),
         recipients_per_hour: entry.get_or(
             "recipients_per_hour",
@@ -100,39 +100,40 @@ fn read_relay(entry: &TableReader<'_, '_>, line: usize) -> RelayConfig {
         ("senders", relay.senders.is_empty(), "scanner@example.org"),
     ] {
         let place = entry.line_of(name);
-        // A wrong value is reported already.
+        // An invalid value has already been reported.
         let is_named = entry.get(name, |value| {
             Ok(value.value.as_array().map_or(1, |list| list.len()))
         });
         if is_empty && is_named.is_none_or(|len| len == 0) {
-            let text = format!("relay: {name} is missing, as in {name} = [\"{example}\"]");
+            let text = format!("relay: {name} is missing; for example, {name} = [\"{example}\"]");
             entry.reader.report(place.or(Some(line)), text);
         }
     }
     relay
 }
 
-/// Refuses networks that no site has: everybody in them could send spam through this server (an open relay).
+/// Refuses networks too large to belong to one site, which would create an open relay.
 fn reject_wide_network(network: IpNetwork) -> Result<IpNetwork, String> {
     match has_strangers(&network) {
         false => Ok(network),
         true => Err(format!(
-            "{network} has strangers in it, who could send spam through this server without a login (an open relay); \
-             name the networks of your own devices, as in \"192.0.2.16/28\""
+            "{network} is too broad: untrusted hosts could send spam through this server without \
+             authentication (an open relay); list only the networks of your own devices, such as \
+             \"192.0.2.16/28\""
         )),
     }
 }
 
-/// True if a network is larger than any that one site has.
+/// True if a network is too large to belong to one site.
 pub(super) fn has_strangers(network: &IpNetwork) -> bool {
     let prefix_len_min = match network.base() {
         IpAddr::V4(v4) => match v4.octets() {
-            // RFC 1918, and this machine.
+            // RFC 1918 and loopback.
             [10 | 127, ..] => 8,
             [172, 16..32, ..] => 12,
             _ => 16,
         },
-        // RFC 4193; others get a /48 (RFC 6177).
+        // Unique local addresses (RFC 4193). Otherwise a site gets a /48 (RFC 6177).
         IpAddr::V6(v6) if v6.is_unique_local() => 7,
         IpAddr::V6(_) => 48,
     };
@@ -142,7 +143,7 @@ pub(super) fn has_strangers(network: &IpNetwork) -> bool {
 pub(super) fn read_local(section: &TableReader<'_, '_>, data_dir: &Path) -> LocalMailConfig {
     let count = |name, default| section.get_or(name, default, value::number(0, 1_000_000_000));
     let address = |text: &str| {
-        Address::parse(text).map_err(|error| format!("{text:?} is no address: {error}"))
+        Address::parse(text).map_err(|error| format!("{text:?} is not a valid address: {error}"))
     };
     let local = LocalMailConfig {
         mail_to: section.get("mail_to", value::parsed_string(address)),
@@ -166,8 +167,8 @@ fn default_spool(data_dir: &Path) -> PathBuf {
     }
 }
 
-/// Finds the spool. Programs need it whatever else is wrong with the configuration, and whether or not they may read
-/// it.
+/// Returns the spool directory, even if the configuration is invalid or unreadable, because local
+/// programs must still be able to send mail.
 pub fn spool_path(config: &Path) -> PathBuf {
     let text = std::fs::read_to_string(config).unwrap_or_default();
     let config = std::path::absolute(config).unwrap_or_else(|_| config.to_owned());
@@ -215,8 +216,8 @@ mod tests {
         let found = parse("[[relay]]\nnetworks = []\n").unwrap_err();
         assert_eq!(
             found,
-            "5: relay: senders is missing, as in senders = [\"scanner@example.org\"]\n\
-             6: relay: networks is missing, as in networks = [\"192.0.2.16/28\"]"
+            "5: relay: senders is missing; for example, senders = [\"scanner@example.org\"]\n6: \
+             relay: networks is missing; for example, networks = [\"192.0.2.16/28\"]"
         );
     }
 }

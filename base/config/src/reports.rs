@@ -1,17 +1,17 @@
-//! Table `[reports]`: reports to other domains.
+//! Table `[reports]`: DMARC and TLS reports to other domains.
 
 use mailrook_types::Address;
 use serde::Serialize;
 
 use super::{reader::TableReader, value};
 
-/// Settings of reports to other domains.
+/// Settings for DMARC and TLS reports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ReportsConfig {
-    /// Sender of the reports; without one, none are sent.
+    /// Sender address of the reports; `None` disables them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<Address>,
-    /// Name of the site in them; by default the host name.
+    /// Organization name in the reports; defaults to the host name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub organization: Option<String>,
     /// Sends DMARC reports.
@@ -47,7 +47,8 @@ mod tests {
         assert_shown_whole(&some);
         assert_eq!(
             parse("from = \"a@[192.0.2.1]\"").unwrap_err(),
-            "6: reports.from: \"a@[192.0.2.1]\": an ASCII address at a domain is expected, as in \"postmaster@example.org\""
+            "6: reports.from: \"a@[192.0.2.1]\": expected an ASCII address with a domain name, \
+             such as \"postmaster@example.org\""
         );
     }
 }

@@ -1,33 +1,33 @@
-//! Tables `[[rewrite]]`: rules that rewrite addresses.
+//! Tables `[[rewrite]]`: address rewriting rules.
 
 use mailrook_types::{AddressPattern, RewriteTarget};
 use serde::{Serialize, Serializer};
 
 use super::{reader::TableReader, value};
 
-/// Most rules: all are compared with each recipient.
+/// Maximum number of rules; each recipient is matched against all of them.
 const REWRITES_MAX: usize = 1_000;
 
-/// Rule that rewrites addresses. The first one that matches counts.
+/// Address rewriting rule. The first matching rule applies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RewriteConfig {
-    /// Addresses that it applies to.
+    /// Addresses to rewrite.
     #[serde(serialize_with = "as_text")]
     pub from: AddressPattern,
     /// Replacement.
     #[serde(serialize_with = "as_text")]
     pub to: RewriteTarget,
-    /// Kinds of addresses that it applies to; at least one.
+    /// Address types (senders, recipients) that the rule rewrites; never empty.
     pub of: Vec<RewriteScope>,
 }
 
-/// Kind of addresses that a rule applies to.
+/// Address type that a rewriting rule applies to: senders or recipients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RewriteScope {
     /// Recipients of mail.
     Recipients,
-    /// Senders, of mail from users.
+    /// Senders of submitted mail.
     Senders,
 }
 
@@ -35,11 +35,11 @@ fn as_text<T: ToString, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok
     serializer.serialize_str(&value.to_string())
 }
 
-/// Reads all rules, and reports mistakes.
+/// Reads all `[[rewrite]]` tables and reports errors.
 pub(super) fn read(root: &TableReader<'_, '_>) -> Vec<RewriteConfig> {
     let tables = root.tables("rewrite");
     if let Some((entry, line)) = tables.get(REWRITES_MAX) {
-        let text = format!("rewrite: at most {REWRITES_MAX} rules are expected");
+        let text = format!("rewrite: at most {REWRITES_MAX} rules are allowed");
         entry.reader.report(Some(*line), text);
     }
     let rules = tables.iter();
@@ -56,12 +56,13 @@ fn read_rule(entry: &TableReader<'_, '_>, line: usize) -> Option<RewriteConfig> 
     entry.report_unknown_keys();
     for name in ["from", "to"] {
         if entry.line_of(name).is_none() {
-            let text = format!("rewrite: {name} is missing, as in {name} = \"@example.org\"");
+            let text =
+                format!("rewrite: {name} is missing; for example, {name} = \"@example.org\"");
             entry.reader.report(Some(line), text);
         }
     }
     if of.is_empty() {
-        let text = "rewrite.of: at least one is expected; remove the rule if it is for nothing";
+        let text = "rewrite.of: expected at least one entry; to disable the rule, remove it";
         entry.reader.report(entry.line_of("of"), text);
     }
     let (from, to) = (from?, to?);
@@ -72,7 +73,9 @@ fn of(text: &str) -> Result<RewriteScope, String> {
     match text {
         "recipients" => Ok(RewriteScope::Recipients),
         "senders" => Ok(RewriteScope::Senders),
-        _ => Err(format!("{text:?} is none of \"recipients\", \"senders\"")),
+        _ => Err(format!(
+            "{text:?} is not one of \"recipients\", \"senders\""
+        )),
     }
 }
 
@@ -101,15 +104,16 @@ mod tests {
         for (rule, expected) in [
             (
                 "to = \"a@b.test\"",
-                "5: rewrite: from is missing, as in from = \"@example.org\"",
+                "5: rewrite: from is missing; for example, from = \"@example.org\"",
             ),
             (
                 "from = \"@a.test\"\nto = \"@*.b.test\"",
-                "7: rewrite.to: \"@*.b.test\" is no address; write \"user@example.org\", or \"@example.org\" for the same user there",
+                "7: rewrite.to: \"@*.b.test\" is not a rewrite target; use \"user@example.org\", \
+                 or \"@example.org\" to keep the local part",
             ),
             (
                 "from = \"@a.test\"\nto = \"@b.test\"\nof = []",
-                "8: rewrite.of: at least one is expected; remove the rule if it is for nothing",
+                "8: rewrite.of: expected at least one entry; to disable the rule, remove it",
             ),
         ] {
             let found = parse(&format!("[[rewrite]]\n{rule}\n")).unwrap_err();

@@ -11,31 +11,31 @@ use super::{
 /// Limits of SMTP and LMTP.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SmtpConfig {
-    /// Size of the largest message.
+    /// Maximum message size.
     pub message_size_max: ByteSize,
-    /// Most recipients of a message.
+    /// Maximum recipients per message.
     pub recipients_max: u64,
-    /// Most messages on one connection.
+    /// Maximum messages per connection.
     pub messages_per_connection_max: u64,
-    /// Treatment of a bare CR or LF.
+    /// Handling of a bare CR or LF.
     pub bare_newlines: BareNewlineConfig,
-    /// Most memory for the messages of all sessions together.
+    /// Memory limit for buffered messages, shared by all sessions.
     pub memory_max: ByteSize,
-    /// Most connections of one client to port 25, at all nodes together; 0 means no limit.
+    /// Maximum connections per client on port 25, cluster-wide; 0 means no limit.
     pub client_connections_max: u64,
-    /// Most messages of one client to port 25 within a minute, at all nodes together; 0 means no limit.
+    /// Maximum messages per client and minute on port 25, cluster-wide; 0 means no limit.
     pub client_messages_per_minute: u64,
-    /// Most recipients of these messages; 0 means no limit.
+    /// Maximum total recipients in the same period; 0 means no limit.
     pub client_recipients_per_minute: u64,
 }
 
-/// Treatment of a bare CR or LF in a message.
+/// Handling of a bare CR or LF in a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BareNewlineConfig {
-    /// The message is refused.
+    /// Rejects the message.
     Refuse,
-    /// It becomes CR LF.
+    /// Converts the bare CR or LF to CRLF.
     Normalise,
 }
 
@@ -67,7 +67,8 @@ pub(super) fn read(section: &TableReader<'_, '_>, connections: &ConnectionsConfi
             ByteSize(1_000_000_000),
             value::size("64MB", "1TB"),
         ),
-        // The default is the limit of one node for all: a client that connects to two nodes gets no more.
+        // Defaults to the per-address limit, so a client gains nothing by connecting to several
+        // nodes.
         client_connections_max: section.get_or(
             "client_connections_max",
             connections.per_address_max,

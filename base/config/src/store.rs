@@ -5,19 +5,18 @@ use std::{
     time::Duration,
 };
 
-use mailrook_types::Domain;
+use mailrook_types::{Domain, SHARDS_MAX};
 use serde::Serialize;
 
 use super::{
-    SHARDS_MAX,
     reader::TableReader,
     value::{self, ByteSize, ListenAddress, TimeSpan},
 };
 
-/// Default port between nodes.
+/// Default port for traffic between nodes.
 const CLUSTER_PORT: u16 = 7424;
 
-/// Default interval of the scrub: between Ceph's week and ZFS's month.
+/// Default scrub interval, between Ceph's (a week) and ZFS's (a month).
 const SCRUB_EVERY: TimeSpan = TimeSpan(Duration::from_secs(14 * 86_400));
 
 /// Default rate of the scrub: 12 TB within the default interval.
@@ -26,25 +25,25 @@ const SCRUB_RATE: ByteSize = ByteSize(10_000_000);
 /// Settings of the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct StoreConfig {
-    /// Creates a store where there is none.
+    /// Creates a store if the data directory has none.
     pub create: bool,
     /// Number of shards of a new cluster.
     pub shards: u64,
-    /// Memory for blocks of tables.
+    /// Size of the cache of table blocks.
     pub block_cache: ByteSize,
-    /// Memory for changes before they go to tables.
+    /// Memory for writes not yet flushed to tables.
     pub write_buffer: ByteSize,
-    /// Memory for the newest log entries.
+    /// Memory for recent Raft log entries.
     pub log_cache: ByteSize,
-    /// Size of the log from which old files are removed.
+    /// Raft log size above which old files are removed.
     pub log_max: ByteSize,
-    /// Bytes per second that the node sends and receives for replicas that catch up.
+    /// Maximum bytes per second that the node sends and receives for replica catch-up.
     pub catch_up_rate_max: ByteSize,
     /// Free space below which no new mail is accepted.
     pub disk_reserve: ByteSize,
-    /// Bytes per second that garbage collection writes while it works.
-    pub gc_rate: ByteSize,
-    /// Time within which deleted mail is gone from the files.
+    /// Maximum bytes per second written by garbage collection.
+    pub gc_rate_max: ByteSize,
+    /// Deadline for erasing deleted mail from the data files.
     pub erase_within: TimeSpan,
     /// Interval between scrubs of each replica; zero for none.
     pub scrub_every: TimeSpan,
@@ -52,7 +51,7 @@ pub struct StoreConfig {
     pub scrub_rate_max: ByteSize,
 }
 
-/// Connection with other nodes. A node without `listen` is alone.
+/// Cluster networking and node identity. A node without `listen` is standalone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ClusterConfig {
     /// Name of this node.
@@ -61,13 +60,16 @@ pub struct ClusterConfig {
     pub listen: Vec<ListenAddress>,
     /// Address that other nodes connect to: `host:port`.
     pub advertise: String,
-    /// Addresses at which other nodes are looked for while some cannot be reached: `host:port`.
+    /// Extra `host:port` addresses at which to look for unreachable nodes.
     pub seeds: Vec<String>,
+    /// Settings excluded from the comparison with other nodes, named as in `status`.
+    pub may_differ: Vec<String>,
     /// Failure domain of this node.
     pub zone: String,
-    /// True if this node only votes: it serves no clients, and keeps no leadership.
+    /// True for a witness, which votes but serves no clients and does not keep leadership.
     pub witness: bool,
-    /// Time that a node goes on serving for after it has announced its stop.
+    /// Time for which a node keeps serving after it reports not ready at shutdown, so that load
+    /// balancers can react.
     pub stop_pause: TimeSpan,
 }
 
@@ -83,17 +85,17 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> StoreConfig {
         catch_up_rate_max: section.get_or(
             "catch_up_rate_max",
             mebibytes(64),
-            value::size("1MiB", "1TiB"),
+            value::rate("1MiB", "1TiB"),
         ),
         disk_reserve: section.get_or("disk_reserve", mebibytes(512), value::size("0B", "100TiB")),
-        gc_rate: section.get_or("gc_rate", mebibytes(32), value::size("1MiB", "1TiB")),
+        gc_rate_max: section.get_or("gc_rate_max", mebibytes(32), value::rate("1MiB", "1TiB")),
         erase_within: section.get_or(
             "erase_within",
             TimeSpan(Duration::from_secs(30 * 86_400)),
             value::span("1h", "3650d"),
         ),
         scrub_every: section.get_or("scrub_every", SCRUB_EVERY, value::span("0s", "365d")),
-        scrub_rate_max: section.get_or("scrub_rate_max", SCRUB_RATE, value::size("0B", "1TiB")),
+        scrub_rate_max: section.get_or("scrub_rate_max", SCRUB_RATE, value::rate("0B", "1TiB")),
     };
     section.report_unknown_keys();
     store
@@ -115,6 +117,7 @@ pub(super) fn read_cluster(section: &TableReader<'_, '_>, hostname: &Domain) -> 
         name: section.get_or("name", hostname.to_string(), value::string),
         advertise: section.get_or("advertise", advertise, value::string),
         seeds: section.get_or("seeds", Vec::new(), value::string_list(seed)),
+        may_differ: section.get_or("may_differ", Vec::new(), value::string_list(setting_name)),
         zone: section.get_or("zone", String::new(), value::string),
         witness: section.get_or("witness", false, value::boolean),
         stop_pause: section.get_or(
@@ -128,7 +131,29 @@ pub(super) fn read_cluster(section: &TableReader<'_, '_>, hostname: &Domain) -> 
     cluster
 }
 
-/// Reads the address of a node. Without a port it has the default one.
+/// Parses the name of a key, such as `smtp.recipients_max`, or of an array of tables, such as
+/// `relay`.
+fn setting_name(text: &str) -> Result<String, String> {
+    let mut table = "";
+    let is_known = crate::EXAMPLE.lines().any(|line| {
+        let line = line.trim_start_matches(['#', ' ']);
+        if line.starts_with('[') && line.ends_with(']') {
+            table = line.trim_matches(['[', ']']);
+            return line.starts_with("[[") && table == text;
+        }
+        let key = line.split_once(" = ").map(|(key, _)| key);
+        key.is_some_and(|key| text.rsplit_once('.') == Some((table, key)))
+    });
+    match is_known {
+        true => Ok(text.to_owned()),
+        false => Err(format!(
+            "{text:?} is not a setting: use the name that `mailrook status` shows, such as \
+             \"outgoing.retry\" or \"relay\""
+        )),
+    }
+}
+
+/// Parses a node address; the port is optional.
 fn seed(text: &str) -> Result<String, String> {
     let unbracketed = text
         .strip_prefix('[')
@@ -141,12 +166,13 @@ fn seed(text: &str) -> Result<String, String> {
         None => (text, CLUSTER_PORT),
     };
     let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
-    let is_name = !host.is_empty() && host.bytes().all(is_name_byte);
+    // A host of only digits and dots is a mistyped IP address.
+    let is_name = host.bytes().all(is_name_byte) && host.bytes().any(|b| b.is_ascii_alphabetic());
     if port > 0 && (is_name || text.parse::<SocketAddr>().is_ok()) {
         return Ok(format!("{host}:{port}"));
     }
     Err(format!(
-        "a host and a port are expected, as in \"10.0.0.1:7424\" or \"node1.example.org:7424\"; {text:?} is not"
+        "expected a host and port, such as \"10.0.0.1:7424\" or \"node1.example.org:7424\", found {text:?}"
     ))
 }
 

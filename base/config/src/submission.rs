@@ -1,4 +1,4 @@
-//! Table `[submission]`: limits for mail from users.
+//! Table `[submission]`: limits on mail submitted by users.
 
 use serde::Serialize;
 
@@ -7,19 +7,19 @@ use super::{reader::TableReader, value};
 /// Settings of submission.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SubmissionConfig {
-    /// Addresses that users may write from.
+    /// Permitted From and Sender addresses.
     pub authors: AuthorPolicyConfig,
-    /// Most messages of one user within an hour; 0 means no limit.
+    /// Maximum messages per user and hour; 0 means no limit.
     pub messages_per_hour: u64,
-    /// Most recipients of these messages; 0 means no limit.
+    /// Maximum total recipients in the same period; 0 means no limit.
     pub recipients_per_hour: u64,
 }
 
-/// Addresses that a user's messages may name as their author.
+/// Addresses that a user may put in the From and Sender headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AuthorPolicyConfig {
-    /// Only the user's own.
+    /// Only the user's own addresses.
     Own,
     /// Any address.
     Any,

@@ -1,12 +1,11 @@
-//! Explanations of grammar errors for the operator: the messages of the TOML parser name neither the key nor the
-//! remedy.
+//! Friendlier syntax errors. The TOML parser's own messages give neither the key nor a fix.
 
 use std::ops::Range;
 
-/// Typographic quotation marks, as word processors and web pages put them.
+/// Typographic quotation marks, as inserted by word processors and web pages.
 const TYPOGRAPHIC: [char; 9] = ['“', '”', '„', '‟', '«', '»', '‘', '’', '‚'];
 
-/// Explains an error at `span` of `text`, which the TOML parser calls `message`.
+/// Explains the syntax error at `span` of `text`; `message` is the TOML parser's message.
 pub fn explain_syntax_error(text: &str, span: Option<Range<usize>>, message: &str) -> String {
     let said = || message.replace('\n', ", ");
     let Some((line, wrong)) = span.and_then(|span| {
@@ -17,17 +16,16 @@ pub fn explain_syntax_error(text: &str, span: Option<Range<usize>>, message: &st
     };
     let lines: Vec<&str> = text.lines().collect();
     let content = lines.get(line).copied().unwrap_or_default();
-    // Within a proper string they are text like any other.
+    // Inside a correctly quoted string, typographic quotes are ordinary text.
     if content.contains(TYPOGRAPHIC) && !message.starts_with("duplicate") {
-        return "these quotation marks are typographic ones; a string stands in plain ones: \"…\""
-            .to_owned();
+        return "this line has typographic quotation marks; use plain ones: \"…\"".to_owned();
     }
     if message.starts_with("duplicate key") {
         return find_duplicate(&lines, line, wrong);
     }
     if let Some(space) = unicode_space(content) {
         return format!(
-            "this line has a no-break space or another invisible character (U+{:04X}); write a plain space",
+            "this line has a no-break space or another invisible character (U+{:04X}); use a plain space",
             u32::from(space)
         );
     }
@@ -42,7 +40,7 @@ fn unicode_space(line: &str) -> Option<char> {
         .find(|c| (c.is_whitespace() && !c.is_ascii()) || matches!(c, '\u{200b}' | '\u{2060}'))
 }
 
-/// Finds a value that lacks its quotes, if the line has one. The parser takes `info` for the number `inf`.
+/// Returns the line's value if it lacks quotes. The parser mistakes `info` for the number `inf`.
 fn unquoted(line: &str) -> Option<&str> {
     let value = line.split_once('=')?.1;
     let value = value.split('#').next()?.trim();
@@ -55,9 +53,9 @@ fn unquoted(line: &str) -> Option<&str> {
 
 fn without_quotes(value: &str) -> String {
     match value.to_ascii_lowercase().as_str() {
-        "true" | "yes" | "on" => format!("{value} is no value; write true"),
-        "false" | "no" | "off" => format!("{value} is no value; write false"),
-        _ => format!("{value} stands without quotes; write \"{value}\""),
+        "true" | "yes" | "on" => format!("{value} is not a valid value; use true"),
+        "false" | "no" | "off" => format!("{value} is not a valid value; use false"),
+        _ => format!("{value} must be quoted: \"{value}\""),
     }
 }
 
@@ -71,10 +69,10 @@ fn find_duplicate(lines: &[&str], line: usize, name: &str) -> String {
             .position(|other| table_header(other) == Some(header));
         return match first {
             Some(first) => format!(
-                "the table {header} stands in line {} already; put the keys of both below one",
+                "table {header} is already defined on line {}; merge the two tables",
                 first + 1
             ),
-            None => format!("{header} is there already, in another form"),
+            None => format!("{header} is already defined in another form"),
         };
     }
     let key = key_of_line(here).unwrap_or(name);
@@ -87,21 +85,21 @@ fn find_duplicate(lines: &[&str], line: usize, name: &str) -> String {
         .position(|other| key_of_line(other) == Some(key));
     match first {
         Some(first) => format!(
-            "{key} stands in line {} already; leave one of them out",
+            "{key} is already set on line {}; remove one of them",
             section + first + 1
         ),
-        None => format!("{key} is there already; leave one of them out"),
+        None => format!("{key} is already set; remove one of them"),
     }
 }
 
-/// Header of a line that begins a table, `[smtp]` or `[[hook]]`.
+/// Returns the table header on a line, such as `[smtp]` or `[[hook]]`.
 fn table_header(line: &str) -> Option<&str> {
     let line = line.trim();
     let end = line.starts_with('[').then(|| line.rfind(']'))??;
     Some(&line[..=end])
 }
 
-/// Key of a line that sets one.
+/// Returns the key that a line sets.
 pub fn key_of_line(line: &str) -> Option<&str> {
     let line = line.trim_start();
     let key = (!line.starts_with(['#', '[']))

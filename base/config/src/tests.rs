@@ -135,34 +135,33 @@ fn tokens_are_taken_only_if_there_is_an_issuer() {
         .map(|line| format!("{}\n", line.trim_start_matches('#')))
         .collect();
     assert_eq!(few.oauth, parse(&format!("{LEAST}{shown}")).unwrap().oauth);
-    let keys = parse(&format!("{LEAST}{KEYS}"))
-        .unwrap()
-        .oauth
-        .unwrap()
-        .settings();
-    assert_eq!(keys.audiences, ["mail", "https://mail.test"]);
+    let oauth = |table: &str| parse(&format!("{LEAST}{table}")).unwrap().oauth.unwrap();
+    let keys = oauth(KEYS);
+    assert_eq!(keys.audience, ["mail", "https://mail.test"]);
     assert!(matches!(
         keys.source,
-        mailrook_oauth::TokenVerificationMethod::Keys { from: mailrook_oauth::JwksSource::File(path), algorithms, .. }
-            if path == Path::new("/etc/mailrook/keys.json") && algorithms == [mailrook_oauth::JwtAlgorithm::Es256]
+        TokenVerificationConfig::Keys(JwksConfig { source: JwksSourceConfig::File { jwks_file }, algorithms, .. })
+            if jwks_file == Path::new("/etc/mailrook/keys.json") && algorithms == [mailrook_types::JwtAlgorithm::Es256]
     ));
-    let asked = parse(&format!("{LEAST}{INTROSPECTION}"))
-        .unwrap()
-        .oauth
-        .unwrap();
-    let asked = asked.settings();
+    let asked = oauth(INTROSPECTION);
     assert_eq!(
-        (asked.audiences.len(), asked.scope.as_deref()),
+        (asked.audience.len(), asked.scope.as_deref()),
         (0, Some("mail"))
     );
-    assert!(!asked.any_audience && !asked.trust_email);
-    let anything = parse(&format!("{LEAST}{ANYTHING}")).unwrap().oauth.unwrap();
-    let anything = anything.settings();
-    assert!(anything.any_audience && anything.trust_email);
+    assert!(!asked.trust_email);
     assert!(matches!(
         asked.source,
-        mailrook_oauth::TokenVerificationMethod::Introspection { cache_lifetime, cache_entries: 10_000, .. }
-            if cache_lifetime == Duration::from_secs(60)
+        TokenVerificationConfig::Introspection(IntrospectionConfig { cache_lifetime, cache_entries: 10_000, any_audience: false, .. })
+            if cache_lifetime.0 == Duration::from_secs(60)
+    ));
+    let anything = oauth(ANYTHING);
+    assert!(anything.trust_email);
+    assert!(matches!(
+        anything.source,
+        TokenVerificationConfig::Introspection(IntrospectionConfig {
+            any_audience: true,
+            ..
+        })
     ));
 }
 
@@ -175,109 +174,114 @@ fn mistakes_about_tokens_are_named() {
     for (text, said) in [
         (
             String::new(),
-            "F: oauth.issuer is missing: write the provider's name as it stands in its tokens, as in issuer = \
-             \"https://id.example.org/realms/mail\"",
+            "F: oauth.issuer is missing: set it to the \"iss\" claim of the provider's tokens, \
+             such as issuer = \"https://id.example.org/realms/mail\"",
         ),
         (
             issuer.to_owned(),
-            "F: oauth needs one of jwks_url, jwks_file and introspection_url, to know which tokens are good",
+            "F: oauth needs one of jwks_url, jwks_file and introspection_url to verify tokens",
         ),
         (
             format!("{whole}\njwks_url = \"https://id.test/k\""),
-            "F:9: oauth takes one of jwks_url, jwks_file and introspection_url; remove jwks_file or jwks_url",
+            "F:9: oauth accepts only one of jwks_url, jwks_file and introspection_url; remove \
+             jwks_file or jwks_url",
         ),
         (
             format!("{asked}\nclient_id = \"m\"\nclient_secret_file = \"s\"\njwks_file = \"k\""),
-            "F:10: oauth takes one of jwks_url, jwks_file and introspection_url; remove introspection_url or jwks_file",
+            "F:10: oauth accepts only one of jwks_url, jwks_file and introspection_url; remove \
+             introspection_url or jwks_file",
         ),
         (
             format!("{issuer}\njwks_file = \"k\""),
-            "F: oauth.audience is missing: without it a token that was made for somebody else would be good here; write \
-             what your provider puts into \"aud\", as in audience = [\"mail\"]",
+            "F: oauth.audience is missing: without it, tokens issued for other services would be \
+             accepted; set it to the \"aud\" claim of the provider's tokens, such as audience = \
+             [\"mail\"]",
         ),
         (
             format!("{whole}\nclient_id = \"m\""),
-            "F:9: oauth.client_id goes with introspection_url; remove it",
+            "F:9: oauth.client_id requires introspection_url; remove it",
         ),
         (
             format!(
                 "{asked}\nclient_id = \"m\"\nclient_secret_file = \"s\"\njwks_retry = \"1m\"\nscope = \"mail\""
             ),
-            "F:10: oauth.jwks_retry goes with jwks_url or jwks_file; remove it",
+            "F:10: oauth.jwks_retry requires jwks_url or jwks_file; remove it",
         ),
         (
             format!("{asked}\nclient_id = \"m\""),
-            "F: oauth.client_secret_file is missing: the provider wants to know who asks",
+            "F: oauth.client_secret_file is missing: token introspection requires client credentials",
         ),
         (
             format!("{asked}\nclient_id = \"m\"\nclient_secret_file = \"s\""),
-            "F: oauth.audience or oauth.scope is missing: without one a token that was made for somebody else would be good \
-             here; write what your provider puts into \"aud\", as in audience = [\"mail\"], or, if all that it knows are to \
-             be good, any_audience = true",
+            "F: oauth.audience or oauth.scope is missing: without either, tokens issued for other \
+             services would be accepted; set the \"aud\" claim of the provider's tokens, such as \
+             audience = [\"mail\"], or set any_audience = true to accept all its tokens",
         ),
         (
             format!(
                 "{asked}\nclient_id = \"m\"\nclient_secret_file = \"s\"\nscope = \"mail\"\nany_audience = true"
             ),
-            "F:11: oauth.any_audience does without audience and scope; remove it, or them",
+            "F:11: oauth.any_audience cannot be combined with audience or scope; remove one or the other",
         ),
         (
             format!("{asked}\nclient_id = \"m\"\nclient_secret_file = \"s\"\naudience = []"),
-            "F:10: oauth.audience: at least one is expected",
+            "F:10: oauth.audience: expected at least one entry",
         ),
         (
             format!("{whole}\nany_audience = true"),
-            "F:9: oauth.any_audience goes with introspection_url; remove it",
+            "F:9: oauth.any_audience requires introspection_url; remove it",
         ),
         (
             format!("{whole}\naccount_claim = \"sub\"\ntrust_email = true"),
-            "F:10: oauth.trust_email is about account_claim = \"email\"; remove one of them",
+            "F:10: oauth.trust_email requires account_claim = \"email\"; remove one of them",
         ),
         (
             format!("{whole}\njwks_refresh = \"2h\"\njwks_keep = \"1h\""),
-            "F:10: oauth.jwks_keep is 1h, and jwks_refresh 2h: keys would be too old before they are read again; expected is \
-             at least jwks_refresh",
+            "F:10: oauth.jwks_keep is 1h, but jwks_refresh is 2h: keys would expire before they \
+             are reloaded; set jwks_keep to at least jwks_refresh",
         ),
         (
             format!("{whole}\njwks_keep = \"1m\""),
-            "F:9: oauth.jwks_keep: a duration from 1h to 30d is expected",
+            "F:9: oauth.jwks_keep: expected a duration from 1h to 30d",
         ),
         (
             format!("{whole}\nalgorithms = [\"none\"]"),
-            "F:9: oauth.algorithms: \"none\" is none of \"RS256\", \"ES256\", \"EdDSA\"",
+            "F:9: oauth.algorithms: \"none\" is not one of \"RS256\", \"ES256\", \"EdDSA\"",
         ),
         (
             format!("{whole}\nalgorithms = [\"HS256\"]"),
-            "F:9: oauth.algorithms: \"HS256\" is none of \"RS256\", \"ES256\", \"EdDSA\"",
+            "F:9: oauth.algorithms: \"HS256\" is not one of \"RS256\", \"ES256\", \"EdDSA\"",
         ),
         (
             format!("{whole}\nalgorithms = []"),
-            "F:9: oauth.algorithms: at least one is expected",
+            "F:9: oauth.algorithms: expected at least one entry",
         ),
         (
             format!("{whole}\nscope = \"openid mail\""),
-            "F:9: oauth.scope: \"openid mail\" is no scope; write one, without spaces and quotes, as in \"mail\"",
+            "F:9: oauth.scope: \"openid mail\" is not a valid scope; use a single scope without \
+             spaces or quotes, such as \"mail\"",
         ),
         (
             format!("{whole}\naccount_claim = \"\""),
-            "F:9: oauth.account_claim: a text on one line is expected, of 1 to 512 bytes",
+            "F:9: oauth.account_claim: expected a single line of 1 to 512 bytes",
         ),
         (
             format!("{whole}\ntimeout = \"5m\""),
-            "F:9: oauth.timeout: a duration from 1s to 30s is expected",
+            "F:9: oauth.timeout: expected a duration from 1s to 30s",
         ),
         (
             format!("{whole}\naudiences = [\"mail\"]"),
-            "F:9: there is no key \"audiences\" in [oauth]; did you mean \"audience\"?",
+            "F:9: unknown key \"audiences\" in [oauth]; did you mean \"audience\"?",
         ),
         (
             whole.replace("https://id.test/", "http://id.test/"),
-            "F:6: oauth.issuer: \"http://id.test/\" would be asked without TLS; write https, or http with a loopback \
-             address, as in \"http://127.0.0.1:8080/\"",
+            "F:6: oauth.issuer: \"http://id.test/\" does not use TLS; use https, or http with a \
+             loopback address, such as \"http://127.0.0.1:8080/\"",
         ),
         (
             whole.replace("https://id.test/", "https://id.test/?x=1"),
-            "F:6: oauth.issuer: \"https://id.test/?x=1\" has a query, which no issuer's name has",
+            "F:6: oauth.issuer: \"https://id.test/?x=1\" has a query string, which is not allowed \
+             in an issuer URL",
         ),
     ] {
         assert_eq!(
@@ -294,112 +298,117 @@ fn mistakes_are_named_with_line_and_remedy() {
     for (text, said) in [
         (
             "hostnam = \"mail.example.org\"\nhostname = \"m.test\"",
-            "F:1: there is no key \"hostnam\" outside the tables; did you mean \"hostname\"?",
+            "F:1: unknown key \"hostnam\" at the top level; did you mean \"hostname\"?",
         ),
         (
             "[smpt]\nmessage_size_max = \"1MB\"",
-            "F:1: there is no key \"smpt\" outside the tables; did you mean \"smtp\"?",
+            "F:1: unknown key \"smpt\" at the top level; did you mean \"smtp\"?",
         ),
         (
             "[smtp]\n\nmesage_size_max = \"1MB\"",
-            "F:3: there is no key \"mesage_size_max\" in [smtp]; did you mean \"message_size_max\"?",
+            "F:3: unknown key \"mesage_size_max\" in [smtp]; did you mean \"message_size_max\"?",
         ),
         (
             "[listen]\nshards = 4",
-            "F:2: there is no key \"shards\" in [listen]; \"shards\" belongs in [store]",
+            "F:2: unknown key \"shards\" in [listen]; \"shards\" belongs in [store]",
         ),
         (
             "[smtp]\ndata_dir = \"/x\"",
-            "F:2: there is no key \"data_dir\" in [smtp]; \"data_dir\" belongs before the first table",
+            "F:2: unknown key \"data_dir\" in [smtp]; \"data_dir\" belongs before the first table",
         ),
         (
             "[outgoing]\nuser = \"mail.example.org\"",
-            "F:2: there is no key \"user\" in [outgoing]; \"user\" belongs in [[outgoing.route]]",
+            "F:2: unknown key \"user\" in [outgoing]; \"user\" belongs in [[outgoing.route]]",
         ),
         (
             "[smtp]\nrecipients_max = 500\n[log]\nlevel = \"info\"\n[smtp]\nmessage_size_max = \"1MB\"",
-            "F:5: the table [smtp] stands in line 1 already; put the keys of both below one",
+            "F:5: table [smtp] is already defined on line 1; merge the two tables",
         ),
         (
             "[smtp]\nrecipients_max = 500\n\nrecipients_max = 600",
-            "F:4: recipients_max stands in line 2 already; leave one of them out",
+            "F:4: recipients_max is already set on line 2; remove one of them",
         ),
         (
             "[log]\nlevel = “info”",
-            "F:2: these quotation marks are typographic ones; a string stands in plain ones: \"…\"",
+            "F:2: this line has typographic quotation marks; use plain ones: \"…\"",
         ),
-        (
-            "[log]\nlevel = info",
-            "F:2: info stands without quotes; write \"info\"",
-        ),
+        ("[log]\nlevel = info", "F:2: info must be quoted: \"info\""),
         (
             "[login]\nplaintext = True",
-            "F:2: True is no value; write true",
+            "F:2: True is not a valid value; use true",
         ),
-        (
-            "[smtp]\nxyzzy = 1",
-            "F:2: there is no key \"xyzzy\" in [smtp]",
-        ),
+        ("[smtp]\nxyzzy = 1", "F:2: unknown key \"xyzzy\" in [smtp]"),
         (
             "[smtp]\nmessage_size_max = 50000000",
-            "F:2: smtp.message_size_max: a size in quotes is expected, as in \"50MB\"; this is a number",
+            "F:2: smtp.message_size_max: expected a quoted size such as \"50MB\", found a number",
         ),
         (
             "[smtp]\nmessage_size_max = \"50 megs\"",
-            "F:2: smtp.message_size_max: \"50 megs\" is no size; write a number with a unit, as in \"50MB\" or \"64KiB\"",
+            "F:2: smtp.message_size_max: \"50 megs\" is not a size; use a number with a unit, \
+             such as \"50MB\" or \"64KiB\"",
         ),
         (
             "[smtp]\nmessage_size_max = \"50GB\"",
-            "F:2: smtp.message_size_max: a size from 64KB to 1GB is expected",
+            "F:2: smtp.message_size_max: expected a size from 64KB to 1GB",
         ),
         (
             "[smtp]\nrecipients_max = -1",
-            "F:2: smtp.recipients_max: a number from 100 to 10000 is expected",
+            "F:2: smtp.recipients_max: expected a number from 100 to 10000",
         ),
         (
             "[smtp]\nrecipients_max = \"many\"",
-            "F:2: smtp.recipients_max: a number from 100 to 10000 is expected, this is a string",
+            "F:2: smtp.recipients_max: expected a number from 100 to 10000, found a string",
         ),
         (
             "[smtp]\nbare_newlines = \"normalse\"",
-            "F:2: smtp.bare_newlines: \"normalse\" is none of \"refuse\", \"normalise\"; did you mean \"normalise\"?",
+            "F:2: smtp.bare_newlines: \"normalse\" is not one of \"refuse\", \"normalise\"; did \
+             you mean \"normalise\"?",
         ),
         (
             "[imap]\nidle_timeout = \"5 m\"",
-            "F:2: imap.idle_timeout: \"5 m\" is no duration; write numbers with units, as in \"30s\", \"5m\" or \"1h30m\"",
+            "F:2: imap.idle_timeout: \"5 m\" is not a duration; use numbers with units, such as \
+             \"30s\", \"1h30m\" or \"30d\"",
         ),
         (
             "[imap]\nidle_timeout = \"5m\"",
-            "F:2: imap.idle_timeout: a duration from 30m to 1d is expected",
+            "F:2: imap.idle_timeout: expected a duration from 30m to 1d",
         ),
         (
             "[listen]\nsmtp = \"*:25\"",
-            "F:2: listen.smtp: a list of strings is expected, this is a string",
+            "F:2: listen.smtp: expected a list of strings, found a string",
         ),
         (
             "[listen]\nsmtp = [\"localhost:25\"]",
-            "F:2: listen.smtp: \"localhost:25\" is no address to listen on; write \"*:25\", \"192.0.2.1:25\", \"[2001:db8::1]:25\", \"unix:/run/mailrook/lmtp.sock\" or \"systemd:NAME\"",
+            "F:2: listen.smtp: \"localhost:25\" is not a listen address; use \"*:25\", \
+             \"192.0.2.1:25\", \"[2001:db8::1]:25\", \"unix:/run/mailrook/lmtp.sock\" or \
+             \"systemd:NAME\"",
         ),
         (
             "[login]\nplaintext = \"yes\"",
-            "F:2: login.plaintext: true or false is expected, this is a string",
+            "F:2: login.plaintext: expected true or false, found a string",
         ),
         (
             "[connections]\nproxies = [\"10.0.0.1/8\"]",
-            "F:2: connections.proxies: \"10.0.0.1/8\": a network needs the form 192.0.2.0/24 or 2001:db8::/32, without bits set behind the prefix",
+            "F:2: connections.proxies: \"10.0.0.1/8\": expected a network such as 192.0.2.0/24 or \
+             2001:db8::/32, with no host bits set",
         ),
         (
             "[log]\nlevel = \"inf\"",
-            "F:2: log.level: \"inf\" is none of \"error\", \"warn\", \"info\", \"debug\", \"trace\"; did you mean \"info\"?",
+            "F:2: log.level: \"inf\" is not one of \"error\", \"warn\", \"info\", \"debug\", \
+             \"trace\"; did you mean \"info\"?",
         ),
         (
             "[admin]\nlisten = [\"*:8026\"]",
-            "F:2: admin.listen takes loopback addresses only, as in \"127.0.0.1:8026\"; *:8026 is none",
+            "F:2: admin.listen accepts only loopback addresses, such as \"127.0.0.1:8026\", not *:8026",
         ),
         ("smtp = 5", "F:1: smtp is a table: write [smtp]"),
         (
             "[login]\nplaintext = true",
-            "F:2: login.plaintext is for this machine alone, and listen.submission has *:587, which others can reach\nF:2: login.plaintext is for this machine alone, and listen.imap has *:143, which others can reach\nF:2: login.plaintext is for this machine alone, and listen.pop3 has *:110, which others can reach",
+            "F:2: login.plaintext is allowed only with local listeners, but listen.submission \
+             includes *:587, which other hosts can reach\nF:2: login.plaintext is allowed only \
+             with local listeners, but listen.imap includes *:143, which other hosts can \
+             reach\nF:2: login.plaintext is allowed only with local listeners, but listen.pop3 \
+             includes *:110, which other hosts can reach",
         ),
     ] {
         let whole = format!("{text}\n[[tls.certificate]]\nchain = \"a\"\nkey = \"b\"\n");
@@ -426,7 +435,8 @@ fn what_cannot_work_together_is_named() {
     for (text, expected) in [
         (
             "[smtp]\nmessage_size_max = \"100MB\"\nmemory_max = \"64MB\"",
-            "F:6: smtp.message_size_max: messages of 100MB do not fit smtp.memory_max = \"64MB\": write memory_max = \"102MB\" or more, or message_size_max = \"62MB\" or less",
+            "F:6: smtp.message_size_max: messages of 100MB do not fit in smtp.memory_max = \
+             \"64MB\": set memory_max = \"102MB\" or more, or message_size_max = \"62MB\" or less",
         ),
         (
             "[smtp]\nmemory_max = \"102MB\"\nmessage_size_max = \"100MB\"",
@@ -438,11 +448,13 @@ fn what_cannot_work_together_is_named() {
         ),
         (
             "[smtp]\nmessage_size_max = \"1GB\"",
-            "F:6: smtp.message_size_max: messages of 1GB do not fit smtp.memory_max = \"1GB\": write memory_max = \"1002MB\" or more, or message_size_max = \"998MB\" or less",
+            "F:6: smtp.message_size_max: messages of 1GB do not fit in smtp.memory_max = \"1GB\": \
+             set memory_max = \"1002MB\" or more, or message_size_max = \"998MB\" or less",
         ),
         (
             "[imap]\nmemory_max = \"64MB\"",
-            "F:6: imap.append_size_max: messages of 50MB do not fit imap.memory_max = \"64MB\": write memory_max = \"102MB\" or more, or append_size_max = \"31MB\" or less",
+            "F:6: imap.append_size_max: messages of 50MB do not fit in imap.memory_max = \
+             \"64MB\": set memory_max = \"102MB\" or more, or append_size_max = \"31MB\" or less",
         ),
         (
             "[imap]\nmemory_max = \"64MB\"\nappend_size_max = \"31MB\"",
@@ -453,27 +465,36 @@ fn what_cannot_work_together_is_named() {
         ("[connections]\nmax = 50", ""),
         (
             "[connections]\nmax = 50\nper_address_max = 60",
-            "F:7: connections.per_address_max = 60 is above connections.max = 50, of which it is a part; write 50 or less, or raise max",
+            "F:7: connections.per_address_max = 60 exceeds connections.max = 50; set it to 50 or \
+             less, or raise max",
         ),
         (
             "[connections]\npending_max = 20001",
-            "F:6: connections.pending_max = 20001 is above connections.max = 20000, of which it is a part; write 20000 or less, or raise max",
+            "F:6: connections.pending_max = 20001 exceeds connections.max = 20000; set it to \
+             20000 or less, or raise max",
         ),
         (
             "[connections]\npending_per_address_max = 20\nper_address_max = 10\npending_max = 10",
-            "F:6: connections.pending_per_address_max = 20 is above connections.per_address_max = 10, of which it is a part; write 10 or less, or raise per_address_max\nF:6: connections.pending_per_address_max = 20 is above connections.pending_max = 10, of which it is a part; write 10 or less, or raise pending_max",
+            "F:6: connections.pending_per_address_max = 20 exceeds connections.per_address_max = \
+             10; set it to 10 or less, or raise per_address_max\nF:6: \
+             connections.pending_per_address_max = 20 exceeds connections.pending_max = 10; set \
+             it to 10 or less, or raise pending_max",
         ),
         (
             "[listen]\nsmtp = [\"*:2525\"]\nimap = [\"127.0.0.1:2525\"]",
-            "F:7: listen.imap: 127.0.0.1:2525 cannot be opened beside *:2525 of listen.smtp; give each service an address or a port of its own",
+            "F:7: listen.imap: 127.0.0.1:2525 conflicts with *:2525 in listen.smtp; give each \
+             service its own address or port",
         ),
         (
             "[listen]\nsmtp = [\"*:25\", \"[::1]:25\"]",
-            "F:6: listen.smtp: [::1]:25 cannot be opened beside *:25 of listen.smtp; give each service an address or a port of its own",
+            "F:6: listen.smtp: [::1]:25 conflicts with *:25 in listen.smtp; give each service its \
+             own address or port",
         ),
         (
             "[listen]\nlmtp = [\"unix:/run/x.sock\"]\n[admin]\nsocket = \"/run/x.sock\"\nlisten = [\"127.0.0.1:8025\"]",
-            "F:8: admin.socket: unix:/run/x.sock is also in listen.lmtp; give it a path of its own\nF:9: admin.listen: 127.0.0.1:8025 cannot be opened beside 127.0.0.1:8025 of listen.http; give each service an address or a port of its own",
+            "F:8: admin.socket: unix:/run/x.sock is also used by listen.lmtp; choose a different \
+             path\nF:9: admin.listen: 127.0.0.1:8025 conflicts with 127.0.0.1:8025 in \
+             listen.http; give each service its own address or port",
         ),
         (
             "[listen]\nsmtp = [\"127.0.0.1:25\", \"127.0.0.2:25\", \"[::]:25\", \"127.0.0.1:0\", \"127.0.0.1:0\"]",
@@ -490,6 +511,24 @@ fn what_cannot_work_together_is_named() {
 const CLUSTER: &str = "[cluster]\nlisten = [\"10.0.0.1:7424\"]\n";
 
 #[test]
+fn managesieve_is_on_by_default_only_beside_default_imap() {
+    for (listen, expected) in [
+        ("", &["*:4190"][..]),
+        ("imap = [\"*:143\"]", &["*:4190"]),
+        ("imap = [\"127.0.0.1:143\"]", &[]),
+        ("imap = []", &[]),
+        ("http = [\"127.0.0.1:4190\"]", &[]),
+        ("managesieve = []", &[]),
+        ("imap = []\nmanagesieve = [\"*:2000\"]", &["*:2000"]),
+    ] {
+        let config = parse(&format!("{LEAST}\n[listen]\n{listen}\n")).unwrap();
+        let addresses = config.listen.managesieve.iter();
+        let addresses: Vec<String> = addresses.map(ToString::to_string).collect();
+        assert_eq!(addresses, expected, "{listen}");
+    }
+}
+
+#[test]
 fn a_node_serves_what_its_roles_say() {
     let parsed = |roles: &str| parse(&format!("roles = [{roles}]\n{LEAST}{CLUSTER}")).unwrap();
     let services = |config: &Config| -> Vec<&str> {
@@ -499,7 +538,7 @@ fn a_node_serves_what_its_roles_say() {
     };
     let (mail_in, clients) = (
         ["smtp", "submission", "submissions"],
-        ["imap", "imaps", "pop3", "pop3s"],
+        ["imap", "imaps", "pop3", "pop3s", "managesieve"],
     );
     for (roles, expected) in [
         ("\"front\"", mail_in.to_vec()),
@@ -538,22 +577,24 @@ fn roles_that_cannot_be_are_named() {
         (
             "[\"front\", \"proxy\"]",
             "",
-            "F:1: roles leaves \"store\" out: such a node has no mail of its own, and joins a cluster whose other nodes reach it; write [cluster] with listen, as in listen = [\"10.0.0.1:7424\"], and see `mailrook node join --help`",
+            "F:1: `roles` does not include \"store\", so this node stores no mail and must join a \
+             cluster; set cluster.listen, such as listen = [\"10.0.0.1:7424\"], and see \
+             `mailrook node join --help`",
         ),
         (
             "[\"front\", \"store\"]",
             "[listen]\nimap = [\"*:143\"]\npop3s = []",
-            "F:7: listen.imap is of the role \"proxy\", which roles leaves out: write imap = [], or add \"proxy\" to roles",
+            "F:7: listen.imap needs the role \"proxy\": set imap = [], or add \"proxy\" to roles",
         ),
         (
             "[\"frond\"]",
             CLUSTER,
-            "F:1: roles: \"frond\" is none of \"front\", \"proxy\", \"store\"; did you mean \"front\"?",
+            "F:1: roles: \"frond\" is not one of \"front\", \"proxy\", \"store\"; did you mean \"front\"?",
         ),
         (
             "[]",
             CLUSTER,
-            "F:1: roles: a node has at least one role; leave it out for all of them",
+            "F:1: roles: a node needs at least one role; omit the key to enable all roles",
         ),
     ] {
         assert_eq!(said(roles, rest), expected, "{roles}");
@@ -565,7 +606,9 @@ fn certificates_are_whole_and_there() {
     let host = "hostname = \"m.test\"\n";
     assert_eq!(
         problems(&format!("{host}[[tls.certificate]]\nchain = \"a.pem\"\n")),
-        "F:2: tls.certificate: key is missing\nF: listen.submissions needs a certificate: write [acme] to have one ordered, or [[tls.certificate]] with chain and key, or submissions = [] to do without"
+        "F:2: tls.certificate: key is missing\nF: listen.submissions needs a certificate: add \
+         [acme] to obtain one, add [[tls.certificate]] with chain and key, or set submissions = \
+         [] to disable the listener"
     );
     let without = "[listen]\nsubmission = []\nsubmissions = []\nimap = []\nimaps = []\npop3 = []\npop3s = []\n";
     assert!(parse(&format!("{host}{without}")).is_ok());
@@ -573,7 +616,9 @@ fn certificates_are_whole_and_there() {
                     submission = []\npop3 = []\n";
     assert_eq!(
         problems(&format!("{host}{starttls}")),
-        "F:7: listen.imap takes no password without TLS, so that nobody could log in: write [acme] to have one ordered, or [[tls.certificate]] with chain and key, or imap = [] to do without"
+        "F:7: listen.imap needs a certificate, because passwords are not accepted without TLS: \
+         add [acme] to obtain one, add [[tls.certificate]] with chain and key, or set imap = [] \
+         to disable the listener"
     );
     let plaintext = "[login]\nplaintext = true\n";
     assert!(parse(&format!("{host}{starttls}{plaintext}")).is_ok());
@@ -581,7 +626,8 @@ fn certificates_are_whole_and_there() {
         problems(&format!(
             "{host}[listen]\nimaps = [\"*:993\"]\nsubmissions = []\n"
         )),
-        "F:3: listen.imaps needs a certificate: write [acme] to have one ordered, or [[tls.certificate]] with chain and key, or imaps = [] to do without"
+        "F:3: listen.imaps needs a certificate: add [acme] to obtain one, add [[tls.certificate]] \
+         with chain and key, or set imaps = [] to disable the listener"
     );
     assert_eq!(
         problems(&format!("{host}[tls]\ncertificate = \"a.pem\"\n{without}")),

@@ -1,4 +1,4 @@
-//! Readers of values: sizes, durations, addresses, names.
+//! Parsers for values: sizes, durations, addresses and names.
 
 use std::{fmt, net::SocketAddr, path::PathBuf, time::Duration};
 
@@ -12,11 +12,11 @@ use super::{
     reader::{TomlValue, nearest_name},
 };
 
-/// Size in bytes, which the operator writes as `"50MB"` or `"64KiB"`.
+/// Size in bytes, written as `"50MB"` or `"64KiB"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub u64);
 
-/// Duration, which the operator writes as `"5m"` or `"1h30m"`.
+/// Duration, written as `"5m"` or `"1h30m"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TimeSpan(pub Duration);
 
@@ -29,7 +29,7 @@ pub enum ListenAddress {
     Tcp(SocketAddr),
     /// `unix:/run/mailrook/lmtp.sock`
     Unix(PathBuf),
-    /// `systemd:imap`: the sockets of that `FileDescriptorName=`.
+    /// `systemd:imap`: the sockets that systemd passes with this `FileDescriptorName=`.
     Systemd(String),
 }
 
@@ -45,7 +45,7 @@ const SIZE_UNITS: [(&str, u64); 9] = [
     ("B", 1),
 ];
 
-/// Units that are read but never printed. They are binary, as in Dovecot.
+/// Short size units that are accepted on input but never printed. They are binary, as in Dovecot.
 const SHORT_SIZE_UNITS: [(&str, u64); 4] = [
     ("T", 1 << 40),
     ("G", 1 << 30),
@@ -53,7 +53,7 @@ const SHORT_SIZE_UNITS: [(&str, u64); 4] = [
     ("K", 1 << 10),
 ];
 
-/// Other spellings of the words of [`choice`].
+/// Alternative spellings accepted by [`choice`].
 const SYNONYMS: [(&str, &str); 4] = [
     ("honor", "honour"),
     ("normalize", "normalise"),
@@ -71,16 +71,18 @@ const TIME_UNITS: [(&str, u64); 6] = [
 ];
 
 impl ByteSize {
-    /// Reads `50MB`, `1.5GiB` or `5G`, in any case of letters.
+    /// Parses a size such as `50MB`, `1.5GiB` or `5G`, case-insensitively.
     pub fn parse(text: &str) -> Result<ByteSize, String> {
         let wrong = || {
-            format!("{text:?} is no size; write a number with a unit, as in \"50MB\" or \"64KiB\"")
+            format!(
+                "{text:?} is not a size; use a number with a unit, such as \"50MB\" or \"64KiB\""
+            )
         };
         let trimmed = text.trim();
         let number_len = trimmed.find(|c: char| !c.is_ascii_digit() && c != '.');
         let (number, unit) = trimmed.split_at(number_len.ok_or_else(wrong)?);
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        // "1.500MB" is 1,500 MB to half of Europe.
+        // "1.500MB" is ambiguous: in many locales the dot separates thousands.
         if fraction.len() > 2 || whole.is_empty() {
             return Err(wrong());
         }
@@ -96,7 +98,18 @@ impl ByteSize {
             .ok_or_else(|| format!("{text:?} is too large"))
     }
 
-    /// Number for sizes of memory.
+    /// Reads bytes per second: a size, with or without `/s`.
+    pub fn parse_rate(text: &str) -> Result<ByteSize, String> {
+        let size = text.trim().trim_end_matches("/s");
+        if ["Kb", "Mb", "Gb"].iter().any(|bits| size.ends_with(bits)) {
+            return Err(format!(
+                "{text:?} could mean bits; use bytes per second, such as \"10MB\""
+            ));
+        }
+        ByteSize::parse(size)
+    }
+
+    /// Converts to `usize`, saturating.
     pub fn as_usize(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }
@@ -120,7 +133,7 @@ impl TimeSpan {
     pub fn parse(text: &str) -> Result<TimeSpan, String> {
         let wrong = || {
             format!(
-                "{text:?} is no duration; write numbers with units, as in \"30s\", \"5m\" or \"1h30m\""
+                "{text:?} is not a duration; use numbers with units, such as \"30s\", \"1h30m\" or \"30d\""
             )
         };
         let mut rest = text.trim();
@@ -173,8 +186,8 @@ impl ListenAddress {
     pub fn parse(text: &str) -> Result<ListenAddress, String> {
         let wrong = || {
             format!(
-                "{text:?} is no address to listen on; write \"*:25\", \"192.0.2.1:25\", \"[2001:db8::1]:25\", \
-                 \"unix:/run/mailrook/lmtp.sock\" or \"systemd:NAME\""
+                "{text:?} is not a listen address; use \"*:25\", \"192.0.2.1:25\", \
+                 \"[2001:db8::1]:25\", \"unix:/run/mailrook/lmtp.sock\" or \"systemd:NAME\""
             )
         };
         if let Some(path) = text.strip_prefix("unix:") {
@@ -197,7 +210,7 @@ impl ListenAddress {
         text.parse().map(ListenAddress::Tcp).map_err(|_| wrong())
     }
 
-    /// True if only this machine can reach it.
+    /// True if the address is reachable only from this host.
     pub fn is_local(&self) -> bool {
         match self {
             ListenAddress::Any(_) | ListenAddress::Systemd(_) => false,
@@ -234,7 +247,7 @@ serialize_as_text!(ByteSize, TimeSpan, ListenAddress);
 pub fn string(value: &TomlValue<'_, '_>) -> Result<String, String> {
     let text = value.value.as_str();
     text.map(str::to_owned)
-        .ok_or_else(|| format!("a string is expected, this is {}", value.kind_name()))
+        .ok_or_else(|| format!("expected a string, found {}", value.kind_name()))
 }
 
 /// Reads a string and parses it.
@@ -244,29 +257,25 @@ pub fn parsed_string<T>(
     move |value| parse(&string(value)?)
 }
 
-/// Reads a text on one line: not empty, at most 512 bytes.
+/// Reads a non-empty, single-line string of at most 512 bytes.
 pub fn single_line(value: &TomlValue<'_, '_>) -> Result<String, String> {
     let text = string(value)?;
     if text.is_empty() || text.len() > 512 || text.chars().any(char::is_control) {
-        return Err("a text on one line is expected, of 1 to 512 bytes".to_owned());
+        return Err("expected a single line of 1 to 512 bytes".to_owned());
     }
     Ok(text)
 }
 
-/// Reads a list of strings, at most 64: more addresses or networks than that are written as larger ones.
+/// Reads a list of at most 64 strings. Longer lists of addresses should be aggregated into
+/// networks.
 pub fn string_list<T>(
     parse: impl Fn(&str) -> Result<T, String>,
 ) -> impl Fn(&TomlValue<'_, '_>) -> Result<Vec<T>, String> {
     move |value| {
-        let wrong = || {
-            format!(
-                "a list of strings is expected, this is {}",
-                value.kind_name()
-            )
-        };
+        let wrong = || format!("expected a list of strings, found {}", value.kind_name());
         let items = value.value.as_array().ok_or_else(wrong)?;
         if items.len() > 64 {
-            return Err("at most 64 entries are expected".to_owned());
+            return Err("at most 64 entries are allowed".to_owned());
         }
         let parse = |item: &toml::Spanned<DeValue<'_>>| {
             let item = TomlValue {
@@ -279,7 +288,7 @@ pub fn string_list<T>(
     }
 }
 
-/// Reads the roles of a node: at least one, in their order, without duplicates.
+/// Reads a node's roles, sorted and deduplicated. At least one is required.
 pub fn roles(value: &TomlValue<'_, '_>) -> Result<Vec<NodeRole>, String> {
     let named = string_list(|text| {
         let found = NodeRole::ALL
@@ -291,11 +300,11 @@ pub fn roles(value: &TomlValue<'_, '_>) -> Result<Vec<NodeRole>, String> {
                 Some(near) => format!("; did you mean {near:?}?"),
                 None => String::new(),
             };
-            format!("{text:?} is none of {}{hint}", all.join(", "))
+            format!("{text:?} is not one of {}{hint}", all.join(", "))
         })
     })(value)?;
     if named.is_empty() {
-        return Err("a node has at least one role; leave it out for all of them".to_owned());
+        return Err("a node needs at least one role; omit the key to enable all roles".to_owned());
     }
     let has = |role: &NodeRole| named.contains(role);
     Ok(NodeRole::ALL.into_iter().filter(has).collect())
@@ -306,17 +315,17 @@ pub fn boolean(value: &TomlValue<'_, '_>) -> Result<bool, String> {
     value
         .value
         .as_bool()
-        .ok_or_else(|| format!("true or false is expected, this is {}", value.kind_name()))
+        .ok_or_else(|| format!("expected true or false, found {}", value.kind_name()))
 }
 
-/// Reads a whole number within limits.
+/// Reads an integer from `min` to `max`.
 pub fn number(min: u64, max: u64) -> impl Fn(&TomlValue<'_, '_>) -> Result<u64, String> {
     move |value| {
-        let wrong = || format!("a number from {min} to {max} is expected");
+        let wrong = || format!("expected a number from {min} to {max}");
         let integer = value
             .value
             .as_integer()
-            .ok_or_else(|| format!("{}, this is {}", wrong(), value.kind_name()))?;
+            .ok_or_else(|| format!("{}, found {}", wrong(), value.kind_name()))?;
         let number = u64::from_str_radix(integer.as_str(), integer.radix()).map_err(|_| wrong())?;
         if (min..=max).contains(&number) {
             Ok(number)
@@ -331,10 +340,26 @@ pub fn size(
     min: &'static str,
     max: &'static str,
 ) -> impl Fn(&TomlValue<'_, '_>) -> Result<ByteSize, String> {
+    bounded_size(ByteSize::parse, min, max)
+}
+
+/// Reads bytes per second, from `min` to `max`.
+pub fn rate(
+    min: &'static str,
+    max: &'static str,
+) -> impl Fn(&TomlValue<'_, '_>) -> Result<ByteSize, String> {
+    bounded_size(ByteSize::parse_rate, min, max)
+}
+
+fn bounded_size(
+    parse: fn(&str) -> Result<ByteSize, String>,
+    min: &'static str,
+    max: &'static str,
+) -> impl Fn(&TomlValue<'_, '_>) -> Result<ByteSize, String> {
     move |value| {
-        let size = ByteSize::parse(&string(value).map_err(|_| {
+        let size = parse(&string(value).map_err(|_| {
             format!(
-                "a size in quotes is expected, as in \"50MB\"; this is {}",
+                "expected a quoted size such as \"50MB\", found {}",
                 value.kind_name()
             )
         })?)?;
@@ -342,7 +367,7 @@ pub fn size(
         if bounds.contains(&size) {
             Ok(size)
         } else {
-            Err(format!("a size from {min} to {max} is expected"))
+            Err(format!("expected a size from {min} to {max}"))
         }
     }
 }
@@ -355,7 +380,7 @@ pub fn span(
     move |value| {
         let span = TimeSpan::parse(&string(value).map_err(|_| {
             format!(
-                "a duration in quotes is expected, as in \"5m\"; this is {}",
+                "expected a quoted duration such as \"5m\", found {}",
                 value.kind_name()
             )
         })?)?;
@@ -363,21 +388,21 @@ pub fn span(
         if bounds.contains(&span) {
             Ok(span)
         } else {
-            Err(format!("a duration from {min} to {max} is expected"))
+            Err(format!("expected a duration from {min} to {max}"))
         }
     }
 }
 
-/// Reads a path; a relative one starts at the configuration's folder.
+/// Reads a path, resolving a relative one against the configuration's directory.
 pub fn path(value: &TomlValue<'_, '_>) -> Result<PathBuf, String> {
     let text = string(value)?;
     if text.is_empty() {
-        return Err("a path is expected".to_owned());
+        return Err("expected a path".to_owned());
     }
     Ok(value.folder.join(text))
 }
 
-/// Reads one of several words.
+/// Reads one of a fixed set of keywords.
 pub fn choice<T: Copy>(
     words: &'static [(&'static str, T)],
 ) -> impl Fn(&TomlValue<'_, '_>) -> Result<T, String> {
@@ -393,7 +418,7 @@ pub fn choice<T: Copy>(
             Some(near) => format!("; did you mean {near:?}?"),
             None => String::new(),
         };
-        Err(format!("{text:?} is none of {}{hint}", all.join(", ")))
+        Err(format!("{text:?} is not one of {}{hint}", all.join(", ")))
     }
 }
 
@@ -401,18 +426,18 @@ pub fn choice<T: Copy>(
 pub fn hostname(text: &str) -> Result<Domain, String> {
     match Domain::parse(text) {
         Ok(name) if !name.is_literal() => Ok(name),
-        _ => Err(format!("{text:?} is no host name")),
+        _ => Err(format!("{text:?} is not a valid host name")),
     }
 }
 
-/// Parses a mail address that every server and authority can write to.
+/// Parses an ASCII mail address with a domain name, which any MTA or CA can deliver to.
 pub fn ascii_address(text: &str) -> Result<Address, String> {
-    let address =
-        Address::parse(text).map_err(|error| format!("{text:?} is no mail address: {error}"))?;
+    let address = Address::parse(text)
+        .map_err(|error| format!("{text:?} is not a valid mail address: {error}"))?;
     match text.is_ascii() && !address.domain.is_literal() {
         true => Ok(address),
         false => Err(format!(
-            "{text:?}: an ASCII address at a domain is expected, as in \"postmaster@example.org\""
+            "{text:?}: expected an ASCII address with a domain name, such as \"postmaster@example.org\""
         )),
     }
 }
@@ -425,6 +450,16 @@ pub fn network(text: &str) -> Result<IpNetwork, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rates_are_bytes_per_second() {
+        for text in ["10MB", "10MB/s", "10 mb/s"] {
+            assert_eq!(ByteSize::parse_rate(text), Ok(ByteSize(10_000_000)));
+        }
+        for text in ["100Mb", "1Gb/s", "100Mbit/s", "10MB/h"] {
+            assert!(ByteSize::parse_rate(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn sizes_and_spans_print_what_they_read() {

@@ -1,4 +1,4 @@
-//! Table `[web]`: documents that mail programs and other sites fetch from the service `https`.
+//! Table `[web]`: mail client autoconfiguration and MTA-STS policies served over HTTPS.
 
 use mailrook_types::Domain;
 use serde::Serialize;
@@ -8,18 +8,18 @@ use super::{reader::TableReader, value};
 /// Settings of the public site.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct WebConfig {
-    /// Name that mail programs connect to; by default the host name.
+    /// Host name that mail clients connect to; defaults to `hostname`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mail_host: Option<Domain>,
-    /// Policy for systems that send to the domains here.
+    /// MTA-STS mode published for the hosted domains.
     pub mta_sts: MtaStsConfig,
 }
 
-/// Policy that a domain's mail comes over verified TLS (RFC 8461).
+/// Mode of the published MTA-STS policy (RFC 8461).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MtaStsConfig {
-    /// None is published.
+    /// No policy is published.
     Off,
     /// Senders report failures, and deliver anyway.
     Testing,

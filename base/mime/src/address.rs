@@ -1,8 +1,9 @@
-//! Address lists (RFC 5322 §3.4, obsolete forms §4.4) as RFC 9051 §7.5.2 wants them: not decoded, groups marked.
+//! Parses address lists (RFC 5322 §3.4, obsolete forms §4.4) into the form of RFC 9051 §7.5.2:
+//! undecoded, with group markers.
 //!
-//! Nothing is refused: an address without a domain or a local part gets `MISSING_DOMAIN` or `MISSING_MAILBOX` in its
-//! place, as with Dovecot, since an absent one would mean a group. A comment behind a bare address is its display
-//! name.
+//! Parsing never fails. As in Dovecot, a missing domain or local part becomes `MISSING_DOMAIN` or
+//! `MISSING_MAILBOX`, because an absent one would denote a group. A comment after a bare address is
+//! its display name.
 
 use mailrook_types::HeaderAddress;
 
@@ -14,14 +15,15 @@ use crate::{
 const MISSING_MAILBOX: &[u8] = b"MISSING_MAILBOX";
 const MISSING_DOMAIN: &[u8] = b"MISSING_DOMAIN";
 
-/// Parses a field's value into at most [`ADDRESSES_MAX`] addresses. A group and its end are members without a host.
+/// Parses a field value into at most [`ADDRESSES_MAX`] addresses. The start and end of a group are
+/// entries without a host.
 pub fn parse_address_list(value: &[u8]) -> Vec<HeaderAddress> {
     let mut out = Vec::new();
     parse_addresses(value, &mut out, &mut { ADDRESSES_MAX });
     out
 }
 
-/// Appends the addresses in `value` to `out`, at most `budget` of them, and lowers that by as many.
+/// Appends at most `budget` addresses from `value` to `out`, and decrements `budget` accordingly.
 pub(crate) fn parse_addresses(value: &[u8], out: &mut Vec<HeaderAddress>, budget: &mut usize) {
     let mut list = AddressListParser {
         cursor: FieldCursor::new(value),
@@ -40,7 +42,7 @@ struct AddressListParser<'a, 'o> {
     in_group: bool,
 }
 
-/// Words before a special character.
+/// Phrase in an address list: the words before a special character.
 #[derive(Default)]
 struct Phrase {
     text: Vec<u8>,
@@ -70,7 +72,8 @@ impl AddressListParser<'_, '_> {
         true
     }
 
-    /// Reads the rest of a member: the character behind a phrase tells a name from a group or a local part.
+    /// Parses the rest of a list member. The character after the phrase shows whether it is a
+    /// display name, a group name or a local part.
     fn parse_member(&mut self, phrase: Phrase) {
         match self.cursor.peek() {
             Some(b'<') => self.parse_angle_address(phrase.text),
@@ -82,7 +85,7 @@ impl AddressListParser<'_, '_> {
                 self.in_group = true;
             }
             _ if phrase.words > 1 => self.push(Some(phrase.text), None, Some(Vec::new())),
-            // `root (Cron Daemon)`: the comment is the name, as behind a whole address.
+            // `root (Cron Daemon)`: the comment is the display name, as after a complete address.
             _ if phrase.words == 1 => {
                 self.push(phrase.comment, Some(phrase.text), Some(Vec::new()));
             }
@@ -90,7 +93,7 @@ impl AddressListParser<'_, '_> {
         }
     }
 
-    /// Reads words, quoted strings and dots, with one space where there was any.
+    /// Parses words, quoted strings and dots, collapsing white space to single spaces.
     fn parse_phrase(&mut self, comment: Option<&[u8]>) -> Phrase {
         let mut phrase = Phrase::default();
         let mut spaced = false;
@@ -130,7 +133,8 @@ impl AddressListParser<'_, '_> {
         phrase
     }
 
-    /// Reads `local@domain`, perhaps with a comment that names the person, perhaps itself a name before `<…>`.
+    /// Parses `local@domain`. It may be followed by a comment with the display name, or be itself
+    /// the display name before `<…>`.
     fn parse_bare_address(&mut self, phrase: Phrase) {
         self.cursor.advance();
         let host = self.parse_domain();
@@ -146,7 +150,8 @@ impl AddressListParser<'_, '_> {
         self.skip_member();
     }
 
-    /// Reads `<route:local@domain>` without the route, which envelopes do not have (RFC 9051 §7.5.2).
+    /// Parses `<route:local@domain>` and drops the source route, which envelopes omit
+    /// (RFC 9051 §7.5.2).
     fn parse_angle_address(&mut self, name: Vec<u8>) {
         while self.cursor.skip_byte(b'<') {}
         self.cursor.skip_cfws();
@@ -170,7 +175,7 @@ impl AddressListParser<'_, '_> {
                     if std::mem::take(&mut spaced) {
                         local.push(b' ');
                     }
-                    // Colons and commas belong to no other address here.
+                    // Inside angle brackets, colons and commas do not start another address.
                     let text = self.cursor.take_until(|byte| {
                         matches!(
                             byte,
@@ -194,7 +199,8 @@ impl AddressListParser<'_, '_> {
         self.skip_member();
     }
 
-    /// Reads a domain or a domain literal, without the space and comments that old mail has around dots.
+    /// Parses a domain or domain literal, dropping the obsolete white space and comments around
+    /// dots.
     fn parse_domain(&mut self) -> Vec<u8> {
         let mut host = Vec::new();
         loop {
@@ -203,7 +209,7 @@ impl AddressListParser<'_, '_> {
                 let before = self.cursor.position();
                 self.cursor.skip_cfws();
                 if spaced && self.cursor.peek() != Some(b'.') {
-                    // The comment behind an address is its name, which the caller reads.
+                    // A comment after an address is its display name; leave it for the caller.
                     self.cursor.seek(before);
                     return host;
                 }
@@ -222,7 +228,7 @@ impl AddressListParser<'_, '_> {
                 }
                 None | Some(b',' | b';' | b'>' | b'<' | b':' | b'"' | b'\\') => return host,
                 Some(b'@') => {
-                    // This is no domain: it is kept as it stands.
+                    // Not a valid domain; keep it verbatim.
                     host.push(b'@');
                     self.cursor.advance();
                 }
@@ -245,7 +251,7 @@ impl AddressListParser<'_, '_> {
     }
 
     fn push(&mut self, name: Option<Vec<u8>>, mailbox: Option<Vec<u8>>, host: Option<Vec<u8>>) {
-        // The end of a group is not counted, so that it is never lost.
+        // The end-of-group marker is not charged to the budget, so it is never dropped.
         *self.budget = self
             .budget
             .saturating_sub(usize::from(mailbox.is_some() || host.is_some()));

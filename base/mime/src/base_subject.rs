@@ -1,20 +1,20 @@
-//! Base subjects (RFC 5256 §2.1): the part of a subject that replies and forwarded copies have in common with the
+//! Base subjects (RFC 5256 §2.1): the part of a subject that replies and forwards share with the
 //! original.
 
 use crate::encoded_word::decode_header;
 
-/// Subject without the additions of replies and mailing lists.
+/// Subject without reply prefixes and mailing list tags.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BaseSubject {
-    /// Rest of the subject, as it was written.
+    /// Remaining subject text, as written.
     pub text: String,
-    /// True if a prefix or suffix was removed that only a reply or a forwarded copy has.
+    /// True if a reply or forward marker was removed.
     pub is_reply: bool,
 }
 
-/// Removes `Re:`, `Fwd:`, `[list]`, `(fwd)` and the like from the value of a `Subject`.
+/// Strips `Re:`, `Fwd:`, `[list]`, `(fwd)` and similar markers from a `Subject` value.
 pub fn extract_base_subject(subject: &[u8]) -> BaseSubject {
-    // Step 1: decoded, and one space for any white space.
+    // Step 1: decode, and collapse white space.
     let decoded = decode_header(subject);
     let mut text = String::with_capacity(decoded.len());
     for word in decoded.split_whitespace() {
@@ -54,7 +54,8 @@ fn without_trailers<'t>(text: &'t str, is_reply: &mut bool) -> &'t str {
     rest
 }
 
-/// Removes prefixes (steps 3 to 5). Each character is looked at once or twice, whatever the brackets hold.
+/// Removes prefixes (steps 3 to 5). Examines each character at most twice, whatever the brackets
+/// contain.
 fn without_leaders<'t>(text: &'t str, is_reply: &mut bool) -> &'t str {
     let mut rest = text.trim_start_matches(' ');
     loop {
@@ -67,7 +68,7 @@ fn without_leaders<'t>(text: &'t str, is_reply: &mut bool) -> &'t str {
             rest = next.trim_start_matches(' ');
             *is_reply = true;
         } else if tail.is_empty() {
-            // Brackets stay where nothing else would be left.
+            // Keep the last bracketed text if the subject would otherwise be empty.
             return last;
         } else {
             return tail;
@@ -75,7 +76,7 @@ fn without_leaders<'t>(text: &'t str, is_reply: &mut bool) -> &'t str {
     }
 }
 
-/// Removes a `subj-blob`: text in brackets without brackets in it, and the space behind.
+/// Removes a `subj-blob`: bracketed text without nested brackets, and trailing space.
 fn without_brackets(text: &str) -> Option<&str> {
     let inner = text.strip_prefix('[')?;
     let end = inner.find(['[', ']'])?;
@@ -85,7 +86,7 @@ fn without_brackets(text: &str) -> Option<&str> {
 
 /// Removes a `subj-refwd`: `Re:`, `Fwd:` or `Fw:`, with an optional blob.
 fn without_reply_prefix(text: &str) -> Option<&str> {
-    // The longer one first.
+    // Try "fwd" before its prefix "fw".
     let mark = ["re", "fwd", "fw"];
     let tail = mark
         .iter()
@@ -95,7 +96,7 @@ fn without_reply_prefix(text: &str) -> Option<&str> {
     tail.strip_prefix(':')
 }
 
-/// Removes `start`, in any case.
+/// Strips the prefix `start`, case-insensitively.
 fn strip_prefix_ignore_case<'t>(text: &'t str, start: &str) -> Option<&'t str> {
     let head = text.get(..start.len())?;
     head.eq_ignore_ascii_case(start)

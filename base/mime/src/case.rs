@@ -1,16 +1,18 @@
-//! Case folding: two characters are equal if the lower case of their upper case is.
+//! Case folding: two characters are equal if uppercasing and then lowercasing gives the same
+//! result.
 //!
-//! It is Unicode's full case folding but for a few characters (dotless ı equals i, Cherokee stays lower case): ß
-//! equals ss, final ς equals σ, ſ equals s, K (kelvin) equals k. Nothing else is changed. The junk classifier stores
-//! words in this form, and so do search signatures of version 1: it must stay as it is. Searches use
-//! [`fold_for_search`](crate::fold_for_search).
+//! This is Unicode full case folding, except for a few characters (dotless ı equals i, Cherokee
+//! stays lower case): ß equals ss, final ς equals σ, ſ equals s, K (kelvin) equals k. No other
+//! normalisation is applied. The mapping must not change, because the Bayes classifier and version
+//! 1 search signatures store words in this form. Searches use `fold_for_search` in `store/search`.
 
 use std::sync::LazyLock;
 
-/// End of the characters that are folded by table: all scripts with cases but for a few rare ones. Above them is Han.
+/// Upper bound of the folding table. It covers all but a few rare cased scripts; Han starts above
+/// it.
 const TABLE_CHARS: u32 = 0x2e80;
 
-/// Folded form of a character in UTF-8: up to seven bytes, and their number.
+/// Folded form of a character: up to seven UTF-8 bytes, and the length.
 type Folded = ([u8; 7], u8);
 
 static TABLE: LazyLock<Box<[Folded]>> = LazyLock::new(|| {
@@ -20,7 +22,8 @@ static TABLE: LazyLock<Box<[Folded]>> = LazyLock::new(|| {
             .flat_map(fold_char)
             .collect();
         let mut bytes = [0; 7];
-        // Longer forms do not occur. If one did, neither the text nor the needle would have the rest.
+        // No folded form is longer. If one were, both the text and the needle would be truncated
+        // alike.
         let length = folded.len().min(bytes.len());
         bytes[..length].copy_from_slice(&folded.as_bytes()[..length]);
         (bytes, length as u8)
@@ -28,7 +31,8 @@ static TABLE: LazyLock<Box<[Folded]>> = LazyLock::new(|| {
     (0..TABLE_CHARS).map(entry).collect()
 });
 
-pub(crate) fn fold_char(character: char) -> impl Iterator<Item = char> {
+/// Folds one character.
+pub fn fold_char(character: char) -> impl Iterator<Item = char> {
     character.to_uppercase().flat_map(char::to_lowercase)
 }
 
@@ -48,7 +52,7 @@ fn fold_into(text: &str, out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(head.as_bytes());
         out[start..].make_ascii_lowercase();
-        // All others up to the next ASCII character are folded one by one.
+        // Fold the non-ASCII run one character at a time.
         let other = tail
             .bytes()
             .position(|byte| byte.is_ascii())
@@ -61,8 +65,8 @@ fn fold_into(text: &str, out: &mut Vec<u8>) {
     }
 }
 
-/// Number of ASCII bytes that `text` starts with, counted in strides that the processor takes at once.
-pub(crate) fn ascii_prefix_len(text: &[u8]) -> usize {
+/// Returns the length of the ASCII prefix of `text`, scanning several bytes at a time.
+pub fn ascii_prefix_len(text: &[u8]) -> usize {
     const STRIDE: usize = 32;
     let strides = text
         .chunks_exact(STRIDE)
@@ -85,13 +89,13 @@ fn fold_char_into(character: char, out: &mut Vec<u8>) {
             let (bytes, length) = &TABLE[code as usize];
             out.extend_from_slice(&bytes[..usize::from(*length)]);
         }
-        // Kana, Han, Hangul, emoji, and what stands for broken text: no cases.
+        // Kana, Han, Hangul, emoji and the replacement character have no case.
         0xfffd | 0x2e80..0xa640 | 0xac00..0xd7a4 | 0x1_f300..0x1_fb00 => push(character),
         _ => fold_char(character).for_each(push),
     }
 }
 
-/// Folds a text for words that are stored.
+/// Case-folds text in the form used for stored words.
 pub fn fold_case(text: &str) -> Vec<u8> {
     let mut out = Vec::new();
     fold_into(text, &mut out);

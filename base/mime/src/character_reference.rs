@@ -8,7 +8,7 @@ const REFERENCE_BYTES_MAX: usize = 33;
 
 /// Decodes the character reference that `markup` starts with, and returns the text after it.
 ///
-/// The `;` is required. A name that stands for two code points yields the first.
+/// The `;` is required. A name that maps to two code points yields the first.
 pub fn decode_character_reference(markup: &str) -> Option<(char, &str)> {
     let inner = markup.strip_prefix('&')?;
     let mut bytes = inner.bytes().take(REFERENCE_BYTES_MAX - 1);
@@ -38,7 +38,7 @@ fn decode_number(number: &str) -> Option<char> {
 fn decode_named(reference: &str) -> Option<char> {
     let mut decoded = String::new();
     add_html_token(&mut decoded, reference.as_bytes(), false);
-    // An unknown reference comes back unchanged.
+    // An unknown reference is returned unchanged.
     decoded.chars().next().filter(|_| decoded != reference)
 }
 

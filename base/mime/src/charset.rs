@@ -1,9 +1,9 @@
-//! Decoders of charsets, for a chunk at a time.
+//! Streaming charset decoders.
 //!
-//! encoding_rs decodes the charsets of the web. Mail has others, which are decoded here: those that switch between
-//! tables (`iso2022`), the code pages of DOS (`code_page`), UTF-7 (RFC 2152), UTF-32, and charsets under the names
-//! that Windows gives them. Text with a missing, unknown or us-ascii label is read as UTF-8, and bytes that are no
-//! UTF-8 as windows-1252: mail without a right label mostly is one of these.
+//! encoding_rs handles the web's charsets. This module adds others found in mail: stateful ones
+//! (`iso2022`), DOS code pages (`code_page`), UTF-7 (RFC 2152), UTF-32, and Windows names for
+//! charsets. Text with a missing, unknown or us-ascii label is decoded as UTF-8, with invalid bytes
+//! decoded as windows-1252, because mislabelled mail is usually one of the two.
 
 mod code_page;
 mod iso2022;
@@ -17,25 +17,25 @@ use self::{
     iso2022::Iso2022Decoder,
 };
 
-/// Decoder of one text, which may come in chunks.
+/// Streaming decoder for one text.
 pub(crate) enum TextDecoder {
     Labelled(Box<encoding_rs::Decoder>),
     Guessed {
         carry: Vec<u8>,
-        /// True once there were bytes that are no UTF-8.
+        /// True once invalid UTF-8 has been seen.
         has_other_bytes: bool,
     },
     Utf7(Utf7),
     Iso2022(Box<Iso2022Decoder>),
     CodePage(&'static UpperHalf),
-    /// UTF-16 before its first character.
+    /// UTF-16 whose byte order has not been detected yet.
     Utf16 {
         carry: Vec<u8>,
     },
     Utf32(Utf32),
 }
 
-/// Decodes a text that a client sent in a charset of its own; `None` if the charset is unknown.
+/// Decodes text in a charset specified by a client; `None` if the charset is unknown.
 pub fn decode_charset(label: &str, bytes: &[u8]) -> Option<String> {
     let mut out = String::with_capacity(bytes.len());
     TextDecoder::for_label(label)?.push(bytes, true, &mut out);
@@ -43,7 +43,7 @@ pub fn decode_charset(label: &str, bytes: &[u8]) -> Option<String> {
 }
 
 impl TextDecoder {
-    /// Decoder for a charset label, of any case and perhaps unknown.
+    /// Creates a decoder for a charset label, which is case-insensitive and may be unknown.
     pub(crate) fn new(label: &str) -> Self {
         Self::for_label(label).unwrap_or_else(Self::guessed)
     }
@@ -55,7 +55,7 @@ impl TextDecoder {
         }
     }
 
-    /// True if the charset was guessed from bytes that are no UTF-8.
+    /// True if the charset was guessed because the input was not valid UTF-8.
     pub(crate) fn has_guessed_charset(&self) -> bool {
         matches!(self, TextDecoder::Guessed { has_other_bytes, .. } if *has_other_bytes)
     }
@@ -113,7 +113,7 @@ impl TextDecoder {
         Self::for_code_page(number[..digits.unwrap_or(number.len())].parse().ok()?)
     }
 
-    /// Decoder for a code page of Windows or IBM.
+    /// Returns a decoder for a Windows or IBM code page.
     fn for_code_page(number: u16) -> Option<Self> {
         let label = match number {
             932 | 943 => "shift_jis",
@@ -150,7 +150,8 @@ impl TextDecoder {
         TextDecoder::Labelled(Box::new(encoding.new_decoder_with_bom_removal()))
     }
 
-    /// Begins the next encoded word. Decoders with a state begin anew, but for a character that was cut in two.
+    /// Starts the next encoded word. Stateful decoders are reset, unless a character is split
+    /// across the words.
     pub(crate) fn begin_encoded_word(&mut self) {
         match self {
             TextDecoder::Iso2022(decoder) => decoder.begin_encoded_word(),
@@ -159,7 +160,8 @@ impl TextDecoder {
         }
     }
 
-    /// Appends the text of `bytes` to `out`; with `last`, also that of an unfinished character.
+    /// Decodes `bytes` and appends the text to `out`. With `last`, also flushes an incomplete
+    /// character.
     pub(crate) fn push(&mut self, bytes: &[u8], last: bool, out: &mut String) {
         match self {
             TextDecoder::Labelled(decoder) => decode_labelled(decoder, bytes, last, out),
@@ -199,8 +201,8 @@ pub(crate) fn is_known_charset(label: &str) -> bool {
     TextDecoder::for_label(label).is_some()
 }
 
-/// Decodes all of `bytes` at once.
-pub(crate) fn decode(label: &str, bytes: &[u8]) -> String {
+/// Decodes all of `bytes`, guessing the charset if the label is unknown.
+pub fn decode(label: &str, bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len());
     TextDecoder::new(label).push(bytes, true, &mut out);
     out
@@ -213,7 +215,8 @@ fn decode_labelled(
     out: &mut String,
 ) {
     loop {
-        // Reserved for all at once: encoding_rs clears the free part of the buffer at each call.
+        // Reserve the full size up front, because encoding_rs clears the buffer's spare capacity on
+        // each call.
         out.reserve(
             decoder
                 .max_utf8_buffer_length(bytes.len())
@@ -228,11 +231,11 @@ fn decode_labelled(
     }
 }
 
-/// Returns true if there were bytes that are no UTF-8.
+/// Returns true if the input contained invalid UTF-8.
 fn decode_guessed(carry: &mut Vec<u8>, bytes: &[u8], last: bool, out: &mut String) -> bool {
     let mut has_other_bytes = false;
     if !carry.is_empty() {
-        // An unfinished character is at most three bytes; with four more it is decided.
+        // An incomplete character has at most three bytes; four more are enough to resolve it.
         let (head, rest) = bytes.split_at(bytes.len().min(4));
         let mut joined = std::mem::take(carry);
         joined.extend_from_slice(head);
@@ -257,8 +260,8 @@ fn decode_guessed(carry: &mut Vec<u8>, bytes: &[u8], last: bool, out: &mut Strin
     has_other_bytes
 }
 
-/// Appends UTF-8, and reads other bytes as windows-1252. Returns the number of bytes that were read: all but an
-/// unfinished character.
+/// Decodes UTF-8, falling back to windows-1252 for invalid bytes. Returns the number of bytes
+/// consumed, which excludes a trailing incomplete character.
 fn decode_utf8_or_windows_1252(
     mut bytes: &[u8],
     out: &mut String,
@@ -307,7 +310,7 @@ fn windows_1252(byte: u8) -> char {
 #[derive(Default)]
 pub(crate) struct Utf7 {
     shifted: bool,
-    /// True directly after the `+`: `+-` is a plus.
+    /// True directly after the `+` that starts Base64, where `-` yields a literal plus sign.
     fresh: bool,
     bits: u32,
     bit_count: u32,
@@ -374,8 +377,8 @@ fn base64_value(byte: u8) -> Option<u32> {
     }))
 }
 
-/// Byte order of a UTF-16 text: by its mark (RFC 2781 §4.3), or by the place of the zero byte in a first ASCII
-/// character. Without either it is that of Windows.
+/// Detects the byte order of UTF-16 text from its BOM (RFC 2781 §4.3), or from the position of the
+/// zero byte in a leading ASCII character. Defaults to little-endian, as on Windows.
 fn detect_utf16_byte_order(text: &[u8]) -> &'static Encoding {
     match text {
         [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => encoding_rs::UTF_16BE,
@@ -383,10 +386,11 @@ fn detect_utf16_byte_order(text: &[u8]) -> &'static Encoding {
     }
 }
 
-/// Decoder of UTF-32 in either byte order: in the wrong one, the first character is invalid.
+/// UTF-32 decoder for either byte order, detected from the first character, which is invalid in the
+/// wrong order.
 #[derive(Default)]
 pub(crate) struct Utf32 {
-    /// Bytes of a character that has begun.
+    /// Bytes of an incomplete character.
     unit: Vec<u8>,
     is_little_endian: Option<bool>,
 }

@@ -1,4 +1,5 @@
-//! Field `Date` (RFC 5322 §3.3, obsolete forms §4.3), for SENTBEFORE, SENTON, SENTSINCE and SORT.
+//! Parses the `Date` field (RFC 5322 §3.3, obsolete forms §4.3), for SENTBEFORE, SENTON, SENTSINCE
+//! and SORT.
 
 use mailrook_types::{Date, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -7,37 +8,38 @@ use crate::token::FieldCursor;
 
 const SECONDS_PER_DAY: i64 = 86_400;
 
-/// Time at which a message was sent, by its own account.
+/// Sending time according to the message's `Date` field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SentDate {
-    /// Point in time, by which SORT goes (RFC 5256 §2.2).
+    /// Instant used by SORT (RFC 5256 §2.2).
     pub at: Timestamp,
-    /// Offset of the sender's clock from UTC; 0 where it is unknown.
+    /// Sender's UTC offset in minutes; 0 if unknown.
     pub zone_minutes: i16,
 }
 
 impl SentDate {
-    /// Day on the sender's calendar, counted from 1970-01-01. SENTBEFORE and the like go by it, "disregarding time
-    /// and timezone" (RFC 9051 §6.4.4).
+    /// Returns the date in the sender's time zone, as days since 1970-01-01. SENTBEFORE, SENTON and
+    /// SENTSINCE compare it, "disregarding time and timezone" (RFC 9051 §6.4.4).
     pub fn local_day(self) -> i64 {
         (self.at.as_secs() + i64::from(self.zone_minutes) * 60).div_euclid(SECONDS_PER_DAY)
     }
 }
 
-/// Parses a `Date`; `None` if it is invalid. Years are from 1900 to 9999, leap seconds count as the second before.
+/// Parses a `Date` value; `None` if it is invalid. Years range from 1900 to 9999. A leap second is
+/// treated as the preceding second.
 pub fn parse_date(value: &[u8]) -> Option<SentDate> {
     let mut words = DateTokens {
         cursor: FieldCursor::new(value),
     };
     let mut word = words.next()?;
     if word.first()?.is_ascii_alphabetic() {
-        word = words.next()?; // the weekday says nothing new
+        word = words.next()?; // the weekday is redundant
     }
     let day = number(word, 2)?;
     let month = month(words.next()?)?;
     let year_text = words.next()?;
     let year = number(year_text, 4)?;
-    // RFC 5322 §4.3: years of two and three digits.
+    // RFC 5322 §4.3: two- and three-digit years.
     let year = match year_text.len() {
         2 if year < 50 => year + 2000,
         2 | 3 => year + 1900,
@@ -69,7 +71,8 @@ struct DateTokens<'a> {
 }
 
 impl<'a> DateTokens<'a> {
-    /// Next run of letters, digits and signs; commas, colons, hyphens between and comments are skipped.
+    /// Returns the next run of letters, digits and signs, skipping commas, colons, separating
+    /// hyphens and comments.
     fn next(&mut self) -> Option<&'a [u8]> {
         loop {
             self.cursor.skip_cfws();
@@ -99,7 +102,8 @@ fn month(text: &[u8]) -> Option<u8> {
     named.map(|(month, _)| month)
 }
 
-/// Offset in minutes (RFC 5322 §3.3 and §4.3). An unknown zone is taken as UTC, as §4.3 asks.
+/// Returns the UTC offset in minutes (RFC 5322 §3.3 and §4.3). An unknown zone is treated as UTC,
+/// per §4.3.
 fn zone_offset(text: &[u8]) -> i16 {
     if let Some((sign @ (b'+' | b'-'), digits)) = text.split_first() {
         let Some(value) = number(digits, 4).filter(|_| digits.len() == 4) else {

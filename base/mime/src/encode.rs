@@ -1,8 +1,10 @@
-//! Re-encoding of message parts, so that more systems and clients accept them, with the same content.
+//! Re-encodes message parts, without changing their content, so that more MTAs and clients accept
+//! them.
 //!
-//! Devices and BDAT bring octets that neither DATA nor a literal of IMAP carries, and mail programs write a paragraph
-//! as one line, of which RFC 5322 §2.1.1 permits 998 octets. Such parts become quoted-printable or base64 (RFC 2045
-//! §6), and the parts around them get a new `Content-Transfer-Encoding`.
+//! Devices and BDAT can deliver octets that neither DATA nor an IMAP literal can carry, and some
+//! mail clients write paragraphs as single lines longer than the 998 octets of RFC 5322 §2.1.1.
+//! Such parts are converted to quoted-printable or base64 (RFC 2045 §6), and the
+//! `Content-Transfer-Encoding` of their enclosing parts is updated.
 
 use std::ops::Range;
 
@@ -16,35 +18,36 @@ use crate::{
     transfer::decode_transfer,
 };
 
-/// Longest line without its end (RFC 5322 §2.1.1).
+/// Maximum line length, excluding CRLF (RFC 5322 §2.1.1).
 pub const LINE_LEN_MAX: usize = 998;
 
-/// Longest line of quoted-printable and base64 (RFC 2045 §6.7, §6.8).
+/// Maximum line length in quoted-printable and base64 (RFC 2045 §6.7, §6.8).
 const ENCODED_LEN_MAX: usize = 76;
 
-/// Number of octets in a line of base64.
+/// Input octets per line of base64.
 const BASE64_GROUP: usize = ENCODED_LEN_MAX / 4 * 3;
 
 const ENCODING_FIELD: &str = "Content-Transfer-Encoding";
 
-/// Fields with signatures whose body hash covers all of a message.
+/// Signature fields whose body hash covers the entire message.
 const SIGNATURE_FIELDS: [&str; 2] = ["DKIM-Signature", "ARC-Message-Signature"];
 
-/// Recipients that a message is encoded for.
+/// Kind of receiver that a message is re-encoded for: mail clients or remote MTAs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EncodingTarget {
-    /// Mail clients, most of which know no binary parts (RFC 3516 §6): parts that are labelled `binary` are encoded.
-    /// Signed parts are left alone if they could have come by DATA, whatever their label says.
+    /// Mail clients, most of which do not support binary parts (RFC 3516 §6). Parts labelled
+    /// `binary` are encoded. Signed parts are left unchanged if DATA could carry them, regardless
+    /// of their label.
     MailClients,
-    /// Other systems: parts that only BDAT carries are encoded, too, and long lines. Signed parts are left alone:
-    /// `multipart/signed`, and attached messages with a signature of DKIM or ARC.
+    /// Remote MTAs. Parts that require BDAT or have long lines are encoded as well. Signed parts
+    /// are left unchanged: `multipart/signed`, and attached messages with a DKIM or ARC signature.
     MailServers,
 }
 
-/// Range of octets, and its replacement.
+/// Edit of a message: a byte range and its replacement.
 pub type ByteEdit = (Range<usize>, Vec<u8>);
 
-/// Changes that a message needs for these recipients; as a rule none.
+/// Returns the edits that a message needs for this target; usually none.
 pub fn plan_reencoding(raw: &[u8], readers: EncodingTarget) -> Vec<ByteEdit> {
     let (_, root) = parse_structure(raw);
     let mut encoder = PartEncoder {
@@ -57,7 +60,7 @@ pub fn plan_reencoding(raw: &[u8], readers: EncodingTarget) -> Vec<ByteEdit> {
     encoder.edits
 }
 
-/// Applies changes to a message. Of those that overlap the first counts.
+/// Applies edits to a message. If edits overlap, the first one wins.
 pub fn apply_edits(raw: &[u8], mut edits: Vec<ByteEdit>) -> Vec<u8> {
     edits.sort_by_key(|(range, _)| range.start);
     let (mut output, mut at) = (Vec::with_capacity(raw.len()), 0);
@@ -73,11 +76,11 @@ pub fn apply_edits(raw: &[u8], mut edits: Vec<ByteEdit>) -> Vec<u8> {
     output
 }
 
-/// True if other systems may refuse the text for a long line.
+/// True if the text has a line so long that remote MTAs may reject it.
 pub fn has_long_line(octets: &[u8]) -> bool {
     let mut start = 0;
     for end in memchr::memchr_iter(b'\n', octets) {
-        // The line end has a CR, too.
+        // Allow for the CR of the line ending.
         if end - start > LINE_LEN_MAX + 1 {
             return true;
         }
@@ -86,7 +89,8 @@ pub fn has_long_line(octets: &[u8]) -> bool {
     octets.len() - start > LINE_LEN_MAX
 }
 
-/// True if DATA cannot carry the octets as they are (RFC 5321 §2.3.7, §4.5.2), because of a NUL, or half a line end.
+/// True if DATA cannot carry the octets unchanged (RFC 5321 §2.3.7, §4.5.2) because of a NUL or a
+/// bare CR or LF.
 pub fn requires_binary(octets: &[u8]) -> bool {
     let mut before = 0;
     let is_odd = octets.iter().any(|byte| {
@@ -97,7 +101,7 @@ pub fn requires_binary(octets: &[u8]) -> bool {
     is_odd || before == b'\r'
 }
 
-/// True if the header has a signature of DKIM or ARC.
+/// True if the header has a DKIM or ARC signature.
 pub fn is_signed(header: &[u8]) -> bool {
     parse_header_fields(header)
         .any(|field| SIGNATURE_FIELDS.iter().any(|name| field.has_name(name)))
@@ -112,7 +116,8 @@ struct PartEncoder<'r> {
 }
 
 impl PartEncoder<'_> {
-    /// Encodes the part as far as needed. Returns true if some of it stays binary. The parser bounds the depth.
+    /// Encodes the part where necessary. Returns true if any of it remains binary. The parser
+    /// bounds the recursion depth.
     fn encode_part(&mut self, part: &BodyPart, heads_message: bool) -> bool {
         let is_binary = part.fields.encoding.eq_ignore_ascii_case("binary");
         let is_signed = self.is_signed(part, heads_message);
@@ -128,14 +133,14 @@ impl PartEncoder<'_> {
         stays_binary
     }
 
-    /// True if a signature covers the part as it stands.
+    /// True if a signature covers the part's current encoding.
     fn is_signed(&self, part: &BodyPart, heads_message: bool) -> bool {
         let is_multipart = matches!(part.content, PartContent::Multipart(_));
         (is_multipart && part.fields.media_subtype.eq_ignore_ascii_case("signed"))
             || (heads_message && is_signed(slice_range(self.raw, header_range(part))))
     }
 
-    /// Encodes the part as [`encode_part`](Self::encode_part) does, without regard for signatures of the part itself.
+    /// Like [`encode_part`](Self::encode_part), but ignores signatures on the part itself.
     fn encode_unsigned_part(
         &mut self,
         part: &BodyPart,
@@ -152,17 +157,17 @@ impl PartEncoder<'_> {
                 return self.encode_content(part, is_binary, heads_message);
             }
         };
-        // RFC 2045 §6.4: a part with others in it is not encoded itself, and labelled by their needs.
+        // RFC 2045 §6.4: a composite part is not encoded itself; its label reflects its children.
         if is_binary && !stays_binary {
             self.set_encoding_field(header_range(part), "8bit", heads_message);
         }
         stays_binary
     }
 
-    /// Encodes a part without others in it.
+    /// Encodes a leaf part.
     fn encode_content(&mut self, part: &BodyPart, is_binary: bool, heads_message: bool) -> bool {
         let (header, body) = (header_range(part), body_range(part));
-        // A part without a header of its own is the unreadable content of a multipart.
+        // A part without its own header is the unparsable content of a multipart.
         if !heads_message && header.is_empty() {
             return false;
         }
@@ -175,7 +180,7 @@ impl PartEncoder<'_> {
             }
             return false;
         }
-        // RFC 2045 §6.4: reports and other parts of this type are never encoded.
+        // RFC 2045 §6.4: `message/*` parts, such as delivery reports, are never encoded.
         if part.fields.media_type.eq_ignore_ascii_case("message") {
             return is_binary;
         }
@@ -186,7 +191,7 @@ impl PartEncoder<'_> {
         let is_text = matches!(part.content, PartContent::Text(_)) && is_mostly_ascii(&content);
         let (name, output) = match is_text {
             true => ("quoted-printable", encode_quoted_printable(&content)),
-            // A message ends with a line's end.
+            // A message must end with a line ending.
             false => (
                 "base64",
                 encode_base64(&content, heads_message || text.ends_with(b"\r\n")),
@@ -218,14 +223,14 @@ impl PartEncoder<'_> {
     }
 }
 
-/// True if quoted-printable is the shorter form: it takes three octets for each that is not ASCII, base64 one and a
-/// third for all.
+/// True if quoted-printable is shorter than base64: it needs three octets per non-ASCII octet,
+/// whereas base64 expands everything by a third.
 fn is_mostly_ascii(text: &[u8]) -> bool {
     text.iter().filter(|byte| !byte.is_ascii()).count() <= text.len() / 6
 }
 
 /// Encodes as quoted-printable (RFC 2045 §6.7).
-fn encode_quoted_printable(text: &[u8]) -> Vec<u8> {
+pub fn encode_quoted_printable(text: &[u8]) -> Vec<u8> {
     let mut output = Vec::with_capacity(text.len() + text.len() / 8);
     let (mut rest, mut len) = (text, 0);
     while let Some((byte, behind)) = rest.split_first() {
@@ -237,7 +242,7 @@ fn encode_quoted_printable(text: &[u8]) -> Vec<u8> {
         let ends_line = behind.is_empty() || behind.starts_with(b"\r\n");
         let is_plain = match byte {
             b' ' | b'\t' => !ends_line,
-            // At the start of a line it could be taken for a boundary.
+            // A leading hyphen could be mistaken for a boundary.
             b'-' => len > 0,
             byte => byte.is_ascii_graphic() && *byte != b'=',
         };

@@ -1,4 +1,5 @@
-//! Header text as readers see it: unfolded, encoded words decoded (RFC 2047, RFC 2231 §5), as UTF-8.
+//! Decodes header text for display: unfolds it, decodes encoded words (RFC 2047, RFC 2231 §5) and
+//! converts to UTF-8.
 
 use crate::{
     charset::{self, TextDecoder},
@@ -6,13 +7,15 @@ use crate::{
     transfer::decode_transfer,
 };
 
-/// Most bytes of a charset's name and language in an encoded word. The longest registered name has 45.
+/// Maximum length of the charset and language in an encoded word. The longest registered charset
+/// name has 45 bytes.
 const CHARSET_BYTES_MAX: usize = 80;
 
 /// Decodes a field's value.
 ///
-/// White space between encoded words is dropped (RFC 2047 §6.2), and a character that was cut between two words of
-/// one charset is joined, though §5 forbids to cut it: mail programs do. Plain text is read as UTF-8 or windows-1252.
+/// White space between encoded words is dropped (RFC 2047 §6.2). A character split across two words
+/// of the same charset is rejoined: §5 forbids the split, but mail clients do it. Unencoded text is
+/// read as UTF-8 or windows-1252.
 pub fn decode_header(value: &[u8]) -> String {
     let value = unfold(value);
     if value.is_ascii() && memchr::memmem::find(&value, b"=?").is_none() {
@@ -21,7 +24,7 @@ pub fn decode_header(value: &[u8]) -> String {
     let mut out = String::with_capacity(value.len());
     let mut rest = &value[..];
     let mut previous: Option<(&[u8], TextDecoder)> = None;
-    // Start of the next search for `=?`, behind those that were no encoded word.
+    // Offset of the next search for `=?`, past any that did not start an encoded word.
     let mut from = 0;
     while let Some(found) = memchr::memmem::find(&rest[from..], b"=?").map(|found| found + from) {
         let Some((charset, bytes, length)) = parse_encoded_word(&rest[found..]) else {
@@ -66,9 +69,10 @@ fn push_plain(text: &[u8], out: &mut String) {
     }
 }
 
-/// Parses `=?charset*language?B?text?=` at the start of `text`: charset, decoded bytes, length.
+/// Parses `=?charset*language?B?text?=` at the start of `text`. Returns the charset, the decoded
+/// bytes and the length consumed.
 ///
-/// It never looks beyond the fourth `?`, so that a text of nothing but `=?` costs linear time.
+/// Never scans past the fourth `?`, so that input consisting only of `=?` takes linear time.
 fn parse_encoded_word(text: &[u8]) -> Option<(&[u8], Vec<u8>, usize)> {
     let inner = &text[2..];
     let charset_end = inner
@@ -92,7 +96,8 @@ fn parse_encoded_word(text: &[u8]) -> Option<(&[u8], Vec<u8>, usize)> {
     Some((charset, bytes, 2 + charset_end + 3 + end + 2))
 }
 
-/// Decodes the Q encoding (RFC 2047 §4.2): underscores are spaces, `=` and two digits a byte.
+/// Decodes the Q encoding (RFC 2047 §4.2): an underscore is a space, and `=` with two hex digits is
+/// a byte.
 fn decode_q_encoding(text: &[u8]) -> Vec<u8> {
     let hex = |byte: Option<&u8>| byte.and_then(|&byte| char::from(byte).to_digit(16));
     let mut out = Vec::with_capacity(text.len());

@@ -1,23 +1,23 @@
-//! Fields of a header section, with their values unparsed.
+//! Splits a header section into fields, leaving the values unparsed.
 //!
-//! A line ends with LF, with or without a CR before it. A field goes on over the lines that start with a space or
-//! tab. A line without a colon is a field without a name: kept where raw bytes are asked for, skipped otherwise.
+//! Lines end with LF or CRLF. Lines that start with a space or tab continue the previous field. A
+//! line without a colon is a nameless field, which is kept in raw output and skipped otherwise.
 
 use memchr::memchr;
 
 /// Field of a header section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeaderField<'a> {
-    /// Name without the colon; empty where the line has none.
+    /// Name without the colon; empty if the line has no colon.
     pub name: &'a [u8],
-    /// Value behind the colon, folded, without the last line end.
+    /// Value after the colon, still folded, without the final line ending.
     pub value: &'a [u8],
-    /// Whole field with its line end.
+    /// Complete field, including its line ending.
     pub raw: &'a [u8],
 }
 
 impl HeaderField<'_> {
-    /// True if the field has this name, in any case.
+    /// True if the field has this name, ignoring case.
     pub fn has_name(&self, name: &str) -> bool {
         self.name.eq_ignore_ascii_case(name.as_bytes())
     }
@@ -29,7 +29,7 @@ pub struct HeaderFieldIter<'a> {
     rest: &'a [u8],
 }
 
-/// Iterates over the fields of `header`, which may end with its empty line or without.
+/// Iterates over the fields of `header`. The terminating empty line is optional.
 pub fn parse_header_fields(header: &[u8]) -> HeaderFieldIter<'_> {
     HeaderFieldIter { rest: header }
 }
@@ -49,7 +49,7 @@ impl<'a> Iterator for HeaderFieldIter<'a> {
         let (raw, rest) = self.rest.split_at(end);
         self.rest = rest;
         let content = without_line_end(raw);
-        // The name is on the first line; a colon on a continuation does not end it.
+        // Look for the colon only on the first line, not on continuation lines.
         let first_line = &content[..line_length(content)];
         Some(match memchr(b':', first_line) {
             Some(colon) => HeaderField {
@@ -82,9 +82,10 @@ pub(crate) fn without_line_end(line: &[u8]) -> &[u8] {
     line.strip_suffix(b"\r").unwrap_or(line)
 }
 
-/// Removes the line ends of a value's folding (RFC 5322 §2.2.3), and the space around it.
+/// Unfolds a value (RFC 5322 §2.2.3) and trims surrounding white space.
 ///
-/// NUL, which no IMAP string may hold (RFC 9051 §4.3), becomes U+FFFD; all else stays as it is.
+/// NUL, which is not allowed in IMAP strings (RFC 9051 §4.3), becomes U+FFFD. All other bytes are
+/// unchanged.
 pub fn unfold(value: &[u8]) -> Vec<u8> {
     let value = value.trim_ascii();
     let mut out = Vec::with_capacity(value.len());
@@ -102,8 +103,8 @@ pub fn unfold(value: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Selects fields for `HEADER.FIELDS` and `HEADER.FIELDS.NOT` (RFC 9051 §6.4.5): those with one of `names` (or, if
-/// `not`, with none of them), as they stand in the message, and an empty line.
+/// Implements `HEADER.FIELDS` and `HEADER.FIELDS.NOT` (RFC 9051 §6.4.5). Returns the raw fields
+/// whose name is in `names` (or, with `not`, is not), followed by an empty line.
 pub fn select_header_fields<N: AsRef<[u8]>>(header: &[u8], names: &[N], not: bool) -> Vec<u8> {
     let mut wanted: Vec<Vec<u8>> = names
         .iter()
@@ -126,6 +127,18 @@ pub fn select_header_fields<N: AsRef<[u8]>>(header: &[u8], names: &[N], not: boo
     }
     out.extend_from_slice(b"\r\n");
     out
+}
+
+/// Leading fields of a header or message that fit into `len_max` bytes.
+pub fn truncate_to_fields(header: &[u8], len_max: usize) -> &[u8] {
+    let mut len = 0;
+    for field in parse_header_fields(header) {
+        if len + field.raw.len() > len_max {
+            break;
+        }
+        len += field.raw.len();
+    }
+    &header[..len]
 }
 
 #[cfg(test)]

@@ -1,12 +1,13 @@
-//! Text of HTML as browsers show it, for phrases that markup breaks up: `<b>two</b> words`, `gr&uuml;n`.
+//! Extracts the visible text of HTML, so that searches find phrases interrupted by markup:
+//! `<b>two</b> words`, `gr&uuml;n`.
 //!
-//! This is no browser's parser. It need not be exact, as the markup itself is searched, too.
+//! This is not a full HTML parser. It need not be exact, because the raw markup is searched too.
 
-use memchr::{memchr, memchr2, memmem};
+use memchr::memchr;
 
-use crate::character_reference::decode_character_reference;
+use crate::{HtmlTag, HtmlToken, HtmlTokenizer, decode_character_reference};
 
-/// Elements that do not end a word.
+/// Inline HTML elements, whose tags do not separate words.
 const INLINE_ELEMENTS: [&str; 19] = [
     "a", "abbr", "b", "big", "code", "del", "em", "font", "i", "ins", "mark", "s", "small", "span",
     "strong", "sub", "sup", "u", "wbr",
@@ -15,12 +16,8 @@ const INLINE_ELEMENTS: [&str; 19] = [
 /// Elements with invisible content.
 const HIDDEN_ELEMENTS: [&str; 2] = ["script", "style"];
 
-/// Elements that a preview leaves out: the title is shown elsewhere.
+/// Elements omitted from previews. The title is not part of the displayed body.
 const HIDDEN_ELEMENTS_FOR_READERS: [&str; 3] = ["script", "style", "title"];
-
-/// Longest tag whose quotes are respected; a longer one ends at its first `>`. A tag with an inline picture may have
-/// a megabyte, but no `>` in its quotes.
-const QUOTED_TAG_BYTES_MAX: usize = 8 << 10;
 
 /// Line of rendered text.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,12 +57,13 @@ pub(crate) fn rendered_lines(markup: &str) -> Vec<RenderedLine> {
     lines
 }
 
-/// Renders `markup`, in pieces: the places where markup was removed, with so much text around them that everything
-/// within `reach` folded bytes of such a place is in one piece. Text further away is found in the markup itself.
+/// Renders only the regions around removed markup, with enough context that everything within
+/// `reach` folded bytes of the markup is in one piece. Text further away is found by searching the
+/// raw markup.
 pub(crate) fn rendered_text_across_markup(markup: &str, reach: usize) -> (String, Vec<usize>) {
     let mut ends = Vec::new();
     let take = |run: &str, text: &mut String| {
-        // Folding makes one byte of each of these, whatever stands beside them.
+        // Each of these characters folds to exactly one byte, regardless of its neighbours.
         let steady = || {
             let bytes = run.bytes().enumerate();
             bytes.filter(|(_, byte)| byte.is_ascii_graphic())
@@ -92,99 +90,40 @@ pub(crate) fn rendered_text_across_markup(markup: &str, reach: usize) -> (String
     (text, ends)
 }
 
-/// Start or end tag of an element.
-struct Tag<'m> {
-    name: &'m str,
-    is_end: bool,
-}
-
-/// Renders markup. `take` appends runs of text without markup, `see` is told of tags.
+/// Renders markup. `take` appends each run of text, and `see` is called for each tag.
 fn render(
     markup: &str,
     hidden: &[&str],
     mut take: impl FnMut(&str, &mut String),
-    mut see: impl FnMut(&Tag<'_>, &String),
+    mut see: impl FnMut(&HtmlTag<'_>, &String),
 ) -> String {
     let mut text = String::with_capacity(markup.len() / 2);
-    let mut rest = markup;
-    while let Some(at) = memchr2(b'<', b'&', rest.as_bytes()) {
-        take(&rest[..at], &mut text);
-        rest = &rest[at..];
-        let after = match rest.starts_with('&') {
-            true => decode_character_reference(rest).map(|(character, after)| {
-                text.push(character);
-                after
-            }),
-            false => parse_tag(rest, hidden, &mut text, &mut see),
-        };
-        rest = after.unwrap_or_else(|| {
-            text.push_str(&rest[..1]);
-            &rest[1..]
-        });
-    }
-    take(rest, &mut text);
-    text
-}
-
-/// Parses the tag or comment that `markup` starts with, and returns the rest; `None` if it is neither.
-fn parse_tag<'m>(
-    markup: &'m str,
-    hidden: &[&str],
-    text: &mut String,
-    see: &mut impl FnMut(&Tag<'_>, &String),
-) -> Option<&'m str> {
-    let inner = &markup[1..];
-    if inner.starts_with("!--") {
-        // `<!-->` is a whole comment. One without an end hides everything behind it, in a browser, too.
-        let end = memmem::find(&inner.as_bytes()[1..], b"-->");
-        return Some(end.map_or("", |at| &inner[at + 4..]));
-    }
-    let name = inner.strip_prefix('/').unwrap_or(inner);
-    if !name.starts_with(|c: char| c.is_ascii_alphabetic() || matches!(c, '!' | '?')) {
-        return None;
-    }
-    let name_end = name.bytes().position(|byte| !byte.is_ascii_alphanumeric());
-    let name = &name[..name_end.unwrap_or(name.len())];
-    let is = |known: &&str| known.eq_ignore_ascii_case(name);
-    if !INLINE_ELEMENTS.iter().any(is) {
-        text.push('\n');
-    }
-    let is_end = inner.starts_with('/');
-    see(&Tag { name, is_end }, text);
-    // A tag without an end is cut off, and nothing of it is shown.
-    let rest = find_tag_end(inner).map_or("", |end| &inner[end..]);
-    if is_end || !hidden.iter().any(is) {
-        return Some(rest);
-    }
-    let ends = memmem::find_iter(rest.as_bytes(), b"</");
-    let end = ends.map(|at| at + 2).find(|&at| {
-        let found = rest.as_bytes().get(at..at + name.len());
-        found.is_some_and(|found| found.eq_ignore_ascii_case(name.as_bytes()))
-    });
-    Some(end.map_or("", |at| &rest[at - 2..]))
-}
-
-/// Finds the place behind a tag's `>`; one within quotes does not count.
-fn find_tag_end(tag: &str) -> Option<usize> {
-    let tag = tag.as_bytes();
-    let first = memchr(b'>', tag)?;
-    let (mut start, mut end) = (0, first);
-    while end <= QUOTED_TAG_BYTES_MAX {
-        let quotes = memchr::memchr_iter(b'"', &tag[start..end]).count();
-        if quotes.is_multiple_of(2) {
-            return Some(end + 1);
+    let mut tokens = HtmlTokenizer::new(markup);
+    while let Some(token) = tokens.next() {
+        match token {
+            HtmlToken::Text(mut rest) => {
+                while let Some(at) = memchr(b'&', rest.as_bytes()) {
+                    take(&rest[..at], &mut text);
+                    let decoded = decode_character_reference(&rest[at..]);
+                    let (character, after) = decoded.unwrap_or(('&', &rest[at + 1..]));
+                    text.push(character);
+                    rest = after;
+                }
+                take(rest, &mut text);
+            }
+            HtmlToken::Tag(tag) => {
+                let is = |known: &&str| known.eq_ignore_ascii_case(tag.name);
+                if !INLINE_ELEMENTS.iter().any(is) {
+                    text.push('\n');
+                }
+                see(&tag, &text);
+                if !tag.is_end && hidden.iter().any(is) {
+                    tokens.take_raw_text(tag.name);
+                }
+            }
         }
-        let within = &tag[..tag.len().min(QUOTED_TAG_BYTES_MAX)];
-        let Some(closing) = memchr(b'"', &within[end..]) else {
-            break;
-        };
-        start = end + closing + 1;
-        let Some(next) = memchr(b'>', &within[start..]) else {
-            break;
-        };
-        end = start + next;
     }
-    Some(first + 1)
+    text
 }
 
 #[cfg(test)]

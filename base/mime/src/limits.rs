@@ -1,60 +1,56 @@
-//! Limits of this crate, with their reasons. The part of a message beyond a limit is left out; it is never an error,
-//! because the message is stored whatever its structure is.
+//! Limits of this crate and their rationale. Content beyond a limit is omitted. This is never an
+//! error, because a message is stored regardless of its structure.
 
-/// Parts of one message, nested ones included. Dovecot's default is 10,000, its advice 1,000; a newsletter has five,
-/// a digest of a busy list a few hundred. The rest of the message becomes one opaque part.
+/// Maximum parts per message, including nested ones. Dovecot defaults to 10,000 and recommends
+/// 1,000; a newsletter has five, and a digest of a busy list a few hundred. The rest of the message
+/// becomes one opaque part.
 pub const PARTS_MAX: usize = 1_000;
 
-/// Depth of nested multiparts and messages. Mail forwarded as an attachment again and again reaches ten. The
-/// recursion of this crate, and of those that read its result, is bounded by it.
+/// Maximum nesting depth of multiparts and messages. Mail repeatedly forwarded as an attachment
+/// reaches ten. Bounds the recursion in this crate and in consumers of its results.
 pub const DEPTH_MAX: usize = 50;
 
-/// Bytes of one header section that are parsed. Postfix refuses more than 100 KiB (`header_size_limit`); ten times
-/// that is generous. Later fields can still be fetched and searched, but are not in the structure.
+/// Maximum bytes parsed per header section: ten times Postfix's `header_size_limit` of 100 KiB.
+/// Later fields can still be fetched and searched, but are not reflected in the structure.
 pub const HEADER_BYTES_MAX: usize = 1 << 20;
 
-/// Bytes of all header sections of one message, its parts' included, that are parsed. Fields of a few bytes cost a
-/// hundred nanoseconds each, so that this keeps the worst message below a second.
+/// Maximum header bytes parsed per message, including part headers. A tiny field costs about 100
+/// ns, so this keeps the worst case below a second.
 pub const HEADER_BYTES_TOTAL_MAX: usize = 4 << 20;
 
-/// Bytes of all header sections of one message that are searched: 600,000 recipients. It takes half a second if all fields are of a
-/// few bytes.
+/// Maximum header bytes searched per message; enough for 600,000 recipients. The worst case, with
+/// only tiny fields, takes half a second.
 pub const SEARCHED_HEADER_BYTES_MAX: usize = 16 << 20;
 
-/// Addresses in all envelopes of one message.
+/// Maximum addresses across all envelopes of a message.
 pub const ADDRESSES_MAX: usize = 10_000;
 
-/// Parameters (RFC 2231 sections count one each) of one field.
+/// Maximum parameters per field; each RFC 2231 section counts as one.
 pub const PARAMETERS_MAX: usize = 256;
 
-/// Tags of one `Content-Language`.
+/// Maximum tags per `Content-Language` field.
 pub const LANGUAGES_MAX: usize = 64;
 
-/// Bytes of a media type, subtype, disposition or encoding: RFC 6838 §4.2 allows 127.
+/// Maximum length of a media type, subtype, disposition or encoding (RFC 6838 §4.2 allows 127).
 pub const TOKEN_BYTES_MAX: usize = 127;
 
-/// Bytes of a boundary. RFC 2046 §5.1.1 allows 70; a line of RFC 5322 §2.1.1 holds 998.
+/// Maximum boundary length. RFC 2046 §5.1.1 allows 70, but a line can hold 998 (RFC 5322 §2.1.1).
 pub const BOUNDARY_BYTES_MAX: usize = 998;
 
-/// Bytes that envelope and structure together may take in storage. A listing of 100,000 messages reads them all.
+/// Maximum stored size of envelope and structure together. Listing 100,000 messages reads these for
+/// each one.
 pub const STRUCTURE_BYTES_MAX: usize = 256 << 10;
 
-/// Message ids taken from `References`; the first and the last ones are kept.
+/// Maximum message ids taken from `References`; the first and the most recent are kept.
 pub const REFERENCES_MAX: usize = 50;
 
-/// Bytes of one message id; longer ones are passed over. RFC 5322 §2.1.1, a line.
+/// Maximum length of a message id: one line (RFC 5322 §2.1.1). Longer ids are skipped.
 pub const MESSAGE_ID_BYTES_MAX: usize = 998;
 
-/// Bytes decoded at a time when a part is searched. Large enough that the calls cost nothing, small enough for a cache.
+/// Chunk size for decoding a part during search. Large enough to amortise the calls, and small
+/// enough to stay in cache.
 pub const CHUNK_BYTES: usize = 64 << 10;
 
-/// Bytes of one HTML part whose rendered text is searched, beside the markup. Newsletters have a hundred kilobytes;
-/// in longer ones, phrases across tags are not found behind it.
+/// Maximum bytes of an HTML part that are rendered for search; newsletters have about 100 KB.
+/// Beyond this limit only the raw markup is searched, so phrases that span tags are not found.
 pub const RENDERED_HTML_BYTES_MAX: usize = 8 << 20;
-
-/// Trigrams and tetragrams of a needle that are compared with a signature. More would hardly exclude more.
-pub const SEARCH_NGRAMS_MAX: usize = 64;
-
-/// Bytes of folded text that go into a signature, of headers and of bodies. A longer text has almost every gram that
-/// its language has; its signature then excludes nothing, and costs no more time.
-pub const SIGNATURE_TEXT_BYTES_MAX: usize = 8 << 20;

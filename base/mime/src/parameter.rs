@@ -1,10 +1,13 @@
 //! `Content-Type`, `Content-Disposition` and their parameters (RFC 2045 §5.1, RFC 2183, RFC 2231).
 //!
-//! The form is that in which servers return RFC 2231's parameters (RFC 9051 §7.5.2): `name*0`, `name*1` are joined to
-//! `name`; if any of the sections is extended (`name*0*`), the whole is decoded, converted to UTF-8 and called
-//! `name*`. Older clients know `name*` with the syntax of RFC 2231 only: [`encode_extended_parameter`] produces that.
+//! RFC 2231 parameters are represented as IMAP servers return them (RFC 9051 §7.5.2): `name*0` and
+//! `name*1` are joined as `name`. If any section is extended (`name*0*`), the value is decoded,
+//! converted to UTF-8 and named `name*`. Older clients understand `name*` only in RFC 2231 syntax,
+//! which [`encode_extended_parameter`] produces.
 
 use std::collections::HashMap;
+
+use percent_encoding::{percent_decode, percent_encode_byte};
 
 use crate::{
     charset,
@@ -15,8 +18,9 @@ use crate::{
 /// Name and value of a parameter.
 pub(crate) type Parameter = (Box<str>, Box<[u8]>);
 
-/// Parses a media type with its parameters; `None` if the syntax is broken (RFC 2045 §5.2 then takes the default).
-pub(crate) fn parse_content_type(value: &[u8]) -> Option<(Box<str>, Box<str>, Vec<Parameter>)> {
+/// Parses a media type with its parameters. Returns `None` for invalid syntax, in which case the
+/// default of RFC 2045 §5.2 applies.
+pub fn parse_content_type(value: &[u8]) -> Option<(Box<str>, Box<str>, Vec<Parameter>)> {
     let mut cursor = FieldCursor::new(value);
     let media_type = token(&mut cursor)?;
     cursor.skip_cfws();
@@ -28,12 +32,12 @@ pub(crate) fn parse_content_type(value: &[u8]) -> Option<(Box<str>, Box<str>, Ve
 }
 
 /// Parses a disposition with its parameters.
-pub(crate) fn parse_disposition(value: &[u8]) -> Option<(Box<str>, Vec<Parameter>)> {
+pub fn parse_disposition(value: &[u8]) -> Option<(Box<str>, Vec<Parameter>)> {
     let mut cursor = FieldCursor::new(value);
     Some((token(&mut cursor)?, parse_parameters(&mut cursor)))
 }
 
-/// Parses the first token of a field: a transfer encoding, a language.
+/// Parses the first token of a field, such as a transfer encoding or a language.
 pub(crate) fn parse_token(value: &[u8]) -> Option<Box<str>> {
     token(&mut FieldCursor::new(value))
 }
@@ -85,7 +89,8 @@ fn parse_section(cursor: &mut FieldCursor<'_>) -> Option<ParameterSection> {
     if cursor.peek() == Some(b'"') {
         cursor.quoted_string(&mut value);
     } else {
-        // More characters than a token allows: `name=a/b` and 8-bit names are common.
+        // Accept more characters than a token allows, because `name=a/b` and 8-bit names are
+        // common.
         let end = |byte| matches!(byte, b';' | b'(' | b' ' | b'\t' | b'\r' | b'\n' | 0);
         value.extend_from_slice(cursor.take_until(end));
     }
@@ -94,7 +99,7 @@ fn parse_section(cursor: &mut FieldCursor<'_>) -> Option<ParameterSection> {
         None => (&*name, false),
     };
     let (base, index) = match base.split_once('*') {
-        // Four digits allow more sections than are read.
+        // Four digits exceed the number of sections that are parsed.
         Some((base, digits)) if (1..=4).contains(&digits.len()) => {
             (base, Some(digits.parse().ok()?))
         }
@@ -135,7 +140,7 @@ fn join_sections(sections: Vec<ParameterSection>) -> Vec<Parameter> {
         .collect()
 }
 
-/// Joins the sections of one name: 0, 1, 2… up to the first that is missing.
+/// Joins the sections of one parameter in order, stopping at the first missing index.
 fn join_sections_of_name(name: &str, sections: &mut [ParameterSection]) -> Option<Parameter> {
     sections.sort_by_key(|section| section.index);
     let mut bytes = Vec::new();
@@ -143,7 +148,7 @@ fn join_sections_of_name(name: &str, sections: &mut [ParameterSection]) -> Optio
     let mut expected = 0;
     for section in sections.iter() {
         match section.index {
-            Some(index) if index < expected => continue, // said twice: the first counts
+            Some(index) if index < expected => continue, // duplicate section: the first wins
             Some(index) if index > expected => break,
             _ => expected += 1,
         }
@@ -163,7 +168,7 @@ fn join_sections_of_name(name: &str, sections: &mut [ParameterSection]) -> Optio
             };
             charset = Some(label);
         }
-        percent_decode(text, &mut bytes);
+        bytes.extend(percent_decode(text));
     }
     if expected == 0 {
         return None;
@@ -177,37 +182,15 @@ fn join_sections_of_name(name: &str, sections: &mut [ParameterSection]) -> Optio
     })
 }
 
-fn percent_decode(text: &[u8], out: &mut Vec<u8>) {
-    let hex = |byte: Option<&u8>| byte.and_then(|&byte| char::from(byte).to_digit(16));
-    let mut at = 0;
-    while at < text.len() {
-        match (text[at], hex(text.get(at + 1)), hex(text.get(at + 2))) {
-            (b'%', Some(high), Some(low)) => {
-                out.push((high * 16 + low) as u8);
-                at += 3;
-            }
-            (byte, ..) => {
-                out.push(byte);
-                at += 1;
-            }
-        }
-    }
-}
-
-/// Encodes a parameter `name*` in the syntax of RFC 2231 §4, `utf-8''na%C3%AFve`, which RFC 3501 clients expect
-/// (Dovecot sends it so), and which passes where UTF-8 may not.
+/// Encodes a `name*` value in the syntax of RFC 2231 §4, such as `utf-8''na%C3%AFve`. RFC 3501
+/// clients expect this form (Dovecot sends it), and it is safe where raw UTF-8 is not allowed.
 pub fn encode_extended_parameter(value: &[u8]) -> Vec<u8> {
-    const HEX: &[u8; 16] = b"0123456789ABCDEF";
     let mut out = b"utf-8''".to_vec();
     for &byte in value {
         if is_token_byte(byte) && !matches!(byte, b'*' | b'\'' | b'%') {
             out.push(byte);
         } else {
-            out.extend([
-                b'%',
-                HEX[usize::from(byte >> 4)],
-                HEX[usize::from(byte & 15)],
-            ]);
+            out.extend_from_slice(percent_encode_byte(byte).as_bytes());
         }
     }
     out

@@ -1,9 +1,9 @@
-//! Data that the store keeps beside a message, read from it once, and shortened to fit its limit.
+//! Metadata that the store keeps with a message, parsed once and truncated to fit its size limit.
 
 use mailrook_types::{BodyPart, Envelope, HeaderAddress, PartContent};
 
 use crate::{
-    SearchSignature, SentDate, ThreadingHeaders,
+    SentDate, ThreadingHeaders,
     date::parse_date,
     limits::STRUCTURE_BYTES_MAX,
     parameter::Parameter,
@@ -18,11 +18,10 @@ use crate::{
 pub struct ParsedMessage {
     /// `ENVELOPE`
     pub envelope: Envelope,
-    /// `BODYSTRUCTURE`, with the places of the parts. With the envelope it takes at most [`STRUCTURE_BYTES_MAX`].
+    /// `BODYSTRUCTURE`, with the byte offsets of the parts. Together with the envelope it takes at
+    /// most [`STRUCTURE_BYTES_MAX`].
     pub structure: BodyPart,
-    /// Signature by which SEARCH skips this message.
-    pub signature: SearchSignature,
-    /// Field `Date`, for SENTBEFORE and SORT; `None` if it is missing or invalid.
+    /// The `Date` field, for SENTBEFORE and SORT; `None` if it is missing or invalid.
     pub sent_date: Option<SentDate>,
     /// Message ids, for threads.
     pub threading: ThreadingHeaders,
@@ -31,38 +30,35 @@ pub struct ParsedMessage {
 }
 
 impl ParsedMessage {
-    /// Offset of the first byte behind the message's header and its empty line.
+    /// Offset of the body, just past the header and its empty line.
     pub fn header_end(&self) -> u32 {
         self.structure.body_start
     }
 }
 
-/// Parses a raw message. Any bytes have a structure; the part beyond 4 GiB is ignored.
+/// Parses a raw message. Accepts any input; bytes beyond 4 GiB are ignored.
 pub fn parse_message(raw: &[u8]) -> ParsedMessage {
     let raw = &raw[..raw.len().min(u32::MAX as usize)];
     let (mut envelope, mut structure) = parse_message_structure(raw);
     let threading = parse_threading_headers(slice_range(raw, header_range(&structure)));
     let sent_date = envelope.date.as_deref().and_then(parse_date);
     shrink_to_fit(&mut envelope, &mut structure);
-    // After shortening: the search uses the structure that is stored.
-    let signature = SearchSignature::of_message(raw, &structure);
     let preview = message_preview(raw, &structure);
     ParsedMessage {
         envelope,
         structure,
-        signature,
         sent_date,
         threading,
         preview,
     }
 }
 
-/// Parses envelope and structure alone, and shortens nothing, for callers that store nothing of it.
+/// Parses only the envelope and structure, without truncation, for callers that do not store them.
 pub fn parse_structure(raw: &[u8]) -> (Envelope, BodyPart) {
     parse_message_structure(&raw[..raw.len().min(u32::MAX as usize)])
 }
 
-/// Limits for each text and list.
+/// Maximum lengths of each string and list in the stored envelope and body structure.
 #[derive(Clone, Copy)]
 struct SizeLimits {
     text_bytes: usize,
@@ -70,8 +66,8 @@ struct SizeLimits {
     parameters: usize,
 }
 
-/// Limits that are tried one after another until the result fits. The first leaves all real mail whole but for
-/// endless recipient lists; the last keeps enough to tell one message from another.
+/// Progressively tighter limits, tried until the message's metadata fits. The first truncates
+/// nothing in real mail except huge recipient lists; the last keeps enough to distinguish messages.
 const SIZE_LIMITS: [SizeLimits; 4] = [
     SizeLimits {
         text_bytes: 8 << 10,
@@ -104,14 +100,15 @@ fn shrink_to_fit(envelope: &mut Envelope, structure: &mut BodyPart) {
         cut.truncate_part(structure);
     }
     if stored_size(envelope, structure) > STRUCTURE_BYTES_MAX {
-        // A thousand parts, each with long names: none of them can be described.
+        // Still too large, for example a thousand parts with long names: describe the body as
+        // opaque.
         structure.fields = opaque_fields();
         structure.content = PartContent::Basic;
     }
 }
 
 fn stored_size(envelope: &Envelope, structure: &BodyPart) -> usize {
-    // Plain data always serialises; if it did not, it would count as too large.
+    // Serialising plain data cannot fail; treat a failure as too large.
     postcard::experimental::serialized_size(&(envelope, structure)).unwrap_or(usize::MAX)
 }
 
@@ -141,7 +138,7 @@ impl SizeLimits {
     fn truncate_addresses(self, list: &mut Vec<HeaderAddress>) {
         if list.len() > self.addresses {
             list.truncate(self.addresses);
-            // A group that was cut in two ends here.
+            // Close a group that was truncated.
             let last_mark = list.iter().rev().find(|address| address.host.is_none());
             if last_mark.is_some_and(|mark| mark.mailbox.is_some()) {
                 list.push(HeaderAddress::default());
@@ -195,7 +192,7 @@ impl SizeLimits {
         }
     }
 
-    /// Cuts at a character boundary of UTF-8.
+    /// Truncates at a UTF-8 character boundary.
     fn truncate_bytes(self, text: &[u8]) -> Box<[u8]> {
         if text.len() <= self.text_bytes {
             return text.into();

@@ -1,7 +1,7 @@
-//! Header of one part: its fields for BODYSTRUCTURE and, if it heads a message, its envelope.
+//! Parses a part's header: its BODYSTRUCTURE fields and, for a message header, the envelope.
 //!
-//! Only the first one of a repeated field counts; addresses are joined, so that a client shows no other sender than a
-//! filter has seen.
+//! The first occurrence of a repeated field wins. Repeated address fields are merged, so that a
+//! client cannot show a different sender than a filter saw.
 
 use mailrook_types::{Envelope, HeaderAddress, PartFields};
 
@@ -13,7 +13,7 @@ use crate::{
     token::FieldCursor,
 };
 
-/// Type of a part whose header names none.
+/// Default media type of a part without `Content-Type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DefaultType {
     /// RFC 2045 §5.2: `text/plain; charset=us-ascii`.
@@ -22,20 +22,21 @@ pub(crate) enum DefaultType {
     MessageRfc822,
 }
 
-/// Part of `header` that is parsed.
+/// Returns the prefix of `header` that is parsed.
 pub(crate) fn parsed_header(header: &[u8]) -> &[u8] {
     truncate_to_lines(header, HEADER_BYTES_MAX)
 }
 
-/// Whole lines of at most `budget` bytes, which is lowered by as many.
+/// Returns the complete lines that fit in `budget` bytes, and decrements `budget` accordingly.
 fn parsed_header_within<'a>(header: &'a [u8], budget: &mut usize) -> &'a [u8] {
     let length_max = HEADER_BYTES_MAX.min(*budget);
     *budget -= header.len().min(length_max);
     truncate_to_lines(header, length_max)
 }
 
-/// Lines of `header` that fit into `length_max`; of a longer one alone, as much as fits.
-pub(crate) fn truncate_to_lines(header: &[u8], length_max: usize) -> &[u8] {
+/// Returns the lines of `header` that fit in `length_max`. If the first line is longer, it is
+/// truncated.
+pub fn truncate_to_lines(header: &[u8], length_max: usize) -> &[u8] {
     if header.len() <= length_max {
         return header;
     }
@@ -43,7 +44,7 @@ pub(crate) fn truncate_to_lines(header: &[u8], length_max: usize) -> &[u8] {
     memchr::memrchr(b'\n', cut).map_or(cut, |at| &cut[..=at])
 }
 
-/// Remaining budget for the headers of one message.
+/// Remaining byte and address budget for parsing the headers of one message.
 pub(crate) struct HeaderParseBudget {
     pub(crate) bytes: usize,
     pub(crate) addresses: usize,
@@ -97,7 +98,7 @@ fn envelope_field(envelope: &mut Envelope, field: HeaderField<'_>, addresses_lef
     };
     let mut addresses =
         |list: &mut Vec<HeaderAddress>| parse_addresses(field.value, list, addresses_left);
-    // The length decides between most of them without comparing letters.
+    // Dispatch on length first to avoid most string comparisons.
     match field.name.len() {
         2 if field.has_name("To") => addresses(&mut envelope.to),
         2 if field.has_name("Cc") => addresses(&mut envelope.cc),
@@ -154,7 +155,8 @@ impl<'a> MimeFields<'a> {
             DefaultType::TextPlain => ("text".into(), "plain".into(), Vec::new()),
             DefaultType::MessageRfc822 => ("message".into(), "rfc822".into(), Vec::new()),
         });
-        // RFC 2045 §5.2 names the default; Dovecot and Cyrus return it, and clients rely on finding a charset.
+        // Add the default charset of RFC 2045 §5.2. Dovecot and Cyrus return it, and clients rely
+        // on it.
         if media_type.eq_ignore_ascii_case("text")
             && !parameters.iter().any(|(name, _)| is_charset(name))
         {
@@ -204,7 +206,7 @@ fn languages(value: &[u8]) -> Vec<Box<str>> {
     tags
 }
 
-/// Value of the parameter `name`, if it is there and not empty.
+/// Returns the value of the parameter `name`, if present and non-empty.
 pub(crate) fn find_parameter<'p>(parameters: &'p [Parameter], name: &str) -> Option<&'p [u8]> {
     let found = parameters.iter().find(|(key, _)| {
         key.eq_ignore_ascii_case(name)

@@ -1,4 +1,4 @@
-//! Text of a part for readers: decoded whole, with a word on what could not be decoded (RFC 8621 §4.1.4,
+//! Decodes a part's text for display and reports encoding problems (RFC 8621 §4.1.4,
 //! `EmailBodyValue`).
 
 use mailrook_types::BodyPart;
@@ -14,15 +14,16 @@ use crate::{
 /// Decoded text of a part.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartText {
-    /// The text, with LF at the end of lines.
+    /// The text, with LF line endings.
     pub text: String,
-    /// True if transfer encoding or charset are unknown, or if there are bytes that neither has.
+    /// True if the transfer encoding or charset is unknown, or the data is invalid in either.
     pub has_encoding_problem: bool,
-    /// True if the text goes on.
+    /// True if the text was truncated.
     pub is_truncated: bool,
 }
 
-/// Decodes the body of a part, or the first `bytes_max` bytes of its text: whole characters, and of HTML whole tags.
+/// Decodes a part's body to at most `bytes_max` bytes of text, without splitting a character or an
+/// HTML tag.
 pub fn read_part_text(body: &[u8], part: &BodyPart, bytes_max: usize) -> PartText {
     let label = find_parameter(&part.fields.parameters, "charset").unwrap_or_default();
     let label = String::from_utf8_lossy(label);
@@ -62,7 +63,8 @@ pub fn read_part_text(body: &[u8], part: &BodyPart, bytes_max: usize) -> PartTex
     }
 }
 
-/// Moves `piece` to `text`, with LF for CRLF. A CR at the end waits for the next piece, unless this is the last.
+/// Moves `piece` to `text`, converting CRLF to LF. A trailing CR is held back unless this is the
+/// last piece.
 fn push_lines(piece: &mut String, is_last: bool, text: &mut String) {
     let waits = !is_last && piece.ends_with('\r');
     let complete = &piece[..piece.len() - usize::from(waits)];
@@ -77,7 +79,7 @@ fn push_lines(piece: &mut String, is_last: bool, text: &mut String) {
 
 /// Removes a tag that is cut off at the end.
 fn remove_open_tag(markup: &mut String) {
-    // A `<` further back is a sign in the text, or a tag with a picture in it.
+    // A `<` further back is literal text, or a tag with an inline image.
     const TAG_BYTES_MAX: usize = 8 << 10;
     let near = markup.ceil_char_boundary(markup.len().saturating_sub(TAG_BYTES_MAX));
     if let Some(at) = markup[near..].rfind(['<', '>'])
@@ -87,7 +89,7 @@ fn remove_open_tag(markup: &mut String) {
     }
 }
 
-/// Text of HTML as a reader sees it, one line for each block.
+/// Renders HTML as plain text, with one line per block.
 pub fn render_html(markup: &str) -> String {
     let mut text = String::with_capacity(markup.len() / 2);
     for line in rendered_lines(markup) {

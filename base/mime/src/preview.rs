@@ -1,8 +1,8 @@
-//! Previews: the beginning of a message's text, for the lists of mail programs (RFC 8970).
+//! Previews: the beginning of a message's text, for message lists in mail clients (RFC 8970).
 //!
-//! A preview has only the author's own words: quotations are left out of a reply, and the header out of a forwarded
-//! message. HTML is rendered, and preferred to its plain alternative, which often is made without care. Encrypted
-//! parts have no preview.
+//! A preview contains only the author's own words: it omits quotations in a reply and the header of
+//! a forwarded message. HTML is rendered and preferred to its plain-text alternative, which is
+//! often of poor quality. Encrypted parts have no preview.
 
 use mailrook_types::{BodyPart, PartContent};
 
@@ -12,23 +12,24 @@ use crate::{
     text::decode_body_text,
 };
 
-/// Longest preview that a server should give (RFC 8970 §3.3).
+/// Maximum preview length (RFC 8970 §3.3).
 const PREVIEW_CHARS_MAX: usize = 200;
 
-/// Bytes of a part that are read: newsletters have up to a hundred kilobytes of styles before their first word.
+/// Maximum bytes read from a part. Newsletters can have 100 KB of styles before their first word.
 pub const PREVIEW_BODY_BYTES_MAX: usize = 256 << 10;
 
-/// Numbers of bytes that are tried, one after the other: for most messages the first is enough.
+/// Lengths of the body prefix to try in turn for a preview; the first is enough for most messages.
 const BODY_BYTES_STEPS: [usize; 3] = [8 << 10, 64 << 10, PREVIEW_BODY_BYTES_MAX];
 
-/// Most lines of a forwarded message's header, or of a PGP one: five are usual. Longer ones are text.
+/// Maximum lines in a forwarded message's header or a PGP header; five are typical. A longer block
+/// is treated as text.
 const HEADER_LINES_MAX: usize = 16;
 
-/// Longest line that may be the introduction of a quotation, in bytes: two names, an address and a date are not half
-/// as long.
+/// Maximum length in bytes of a quotation's attribution line. Two names, an address and a date need
+/// less than half of this.
 const ATTRIBUTION_LEN_MAX: usize = 500;
 
-/// Parts that are tried until one has a preview.
+/// Maximum number of parts tried for a preview.
 const PARTS_TRIED_MAX: usize = 4;
 
 /// Preview of a message; empty if there is no readable text.
@@ -39,7 +40,7 @@ pub(crate) fn message_preview(raw: &[u8], root: &BodyPart) -> String {
     found.unwrap_or_default()
 }
 
-/// Parts that the preview may come from, the best first.
+/// Returns the candidate parts for the preview, best first.
 pub fn preview_candidates(root: &BodyPart) -> Vec<&BodyPart> {
     let (mut parts, mut attached) = (Vec::new(), Vec::new());
     add_parts(root, &mut parts, &mut attached);
@@ -48,7 +49,8 @@ pub fn preview_candidates(root: &BodyPart) -> Vec<&BodyPart> {
     parts
 }
 
-/// Preview of one part. Of its body, as it stands in the message, the first [`PREVIEW_BODY_BYTES_MAX`] are enough.
+/// Returns the preview of one part. Only the first [`PREVIEW_BODY_BYTES_MAX`] bytes of its raw body
+/// are needed.
 pub fn part_preview(body: &[u8], part: &BodyPart) -> String {
     let is_html = part.fields.media_subtype.eq_ignore_ascii_case("html");
     let mut preview = String::new();
@@ -59,7 +61,7 @@ pub fn part_preview(body: &[u8], part: &BodyPart) -> String {
             false => text.lines().map(plain_line).collect(),
         };
         preview = preview_of_lines(&lines);
-        // One less where a blank would be the last.
+        // A full preview is one character shorter if it would end in a space.
         if body.len() <= tried || preview.chars().count() + 1 >= PREVIEW_CHARS_MAX {
             break;
         }
@@ -78,7 +80,7 @@ fn add_parts<'p>(
     let is_attached = disposition.is_some_and(|(kind, _)| kind.eq_ignore_ascii_case("attachment"));
     match &part.content {
         PartContent::Multipart(_) if is("encrypted") => {}
-        // RFC 2046 §5.1.4: the last is the best.
+        // RFC 2046 §5.1.4: the last alternative is preferred.
         PartContent::Multipart(multipart) if is("alternative") => {
             let alternatives = multipart.parts.iter().rev();
             alternatives.for_each(|part| add_parts(part, parts, attached));
@@ -112,11 +114,11 @@ fn preview_of_lines(lines: &[RenderedLine]) -> String {
     if !own.is_empty() || lines.iter().any(|line| is_encrypted(&line.text)) {
         return own;
     }
-    // There is nothing but quotations.
+    // The text consists only of quotations.
     collapse_whitespace(lines.iter().map(|line| line.text.as_str()))
 }
 
-/// Lines that the author has written.
+/// Returns the lines that the author wrote, without quotations and the signature.
 fn author_lines(lines: &[RenderedLine]) -> Vec<&str> {
     let mut own: Vec<&str> = Vec::new();
     let mut rest = lines;
@@ -129,7 +131,7 @@ fn author_lines(lines: &[RenderedLine]) -> Vec<&str> {
             rest = &rest[quoted.unwrap_or(rest.len())..];
             continue;
         }
-        // Blank lines in front do not count.
+        // Leading blank lines are ignored.
         let says_something = !own.is_empty();
         let header_lines = match parse_pgp_armour(text) {
             Some(PgpArmour::Signed) => following
@@ -157,11 +159,12 @@ fn author_lines(lines: &[RenderedLine]) -> Vec<&str> {
     own
 }
 
-/// Removes the introduction of a quotation, "On Monday, 5 May 2025 at 10:00 Ann wrote:", which may be broken in two.
+/// Removes an attribution such as "On Monday, 5 May 2025 at 10:00 Ann wrote:", which may span two
+/// lines.
 fn remove_attribution(own: &mut Vec<&str>) {
     own.pop_if(|last| last.is_empty());
     let has_year = |line: &str| line.contains("20") && line.contains(|c: char| c.is_alphabetic());
-    // Without this limit, many quotations with nothing between them would read the same long line again and again.
+    // Without this limit, consecutive quotations would rescan the same long line repeatedly.
     let is_short = |line: &str| line.len() <= ATTRIBUTION_LEN_MAX;
     let tells_who =
         |line: &str| is_short(line) && (line.contains('@') || has_time(line) || has_year(line));
@@ -193,14 +196,14 @@ fn is_encrypted(line: &str) -> bool {
     line.starts_with("-----BEGIN PGP MESSAGE")
 }
 
-/// True for a line without letters or digits, "=====".
+/// True for a line without letters or digits, such as `=====`.
 fn has_no_words(line: &str) -> bool {
     line.bytes()
         .all(|byte| byte.is_ascii_punctuation() || byte == b' ')
 }
 
-/// Number of lines behind `first` that belong with it to the header of a forwarded message, as mail programs write it
-/// into the text; 0 if it begins none.
+/// Returns the number of lines after `first` that belong to an inline forwarded-message header; 0
+/// if `first` does not start one.
 fn forwarded_header_len(first: &str, following: &[RenderedLine]) -> usize {
     let has_rule = first.starts_with("-----") || first.starts_with("_____");
     let blank = following
@@ -221,7 +224,7 @@ fn forwarded_header_len(first: &str, following: &[RenderedLine]) -> usize {
     if is_header { blank + fields.len() } else { 0 }
 }
 
-/// True for `Name: value`, in any language.
+/// True if the line looks like a header field, `Name: value`, in any language.
 fn is_field(line: &str) -> bool {
     let Some((name, _)) = line.split_once([':', '：']) else {
         return false;
@@ -241,7 +244,7 @@ fn has_time(line: &str) -> bool {
     line.as_bytes().windows(4).any(is_time)
 }
 
-/// Joins lines to one, without invisible characters: newsletters fill up their previews with them.
+/// Joins lines and removes invisible characters, which newsletters use to pad their previews.
 fn collapse_whitespace<'t>(lines: impl IntoIterator<Item = &'t str>) -> String {
     let mut text = String::new();
     let (mut count, mut is_parted, mut joiner) = (0, false, None);
@@ -251,7 +254,7 @@ fn collapse_whitespace<'t>(lines: impl IntoIterator<Item = &'t str>) -> String {
                 (is_parted, joiner) = (count > 0, None);
                 continue;
             }
-            // They join letters and emoji, and are dropped elsewhere.
+            // Keep these where they join letters or emoji; drop them elsewhere.
             '\u{200c}'..='\u{200f}' => {
                 joiner = Some(c).filter(|_| count > 0 && !is_parted);
                 continue;

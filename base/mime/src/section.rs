@@ -1,24 +1,25 @@
-//! Byte ranges of `BODY[1.2.MIME]` and the like (RFC 9051 §6.4.5, part numbers and specifiers).
+//! Byte ranges of IMAP sections such as `BODY[1.2.MIME]` (RFC 9051 §6.4.5, part numbers and
+//! specifiers).
 
 use std::ops::Range;
 
 use mailrook_types::{BodyPart, PartContent};
 
-/// Part with a number, or the message as a whole.
+/// Reference to a numbered part, or to the entire message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartRef<'a> {
-    /// Part; the root for the message as a whole.
+    /// The part, or the root for the entire message.
     pub part: &'a BodyPart,
     is_whole_message: bool,
 }
 
-/// Finds the part with this number; the empty one names the whole message.
+/// Finds the part with this part number; an empty path denotes the entire message.
 ///
-/// The parts of a multipart are numbered from 1. A message that is no multipart has itself as part 1; the numbers
-/// within a `message/rfc822` are those of the message in it.
+/// The parts of a multipart are numbered from 1. The body of a non-multipart message is part 1.
+/// Numbers below a `message/rfc822` part refer to the embedded message.
 pub fn find_part<'a>(root: &'a BodyPart, path: &[u32]) -> Option<PartRef<'a>> {
     let mut part = root;
-    // True if `part` heads a message, so that its own content is its part 1.
+    // True if `part` is the root of a message, so that its own content is part 1.
     let mut is_root = true;
     for &number in path {
         if !is_root && let PartContent::Message { body, .. } = &part.content {
@@ -43,7 +44,7 @@ pub fn find_part<'a>(root: &'a BodyPart, path: &[u32]) -> Option<PartRef<'a>> {
 }
 
 impl<'a> PartRef<'a> {
-    /// `BODY[]`, `BODY[1]`: the message as a whole, or the part's body with its transfer encoding.
+    /// `BODY[]`, `BODY[1]`: the entire message, or the part's body, still transfer-encoded.
     pub fn body(&self) -> Range<usize> {
         if self.is_whole_message {
             0..self.part.body_end as usize
@@ -52,22 +53,24 @@ impl<'a> PartRef<'a> {
         }
     }
 
-    /// `BODY[1.MIME]`: the part's header with its empty line. The whole message has none.
+    /// `BODY[1.MIME]`: the part's MIME header, including the empty line. `None` for the entire
+    /// message.
     pub fn mime(&self) -> Option<Range<usize>> {
         (!self.is_whole_message).then(|| header_range(self.part))
     }
 
-    /// `BODY[HEADER]`, `BODY[1.HEADER]`: the header, with its empty line, of the message or of the message in the part.
+    /// `BODY[HEADER]`, `BODY[1.HEADER]`: the header of the message or embedded message, including
+    /// the empty line.
     pub fn header(&self) -> Option<Range<usize>> {
         self.message_root().map(header_range)
     }
 
-    /// `BODY[TEXT]`, `BODY[1.TEXT]`: the body behind that header.
+    /// `BODY[TEXT]`, `BODY[1.TEXT]`: the body of the message or embedded message.
     pub fn text(&self) -> Option<Range<usize>> {
         self.message_root().map(body_range)
     }
 
-    /// Root of the message, or of the message in the part; `None` where the part is no message.
+    /// Returns the root of the message or embedded message; `None` if the part is not a message.
     pub fn message_root(&self) -> Option<&'a BodyPart> {
         match &self.part.content {
             _ if self.is_whole_message => Some(self.part),
@@ -76,8 +79,8 @@ impl<'a> PartRef<'a> {
         }
     }
 
-    /// Transfer encoding that `BINARY[1]` decodes (RFC 9051 §6.4.5.1): none for the whole message, nor for multiparts
-    /// and messages, which have none (RFC 2045 §6.4).
+    /// Returns the transfer encoding that `BINARY[1]` decodes (RFC 9051 §6.4.5.1). The entire
+    /// message, multiparts and embedded messages have none (RFC 2045 §6.4).
     pub fn encoding(&self) -> &'a str {
         match self.part.content {
             PartContent::Text(_) | PartContent::Basic if !self.is_whole_message => {
@@ -98,7 +101,8 @@ pub fn body_range(part: &BodyPart) -> Range<usize> {
     part.body_start as usize..part.body_end as usize
 }
 
-/// Bytes of `range`, as far as the message has them: a damaged record must not stop the process.
+/// Returns the bytes of `range`, clamped to the message, so that a corrupt record cannot cause a
+/// panic.
 pub fn slice_range(raw: &[u8], range: Range<usize>) -> &[u8] {
     let end = range.end.min(raw.len());
     &raw[range.start.min(end)..end]

@@ -1,19 +1,21 @@
-//! Parser of a message's structure, which reads it once, from its first byte to its last.
+//! Single-pass parser for the MIME structure of a message.
 //!
-//! RFC 2046 leaves choices, and mail does not always keep to it. In these cases the structure is the one that Dovecot
-//! shows its clients:
-//! - A line that starts with `--` and the boundary of an open multipart is a delimiter, whatever follows (RFC 2046
-//!   §5.1.1); of several that fit, the longest boundary counts, then the innermost. The line end before it belongs to
-//!   it.
-//! - A delimiter of an outer multipart ends all that is open within, closed or not; the end of the message ends
-//!   everything. A delimiter also ends a header that has no empty line.
-//! - Text behind a closing delimiter, up to one of an outer multipart, belongs to the body of the multipart.
-//! - A multipart without a boundary, or in which no delimiter occurs, holds its whole body as one `text/plain` part,
-//!   so that nothing a sender wrote is out of sight.
-//! - Messages within are read as they stand: RFC 2046 §5.2.1 allows them no transfer encoding.
+//! RFC 2046 leaves some cases open, and real mail often violates it. In these cases the parser
+//! follows Dovecot:
+//! - A line that starts with `--` and the boundary of an open multipart is a delimiter, whatever
+//!   follows (RFC 2046 §5.1.1). If several boundaries match, the longest wins, then the innermost.
+//!   The preceding line ending is part of the delimiter.
+//! - A delimiter of an outer multipart ends all parts open inside it, and the end of the message
+//!   ends all parts. A delimiter also ends a header that lacks its empty line.
+//! - Text after a closing delimiter, up to a delimiter of an outer multipart, belongs to the
+//!   multipart's body.
+//! - A multipart without a boundary, or without any delimiter, has its entire body as one
+//!   `text/plain` part, so that no content is hidden.
+//! - Embedded messages are parsed without decoding, because RFC 2046 §5.2.1 allows them no transfer
+//!   encoding.
 //!
-//! Each byte is looked at a constant number of times; only lines that start with `--` are compared with the open
-//! boundaries, of which there are at most [`DEPTH_MAX`].
+//! Each byte is examined a constant number of times. Only lines that start with `--` are compared
+//! with the open boundaries, of which there are at most [`DEPTH_MAX`].
 
 use mailrook_types::{BodyPart, Envelope, MultipartBody, PartContent, PartFields, TextPart};
 
@@ -47,8 +49,8 @@ struct StructureParser<'a> {
 #[derive(Default)]
 struct OpenBoundaries {
     texts: Vec<Vec<u8>>,
-    /// Boundaries with their levels, sorted, equal ones with the innermost last: a line is looked up among them and
-    /// not compared with each.
+    /// Boundaries with their nesting levels, sorted for binary search. Among equal boundaries the
+    /// innermost is last.
     sorted: Vec<(Vec<u8>, usize)>,
 }
 
@@ -70,12 +72,14 @@ impl OpenBoundaries {
         self.sorted.sort_unstable();
     }
 
-    /// Level and length of the boundary that `line` starts with: the longest, of equal ones the innermost.
+    /// Returns the level and length of the longest boundary that `line` starts with, preferring the
+    /// innermost on a tie.
     fn find(&self, line: &[u8]) -> Option<(usize, usize)> {
         let mut start = line;
         loop {
-            // The longest boundary that `start` begins with is the last one not above it, unless one stands between
-            // that is above the boundary by a byte that differs; then both begin with their common prefix.
+            // Take the greatest boundary that sorts at or before `start`. If it is not a prefix of
+            // `start`, any boundary that is must also be a prefix of their common prefix, so search
+            // again with that.
             let below = self.sorted.partition_point(|(text, _)| text[..] <= *start);
             let (text, level) = self.sorted[..below].last()?;
             let common = text
@@ -94,19 +98,19 @@ impl OpenBoundaries {
 /// End of a part.
 #[derive(Clone, Copy, Debug)]
 struct PartEnd {
-    /// Offset of the first byte behind the part.
+    /// Offset just past the part.
     at: usize,
-    /// Delimiter at the end; `None` at the end of the message.
+    /// Boundary delimiter that ends the part; `None` at the end of the message.
     delimiter: Option<Delimiter>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Delimiter {
-    /// Index of its boundary in `open`.
+    /// Index of the delimiter's boundary in `open`.
     level: usize,
-    /// True for the last one of its multipart.
+    /// True for the closing delimiter of a multipart.
     closing: bool,
-    /// Offset of the first byte behind its line.
+    /// Offset just past the delimiter line.
     after: usize,
 }
 
@@ -162,7 +166,8 @@ impl StructureParser<'_> {
         (body_part(start, body_start, stop.at, fields, content), stop)
     }
 
-    /// Parses `multipart/*`; `fields` become those of an opaque part where it cannot be split.
+    /// Parses a `multipart/*` body. If it cannot be split, `fields` is changed to describe an
+    /// opaque part.
     fn parse_multipart(
         &mut self,
         fields: &mut PartFields,
@@ -195,7 +200,7 @@ impl StructureParser<'_> {
                 stop = self.next_delimiter(delimiter.after, body_start);
                 break;
             }
-            // A delimiter that ends a cut-off message starts no part.
+            // A delimiter at the end of a truncated message does not start a part.
             if delimiter.after >= self.raw.len() && !parts.is_empty() {
                 stop = PartEnd {
                     at: self.raw.len(),
@@ -233,7 +238,7 @@ impl StructureParser<'_> {
         }
         let mut envelope = Box::new(Envelope::default());
         let (body, stop) = match header_stop {
-            // The part's own header was cut off: the message within is empty.
+            // The part's own header was truncated, so the embedded message is empty.
             Some(stop) => {
                 self.parts_left -= 1;
                 (self.whole_body_as_text(body_start, body_start), stop)
@@ -256,8 +261,8 @@ impl StructureParser<'_> {
         )
     }
 
-    /// Describes a part beyond a limit as data, as Dovecot does, since clients expect the other types to have an
-    /// inside.
+    /// Describes a part beyond a limit as opaque data, as Dovecot does, because clients expect
+    /// composite types to have children.
     fn opaque_part(
         &mut self,
         fields: &mut PartFields,
@@ -288,8 +293,8 @@ impl StructureParser<'_> {
         )
     }
 
-    /// Offset of the first byte behind the header at `start` and its empty line, with the delimiter that cut it off,
-    /// if one did.
+    /// Returns the offset just past the header at `start` and its empty line, and the delimiter
+    /// that truncated the header, if any.
     fn header_end(&self, start: usize) -> (usize, Option<PartEnd>) {
         let mut at = start;
         while at < self.raw.len() {
@@ -356,7 +361,7 @@ impl StructureParser<'_> {
         })
     }
 
-    /// Number of line ends from `start` to `end`, as Dovecot and Cyrus count lines.
+    /// Counts the line endings from `start` to `end`, which is how Dovecot and Cyrus count lines.
     fn count_lines(&self, start: usize, end: usize) -> u32 {
         memchr::memchr_iter(b'\n', &self.raw[start.min(end)..end]).count() as u32
     }
@@ -369,7 +374,7 @@ fn body_part(
     fields: PartFields,
     content: PartContent,
 ) -> BodyPart {
-    // The caller cut the message below 4 GiB.
+    // The caller has truncated the message to less than 4 GiB.
     let offset = |at: usize| u32::try_from(at).unwrap_or(u32::MAX);
     BodyPart {
         header_start: offset(header_start),
@@ -380,7 +385,7 @@ fn body_part(
     }
 }
 
-/// Fields of an opaque part.
+/// Returns the MIME fields for a part that is treated as opaque data.
 pub(crate) fn opaque_fields() -> PartFields {
     PartFields {
         media_type: "application".into(),

@@ -1,14 +1,14 @@
 //! Searchable text of a message (RFC 9051 §6.4.4), decoded from transfer encoding and charset to UTF-8.
 //!
-//! `TEXT` is headers and bodies, `BODY` bodies alone:
-//! - *headers*: `Name: value` of every field of the message, of its parts and of the messages within, encoded words
-//!   decoded, and the parameters that RFC 2231 encodes, decoded;
-//! - *bodies*: the parts of type `text`, markup included, and of `message/…` other than messages (delivery reports).
-//!   HTML comes twice, as markup and rendered, so that no tag breaks up a phrase. A part with an unknown transfer
-//!   encoding or charset is read as it stands.
+//! `TEXT` searches headers and bodies; `BODY` searches only bodies:
+//! - *headers*: `Name: value` for every field of the message, its parts and embedded messages, with
+//!   encoded words and RFC 2231 parameters decoded;
+//! - *bodies*: `text` parts, including markup, and `message/…` parts that are not messages
+//!   (delivery reports). HTML is searched both raw and rendered, so that tags do not break up
+//!   phrases. A part with an unknown transfer encoding or charset is searched undecoded.
 //!
-//! A match may span lines of a text, but neither fields nor parts. Preambles, epilogues and other media are not
-//! searched, as RFC 9051 allows and other servers do.
+//! A match may span lines, but not fields or parts. Preambles, epilogues and other media types are
+//! not searched, which RFC 9051 allows and matches other servers.
 
 use std::ops::ControlFlow;
 
@@ -21,26 +21,38 @@ use crate::{
     html::rendered_text_across_markup,
     limits::{CHUNK_BYTES, RENDERED_HTML_BYTES_MAX, SEARCHED_HEADER_BYTES_MAX},
     part_header::{find_parameter, truncate_to_lines},
-    search_folding::find_split,
-    search_signature::SearchScope,
     section::{body_range, header_range, slice_range},
+    split::find_split,
     transfer::TransferDecoder,
 };
 
-/// Receiver of decoded text, piece by piece.
-pub(crate) trait TextSink {
-    /// Adds a piece that continues the last one; pieces are split where they may be folded separately.
+/// Text that a search key applies to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SearchScope {
+    /// `HEADER`, `SUBJECT`, `FROM` and other header keys
+    Header,
+    /// `BODY`
+    Body,
+    /// `TEXT`: headers and bodies
+    Text,
+}
+
+/// Consumer of decoded text, fed in pieces.
+pub trait TextSink {
+    /// Appends a piece to the current text. Pieces are split only where they can be folded
+    /// separately.
     fn push_text(&mut self, scope: SearchScope, text: &str) -> ControlFlow<()>;
 
     /// Ends the text; the next piece belongs to another field or part.
     fn end_text(&mut self, scope: SearchScope);
 
-    /// Distance in folded bytes up to which the receiver combines text.
+    /// Number of case-folded bytes of context that the sink needs to find a match.
     fn context_bytes(&self) -> usize {
         usize::MAX
     }
 
-    /// Adds the rendered text of an HTML part, whose markup came before: only phrases that the markup does not have.
+    /// Adds the rendered text of an HTML part whose markup has already been pushed. Only the text
+    /// around removed markup is added; the rest is found in the markup itself.
     fn push_rendered_html(&mut self, markup: &str) -> ControlFlow<()> {
         let (text, ends) = rendered_text_across_markup(markup, self.context_bytes());
         let mut start = 0;
@@ -54,11 +66,7 @@ pub(crate) trait TextSink {
 }
 
 /// Decodes the headers of the message and of all its parts.
-pub(crate) fn read_headers(
-    raw: &[u8],
-    root: &BodyPart,
-    sink: &mut impl TextSink,
-) -> ControlFlow<()> {
+pub fn read_headers(raw: &[u8], root: &BodyPart, sink: &mut impl TextSink) -> ControlFlow<()> {
     read_part_headers(raw, root, sink, &mut SEARCHED_HEADER_BYTES_MAX.clone())
 }
 
@@ -72,7 +80,7 @@ fn read_part_headers(
     *bytes_left -= header.len();
     let mut line = String::new();
     for field in parse_header_fields(header) {
-        // In one piece: a value may begin with white space of its own.
+        // Push the line as one piece, because the value may begin with white space.
         line.clear();
         if let Ok(name) = std::str::from_utf8(field.name) {
             line.push_str(name);
@@ -99,17 +107,13 @@ fn read_part_headers(
 }
 
 /// Length of all headers of the message and of its parts.
-pub(crate) fn total_header_bytes(part: &BodyPart) -> usize {
+pub fn total_header_bytes(part: &BodyPart) -> usize {
     let own = header_range(part).len();
     children(part).iter().map(total_header_bytes).sum::<usize>() + own
 }
 
-/// Decodes the bodies of the part and of those within.
-pub(crate) fn read_bodies(
-    raw: &[u8],
-    part: &BodyPart,
-    sink: &mut impl TextSink,
-) -> ControlFlow<()> {
+/// Decodes the bodies of the part and its descendants.
+pub fn read_bodies(raw: &[u8], part: &BodyPart, sink: &mut impl TextSink) -> ControlFlow<()> {
     let is_text = match part.content {
         PartContent::Text(_) => true,
         PartContent::Basic => part.fields.media_type.eq_ignore_ascii_case("message"),
@@ -139,7 +143,7 @@ fn children(part: &BodyPart) -> &[BodyPart] {
     }
 }
 
-/// Decodes one part. `see` is shown each piece before the sink gets it.
+/// Decodes one part, calling `see` on each piece before passing it to the sink.
 fn read_body(
     raw: &[u8],
     part: &BodyPart,
@@ -187,10 +191,12 @@ fn decode_body(
     ControlFlow::Continue(())
 }
 
-/// Length below which a text waits for more: it may lack a place for [`find_split`].
+/// Minimum length of text to pass on. Shorter text is buffered, because it may contain no position
+/// for [`find_split`].
 const SHORT_BYTES: usize = 1 << 10;
 
-/// Shortens blanks at a text's end that exceed the reach of [`find_split`] to one, which is their folded form.
+/// Collapses a run of trailing blanks too long for [`find_split`] into one blank, which is its
+/// folded form.
 fn collapse_trailing_blanks(text: &mut String) {
     const BLANKS_MAX: usize = 128;
     let words = text.trim_end().len();
@@ -202,18 +208,19 @@ fn collapse_trailing_blanks(text: &mut String) {
     }
 }
 
-/// Text of one part, decoded as for the search: the first `bytes_max` of it, and perhaps some more.
+/// Decodes a part's text as for searching. Stops after `bytes_max` bytes, but may return somewhat
+/// more.
 pub fn decode_part_text(raw: &[u8], part: &BodyPart, bytes_max: usize) -> String {
     decode_body_text(slice_range(raw, body_range(part)), part, bytes_max)
 }
 
-/// Text of a part, from its body, or from the beginning of it.
+/// Decodes a part's text from its body or a prefix of it.
 pub(crate) fn decode_body_text(body: &[u8], part: &BodyPart, bytes_max: usize) -> String {
     let mut beginning = TextPrefix {
         text: String::new(),
         bytes_max,
     };
-    // The sink breaks off when it has enough.
+    // The sink stops the decoder once it has enough.
     let _ = decode_body(body, part, &mut beginning, |_| {});
     beginning.text
 }
@@ -236,11 +243,11 @@ impl TextSink for TextPrefix {
     fn end_text(&mut self, _scope: SearchScope) {}
 }
 
-/// Decoded texts of one scope, one string for each field or part. For tests and tools: it takes memory for all of
-/// them.
+/// Returns the decoded text of a scope, one string per field or part. Holds everything in memory,
+/// so it is meant for tests and tools.
 pub fn collect_searchable_text(raw: &[u8], root: &BodyPart, scope: SearchScope) -> Vec<String> {
     let mut collected = TextCollector::default();
-    // The sink never breaks off.
+    // This sink never stops early.
     if scope != SearchScope::Body {
         let _ = read_headers(raw, root, &mut collected);
     }

@@ -1,4 +1,4 @@
-//! Message ids (RFC 5322 §3.6.4) in one form, for threading (RFC 5256 §3, `REFERENCES`).
+//! Normalised message ids (RFC 5322 §3.6.4) for threading (RFC 5256 §3, `REFERENCES`).
 
 use crate::{
     header::parse_header_fields,
@@ -7,16 +7,17 @@ use crate::{
     token::FieldCursor,
 };
 
-/// Message ids of a header that threads are built from.
+/// Message IDs from a header, used for threading.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ThreadingHeaders {
     /// Id of the message itself.
     pub message_id: Option<Box<[u8]>>,
-    /// Ids of its ancestors, the eldest first: `References`, or without that the first id of `In-Reply-To`.
+    /// Ancestor ids, oldest first: from `References`, or else the first id of `In-Reply-To`.
     pub references: Vec<Box<[u8]>>,
 }
 
-/// Parses the ids of a header. At most [`REFERENCES_MAX`] ancestors are kept: the eldest, and the nearest.
+/// Parses the message ids of a header. Keeps at most [`REFERENCES_MAX`] ancestors: the oldest and
+/// the most recent ones.
 pub fn parse_threading_headers(header: &[u8]) -> ThreadingHeaders {
     let mut threading = ThreadingHeaders::default();
     let mut in_reply_to = None;
@@ -40,7 +41,7 @@ pub fn parse_threading_headers(header: &[u8]) -> ThreadingHeaders {
     threading
 }
 
-/// Parses the ancestors alone, as [`parse_threading_headers`] does.
+/// Parses only the ancestors, as [`parse_threading_headers`] does.
 pub fn parse_references(header: &[u8]) -> Vec<Box<[u8]>> {
     parse_threading_headers(header).references
 }
@@ -50,7 +51,7 @@ pub fn parse_message_ids(value: &[u8]) -> impl Iterator<Item = Box<[u8]>> {
     MessageIds::new(value)
 }
 
-/// Keeps the first id, which names the thread, and the last ones.
+/// Keeps the first id, which identifies the thread, and the last ones.
 fn limit_references(ids: impl Iterator<Item = Box<[u8]>>) -> Vec<Box<[u8]>> {
     let mut kept = std::collections::VecDeque::new();
     let mut first = None;
@@ -67,8 +68,8 @@ fn limit_references(ids: impl Iterator<Item = Box<[u8]>>) -> Vec<Box<[u8]>> {
     first.into_iter().chain(kept).collect()
 }
 
-/// Iterator over the ids of a field, without brackets, comments and folding, quoted local parts without their quotes
-/// (RFC 5256 §3: `<"foo"@bar>` and `<foo@bar>` are one). No id has a line end in it.
+/// Iterator over the message ids of a field. Removes brackets, comments, folding, and the quotes of
+/// local parts (RFC 5256 §3: `<"foo"@bar>` equals `<foo@bar>`). No id contains a line ending.
 struct MessageIds<'a> {
     cursor: FieldCursor<'a>,
 }

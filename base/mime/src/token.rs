@@ -1,7 +1,7 @@
 //! Lexical elements of structured fields (RFC 5322 §3.2, RFC 2045 §5.1): comments, quoted strings, runs of text.
 //!
-//! The reader is lenient: an element that is not closed ends with the field. Each byte is looked at a constant number
-//! of times.
+//! The lexer is lenient: an unterminated element ends at the end of the field. Each byte is
+//! examined a constant number of times.
 
 /// Position in a field's value.
 pub(crate) struct FieldCursor<'a> {
@@ -40,7 +40,7 @@ impl<'a> FieldCursor<'a> {
         found
     }
 
-    /// Takes the bytes up to the first for which `stop` holds.
+    /// Consumes bytes up to the first one for which `stop` returns true.
     pub(crate) fn take_until(&mut self, stop: impl Fn(u8) -> bool) -> &'a [u8] {
         let rest = &self.bytes[self.at..];
         let length = rest
@@ -64,7 +64,8 @@ impl<'a> FieldCursor<'a> {
         }
     }
 
-    /// Skips a comment with those nested in it, from its opening parenthesis on. Returns its text.
+    /// Consumes a comment, including nested ones, starting at its opening parenthesis. Returns its
+    /// text.
     fn comment(&mut self) -> &'a [u8] {
         let start = self.at + 1;
         let mut depth = 0_usize;
@@ -85,7 +86,8 @@ impl<'a> FieldCursor<'a> {
         &self.bytes[start.min(self.at)..self.at]
     }
 
-    /// Appends a quoted string without quotes, escapes and folding, from its opening quote on.
+    /// Consumes a quoted string, starting at its opening quote, and appends it to `out` without
+    /// quotes, escapes or folding.
     pub(crate) fn quoted_string(&mut self, out: &mut Vec<u8>) {
         self.advance();
         loop {
@@ -110,7 +112,8 @@ impl<'a> FieldCursor<'a> {
         }
     }
 
-    /// Skips to the next byte for which `stop` holds, over quoted strings and comments.
+    /// Advances to the next byte for which `stop` returns true, skipping quoted strings and
+    /// comments.
     pub(crate) fn skip_to(&mut self, stop: impl Fn(u8) -> bool) {
         let mut ignored = Vec::new();
         while let Some(byte) = self.peek() {

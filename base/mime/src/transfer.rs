@@ -1,18 +1,18 @@
-//! Decoders of transfer encodings (RFC 2045 §6), for a chunk at a time, with memory bounded whatever the part's size
-//! is.
+//! Streaming decoders for transfer encodings (RFC 2045 §6). Memory use is independent of the part's
+//! size.
 //!
-//! Broken encodings are decoded as far as possible, as §6.7 and §6.8 advise: bytes that are no base64 are skipped, an
-//! `=` that starts no escape stands for itself.
+//! Malformed input is decoded as far as possible, as §6.7 and §6.8 advise: bytes outside the base64
+//! alphabet are skipped, and an `=` that does not start an escape is literal.
 
 use thiserror::Error;
 
-/// Error of an unknown encoding: `[UNKNOWN-CTE]` (RFC 9051 §7.1).
+/// Unknown transfer encoding: `[UNKNOWN-CTE]` (RFC 9051 §7.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("unknown content transfer encoding")]
 pub struct UnknownTransferEncoding;
 
-/// Longest white space that is removed at a line's end (RFC 2045 §6.7, rule 3); longer runs are kept. A line of
-/// quoted-printable has 76 bytes.
+/// Maximum run of trailing white space removed from a line (RFC 2045 §6.7, rule 3); longer runs are
+/// kept. A valid quoted-printable line has at most 76 bytes.
 const PENDING_SPACE_BYTES_MAX: usize = 1024;
 
 /// Decoder of one part.
@@ -48,12 +48,12 @@ impl TransferDecoder {
         TransferDecoder(TransferKind::Identity)
     }
 
-    /// True if the decoded bytes are the encoded ones.
+    /// True if decoding leaves the bytes unchanged.
     pub fn is_identity(&self) -> bool {
         matches!(self.0, TransferKind::Identity)
     }
 
-    /// Appends the decoded form of `input` to `out`: at most `input.len()` and 1 KiB more.
+    /// Decodes `input` and appends at most `input.len()` plus 1 KiB to `out`.
     pub fn push(&mut self, input: &[u8], out: &mut Vec<u8>) {
         match &mut self.0 {
             TransferKind::Identity => out.extend_from_slice(input),
@@ -62,7 +62,7 @@ impl TransferDecoder {
         }
     }
 
-    /// Appends the rest of an unfinished end.
+    /// Flushes any buffered input to `out`.
     pub fn finish(self, out: &mut Vec<u8>) {
         match self.0 {
             TransferKind::Identity => {}
@@ -81,7 +81,7 @@ pub fn decode_transfer(encoding: &str, bytes: &[u8]) -> Result<Vec<u8>, UnknownT
     Ok(out)
 }
 
-/// Length of the decoded part, for `BINARY.SIZE`, counted without keeping it.
+/// Returns the decoded length for `BINARY.SIZE`, without buffering the decoded data.
 pub fn decoded_size(encoding: &str, bytes: &[u8]) -> Result<u64, UnknownTransferEncoding> {
     let mut decoder = TransferDecoder::new(encoding)?;
     if decoder.is_identity() {
@@ -98,7 +98,7 @@ pub fn decoded_size(encoding: &str, bytes: &[u8]) -> Result<u64, UnknownTransfer
     Ok(size + out.len() as u64)
 }
 
-/// Mark of a byte outside the base64 alphabet.
+/// Table entry for bytes outside the base64 alphabet.
 const NONE: u8 = 0xff;
 const PADDING: u8 = 0xfe;
 
@@ -117,7 +117,7 @@ const BASE64_VALUES: [u8; 256] = {
 fn decode_base64(bits: &mut u32, count: &mut u32, mut input: &[u8], out: &mut Vec<u8>) {
     let value = |byte: u8| BASE64_VALUES[usize::from(byte)];
     while let Some((&byte, rest)) = input.split_first() {
-        // Four letters at a time, between groups and line ends.
+        // Fast path: decode four characters at a time when at a group boundary.
         if *count == 0
             && let Some(group) = input.first_chunk::<4>()
         {
@@ -159,7 +159,7 @@ fn finish_base64(bits: u32, count: u32, out: &mut Vec<u8>) {
 
 #[derive(Clone, Debug, Default)]
 struct QuotedPrintable {
-    /// White space that is dropped if a line end follows.
+    /// Buffered white space, which is dropped if a line ending follows.
     spaces: Vec<u8>,
     escape: EscapeState,
 }
@@ -169,9 +169,9 @@ struct QuotedPrintable {
 enum EscapeState {
     #[default]
     None,
-    /// `=`
+    /// After `=`.
     Equals,
-    /// `=4`
+    /// After `=` and the first hex digit.
     Digit(u8),
     /// `=` and white space or a CR: a soft line break if LF follows.
     LineEnd,
@@ -235,7 +235,8 @@ impl QuotedPrintable {
         }
     }
 
-    /// Reads a byte after `=`. Returns false if the escape ended before it, so that the byte is to be read again.
+    /// Processes a byte after `=`. Returns false if the byte is not part of the escape and must be
+    /// processed again.
     fn push_escape_byte(&mut self, byte: u8, out: &mut Vec<u8>) -> bool {
         let hex = |byte: u8| char::from(byte).to_digit(16);
         match (self.escape, byte) {
@@ -272,7 +273,7 @@ impl QuotedPrintable {
         false
     }
 
-    /// Ends the last line: white space before it is dropped, and so is a soft line break.
+    /// Finishes the last line, dropping trailing white space and any soft line break.
     fn finish(self, out: &mut Vec<u8>) {
         if let EscapeState::Digit(digit) = self.escape {
             out.extend_from_slice(&[b'=', digit]);

@@ -1,4 +1,4 @@
-//! Pool for costly computations beside the async threads: few at once, few waiting.
+//! Pool for CPU-heavy work outside the async threads, with bounded concurrency and a bounded queue.
 //!
 //! An argon2 hash takes 19 MiB and tens of milliseconds. Tokio's own pool would run 512 of them at once.
 
@@ -18,12 +18,13 @@ pub struct BlockingPool {
     waiting_max: usize,
 }
 
-/// Error of a computation that was not run: too many wait already, or the process stops. The client may try again.
+/// The task was not run because the queue is full or the process is shutting down. The client may
+/// retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("too many computations are waiting")]
+#[error("too many CPU-bound tasks are queued")]
 pub struct PoolOverloaded;
 
-/// Count of one waiting computation, taken back when it is dropped.
+/// Guard that counts one queued task until it is dropped.
 struct Waiting<'a>(&'a AtomicUsize);
 
 impl Drop for Waiting<'_> {
@@ -33,7 +34,8 @@ impl Drop for Waiting<'_> {
 }
 
 impl BlockingPool {
-    /// Pool for `running_max` computations at once (the number of cores, as a rule) and `waiting_max` behind them.
+    /// Creates a pool that runs `running_max` tasks concurrently (usually the number of cores) and
+    /// queues up to `waiting_max`.
     pub fn new(running_max: usize, waiting_max: usize) -> BlockingPool {
         let running = Arc::new(Semaphore::new(running_max.max(1)));
         BlockingPool {
@@ -43,8 +45,8 @@ impl BlockingPool {
         }
     }
 
-    /// Runs `work` when its turn comes. Once begun it runs to its end, even if the caller goes away, and keeps its
-    /// place until then.
+    /// Runs `work` when a slot is free. Once started, it keeps the slot and runs to completion even
+    /// if the caller is cancelled.
     pub async fn run<R: Send + 'static>(
         &self,
         work: impl FnOnce() -> R + Send + 'static,

@@ -1,4 +1,4 @@
-//! Certificates with their keys, and the choice among them by the name that the client asks for (SNI, RFC 6066 §3).
+//! Server certificates and keys, and their selection by SNI (RFC 6066 §3).
 
 mod leaf;
 
@@ -21,16 +21,16 @@ use thiserror::Error;
 
 use leaf::{dns_names, is_self_made, server_end_point, validity};
 
-/// Beginning of the issuer's name in certificates that a server makes for itself.
+/// Prefix of the issuer name in certificates that the server generates itself.
 pub const SELF_MADE_ISSUER: &str = "Mailrook at ";
 
-/// Longest file that is read, in case a path is wrong: a chain has a few KB.
+/// Maximum size of a PEM file; guards against a wrong path. A chain is a few KB.
 const PEM_FILE_LEN_MAX: u64 = 1 << 20;
 
 /// Paths of a certificate and its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateFiles {
-    /// PEM file with the certificate, then those that lead to the root.
+    /// PEM file with the leaf certificate, followed by the intermediates.
     pub chain: PathBuf,
     /// PEM file with the private key.
     pub key: PathBuf,
@@ -39,13 +39,13 @@ pub struct CertificateFiles {
 /// Certificate and key in memory, as PEM.
 #[derive(Clone)]
 pub struct CertificatePem {
-    /// Certificate, then those that lead to the root.
+    /// Leaf certificate, followed by the intermediates.
     pub chain: Vec<u8>,
     /// Private key.
     pub key: Vec<u8>,
 }
 
-/// Error of a certificate that cannot be used.
+/// Failure to load a certificate.
 #[derive(Debug, Error)]
 pub enum TlsCertificateError {
     /// A file cannot be read.
@@ -57,14 +57,14 @@ pub enum TlsCertificateError {
         error: io::Error,
     },
     /// There is no certificate in the PEM text.
-    #[error("{0} holds no PEM certificate")]
+    #[error("{0} contains no PEM certificate")]
     NoCertificate(String),
     /// There is no private key in the PEM text.
-    #[error("{0} holds no PEM private key")]
+    #[error("{0} contains no PEM private key")]
     NoKey(String),
-    /// Key and certificate do not belong together.
+    /// The key does not match the certificate.
     #[error(
-        "the key in {key} is not the one of the certificate in {chain}: both have to come from the same renewal"
+        "the key in {key} does not match the certificate in {chain}: both must come from the same renewal"
     )]
     KeyMismatch {
         /// File of the certificate.
@@ -72,7 +72,7 @@ pub enum TlsCertificateError {
         /// File of the key.
         key: String,
     },
-    /// A key or certificate of a kind that is not supported.
+    /// The type of key or certificate is not supported.
     #[error("{name}: {error}")]
     Unusable {
         /// File of the certificate.
@@ -80,16 +80,17 @@ pub enum TlsCertificateError {
         /// Reason.
         error: rustls::Error,
     },
-    /// There is none at all.
+    /// No certificate is configured.
     #[error("no certificates are configured")]
     NoCertificates,
 }
 
-/// Certificates of a server. The first is for clients that ask for no name, or for one that none has.
+/// Certificates of a server. The first is the default, for a missing or unknown SNI name.
 #[derive(Clone, Default)]
 pub struct Certificates {
     entries: Vec<Entry>,
-    /// Indexes by name in lower case; `*.example.test` is under `example.test` in `wildcards`.
+    /// Certificate indexes by lower-case name. `*.example.test` is stored as `example.test` in
+    /// `wildcards`.
     names: HashMap<String, usize>,
     wildcards: HashMap<String, usize>,
 }
@@ -99,9 +100,9 @@ pub struct Certificates {
 pub struct CertificateExpiry {
     /// File of the certificate.
     pub name: String,
-    /// Time from which it is valid, since 1970.
+    /// Start of validity, since the Unix epoch.
     pub valid_from: Duration,
-    /// Time of expiration, since 1970.
+    /// End of validity, since the Unix epoch.
     pub expires: Duration,
 }
 
@@ -111,7 +112,7 @@ struct Entry {
     name: String,
     dns_names: Vec<String>,
     is_self_made: bool,
-    /// `None` if it never expires.
+    /// Validity period of the certificate; `None` if it never expires.
     validity: Option<(Duration, Duration)>,
     key: Arc<CertifiedKey>,
     end_point: Option<Arc<[u8]>>,
@@ -146,7 +147,7 @@ impl Certificates {
         Certificates::from_named(pems.iter().enumerate().map(name))
     }
 
-    /// Reads a certificate from memory, which messages call `name`.
+    /// Reads a certificate from memory; `name` identifies it in error messages.
     pub fn from_named_pem(
         name: &str,
         pem: &CertificatePem,
@@ -155,7 +156,7 @@ impl Certificates {
         Certificates::from_named([Ok((pem.clone(), name.clone(), name))].into_iter())
     }
 
-    /// Appends others: of two with the same name, the first one counts.
+    /// Appends certificates. If two cover the same DNS name, the first wins.
     pub fn append(&mut self, others: Certificates) {
         for entry in others.entries {
             self.add(entry);
@@ -177,7 +178,7 @@ impl Certificates {
         }
     }
 
-    /// Adds a certificate. Of two with the same name, the first one counts.
+    /// Adds a certificate. If two cover the same DNS name, the first wins.
     fn add(&mut self, entry: Entry) {
         let index = self.entries.len();
         for name in &entry.dns_names {
@@ -189,8 +190,8 @@ impl Certificates {
         self.entries.push(entry);
     }
 
-    /// Joins the certificates that an administrator chose with those that the server ordered. The former count for the
-    /// names that they have, except for self-made ones: these count only for names that no other certificate has.
+    /// Merges configured certificates with ACME certificates. Configured ones take precedence,
+    /// except self-generated ones, which are used only for names that no other certificate covers.
     pub fn join(chosen: &Certificates, ordered: &Certificates) -> Certificates {
         if ordered.is_empty() {
             return chosen.clone();
@@ -203,7 +204,7 @@ impl Certificates {
             all.add(entry.clone());
         }
         for entry in self_made {
-            // "localhost" and addresses come after the name that it was made for.
+            // The main name comes first, before "localhost" and IP addresses.
             let main_name = entry.dns_names.first();
             if main_name.is_none_or(|name| all.find(name).is_none()) {
                 all.add(entry.clone());
@@ -212,29 +213,30 @@ impl Certificates {
         all
     }
 
-    /// True if a certificate has this name that the server did not make for itself.
+    /// True if a certificate that is not self-generated covers this name.
     pub fn covers(&self, name: &str) -> bool {
         let found = self.find(&name.to_ascii_lowercase());
         found.is_some_and(|index| !self.entries[index].is_self_made)
     }
 
-    /// True if there is none.
+    /// True if there are no certificates.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Certificate for a client that asks for `name`: the same during and after the handshake.
+    /// Selects the certificate for the SNI `name`. The result is the same during and after the
+    /// handshake.
     fn select_certificate(&self, name: Option<&str>) -> &Entry {
         &self.entries[self.index_for(name)]
     }
 
-    /// Index of the certificate for a client that asks for `name`.
+    /// Returns the index of the certificate for the SNI `name`.
     pub(crate) fn index_for(&self, name: Option<&str>) -> usize {
         let name = name.unwrap_or_default().to_ascii_lowercase();
         self.find(&name).unwrap_or(0)
     }
 
-    /// Index of the certificate that has a name in lower case.
+    /// Returns the index of the certificate that covers `name`, which must be lower case.
     fn find(&self, name: &str) -> Option<usize> {
         let wildcard = || self.wildcards.get(name.split_once('.')?.1);
         self.names.get(name).or_else(wildcard).copied()
@@ -246,12 +248,12 @@ impl Certificates {
         leaves.map(|leaf| Sha256::digest(leaf.map_or(&[][..], |leaf| leaf.as_ref())).into())
     }
 
-    /// Chain that a client sees that asks for `name`: the certificate, then those that lead to the root.
+    /// Returns the chain served for the SNI `name`, leaf first.
     pub fn chain(&self, name: Option<&str>) -> &[CertificateDer<'static>] {
         &self.select_certificate(name).key.cert
     }
 
-    /// Expirations of all certificates, in the order in which they were given.
+    /// Returns the expiry of each certificate, in configuration order.
     pub fn expiries(&self) -> Vec<CertificateExpiry> {
         let of = |entry: &Entry| {
             let (valid_from, expires) = entry.validity?;
@@ -264,7 +266,7 @@ impl Certificates {
         self.entries.iter().filter_map(of).collect()
     }
 
-    /// Channel binding data of `tls-server-end-point` for a connection that asked for `name`.
+    /// Returns the `tls-server-end-point` channel binding data for the SNI `name`.
     pub(crate) fn end_point(&self, name: Option<&str>) -> Option<Arc<[u8]>> {
         self.select_certificate(name).end_point.clone()
     }
@@ -293,8 +295,8 @@ impl fmt::Debug for CertificatePem {
     }
 }
 
-/// Removes the marks that Windows editors put before each of the files that a bundle was joined from.
-/// The PEM parser would skip the first section behind one.
+/// Removes the byte order marks that Windows editors add to each file of a concatenated bundle. The
+/// PEM parser would skip the section after a mark.
 pub(crate) fn without_byte_order_marks(pem: &[u8]) -> Vec<u8> {
     let lines = pem.split_inclusive(|byte| *byte == b'\n');
     let lines = lines.flat_map(|line| line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line));
@@ -441,15 +443,16 @@ mod tests {
         };
         assert_eq!(
             error(b"", &good.key),
-            "certificate 1 holds no PEM certificate"
+            "certificate 1 contains no PEM certificate"
         );
         assert_eq!(
             error(&good.chain, b"nonsense"),
-            "key 1 holds no PEM private key"
+            "key 1 contains no PEM private key"
         );
         assert_eq!(
             error(&good.chain, &other.key),
-            "the key in key 1 is not the one of the certificate in certificate 1: both have to come from the same renewal"
+            "the key in key 1 does not match the certificate in certificate 1: both must come \
+             from the same renewal"
         );
         assert!(matches!(
             Certificates::from_pem(&[]),

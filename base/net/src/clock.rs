@@ -1,9 +1,9 @@
-//! Time by which other hosts' certificates are judged.
+//! Clock for verifying the certificates of remote hosts.
 
 use mailrook_types::Timestamp;
 use rustls::{pki_types::UnixTime, time_provider::TimeProvider};
 
-/// Clock for rustls that goes by [`Timestamp::now`], as a machine's own clock may be days off.
+/// Clock for rustls based on [`Timestamp::now`], because the system clock may be days off.
 #[derive(Clone, Copy, Debug)]
 pub struct TlsClock;
 

@@ -1,4 +1,5 @@
-//! HTTP/1.1 client, one request a connection. Redirects are not followed. The caller limits the time.
+//! HTTP/1.1 client with one request per connection. It does not follow redirects. The caller
+//! applies the timeout.
 
 use std::sync::Arc;
 
@@ -19,24 +20,24 @@ use tokio_rustls::TlsConnector;
 
 use crate::TlsClock;
 
-/// Largest status line with headers, and largest read.
+/// Maximum size of the response head, and of a single read.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 
-/// Error of a connection that ended, or of a response that is no HTTP or too long.
+/// The connection was closed, or the response is malformed or too long.
 #[derive(Debug, Error)]
 #[error("HTTP: {0}")]
 pub struct HttpError(Box<dyn std::error::Error + Send + Sync>);
 
-/// Response whose body is still to be read. The connection ends with it.
+/// Response with an unread body. Dropping it closes the connection.
 pub struct HttpResponse {
     response: Response<Incoming>,
     _connection: JoinSet<Result<(), hyper::Error>>,
 }
 
-/// Sends a request to the server at the other end of `stream`. The request names its host.
+/// Sends a request over `stream`. The request must specify its host.
 ///
 /// # Errors
-/// There is no response. A response with any status is none.
+/// Fails if no response is received. An HTTP error status is not an error.
 pub async fn send_http_request(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Builder,
@@ -79,17 +80,17 @@ impl HttpResponse {
     /// Reads the whole body.
     ///
     /// # Errors
-    /// The body is longer than `bytes_max`, or the connection ends.
+    /// Fails if the body exceeds `bytes_max` or the connection is closed.
     pub async fn body(self, bytes_max: usize) -> Result<Bytes, HttpError> {
         let body = Limited::new(self.response.into_body(), bytes_max);
         Ok(body.collect().await.map_err(http_error)?.to_bytes())
     }
 }
 
-/// TLS for a client that requires certificates by one of these CAs.
+/// Creates a TLS connector that verifies servers against these CAs.
 ///
 /// # Errors
-/// rustls's provider lacks what it should have.
+/// Fails if the rustls provider lacks a required feature.
 pub fn new_tls_connector(
     roots: impl Into<Arc<RootCertStore>>,
 ) -> Result<TlsConnector, rustls::Error> {

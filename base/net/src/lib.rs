@@ -1,24 +1,27 @@
-//! Network layer of the protocol servers: listeners, limits, TLS, and one stream type over all of it.
+//! Network layer of the protocol servers: listeners, connection limits, TLS and a unified stream
+//! type.
 //!
-//! A server binds a [`Listener`] and gives [`serve`] a function that runs one session. `serve` accepts, reads the
-//! PROXY header where one is due, does TLS, counts and refuses, gives each session an id and a tracing span, ends
-//! those that do not log in, and drains them when the process stops:
+//! A server binds a [`Listener`] and passes [`serve()`] a function that runs one session. `serve`
+//! accepts connections, reads the PROXY header if expected, performs the TLS handshake, enforces
+//! limits and the login timeout, gives each session an id and a tracing span, and drains sessions
+//! at shutdown:
 //!
 //! ```text
 //! let listener = Listener::bind(&BindAddress::Tcp("[::]:143".parse()?))?;
 //! serve(listener, settings, shutdown, move |connection: ClientConnection| session(connection, store.clone())).await;
 //! ```
 //!
-//! A session that speaks STARTTLS calls [`Stream::start_tls`]; one that waits for its client calls
-//! [`Stream::wait_readable`] and holds no buffer meanwhile.
+//! For STARTTLS, a session calls [`Stream::start_tls`]. An idle session calls
+//! [`Stream::wait_readable`] and holds no buffer while it waits.
 //!
-//! *Architecture Invariant:* this crate knows no mail protocol: the caller provides the reply to a refused client. It
-//! starts no task for a connection that it refuses.
+//! *Architecture Invariant:* this crate knows no mail protocol; the caller provides the reply for
+//! refused clients. No task is spawned for a refused connection.
 
 mod blocking;
 mod certificate;
 mod clock;
 mod http;
+mod http_url;
 mod limits;
 mod listener;
 mod log_limiter;
@@ -27,6 +30,7 @@ mod not_ready;
 pub mod proxy_protocol;
 mod registry;
 mod serve;
+mod server_trust;
 mod session_id;
 mod shutdown;
 mod stream;
@@ -43,6 +47,7 @@ pub use certificate::{
 };
 pub use clock::TlsClock;
 pub use http::{HttpError, HttpResponse, new_tls_connector, send_http_request};
+pub use http_url::HttpUrl;
 pub use limits::{
     ConnectionCounts, ConnectionLimiter, ConnectionLimits, ConnectionPermit, ConnectionRefusal,
     ConnectionTotals, ProcessReachability, UserSessionLimiter, UserSessionPermit, client_prefix_of,
@@ -57,6 +62,7 @@ pub use registry::{
     StallReporter, StalledCommand,
 };
 pub use serve::{ClientConnection, ListenerSettings, PeerAddress, serve};
+pub use server_trust::Trust;
 pub use session_id::SessionId;
 pub use shutdown::{ShutdownSignal, ShutdownTrigger};
 pub use stream::{Stream, TlsChannelBindings, TlsInfo};

@@ -1,10 +1,10 @@
-//! Limits for connections, in all, of one address and of one user, logged in or not.
+//! Connection limits: in total, per address and per user, before and after login.
 //!
-//! An IPv6 client has a whole /64, so addresses count by that (RFC 6177).
+//! IPv6 addresses are counted per /64, because one client controls a whole /64 (RFC 6177).
 //!
-//! A limit may also hold for several processes together: each reports to the others the addresses that have many
-//! connections with it ([`ConnectionLimiter::busiest_addresses`], [`ConnectionLimiter::set_remote_counts`]). The
-//! transport of these reports is the caller's affair.
+//! A limit can also span several processes: each reports its busiest addresses to the others
+//! ([`ConnectionLimiter::busiest_addresses`], [`ConnectionLimiter::set_remote_counts`]). The caller
+//! transports these reports.
 
 mod remote_counts;
 mod user_sessions;
@@ -32,21 +32,22 @@ pub use user_sessions::{UserSessionLimiter, UserSessionPermit};
 /// Limits for a set of listeners.
 #[derive(Clone, Debug)]
 pub struct ConnectionLimits {
-    /// Most connections in all. Each costs a file descriptor and some 10 to 25 KB.
+    /// Maximum total connections. Each costs a file descriptor and about 10 to 25 KB.
     pub connections_max: usize,
-    /// Most connections of one address.
+    /// Maximum connections per address.
     pub connections_per_address_max: usize,
-    /// Most connections of one address with all processes that report to each other. `None`: each limits its own.
+    /// Maximum connections per address across all processes that exchange reports. With `None`,
+    /// only the local limit applies.
     pub connections_per_address_cluster_max: Option<usize>,
-    /// Most connections that have not logged in, in all.
+    /// Maximum unauthenticated connections.
     pub pending_max: usize,
-    /// Most connections of one address that have not logged in, once half of `pending_max` is taken. Until then an
-    /// office whose clients all come back at the same time, as after a fail-over, keeps nobody out.
+    /// Maximum unauthenticated connections per address. Enforced only once half of `pending_max` is
+    /// in use, so that a whole office can reconnect at once, for example after a failover.
     pub pending_per_address_max: usize,
-    /// Longest time of a connection without a login; `None` where nobody logs in (port 25). It limits all that a
-    /// session does before the login; the session itself may be stricter and more polite.
+    /// Time allowed for login; `None` for services without login (port 25). This is a hard limit on
+    /// all activity before login; the session may apply a shorter one with a proper reply.
     pub login_timeout: Option<Duration>,
-    /// Networks that the limits for one address do not apply to: a webmail's, a monitor's.
+    /// Networks exempt from the per-address limits, such as a webmail or monitoring host.
     pub exempt: Vec<IpNetwork>,
 }
 
@@ -59,27 +60,27 @@ impl Default for ConnectionLimits {
             connections_per_address_cluster_max: None,
             pending_max: 4_096,
             pending_per_address_max: 100,
-            // RFC 9051 §5.4 permits any time before login; three minutes let a person type a password into telnet.
+            // RFC 9051 §5.4 allows any pre-login timeout. Three minutes is enough to type a
+            // password into telnet.
             login_timeout: Some(Duration::from_secs(180)),
             exempt: IpNetwork::loopback().to_vec(),
         }
     }
 }
 
-/// Reason of a refused connection.
+/// Reason for refusing a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ConnectionRefusal {
     /// [`ConnectionLimits::connections_max`] or [`ConnectionLimits::pending_max`] is reached.
     TooManyConnections,
-    /// [`ConnectionLimits::connections_per_address_max`], the same of all processes, or
+    /// [`ConnectionLimits::connections_per_address_max`], its cluster-wide equivalent, or
     /// [`ConnectionLimits::pending_per_address_max`] is reached.
     TooManyFromAddress,
-    /// The process has only just started, and does not serve yet: see
-    /// [`refuse_until_ready`](crate::refuse_until_ready).
+    /// The process is still starting; see [`refuse_until_ready`](crate::refuse_until_ready).
     NotReady,
 }
 
-/// Numbers of current connections.
+/// Current connection counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConnectionCounts {
     /// All connections.
@@ -88,18 +89,18 @@ pub struct ConnectionCounts {
     pub pending: usize,
 }
 
-/// Numbers of connections since the process began.
+/// Cumulative connection counts since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConnectionTotals {
     /// Admitted connections.
     pub admitted: u64,
     /// Refused connections, for whatever reason.
     pub refused: u64,
-    /// Connections that were closed because nobody logged in before the deadline.
+    /// Connections closed by the login timeout.
     pub login_timeouts: u64,
 }
 
-/// Counter of connections. Listeners that share one share its limits.
+/// Counts connections and enforces limits. Listeners that share a limiter share its limits.
 #[derive(Debug)]
 pub struct ConnectionLimiter {
     limits: ConnectionLimits,
@@ -114,15 +115,15 @@ struct LimiterState {
     remote: RemoteCounts<IpAddr>,
 }
 
-/// Count of one connection, taken back when it is dropped.
+/// Permit for one connection, released on drop.
 pub struct ConnectionPermit {
     limiter: Arc<ConnectionLimiter>,
-    /// Address that it counts under; `None` if it does not count by address.
+    /// Address that the connection is counted against; `None` if it is not counted per address.
     address: Option<IpAddr>,
     login: Arc<LoginSignal>,
 }
 
-/// Signal from the session, which reports the login, to the watch over its deadline.
+/// Signal by which a session notifies the login timer of a successful login.
 #[derive(Debug, Default)]
 pub(crate) struct LoginSignal {
     is_done: AtomicBool,
@@ -138,7 +139,7 @@ impl LoginSignal {
 }
 
 impl ConnectionLimiter {
-    /// Counter with these limits.
+    /// Creates a limiter with these limits.
     pub fn new(limits: ConnectionLimits) -> Arc<ConnectionLimiter> {
         Arc::new(ConnectionLimiter {
             limits,
@@ -146,12 +147,13 @@ impl ConnectionLimiter {
         })
     }
 
-    /// Limits of this counter.
+    /// Returns the configured limits.
     pub fn limits(&self) -> &ConnectionLimits {
         &self.limits
     }
 
-    /// Prefix that a client counts under, for other limits of the kind; `None` if it is exempt, or on a unix socket.
+    /// Returns the prefix that identifies a client, for use by other per-client limits. `None` if
+    /// the client is exempt or on a Unix socket.
     pub fn client_prefix(&self, address: Option<IpAddr>) -> Option<IpAddr> {
         let exempt = |address: &IpAddr| {
             let exempt = &self.limits.exempt;
@@ -162,18 +164,18 @@ impl ConnectionLimiter {
             .map(client_prefix_of)
     }
 
-    /// Numbers of current connections.
+    /// Current connection counts.
     pub fn counts(&self) -> ConnectionCounts {
         self.counted.lock().all
     }
 
-    /// Numbers of connections since the process began.
+    /// Cumulative connection counts since the process started.
     pub fn totals(&self) -> ConnectionTotals {
         self.counted.lock().totals
     }
 
-    /// Addresses with at least `from` connections, at most `most` of them, the busiest first: the report for other
-    /// processes.
+    /// Returns up to `most` addresses with at least `from` connections, busiest first, for
+    /// reporting to other processes.
     pub fn busiest_addresses(&self, from: usize, most: usize) -> Vec<(IpAddr, usize)> {
         let counted = self.counted.lock();
         let by_address = counted.by_address.iter();
@@ -184,7 +186,7 @@ impl ConnectionLimiter {
         )
     }
 
-    /// Replaces the report of another process. It counts for ten seconds.
+    /// Replaces the counts reported by another process. They expire after ten seconds.
     pub fn set_remote_counts(
         &self,
         process: u64,
@@ -196,7 +198,8 @@ impl ConnectionLimiter {
             .update(process, busiest.into_iter(), Instant::now());
     }
 
-    /// Counts connections elsewhere only while their process is reached.
+    /// Sets the callback that reports whether another process is reachable. Connections of
+    /// unreachable processes are not counted.
     pub fn set_reachability(&self, is_reached: ProcessReachability) {
         self.counted.lock().remote.set_reachability(is_reached);
     }
@@ -239,7 +242,8 @@ impl ConnectionLimiter {
         Ok(address)
     }
 
-    /// Counts a connection under its address, unless that is exempt. Returns the address that counts.
+    /// Counts a connection against its address, unless the address is exempt. Returns the counted
+    /// address.
     fn reserve_address(
         &self,
         counted: &mut LimiterState,
@@ -293,8 +297,8 @@ impl ConnectionCounts {
 }
 
 impl ConnectionPermit {
-    /// Reports that the client has logged in: its connection no longer counts as pending, and the deadline for the
-    /// login is off. More than once is as good as once.
+    /// Marks the client as logged in: the connection is no longer pending, and the login timeout is
+    /// cancelled. Idempotent.
     pub fn mark_logged_in(&self) {
         if !self.login.is_done.swap(true, Ordering::AcqRel) {
             self.limiter
@@ -304,14 +308,14 @@ impl ConnectionPermit {
         }
     }
 
-    /// Counts a connection from a balancer under the client's address. To be called before the login.
+    /// Counts a proxied connection against the real client address. Call this before login.
     pub(crate) fn assign_address(
         &mut self,
         address: Option<IpAddr>,
     ) -> Result<(), ConnectionRefusal> {
         debug_assert!(
             self.address.is_none(),
-            "a connection counts under one address"
+            "a connection is counted for only one address"
         );
         let mut counted = self.limiter.counted.lock();
         match self.limiter.reserve_address(&mut counted, address) {
@@ -348,7 +352,7 @@ impl fmt::Debug for ConnectionPermit {
     }
 }
 
-/// Those with at least `from` connections, at most `most` of them, the busiest first.
+/// Returns up to `most` keys with at least `from` connections, busiest first.
 fn busiest<K: Copy + Ord>(
     counts: impl Iterator<Item = (K, usize)>,
     from: usize,
@@ -360,8 +364,8 @@ fn busiest<K: Copy + Ord>(
     busiest
 }
 
-/// Prefix that stands for all addresses that one client can have: an IPv4 address, or the /64 of an IPv6 address (RFC
-/// 6177 §2).
+/// Returns the prefix that identifies one client: the IPv4 address, or the /64 of an IPv6 address
+/// (RFC 6177 §2).
 pub fn client_prefix_of(address: IpAddr) -> IpAddr {
     let address = address.to_canonical();
     let prefix_len = if address.is_ipv4() { 32 } else { 64 };

@@ -1,4 +1,4 @@
-//! Listening sockets: bound here, or taken over from systemd.
+//! Listening sockets, either bound by this process or inherited from systemd.
 
 use std::{
     env, fmt, fs, io,
@@ -14,23 +14,26 @@ use tokio::net::{TcpListener, UnixListener};
 
 use crate::{PeerAddress, Stream, stream::limit_silence};
 
-/// Connections that the kernel holds until we accept them; the kernel lowers it to `net.core.somaxconn`.
+/// Listen backlog. The kernel caps it at `net.core.somaxconn`.
 const BACKLOG: i32 = 4_096;
-/// Time without traffic after which the kernel asks if the peer is still there: a client in IDLE may be silent for 29
-/// minutes (RFC 2177), and a phone that left the network says no goodbye. NATs forget after 5 minutes or more.
+/// Idle time before the first TCP keepalive probe. A client in IDLE may be silent for 29 minutes
+/// (RFC 2177), and a phone that leaves the network does not close its connection. NAT mappings
+/// expire after 5 minutes or more.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(280);
-/// Time between questions that are not answered. A phone may be in a tunnel for a while.
+/// Interval between unanswered keepalive probes. Allows for a phone that is briefly out of
+/// coverage.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
-/// Time after which a peer that acknowledges nothing is given up, also one that was sent something: four questions.
-/// The kernel's own limits are a quarter of an hour, in which a lost client would count against its user's limits.
+/// Time after which a peer that acknowledges nothing is dropped, even with data in flight: four
+/// keepalive probes. The kernel's default is about 15 minutes, during which a lost client would
+/// count against its user's limits.
 const LOST_AFTER: Duration = Duration::from_secs(400);
 
 /// Address to listen on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BindAddress {
-    /// TCP address. `[::]` is IPv6 alone; for both, listen on both.
+    /// TCP address. `[::]` is IPv6 only; dual-stack needs two listeners.
     Tcp(SocketAddr),
-    /// Unix socket. A leftover of a dead process is replaced.
+    /// Unix socket. A stale socket file is replaced.
     Unix {
         /// Path of the socket.
         path: PathBuf,
@@ -46,7 +49,7 @@ pub struct Listener(ListenerSocket);
 #[derive(Debug)]
 enum ListenerSocket {
     Tcp(TcpListener),
-    /// The file is removed with the listener; one of systemd's is left alone.
+    /// The socket file is removed when the listener is dropped, unless systemd owns it.
     Unix {
         listener: UnixListener,
         _file: Option<UnixPath>,
@@ -71,7 +74,7 @@ pub struct InheritedSockets {
 }
 
 impl Listener {
-    /// Opens a listening socket. Needs a tokio runtime around it.
+    /// Opens a listening socket. Must be called within a Tokio runtime.
     pub fn bind(bind: &BindAddress) -> io::Result<Listener> {
         match bind {
             BindAddress::Tcp(address) => Ok(Listener(ListenerSocket::Tcp(bind_tcp(*address)?))),
@@ -101,7 +104,7 @@ impl Listener {
         match &self.0 {
             ListenerSocket::Tcp(listener) => {
                 let (tcp, address) = listener.accept().await?;
-                // A failure does not make the connection useless.
+                // The connection is still usable if this fails.
                 let _ = tcp.set_nodelay(true);
                 limit_silence(&tcp, KEEPALIVE_AFTER, KEEPALIVE_INTERVAL, LOST_AFTER);
                 let local = tcp.local_addr()?;
@@ -121,7 +124,7 @@ fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
         Type::STREAM,
         Some(Protocol::TCP),
     )?;
-    // A restart must not wait for the last connections' TIME_WAIT.
+    // Allow a restart while old connections are in TIME_WAIT.
     socket.set_reuse_address(true)?;
     if address.is_ipv6() {
         socket.set_only_v6(true)?;
@@ -132,18 +135,18 @@ fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-/// Removes the file of a unix socket that nobody listens on, so that the path can be bound again.
+/// Removes a stale Unix socket file, so that the path can be bound again.
 ///
 /// # Errors
-/// Somebody listens there, or it is no socket: connect(2) refuses an ordinary file just as it refuses a
-/// socket that was left behind, and only the latter may go.
+/// Fails if another process is listening or the path is not a socket. connect(2) fails the same way
+/// for a regular file as for a stale socket, and only the socket may be removed.
 pub fn remove_stale_socket(path: &Path) -> io::Result<()> {
     match fs::symlink_metadata(path) {
         Ok(found) if found.file_type().is_socket() => {}
         Ok(_) => {
             return Err(io::Error::new(
                 io::ErrorKind::AlreadyExists,
-                "there is a file that is no socket; move it away, or choose another path",
+                "the path exists and is not a socket; move the file or choose another path",
             ));
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -152,17 +155,17 @@ pub fn remove_stale_socket(path: &Path) -> io::Result<()> {
     match std::os::unix::net::UnixStream::connect(path) {
         Ok(_) => Err(io::Error::new(
             io::ErrorKind::AddrInUse,
-            "another process listens on this socket",
+            "another process is listening on this socket",
         )),
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => fs::remove_file(path),
-        // It went away by itself.
+        // The file is already gone.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
     }
 }
 
 impl InheritedSockets {
-    /// Sockets of this process; none if systemd did not pass any.
+    /// Returns the sockets passed by systemd, if any.
     pub fn from_env() -> InheritedSockets {
         let fds = ListenFd::from_env();
         let names = env::var("LISTEN_FDNAMES").unwrap_or_default();
@@ -170,7 +173,7 @@ impl InheritedSockets {
         InheritedSockets { fds, names }
     }
 
-    /// Takes the next socket of that name; a unit may have several of one.
+    /// Takes the next socket with this name. A unit may pass several with the same name.
     pub fn take(&mut self, name: &str) -> io::Result<Option<Listener>> {
         for index in
             (0..self.fds.len()).filter(|index| self.names.get(*index).is_some_and(|n| n == name))
@@ -193,7 +196,8 @@ impl InheritedSockets {
     }
 }
 
-/// Takes a socket; `None` if it is taken already. `listenfd` gives a socket back when it is of the other kind.
+/// Takes a socket; `None` if it has already been taken. `listenfd` puts a socket back if it is of
+/// the wrong type.
 fn take_fd(fds: &mut ListenFd, index: usize) -> io::Result<Option<Listener>> {
     match fds.take_tcp_listener(index) {
         Ok(None) => Ok(None),
@@ -250,23 +254,26 @@ mod tests {
         let output = Command::new("sh")
             .args(["-c", script])
             .arg(env::current_exe().unwrap())
-            .args(["--exact", "listener::tests::as_a_service", "--nocapture"])
+            .args([
+                "--exact",
+                "listener::tests::as_a_service",
+                "--ignored",
+                "--nocapture",
+            ])
             .stdin(Stdio::from(std::os::fd::OwnedFd::from(socket)))
             .output()
             .unwrap();
         let printed = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success(), "{printed}");
         assert!(
             printed.contains(&format!("listens on port {port};")),
             "{printed}"
         );
     }
 
-    /// Runs in the process that the other test starts, and does nothing elsewhere.
     #[tokio::test]
+    #[ignore = "subprocess of the test above"]
     async fn as_a_service() {
-        if env::var_os("LISTEN_FDS").is_none() {
-            return;
-        }
         let mut inherited = InheritedSockets::from_env();
         assert_eq!(inherited.len(), 1);
         assert!(inherited.take("pop3").unwrap().is_none());

@@ -1,15 +1,17 @@
-//! Rate limit for log lines that anybody on the network can cause.
+//! Rate limit for log lines that any remote client can trigger.
 
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Most lines a minute: ten a second are some 150 MB a day, whatever a botnet does.
+/// Maximum lines per minute. Ten per second caps the log at about 150 MB a day, even under a
+/// botnet.
 const LINES_PER_MINUTE_MAX: u32 = 600;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Limit for log lines that strangers cause. The number of those that were left out comes with the next one.
+/// Rate limiter for log lines triggered by unauthenticated clients. The number of suppressed lines
+/// is reported with the next logged one.
 #[derive(Debug, Default)]
 pub struct LogLineLimiter(Mutex<LogLineCount>);
 
@@ -21,7 +23,7 @@ struct LogLineCount {
 }
 
 impl LogLineLimiter {
-    /// Creates a limiter with its whole budget.
+    /// Creates a limiter with a full budget.
     pub const fn new() -> LogLineLimiter {
         LogLineLimiter(Mutex::new(LogLineCount {
             since: None,
@@ -30,7 +32,7 @@ impl LogLineLimiter {
         }))
     }
 
-    /// Number of lines left out before, if there is room for this one.
+    /// If this line may be logged, returns the number of lines suppressed before it.
     pub fn try_take(&self, now: Instant) -> Option<u64> {
         let mut spent = self.0.lock();
         let is_over = |since: Instant| now.saturating_duration_since(since) >= MINUTE;

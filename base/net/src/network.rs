@@ -1,4 +1,4 @@
-//! IP networks as an operator writes them: `192.0.2.0/24`, `2001:db8::/32`, `::1`.
+//! IP networks in CIDR notation: `192.0.2.0/24`, `2001:db8::/32`, `::1`.
 
 use std::{fmt, net::IpAddr, str::FromStr};
 
@@ -11,18 +11,16 @@ pub struct IpNetwork {
     prefix_len: u8,
 }
 
-/// Error of a text that is no network.
+/// Error for an invalid network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error(
-    "a network needs the form 192.0.2.0/24 or 2001:db8::/32, without bits set behind the prefix"
-)]
+#[error("expected a network such as 192.0.2.0/24 or 2001:db8::/32, with no host bits set")]
 pub struct IpNetworkError;
 
-/// True if others can reach a machine by this address: it is neither this machine's own, nor of a private network.
+/// True if the address is publicly routable: neither local to this host nor in a private network.
 pub fn is_public_address(address: IpAddr) -> bool {
     match address.to_canonical() {
         IpAddr::V4(v4) => {
-            // RFC 6598: shared among a provider's customers.
+            // RFC 6598: carrier-grade NAT.
             let is_shared = v4.octets()[0] == 100 && v4.octets()[1] & 0xc0 == 64;
             !(v4.is_private()
                 || v4.is_loopback()
@@ -39,8 +37,8 @@ pub fn is_public_address(address: IpAddr) -> bool {
     }
 }
 
-/// True if a server may connect to this address on a stranger's word: it is [public](is_public_address), and reserved
-/// for nothing else (RFC 6890).
+/// True if it is safe to connect to this address at an untrusted party's request: it is
+/// [public](is_public_address) and not reserved for a special purpose (RFC 6890).
 pub fn is_internet_address(address: IpAddr) -> bool {
     match address.to_canonical() {
         IpAddr::V4(v4) => {
@@ -50,7 +48,8 @@ pub fn is_internet_address(address: IpAddr) -> bool {
             );
             is_public_address(address) && !is_reserved
         }
-        // All allocated addresses are in 2000::/3. Those of Teredo and 6to4 stand for an IPv4 address of any kind.
+        // All allocated addresses are in 2000::/3. Teredo and 6to4 addresses can embed any IPv4
+        // address.
         IpAddr::V6(v6) => match v6.segments() {
             [0x2001, 0, ..] | [0x2002, ..] => false,
             [first, ..] => first >> 13 == 1,
@@ -77,7 +76,7 @@ impl IpNetwork {
         self.base
     }
 
-    /// Number of bits that all its addresses have in common.
+    /// Prefix length in bits.
     pub fn prefix_len(&self) -> u8 {
         self.prefix_len
     }
@@ -89,7 +88,7 @@ impl IpNetwork {
     }
 }
 
-/// Address with all bits behind the prefix cleared; `None` if the prefix is longer than the address.
+/// Clears the host bits of an address; `None` if the prefix is longer than the address.
 pub(crate) fn mask(address: IpAddr, prefix_len: u8) -> Option<IpAddr> {
     let (len, n) = (u32::from(prefix_len), address);
     match n {
@@ -118,7 +117,7 @@ impl FromStr for IpNetwork {
         let prefix_len = prefix_len
             .map_or(Ok(full), str::parse)
             .map_err(|_| IpNetworkError)?;
-        // Bits behind the prefix mean that the operator had something else in mind.
+        // Set host bits probably indicate a typo.
         if mask(base, prefix_len) == Some(base) {
             Ok(IpNetwork { base, prefix_len })
         } else {

@@ -1,4 +1,4 @@
-//! Refusal of clients while the server starts, and cannot serve them yet.
+//! Refuses clients while the server is starting.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -13,15 +13,16 @@ use crate::{
     serve::{ACCEPT_BACKOFF_MAX, is_single_connection_error},
 };
 
-/// Longest time for sending the refusal. A line fits into the empty send buffer of a new connection; a client that
-/// cannot be sent it is not waited for.
+/// Timeout for sending the refusal. One line fits in the empty send buffer of a new connection, so
+/// there is no reason to wait longer.
 const SEND_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Tells each client to try again later, in its protocol's words, and closes. `refusal` is `None` where TLS comes
-/// first: a client that hears nothing tries again just as well, and a handshake would cost as much as a session.
+/// Sends each client a protocol-specific "try again later" and closes the connection. `refusal` is
+/// `None` for implicit TLS: a client retries after a silent close too, and a handshake would cost
+/// as much as a session.
 ///
-/// Clients are refused one after the other, and nothing is kept of them: no number of them uses memory up. It ends by
-/// being dropped; the listener can then be served as usual.
+/// Clients are refused sequentially and no state is kept, so memory use is constant. Runs until it
+/// is cancelled; the listener can then be served normally.
 pub async fn refuse_until_ready(
     listener: &Listener,
     name: &'static str,
@@ -38,7 +39,7 @@ pub async fn refuse_until_ready(
             }
             Err(error) if is_single_connection_error(&error) => {}
             Err(error) => {
-                warn!(listener = name, %error, "cannot accept connections; trying again after a pause");
+                warn!(listener = name, %error, "cannot accept connections; retrying after a pause");
                 sleep(ACCEPT_BACKOFF_MAX).await;
             }
         }

@@ -1,9 +1,10 @@
-//! PROXY protocol, versions 1 and 2: a balancer sends the address of the client that it speaks for.
+//! PROXY protocol, versions 1 and 2, by which a load balancer passes on the real client address.
 //!
 //! <https://www.haproxy.org/download/2.9/doc/proxy-protocol.txt>
 //!
-//! The header is read only from networks that the operator trusts, and required there: a client that could forge it
-//! could be anybody. Exactly the header's bytes are read, so that nothing of the rest needs to be kept.
+//! The header is accepted only from trusted networks, where it is mandatory, because a client that
+//! could send one could spoof any address. Exactly the header's bytes are read, so no data needs to
+//! be buffered for the session.
 
 use std::{
     io,
@@ -13,47 +14,62 @@ use std::{
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// Longest v1 line, with its CR LF (§2.1).
+/// Maximum length of a v1 line, including CRLF (§2.1).
 const V1_LEN_MAX: usize = 107;
-/// Length of the shortest v1 line, `PROXY UNKNOWN` with CR LF: so few bytes reach nothing behind a header.
+/// Length of the shortest header, `PROXY UNKNOWN` with CRLF. Reading this much never consumes data
+/// after the header.
 const FIRST_READ_LEN: usize = 15;
 /// First bytes of a v2 header (§2.2).
 const V2_SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
-/// Longest rest of a v2 header behind its fixed part: addresses (216 at most) and extensions. Balancers send less
-/// than 1 KB; the format would permit 64.
+/// Maximum length of a v2 header after its fixed part: addresses (at most 216 bytes) and
+/// extensions. Load balancers send less than 1 KB; the format allows 64 KB.
 const V2_REST_LEN_MAX: usize = 4_096;
-/// Longest header of either version.
+/// Maximum header length for either version.
 pub const HEADER_LEN_MAX: usize = FIRST_READ_LEN + 1 + V2_REST_LEN_MAX;
 
 /// Content of a PROXY header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProxyHeader {
-    /// Connection of a client, from and to these addresses.
+    /// Proxied client connection.
     Client {
         /// Address of the client.
         source: SocketAddr,
         /// Address that the client connected to.
         destination: SocketAddr,
     },
-    /// Connection of the balancer itself (a health check), or of a client without an IP address.
+    /// Connection from the load balancer itself (a health check), or from a client without an IP
+    /// address.
     Local,
 }
 
-/// Error of a connection without a valid header.
+/// Failure to read a PROXY header.
 #[derive(Debug, Error)]
 pub enum ProxyHeaderError {
-    /// The connection broke, or ended, before the header did.
-    #[error("connection lost in the PROXY header: {0}")]
+    /// The connection failed or was closed before the end of the header.
+    #[error("connection lost while reading the PROXY header: {0}")]
     Io(#[from] io::Error),
-    /// The bytes are no header.
+    /// The data is not a valid PROXY header.
     #[error("no valid PROXY header")]
     Malformed,
 }
 
-/// Reads a header, and not a byte more.
+/// Formats a v1 header (§2.1) for a connection from `client` to `server`.
+pub fn v1_header(client: SocketAddr, server: SocketAddr) -> String {
+    let v6 = |ip| match ip {
+        IpAddr::V4(ip) => ip.to_ipv6_mapped(),
+        IpAddr::V6(ip) => ip,
+    };
+    let addresses = match (client.ip().to_canonical(), server.ip().to_canonical()) {
+        (IpAddr::V4(client), IpAddr::V4(server)) => format!("TCP4 {client} {server}"),
+        (client, server) => format!("TCP6 {} {}", v6(client), v6(server)),
+    };
+    format!("PROXY {addresses} {} {}\r\n", client.port(), server.port())
+}
+
+/// Reads a PROXY header without consuming any data after it.
 ///
 /// # Errors
-/// There is no valid header; then some of the other bytes are read.
+/// Fails if there is no valid header, in which case some other data has been consumed.
 pub async fn read_header<S: AsyncRead + Unpin>(
     stream: &mut S,
 ) -> Result<ProxyHeader, ProxyHeaderError> {
@@ -72,7 +88,7 @@ pub async fn read_header<S: AsyncRead + Unpin>(
         }
         line if line.starts_with(b"PROXY ") => {
             let mut line = line.to_vec();
-            // A byte at a time: 92 short reads at most, of a trusted peer.
+            // Read one byte at a time: at most 92 short reads, from a trusted peer.
             while !line.ends_with(b"\r\n") {
                 if line.len() >= V1_LEN_MAX {
                     return Err(ProxyHeaderError::Malformed);
@@ -108,13 +124,13 @@ fn parse_v1(line: &[u8]) -> Option<ProxyHeader> {
     })
 }
 
-/// Reads a port. Only digits are allowed: `parse` would also take `+143`.
+/// Parses a port. Only digits are allowed, whereas `parse` would also accept `+143`.
 fn parse_port(text: &str) -> Option<u16> {
     let digits = text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|_| digits)
 }
 
-/// Reads a v2 header (§2.2). Extensions behind the addresses are skipped.
+/// Parses a v2 header (§2.2), skipping the extensions after the addresses.
 fn parse_v2(version_command: u8, family: u8, rest: &[u8]) -> Option<ProxyHeader> {
     let port = |at: usize| Some(u16::from_be_bytes(*rest.get(at..)?.first_chunk()?));
     match (version_command, family) {

@@ -14,7 +14,7 @@ use std::{
 use mailrook_types::{AccountId, StalledCall};
 use parking_lot::Mutex;
 
-use crate::{ClientConnection, SessionId, ShutdownSignal, UserSessionLimiter};
+use crate::{ClientConnection, PeerAddress, SessionId, ShutdownSignal, UserSessionLimiter};
 pub use record::SessionEntry;
 use record::SessionRecord;
 pub use session_end::{
@@ -23,7 +23,7 @@ pub use session_end::{
 };
 pub use stall_history::{STALLED_COMMANDS_KEPT_MAX, StalledCommand};
 
-/// Current sessions of a process. The limits for connections bound their number.
+/// Open sessions of a process. Their number is bounded by the connection limits.
 #[derive(Default)]
 pub struct SessionRegistry {
     sessions: Mutex<HashMap<SessionId, Arc<SessionRecord>>>,
@@ -31,7 +31,7 @@ pub struct SessionRegistry {
     user_limiter: OnceLock<Arc<UserSessionLimiter>>,
 }
 
-/// Receiver of stalled commands.
+/// Receives reports of stalled commands.
 pub trait StallReporter: Send + Sync + 'static {
     /// Reports a command of `session` that was delayed by the store. It must not block.
     fn report_stall(&self, session: &SessionEntry, resumed: &StalledCommand);
@@ -49,12 +49,12 @@ impl SessionRegistry {
         Arc::default()
     }
 
-    /// Reports all stalled commands to `reporter` from now on. Only the first call counts.
+    /// Sets the receiver of stall reports. Later calls have no effect.
     pub fn set_stall_reporter(&self, reporter: Arc<dyn StallReporter>) {
         let _ = self.stall_reporter.set(reporter);
     }
 
-    /// Limits the sessions of each user from now on. Only the first call counts.
+    /// Sets the per-user session limiter. Later calls have no effect.
     pub fn set_user_limiter(&self, limiter: Arc<UserSessionLimiter>) {
         let _ = self.user_limiter.set(limiter);
     }
@@ -80,8 +80,8 @@ impl SessionRegistry {
         self.list_page(None, usize::MAX, |_| true)
     }
 
-    /// Up to `limit` sessions for which `wanted` is true, behind `after` if that is given. Sessions are in the order
-    /// of their ids, which is that of their age.
+    /// Returns up to `limit` sessions that match `wanted`, starting after the cursor `after`.
+    /// Sessions are ordered by id, and therefore by age.
     pub fn list_page(
         &self,
         after: Option<SessionId>,
@@ -104,8 +104,9 @@ impl SessionRegistry {
         Some((record.entry(), record.recent_stalls()))
     }
 
-    /// Ends the sessions for which `wanted` is true: each sends the reason to its client, and is closed within
-    /// [`SESSION_END_TIMEOUT`]. Returns those that were not ended before.
+    /// Terminates the sessions that match `wanted`. Each sends the reason to its client and is
+    /// closed within [`SESSION_END_TIMEOUT`]. Returns the sessions that were not already
+    /// terminating.
     pub fn end_sessions(
         &self,
         reason: &SessionEndMessage,
@@ -114,8 +115,8 @@ impl SessionRegistry {
         self.end_sessions_within(SESSION_END_TIMEOUT, reason, wanted)
     }
 
-    /// Ends sessions as [`SessionRegistry::end_sessions`] does, with another time to finish the current command or
-    /// message.
+    /// Like [`SessionRegistry::end_sessions`], with a custom grace period for the current command
+    /// or message.
     pub fn end_sessions_within(
         &self,
         time_limit: Duration,
@@ -166,23 +167,38 @@ impl SessionRegistration {
         self.record.id()
     }
 
+    /// Address of the client.
+    pub fn peer(&self) -> PeerAddress {
+        *self.record.peer()
+    }
+
+    /// Records the external back end to which the session is proxied.
+    pub fn set_backend(&self, backend: &str) {
+        self.record.set_backend(backend);
+    }
+
     /// Records the user who has logged in.
     pub fn set_user(&self, user: &str, account: Option<AccountId>) {
         self.record.set_user(user, account);
     }
 
-    /// Records the name of the password that the user has logged in with; `None` for a token.
+    /// Records the name of the password used to log in; `None` for a token.
     pub fn set_password(&self, name: Option<&str>) {
         self.record.set_password(name);
     }
 
-    /// Records the version of the account's credentials at the login. From then on a revocation ends the session, so
-    /// user and password are to be set first.
+    /// Records the account's credentials version at login. This makes the session subject to
+    /// revocation, so set the user and password first.
     pub fn set_credentials_version(&self, version: u64) {
         self.record.set_credentials_version(version);
     }
 
-    /// Counts the session among its user's. False if the user has too many.
+    /// Records the account and credentials version of a master who logged in for the user.
+    pub fn set_master(&self, master: Option<(AccountId, u64)>) {
+        self.record.set_master(master);
+    }
+
+    /// Counts the session against its user's limit. Returns false if the limit is reached.
     pub fn count_for_user(&self, account: AccountId) -> bool {
         let Some(limiter) = self.registry.user_limiter.get() else {
             return true;
@@ -193,7 +209,7 @@ impl SessionRegistration {
         is_admitted
     }
 
-    /// Removes the user, as the login has failed after all.
+    /// Clears the user after a login fails at a late stage.
     pub fn clear_user(&self) {
         self.record.clear_user();
         self.record.set_user_permit(None);
@@ -214,26 +230,26 @@ impl SessionRegistration {
         self.record.begin_command(command);
     }
 
-    /// Records that the current command is answered, and reports it if it was stalled.
+    /// Records completion of the current command, and reports it if it stalled.
     pub fn end_command(&self) {
         self.registry
             .report_stall(&self.record, self.record.end_command());
     }
 
-    /// Reports the current command if it was stalled, though it goes on: it has answered all that it was asked so
-    /// far.
+    /// Reports the stall recorded so far for a long-running command, once it has sent all responses
+    /// that are due.
     pub fn report_stall_so_far(&self) {
         self.registry
             .report_stall(&self.record, self.record.take_command_stall());
     }
 
-    /// Function that records a stalled call of this session.
+    /// Returns a callback that records a stalled store call for this session.
     pub fn stall_recorder(&self) -> impl Fn(StalledCall) + Send + Sync + 'static {
         let record = Arc::clone(&self.record);
         move |stall| record.record_stall(stall)
     }
 
-    /// Signal for the end of this session, alone or with the process.
+    /// Returns a signal that fires when this session is terminated or the process shuts down.
     pub fn end_signal(&self, shutdown: ShutdownSignal) -> SessionEndSignal {
         SessionEndSignal::new(shutdown, Arc::clone(&self.record))
     }
@@ -243,7 +259,7 @@ impl Drop for SessionRegistration {
     fn drop(&mut self) {
         self.report_stall_so_far();
         self.registry.sessions.lock().remove(&self.record.id());
-        // A listing may keep the record for a moment.
+        // Release the permit now, because a listing may briefly keep the record alive.
         self.record.set_user_permit(None);
     }
 }
@@ -266,7 +282,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::{ConnectionLimiter, ConnectionLimits, PeerAddress, ShutdownTrigger, Stream};
+    use crate::{ConnectionLimiter, ConnectionLimits, ShutdownTrigger, Stream};
 
     fn connection(limiter: &Arc<ConnectionLimiter>) -> ClientConnection {
         ClientConnection {

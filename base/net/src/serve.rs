@@ -1,4 +1,4 @@
-//! Accept loop of a listener: count, read the PROXY header, do TLS, run the session, drain.
+//! Accept loop of a listener: admission, PROXY header, TLS handshake, session, and draining.
 
 use std::{
     fmt,
@@ -23,41 +23,44 @@ use crate::{
     proxy_protocol::{self, ProxyHeader},
 };
 
-/// Longest time for a PROXY header. A trusted balancer sends it at once; §2 of the specification recommends at least
-/// 3 s.
+/// Timeout for the PROXY header. A load balancer sends it immediately; §2 of the specification
+/// recommends at least 3 s.
 const PROXY_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause of `accept` when the process is out of file descriptors or memory; doubled up to [`ACCEPT_BACKOFF_MAX`].
+/// Initial backoff when `accept` runs out of file descriptors or memory. Doubles up to
+/// [`ACCEPT_BACKOFF_MAX`].
 const ACCEPT_BACKOFF_MIN: Duration = Duration::from_millis(20);
 pub(crate) const ACCEPT_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Settings of a listener.
 #[derive(Clone)]
 pub struct ListenerSettings {
-    /// Name in the log: `imaps`.
+    /// Listener name in logs, such as `imaps`.
     pub name: &'static str,
-    /// TLS from the first byte, if any.
+    /// Acceptor for implicit TLS, if the listener uses it.
     pub implicit_tls: Option<TlsAcceptor>,
-    /// Networks of balancers. Connections from there must begin with a PROXY header; from elsewhere none is read.
+    /// Load balancer networks. Connections from them must begin with a PROXY header; for other
+    /// clients, none is read.
     pub proxies: Vec<IpNetwork>,
-    /// Counter of connections, perhaps of other listeners too.
+    /// Connection limiter, possibly shared with other listeners.
     pub limiter: Arc<ConnectionLimiter>,
     /// Reply to a refused client, with its line end. Not sent on a port with implicit TLS.
     pub refusal_text: fn(ConnectionRefusal) -> &'static str,
-    /// Time that sessions may go on for after a shutdown is requested.
+    /// Grace period for open sessions after shutdown is requested.
     pub drain_timeout: Duration,
 }
 
 /// Address of the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerAddress {
-    /// TCP connection, with the addresses of the PROXY header if a trusted balancer sent one.
+    /// TCP connection. The addresses come from the PROXY header if a trusted load balancer sent
+    /// one.
     Tcp {
         /// Address of the client.
         address: SocketAddr,
         /// Address that the client connected to.
         local: SocketAddr,
     },
-    /// Process on this machine, on a unix socket.
+    /// Local process on a Unix socket.
     Unix,
 }
 
@@ -70,16 +73,16 @@ pub struct ClientConnection {
     pub peer: PeerAddress,
     /// Id of the session, as in the log.
     pub id: SessionId,
-    /// Count of the connection. The session reports the login to it, and keeps it to its end.
+    /// Connection permit. The session reports the login to it and holds it until the session ends.
     pub permit: ConnectionPermit,
-    /// Signal that the process is about to stop: the session says so to the client, and ends.
+    /// Shutdown signal, on which the session notifies the client and closes.
     pub shutdown: ShutdownSignal,
 }
 
 type SessionFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Serves a listener until shutdown is requested, and then until its sessions have ended or the time to drain is
-/// over; the remaining ones are dropped. A session that panics ends alone.
+/// Serves a listener until shutdown is requested, then waits for sessions to finish and drops any
+/// that outlast the drain timeout. A panic in one session does not affect the others.
 pub async fn serve<F, S>(
     listener: Listener,
     settings: ListenerSettings,
@@ -113,8 +116,9 @@ pub async fn serve<F, S>(
             }
             Err(error) if is_single_connection_error(&error) => {}
             Err(error) => {
-                warn!(listener = settings.name, %error, "cannot accept connections; trying again after a pause");
-                // Sessions that end meanwhile free descriptors; shutdown need not wait.
+                warn!(listener = settings.name, %error, "cannot accept connections; retrying after a pause");
+                // Sessions that end during the backoff free descriptors. Shutdown interrupts the
+                // wait.
                 tokio::select! { () = sleep(rest) => {}, () = shutdown.wait_for_request() => break }
                 rest = (rest * 2).min(ACCEPT_BACKOFF_MAX);
             }
@@ -134,7 +138,7 @@ async fn drain(settings: &ListenerSettings, mut sessions: JoinSet<()>) {
         warn!(
             listener = settings.name,
             sessions = sessions.len(),
-            "sessions did not end in time and are dropped"
+            "dropping sessions that outlasted the drain timeout"
         );
         sessions.shutdown().await;
     }
@@ -144,8 +148,8 @@ fn log_session_panic(ended: Result<(), JoinError>) {
     if let Err(error) = ended
         && error.is_panic()
     {
-        // The panic hook has logged the place.
-        error!(%error, "a session panicked; the others go on");
+        // The panic hook has already logged the location.
+        error!(%error, "a session panicked; other sessions are unaffected");
     }
 }
 
@@ -160,18 +164,18 @@ pub(crate) fn is_single_connection_error(error: &io::Error) -> bool {
     )
 }
 
-/// Connection before PROXY header and TLS.
+/// Connection before the PROXY header and TLS handshake.
 struct PendingConnection {
     stream: Stream,
     peer: PeerAddress,
     permit: ConnectionPermit,
-    /// True if a PROXY header is due, which has the address that counts.
+    /// True if a PROXY header with the real client address is expected.
     is_proxied: bool,
     shutdown: ShutdownSignal,
 }
 
-/// Counts or refuses a connection, without a task for a refused one. A connection from a balancer counts by address
-/// later.
+/// Admits or refuses a connection, without spawning a task for a refusal. For a proxied connection,
+/// the per-address limit is applied later.
 fn admit(
     settings: &ListenerSettings,
     shutdown: &ShutdownSignal,
@@ -247,7 +251,7 @@ impl PendingConnection {
         start(connection).instrument(span).await;
     }
 
-    /// Reads the PROXY header, then does TLS.
+    /// Reads the PROXY header, then performs the TLS handshake.
     async fn negotiate(
         mut self,
         settings: &ListenerSettings,
@@ -295,11 +299,11 @@ impl PendingConnection {
                 };
             }
             Ok(Err(error)) => {
-                warn!(listener = settings.name, %balancer, %error, "connection from a trusted balancer dropped");
+                warn!(listener = settings.name, %balancer, %error, "dropped a connection from a trusted load balancer");
                 return None;
             }
             Err(_) => {
-                warn!(listener = settings.name, %balancer, "no PROXY header from a trusted balancer");
+                warn!(listener = settings.name, %balancer, "no PROXY header from a trusted load balancer");
                 return None;
             }
         }

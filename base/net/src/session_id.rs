@@ -11,18 +11,18 @@ use std::{
     },
 };
 
-/// Length of an id: 50 bits are ten characters.
+/// Length of a session ID in bits, which gives ten Base32 characters.
 const BITS: u32 = 50;
-/// Crockford's alphabet: no letter looks like a digit.
+/// Crockford's Base32 alphabet, which has no letters that look like digits.
 const ALPHABET: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
 
-/// Id of a session: unique in this process, and most likely in the cluster.
+/// Session id: unique in this process, and very likely unique in the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(u64);
 
 impl SessionId {
-    /// Next id. They count up from a random start, so that neighbours in a log have only the first characters in
-    /// common.
+    /// Returns the next id. Ids count up from a random start, so consecutive ones share their
+    /// leading characters.
     pub fn next() -> SessionId {
         static NEXT: LazyLock<AtomicU64> =
             LazyLock::new(|| AtomicU64::new(RandomState::new().build_hasher().finish()));

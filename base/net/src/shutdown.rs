@@ -1,4 +1,4 @@
-//! Signal to all tasks that the process is about to stop.
+//! Shutdown signal for all tasks.
 
 use tokio::sync::watch;
 
@@ -24,7 +24,7 @@ impl ShutdownTrigger {
 }
 
 impl ShutdownSignal {
-    /// Signal that never comes, for tests and tools.
+    /// Returns a signal that never fires, for tests and tools.
     pub fn never() -> ShutdownSignal {
         let (sender, receiver) = watch::channel(false);
         drop(sender);
@@ -39,7 +39,7 @@ impl ShutdownSignal {
     /// Waits until the shutdown is requested. Cancel-safe.
     pub async fn wait_for_request(&mut self) {
         if self.0.wait_for(|requested| *requested).await.is_err() {
-            // The trigger was dropped unused: nobody will request it.
+            // The trigger was dropped, so shutdown can no longer be requested.
             std::future::pending::<()>().await;
         }
     }

@@ -22,13 +22,13 @@ use tokio_rustls::server::TlsStream;
 
 use crate::{TlsAcceptor, TlsError, tls::CompletedHandshake};
 
-/// Byte stream of a connection. It has no buffers of its own but TLS's.
+/// Byte stream of a connection. Unbuffered, except by TLS.
 pub struct Stream {
     inner: Inner,
     byte_counters: Arc<ByteCounters>,
 }
 
-/// Numbers of bytes that a session has read and written, without TLS's own bytes.
+/// Bytes read and written by a session, excluding TLS overhead.
 #[derive(Debug, Default)]
 pub struct ByteCounters {
     received: AtomicU64,
@@ -64,7 +64,7 @@ enum Transport {
     Duplex(DuplexStream),
 }
 
-/// TLS connection, boxed so that a plain one takes less memory.
+/// TLS connection, boxed so that plaintext streams use less memory.
 struct TlsTransport {
     stream: TlsStream<Transport>,
     end_point: Option<Arc<[u8]>>,
@@ -73,38 +73,41 @@ struct TlsTransport {
 /// Properties of a TLS connection, for logs and `Received` fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsInfo {
-    /// `TLSv1.3`
+    /// Protocol version, such as `TLSv1.3`.
     pub version: &'static str,
-    /// `TLS13_AES_256_GCM_SHA384`
+    /// Cipher suite, such as `TLS13_AES_256_GCM_SHA384`.
     pub cipher: &'static str,
-    /// Host name that the client asked for.
+    /// Server name requested by the client (SNI).
     pub server_name: Option<String>,
 }
 
 /// Channel binding data for SASL.
 #[derive(Clone, Default)]
 pub struct TlsChannelBindings {
-    /// `tls-exporter` (RFC 9266), of TLS 1.3: for older versions it needs properties that rustls does not reveal.
+    /// `tls-exporter` (RFC 9266), for TLS 1.3 only. Older versions require session properties that
+    /// rustls does not expose.
     pub exporter: Option<[u8; 32]>,
     /// `tls-server-end-point` (RFC 5929 §4).
     pub server_end_point: Option<Arc<[u8]>>,
 }
 
 impl Stream {
-    /// Creates both ends of a connection in memory, with a buffer of `capacity` bytes in each direction.
+    /// Creates an in-memory stream pair with a buffer of `capacity` bytes in each direction.
     pub fn duplex(capacity: usize) -> (Stream, Stream) {
         let (a, b) = tokio::io::duplex(capacity);
         (a.into(), b.into())
     }
 
-    /// Does a TLS handshake as the server. The caller has read nothing beyond the client's request for TLS, or drops
-    /// it (RFC 3207 §4.2, RFC 9051 §6.2.1): none of it may be taken for something sent under TLS.
+    /// Performs the server side of a TLS handshake. The caller must discard anything read after the
+    /// client's STARTTLS command (RFC 3207 §4.2, RFC 9051 §6.2.1), so that plaintext is never
+    /// treated as protected by TLS.
     ///
-    /// After an error, which is logged here, the connection is gone.
+    /// On failure, the error is logged and the connection is closed.
     pub async fn start_tls(self, acceptor: &TlsAcceptor) -> Result<Stream, TlsError> {
         match self.inner {
             Inner::Plain(transport) => {
-                // Boxed: the handshake's future is large, and would stay a part of the session's.
+                // Boxed, because the large handshake future would otherwise inflate the session's
+                // future.
                 let CompletedHandshake { stream, end_point } = Box::pin(acceptor.accept(transport))
                     .await
                     .inspect_err(TlsError::log)?;
@@ -117,15 +120,15 @@ impl Stream {
         }
     }
 
-    /// Waits until there is something to read, an end or an error, without a buffer to read into. Cancel-safe.
+    /// Waits for data, EOF or an error, without needing a read buffer. Cancel-safe.
     pub async fn wait_readable(&mut self) -> io::Result<()> {
         std::future::poll_fn(|cx| self.poll_readable(cx)).await
     }
 
-    /// Polls for the same as [`Stream::wait_readable`].
+    /// Poll version of [`Stream::wait_readable`].
     pub fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.inner {
-            // Tokio may still report bytes that were read already; a peek makes sure.
+            // Tokio's readiness may be stale; confirm it with a peek.
             Inner::Plain(Transport::Tcp(tcp)) => tcp
                 .poll_peek(cx, &mut ReadBuf::new(&mut [0]))
                 .map_ok(|_| ()),
@@ -137,7 +140,7 @@ impl Stream {
                     looked => return Poll::Ready(looked.map(|_| ())),
                 }
             },
-            // A duplex stream cannot tell; its reader waits with a buffer.
+            // A duplex stream has no readiness check, so the caller blocks in the read instead.
             Inner::Plain(Transport::Duplex(_)) => Poll::Ready(Ok(())),
             // TLS keeps a decrypted record until it is read.
             Inner::Tls(tls) => {
@@ -147,7 +150,7 @@ impl Stream {
         }
     }
 
-    /// Counters of this connection, which go on counting.
+    /// Returns the live byte counters of this connection.
     pub(crate) fn byte_counters(&self) -> &Arc<ByteCounters> {
         &self.byte_counters
     }
@@ -198,8 +201,9 @@ impl Stream {
         }
     }
 
-    /// Gives the peer up once it has acknowledged nothing for this time, and asks it meanwhile, for sessions that keep
-    /// others out. Behind a balancer that ends connections itself, the peer is the balancer.
+    /// Enables TCP keepalive, and drops the connection once the peer has acknowledged nothing for
+    /// `limit`. Meant for sessions that hold a lock that blocks other sessions. Behind a load
+    /// balancer that terminates TCP, the peer is the load balancer.
     pub fn give_up_silent_peer_after(&self, limit: Duration) {
         let transport = match &self.inner {
             Inner::Plain(transport) => transport,
@@ -210,7 +214,7 @@ impl Stream {
         }
     }
 
-    /// Sends a few bytes to a refused client, if they go out at once.
+    /// Sends a short reply to a refused client, if that is possible without blocking.
     pub(crate) fn try_send(&self, bytes: &[u8]) {
         // The connection is closed next, whether or not this was sent.
         let _ = match &self.inner {
@@ -221,8 +225,8 @@ impl Stream {
     }
 }
 
-/// Has the kernel ask the peer after `ask_after` without traffic, and then every `ask_every`, and end the connection once
-/// the peer has acknowledged nothing for `limit`.
+/// Configures TCP keepalive: the first probe after `ask_after` of idle time, then one every
+/// `ask_every`. The connection is dropped once the peer has acknowledged nothing for `limit`.
 pub(crate) fn limit_silence(
     tcp: &TcpStream,
     ask_after: Duration,
@@ -233,7 +237,7 @@ pub(crate) fn limit_silence(
     let keepalive = TcpKeepalive::new()
         .with_time(ask_after)
         .with_interval(ask_every);
-    // Without them the kernel's own limits hold.
+    // If these calls fail, the kernel's defaults apply.
     let _ = socket.set_tcp_keepalive(&keepalive);
     let _ = socket.set_tcp_user_timeout(Some(limit));
 }

@@ -1,20 +1,21 @@
-//! Delays for clients that guess passwords: after failures, answers come later and later. These failures are counted,
-//! and delay these logins:
+//! Login throttling against password guessing: each failure increases the delay before the
+//! response. Failures are counted as follows:
 //!
-//! - failures from an address delay all logins from there, but for users who have logged in from there before;
-//! - failures to log in as a user, from anywhere, delay logins as that user from places where the user has not been
-//!   before;
-//! - failures to log in as a user from one address delay logins as that user from there, until one succeeds;
-//! - repetitions of one wrong password or token delay the client that sends it. For all others it is one failure,
-//!   however often an old phone tries.
+//! - failures from an address delay all logins from it, except for users who have logged in from
+//!   there before;
+//! - failures for a user, from any address, delay that user's logins from unfamiliar networks;
+//! - failures for a user from one address delay that user's logins from that address, until one
+//!   succeeds;
+//! - repeating the same wrong password or token delays only the client that sends it. For everyone
+//!   else it counts as one failure, however often a misconfigured phone retries.
 //!
-//! So nobody is locked out by others, neither a user under attack nor one who shares an address with an attacker.
-//! Networks that speak for many users, as a webmail does, are [trusted](LoginThrottleSettings::trusted): there only
-//! the user is slowed down whose password is guessed at.
+//! An attacker therefore cannot lock out the targeted user, or users who share the attacker's
+//! address. In [trusted](LoginThrottleSettings::trusted) networks, which many users share (a
+//! webmail server, for example), only the targeted user is delayed.
 //!
-//! All is in memory, and asked without I/O. A process hands out its own failures as [`LoginThrottleUpdate`], and
-//! applies those of the others, so that the processes of a cluster know together what each has seen. The session
-//! serves the delay, before it looks at a login.
+//! All state is in memory, so checks need no I/O. Each process exports its failures as a
+//! [`LoginThrottleUpdate`] and applies the updates of the others, so that the whole cluster shares
+//! the counts. The session applies the delay before it verifies the credentials.
 
 mod failures;
 mod locations;
@@ -38,28 +39,30 @@ use crate::{IpNetwork, limits::client_prefix_of};
 use failures::FailureCounts;
 use locations::{LoginLocations, provider_prefix_of};
 
-/// Most locations that are looked up at once. With more, logins from them are delayed as from unknown ones.
+/// Maximum number of pending lookups of users' known login networks. Beyond it, a network is
+/// treated as unknown.
 const LOCATION_QUERIES_MAX: usize = 256;
 
-/// Settings of the delays.
+/// Settings of the login throttle.
 #[derive(Clone, Debug)]
 pub struct LoginThrottleSettings {
-    /// Number of failures from an address without a delay: people mistype, and have several devices with an old
-    /// password.
+    /// Failures allowed per address before delays begin. People mistype, and have several devices
+    /// with an old password.
     pub failures_without_delay: u32,
-    /// Number of failures for one user, from all addresses, without a delay: after a change, the old password stays
-    /// in a phone, a laptop and a printer.
+    /// Failures allowed per user, from all addresses, before delays begin. After a password change,
+    /// the old one remains on several devices.
     pub account_failures_without_delay: u32,
-    /// Delay after the first failure beyond those; it doubles with each further one.
+    /// Initial delay once the allowance is exceeded; doubles with each further failure.
     pub delay_first: Duration,
-    /// Longest delay. Clients give up after 30 s to 60 s.
+    /// Maximum delay. Clients time out after 30 to 60 s.
     pub delay_max: Duration,
-    /// Time after which a failure is forgotten.
+    /// Time after which a failure expires.
     pub forget_after: Duration,
-    /// Most addresses that are remembered, and as many users; with more, those with the oldest failures go.
+    /// Maximum number of tracked addresses, and of tracked users. Entries with the oldest failures
+    /// are evicted first.
     pub addresses_max: usize,
-    /// Networks that speak for many users, as a webmail does: nobody there is slowed down for failures to log in as
-    /// somebody else.
+    /// Networks shared by many users, such as a webmail server. There, one user's failures do not
+    /// delay other users.
     pub trusted: Vec<IpNetwork>,
 }
 
@@ -77,15 +80,15 @@ impl Default for LoginThrottleSettings {
     }
 }
 
-/// Digest of a password or a token, under a key of this process alone.
+/// Digest of a password or token, keyed with a per-process secret.
 pub type SecretDigest = [u8; 16];
 
-/// Facts about an attempt to log in.
+/// Attributes of a login attempt.
 #[derive(Clone, Copy, Debug)]
 pub struct LoginAttemptFacts {
     /// Address of the client.
     pub address: IpAddr,
-    /// User that the attempt names; `None` while only a token is known.
+    /// User named in the attempt; `None` while only a token is known.
     pub account: Option<LoginNameHash>,
     /// Password or token; `None` if it is not sent, as with SCRAM.
     pub secret: Option<SecretDigest>,
@@ -94,15 +97,15 @@ pub struct LoginAttemptFacts {
 /// Counters since the process began, and the current number of delayed addresses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LoginThrottleStats {
-    /// Number of wrong passwords and tokens, repetitions included.
+    /// Number of wrong passwords and tokens, including repeats.
     pub failures: u64,
-    /// Number of logins that had to wait.
+    /// Number of delayed logins.
     pub delays: u64,
-    /// Number of addresses where logins have to wait.
+    /// Number of addresses whose logins are currently delayed.
     pub delayed_addresses: usize,
 }
 
-/// Counter of failed logins by address and by user.
+/// Tracks failed logins by address and by user, and computes delays.
 #[derive(Debug)]
 pub struct LoginThrottle {
     settings: LoginThrottleSettings,
@@ -118,10 +121,10 @@ struct State {
     accounts: FailureCounts<LoginNameHash>,
     /// Counts by wrong password or token, and the user it was tried for.
     guesses: FailureCounts<(LoginNameHash, SecretDigest)>,
-    /// Addresses that had to wait lately.
+    /// Addresses that were delayed recently.
     recently_delayed: FailureCounts<IpAddr>,
     locations: LoginLocations,
-    /// Locations to look up: users, and networks from which they may have logged in before.
+    /// Pending lookups of whether a user has logged in from a network before.
     location_queries: HashSet<(LoginNameHash, IpAddr)>,
     update: LoginThrottleUpdate,
     trusted: Vec<IpNetwork>,
@@ -129,7 +132,7 @@ struct State {
 }
 
 impl LoginAttemptFacts {
-    /// Attempt of which only the address is known.
+    /// Creates an attempt for which only the address is known.
     pub fn at(address: IpAddr) -> LoginAttemptFacts {
         LoginAttemptFacts {
             address,
@@ -156,7 +159,8 @@ impl LoginAttemptFacts {
         }
     }
 
-    /// User at this address; a fixed one if no user is named.
+    /// Returns the key for this user at this address, using a fixed placeholder if no user is
+    /// named.
     fn account_at_address(&self) -> LoginNameHash {
         let account = self.account.unwrap_or(LoginNameHash([0; 16]));
         account.at_address(client_prefix_of(self.address))
@@ -195,7 +199,7 @@ impl LoginThrottle {
         self.state.lock().trusted = networks;
     }
 
-    /// True if many users share the address, so that no limit applies to it as a whole.
+    /// True if the address is shared by many users, so that no per-address limit applies.
     pub fn is_trusted(&self, address: IpAddr) -> bool {
         self.state.lock().is_trusted(address)
     }
@@ -216,9 +220,9 @@ impl LoginThrottle {
         state.record_failures(attempt, 1, now);
     }
 
-    /// Records a successful login. It takes back the failures of the address to log in as the same user, and no
-    /// others: with an account of its own here, an attacker must not be able to guess at others' without ever being
-    /// slowed down.
+    /// Records a successful login. Clears only this address's failures for the same user; otherwise
+    /// an attacker with a valid account could reset the delay while guessing other users'
+    /// passwords.
     pub fn record_success(&self, attempt: LoginAttemptFacts) {
         let Some(account) = attempt.account else {
             return;
@@ -236,9 +240,10 @@ impl LoginThrottle {
         }
     }
 
-    /// Delay of an attempt, counted from its beginning. If it comes from others' failures, and it is unknown whether
-    /// the user has logged in from there before, that is [looked up](LoginThrottle::take_location_queries): ask again
-    /// when [the locations change](LoginThrottle::locations_changed).
+    /// Returns the delay for a login attempt, measured from its start. If the delay is caused by
+    /// other clients' failures and the user is not known to have logged in from this network, a
+    /// [lookup](LoginThrottle::take_location_queries) is queued; call again when [the known
+    /// networks change](LoginThrottle::locations_changed).
     pub fn delay(&self, attempt: LoginAttemptFacts) -> Duration {
         self.delay_at(attempt, Instant::now())
     }
@@ -252,7 +257,8 @@ impl LoginThrottle {
             .map_or(0, |guess| state.guesses.count(&guess, now));
         let own = self.delay_for(repeated, settings.failures_without_delay);
         if state.is_trusted(address) {
-            // Nobody knows there whose failures they are: as many are free as for all addresses of a user.
+            // On a shared address the failures cannot be attributed, so use the larger per-user
+            // allowance.
             let mistakes = state.accounts.count(&attempt.account_at_address(), now);
             return own.max(self.delay_for(mistakes, settings.account_failures_without_delay));
         }
@@ -277,7 +283,7 @@ impl LoginThrottle {
         others
     }
 
-    /// Records that an attempt waits. Returns true for the first one of its address in a while.
+    /// Records a delayed attempt. Returns true if it is the first recent one from its address.
     pub fn record_delay(&self, attempt: LoginAttemptFacts) -> bool {
         let (mut state, now) = (self.state.lock(), Instant::now());
         state.totals.delays += 1;
@@ -287,22 +293,22 @@ impl LoginThrottle {
             == 1
     }
 
-    /// Ends when a location was added after the call.
+    /// Returns a future that completes when a known login network is added after this call.
     pub fn locations_changed(&self) -> Notified<'_> {
         self.locations_changed.notified()
     }
 
-    /// Waits for an attempt to log in, since the last time that this was waited for.
+    /// Waits until there has been a login attempt since the previous call.
     pub async fn wait_for_attempt(&self) {
         self.attempted.notified().await;
     }
 
-    /// Takes the failures and locations that other processes should know.
+    /// Takes the failed logins and the known login networks to send to other processes.
     pub fn take_update(&self) -> LoginThrottleUpdate {
         std::mem::take(&mut self.state.lock().update)
     }
 
-    /// Applies an update of another process.
+    /// Applies an update from another process.
     pub fn apply_update(&self, received: &LoginThrottleUpdate) {
         let (mut state, now) = (self.state.lock(), Instant::now());
         for (address, failures) in received.addresses() {
@@ -320,16 +326,17 @@ impl LoginThrottle {
         }
     }
 
-    /// Users whose passwords many have guessed at, or soon will have, each once in
-    /// [`LoginThrottleSettings::forget_after`]: the locations from which they have logged in should be
-    /// [added](LoginThrottle::apply_update). Users at one address are among them, which have no locations.
+    /// Takes the users who have used half their failure allowance, each at most once per
+    /// [`LoginThrottleSettings::forget_after`]. The caller should
+    /// [add](LoginThrottle::apply_update) their known login networks. The result also contains
+    /// user-at-address keys, which have none.
     pub fn take_attacked_accounts(&self) -> Vec<LoginNameHash> {
         let from = (self.settings.account_failures_without_delay / 2).max(1);
         self.state.lock().accounts.take_above(from, Instant::now())
     }
 
-    /// Users who wait, with the networks that they wait in. Those from which they have logged in before should be
-    /// [added](LoginThrottle::apply_update).
+    /// Takes the pending lookups: throttled users and their current networks. The caller should
+    /// [add](LoginThrottle::apply_update) the networks from which the user has logged in before.
     pub fn take_location_queries(&self) -> HashSet<(LoginNameHash, IpAddr)> {
         std::mem::take(&mut self.state.lock().location_queries)
     }
@@ -361,7 +368,7 @@ impl State {
         self.trusted.iter().any(|network| network.contains(address))
     }
 
-    /// Adds failures to all counts that they belong to, or takes them back there; and to the update for other
+    /// Adds `failures`, which may be negative, to all relevant counts and to the update for other
     /// processes.
     fn record_failures(&mut self, attempt: LoginAttemptFacts, failures: i32, now: Instant) {
         if !self.is_trusted(attempt.address) {

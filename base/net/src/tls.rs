@@ -1,7 +1,8 @@
-//! TLS for servers: the handshake, and certificates that can be replaced while connections live.
+//! Server-side TLS: handshakes, and certificate replacement without dropping connections.
 //!
-//! A reload makes a new configuration and swaps it in; handshakes that have begun, and connections, keep the one they
-//! have. Clients keep their sessions in tickets, so that resumption costs no memory here ([`TicketKeys`]).
+//! A reload builds a new configuration and swaps it in; handshakes in progress and open connections
+//! keep the old one. Resumption uses session tickets, so it needs no server memory
+//! ([`TicketKeys`]).
 
 mod challenge;
 mod ticket_keys;
@@ -40,11 +41,12 @@ static FAILURE_LOG: LogLineLimiter = LogLineLimiter::new();
 /// Limits for handshakes.
 #[derive(Clone, Debug)]
 pub struct TlsHandshakeLimits {
-    /// Longest time of a handshake, which takes a few round trips.
+    /// Timeout for the whole handshake.
     pub handshake_timeout: Duration,
-    /// Most handshakes at once; more wait, within the same time. As many as there may be connections without a login
-    /// ([`ConnectionLimits::pending_max`](crate::ConnectionLimits::pending_max)): a slow client holds a slot, and
-    /// costs little else.
+    /// Maximum concurrent handshakes; others wait, within the same timeout. Matches the limit on
+    /// unauthenticated connections
+    /// ([`ConnectionLimits::pending_max`](crate::ConnectionLimits::pending_max)), because a slow
+    /// client holds a slot but costs little else.
     pub handshakes_max: usize,
 }
 
@@ -60,14 +62,14 @@ impl Default for TlsHandshakeLimits {
 /// Error of a handshake.
 #[derive(Debug, Error)]
 pub enum TlsError {
-    /// The client took too long.
+    /// The handshake timed out.
     #[error("TLS handshake timed out")]
     Timeout,
-    /// The client broke the protocol, refused our certificate, or went away.
+    /// The client violated the protocol, rejected the certificate or disconnected.
     #[error("TLS handshake failed: {0}")]
     Handshake(#[from] io::Error),
-    /// The stream has TLS already.
-    #[error("TLS is active already")]
+    /// TLS is already active on the stream.
+    #[error("TLS is already active")]
     AlreadyActive,
 }
 
@@ -84,7 +86,7 @@ impl TlsError {
                 if left_out > 0 {
                     warn!(
                         left_out,
-                        "some failed TLS handshakes were left out of the log"
+                        "suppressed log lines for some failed TLS handshakes"
                     );
                 }
                 info!(%error, "TLS handshake failed");
@@ -94,7 +96,7 @@ impl TlsError {
     }
 }
 
-/// Acceptor of TLS handshakes. Clones share everything.
+/// Accepts TLS handshakes. Clones share all state.
 #[derive(Clone)]
 pub struct TlsAcceptor(Arc<AcceptorState>);
 
@@ -105,22 +107,22 @@ struct AcceptorState {
     /// Files that [`TlsAcceptor::reload`] reads again.
     files: Vec<CertificateFiles>,
     current: RwLock<CurrentCertificates>,
-    /// Answers to authorities that check a name by a handshake.
+    /// Responder for ACME TLS-ALPN-01 challenges.
     challenges: OnceLock<Arc<dyn TlsChallenges>>,
 }
 
 struct CurrentCertificates {
-    /// Those that an administrator chose.
+    /// Certificates configured by the administrator.
     chosen: Certificates,
-    /// Those that the server ordered.
+    /// Certificates obtained through ACME.
     ordered: Certificates,
-    /// All that are in use.
+    /// Configured and ACME certificates, merged, as currently served.
     snapshot: Arc<CertificateSnapshot>,
 }
 
-/// Configuration that a handshake keeps from its beginning to its end.
+/// Immutable configuration that a handshake uses from start to finish.
 struct CertificateSnapshot {
-    /// One for each certificate, as tickets are good for one certificate.
+    /// One configuration per certificate, because tickets are bound to a certificate.
     configs: Vec<Arc<ServerConfig>>,
     certificates: Arc<Certificates>,
 }
@@ -172,7 +174,7 @@ impl TlsAcceptor {
         })))
     }
 
-    /// Reads the files again. If one is at fault, nothing changes.
+    /// Reloads the certificate files. If any is invalid, nothing changes.
     pub fn reload(&self) -> Result<(), TlsCertificateError> {
         if self.0.files.is_empty() {
             return Ok(());
@@ -180,7 +182,7 @@ impl TlsAcceptor {
         self.replace(Certificates::from_files(&self.0.files)?)
     }
 
-    /// Uses these certificates from the next handshake on, in place of those that an administrator chose before.
+    /// Replaces the configured certificates, starting with the next handshake.
     pub fn replace(&self, certificates: Certificates) -> Result<(), TlsCertificateError> {
         let mut current = self.0.current.write();
         current.snapshot = self.0.join(&certificates, &current.ordered)?;
@@ -188,8 +190,8 @@ impl TlsAcceptor {
         Ok(())
     }
 
-    /// Uses these certificates from the next handshake on, in place of those that the server ordered before, for names
-    /// that no chosen certificate has.
+    /// Replaces the ACME certificates, starting with the next handshake. They are used for names
+    /// that no configured certificate covers.
     pub fn replace_ordered(&self, certificates: Certificates) -> Result<(), TlsCertificateError> {
         let mut current = self.0.current.write();
         current.snapshot = self.0.join(&current.chosen, &certificates)?;
@@ -197,7 +199,7 @@ impl TlsAcceptor {
         Ok(())
     }
 
-    /// Has authorities answered that check a name by a handshake (RFC 8737). The first call counts.
+    /// Sets the responder for TLS-ALPN-01 challenges (RFC 8737). Later calls have no effect.
     pub fn answer_challenges(&self, challenges: Arc<dyn TlsChallenges>) {
         let _ = self.0.challenges.set(challenges);
     }
@@ -206,33 +208,32 @@ impl TlsAcceptor {
         Arc::clone(&self.0.current.read().snapshot)
     }
 
-    /// True if an administrator chose a certificate with this name.
+    /// True if a configured certificate covers this name.
     pub fn has_chosen(&self, name: &str) -> bool {
         self.0.current.read().chosen.covers(name)
     }
 
-    /// True if a certificate in use has this name that others may trust.
+    /// True if an active certificate that is not self-generated covers this name.
     pub fn covers(&self, name: &str) -> bool {
         self.snapshot().certificates.covers(name)
     }
 
-    /// Chain that a client sees at the moment if it asks for `name`: the certificate, then those that lead to the
-    /// root.
+    /// Returns the chain currently served for the SNI `name`, leaf first.
     pub fn chain(&self, name: Option<&str>) -> Vec<CertificateDer<'static>> {
         self.snapshot().certificates.chain(name).to_vec()
     }
 
-    /// Expirations of the certificates in use.
+    /// Returns the expiry of each active certificate.
     pub fn expiries(&self) -> Vec<CertificateExpiry> {
         self.snapshot().certificates.expiries()
     }
 
-    /// Keys of the session tickets, to be shared with the other nodes.
+    /// Returns the session ticket keys, for sharing with other nodes.
     pub fn ticket_keys(&self) -> &TicketKeys {
         &self.0.ticket_keys
     }
 
-    /// Does a handshake as the server.
+    /// Performs the server side of a handshake.
     pub(crate) async fn accept<IO>(&self, io: IO) -> Result<CompletedHandshake<IO>, TlsError>
     where
         IO: AsyncRead + AsyncWrite + Unpin,

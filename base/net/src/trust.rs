@@ -1,4 +1,4 @@
-//! CAs that are trusted for outgoing connections: those of a file, or of the system.
+//! Trusted CAs for outbound connections, from a file or the system trust store.
 
 use std::{fs, path::Path, sync::Arc};
 
@@ -9,10 +9,10 @@ use rustls::{
 
 use crate::certificate::without_byte_order_marks;
 
-/// Reads the CAs of a file, or those that the system trusts.
+/// Loads the CAs from a file, or else from the system trust store.
 ///
 /// # Errors
-/// There are none.
+/// Fails if no CA can be loaded from the file.
 pub fn trusted_roots(ca_file: Option<&Path>) -> Result<Arc<RootCertStore>, String> {
     let Some(path) = ca_file else {
         let mut roots = RootCertStore::empty();
@@ -20,15 +20,15 @@ pub fn trusted_roots(ca_file: Option<&Path>) -> Result<Arc<RootCertStore>, Strin
         let loaded = rustls_native_certs::load_native_certs();
         roots.add_parsable_certificates(loaded.certs);
         if roots.is_empty() {
-            // Mail is sent all the same, except to hosts whose certificates must be valid.
-            tracing::warn!(errors = ?loaded.errors, "the system trusts no CA: install ca-certificates, or set outgoing.ca_file");
+            // Mail can still be sent, except to hosts that require certificate verification.
+            tracing::warn!(errors = ?loaded.errors, "the system trust store is empty: install ca-certificates, or set outgoing.ca_file");
         }
         return Ok(Arc::new(roots));
     };
     match read_ca_file(path) {
         Ok(roots) => Ok(Arc::new(roots)),
         Err(error) => Err(format!(
-            "cannot read the CAs in {}: {error}",
+            "cannot read the CA certificates in {}: {error}",
             path.display()
         )),
     }
@@ -37,7 +37,7 @@ pub fn trusted_roots(ca_file: Option<&Path>) -> Result<Arc<RootCertStore>, Strin
 /// Reads the CAs of a PEM file.
 ///
 /// # Errors
-/// The file cannot be read, or holds no certificate that can be trusted.
+/// Fails if the file cannot be read or contains no usable certificate.
 pub fn read_ca_file(path: &Path) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
     let pem = fs::read(path).map_err(|error| error.to_string())?;
@@ -46,7 +46,7 @@ pub fn read_ca_file(path: &Path) -> Result<RootCertStore, String> {
         roots.add(certificate).map_err(|error| error.to_string())?;
     }
     match roots.is_empty() {
-        true => Err("it holds no certificate".to_owned()),
+        true => Err("the file contains no certificate".to_owned()),
         false => Ok(roots),
     }
 }

@@ -1,9 +1,10 @@
 //! Mail addresses (RFC 5321 §4.1.2, RFC 6531 for UTF-8).
 //!
-//! Two grammars read them. `parse` is strict, as the RFCs are: for addresses that are set up here, and that Mailrook
-//! writes itself. `parse_lenient` also reads what other systems use in practice: `a..b@phone.example`,
-//! `a@mail_out.example.org`, a sender of 90 octets that names the recipient of a list. A value of either is printed
-//! so that it reads the same again, and [`Address::is_strictly_valid`] tells them apart.
+//! There are two grammars. `parse` follows the RFCs strictly, and is for local addresses and
+//! addresses that Mailrook generates. `parse_lenient` also accepts what remote systems use in
+//! practice: `a..b@phone.example`, `a@mail_out.example.org`, or a 90-octet VERP sender. Values from
+//! either round-trip through their printed form, and [`Address::is_strictly_valid`] distinguishes
+//! them.
 
 use std::fmt;
 
@@ -16,8 +17,8 @@ use thiserror::Error;
 #[serde(try_from = "String", into = "String")]
 pub struct Domain(Box<str>);
 
-/// Part of an address before the `@`, unquoted, in its own spelling. Only the site that owns the domain may read
-/// meaning into it (RFC 5321 §2.4).
+/// Part of an address before the `@`, unquoted, in its original case. Only the domain's owner may
+/// interpret it (RFC 5321 §2.4).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct LocalPart(Box<str>);
@@ -32,7 +33,7 @@ pub struct Address {
     pub domain: Domain,
 }
 
-/// Address that a message's failures are reported to, or none: `<>` (RFC 5321 §3.6.3).
+/// Envelope sender, to which bounces are sent, or the null sender `<>` (RFC 5321 §3.6.3).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ReversePath {
     /// `<>`
@@ -41,33 +42,33 @@ pub enum ReversePath {
     Address(Address),
 }
 
-/// Error of a string that is no address.
+/// Error for an invalid address.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AddressError {
     /// There is no `@` outside quotes.
-    #[error("an address needs the form local-part@domain")]
+    #[error("an address must have the form local-part@domain")]
     NoAt,
-    /// It is empty or too long.
-    #[error("the part before '@' must have 1 to {0} bytes")]
+    /// The local part is empty or too long.
+    #[error("the local part must be 1 to {0} bytes long")]
     LocalPartLength(usize),
     /// The local part is neither a dot-string nor a quoted string.
-    #[error("the part before '@' is neither a dot-atom nor a well-formed quoted string")]
+    #[error("the local part is neither a dot-atom nor a well-formed quoted string")]
     BadLocalPart,
-    /// The domain is no host name and no address literal.
-    #[error("{0:?} is no domain name")]
+    /// The domain is neither a host name nor an address literal.
+    #[error("{0:?} is not a valid domain name")]
     BadDomain(String),
 }
 
 impl Domain {
-    /// RFC 1035 §2.3.4.
+    /// Maximum length of a domain name (RFC 1035 §2.3.4).
     const LEN_MAX: usize = 253;
 
-    /// Reads a domain name or an address literal, by the strict grammar.
+    /// Parses a domain name or address literal with the strict grammar.
     pub fn parse(text: &str) -> Result<Domain, AddressError> {
         Domain::read(text, |text| idna::domain_to_ascii_strict(text).ok())
     }
 
-    /// Reads a domain of another site: its name may have underscores, and hyphens where RFC 5891 §4.2.3.1 forbids
+    /// Parses a remote domain, allowing underscores, and hyphens where RFC 5891 §4.2.3.1 forbids
     /// them.
     pub fn parse_lenient(text: &str) -> Result<Domain, AddressError> {
         Domain::read(text, |text| idna::domain_to_ascii(text).ok())
@@ -100,7 +101,7 @@ impl Domain {
         Ok(Domain(ascii.into()))
     }
 
-    /// RFC 5321 §4.1.3.
+    /// Parses an address literal (RFC 5321 §4.1.3).
     fn parse_literal(literal: &str) -> Option<Domain> {
         let lower = literal.to_ascii_lowercase();
         match lower.strip_prefix("ipv6:") {
@@ -125,27 +126,29 @@ impl Domain {
         self.0.starts_with('[')
     }
 
-    /// True if [`Domain::parse`] reads it.
+    /// True if [`Domain::parse`] accepts this domain.
     pub fn is_strictly_valid(&self) -> bool {
         Domain::parse(&self.0).is_ok()
     }
 }
 
 impl LocalPart {
-    /// RFC 5321 §4.5.3.1.1: the length that every system takes, and so the longest that Mailrook writes itself.
+    /// Maximum length that every MTA must accept (RFC 5321 §4.5.3.1.1), and therefore the limit for
+    /// local parts that Mailrook generates.
     const LEN_MAX: usize = 64;
 
-    /// Longest local part that is read from others: mailing lists and forwarders write whole addresses into it. One
-    /// of this length and a domain fit into a line of a command.
+    /// Maximum length of a remote local part. Mailing lists and forwarders embed whole addresses in
+    /// it. A local part of this length and a domain still fit in a command line.
     const LENIENT_LEN_MAX: usize = 255;
 
-    /// Reads a local part as it stands on the wire, a dot-string or a quoted string, by the strict grammar.
+    /// Parses a local part in wire form (dot-string or quoted string) with the strict grammar.
     pub fn parse(text: &str) -> Result<LocalPart, AddressError> {
         LocalPart::read(text, LocalPart::LEN_MAX, is_dot_string)
     }
 
-    /// Reads a local part of another site. It may have more than 64 octets (RFC 5321 §4.5.3.1 states only what must
-    /// be accepted), and dots at its ends or side by side, as Japanese phone providers have them.
+    /// Parses a remote local part. It may exceed 64 octets (RFC 5321 §4.5.3.1 states only what must
+    /// be accepted) and have leading, trailing or consecutive dots, as used by Japanese mobile
+    /// carriers.
     pub fn parse_lenient(text: &str) -> Result<LocalPart, AddressError> {
         LocalPart::read(text, LocalPart::LENIENT_LEN_MAX, |text| {
             text.chars().all(|c| c == '.' || is_atext(c))
@@ -168,7 +171,7 @@ impl LocalPart {
         Ok(LocalPart(value.into()))
     }
 
-    /// True if [`LocalPart::parse`] reads the printed form.
+    /// True if [`LocalPart::parse`] accepts the printed form.
     pub fn is_strictly_valid(&self) -> bool {
         self.0.len() <= LocalPart::LEN_MAX
     }
@@ -184,7 +187,7 @@ impl LocalPart {
         (!user.is_empty() && !detail.is_empty()).then(|| (LocalPart(user.into()), detail))
     }
 
-    /// Copy in lower case, by which Mailrook's own domains compare local parts.
+    /// Returns the lower-case form, by which local parts are compared in hosted domains.
     #[must_use]
     pub fn to_lowercase(&self) -> LocalPart {
         LocalPart(self.0.to_lowercase().into())
@@ -208,7 +211,7 @@ fn unquote(rest: &str) -> Option<String> {
     }
 }
 
-/// RFC 5321 §4.1.2 `Dot-string`, with RFC 6531 §3.3's UTF-8.
+/// True for a `Dot-string` (RFC 5321 §4.1.2), allowing UTF-8 (RFC 6531 §3.3).
 fn is_dot_string(text: &str) -> bool {
     !text.is_empty()
         && text
@@ -223,7 +226,7 @@ fn is_atext(c: char) -> bool {
 }
 
 impl Address {
-    /// Reads `local-part@domain`, without angle brackets, by the strict grammar.
+    /// Parses `local-part@domain`, without angle brackets, with the strict grammar.
     pub fn parse(text: &str) -> Result<Address, AddressError> {
         let (local, domain) = split_at_sign(text)?;
         Ok(Address {
@@ -232,7 +235,7 @@ impl Address {
         })
     }
 
-    /// Reads an address of another site: see [`LocalPart::parse_lenient`] and [`Domain::parse_lenient`].
+    /// Parses a remote address; see [`LocalPart::parse_lenient`] and [`Domain::parse_lenient`].
     pub fn parse_lenient(text: &str) -> Result<Address, AddressError> {
         let (local, domain) = split_at_sign(text)?;
         Ok(Address {
@@ -241,13 +244,13 @@ impl Address {
         })
     }
 
-    /// True if [`Address::parse`] reads the printed form. Programs of releases without the lenient grammar cannot
-    /// read an address that is not.
+    /// True if [`Address::parse`] accepts the printed form. Older versions without the lenient
+    /// grammar can read only such addresses.
     pub fn is_strictly_valid(&self) -> bool {
         self.local.is_strictly_valid() && self.domain.is_strictly_valid()
     }
 
-    /// Key of the address in the directory's tables: its local part in lower case.
+    /// Lowercases the local part, giving the address's key in the directory.
     #[must_use]
     pub fn to_lowercase(&self) -> Address {
         Address {
@@ -257,13 +260,13 @@ impl Address {
     }
 }
 
-/// Splits at the last `@`: a quoted local part may hold one, a domain cannot.
+/// Splits at the last `@`, because a quoted local part may contain one but a domain cannot.
 fn split_at_sign(text: &str) -> Result<(&str, &str), AddressError> {
     text.rsplit_once('@').ok_or(AddressError::NoAt)
 }
 
 impl ReversePath {
-    /// True if there is no address, or one that [`Address::parse`] reads.
+    /// True for the null sender, or an address that [`Address::parse`] accepts.
     pub fn is_strictly_valid(&self) -> bool {
         match self {
             ReversePath::Null => true,
@@ -314,7 +317,8 @@ macro_rules! as_string {
     ($name:ident) => {
         impl TryFrom<String> for $name {
             type Error = AddressError;
-            /// Reads stored and transmitted values, which may be addresses of other sites.
+            /// Parses stored and transmitted values leniently, because they may be remote
+            /// addresses.
             fn try_from(text: String) -> Result<$name, AddressError> {
                 $name::parse_lenient(&text)
             }

@@ -1,4 +1,4 @@
-//! Addresses as an operator's rules name them.
+//! Address patterns for configuration rules.
 
 use std::fmt;
 
@@ -7,11 +7,11 @@ use crate::{Address, Domain};
 /// Set of addresses that a rule applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AddressPattern {
-    /// `user@example.org`, in any case of letters.
+    /// `user@example.org`, matched case-insensitively.
     Address(Address),
-    /// `@example.org`: all of a domain.
+    /// `@example.org`: all addresses in a domain.
     Domain(Domain),
-    /// `@*.example.org`: all of the domains below it.
+    /// `@*.example.org`: all addresses in its subdomains.
     Subdomains(Domain),
 }
 
@@ -20,20 +20,20 @@ pub enum AddressPattern {
 pub enum RewriteTarget {
     /// `user@example.org`
     Address(Address),
-    /// `@example.org`: the same user there.
+    /// `@example.org`: replaces the domain and keeps the local part.
     Domain(Domain),
 }
 
 impl AddressPattern {
-    /// Reads the operator's spelling.
+    /// Parses the syntax of the configuration file.
     ///
     /// # Errors
-    /// A sentence that shows the right forms.
+    /// Returns a message that shows the valid forms.
     pub fn parse(text: &str) -> Result<AddressPattern, String> {
         let wrong = || {
             format!(
-                "{text:?} names no addresses; write \"user@example.org\", \"@example.org\" for all of a domain, or \
-                 \"@*.example.org\" for all below it"
+                "{text:?} is not an address pattern; use \"user@example.org\", \"@example.org\" \
+                 for a whole domain, or \"@*.example.org\" for its subdomains"
             )
         };
         let domain = |name: &str| Domain::parse(name).map_err(|_| wrong());
@@ -42,7 +42,7 @@ impl AddressPattern {
                 Some(name) => Ok(AddressPattern::Subdomains(domain(name)?)),
                 None => Ok(AddressPattern::Domain(domain(name)?)),
             },
-            // `*` is a valid local part, but hardly the one that is meant.
+            // `*` is a valid local part, but was almost certainly meant as a wildcard.
             None if text.starts_with("*@") => Err(wrong()),
             None => Address::parse(text)
                 .map(AddressPattern::Address)
@@ -64,17 +64,18 @@ impl AddressPattern {
 }
 
 impl RewriteTarget {
-    /// Reads the operator's spelling.
+    /// Parses the syntax of the configuration file.
     ///
     /// # Errors
-    /// A sentence that shows the right forms.
+    /// Returns a message that shows the valid forms.
     pub fn parse(text: &str) -> Result<RewriteTarget, String> {
         let parsed = match text.strip_prefix('@') {
             Some(name) => Domain::parse(name).map(RewriteTarget::Domain),
             None => Address::parse(text).map(RewriteTarget::Address),
         };
         parsed.map_err(|_| {
-            format!("{text:?} is no address; write \"user@example.org\", or \"@example.org\" for the same user there")
+            format!("{text:?} is not a rewrite target; use \"user@example.org\", or \"@example.org\" to \
+             keep the local part")
         })
     }
 

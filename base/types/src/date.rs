@@ -1,4 +1,4 @@
-//! Calendar dates, as mail writes them (RFC 5322 §3.3; RFC 9051 §9, `date`).
+//! Calendar dates as used in mail (RFC 5322 §3.3; RFC 9051 §9, `date`).
 
 use std::fmt;
 
@@ -32,7 +32,7 @@ impl Date {
 
     /// Number of days since 1970-01-01: comparable with a timestamp's seconds divided by 86,400.
     pub fn days_since_epoch(self) -> i64 {
-        // Years counted from March make the leap day the last one (the usual civil calendar formula).
+        // Starting the year in March puts the leap day last (the usual civil calendar formula).
         let (year, month, day) = (
             i64::from(self.year),
             i64::from(self.month),
@@ -92,7 +92,7 @@ impl Date {
     }
 }
 
-/// `1-Feb-1994`
+/// Formats the date as in IMAP: `1-Feb-1994`.
 impl fmt::Display for Date {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}-{:04}", self.day, self.month_name(), self.year)

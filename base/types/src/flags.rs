@@ -34,7 +34,7 @@ impl SystemFlags {
         (SystemFlags::DRAFT, "\\Draft"),
     ];
 
-    /// Finds a flag by its name (with the backslash), in any case.
+    /// Parses a flag name, including the backslash, case-insensitively.
     pub fn parse(name: &str) -> Option<SystemFlags> {
         let matching = |(_, known): &&(SystemFlags, &str)| known.eq_ignore_ascii_case(name);
         SystemFlags::ALL
@@ -43,12 +43,12 @@ impl SystemFlags {
             .map(|(flag, _)| *flag)
     }
 
-    /// Number with the bits of the constants, for records of a fixed layout.
+    /// Returns the raw bits, for fixed-layout records.
     pub const fn bits(self) -> u8 {
         self.0
     }
 
-    /// Set for a number from [`SystemFlags::bits`]; unknown bits are dropped.
+    /// Inverse of [`SystemFlags::bits`]; unknown bits are dropped.
     pub const fn from_bits(bits: u8) -> SystemFlags {
         SystemFlags(bits & 0b1_1111)
     }
@@ -92,28 +92,29 @@ impl ops::Sub for SystemFlags {
     }
 }
 
-/// Keyword: a flag without a backslash, such as `$Junk` or `Work`. Compared without regard to ASCII case; the
-/// spelling seen first in a mailbox is the one shown.
+/// Keyword: a flag without a backslash, such as `$Junk` or `Work`. Comparison is ASCII
+/// case-insensitive; a mailbox shows the spelling that it saw first.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Keyword(Box<str>);
 
-/// Error of a string that is no keyword.
+/// Error for an invalid keyword.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum KeywordError {
-    /// Nothing was given.
-    #[error("a keyword is empty")]
+    /// The string is empty.
+    #[error("an IMAP keyword must not be empty")]
     Empty,
-    /// More than [`Keyword::LEN_MAX`] bytes.
-    #[error("a keyword is {0} bytes long, the limit is {max}", max = Keyword::LEN_MAX)]
+    /// The keyword is longer than [`Keyword::LEN_MAX`] bytes.
+    #[error("the IMAP keyword is {0} bytes long; the limit is {max}", max = Keyword::LEN_MAX)]
     TooLong(usize),
     /// A character that RFC 9051's `atom` does not permit.
-    #[error("a keyword has the character {0:?}, which an atom cannot have")]
+    #[error("a keyword contains {0:?}, which is not allowed in an atom")]
     BadCharacter(char),
 }
 
 impl Keyword {
-    /// Longest keyword, in bytes. No client is known to write longer ones, and a message's record stays small.
+    /// Maximum keyword length in bytes. No known client uses longer ones, and the limit keeps
+    /// message records small.
     pub const LEN_MAX: usize = 255;
 
     /// Checks that `text` is an `atom` (RFC 9051 §9, `flag-keyword`).
@@ -182,7 +183,7 @@ impl Flags {
         }
     }
 
-    /// Adds a keyword unless it is there already.
+    /// Adds a keyword unless it is already present.
     pub fn insert_keyword(&mut self, keyword: Keyword) {
         if !self.keywords.contains(&keyword) {
             self.keywords.push(keyword);

@@ -1,4 +1,4 @@
-//! Identifiers that the store grants. Each is immutable and never used again for something else.
+//! Identifiers assigned by the store. They are immutable and never reused.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ macro_rules! numeric_id {
         pub struct $name(pub u64);
 
         impl $name {
-            /// Reads an id as it is displayed, and nothing else: no two texts are the same id.
+            /// Parses only the canonical display form, so that each id has exactly one text.
             pub fn parse(text: &str) -> Option<$name> {
                 parse_decimal(text.strip_prefix($prefix)?).map($name)
             }
@@ -33,22 +33,22 @@ fn parse_decimal(digits: &str) -> Option<u64> {
 }
 
 numeric_id!(
-    /// Node of the cluster. The id is drawn at random when the data directory is made, and never zero.
+    /// Node id. Chosen at random when the data directory is created; never zero.
     NodeId,
     "n"
 );
 numeric_id!(
-    /// Account of the directory. Its names may change, its id does not.
+    /// Account id; stable across renames.
     AccountId,
     "a"
 );
 numeric_id!(
-    /// Mailbox, unique within its account: the id survives RENAME (RFC 8474 §5.1, MAILBOXID).
+    /// Mailbox id, unique within its account. It survives RENAME (RFC 8474 §5.1, MAILBOXID).
     MailboxId,
     "m"
 );
 numeric_id!(
-    /// Message, unique within its account: the id survives COPY and MOVE (RFC 8474 §5.2, EMAILID).
+    /// Message id, unique within its account. It survives COPY and MOVE (RFC 8474 §5.2, EMAILID).
     MessageId,
     "e"
 );
@@ -67,13 +67,17 @@ impl ShardId {
     pub const META: ShardId = ShardId(0);
 }
 
+/// Maximum shards with a replica on one node. With the meta group this makes 64 Raft groups, a
+/// limit set by openraft's idle cost.
+pub const SHARDS_MAX: u32 = 63;
+
 impl fmt::Display for ShardId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)
     }
 }
 
-/// BLAKE3 hash of a message's raw bytes, by which its body is stored.
+/// BLAKE3 hash of a raw message; the storage key of its body.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BlobHash(pub [u8; 32]);
 
@@ -89,8 +93,8 @@ impl fmt::Display for BlobHash {
     }
 }
 
-/// Upload of one body in chunks into a shard, and afterwards the place where the chunks stay. Chosen at random by the
-/// proposer.
+/// Random ID of a message body that is uploaded to a shard in chunks, chosen by the node that
+/// proposes the command. The chunks are permanently stored under this ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct UploadId(pub u128);
 

@@ -1,13 +1,13 @@
-//! Labels by which the junk classifier is trained.
+//! Training labels for the Bayes classifier.
 
 use serde::{Deserialize, Serialize};
 
-/// Classification of a message by its recipient.
+/// Label that a message is trained with: spam or ham.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TrainingLabel {
-    /// Unwanted mail.
+    /// Spam.
     Junk,
-    /// Wanted mail.
+    /// Ham.
     Good,
 }

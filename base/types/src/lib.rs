@@ -1,20 +1,22 @@
-//! Vocabulary of mail: addresses, ids, UID sets, flags, MODSEQ, operation ids.
+//! Core mail types: addresses, ids, UID sets, flags, MODSEQ and operation ids.
 //!
 //! Values here are valid by construction: an [`Address`] need not be checked again.
 //!
-//! *Architecture Invariant:* this crate holds vocabulary only. It knows no protocol's grammar beyond an address, no
-//! storage, no clock but that of [`Timestamp::now`], and no async runtime.
+//! *Architecture Invariant:* this crate contains only basic types. It has no protocol grammar other
+//! than addresses, no storage, no clock other than [`Timestamp::now`], and no async runtime.
 
 mod address;
 mod address_pattern;
 mod date;
 mod flags;
 mod ids;
+mod jwt_algorithm;
 mod label;
 mod mailbox_name;
 mod message;
 pub mod message_memory;
 mod operation_id;
+mod percent;
 mod queue;
 mod rights;
 mod role;
@@ -27,17 +29,21 @@ pub use address::{Address, AddressError, Domain, LocalPart, ReversePath};
 pub use address_pattern::{AddressPattern, RewriteTarget};
 pub use date::Date;
 pub use flags::{FlagUpdate, Flags, Keyword, KeywordError, SystemFlags};
-pub use ids::{AccountId, BlobHash, MailboxId, MessageId, NodeId, ShardId, ThreadId, UploadId};
+pub use ids::{
+    AccountId, BlobHash, MailboxId, MessageId, NodeId, SHARDS_MAX, ShardId, ThreadId, UploadId,
+};
+pub use jwt_algorithm::JwtAlgorithm;
 pub use label::TrainingLabel;
 pub use mailbox_name::{MailboxName, MailboxNameError, SpecialUse};
 pub use message::{
     BodyPart, Envelope, HeaderAddress, MultipartBody, PartContent, PartFields, TextPart,
 };
 pub use operation_id::{OperationId, StoreClientId};
+pub use percent::{percent_decode, percent_encode};
 pub use queue::{DeliveryJobId, QueuedMessageId};
 pub use rights::{Rights, RightsUpdate, UnknownRight};
 pub use role::NodeRole;
 pub use stall::{StalledCall, StalledCallCause};
-pub use time::Timestamp;
+pub use time::{Timestamp, millis};
 pub use uid::{ModSeq, Uid, UidValidity};
 pub use uid_set::UidSet;

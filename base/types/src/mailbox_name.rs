@@ -10,40 +10,41 @@ use thiserror::Error;
 #[serde(try_from = "String", into = "String")]
 pub struct MailboxName(Box<str>);
 
-/// Error of a string that is no mailbox name.
+/// Error for an invalid mailbox name.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum MailboxNameError {
-    /// Nothing was given.
-    #[error("a mailbox name is empty")]
+    /// The string is empty.
+    #[error("a mailbox name must not be empty")]
     Empty,
-    /// More than [`MailboxName::LEN_MAX`] bytes.
-    #[error("a mailbox name is {0} bytes long, the limit is {max}", max = MailboxName::LEN_MAX)]
+    /// The mailbox name is longer than [`MailboxName::LEN_MAX`] bytes.
+    #[error("the mailbox name is {0} bytes long; the limit is {max}", max = MailboxName::LEN_MAX)]
     TooLong(usize),
-    /// More than [`MailboxName::DEPTH_MAX`] levels.
-    #[error("a mailbox name has {0} levels, the limit is {max}", max = MailboxName::DEPTH_MAX)]
+    /// The mailbox name has more than [`MailboxName::DEPTH_MAX`] levels.
+    #[error("the mailbox name has {0} hierarchy levels; the limit is {max}", max = MailboxName::DEPTH_MAX)]
     TooDeep(usize),
     /// A level is empty: the name starts or ends with the separator, or has it twice in a row.
     #[error("a mailbox name has an empty level: it starts or ends with '/', or has '//'")]
     EmptyLevel,
-    /// A control character.
-    #[error("a mailbox name has the character {0:?}, which no name may have")]
+    /// The mailbox name contains a control character.
+    #[error("a mailbox name must not contain the character {0:?}")]
     BadCharacter(char),
 }
 
 impl MailboxName {
     /// Hierarchy separator.
     pub const SEPARATOR: char = '/';
-    /// Longest name, in bytes: fits a command line with room to spare.
+    /// Maximum length of a mailbox name in bytes; fits easily in an IMAP command line.
     pub const LEN_MAX: usize = 1000;
-    /// Most levels of a name: far beyond use, and short enough that every walk over ancestors is.
+    /// Maximum hierarchy depth. Far beyond real use, but keeps walks over the ancestors short.
     pub const DEPTH_MAX: usize = 100;
 
-    /// Mailbox that mail is delivered to.
+    /// Returns `INBOX`.
     pub fn inbox() -> MailboxName {
         MailboxName("INBOX".into())
     }
 
-    /// Checks a name. The first level `INBOX` is recognised in any case (RFC 9051 §5.1).
+    /// Validates a mailbox name. A first level of `INBOX` is matched case-insensitively
+    /// (RFC 9051 §5.1).
     pub fn parse(name: &str) -> Result<MailboxName, MailboxNameError> {
         if name.is_empty() {
             return Err(MailboxNameError::Empty);
@@ -58,7 +59,8 @@ impl MailboxName {
         if name.split(MailboxName::SEPARATOR).any(str::is_empty) {
             return Err(MailboxNameError::EmptyLevel);
         }
-        // RFC 9051 §5.1. LIST's wildcards may stand in a name, though then LIST cannot ask for it alone.
+        // RFC 9051 §5.1. Names may contain LIST wildcards, although LIST then cannot match them
+        // exactly.
         if let Some(c) = name
             .chars()
             .find(|c| c.is_control() || matches!(c, '\u{2028}' | '\u{2029}'))
@@ -72,29 +74,29 @@ impl MailboxName {
         Ok(MailboxName(name.into()))
     }
 
-    /// Name in UTF-8.
+    /// Returns the mailbox name in UTF-8.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// True for the mailbox that mail is delivered to by default.
+    /// True for `INBOX`.
     pub fn is_inbox(&self) -> bool {
         &*self.0 == "INBOX"
     }
 
-    /// True if the name holds `*` or `%`, which programs below feature level 9 reject.
+    /// True if the name contains `*` or `%`, which versions below feature level 9 reject.
     pub fn has_wildcards(&self) -> bool {
         self.0.contains(['*', '%'])
     }
 
-    /// Name one level up, or `None` at the first level.
+    /// Returns the name of the parent mailbox, or `None` at the top level.
     pub fn parent(&self) -> Option<MailboxName> {
         self.0
             .rsplit_once(MailboxName::SEPARATOR)
             .map(|(parent, _)| MailboxName(parent.into()))
     }
 
-    /// True if the name is anywhere below `ancestor`.
+    /// True if this mailbox is a descendant of `ancestor`.
     pub fn is_below(&self, ancestor: &MailboxName) -> bool {
         self.0
             .strip_prefix(&*ancestor.0)
@@ -146,7 +148,7 @@ impl SpecialUse {
         (SpecialUse::Trash, "\\Trash"),
     ];
 
-    /// Finds a use by its attribute, in any case.
+    /// Parses a special-use attribute, case-insensitively.
     pub fn parse(attribute: &str) -> Option<SpecialUse> {
         let matching = |(_, known): &&(SpecialUse, &str)| known.eq_ignore_ascii_case(attribute);
         SpecialUse::ALL

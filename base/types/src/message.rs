@@ -1,12 +1,12 @@
 //! Structure of a message as IMAP shows it: envelope (RFC 9051 §7.5.2) and body structure.
 //!
-//! Both are read from the message once, by the proposer of the command that stores it, and kept beside it. The body
-//! structure also records the place of each part in the raw message, so that a part can be read alone.
+//! The proposer of the command that stores a message parses both once, and they are stored with the
+//! message. The body structure also records each part's byte offsets, so that a part can be read on
+//! its own.
 
 use serde::{Deserialize, Serialize};
 
-/// Byte string of a header field, as it stands in the message after unfolding: it may hold encoded words, and UTF-8
-/// where the message does.
+/// Unfolded header text, otherwise unchanged. It may contain encoded words and raw UTF-8.
 type HeaderText = Box<[u8]>;
 
 /// Parameters of a header field: names and values.
@@ -23,9 +23,9 @@ pub struct Envelope {
     pub subject: Option<HeaderText>,
     /// `From`
     pub from: Vec<HeaderAddress>,
-    /// `Sender`; as `from` where the field is missing or empty.
+    /// `Sender`; defaults to `from` if the field is missing or empty.
     pub sender: Vec<HeaderAddress>,
-    /// `Reply-To`; as `from` where the field is missing or empty.
+    /// `Reply-To`; defaults to `from` if the field is missing or empty.
     pub reply_to: Vec<HeaderAddress>,
     /// `To`
     pub to: Vec<HeaderAddress>,
@@ -41,13 +41,14 @@ pub struct Envelope {
     pub message_id: Option<HeaderText>,
 }
 
-/// Address in an envelope (RFC 9051 §7.5.2). A group starts with a `mailbox` but no `host`, and ends with neither.
+/// Address in an IMAP envelope (RFC 9051 §7.5.2). An RFC 5322 address group starts with an entry
+/// that has a `mailbox` but no `host`, and ends with one that has neither.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeaderAddress {
     /// Display name, not decoded.
     #[serde(with = "serde_bytes")]
     pub name: Option<HeaderText>,
-    /// Local part, or the name of a group.
+    /// Local part, or the name of an address group.
     #[serde(with = "serde_bytes")]
     pub mailbox: Option<HeaderText>,
     /// Domain.
@@ -55,7 +56,7 @@ pub struct HeaderAddress {
     pub host: Option<HeaderText>,
 }
 
-/// Part of a message, with its place in the raw bytes.
+/// MIME part with its byte offsets in the raw message.
 ///
 /// Offsets count from the first byte of the raw message. The header runs from `header_start` to `body_start` (its
 /// empty line included), the body from there to `body_end`. The root's header is the message's own.
@@ -69,7 +70,7 @@ pub struct BodyPart {
     pub body_end: u32,
     /// Fields that BODYSTRUCTURE shows.
     pub fields: PartFields,
-    /// Content by its kind.
+    /// Type-specific content.
     pub content: PartContent,
 }
 
@@ -88,7 +89,7 @@ pub struct PartFields {
     /// `Content-Description`
     #[serde(with = "serde_bytes")]
     pub description: Option<HeaderText>,
-    /// `Content-Transfer-Encoding`, `7BIT` where it is missing.
+    /// `Content-Transfer-Encoding`; defaults to `7BIT`.
     pub encoding: Box<str>,
     /// `Content-MD5`
     #[serde(with = "serde_bytes")]
@@ -102,12 +103,12 @@ pub struct PartFields {
     pub location: Option<HeaderText>,
 }
 
-/// Content of a part, by its kind.
+/// Type-specific content of a part.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PartContent {
     /// `text/*`: BODYSTRUCTURE counts its lines.
     Text(TextPart),
-    /// `message/rfc822` or `message/global`, read as a message of its own.
+    /// `message/rfc822` or `message/global`, parsed as an embedded message.
     Message {
         /// Envelope of the inner message.
         envelope: Box<Envelope>,

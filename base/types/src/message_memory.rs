@@ -1,26 +1,29 @@
-//! Memory that messages take while they come in. The servers reserve by these numbers, and the configuration's check tells from
-//! them which limits fit together.
+//! Memory used by incoming messages. The servers reserve memory by these numbers, and configuration
+//! validation uses them to check that the limits are consistent.
 
-/// Unit in which SMTP counts memory, in bytes: the size of a page, and of most messages.
+/// Granularity of SMTP memory accounting, in bytes: one page, which is about the size of most
+/// messages.
 pub const SMTP_MEMORY_UNIT: u64 = 4096;
 
-/// Largest step by which the buffer of an SMTP message grows, in bytes. It doubles up to this, so that at most so much of it is unused.
+/// Maximum growth step of an SMTP message buffer, in bytes. The buffer doubles up to this step,
+/// which bounds the unused space.
 pub const SMTP_BUFFER_GROWTH_MAX: usize = 1 << 20;
 
-/// Ratio of all messages of one APPEND (RFC 3502) to the limit for one.
+/// Limit on the total size of a MULTIAPPEND (RFC 3502), as a multiple of the limit per message.
 pub const APPEND_TOTAL_FACTOR: u64 = 2;
 
-/// Memory that one APPEND can waste, in bytes: each of its thousand messages takes whole KiB.
+/// Maximum memory lost to rounding in one APPEND, in bytes: each of up to a thousand messages is
+/// rounded up to a KiB.
 const APPEND_ROUNDING_MAX: u64 = 1 << 20;
 
-/// Least memory for all SMTP sessions with which a message of `size_max` bytes fits. With less, the largest messages would be put
-/// off with 452 for ever.
+/// Returns the minimum SMTP memory limit that fits a message of `size_max` bytes. With less, the
+/// largest messages would be deferred with 452 forever.
 pub const fn smtp_memory_min(size_max: u64) -> u64 {
     size_max.saturating_add(SMTP_BUFFER_GROWTH_MAX as u64 + SMTP_MEMORY_UNIT)
 }
 
-/// Least memory for all APPEND commands where one message may have `append_limit` bytes. With less, the largest APPEND that is
-/// begun would be put off for ever.
+/// Returns the minimum APPEND memory limit for messages of up to `append_limit` bytes. With less,
+/// the largest APPEND would be deferred forever.
 pub const fn append_memory_min(append_limit: u64) -> u64 {
     append_limit
         .saturating_mul(APPEND_TOTAL_FACTOR)

@@ -1,24 +1,26 @@
-//! Operation ids. A client repeats a command under the same id until it has an answer, and the shard carries it out
-//! once.
+//! Operation ids. A client retries a command with the same id until it gets a response, and the
+//! shard executes the command only once.
 
 use serde::{Deserialize, Serialize};
 
-/// Process that sends commands. The meta group grants the id, and never grants it twice.
+/// Id of a process that sends commands. Assigned by the meta group and never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct StoreClientId(pub u64);
 
-/// Identity of an operation, which stays the same however often it is sent.
+/// Id of an operation; unchanged across retries.
 ///
-/// A client numbers its operations in sequences, usually one for each session, from 1. `lowest_unanswered` tells the
-/// shard which cached replies it may forget; an operation below it is refused, never executed again.
+/// A client numbers its operations from 1 within sequences, usually one sequence per session.
+/// `lowest_unanswered` tells the shard which cached replies it may discard. An operation with a
+/// lower number is refused and never executed again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OperationId {
     /// Process that sends the operation.
     pub client: StoreClientId,
-    /// Sequence of that process.
+    /// Sequence id within that process.
     pub sequence: u64,
     /// Number of the operation in the sequence, from 1.
     pub number: u64,
-    /// Lowest number of the sequence whose reply the client has not seen; at most `number`.
+    /// Lowest operation number in the sequence for which the client has no reply yet; at most
+    /// `number`.
     pub lowest_unanswered: u64,
 }

@@ -1,12 +1,12 @@
-//! Ids of queued mail in its shard.
+//! Ids of queued mail within a shard.
 
 use serde::{Deserialize, Serialize};
 
-/// Queued message in its shard. The id is never given twice.
+/// Id of a queued message within its shard; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct QueuedMessageId(pub u64);
 
-/// Delivery job in its shard: a queued message, and one of its destinations.
+/// Id of a delivery job within its shard: a queued message and one of its destinations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DeliveryJobId {
     /// Queued message.

@@ -1,4 +1,4 @@
-//! Rights to a mailbox (RFC 4314 §2).
+//! Mailbox access rights (RFC 4314 §2).
 
 use std::{fmt, ops};
 
@@ -22,35 +22,35 @@ pub enum RightsUpdate {
     Remove,
 }
 
-/// Error of a letter that names no right.
+/// Error for a letter that is not a known right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("there is no right {0:?}; rights are some of lrswipkxtea")]
+#[error("unknown right {0:?}; valid rights are lrswipkxtea")]
 pub struct UnknownRight(pub char);
 
 impl Rights {
     /// Empty set.
     pub const NONE: Rights = Rights(0);
-    /// `l`: the mailbox is seen in LIST.
+    /// `l`: see the mailbox in LIST.
     pub const LOOKUP: Rights = Rights(1);
-    /// `r`: it can be selected, and its messages read.
+    /// `r`: select the mailbox and read its messages.
     pub const READ: Rights = Rights(1 << 1);
-    /// `s`: `\Seen` can be set and cleared.
+    /// `s`: set and clear `\Seen`.
     pub const SEEN: Rights = Rights(1 << 2);
-    /// `w`: so can flags other than `\Seen` and `\Deleted`.
+    /// `w`: set and clear flags other than `\Seen` and `\Deleted`.
     pub const WRITE: Rights = Rights(1 << 3);
-    /// `i`: messages can be put into it.
+    /// `i`: add messages to the mailbox.
     pub const INSERT: Rights = Rights(1 << 4);
-    /// `p`: mail may be sent to it. IMAP does nothing with it.
+    /// `p`: send mail to the mailbox. Not enforced by IMAP.
     pub const POST: Rights = Rights(1 << 5);
-    /// `k`: mailboxes can be made below it.
+    /// `k`: create child mailboxes.
     pub const CREATE: Rights = Rights(1 << 6);
-    /// `x`: it can be deleted and renamed.
+    /// `x`: delete and rename the mailbox.
     pub const DELETE_MAILBOX: Rights = Rights(1 << 7);
-    /// `t`: `\Deleted` can be set and cleared.
+    /// `t`: set and clear `\Deleted`.
     pub const DELETE_MESSAGES: Rights = Rights(1 << 8);
-    /// `e`: messages can be expunged.
+    /// `e`: expunge messages.
     pub const EXPUNGE: Rights = Rights(1 << 9);
-    /// `a`: others can be given rights.
+    /// `a`: administer the ACL.
     pub const ADMINISTER: Rights = Rights(1 << 10);
     /// All rights: those of the owner.
     pub const ALL: Rights = Rights((1 << 11) - 1);
@@ -70,16 +70,16 @@ impl Rights {
         (Rights::ADMINISTER, 'a'),
     ];
 
-    /// Rights that the letters of RFC 2086 stand for since they were divided (RFC 4314 §2.1.1).
+    /// Obsolete RFC 2086 letters and the rights that they were split into (RFC 4314 §2.1.1).
     const RFC2086_LETTERS: [(Rights, char); 2] = [
         (Rights(Rights::CREATE.0 | Rights::DELETE_MAILBOX.0), 'c'),
         (Rights(Rights::DELETE_MESSAGES.0 | Rights::EXPUNGE.0), 'd'),
     ];
 
-    /// Reads a string of letters, `c` and `d` among them.
+    /// Parses a string of rights letters, including the obsolete `c` and `d`.
     ///
     /// # Errors
-    /// [`UnknownRight`]
+    /// Returns [`UnknownRight`] for a letter that is not a known right.
     pub fn parse(letters: &str) -> Result<Rights, UnknownRight> {
         let mut rights = Rights::NONE;
         for letter in letters.chars() {
@@ -90,7 +90,7 @@ impl Rights {
         Ok(rights)
     }
 
-    /// Rights of either set.
+    /// Returns the union of both sets.
     pub const fn union(self, others: Rights) -> Rights {
         Rights(self.0 | others.0)
     }
@@ -110,7 +110,7 @@ impl Rights {
         self.0 == 0
     }
 
-    /// Set after an update.
+    /// Returns the set of rights after applying an update.
     pub fn with_update(self, update: RightsUpdate, rights: Rights) -> Rights {
         match update {
             RightsUpdate::Replace => rights,
@@ -119,8 +119,8 @@ impl Rights {
         }
     }
 
-    /// Letters of the set, followed by `c` and `d` where some of their rights are there: clients of RFC 2086 look for
-    /// these (RFC 4314 §2.1.1).
+    /// Returns the rights letters, adding `c` and `d` if any of their constituent rights is set,
+    /// for RFC 2086 clients (RFC 4314 §2.1.1).
     pub fn to_letters_with_rfc2086(self) -> String {
         let mut letters = self.to_string();
         let some = Rights::RFC2086_LETTERS

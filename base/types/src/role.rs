@@ -6,11 +6,11 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeRole {
-    /// Takes mail in: SMTP, submission, LMTP.
+    /// Receives mail: SMTP, submission, LMTP.
     Front,
-    /// Serves mail clients: IMAP, POP3.
+    /// Serves mail clients: IMAP, POP3, ManageSieve.
     Proxy,
-    /// Holds copies of the mail.
+    /// Holds shard replicas.
     Store,
 }
 
@@ -27,11 +27,11 @@ impl NodeRole {
         }
     }
 
-    /// Role that a service belongs to, or `None` for a service of every node.
+    /// Returns the role that provides a service, or `None` if every node does.
     pub fn for_service(service: &str) -> Option<NodeRole> {
         match service {
             "smtp" | "submission" | "submissions" | "lmtp" => Some(NodeRole::Front),
-            "imap" | "imaps" | "pop3" | "pop3s" => Some(NodeRole::Proxy),
+            "imap" | "imaps" | "pop3" | "pop3s" | "managesieve" => Some(NodeRole::Proxy),
             _ => None,
         }
     }

@@ -1,39 +1,39 @@
-//! Calls to the store that had to be repeated, as the session that made them learns of them.
+//! Reports to sessions about store calls that had to be retried.
 
 use std::time::Duration;
 
 use crate::{NodeId, ShardId};
 
-/// Call that was not answered at the first try.
+/// Store call that got no response on the first attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StalledCall {
     /// Cause of the delay.
     pub cause: StalledCallCause,
-    /// Shard that was asked; for a move, the one that the account left.
+    /// Shard that was called; for a move, the source shard.
     pub shard: ShardId,
-    /// Leader before the call, where known.
+    /// Leader of the shard before the call, if known.
     pub leader_before: Option<NodeId>,
-    /// Node that answered in the end; `None` if the call was given up.
+    /// Node that finally responded; `None` if the call failed.
     pub leader_after: Option<NodeId>,
-    /// Time from the call's beginning to its end.
+    /// Total duration of the call.
     pub duration: Duration,
-    /// Number of times that the call was sent again.
+    /// Number of retries.
     pub retries: u32,
-    /// True if there was an answer in the end.
+    /// True if the call eventually got a response.
     pub is_answered: bool,
 }
 
 /// Cause of a stalled call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StalledCallCause {
-    /// The shard had no leader, or got another one.
+    /// The shard had no leader, or its leader changed.
     FailOver,
-    /// The account was on its way to another shard.
+    /// The account was being moved to another shard.
     Move,
 }
 
 impl StalledCallCause {
-    /// Word for logs and lists.
+    /// Name used in logs and listings.
     pub fn name(self) -> &'static str {
         match self {
             StalledCallCause::FailOver => "fail-over",

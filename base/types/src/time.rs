@@ -1,4 +1,4 @@
-//! Points in time, as the log carries them.
+//! Timestamps, as stored in the Raft log.
 
 use std::{
     sync::{
@@ -18,28 +18,33 @@ use crate::Date;
 )]
 pub struct Timestamp(pub i64);
 
-/// Cluster's time at [`process_start`]: what [`Timestamp::now`] counts from in place of the machine's clock, if set.
-/// One for the process, as the clock is.
+/// Cluster time at [`process_start`]. If set, [`Timestamp::now`] counts from it instead of using
+/// the system clock. Process-wide, like the clock itself.
 static CLUSTER_TIME_AT_START_MS: AtomicI64 = AtomicI64::new(NO_CLUSTER_TIME);
 
 const NO_CLUSTER_TIME: i64 = i64::MIN;
 
-/// Size of a recent forward jump of the clock that may be a mistake.
+/// Size of a recent forward clock jump that may be an error.
 static UNCONFIRMED_JUMP_MS: AtomicI64 = AtomicI64::new(0);
 
-/// Moment that steady time is counted from, whatever happens to the machine's clock.
+/// Origin of monotonic time, unaffected by changes to the system clock.
 fn process_start() -> Instant {
     static BEGUN: OnceLock<Instant> = OnceLock::new();
     *BEGUN.get_or_init(Instant::now)
 }
 
+/// Whole milliseconds of a duration, at most `i64::MAX`.
+pub fn millis(duration: Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
+}
+
 fn uptime_ms() -> i64 {
-    i64::try_from(process_start().elapsed().as_millis()).unwrap_or(i64::MAX)
+    millis(process_start().elapsed())
 }
 
 impl Timestamp {
-    /// Current time: the cluster's, if it was [set](Timestamp::set_cluster_time), or else the machine's. State
-    /// machines never call it: their time comes with the command.
+    /// Returns the cluster time if it was [set](Timestamp::set_cluster_time), otherwise the system
+    /// time. State machines never call this; they take the time from the command.
     pub fn now() -> Timestamp {
         let known_ms = CLUSTER_TIME_AT_START_MS.load(Ordering::Relaxed);
         if known_ms != NO_CLUSTER_TIME {
@@ -48,26 +53,27 @@ impl Timestamp {
         let since_epoch = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or(Duration::ZERO);
-        Timestamp(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
+        Timestamp(millis(since_epoch))
     }
 
-    /// Sets the cluster's time, or returns to the machine's clock with `None`. A node learns the time from the
-    /// others: by a clock of its own that is wrong, or that is set, it would give up mail that has days left, and
-    /// have entries of the cluster's tables expire at once.
+    /// Sets the cluster time; `None` reverts to the system clock. Nodes take the time from their
+    /// peers, because a wrong or stepped local clock would bounce mail days early and expire
+    /// entries of the shared tables immediately.
     pub fn set_cluster_time(now: Option<Timestamp>) {
         let known_ms = now.map_or(NO_CLUSTER_TIME, |now| now.0.saturating_sub(uptime_ms()));
         CLUSTER_TIME_AT_START_MS.store(known_ms, Ordering::Relaxed);
     }
 
-    /// Size of a recent forward jump of [`Timestamp::now`], or zero. A long downtime looks the same as a wrong clock,
-    /// so irreversible decisions, such as bouncing old mail and pruning backups, leave this time out of any age.
+    /// Returns the size of a recent forward jump of [`Timestamp::now`], or zero. A long downtime is
+    /// indistinguishable from a wrong clock, so irreversible decisions, such as bouncing old mail
+    /// and pruning backups, subtract it from any age.
     pub fn unconfirmed_jump() -> Duration {
         Timestamp(UNCONFIRMED_JUMP_MS.load(Ordering::Relaxed)).since_epoch()
     }
 
     /// Sets [`Timestamp::unconfirmed_jump`] for the process.
     pub fn set_unconfirmed_jump(jump: Duration) {
-        UNCONFIRMED_JUMP_MS.store(Timestamp(0).saturating_add(jump).0, Ordering::Relaxed);
+        UNCONFIRMED_JUMP_MS.store(millis(jump), Ordering::Relaxed);
     }
 
     /// Whole seconds since the epoch, rounded down.
@@ -80,13 +86,10 @@ impl Timestamp {
         Timestamp(seconds.saturating_mul(1000))
     }
 
-    /// Sum, at most the last representable time.
+    /// Adds a duration, saturating at the maximum.
     #[must_use]
     pub fn saturating_add(self, duration: Duration) -> Timestamp {
-        Timestamp(
-            self.0
-                .saturating_add(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)),
-        )
+        Timestamp(self.0.saturating_add(millis(duration)))
     }
 
     /// Time since `earlier`; zero if that is not earlier.
@@ -94,8 +97,8 @@ impl Timestamp {
         Duration::from_millis(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
     }
 
-    /// Time between two points, whichever is earlier. As an age, it makes a stored time stale that a wrong clock has
-    /// put far into the future.
+    /// Returns the absolute difference between two times. Used as an age, it also expires a
+    /// timestamp that a wrong clock placed far in the future.
     pub fn distance(self, other: Timestamp) -> Duration {
         Duration::from_millis(self.0.abs_diff(other.0))
     }
@@ -105,7 +108,7 @@ impl Timestamp {
         self.saturating_since(Timestamp(0))
     }
 
-    /// Day in UTC, and the hour, minute and second of it.
+    /// Splits into the UTC date and the hour, minute and second.
     fn to_date_and_clock(self) -> (Date, [i64; 3]) {
         let (days, second) = (
             self.as_secs().div_euclid(86_400),
@@ -115,7 +118,7 @@ impl Timestamp {
         (date, [second / 3600, second / 60 % 60, second % 60])
     }
 
-    /// Form of the `Date` field (RFC 5322 §3.3), in UTC.
+    /// Formats for a `Date` field (RFC 5322 §3.3), in UTC.
     pub fn rfc5322_date(self) -> String {
         const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
         let (date, [hour, minute, second]) = self.to_date_and_clock();
@@ -124,7 +127,7 @@ impl Timestamp {
         format!("{weekday}, {day} {month} {year} {hour:02}:{minute:02}:{second:02} +0000")
     }
 
-    /// Form of RFC 3339, to the second, in UTC: `2026-01-31T23:59:59Z`.
+    /// Formats as RFC 3339 in UTC, to the second: `2026-01-31T23:59:59Z`.
     pub fn rfc3339(self) -> String {
         let (date, [hour, minute, second]) = self.to_date_and_clock();
         let (day, month, year) = (date.day(), date.month(), date.year());

@@ -29,7 +29,7 @@ macro_rules! non_zero {
                 self.0.get()
             }
 
-            /// Successor, or `None` of the largest value.
+            /// Returns the successor, or `None` on overflow.
             pub const fn next(self) -> Option<$name> {
                 match self.0.checked_add(1) {
                     Some(value) => Some($name(value)),
@@ -51,21 +51,21 @@ non_zero!(
     Uid
 );
 non_zero!(
-    /// Numbering that the UIDs of a mailbox belong to (RFC 9051 §2.3.1.1).
+    /// UIDVALIDITY of a mailbox (RFC 9051 §2.3.1.1).
     UidValidity
 );
 
 /// Modification sequence (RFC 7162 §3.1). Zero only where the RFC permits it: "before every change".
 ///
-/// Mailrook counts one sequence for each account, so that a single number tells a session all that it has not heard
-/// of. RFC 7162 limits the value to 63 bits.
+/// Mailrook keeps one sequence per account, so a single number identifies all changes that a
+/// session has not yet seen. RFC 7162 limits the value to 63 bits.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct ModSeq(pub u64);
 
 impl ModSeq {
-    /// Value before every change.
+    /// MODSEQ that precedes every change.
     pub const ZERO: ModSeq = ModSeq(0);
     /// Largest value. RFC 7162 §2: a mod-sequence is an unsigned 63-bit integer.
     pub const MAX: ModSeq = ModSeq(i64::MAX as u64);

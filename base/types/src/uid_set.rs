@@ -45,7 +45,7 @@ impl UidSet {
             self.append((start, end));
             return;
         }
-        // The ranges that touch or overlap the new one stand in `first..last`.
+        // The ranges that touch or overlap the new one are `first..last`.
         let first = self
             .ranges
             .partition_point(|(_, e)| e.saturating_add(1) < start);
@@ -59,7 +59,7 @@ impl UidSet {
         self.ranges.splice(first..last, [(start, end)]);
     }
 
-    /// Adds a range that starts before none of the existing ones.
+    /// Appends a range that starts at or after the start of every existing range.
     fn append(&mut self, (start, end): (u32, u32)) {
         match self.ranges.last_mut() {
             Some((_, last_end)) if start <= last_end.saturating_add(1) => {
@@ -132,7 +132,7 @@ impl UidSet {
             .flat_map(|(start, end)| (*start..=*end).map(known_uid))
     }
 
-    /// UIDs of both sets.
+    /// Returns the UIDs that are in both sets.
     #[must_use]
     pub fn intersection(&self, other: &UidSet) -> UidSet {
         let mut both = Vec::new();
@@ -149,7 +149,7 @@ impl UidSet {
         UidSet { ranges: both }
     }
 
-    /// UIDs of either set.
+    /// Returns the UIDs that are in either set.
     #[must_use]
     pub fn union(&self, other: &UidSet) -> UidSet {
         let mut either = UidSet::new();
@@ -183,7 +183,7 @@ impl UidSet {
                         rest.push((from, b_start - 1));
                     }
                     if b_end >= end {
-                        // This range of `other` may reach into the next of ours: keep it.
+                        // Keep this range of `other`, because it may overlap our next range.
                         exhausted = true;
                         break;
                     }
@@ -198,9 +198,9 @@ impl UidSet {
         UidSet { ranges: rest }
     }
 
-    /// UID with `index` smaller ones in the set: the message of a sequence number, counted from zero.
+    /// Returns the UID at the zero-based `index`, which maps a sequence number to its UID.
     ///
-    /// Costs a step for each range; a mailbox's ranges are few unless it was expunged in patches.
+    /// Linear in the number of ranges, which is small unless expunges have fragmented the mailbox.
     pub fn nth(&self, index: u64) -> Option<Uid> {
         let mut before = 0;
         for (start, end) in &self.ranges {
@@ -214,7 +214,7 @@ impl UidSet {
         None
     }
 
-    /// Number of UIDs in the set that are smaller than `uid`: for a member, its sequence number less one.
+    /// Returns the number of UIDs smaller than `uid`; for a member, its sequence number minus one.
     pub fn rank(&self, uid: Uid) -> u64 {
         let uid = uid.get();
         self.ranges
@@ -225,12 +225,12 @@ impl UidSet {
     }
 }
 
-/// Converts an end of a range, which is never zero: each came in as a [`Uid`].
+/// Converts a range bound, which is never zero because it came from a [`Uid`].
 fn known_uid(value: u32) -> Uid {
-    Uid::new(value).expect("a range of a UidSet never holds zero")
+    Uid::new(value).expect("a UidSet range never contains zero")
 }
 
-/// Form of RFC 9051's `sequence-set`, for example `1:4,7`; empty for the empty set.
+/// Formats as an RFC 9051 `sequence-set`, such as `1:4,7`; the empty set prints nothing.
 impl fmt::Display for UidSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, (start, end)) in self.ranges.iter().enumerate() {

@@ -1,7 +1,8 @@
-//! Commands of RFC 3501 and RFC 9051, with those of the extensions that Mailrook announces.
+//! IMAP commands of RFC 3501, RFC 9051 and the extensions that Mailrook advertises.
 //!
-//! The values are valid by their grammar. The session checks what only the store knows: whether a
-//! mailbox exists, and whether its name may be used. Mailbox names are plain strings, decoded to UTF-8.
+//! These values are syntactically valid. The session does the checks that need the store: whether a
+//! mailbox exists, and whether its name is allowed. Mailbox names are plain strings, decoded to
+//! UTF-8.
 
 mod fetch;
 mod list;
@@ -36,12 +37,12 @@ pub use self::{
     url::MessageUrl,
 };
 
-/// Tag of a command, which its tagged response repeats (RFC 9051 §2.2.1).
+/// Command tag, echoed in the tagged response (RFC 9051 §2.2.1).
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Tag(Box<str>);
 
 impl Tag {
-    /// 128 bytes: clients use fewer than 20, and a reply repeats them.
+    /// Maximum tag length. Clients use fewer than 20 bytes, and the response echoes the tag.
     pub const LEN_MAX: usize = 128;
 
     /// Checks RFC 9051 §9, `tag`: one or more `ASTRING-CHAR` except `+`.
@@ -71,7 +72,8 @@ impl fmt::Display for Tag {
     }
 }
 
-/// Bytes that must not appear in logs: passwords, SASL responses. `Debug` shows only their number.
+/// Bytes that must not be logged, such as passwords and SASL responses. `Debug` shows only the
+/// length.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SecretBytes(Box<[u8]>);
 
@@ -81,7 +83,7 @@ impl SecretBytes {
         SecretBytes(bytes.into())
     }
 
-    /// The bytes themselves.
+    /// Returns the secret bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -96,13 +98,13 @@ impl fmt::Debug for SecretBytes {
 /// A command and its tag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaggedCommand {
-    /// Tag that the tagged response must repeat.
+    /// Tag to echo in the tagged response.
     pub tag: Tag,
-    /// Command itself.
+    /// The parsed command.
     pub command: ImapCommand,
 }
 
-/// Command of a client, except APPEND and REPLACE: their messages are streamed (see
+/// IMAP command other than APPEND and REPLACE, whose messages are streamed (see
 /// [`crate::framing`]).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ImapCommand {
@@ -114,14 +116,14 @@ pub enum ImapCommand {
     Logout,
     /// `UNAUTHENTICATE` (RFC 8437)
     Unauthenticate,
-    /// `STARTTLS_SERVICES`
+    /// `STARTTLS`
     StartTls,
     /// `AUTHENTICATE`, with the initial response of RFC 4959.
     Authenticate {
-        /// The SASL mechanism, in capitals.
+        /// The SASL mechanism, in upper case.
         mechanism: String,
-        /// The decoded initial response; empty if the client sent `=`. Invalid base64 matters only
-        /// if the mechanism is known.
+        /// The decoded initial response; empty if the client sent `=`. Invalid base64 is reported
+        /// only if the mechanism is supported.
         initial_response: Result<Option<SecretBytes>, ParseError>,
     },
     /// `LOGIN`
@@ -131,20 +133,20 @@ pub enum ImapCommand {
         /// The password.
         password: SecretBytes,
     },
-    /// `ENABLE` (RFC 9051 §6.3.1): the names in capitals, unknown ones included.
+    /// `ENABLE` (RFC 9051 §6.3.1): capability names in upper case, including unknown ones.
     Enable(Vec<String>),
-    /// `ID` (RFC 2971); `None` for `NIL`. Names as the client spelt them.
+    /// `ID` (RFC 2971); `None` for `NIL`. Field names keep the client's spelling.
     Id(Option<Vec<(String, Option<String>)>>),
     /// `COMPRESS DEFLATE` (RFC 4978)
     CompressDeflate,
     /// `SELECT` and `EXAMINE`
     Select(SelectCommand),
-    /// `CREATE`, with the special uses of RFC 6154 §3. The name may end with the hierarchy separator
-    /// (RFC 9051 §6.3.4), which the session drops.
+    /// `CREATE`, with the special-use attributes of RFC 6154 §3. The name may end with the
+    /// hierarchy separator (RFC 9051 §6.3.4), which the session strips.
     Create {
         /// The mailbox's name.
         mailbox: String,
-        /// Special uses that the mailbox gets.
+        /// Special-use attributes to assign to the mailbox.
         special_uses: Vec<SpecialUse>,
     },
     /// `DELETE`
@@ -154,9 +156,9 @@ pub enum ImapCommand {
     },
     /// `RENAME`
     Rename {
-        /// The present name.
+        /// Current mailbox name.
         from: String,
-        /// The new one.
+        /// New mailbox name.
         to: String,
     },
     /// `SUBSCRIBE`
@@ -187,7 +189,7 @@ pub enum ImapCommand {
         /// Requested status items, without duplicates.
         items: Vec<StatusItem>,
     },
-    /// `IDLE`. The session answers with a continuation and calls
+    /// `IDLE`. The session sends a continuation request and calls
     /// [`crate::framing::ImapFramer::expect_done`].
     Idle,
     /// `GETQUOTA` (RFC 9208)
@@ -204,7 +206,7 @@ pub enum ImapCommand {
     SetQuota {
         /// The quota root's name.
         root: String,
-        /// Resources, in capitals, with their limits.
+        /// Resource names, in upper case, with their limits.
         limits: Vec<(String, u64)>,
     },
     /// `SETACL` (RFC 4314)
@@ -213,7 +215,7 @@ pub enum ImapCommand {
         mailbox: String,
         /// User or group whose rights change.
         identifier: String,
-        /// Change that `rights` makes: replaced, added or removed.
+        /// Operation to apply with `rights`: replace, add or remove.
         update: RightsUpdate,
         /// The rights.
         rights: Rights,
@@ -234,7 +236,7 @@ pub enum ImapCommand {
     ListRights {
         /// The mailbox's name.
         mailbox: String,
-        /// User or group whose possible rights are asked for.
+        /// User or group whose grantable rights are requested.
         identifier: String,
     },
     /// `MYRIGHTS`
@@ -256,7 +258,7 @@ pub enum ImapCommand {
     Unselect,
     /// `EXPUNGE`, or `UID EXPUNGE` with its UIDs.
     Expunge {
-        /// The UIDs of `UID EXPUNGE`; `None` means all that are marked as deleted.
+        /// The UIDs of `UID EXPUNGE`; `None` means all messages flagged `\Deleted`.
         uids: Option<SequenceSet>,
     },
     /// `SEARCH` and `UID SEARCH`
@@ -289,7 +291,7 @@ pub struct AppendCommandHead {
 /// Message that REPLACE or UID REPLACE removes (RFC 8508 §3.2, §3.3).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplacedMessage {
-    /// Set of a single number.
+    /// Sequence set containing a single number.
     pub set: SequenceSet,
     /// True if `set` holds a UID instead of a sequence number.
     pub by_uid: bool,
@@ -305,23 +307,24 @@ impl AppendCommandHead {
     }
 }
 
-/// Arguments of one message of an APPEND, which precede its bytes (RFC 9051 §6.3.12, RFC 3502).
+/// Per-message arguments of an APPEND, which precede the message data (RFC 9051 §6.3.12, RFC 3502).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppendMessage {
-    /// The flags to set; `\Recent` is left out.
+    /// The flags to set, excluding `\Recent`.
     pub flags: Flags,
     /// The internal date to set.
     pub internal_date: Option<Timestamp>,
     /// `CATENATE` (RFC 4469): the message consists of several pieces.
     pub is_catenated: bool,
-    /// First piece of the message, and usually the only one.
+    /// First piece of the message; the only one unless CATENATE is used.
     pub piece: AppendPiece,
 }
 
-/// Piece of a message: stored octets, then a literal. The last piece may have no literal.
+/// Piece of a message: data referenced by URLs, followed by a literal. The last piece may lack the
+/// literal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppendPiece {
-    /// URLs of stored octets that come before the literal; [`MessageUrl::parse`] reads them.
+    /// URLs of stored data to insert before the literal; parse them with [`MessageUrl::parse`].
     pub urls: Vec<String>,
     /// Length of the literal in bytes.
     pub size: u64,
@@ -336,11 +339,11 @@ pub struct AppendPiece {
 pub struct StoreCommand {
     /// Messages whose flags change.
     pub set: SequenceSet,
-    /// True if the set counts UIDs.
+    /// True if the set contains UIDs rather than sequence numbers.
     pub by_uid: bool,
-    /// Messages that changed after this MODSEQ are left out (RFC 7162 §3.1.3).
+    /// Messages modified after this MODSEQ are skipped (RFC 7162 §3.1.3).
     pub unchanged_since: Option<ModSeq>,
-    /// Change that `flags` makes: replaced, added or removed.
+    /// Operation to apply with `flags`: replace, add or remove.
     pub update: FlagUpdate,
     /// `.SILENT`: the new flags are not returned.
     pub silent: bool,
@@ -353,9 +356,9 @@ pub struct StoreCommand {
 pub struct CopyOrMoveCommand {
     /// Messages to copy or move.
     pub set: SequenceSet,
-    /// True if the set counts UIDs.
+    /// True if the set contains UIDs rather than sequence numbers.
     pub by_uid: bool,
-    /// The destination's name.
+    /// Name of the destination mailbox.
     pub mailbox: String,
 }
 

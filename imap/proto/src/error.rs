@@ -4,44 +4,44 @@ use thiserror::Error;
 
 use crate::response::{ImapResponseCode, ResponseStatus};
 
-/// Error that makes a client's bytes no valid command. Its text is for the client's user, without
-/// byte positions.
+/// Reason why client input is not a valid command. The text is shown to the user and contains no
+/// byte offsets.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ParseError {
     /// The line does not start with a tag.
-    #[error("a command starts with a tag of at most 128 bytes, then a space and its name")]
+    #[error("expected a tag of at most 128 bytes, a space and a command name")]
     NoTag,
-    /// A command that is not announced.
+    /// The command is not supported.
     #[error("unknown command")]
     UnknownCommand,
-    /// The grammar requires this in place of what was found.
+    /// The input does not match the grammar; the string names what was expected.
     #[error("expected {0}")]
     Expected(&'static str),
-    /// The command is complete, but more follows.
-    #[error("the command has more arguments than it takes")]
+    /// Extra input follows a complete command.
+    #[error("too many arguments")]
     TrailingArguments,
-    /// An argument of this kind has an unknown value.
+    /// An argument has an unknown value; the string names the kind of argument.
     #[error("unknown {0}")]
     Unknown(&'static str),
-    /// Arguments that exclude or need each other.
+    /// Invalid combination of arguments.
     #[error("{0}")]
     Combination(&'static str),
     /// A number that is zero or too large.
     #[error("the {0} is out of range")]
     OutOfRange(&'static str),
     /// A day, time or zone that does not exist.
-    #[error("no such date or time")]
+    #[error("invalid date or time")]
     NoSuchDate,
-    /// An argument that should be base64.
-    #[error("this is not base64")]
+    /// An argument is not valid base64.
+    #[error("invalid base64")]
     BadBase64,
     /// Search keys that are nested too deeply.
     #[error("search keys are nested more than {0} deep")]
     TooDeep(usize),
-    /// More elements of a kind than one command may have.
+    /// The command has too many elements of one kind.
     #[error("more than {max} {what} in one command")]
     TooMany {
-        /// Kind of the elements.
+        /// Name of the elements that exceed the limit.
         what: &'static str,
         /// Maximum number.
         max: usize,
@@ -49,42 +49,40 @@ pub enum ParseError {
     /// The text of a command, without its literals, is too long.
     #[error("the command line is longer than {0} bytes")]
     LineTooLong(usize),
-    /// A literal that is not a message is too large, alone or with the others of its command.
-    #[error("a literal here may have at most {0} bytes")]
+    /// A non-message literal is too large, either by itself or together with the command's other
+    /// literals.
+    #[error("literal exceeds the limit of {0} bytes")]
     LiteralTooLarge(usize),
     /// A mailbox name that is not valid modified UTF-7, or not UTF-8 after IMAP4rev2 was enabled.
-    #[error("the mailbox name is neither well-formed modified UTF-7 nor UTF-8")]
+    #[error("the mailbox name is not valid modified UTF-7 or UTF-8")]
     MailboxEncoding,
     /// A string that must be text, but is not UTF-8.
-    #[error("a string is not UTF-8")]
+    #[error("invalid UTF-8 in string")]
     NotUtf8,
     /// A NUL in a string.
-    #[error("a string has a NUL byte")]
+    #[error("NUL byte in string")]
     Nul,
     /// SEARCH in an unknown charset.
-    #[error("this charset is not known here")]
+    #[error("unsupported charset")]
     BadCharset,
-    /// An error in a SEARCH that was to save its result, which is empty then.
+    /// Error in a SEARCH with the `SAVE` option. The saved result becomes empty.
     #[error("{0}")]
     SearchNotSaved(Box<ParseError>),
     /// A keyword that cannot be stored.
     #[error("{0}")]
     BadKeyword(String),
-    /// CREATE with a special use that Mailrook does not support (RFC 6154 §3).
-    #[error("this special use is not offered")]
+    /// CREATE with an unsupported special-use attribute (RFC 6154 §3).
+    #[error("unsupported special-use attribute")]
     UnsupportedSpecialUse,
     /// COMPRESS with an unknown mechanism (RFC 4978 §3).
-    #[error("only DEFLATE is offered")]
+    #[error("only DEFLATE is supported")]
     UnsupportedCompression,
     /// NOTIFY for an unknown event (RFC 5465 §3.1).
-    #[error("this event is not known")]
+    #[error("unsupported NOTIFY event")]
     BadEvent,
     /// NOTIFY for too many mailboxes.
     #[error("too many mailboxes to watch")]
     NotificationOverflow,
-    /// APPEND before login; its message is skipped.
-    #[error("log in first")]
-    NotAuthenticated,
 }
 
 /// Kind of a parse error, which determines the response.
@@ -92,7 +90,7 @@ pub enum ParseError {
 pub enum ParseErrorKind {
     /// The client violates the grammar: `BAD`.
     Protocol,
-    /// The client keeps to the grammar, but its request cannot be fulfilled: `NO`.
+    /// The command is syntactically valid but cannot be executed: `NO`.
     Request,
 }
 
@@ -111,8 +109,7 @@ impl ParseError {
             | ParseError::UnsupportedSpecialUse
             | ParseError::UnsupportedCompression
             | ParseError::BadEvent
-            | ParseError::NotificationOverflow
-            | ParseError::NotAuthenticated => ParseErrorKind::Request,
+            | ParseError::NotificationOverflow => ParseErrorKind::Request,
             _ => ParseErrorKind::Protocol,
         }
     }
@@ -132,7 +129,7 @@ impl ParseError {
             ParseError::TooDeep(_) | ParseError::TooMany { .. } | ParseError::BadKeyword(_) => {
                 Some(ImapResponseCode::Limit)
             }
-            // RFC 7888 §4 has TOOBIG for literals; RFC 5530's LIMIT serves for anything else.
+            // RFC 7888 §4 defines TOOBIG for literals; other limits use LIMIT from RFC 5530.
             ParseError::LineTooLong(_) => Some(ImapResponseCode::Limit),
             ParseError::LiteralTooLarge(_) => Some(ImapResponseCode::TooBig),
             ParseError::MailboxEncoding => Some(ImapResponseCode::Cannot),

@@ -1,14 +1,14 @@
-//! Splitting of a client's bytes into commands with their literals (RFC 9051 §2.2, §4.3, RFC 7888),
-//! and streaming of the messages of APPEND.
+//! Splits client input into commands with their literals (RFC 9051 §2.2, §4.3, RFC 7888), and
+//! streams APPEND messages.
 //!
-//! The session calls [`ImapFramer::next`] with the bytes that it has read, drops those that were
-//! used, handles the event, and calls again until there is no event and nothing more is used. The
-//! framer never reads beyond one command, so that a change made by it (login, IMAP4rev2, TLS)
-//! applies to the next one. Between two commands it keeps no buffer.
+//! The session calls [`ImapFramer::next`] with the bytes that it has read, discards those consumed,
+//! handles the event, and repeats until no event is returned and nothing is consumed. The framer
+//! never reads past the end of a command, so a state change made by that command (login, IMAP4rev2,
+//! TLS) applies to the next one. It holds no buffer between commands.
 //!
-//! A refused command leaves the stream in step: a literal for which the client waits is not
-//! requested; one that it sends at once is skipped, up to a limit beyond which the connection must
-//! be closed.
+//! The stream stays in sync after a rejected command: a synchronising literal is not requested, and
+//! a non-synchronising literal is discarded, up to a limit beyond which the connection must be
+//! closed.
 
 mod event;
 mod skip;
@@ -30,47 +30,47 @@ use crate::{
 
 /// Maximum length of a command without its literals: 64 KiB, as in Dovecot.
 pub const LINE_LEN_MAX: usize = 64 * 1024;
-/// Maximum length of a command without its literals before login. An AUTHENTICATE with the longest
-/// initial response fits, and an ID with 30 fields of 1,024 bytes (RFC 2971 §3.3).
+/// Maximum length of a command before login, excluding literals. Large enough for AUTHENTICATE with
+/// the longest initial response, and for ID with 30 fields of 1,024 bytes (RFC 2971 §3.3).
 pub const LINE_LEN_MAX_BEFORE_LOGIN: usize = 32 * 1024;
-/// Maximum length of all literals of a command together, without messages: search strings and
+/// Maximum total length of a command's literals, excluding APPEND message data. Search strings and
 /// mailbox names need far less.
 pub const LITERALS_LEN_MAX: usize = 128 * 1024;
 /// Maximum length of all literals of a command before login: 8 KiB, more than any user name with
 /// its password.
 pub const LITERALS_LEN_MAX_BEFORE_LOGIN: usize = 8 * 1024;
-/// Maximum length of a line in an AUTHENTICATE exchange, as RFC 4954 §4.5 has it for SMTP.
+/// Maximum length of a line in an AUTHENTICATE exchange; the same as for SMTP in RFC 4954 §4.5.
 pub const AUTH_LINE_LEN_MAX: usize = 12_288;
-/// Maximum number of bytes to skip of a refused command, before the connection is closed.
+/// Maximum number of bytes of a rejected command to discard before closing the connection.
 pub const SKIP_MAX: u64 = 1024 * 1024;
-/// Maximum number of bytes to skip of a refused APPEND: enough for a message above the usual size
-/// limits, but not for a flood.
+/// Maximum number of bytes of a rejected APPEND to discard: enough for a message above the usual
+/// size limits, but not for a flood.
 pub const SKIP_APPEND_MAX: u64 = 256 * 1024 * 1024;
 /// Maximum number of messages in one APPEND (RFC 3502): the session keeps a record of each until
 /// all are received.
 pub const APPEND_MESSAGES_MAX: usize = 1024;
 
-/// Framer of a client's bytes.
+/// Splits IMAP client input into commands and literals.
 #[derive(Debug)]
 pub struct ImapFramer {
     state: FramerState,
     /// Bytes of a command that is not complete yet.
     buffer: Vec<u8>,
-    /// Number of text bytes in `buffer`, and of literal bytes.
+    /// Number of bytes in `buffer` that are not part of a literal.
     text_len: usize,
     literals_len: usize,
     utf8: bool,
     authenticated: bool,
 }
 
-/// State of the framer, named by what it expects.
+/// Framer state, named after the input that it expects.
 #[derive(Debug)]
 enum FramerState {
-    /// A command, or the rest of its line.
+    /// Expects a command, or the rest of its line.
     Command,
-    /// The bytes of a literal that is added to the buffer.
+    /// Expects the bytes of a literal, which are added to the buffer.
     Literal { left: usize },
-    /// The session's decision on a message.
+    /// Waiting for the session to accept or reject a message.
     AppendDecision {
         append: AppendState,
         size: u64,
@@ -78,21 +78,21 @@ enum FramerState {
         /// Rest of the line, if no literal follows (RFC 4469).
         rest: Option<Vec<u8>>,
     },
-    /// No input: the rest of a line is to be parsed.
+    /// Needs no input: the buffered rest of a line must be parsed first.
     LineRemainder { append: AppendState, text: Vec<u8> },
-    /// A message's bytes.
+    /// Expects the data of an APPEND message.
     Message { append: AppendState, left: u64 },
-    /// The end of the command, or another message.
+    /// Expects the end of the APPEND, or its next message.
     MessageEnd { append: AppendState },
-    /// `DONE`, the end of IDLE.
+    /// Expects `DONE`, which ends IDLE.
     Done,
-    /// A line of an AUTHENTICATE exchange.
+    /// Expects a line of an AUTHENTICATE exchange.
     AuthResponse,
-    /// The end of a refused command.
+    /// Discarding the rest of a rejected command.
     Skipping(SkipState),
-    /// No input: the connection is given up, but the session does not know it yet.
+    /// The connection must be closed, but the session has not been notified yet.
     Closing(ImapCloseReason),
-    /// No input.
+    /// Accepts no more input.
     Closed,
 }
 
@@ -125,7 +125,7 @@ impl ImapFramer {
         }
     }
 
-    /// Sets whether the user is logged in. After that the limits are higher, and APPEND is
+    /// Sets whether the user is logged in. After login, the limits are higher and APPEND is
     /// streamed.
     pub fn set_authenticated(&mut self, authenticated: bool) {
         self.authenticated = authenticated;
@@ -141,20 +141,20 @@ impl ImapFramer {
         self.state = FramerState::Done;
     }
 
-    /// Expects the answer to a SASL challenge as the next line.
+    /// Expects a SASL response as the next line.
     pub fn expect_auth_response(&mut self) {
         self.state = FramerState::AuthResponse;
     }
 
-    /// True if no bytes of a next command were consumed, so that the connection can be changed, for
-    /// example to TLS.
+    /// True if no bytes of the next command have been consumed, so that the transport can be
+    /// switched, for example to TLS.
     pub fn is_between_commands(&self) -> bool {
         matches!(self.state, FramerState::Command) && self.buffer.is_empty()
     }
 
-    /// Accepts the message or piece that [`ImapFramerEvent::Append`],
-    /// [`ImapFramerEvent::AppendNext`] or [`ImapFramerEvent::AppendPiece`] announced. If it is
-    /// synchronising, the session prints a continuation.
+    /// Accepts the message or piece announced by [`ImapFramerEvent::Append`],
+    /// [`ImapFramerEvent::AppendNext`] or [`ImapFramerEvent::AppendPiece`]. For a synchronising
+    /// literal, the session must send a continuation request.
     pub fn accept_message(&mut self) {
         self.state = match self.take_state() {
             FramerState::AppendDecision {
@@ -172,9 +172,8 @@ impl ImapFramer {
         };
     }
 
-    /// Aborts the APPEND, at its head or anywhere in it, after the session has answered it with
-    /// `NO`. The rest of it is skipped without an event; the next event belongs to the next
-    /// command.
+    /// Aborts the APPEND at any point, after the session has responded with `NO`. The rest of the
+    /// command is discarded without events; the next event belongs to the next command.
     pub fn refuse_append(&mut self) {
         self.state = match self.take_state() {
             FramerState::AppendDecision {
@@ -202,10 +201,10 @@ impl ImapFramer {
         };
     }
 
-    /// Reads from `input`. Returns the number of bytes used, and the event that they complete.
+    /// Reads from `input`. Returns the number of bytes consumed and the event that they complete.
     ///
-    /// Without an event and without used bytes, it needs more input or, after an APPEND's head,
-    /// the session's decision.
+    /// No event and no bytes consumed means that the framer needs more input, or is waiting for the
+    /// session to accept or reject an APPEND.
     pub fn next<'i>(&mut self, input: &'i [u8]) -> (usize, Option<ImapFramerEvent<'i>>) {
         let mut used = 0;
         loop {
@@ -350,7 +349,7 @@ impl ImapFramer {
         }
     }
 
-    /// Finishes a command or exchange of a single line. After an error its literal is skipped.
+    /// Finishes a single-line command or exchange. After an error, a trailing literal is discarded.
     fn complete<'i>(
         &mut self,
         tag: Option<Tag>,
@@ -398,8 +397,8 @@ impl ImapFramer {
             return self.complete(Some(tag), Err(error), Some(literal));
         };
         self.literals_len += size;
-        // Moved back if it came from the buffer, lest ten thousand literals copy it ten thousand
-        // times.
+        // Move the text back if it came from the buffer; copying it for each literal would take
+        // quadratic time.
         self.buffer = text.into_owned();
         self.state = FramerState::Literal { left: size };
         if literal.synchronising {
@@ -409,7 +408,7 @@ impl ImapFramer {
         }
     }
 
-    /// Parses an APPEND that consists of stored octets alone (RFC 4469).
+    /// Parses an APPEND that consists only of URL references (RFC 4469).
     fn append_without_literal<'i>(&mut self, text: &[u8]) -> Option<ImapFramerEvent<'i>> {
         match self
             .authenticated
@@ -582,8 +581,8 @@ impl ImapFramer {
 enum FramerStep<'i> {
     /// Event for the session.
     Event(ImapFramerEvent<'i>),
-    /// More input is needed, or the session's decision.
+    /// Waiting for more input or for the session's decision.
     Wait,
-    /// No event yet, but the same input can be read further.
+    /// No event yet; continue with the same input.
     GoOn,
 }

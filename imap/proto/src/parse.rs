@@ -1,8 +1,7 @@
-//! Grammar of the commands (RFC 9051 §9, RFC 3501 §9 and extensions), with one file for each group
-//! of commands.
+//! Command grammar (RFC 9051 §9, RFC 3501 §9 and extensions), with one file per command group.
 //!
-//! A parser reads from an [`Input`] of one whole command, which contains its literals as on the
-//! wire. It never goes back by more than a word, so that parsing takes linear time.
+//! Each parser reads from an [`Input`] that holds one complete command, with its literals in wire
+//! format. Parsers never backtrack by more than a word, so parsing takes linear time.
 
 mod acl;
 mod append;
@@ -32,7 +31,7 @@ use crate::{
     error::ParseError,
 };
 
-/// Parses one command: a line with its literals and its end.
+/// Parses one command, including its literals and line ending.
 pub(crate) fn command(
     bytes: &[u8],
     utf8: bool,
@@ -45,14 +44,14 @@ pub(crate) fn command(
     }
 }
 
-/// Parses the tag of a line that may be no valid command.
+/// Extracts the tag from a line that may not be a valid command.
 pub(crate) fn tag_of(bytes: &[u8]) -> Option<Tag> {
     Input::new(bytes, false).tag()
 }
 
 fn untagged_command(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
-    input.expect_byte(b' ', "a command's name after the tag")?;
-    let command = match input.word("a command's name")?.as_str() {
+    input.expect_byte(b' ', "a command name after the tag")?;
+    let command = match input.word("a command name")?.as_str() {
         "CAPABILITY" => ImapCommand::Capability,
         "NOOP" => ImapCommand::Noop,
         "LOGOUT" => ImapCommand::Logout,
@@ -106,15 +105,15 @@ fn command_with_arguments(name: &str, input: &mut Input<'_>) -> ParseResult<Imap
         "STORE" => store::store(input, false),
         "COPY" => store::transfer(input, false).map(ImapCommand::Copy),
         "MOVE" => store::transfer(input, false).map(ImapCommand::Move),
-        // With a message they are parsed by `append_start`.
+        // APPEND and REPLACE with a message are handled by `append_start`.
         "APPEND" | "REPLACE" => Err(ParseError::Expected("a message as a literal")),
         _ => Err(ParseError::UnknownCommand),
     }
 }
 
 fn uid_command(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
-    input.expect_byte(b' ', "a command's name after UID")?;
-    match input.word("a command's name after UID")?.as_str() {
+    input.expect_byte(b' ', "a command name after UID")?;
+    match input.word("a command name after UID")?.as_str() {
         "SEARCH" => search::search(input, true),
         "SORT" => search::sort(input, true),
         "THREAD" => search::thread(input, true),

@@ -1,11 +1,11 @@
 //! POP3 (RFC 1939) with CAPA (RFC 2449), STLS (RFC 2595), AUTH (RFC 5034), response codes (RFC
 //! 2449, RFC 3206) and UTF8 (RFC 6856).
 //!
-//! - [`Pop3Framer`] splits a client's bytes into commands.
-//! - [`Pop3ReplyWriter`] prints replies, [`DotStuffer`] a message's bytes.
+//! - [`Pop3Framer`] splits client input into commands.
+//! - [`Pop3ReplyWriter`] serializes replies; [`DotStuffer`] encodes message data.
 //!
-//! APOP is refused by design, as the server would need the password in clear. LANG is refused as
-//! there is only one language.
+//! APOP is deliberately unsupported, because the server would have to store plaintext passwords.
+//! LANG is unsupported because there is only one language.
 
 mod command;
 mod dot_stuff;

@@ -1,6 +1,6 @@
-//! Responses of a server: status responses with their codes, and the values of untagged responses.
+//! IMAP server responses: status responses with their codes, and the data of untagged responses.
 //!
-//! Values alone; [`crate::writer`] prints them.
+//! This module defines only the types; [`crate::writer`] serializes them.
 
 mod code;
 mod object_id;
@@ -14,56 +14,47 @@ pub use self::{code::ImapResponseCode, object_id::ObjectId};
 /// Condition of a status response (RFC 9051 §7.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResponseStatus {
-    /// Done; untagged: information.
+    /// Success; when untagged, an informational message.
     Ok,
-    /// Failed; untagged: a warning.
+    /// Failure; when untagged, a warning.
     No,
     /// Failed: the command was not understood.
     Bad,
-    /// The greeting of a connection that needs no login. Untagged only.
-    PreAuth,
     /// The connection is about to close. Untagged only.
     Bye,
 }
 
 impl ResponseStatus {
-    /// The word on the wire.
+    /// Returns the status keyword as sent on the wire.
     pub fn as_str(self) -> &'static str {
         match self {
             ResponseStatus::Ok => "OK",
             ResponseStatus::No => "NO",
             ResponseStatus::Bad => "BAD",
-            ResponseStatus::PreAuth => "PREAUTH",
             ResponseStatus::Bye => "BYE",
         }
     }
 }
 
-/// Set of a mailbox's attributes in LIST (RFC 9051 §7.3.1), without special uses.
+/// Set of mailbox attributes in LIST (RFC 9051 §7.3.1), excluding special-use attributes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ListAttributes(u16);
 
 impl ListAttributes {
     /// No attribute.
     pub const NONE: ListAttributes = ListAttributes(0);
-    /// `\NonExistent`, which implies `\Noselect` (printed with it for clients of RFC 3501).
+    /// `\NonExistent`, which implies `\Noselect`. Both are sent, for RFC 3501 clients.
     pub const NON_EXISTENT: ListAttributes = ListAttributes(1 | 2);
     /// `\Noselect`
     pub const NO_SELECT: ListAttributes = ListAttributes(2);
-    /// `\Noinferiors`
-    pub const NO_INFERIORS: ListAttributes = ListAttributes(4);
     /// `\HasChildren`
     pub const HAS_CHILDREN: ListAttributes = ListAttributes(8);
     /// `\HasNoChildren`
     pub const HAS_NO_CHILDREN: ListAttributes = ListAttributes(16);
-    /// `\Marked`
-    pub const MARKED: ListAttributes = ListAttributes(32);
-    /// `\Unmarked`
-    pub const UNMARKED: ListAttributes = ListAttributes(64);
     /// `\Subscribed`
     pub const SUBSCRIBED: ListAttributes = ListAttributes(128);
 
-    /// All attributes by their bits, with their names on the wire.
+    /// Bit and wire name of each mailbox attribute.
     pub(crate) const NAMES: [(u16, &'static str); 8] = [
         (1, "\\NonExistent"),
         (2, "\\Noselect"),
@@ -103,11 +94,11 @@ impl std::ops::BitOrAssign for ListAttributes {
 pub struct ListResponse<'a> {
     /// Attributes of the mailbox.
     pub attributes: ListAttributes,
-    /// Special uses of the mailbox.
+    /// Special-use attributes of the mailbox.
     pub special_uses: &'a [SpecialUse],
-    /// Its name, in UTF-8; the writer encodes it. Empty for the answer to an empty pattern.
+    /// Mailbox name in UTF-8; the writer encodes it. Empty in the response to an empty pattern.
     pub name: &'a str,
-    /// `CHILDINFO ("SUBSCRIBED")`: a mailbox below it is subscribed (RFC 5258 §4).
+    /// `CHILDINFO ("SUBSCRIBED")`: a descendant mailbox is subscribed (RFC 5258 §4).
     pub child_subscribed: bool,
     /// `OLDNAME`: the previous name, or the client's spelling of it (RFC 9051 §6.3.9.7).
     pub old_name: Option<&'a str>,
@@ -140,22 +131,22 @@ pub enum StatusValue {
     DeletedStorage(u64),
 }
 
-/// ESEARCH response (RFC 9051 §7.3.4, RFC 4731). Fields that are `None` are left out.
+/// ESEARCH response (RFC 9051 §7.3.4, RFC 4731). Fields that are `None` are omitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EsearchResponse {
     /// True if the numbers are UIDs.
     pub by_uid: bool,
     /// The smallest match.
     pub min: Option<u32>,
-    /// The largest.
+    /// The largest match.
     pub max: Option<u32>,
     /// Number of matches.
     pub count: Option<u32>,
-    /// All matches; left out if empty, as the grammar has no empty set.
+    /// All matches; omitted if empty, because the grammar does not allow an empty set.
     pub all: Option<UidSet>,
     /// Requested range of the result, and the matches in it, in the result's order (RFC 9394 §3.1).
     pub partial: Option<(ResultRange, Vec<u32>)>,
-    /// The highest MODSEQ among them (RFC 7162 §3.1.5).
+    /// The highest MODSEQ of the returned messages (RFC 7162 §3.1.5).
     pub mod_seq: Option<ModSeq>,
 }
 

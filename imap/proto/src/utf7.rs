@@ -1,8 +1,8 @@
 //! Modified UTF-7, the encoding of mailbox names before IMAP4rev2 (RFC 3501 §5.1.3, RFC 9051
 //! Appendix A.1).
 //!
-//! Each name has exactly one valid encoding. Others are refused, lest two spellings name one
-//! mailbox.
+//! Each name has exactly one valid encoding. Non-canonical encodings are rejected, so that a
+//! mailbox cannot have two spellings.
 
 use base64::{
     Engine as _, alphabet::IMAP_MUTF7, engine::GeneralPurpose, engine::general_purpose::NO_PAD,
@@ -32,7 +32,7 @@ pub fn encode(name: &str, out: &mut Vec<u8>) {
     }
 }
 
-/// Decodes a name; `None` unless `encoded` is its only valid encoding.
+/// Decodes a name; `None` unless `encoded` is its canonical encoding.
 pub fn decode(encoded: &[u8]) -> Option<String> {
     let mut name = String::with_capacity(encoded.len());
     let mut rest = encoded;

@@ -1,8 +1,8 @@
-//! Printer of a server's responses.
+//! Serializes IMAP server responses.
 //!
-//! An [`ImapResponseWriter`] appends to a buffer of the caller and never sends. Each response is
-//! one line, apart from literals; no data from a message or a client can end a line or a quoted
-//! string early.
+//! An [`ImapResponseWriter`] appends to the caller's buffer and does no I/O. Each response is one
+//! line, apart from literals. Message or client data can never terminate a line or a quoted string
+//! early.
 
 #[cfg(test)]
 mod comparison;
@@ -21,7 +21,7 @@ use self::primitive::{push_flags, push_set, push_string};
 pub(crate) use self::primitive::{push_number, push_text};
 use crate::{command::Tag, response::EsearchResponse};
 
-/// Printer of responses, into a buffer.
+/// Serializes IMAP responses into a buffer.
 #[derive(Debug)]
 pub struct ImapResponseWriter<'b> {
     out: &'b mut Vec<u8>,
@@ -30,13 +30,13 @@ pub struct ImapResponseWriter<'b> {
 }
 
 impl<'b> ImapResponseWriter<'b> {
-    /// Prints into `out`, with names in modified UTF-7 and quoted strings in ASCII unless `utf8` is set
-    /// (RFC 9051 §6.3.1: what ENABLE IMAP4rev2 changes).
+    /// Creates a writer that appends to `out`. Names are in modified UTF-7 and quoted strings in
+    /// ASCII, unless `utf8` is set (ENABLE IMAP4rev2, RFC 9051 §6.3.1).
     pub fn new(out: &'b mut Vec<u8>, utf8: bool) -> ImapResponseWriter<'b> {
         ImapResponseWriter { out, utf8 }
     }
 
-    /// Buffer, which may be extended or emptied between two responses.
+    /// Output buffer. The caller may extend or drain it between responses.
     pub fn buffer(&mut self) -> &mut Vec<u8> {
         self.out
     }
@@ -85,13 +85,13 @@ impl<'b> ImapResponseWriter<'b> {
         self.numbered(messages, b" RECENT\r\n");
     }
 
-    /// `* n EXPUNGE`, by sequence number. The numbers after it decrease by one.
+    /// `* n EXPUNGE`. All higher sequence numbers decrease by one.
     pub fn expunge(&mut self, sequence: u32) {
         self.numbered(sequence, b" EXPUNGE\r\n");
     }
 
-    /// `* VANISHED …` (RFC 7162 §3.2.10); `earlier` for what was expunged before the mailbox was selected or
-    /// fetched. Prints nothing for the empty set, which the grammar does not have.
+    /// `* VANISHED …` (RFC 7162 §3.2.10). `earlier` marks messages expunged before the SELECT or
+    /// FETCH. Writes nothing for an empty set, which the grammar does not allow.
     pub fn vanished(&mut self, earlier: bool, uids: &UidSet) {
         if uids.is_empty() {
             return;
@@ -126,14 +126,14 @@ impl<'b> ImapResponseWriter<'b> {
         self.end_line();
     }
 
-    /// `* ESEARCH (TAG …) …`, for the command of this tag.
+    /// `* ESEARCH (TAG …) …`, for the command with this tag.
     pub fn esearch(&mut self, tag: &Tag, result: &EsearchResponse) {
         self.begin_esearch(tag, result);
         self.end_line();
     }
 
-    /// Prints an ESEARCH response without its end, so that a sorted result can follow in pieces by
-    /// [`ImapResponseWriter::sorted_numbers`].
+    /// Writes an unterminated ESEARCH response, so that a sorted result can be appended in chunks
+    /// with [`ImapResponseWriter::sorted_numbers`].
     pub fn begin_esearch(&mut self, tag: &Tag, result: &EsearchResponse) {
         self.out.extend_from_slice(b"* ESEARCH (TAG ");
         push_string(self.out, tag.as_str().as_bytes(), false);
@@ -160,8 +160,8 @@ impl<'b> ImapResponseWriter<'b> {
         self.item(b" MODSEQ ", result.mod_seq.map(|mod_seq| mod_seq.0));
     }
 
-    /// Prints numbers in the given order as a `sequence-set` (RFC 5267 §3.2). Consecutive ones
-    /// become a range.
+    /// Writes numbers in the given order as a `sequence-set` (RFC 5267 §3.2), merging consecutive
+    /// numbers into ranges.
     pub fn sorted_numbers(&mut self, numbers: &[u32]) {
         let runs = numbers.chunk_by(|a, b| a.checked_add(1) == Some(*b));
         for (index, run) in runs.enumerate() {
@@ -179,13 +179,13 @@ impl<'b> ImapResponseWriter<'b> {
         }
     }
 
-    /// Prints `* n FETCH (…`; the returned writer prints the items.
+    /// Writes `* n FETCH (…` and returns a writer for the items.
     pub fn fetch(&mut self, sequence: u32) -> FetchResponseWriter<'_> {
         FetchResponseWriter::begin(self.out, self.utf8, sequence)
     }
 
-    /// Prints the start of a FETCH response or, if only UIDs are used, of `* uid UIDFETCH (…` (RFC
-    /// 9586 §3.3).
+    /// Writes the start of a FETCH response or, in UIDONLY mode, of `* uid UIDFETCH (…`
+    /// (RFC 9586 §3.3).
     pub fn fetch_by_number_or_uid(
         &mut self,
         sequence: u32,

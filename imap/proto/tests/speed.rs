@@ -2,10 +2,7 @@
 //!
 //! `cargo test --release -p mailrook-imap-proto --test speed -- --nocapture` prints the figures.
 
-use std::{
-    hint::black_box,
-    time::{Duration, Instant},
-};
+use std::{hint::black_box, time::Duration};
 
 use mailrook_imap_proto::{
     framing::{ImapFramer, ImapFramerEvent},
@@ -14,22 +11,24 @@ use mailrook_imap_proto::{
 };
 use mailrook_types::{SystemFlags, Uid};
 
-/// Returns the shortest time of three runs.
+/// CPU time of this thread, which other work on the machine does not lengthen.
+fn cpu_time() -> Duration {
+    let stats = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux");
+    let nanoseconds = stats.split(' ').next().and_then(|first| first.parse().ok());
+    Duration::from_nanos(nanoseconds.expect("a number"))
+}
+
+/// Fails if the work takes more CPU time than `max`.
 #[expect(
     clippy::print_stdout,
     reason = "the figures are what a person runs this for"
 )]
-fn timed(what: &str, max: Duration, mut run: impl FnMut()) {
-    let best = (0..3)
-        .map(|_| {
-            let start = Instant::now();
-            run();
-            start.elapsed()
-        })
-        .min()
-        .unwrap_or_default();
-    println!("{what}: {best:?}");
-    assert!(best < max, "{what} took {best:?}");
+fn timed(what: &str, max: Duration, run: impl FnOnce()) {
+    let start = cpu_time();
+    run();
+    let took = cpu_time() - start;
+    println!("{what}: {took:?}");
+    assert!(took < max, "{what} took {took:?}");
 }
 
 #[test]

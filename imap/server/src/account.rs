@@ -1,4 +1,4 @@
-//! Account of a session, and the operations on it.
+//! The account that a session is logged in to, and the operations on it.
 
 use mailrook_store_api::{
     AppendRequest, Mailstore, MessageLocation, OperationTracker,
@@ -18,20 +18,21 @@ use crate::{
 pub(crate) struct LoggedInAccount {
     pub(crate) id: AccountId,
     domain: Domain,
-    /// Opened with the first operation, as most sessions make none.
+    /// Operation sequence for this session's writes. Opened lazily, because most sessions never
+    /// modify anything.
     operation_sequence: Option<OperationTracker>,
-    /// MOVE into another account whose originals still exist.
+    /// Cross-account MOVE whose source messages have not been removed yet.
     pub(crate) unfinished_move: Option<Box<UnfinishedMove>>,
-    /// REPLACE whose replaced message still exists.
+    /// REPLACE whose old message has not been removed yet.
     pub(crate) unfinished_replacement: Option<Box<UnfinishedReplacement>>,
     /// State of NOTIFY; `None` until the client uses it (RFC 5465).
     pub(crate) notifications: Option<Box<Notifications>>,
     /// Account, mailbox and MODSEQ of the last change by which this session added messages.
     last_own_append: Option<(AccountId, MailboxId, ModSeq)>,
-    /// True if this session has changed something since changes were last sent.
+    /// True if this session has made a change since changes were last sent to the client.
     has_changes: bool,
-    /// Start and date of an append whose outcome is unknown: a repeated one must have the same date
-    /// to be recognised.
+    /// Start time and internal date of an append with an unknown outcome. A retry must use the same
+    /// date to be deduplicated.
     unconfirmed_append_date: Option<(Instant, Timestamp)>,
 }
 
@@ -55,7 +56,7 @@ impl LoggedInAccount {
         &self.domain
     }
 
-    /// Date of appended messages for which the client gives none.
+    /// Default internal date for appended messages.
     pub(crate) fn append_date(&mut self) -> Timestamp {
         let is_fresh = |(since, _): &(Instant, Timestamp)| {
             since.elapsed() < OperationTracker::RESUME_WITHIN_MAX
@@ -135,7 +136,7 @@ impl LoggedInAccount {
         Ok(appended)
     }
 
-    /// True if the change of this MODSEQ, which added messages, was made by this session.
+    /// True if this session made the append with this MODSEQ.
     pub(crate) fn is_own_append(
         &self,
         owner: AccountId,

@@ -1,5 +1,5 @@
-//! Buffered connection of a session: TLS and DEFLATE, and buffers that an idle session does not
-//! hold.
+//! Buffered session connection, with TLS and DEFLATE. Buffers are released while the session is
+//! idle.
 
 mod deflate;
 
@@ -8,32 +8,33 @@ use std::{
     time::Duration,
 };
 
-use mailrook_net::{Stream, TlsAcceptor};
+use mailrook_net::{SessionEndSignal, Stream, TlsAcceptor};
 use mailrook_sasl::ChannelBindings;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     time::timeout,
 };
 
+use crate::RelayedClient;
 use deflate::Deflate;
 
 /// Number of bytes to read at a time: a full TLS record (RFC 8446 §5.1).
 const READ_LEN: usize = 16 * 1024;
 
-/// Size from which on output is sent, however much is still to come: large enough that system calls
-/// cost little, small enough that 1,000 clients that stop reading take little memory.
+/// Output is flushed once it reaches this size, even if more follows. Large enough to amortize
+/// system calls, and small enough that 1,000 stalled clients use little memory.
 pub(crate) const FLUSH_LEN: usize = 64 * 1024;
 
-/// Connection of a session with its buffers for input and output.
-pub(crate) struct BufferedStream {
+/// A session's connection, with its input and output buffers.
+pub struct BufferedStream {
     /// `None` only during a TLS handshake, and after a failed one.
     stream: Option<Stream>,
     input: Vec<u8>,
     used: usize,
     output: Vec<u8>,
-    /// True if TLS or DEFLATE may still hold written data, until they are flushed.
+    /// True if the TLS or DEFLATE layer may still hold unflushed data.
     unflushed: bool,
-    /// True while bytes are being sent, and after sending was aborted.
+    /// True while a write is in progress, and after one was aborted.
     is_sending: bool,
     deflate: Option<Box<Deflate>>,
     write_timeout: Duration,
@@ -54,14 +55,17 @@ impl BufferedStream {
     }
 
     /// Bytes that were read and not yet consumed.
-    pub(crate) fn input(&self) -> &[u8] {
+    pub fn input(&self) -> &[u8] {
         &self.input[self.used..]
     }
 
     /// Marks the first `count` bytes of [`BufferedStream::input`] as consumed.
-    pub(crate) fn consume(&mut self, count: usize) {
+    pub fn consume(&mut self, count: usize) {
         self.used += count;
-        debug_assert!(self.used <= self.input.len(), "more was used than was read");
+        debug_assert!(
+            self.used <= self.input.len(),
+            "consumed more bytes than were read"
+        );
         if self.used >= self.input.len() {
             self.input.clear();
             self.used = 0;
@@ -116,29 +120,29 @@ impl BufferedStream {
         }
     }
 
-    /// True if the client has not accepted all bytes that are being sent.
+    /// True if a write to the client has not completed.
     pub(crate) fn is_sending(&self) -> bool {
         self.is_sending
     }
 
     /// Buffer for responses, which [`BufferedStream::flush`] sends.
-    pub(crate) fn output(&mut self) -> &mut Vec<u8> {
+    pub fn output(&mut self) -> &mut Vec<u8> {
         &mut self.output
     }
 
-    /// Sends the output if it has reached [`FLUSH_LEN`]. Called between responses, to bound the
+    /// Sends the output if it has reached `FLUSH_LEN`. Called between responses, to bound the
     /// memory.
-    pub(crate) async fn flush_if_large(&mut self) -> io::Result<()> {
+    pub async fn flush_if_large(&mut self) -> io::Result<()> {
         if self.output.len() >= FLUSH_LEN {
             self.send_output(false).await?;
         }
         Ok(())
     }
 
-    /// Sends bytes after the buffered output; many are sent without a copy.
+    /// Sends `bytes` after the buffered output. Large slices are sent without copying.
     pub(crate) async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         if self.deflate.is_some() || self.output.len() + bytes.len() < FLUSH_LEN {
-            // DEFLATE copies them anyway.
+            // Compression copies the data anyway.
             for piece in bytes.chunks(FLUSH_LEN) {
                 self.output.extend_from_slice(piece);
                 self.flush_if_large().await?;
@@ -169,8 +173,8 @@ impl BufferedStream {
         self.write(rest).await
     }
 
-    /// Sends all output, including bytes that TLS and DEFLATE hold back.
-    pub(crate) async fn flush(&mut self) -> io::Result<()> {
+    /// Sends all output, including data buffered by TLS and DEFLATE.
+    pub async fn flush(&mut self) -> io::Result<()> {
         if self.output.is_empty() && !self.unflushed {
             return Ok(());
         }
@@ -194,7 +198,7 @@ impl BufferedStream {
             }
         }
         output.clear();
-        // The buffer may have grown beyond the size that it needs.
+        // The buffer may have grown larger than it needs to be.
         output.shrink_to(2 * FLUSH_LEN);
         self.output = output;
         Ok(())
@@ -211,9 +215,9 @@ impl BufferedStream {
         Ok(())
     }
 
-    /// Performs a TLS handshake. Input that the client sent before it is dropped (RFC 9051 §6.2.1,
-    /// RFC 2595 §4).
-    pub(crate) async fn start_tls(&mut self, acceptor: &TlsAcceptor) -> io::Result<()> {
+    /// Performs a TLS handshake. Any input that the client sent before the handshake is discarded
+    /// (RFC 9051 §6.2.1, RFC 2595 §4).
+    pub async fn start_tls(&mut self, acceptor: &TlsAcceptor) -> io::Result<()> {
         self.input = Vec::new();
         self.used = 0;
         let stream = self.stream.take().ok_or_else(closed)?;
@@ -243,20 +247,37 @@ impl BufferedStream {
         self.deflate.is_some()
     }
 
-    pub(crate) fn is_tls(&self) -> bool {
+    /// True once TLS is established.
+    pub fn is_tls(&self) -> bool {
         self.stream.as_ref().is_some_and(Stream::is_tls)
     }
 
     /// Channel bindings for SCRAM-SHA-256-PLUS.
-    pub(crate) fn channel_bindings(&self) -> ChannelBindings {
+    pub fn channel_bindings(&self) -> ChannelBindings {
         let stream = self.stream.as_ref();
         stream
             .map(mailrook_auth::channel_bindings)
             .unwrap_or_default()
     }
 
-    /// Sends the remaining output and closes the stream, within [`CLOSE_TIMEOUT`].
-    pub(crate) async fn close(mut self) {
+    /// Gives up the connection to a proxy. It is not compressed, as no local login precedes this.
+    pub(crate) fn into_relayed(
+        self,
+        end_signal: SessionEndSignal,
+        idle_timeout: Duration,
+    ) -> Option<RelayedClient> {
+        Some(RelayedClient {
+            unread: self.input().to_vec(),
+            stream: self.stream?,
+            unsent: self.output,
+            end_signal,
+            idle_timeout,
+            write_timeout: self.write_timeout,
+        })
+    }
+
+    /// Sends the remaining output and closes the stream, within `CLOSE_TIMEOUT`.
+    pub async fn close(mut self) {
         let shutdown = async {
             self.flush().await?;
             match &mut self.stream {
@@ -269,10 +290,10 @@ impl BufferedStream {
     }
 }
 
-/// Maximum time for the last output: a client that reads at all accepts it at once.
+/// Timeout for the final flush. A client that is reading at all accepts the data immediately.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Waits for a write of at least one byte, at most for `within`.
+/// Waits up to `within` for a write of at least one byte.
 async fn write_within(
     within: Duration,
     write: impl Future<Output = io::Result<usize>>,

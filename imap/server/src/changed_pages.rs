@@ -1,5 +1,5 @@
-//! Reader of a mailbox's changed messages, in pages, so that memory stays bounded and each change
-//! is read once.
+//! Reads a mailbox's changed messages in pages, so that memory use is bounded and each change is
+//! read once.
 
 use mailrook_store_api::{
     Mailstore,
@@ -13,7 +13,7 @@ use crate::command_result::{CommandError, MAILBOX_GONE};
 /// are several pages.
 const PAGE: u32 = if cfg!(test) { 8 } else { 4096 };
 
-/// Reader of the messages that changed after a MODSEQ, in the order of their changes.
+/// Reads the messages changed after a MODSEQ, in MODSEQ order.
 pub(crate) struct ChangedMessagePages {
     account: AccountId,
     mailbox: MailboxId,
@@ -27,8 +27,8 @@ enum PagePosition {
     Start,
     After {
         last: MailboxChangeCursor,
-        /// MODSEQ at which reading stops: later changes are reported another time, lest a busy
-        /// mailbox be read without end.
+        /// MODSEQ at which reading stops, so that reading a busy mailbox terminates. Later changes
+        /// are reported separately.
         until: ModSeq,
     },
     End,

@@ -1,4 +1,4 @@
-//! Client state that IMAP and POP3 sessions have in common, and how they wait for input.
+//! Client state and input handling shared by IMAP, POP3 and ManageSieve sessions.
 
 use std::{io, net::IpAddr, time::Duration};
 
@@ -10,23 +10,29 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{MailAccessSettings, MailClientConnection, buffered_stream::BufferedStream};
 
-/// Client state besides its byte stream.
-pub(crate) struct ClientInfo {
-    pub(crate) ip: Option<IpAddr>,
-    pub(crate) starttls: Option<TlsAcceptor>,
-    pub(crate) plaintext_login: bool,
-    pub(crate) registration: SessionRegistration,
-    pub(crate) connection_permit: ConnectionPermit,
-    pub(crate) end_signal: SessionEndSignal,
+/// Client state other than the byte stream.
+pub struct ClientInfo {
+    /// Address of the client; `None` on a Unix socket.
+    pub ip: Option<IpAddr>,
+    /// TLS acceptor; `None` if STARTTLS is not offered.
+    pub starttls: Option<TlsAcceptor>,
+    /// True if passwords are accepted without TLS.
+    pub plaintext_login: bool,
+    /// Entry in the session registry.
+    pub registration: SessionRegistration,
+    /// Permit that counts the connection against the limits.
+    pub connection_permit: ConnectionPermit,
+    /// Signal that asks the session to end.
+    pub end_signal: SessionEndSignal,
     /// Number of failed logins on this connection.
-    pub(crate) failed_logins: ConnectionFailedLogins,
-    /// Time at which a session without a login ends.
+    pub failed_logins: ConnectionFailedLogins,
+    /// Deadline by which the client must log in.
     login_deadline: Instant,
 }
 
 /// Reason why no input was received.
-pub(crate) enum InputError {
-    /// The session was ended by the server or an administrator.
+pub enum InputError {
+    /// The server or an administrator terminated the session.
     Terminated(SessionEndReason),
     /// The connection is broken.
     Connection(io::Error),
@@ -36,7 +42,7 @@ pub(crate) enum InputError {
 
 impl ClientInfo {
     /// Splits an accepted connection into its byte stream and the remaining state.
-    pub(crate) fn from_connection(
+    pub fn from_connection(
         client: MailClientConnection,
         settings: &MailAccessSettings,
     ) -> (BufferedStream, ClientInfo) {
@@ -58,14 +64,14 @@ impl ClientInfo {
     }
 
     /// Clears the user, and restarts the time limit for the next login.
-    pub(crate) fn log_out(&mut self, login_timeout: Duration) {
+    pub fn log_out(&mut self, login_timeout: Duration) {
         self.registration.clear_user();
         self.login_deadline = Instant::now() + login_timeout;
     }
 
-    /// Sends the output and waits for input, at most for `max_wait`, and before the login at most
-    /// until its deadline.
-    pub(crate) async fn await_input(
+    /// Flushes the output and waits up to `max_wait` for input. Before login, the login deadline
+    /// also applies.
+    pub async fn await_input(
         &mut self,
         stream: &mut BufferedStream,
         max_wait: Duration,

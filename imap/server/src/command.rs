@@ -41,7 +41,7 @@ use crate::{
     session::ImapSession,
 };
 
-/// Executes one command: prints its untagged responses, and returns the tagged one.
+/// Executes one command: writes its untagged responses and returns the tagged response.
 pub(crate) async fn run(
     session: &mut ImapSession,
     tag: &Tag,
@@ -65,16 +65,17 @@ pub(crate) async fn run(
         } => {
             Box::pin(authenticate::authenticate(
                 session,
+                tag,
                 &mechanism,
                 initial_response,
             ))
             .await
         }
         ImapCommand::Login { user, password } => {
-            authenticate::login(session, &user, &password).await
+            Box::pin(authenticate::login(session, tag, &user, &password)).await
         }
         ImapCommand::Enable(names) => enable::run(session, &names),
-        ImapCommand::Id(_) => id::run(session),
+        ImapCommand::Id(fields) => id::run(session, &fields.unwrap_or_default()),
         ImapCommand::CompressDeflate => compress::run(session, tag).await,
         ImapCommand::Select(select) => Box::pin(select::run(session, &select)).await,
         ImapCommand::Create {
@@ -127,7 +128,7 @@ pub(crate) async fn run(
     }
 }
 
-/// RFC 9586 §3
+/// Response to a command that uses sequence numbers in UIDONLY mode (RFC 9586 §3).
 fn uid_required() -> TaggedResponse {
     TaggedResponse::bad("sequence numbers cannot be used after ENABLE UIDONLY")
         .with_code(ImapResponseCode::UidRequired)

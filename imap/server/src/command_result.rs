@@ -1,4 +1,4 @@
-//! Results of commands: responses, and errors by whose fault they are.
+//! Command results: tagged responses, and errors classified by cause.
 
 use std::{borrow::Cow, io};
 
@@ -7,7 +7,7 @@ use mailrook_net::{SESSION_END_TIMEOUT, SessionEndReason};
 use mailrook_store_api::{StoreError, shard::CommandRefusal};
 use mailrook_types::MailboxNameError;
 
-use crate::{buffered_stream::BufferedStream, client_info::InputError};
+use crate::{BackendSession, buffered_stream::BufferedStream, client_info::InputError};
 
 /// Tagged response that ends a command.
 #[derive(Debug)]
@@ -24,46 +24,48 @@ pub(crate) enum CommandError {
     Refused(TaggedResponse),
     /// The store failed.
     Store(StoreError),
-    /// The command has sent its tagged response already, as the connection has changed since.
+    /// The command has already sent its tagged response, because it then changed the transport.
     AlreadyAnswered,
     /// The connection is broken, so that no response can be sent.
     Connection(io::Error),
     /// The session cannot continue, for example as its mailbox was deleted.
     CloseSession(&'static str),
-    /// The server stops, or an administrator ended the session.
+    /// The server is shutting down, or an administrator terminated the session.
     Terminated(SessionEndReason),
+    /// A back end has accepted the login, which is answered, and serves the rest of the session.
+    Proxied(Box<dyn BackendSession>),
 }
 
 /// Result of a command.
 pub(crate) type CommandResult = Result<TaggedResponse, CommandError>;
 
-/// Text for a client whose session is ended.
-pub(crate) fn end_reason_text(end_reason: &SessionEndReason) -> &str {
+/// Message for a client whose session is being terminated.
+pub fn end_reason_text(end_reason: &SessionEndReason) -> &str {
     match end_reason {
-        SessionEndReason::ServerShutdown => "server is stopping, connect again",
+        SessionEndReason::ServerShutdown => "server shutting down, please reconnect",
         SessionEndReason::EndedByAdmin(reason) => reason.as_str(),
     }
 }
 
-/// Logs why a session that an administrator ended is closed without a response.
-pub(crate) fn log_forced_close(stream: &BufferedStream) {
+/// Logs why a session terminated by an administrator is closed without a response.
+pub fn log_forced_close(stream: &BufferedStream) {
     let seconds = SESSION_END_TIMEOUT.as_secs();
     if stream.is_sending() {
         tracing::info!(
             seconds,
-            "the connection of a session that an administrator ended is closed: the client does not read its data"
+            "closing the connection of a session terminated by an administrator: the client is not reading"
         );
     } else {
         tracing::info!(
             seconds,
-            "the connection of a session that an administrator ended is closed: its command takes too long"
+            "closing the connection of a session terminated by an administrator: the running command timed out"
         );
     }
 }
 
-/// Error that ends a session whose selected mailbox was deleted by another one.
+/// Error that closes a session after another session has deleted its selected mailbox.
 pub(crate) const MAILBOX_GONE: CommandError =
-    CommandError::CloseSession("the selected mailbox is gone");
+    CommandError::CloseSession("the selected mailbox no longer exists");
 
 impl TaggedResponse {
     pub(crate) fn ok(text: impl Into<Cow<'static, str>>) -> TaggedResponse {
@@ -138,7 +140,7 @@ impl From<CommandRefusal> for CommandError {
     }
 }
 
-/// Response to a refusal of the store, with a code of RFC 5530.
+/// Maps a store refusal to a response with an RFC 5530 code.
 fn refusal_reply(refusal: &CommandRefusal) -> TaggedResponse {
     let code = match refusal {
         CommandRefusal::NoSuchMailbox => ImapResponseCode::NonExistent,
@@ -150,7 +152,7 @@ fn refusal_reply(refusal: &CommandRefusal) -> TaggedResponse {
         CommandRefusal::SpecialUseTaken => ImapResponseCode::UseAttr,
         CommandRefusal::OverQuota => ImapResponseCode::OverQuota,
         CommandRefusal::Limit(_) => ImapResponseCode::Limit,
-        // RFC 5530 §3
+        // Response for a message that has been expunged (RFC 5530 §3).
         CommandRefusal::NoSuchMessage => ImapResponseCode::ExpungeIssued,
         CommandRefusal::TooManyAnnotations => ImapResponseCode::MetadataTooMany,
         // No IMAP command gets this refusal.
@@ -162,37 +164,40 @@ fn refusal_reply(refusal: &CommandRefusal) -> TaggedResponse {
         | CommandRefusal::StaleSlotMove(_)
         | CommandRefusal::AccountNotHere
         | CommandRefusal::StaleAccountMove
+        | CommandRefusal::SieveDelivery(_)
+        | CommandRefusal::AccountMigrating
+        | CommandRefusal::StaleMigration
         | CommandRefusal::TransmissionTimeNeeded => {
-            // The account may be moving, or was removed after the login. Slots do not concern
+            // The account may be moving, or was removed after login. Slot refusals do not apply to
             // sessions.
-            return TaggedResponse::no("the mailbox cannot be reached now, try again later")
+            return TaggedResponse::no("the mailbox is temporarily unavailable, try again later")
                 .with_code(ImapResponseCode::Unavailable);
         }
     };
     TaggedResponse::no(refusal.to_string()).with_code(code)
 }
 
-/// Response to an error of the store. An unreachable store never becomes "no such mailbox".
+/// Maps a store error to a response. An unavailable store is never reported as "no such mailbox".
 pub(crate) fn store_error_reply(error: &StoreError) -> TaggedResponse {
     match error {
         StoreError::Unavailable(_) => {
-            TaggedResponse::no("the mail store cannot be reached now, try again later")
+            TaggedResponse::no("the mail store is temporarily unavailable, try again later")
                 .with_code(ImapResponseCode::Unavailable)
         }
         StoreError::Full(_) => {
-            TaggedResponse::no("the mail store has no room now, try again later")
+            TaggedResponse::no("the mail store is out of space, try again later")
                 .with_code(ImapResponseCode::Unavailable)
         }
         StoreError::Unacceptable(_) => {
-            TaggedResponse::no("this is too large").with_code(ImapResponseCode::Limit)
+            TaggedResponse::no("request too large").with_code(ImapResponseCode::Limit)
         }
         // RFC 5530 §3
         StoreError::Damaged(_) => TaggedResponse::no(
-            "this is damaged on the server's disk; the administrator can restore it from a backup",
+            "the data is damaged on the server's disk; if this persists, the administrator can restore it from a backup",
         )
         .with_code(ImapResponseCode::Corruption),
         StoreError::Internal(_) => {
-            TaggedResponse::no("internal error, see the log").with_code(ImapResponseCode::ServerBug)
+            TaggedResponse::no("internal error, see the server log").with_code(ImapResponseCode::ServerBug)
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Services and settings that all sessions of a process share, and the connection that one session
+//! Services and settings shared by all sessions of a process, and the connection that a session
 //! starts with.
 
 use std::{
@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::{
+    BackendProxy, ForwardingServices,
     command::{
         search::{ReceivedDateCache, SEARCH_MEMORY_KIB},
         sort::SortCache,
@@ -31,55 +32,56 @@ use crate::{
     sequence_map_cache::SequenceMapCache,
 };
 
-/// Accepted connection of an IMAP or POP3 client.
+/// Accepted connection of an IMAP, POP3 or ManageSieve client.
 #[derive(Debug)]
 pub struct MailClientConnection {
-    /// Stream, address, permit and end signal of the connection.
+    /// Stream, peer address, connection permit and termination signal.
     pub connection: ClientConnection,
     /// TLS acceptor for STARTTLS and STLS; `None` if they are not offered.
     pub starttls: Option<TlsAcceptor>,
     /// True if passwords are accepted without TLS.
     pub plaintext_login: bool,
-    /// Entry in the list of sessions.
+    /// Entry in the session registry.
     pub registration: SessionRegistration,
 }
 
 /// Limits and timeouts of sessions.
 #[derive(Clone, Debug)]
 pub struct MailAccessSettings {
-    /// Maximum size of an appended message, in bytes (RFC 7889). 50 MB, as large providers accept.
+    /// Maximum size of an appended message in bytes (RFC 7889). The default of 50 MB matches large
+    /// providers.
     pub append_limit: u32,
-    /// Comment of the administrator on the server: its annotation `/shared/comment` (RFC 5464
-    /// §3.2.1.1).
+    /// Administrator's comment, served as the server annotation `/shared/comment`
+    /// (RFC 5464 §3.2.1.1).
     pub server_comment: Option<String>,
     /// Maximum memory of all messages that are being received by APPEND, in bytes.
     pub append_memory_max: usize,
-    /// Maximum time until the login. RFC 9051 §5.4 does not limit it; Dovecot allows three minutes.
+    /// Time limit for logging in. RFC 9051 §5.4 sets no limit; Dovecot allows three minutes.
     pub login_timeout: Duration,
-    /// Delay of the response to a failed login, from a connection's third on.
+    /// Delay before responding to a connection's third and later failed logins.
     pub failed_login_delay: Duration,
     /// Maximum time between IMAP commands. RFC 9051 §5.4: at least 30 minutes.
     pub imap_idle_timeout: Duration,
     /// Maximum time between POP3 commands. RFC 1939 §3: at least 10 minutes.
     pub pop3_idle_timeout: Duration,
-    /// Lease of the lock on a maildrop. 10 seconds, as the notice after it protects a live holder: if
-    /// a front end dies, the next session takes over 18 seconds later. Dovecot waits for 5 minutes.
+    /// Lease duration of a POP3 maildrop lock. It can be as short as 10 seconds, because the grace
+    /// period that follows protects a live holder. If a front end dies, the next session takes over
+    /// 18 seconds later; Dovecot waits 5 minutes.
     pub maildrop_lease: Duration,
-    /// Interval at which the lock is renewed. It is shorter than the notice that another session
-    /// has to wait for.
+    /// Renewal interval of a maildrop lock. Shorter than the grace period that a competing session
+    /// must wait.
     pub maildrop_renewal: Duration,
-    /// Maximum time that a POP3 login waits for a maildrop that another session has locked. It
-    /// exceeds lease and notice: a client whose front end died is back before the lock is free, and
-    /// is let in. Clients wait for a minute or more.
+    /// Time that a POP3 login waits for a maildrop locked by another session. It exceeds the lease
+    /// plus the grace period, so a client that reconnects after its front end died gets in once the
+    /// lock expires. Clients wait a minute or more.
     pub maildrop_lock_timeout: Duration,
-    /// Maximum time in which a client must accept some of the data sent to it.
+    /// Write timeout: the client must accept some data within this time.
     pub write_timeout: Duration,
-    /// Maximum time to retry reading the rest of a message whose literal has begun, while the store
-    /// does not answer. After that the connection is closed, as the protocol has no other way to
-    /// report it.
+    /// Time limit for retrying a read while the store is unavailable in the middle of a literal.
+    /// The connection is then closed, because the protocol has no other way to report the error.
     pub literal_retry_timeout: Duration,
-    /// Interval of progress responses to a command that takes long. RFC 9585 §4 asks for some
-    /// seconds between two of them.
+    /// Interval of progress responses for long-running commands. RFC 9585 §4 recommends several
+    /// seconds.
     pub progress_interval: Duration,
 }
 
@@ -97,27 +99,27 @@ impl Default for MailAccessSettings {
             maildrop_renewal: MAILDROP_RENEWAL_INTERVAL,
             maildrop_lock_timeout: Duration::from_secs(21),
             write_timeout: Duration::from_secs(120),
-            // Longer than a shard usually is without a leader, and shorter than clients wait for
-            // the next byte.
+            // Longer than a typical leader failover, and shorter than clients' read timeouts.
             literal_retry_timeout: Duration::from_secs(90),
             progress_interval: Duration::from_secs(10),
         }
     }
 }
 
-/// Services and settings that all IMAP and POP3 sessions of a process share. A process has one
-/// instance: the store assumes that it has at most one POP3 session of an account at a time.
+/// Services and settings shared by all IMAP and POP3 sessions. There must be one instance per
+/// process, because the store assumes at most one POP3 session per account and process.
 pub struct MailAccessContext {
     pub(crate) store: Arc<dyn Mailstore>,
     pub(crate) directory: Arc<dyn AccountDirectory>,
     pub(crate) logins: LoginServices,
-    /// Pool for computations that would delay threads that serve sockets: preparing messages,
-    /// verifying search results.
+    /// Pool for work that would stall the I/O threads, such as preparing messages and verifying
+    /// search results.
     pub(crate) blocking_pool: BlockingPool,
     pub(crate) settings: MailAccessSettings,
-    /// Free memory for received messages, in KiB, out of [`MailAccessSettings::append_memory_max`].
+    /// Remaining memory budget for incoming messages in KiB, out of
+    /// [`MailAccessSettings::append_memory_max`].
     pub(crate) append_memory: Arc<Semaphore>,
-    /// Free memory for messages that searches read, in KiB.
+    /// Remaining memory budget in KiB for messages read by searches.
     pub(crate) search_memory: Arc<Semaphore>,
     pub(crate) sequence_maps: SequenceMapCache,
     pub(crate) received_dates: ReceivedDateCache,
@@ -128,11 +130,13 @@ pub struct MailAccessContext {
     /// 1939 §4).
     pub(crate) locked_maildrops: Mutex<HashSet<AccountId>>,
     trainer: OnceLock<JunkTrainer>,
+    proxy: OnceLock<Arc<dyn BackendProxy>>,
     shared_tables: OnceLock<Arc<dyn SharedTables>>,
 }
 
 impl MailAccessContext {
-    /// Returns the context for a store and a directory. Long computations run on `working`.
+    /// Creates the context for a mail store and an account directory. CPU-intensive work runs on
+    /// the given blocking pool.
     pub fn new(
         store: Arc<dyn Mailstore>,
         directory: Arc<dyn AccountDirectory>,
@@ -156,30 +160,46 @@ impl MailAccessContext {
             thread_cache: ThreadCache::default(),
             locked_maildrops: Mutex::default(),
             trainer: OnceLock::new(),
+            proxy: OnceLock::new(),
             shared_tables: OnceLock::new(),
         })
     }
 
-    /// Sets the trainer of the junk filter, which learns from what users do with their mail.
+    /// Sets the spam filter trainer, which learns from users' actions on their mail.
     pub fn set_trainer(&self, trainer: JunkTrainer) {
         // Only the first call has an effect.
         let _ = self.trainer.set(trainer);
     }
 
-    /// Trainer of the junk filter.
+    /// Spam filter trainer.
     pub(crate) fn trainer(&self) -> Option<&JunkTrainer> {
         self.trainer.get()
     }
 
-    /// Enables the sharing of mailboxes. The tables hold who shares mailboxes with whom.
+    /// Enables mailbox sharing. The tables record which accounts share mailboxes with which users.
     pub fn enable_sharing(&self, tables: Arc<dyn SharedTables>) {
         // Only the first call has an effect.
         let _ = self.shared_tables.set(tables);
     }
 
-    /// Tables that hold who shares mailboxes with whom.
+    /// Tables that record which accounts share mailboxes with which users.
     pub(crate) fn shared_tables(&self) -> Option<&dyn SharedTables> {
         self.shared_tables.get().map(|tables| &**tables)
+    }
+
+    /// Sets the proxy for users who live at a back end.
+    pub fn set_proxy(&self, proxy: Arc<dyn BackendProxy>) {
+        // Only the first call has an effect.
+        let _ = self.proxy.set(proxy);
+    }
+
+    /// Services for a login that is passed on to a back end.
+    pub(crate) fn forwarding(&self) -> ForwardingServices<'_> {
+        ForwardingServices {
+            proxy: self.proxy.get().map(|proxy| &**proxy),
+            logins: &self.logins,
+            directory: &*self.directory,
+        }
     }
 
     /// Context of a login.

@@ -1,5 +1,5 @@
-//! Reader of message details in pages, as those with huge headers take a quarter of a megabyte
-//! each.
+//! Reads message details in pages, because the details of a message with a huge header can take 256
+//! KB.
 
 use mailrook_store_api::{Mailstore, ParsedMessageDetail, StoreError, shard::MessageDetail};
 use mailrook_types::{AccountId, MailboxId, Uid, UidSet};
@@ -9,8 +9,7 @@ use crate::{
     uid_pages::uid_pages,
 };
 
-/// Reader of the details of a mailbox's messages, in ascending order of UIDs. Expunged messages are
-/// left out.
+/// Reads the details of a mailbox's messages in ascending UID order, skipping expunged messages.
 pub(crate) struct DetailPages {
     account: AccountId,
     mailbox: MailboxId,
@@ -20,8 +19,8 @@ pub(crate) struct DetailPages {
 }
 
 impl DetailPages {
-    /// Returns a reader of at most `page` messages at a time; the store returns fewer if their
-    /// details are long.
+    /// Creates a reader with pages of at most `page` messages. The store returns fewer if the
+    /// details are large.
     pub(crate) fn new(
         account: AccountId,
         mailbox: MailboxId,
@@ -36,7 +35,7 @@ impl DetailPages {
         }
     }
 
-    /// Reads the next page, which is not empty; `None` after the last.
+    /// Reads the next non-empty page; `None` after the last.
     pub(crate) async fn next(
         &mut self,
         store: &dyn Mailstore,
@@ -61,8 +60,6 @@ impl DetailPages {
 pub(crate) fn decode_detail(stored: &MessageDetail) -> Result<ParsedMessageDetail, StoreError> {
     ParsedMessageDetail::decode(&stored.detail).map_err(|error| {
         let uid = stored.uid;
-        StoreError::Internal(format!(
-            "the details of message {uid} cannot be read: {error}"
-        ))
+        StoreError::Internal(format!("cannot read the details of message {uid}: {error}"))
     })
 }

@@ -1,4 +1,4 @@
-//! Driver of IMAP sessions: reads commands and executes them one after the other.
+//! IMAP session loop: reads commands and executes them sequentially.
 
 use std::{io, sync::Arc};
 
@@ -27,15 +27,15 @@ use crate::{
     session::{ImapSession, SelectedMailbox},
 };
 
-/// Maximum time that a client may pause within a message of an APPEND, which takes memory that all
-/// sessions share. TCP gives up a lost peer after a similar time.
+/// Inactivity timeout within an APPEND message, which holds part of the shared memory budget. TCP
+/// gives up on a dead peer after a similar time.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Number of consecutive bad commands after which the client is disconnected. Dovecot allows 20 as
 /// well.
 const BAD_COMMANDS_MAX: u32 = 20;
 
-/// Runs one IMAP session to its end.
+/// Runs one IMAP session to completion.
 pub async fn serve_imap(client: MailClientConnection, context: Arc<MailAccessContext>) {
     let mut session = ImapSession::new(client, context);
     command::capability::greet(&mut session);
@@ -44,12 +44,18 @@ pub async fn serve_imap(client: MailClientConnection, context: Arc<MailAccessCon
     let end = tokio::select! {
         biased;
         end = with_stall_observer(observer, session.run()) => end,
-        // In the middle of a response no BYE can be sent.
+        // BYE cannot be sent in the middle of a response.
         () = overdue => {
             log_forced_close(&session.stream);
             return;
         }
     };
+    // Boxed, so that an idle session's future has no room for its end.
+    Box::pin(end_session(session, end)).await;
+}
+
+/// Closes the connection, or hands it to a back end.
+async fn end_session(mut session: ImapSession, end: Result<(), CommandError>) {
     match &end {
         Err(CommandError::CloseSession(reason)) => {
             session.send_untagged(ResponseStatus::Bye, None, reason)
@@ -61,10 +67,15 @@ pub async fn serve_imap(client: MailClientConnection, context: Arc<MailAccessCon
         _ => {}
     }
     match end {
+        Err(CommandError::Proxied(backend)) => {
+            let idle_timeout = session.context.settings.imap_idle_timeout;
+            let client = &session.client_info;
+            return client.relay(session.stream, backend, idle_timeout).await;
+        }
         Err(CommandError::Connection(error)) if error.kind() != io::ErrorKind::UnexpectedEof => {
             tracing::debug!(%error, "the connection failed");
         }
-        Err(failure) => tracing::debug!(?failure, "the session ends"),
+        Err(failure) => tracing::debug!(?failure, "closing the session"),
         Ok(()) => {}
     }
     session.stream.close().await;
@@ -103,8 +114,8 @@ impl ImapSession {
                 }
                 ImapFramerEvent::Command(TaggedCommand { tag, command }) => {
                     self.stream.consume(used);
-                    // Boxed, so that a waiting session does not take the memory of the largest
-                    // command.
+                    // Boxed, so that an idle session's future is not as large as that of the
+                    // largest command.
                     if Box::pin(self.execute_command(tag, command)).await? {
                         return Ok(());
                     }
@@ -135,9 +146,11 @@ impl ImapSession {
                     Box::pin(self.finish_append(append.take(), &tag)).await?;
                 }
                 ImapFramerEvent::Close(_) => {
-                    return Err(CommandError::CloseSession("too much of what was refused"));
+                    return Err(CommandError::CloseSession(
+                        "rejected command is too large to discard",
+                    ));
                 }
-                // The framer returns them only when IDLE or AUTHENTICATE expects them.
+                // The framer returns these events only when IDLE or AUTHENTICATE expects them.
                 ImapFramerEvent::Done | ImapFramerEvent::AuthResponse(_) => {
                     return Err(CommandError::CloseSession("internal error"));
                 }
@@ -145,7 +158,8 @@ impl ImapSession {
         }
     }
 
-    /// Waits until the client sends more, and reports changes meanwhile if it requested that.
+    /// Waits for more client input, sending change notifications in the meantime if the client
+    /// requested them.
     async fn await_more(&mut self, is_in_append: bool) -> Result<(), CommandError> {
         let idle_timeout = self.context.settings.imap_idle_timeout;
         if is_in_append {
@@ -157,7 +171,7 @@ impl ImapSession {
         }
     }
 
-    /// Executes IDLE, apart from the other commands, as a session may idle for days.
+    /// Executes IDLE. Kept separate from the other commands, because a session may idle for days.
     async fn idle(&mut self, tag: &Tag) -> Result<(), CommandError> {
         let name = ImapCommand::Idle.name();
         self.client_info.registration.begin_command(name);
@@ -167,7 +181,7 @@ impl ImapSession {
         Ok(())
     }
 
-    /// Answers bytes that are no valid command.
+    /// Responds to input that is not a valid command.
     fn reject(&mut self, tag: Option<&Tag>, error: &ParseError) -> Result<(), CommandError> {
         let status = error.response_status();
         if matches!(error, ParseError::SearchNotSaved(_))
@@ -242,7 +256,7 @@ impl ImapSession {
         Ok(())
     }
 
-    /// Answers an APPEND in progress; the rest of it is skipped.
+    /// Responds to an APPEND in progress and discards the rest of it.
     fn abort_append(&mut self, append: &mut Option<Box<AppendInProgress>>, reply: &TaggedResponse) {
         if let Some(append) = append.take() {
             self.framer.refuse_append();
@@ -291,22 +305,23 @@ impl ImapSession {
             let is_held = |selected: &SelectedMailbox| selected.mod_seq_before_expunges.is_some();
             let is_behind = result.is_err() || self.selected.as_deref().is_some_and(is_held);
             if self.enabled.qresync && is_behind {
-                // RFC 7162 §3.2: the client may have seen later MODSEQs, and would never ask for
-                // the expunges before them.
+                // RFC 7162 §3.2: the client may have seen higher MODSEQs, and would otherwise never
+                // ask for the expunges that precede them.
                 self.send_mod_seq();
             }
             if result.is_err() && matches!(reply.code, Some(ImapResponseCode::HighestModSeq(_))) {
-                // RFC 7162 §3.2.7: the client would assume that it knows all changes up to there.
+                // RFC 7162 §3.2.7: with this code, the client would assume that it knows all
+                // changes up to that MODSEQ.
                 reply.code = None;
             }
             match result {
                 // The command's own result stands; the remaining changes are sent with the next
                 // command.
                 Err(CommandError::Store(error)) => {
-                    tracing::warn!(%error, "mailbox changes could not be read; they are sent with a later command");
+                    tracing::warn!(%error, "cannot read mailbox changes; they will be sent with a later command");
                 }
-                // A client that does not learn of a completed change repeats it on its next
-                // connection.
+                // Report success first; otherwise the client would repeat the completed change on
+                // its next connection.
                 Err(end @ CommandError::CloseSession(_)) if has_changed => {
                     self.send_tagged(tag, &reply);
                     return Err(end);
@@ -320,7 +335,7 @@ impl ImapSession {
         Ok(())
     }
 
-    /// Refreshes the user's rights to the selected mailbox, unless the command does not concern it.
+    /// Refreshes the user's rights to the selected mailbox, if the command uses that mailbox.
     async fn refresh_rights_for(&mut self, command: &ImapCommand) -> Result<(), CommandError> {
         match command {
             ImapCommand::Logout
@@ -339,7 +354,7 @@ impl ImapSession {
         Ok(())
     }
 
-    /// Response to a failed command; or the error, if it ends the session.
+    /// Converts a command error to a response, or returns the error if it is fatal to the session.
     pub(crate) fn reply_to(&self, failure: CommandError) -> Result<TaggedResponse, CommandError> {
         match failure {
             CommandError::Refused(reply) => Ok(reply),
@@ -352,14 +367,15 @@ impl ImapSession {
     }
 }
 
-/// True if expunges may be reported at the end of a command; `None` if the command changes the
-/// session's state so that nothing can be reported.
+/// Returns whether expunges may be reported at the end of a command; `None` if the command changes
+/// the session state so that no updates can be sent.
 fn expunge_reporting(command: &ImapCommand) -> Option<ExpungeReporting> {
     match command {
-        // RFC 9051 §7.5.1: not for UID FETCH and similar commands, whose numbers are UIDs.
+        // RFC 9051 §7.5.1. The restriction does not apply to UID FETCH and the other UID commands.
         ImapCommand::Fetch(fetch) if !fetch.by_uid => Some(ExpungeReporting::Deferred),
         ImapCommand::Store(store) if !store.by_uid => Some(ExpungeReporting::Deferred),
-        // RFC 7162 §3.2.10.2: UID SEARCH as well, if its keys have sequence numbers.
+        // RFC 7162 §3.2.10.2: the restriction also applies to UID SEARCH if its keys contain
+        // sequence numbers.
         ImapCommand::Search(search)
         | ImapCommand::Sort(SortCommand { search, .. })
         | ImapCommand::Thread(ThreadCommand { search, .. })

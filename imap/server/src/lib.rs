@@ -1,19 +1,22 @@
 //! IMAP and POP3 sessions on a [`Mailstore`](mailrook_store_api::Mailstore).
 //!
-//! [`serve_imap`] and [`serve_pop3`] run one session each, to its end. All sessions share an
+//! [`serve_imap`] and [`serve_pop3`] each run one session to completion. All sessions share a
 //! [`MailAccessContext`].
 //!
-//! - `buffered_stream` has the connection: TLS, DEFLATE, and buffers that idle sessions do not
-//!   hold.
+//! - `buffered_stream` wraps the connection: TLS, DEFLATE, and buffers that are released while
+//!   idle.
 //! - `driver` reads commands and runs them; `command` has one file for each. `session` is the state
 //!   between commands, `sequence_map` the client's sequence numbers, and `notify` reports changes.
-//! - `pop3` has the POP3 sessions.
+//! - `pop3` implements POP3 sessions.
+//! - `backend_proxy` hands a session to a [`BackendProxy`] if its user lives elsewhere.
+//! - [`BufferedStream`] and [`ClientInfo`] are public because ManageSieve sessions use them too.
 //!
-//! *Architecture Invariant:* a session holds nothing that must last. All that was acknowledged is
-//! in the store, so that a session may end at any moment; and no client makes it hold more than
-//! named bounds.
+//! *Architecture Invariant:* a session holds no durable state. Everything acknowledged is in the
+//! store, so a session may end at any moment. No client can make a session's memory exceed named
+//! limits.
 
 mod account;
+mod backend_proxy;
 mod buffered_stream;
 mod changed_pages;
 mod client_info;
@@ -38,6 +41,13 @@ mod uid_pages;
 #[cfg(test)]
 mod tests;
 
+pub use backend_proxy::{
+    BackendProxy, BackendSession, ForwardingServices, PROXY_TTL, ProxiedClient, ProxiedProtocol,
+    RelayedClient,
+};
+pub use buffered_stream::BufferedStream;
+pub use client_info::{ClientInfo, InputError};
+pub use command_result::{end_reason_text, log_forced_close};
 pub use context::{MailAccessContext, MailAccessSettings, MailClientConnection};
 pub use driver::serve_imap;
 pub use pop3::serve_pop3;

@@ -1,7 +1,7 @@
 //! Wildcards of LIST (RFC 9051 §6.3.9): `*` matches anything, `%` anything within a level.
 //!
-//! Matching keeps a set of reached positions in the name, one bit each, and so handles 64 positions
-//! at a time. Its cost depends on the pattern's length alone, not on its wildcards.
+//! The matcher keeps a bit set of reachable positions in the name, and so processes 64 positions at
+//! a time. Its cost depends only on the pattern's length, not on its wildcards.
 
 use mailrook_types::MailboxName;
 
@@ -9,17 +9,17 @@ use mailrook_types::MailboxName;
 #[derive(Clone, Debug)]
 pub(crate) struct ListPattern {
     tokens: Vec<Token>,
-    /// Number of literal bytes in the pattern: no shorter name can match.
+    /// Number of literal bytes in the pattern: no shorter mailbox name can match.
     literals: usize,
-    /// Class of each byte, from 1; 0 for bytes that are not in the pattern.
+    /// Maps each byte in the pattern to a class number, starting at 1, and all other bytes to 0.
     classes: Box<[u8; 256]>,
-    /// Number of classes, which is that of different bytes in the pattern.
+    /// Number of classes: one per distinct byte in the pattern.
     class_count: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Token {
-    /// Byte of this class.
+    /// Literal byte, identified by its class number.
     Byte(u8),
     /// `*`
     Anything,
@@ -27,11 +27,11 @@ enum Token {
     WithinLevel,
 }
 
-/// Set of positions in a name, one bit each, including its end.
+/// Bit set of byte positions in a mailbox name, including the position after its last byte.
 type Positions = Vec<u64>;
 
 impl ListPattern {
-    /// Compiles a pattern, which follows the reference name.
+    /// Compiles a pattern that has already been joined with the reference name.
     pub(crate) fn new(pattern: &str) -> ListPattern {
         let mut classes = Box::new([0; 256]);
         let mut class_count = 0;
@@ -50,7 +50,7 @@ impl ListPattern {
                 }
             };
             match (tokens.last_mut(), token) {
-                // Consecutive wildcards have the effect of the strongest one.
+                // Consecutive wildcards collapse into the most general one.
                 (Some(Token::Anything), Token::Anything | Token::WithinLevel) => {}
                 (Some(Token::WithinLevel), Token::WithinLevel) => {}
                 (Some(last @ Token::WithinLevel), Token::Anything) => *last = Token::Anything,
@@ -66,8 +66,8 @@ impl ListPattern {
         }
     }
 
-    /// True if the pattern matches the name of an existing or possible mailbox. INBOX as the first
-    /// level matches in any case.
+    /// True if the pattern matches the mailbox name, whether or not the mailbox exists. A leading
+    /// INBOX level is case-insensitive.
     pub(crate) fn matches(&self, name: &str) -> bool {
         if self.literals > name.len() {
             return false;
@@ -92,8 +92,8 @@ impl ListPattern {
         has(&reached, name.len())
     }
 
-    /// Bit sets of the positions at which each class of bytes stands in the name; class 0 stands
-    /// for all bytes but the separator.
+    /// For each byte class, the bit set of its positions in the name. Class 0 represents every byte
+    /// except the separator.
     fn places(&self, name: &str, words: usize) -> Positions {
         let mut places = vec![0; (self.class_count + 1) * words];
         let mut mark = |class: u8, at: usize| {
@@ -117,7 +117,7 @@ impl ListPattern {
     }
 }
 
-/// Length of INBOX as the first level, or 0.
+/// Length of a leading INBOX level, or 0 if there is none.
 fn inbox_level(name: &str) -> usize {
     let first = name.split(MailboxName::SEPARATOR).next().unwrap_or(name);
     match first {
@@ -130,7 +130,8 @@ fn has(positions: &Positions, at: usize) -> bool {
     positions[at / 64] & (1 << (at % 64)) != 0
 }
 
-/// Moves each position past one byte, if it is one of `places`.
+/// Matches one byte: advances each reached position that is in `places`, and drops all other
+/// positions.
 fn advance_byte(reached: &mut Positions, places: &[u64]) {
     let mut carry = 0;
     for (word, places) in reached.iter_mut().zip(places) {
@@ -140,7 +141,7 @@ fn advance_byte(reached: &mut Positions, places: &[u64]) {
     }
 }
 
-/// Adds all positions after the first reached one.
+/// Matches `*`: adds all positions after the first reached one.
 fn advance_anything(reached: &mut Positions, last: usize) {
     let mut found = false;
     for word in reached.iter_mut() {
@@ -156,8 +157,8 @@ fn advance_anything(reached: &mut Positions, last: usize) {
     }
 }
 
-/// Extends each position to the end of its level. Adding a position to a level's one bits carries
-/// through all of them.
+/// Matches `%`: extends each reached position to the end of its hierarchy level. Adding a
+/// position's bit to the level's run of one bits carries through the whole run.
 fn advance_within_level(reached: &mut Positions, within: &[u64]) {
     let mut carry = false;
     for (word, &within) in reached.iter_mut().zip(within) {

@@ -1,5 +1,5 @@
-//! Unicode normalisation of mailbox names: "Entwürfe" from a Mac and from other systems is one
-//! mailbox.
+//! Unicode normalisation of mailbox names, so that "Entwürfe" is the same mailbox whether it comes
+//! from macOS or another platform.
 //!
 //! New names are normalised to NFC, as RFC 9051 §5.1 requires by RFC 5198. Existing mailboxes keep
 //! their names, and are found by either form.
@@ -23,15 +23,15 @@ pub(crate) fn to_nfc(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Returns the text with which all mailbox names begin that are equal to `text` or continue it after
-/// normalisation: its ASCII characters.
+/// Returns the leading ASCII characters of `text`: a prefix of every stored mailbox name that
+/// equals or starts with `text` after normalisation.
 pub(crate) fn stored_prefix(text: &str) -> &str {
-    // The Kelvin sign and two others are normalised to these, and may be stored as they are.
+    // The Kelvin sign and two other characters normalise to these, and may be stored unnormalised.
     let is_other = |c: char| !c.is_ascii() || matches!(c, 'K' | ';' | '`');
     &text[..text.find(is_other).unwrap_or(text.len())]
 }
 
-/// True if two names are equal after normalisation.
+/// True if two mailbox names are equal after NFC normalisation.
 pub(crate) fn is_same_in_nfc(one: &MailboxName, other: &MailboxName) -> bool {
     to_nfc(one.as_str()) == to_nfc(other.as_str())
 }
@@ -51,7 +51,7 @@ impl ImapSession {
         Ok(MailboxName::parse(&spelling(name.as_str(), &known))?)
     }
 
-    /// Normalises a new name as if the mailbox `besides` did not exist.
+    /// Normalises a new mailbox name as if the mailbox `besides` did not exist.
     pub(crate) async fn normalize_new_name_except(
         &mut self,
         account: AccountId,
@@ -92,8 +92,8 @@ impl ImapSession {
         }
     }
 
-    /// Returns at least those names that may be equal to `name` or to a level above it, if that is not
-    /// ASCII.
+    /// Returns a superset of the stored mailbox names that are equivalent to `name` or to one of
+    /// its non-ASCII ancestors.
     async fn names_like(
         &mut self,
         account: AccountId,
@@ -127,7 +127,7 @@ fn spelling(name: &str, known: &[MailboxName]) -> String {
         let is_above = rest.is_empty() || rest.starts_with(MailboxName::SEPARATOR);
         is_above.then_some((known.as_str(), rest))
     });
-    // The nearest existing level.
+    // Use the nearest existing ancestor.
     match above.min_by_key(|(_, rest)| rest.len()) {
         Some((known, rest)) => format!("{known}{rest}"),
         None => name.into_owned(),

@@ -1,4 +1,4 @@
-//! Reader of the message data that sorting and threading need: dates, sizes and texts, but no
+//! Reads the message data needed for sorting and threading: dates, sizes and header texts, but no
 //! bodies.
 
 use mailrook_store_api::{Mailstore, ParsedMessageDetail, shard::MessageIndexEntry};
@@ -14,21 +14,21 @@ use crate::{
 /// several pages.
 const PAGE: u32 = if cfg!(test) { 5 } else { 1_024 };
 
-/// Number of messages to process before other tasks may run: less than half a millisecond.
+/// Number of messages to process before yielding to other tasks: less than half a millisecond.
 pub(crate) const MESSAGES_PER_TURN: usize = 64;
 
-/// Fields to read of each message.
+/// Fields to read for each message.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SummaryFields {
-    /// Received date and size.
+    /// True to read the received date and size.
     pub(crate) entries: bool,
-    /// Sent date.
+    /// True to read the sent date.
     pub(crate) dates: bool,
-    /// Envelope.
+    /// True to read the envelope.
     pub(crate) texts: bool,
 }
 
-/// Data of a message, as far as requested.
+/// The requested fields of one message.
 #[derive(Debug)]
 pub(crate) struct MessageSummary {
     pub(crate) uid: Uid,
@@ -53,8 +53,7 @@ pub(crate) struct SummaryDetail {
 /// Account and mailbox.
 type MailboxLocation = (AccountId, MailboxId);
 
-/// Reader of the data of a mailbox's messages, in ascending order of UIDs. Expunged messages are
-/// left out.
+/// Reads message summaries from a mailbox in ascending UID order, skipping expunged messages.
 pub(crate) struct MessageSummaryPages {
     location: MailboxLocation,
     wants: SummaryFields,

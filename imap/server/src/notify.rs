@@ -1,5 +1,5 @@
-//! Reporting of changes in the selected mailbox: those of other sessions, and own changes whose
-//! responses follow from the mailbox's state (RFC 9051 §7.5, §5.5).
+//! Reports changes in the selected mailbox: changes by other sessions, and the session's own
+//! changes whose responses are derived from the mailbox state (RFC 9051 §7.5, §5.5).
 
 mod mailbox_updates;
 mod notifications;
@@ -20,12 +20,12 @@ use crate::{
     session::{EnabledExtensions, ImapSession, SelectedMailbox},
 };
 
-/// Pause before a watch is opened again after its back end has failed: an election takes a few
-/// hundred milliseconds.
+/// Delay before reopening an account's change watch after its back end has failed. A leader
+/// election takes a few hundred milliseconds.
 const WATCH_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// True if expunges may be reported: not during FETCH, STORE or SEARCH, whose sequence numbers
-/// would change their meaning (RFC 9051 §7.5.1).
+/// Controls whether expunges may be reported. They must be deferred during FETCH, STORE and SEARCH,
+/// because they would renumber the messages (RFC 9051 §7.5.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ExpungeReporting {
     Immediate,
@@ -70,7 +70,7 @@ impl ImapSession {
         if matches!(result, Err(CommandError::Store(_)))
             && let Some(selected) = &mut self.selected
         {
-            // Changes are read again then, as the watch has already signalled these.
+            // Drop the watch to force a re-read, because it has already signalled these changes.
             selected.watch = None;
         }
         result
@@ -105,7 +105,7 @@ impl ImapSession {
             if self.enabled.uses_vanished() {
                 self.writer().vanished(false, &expunged);
             } else {
-                // From the end, so that no sequence number changes before it is sent.
+                // Send in descending order, so that no sequence number shifts before it is sent.
                 for sequence in sequences.iter().rev() {
                     self.writer().expunge(sequence.get());
                     self.stream.flush_if_large().await?;
@@ -168,7 +168,7 @@ impl ImapSession {
         if let Some(notifications) = account.and_then(|account| account.notifications.as_mut()) {
             notifications.add_new_messages(&announced.difference(&own_arrived));
         }
-        // Last, so that changes that were not all sent are sent again.
+        // Update the state last, so that the changes are resent if sending was interrupted.
         selected.own_changes = Vec::new();
         selected.has_unreported_changes = false;
         selected.known_mod_seq = selected.known_mod_seq.max(updates.status.highest_modseq);
@@ -200,15 +200,16 @@ fn send_flags(
     fetch.finish();
 }
 
-/// Number of recent messages, for which unseen ones are counted. It is not known which session was
-/// notified of a message first; in that case it should count as recent (RFC 3501 §2.3.2).
+/// RECENT count, approximated by the number of unseen messages. The server does not track which
+/// session was notified of a message first, and RFC 3501 §2.3.2 says that such a message should
+/// count as recent.
 pub(crate) fn recent_count(status: &MailboxStatus) -> u32 {
     u32::try_from(status.unseen).unwrap_or(u32::MAX)
 }
 
-/// UIDs of the messages that arrive after `status` was read. A session must not add them to its map
-/// before the next report: that would send their flags as changed, and some clients take such a FETCH
-/// response for the answer to their command.
+/// UIDs of messages that arrive after `status` was read. A session must not add them to its
+/// sequence map before the next update: their flags would be reported as changed, and some clients
+/// mistake that FETCH response for the response to their own command.
 pub(crate) fn later_uids(status: &MailboxStatus) -> UidSet {
     UidSet::from_range(status.uid_next..=Uid::MAX)
 }
@@ -221,20 +222,22 @@ pub(crate) fn all_system_flags() -> SystemFlags {
 }
 
 impl SelectedMailbox {
-    /// Adds the new messages of a report of the changes up to `modseq`, which may yet break off.
+    /// Records the new messages announced by an update up to `modseq`, in case that update is
+    /// interrupted.
     fn announce(&mut self, arrived: &UidSet, modseq: ModSeq) {
         self.sequence_map.add(arrived);
         let (announced, _) = self.announced.get_or_insert((UidSet::new(), modseq));
         *announced = announced.union(arrived);
     }
 
-    /// True if the entry says only that the message has arrived, which the client was told.
+    /// True if the message is new, has already been announced to the client, and has not changed
+    /// since.
     fn is_announced(&self, entry: &MessageIndexEntry) -> bool {
         let announced = self.announced.as_ref();
         announced.is_some_and(|(uids, until)| entry.modseq <= *until && uids.contains(entry.uid))
     }
 
-    /// True if the watch has signalled a change, or is closed.
+    /// True if the account's change watch has fired, or is closed.
     fn is_stale(&mut self) -> bool {
         let Some(watch) = &mut self.watch else {
             return true;

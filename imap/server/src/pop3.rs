@@ -1,8 +1,9 @@
 //! POP3 sessions (RFC 1939, RFC 2449, RFC 2595, RFC 5034, RFC 6856).
 //!
-//! A session locks the maildrop, lists INBOX once, and removes the deleted messages at once at
-//! QUIT. `maildrop` has that list, `lock` the lock, `authorization` the commands before the login,
-//! `transaction` those after it, `retrieve` sends messages, and `pipeline` reads them ahead.
+//! A session locks the maildrop, lists INBOX once, and atomically removes the deleted messages at
+//! QUIT. `maildrop` holds the message list and `lock` the lock. `authorization` implements the
+//! commands before login and `transaction` those after it. `retrieve` sends messages, and
+//! `pipeline` reads ahead.
 
 mod authorization;
 mod lock;
@@ -10,6 +11,7 @@ mod maildrop;
 mod pipeline;
 mod retrieve;
 mod transaction;
+mod uidls;
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -25,7 +27,7 @@ pub(crate) use self::lock::WAIT_MAX as LOCK_WAIT_MAX;
 use self::maildrop::Maildrop;
 pub(crate) use self::maildrop::MaildropCache;
 use crate::{
-    MailAccessContext, MailClientConnection,
+    BackendSession, MailAccessContext, MailClientConnection,
     account::LoggedInAccount,
     buffered_stream::BufferedStream,
     client_info::{ClientInfo, InputError},
@@ -42,7 +44,7 @@ struct Pop3Session {
     framer: Pop3Framer,
     /// Name given by USER, until PASS.
     user: Option<String>,
-    /// Account and maildrop after the login. Boxed, as many sessions end before it.
+    /// Account and maildrop after login. Boxed, because many sessions never log in.
     transaction: Option<Box<TransactionState>>,
     client_info: ClientInfo,
 }
@@ -63,11 +65,14 @@ enum SessionEnd {
     Connection(io::Error),
     /// The client gets an error, and no message is removed.
     Refused(Pop3ResponseCode, &'static str),
-    /// The server stops, or an administrator ended the session; no message is removed.
+    /// The server is shutting down, or an administrator terminated the session. No message is
+    /// removed.
     Terminated(SessionEndReason),
-    /// Sending a message was interrupted. The client would take any further output for the rest of
-    /// it.
+    /// Sending a message was interrupted. The client would treat any further output as part of the
+    /// message.
     MessageInterrupted(StoreError),
+    /// A back end has accepted the login, which is answered, and serves the rest of the session.
+    Proxied(Box<dyn BackendSession>),
 }
 
 impl From<io::Error> for SessionEnd {
@@ -76,7 +81,7 @@ impl From<io::Error> for SessionEnd {
     }
 }
 
-/// Error reply: a response code, if one fits, and a text.
+/// Error reply: an optional response code and a text.
 struct ErrorReply {
     code: Option<Pop3ResponseCode>,
     text: &'static str,
@@ -92,28 +97,30 @@ impl ErrorReply {
         ErrorReply { code, text }
     }
 
-    /// Reply to an error of the store (RFC 3206 §4).
+    /// Maps a store error to a reply (RFC 3206 §4).
     fn from_store_error(error: &StoreError) -> ErrorReply {
         tracing::warn!(%error, "the store could not execute a command");
         match error {
             StoreError::Damaged(_) => ErrorReply::with_code(
                 Pop3ResponseCode::SysPerm,
-                "this is damaged on the server's disk; the administrator can restore it from a backup",
+                "the data is damaged on the server's disk; if this persists, the administrator can restore it from a backup",
             ),
-            StoreError::Internal(_) => {
-                ErrorReply::with_code(Pop3ResponseCode::SysPerm, "internal error, see the log")
-            }
+            StoreError::Internal(_) => ErrorReply::with_code(
+                Pop3ResponseCode::SysPerm,
+                "internal error, see the server log",
+            ),
             _ => ErrorReply::with_code(
                 Pop3ResponseCode::SysTemp,
-                "the mail store cannot be reached now, try again later",
+                "the mail store is temporarily unavailable, try again later",
             ),
         }
     }
 }
 
-/// Runs one POP3 session to its end.
+/// Runs one POP3 session to completion.
 pub async fn serve_pop3(client: MailClientConnection, context: Arc<MailAccessContext>) {
-    // A client that lost its network keeps the maildrop locked, also for itself when it is back.
+    // A client that loses its network would keep the maildrop locked, and lock itself out when it
+    // reconnects.
     let stream = &client.connection.stream;
     stream.give_up_silent_peer_after(context.settings.write_timeout);
     let mut session = Pop3Session::new(client, context);
@@ -123,7 +130,7 @@ pub async fn serve_pop3(client: MailClientConnection, context: Arc<MailAccessCon
     let end = tokio::select! {
         biased;
         end = with_stall_observer(observer, session.run()) => end,
-        // In the middle of a response no error can be sent.
+        // An error reply cannot be sent in the middle of a response.
         () = overdue => {
             log_forced_close(&session.stream);
             return;
@@ -131,6 +138,15 @@ pub async fn serve_pop3(client: MailClientConnection, context: Arc<MailAccessCon
     };
     match end {
         SessionEnd::Quit => {}
+        SessionEnd::Proxied(backend) => {
+            let idle_timeout = session.context.settings.pop3_idle_timeout;
+            let relay = Box::pin(
+                session
+                    .client_info
+                    .relay(session.stream, backend, idle_timeout),
+            );
+            return relay.await;
+        }
         SessionEnd::Connection(error) => tracing::debug!(%error, "the connection failed"),
         SessionEnd::Refused(code, text) => session.writer().err(Some(code), text),
         SessionEnd::Terminated(end_reason) => {
@@ -138,10 +154,10 @@ pub async fn serve_pop3(client: MailClientConnection, context: Arc<MailAccessCon
             session.writer().err(Some(Pop3ResponseCode::SysTemp), text);
         }
         SessionEnd::MessageInterrupted(error) => {
-            tracing::warn!(%error, "a message could not be read to its end; the connection is closed");
+            tracing::warn!(%error, "cannot read the rest of a message; closing the connection");
         }
     }
-    // Released before the client notices that the session is over.
+    // Release the lock before the client sees the session end.
     if let Some(open) = session.transaction.take() {
         open.maildrop.close().await;
     }
@@ -194,9 +210,9 @@ impl Pop3Session {
                 }
                 Pop3FramerEvent::Close => Err(SessionEnd::Refused(
                     Pop3ResponseCode::SysPerm,
-                    "this line does not end",
+                    "line too long",
                 )),
-                // The framer returns it only when AUTH expects it.
+                // The framer returns this event only when AUTH expects it.
                 Pop3FramerEvent::AuthResponse(_) => Err(SessionEnd::Refused(
                     Pop3ResponseCode::SysPerm,
                     "internal error",
@@ -216,8 +232,7 @@ impl Pop3Session {
         }
     }
 
-    /// Waits for the next event, at most for `max_wait`, and before the login at most until its
-    /// deadline.
+    /// Waits up to `max_wait` for the next event. Before login, the login deadline also applies.
     async fn event(&mut self, max_wait: Duration) -> Result<Pop3FramerEvent, SessionEnd> {
         loop {
             let (used, event) = self.framer.next(self.stream.input());
@@ -259,7 +274,7 @@ impl Pop3Session {
         if !command.is_permitted_in(self.state()) {
             let text = match self.state() {
                 Pop3State::Authorization => "log in first",
-                Pop3State::Transaction => "you have logged in already",
+                Pop3State::Transaction => "already logged in",
             };
             self.writer().err(None, text);
             return Ok(());
@@ -276,9 +291,9 @@ impl Pop3Session {
                 mechanism: None, ..
             } => self.mechanisms(),
             Pop3Command::Stls => self.stls().await?,
-            Pop3Command::Apop => self.writer().err(None, "APOP is not offered"),
-            Pop3Command::Utf8 => self.writer().ok("UTF-8 it is"),
-            Pop3Command::Lang => self.writer().err(None, "there is one language only"),
+            Pop3Command::Apop => self.writer().err(None, "APOP is not supported"),
+            Pop3Command::Utf8 => self.writer().ok("UTF-8 enabled"),
+            Pop3Command::Lang => self.writer().err(None, "only one language is supported"),
             Pop3Command::Quit => return Err(self.quit().await),
             Pop3Command::Noop => self.writer().ok(""),
             Pop3Command::Stat => self.stat(),

@@ -1,4 +1,4 @@
-//! Progress responses to commands that take long (RFC 9585), so that no system on the way drops the
+//! Progress responses for long-running commands (RFC 9585), so that middleboxes do not drop the
 //! connection as idle.
 
 use std::{
@@ -64,7 +64,7 @@ impl Progress {
             ImapResponseWriter::new(stream.output(), false).untagged(
                 ResponseStatus::Ok,
                 Some(&code),
-                "still at it",
+                "still in progress",
             );
             stream.flush().await?;
         }

@@ -1,25 +1,26 @@
-//! Map between sequence numbers and UIDs, as the client knows them.
+//! Maps between sequence numbers and UIDs, as known to the client.
 //!
-//! The map consists of pieces: a range of UIDs of any length, or a bitmap of 1,024 UIDs of which
-//! many were expunged. So a mailbox from which nothing was expunged is one piece, and each million
-//! UIDs take at most 170 KB, wherever the gaps are. Pieces are found by bisection. A change rewrites
-//! the pieces with its UIDs and corrects the counters of later ones. Copies share the bitmaps.
+//! The map is a list of pieces. Each is either a contiguous UID range of any length, or a bitmap
+//! for a block of 1,024 UIDs with many gaps. A mailbox without expunges is a single piece, and a
+//! million UIDs take at most 170 KB wherever the gaps are. Pieces are found by binary search. An
+//! update rewrites the affected pieces and adjusts the counters of later ones. Clones share the
+//! bitmaps.
 
 use std::sync::Arc;
 
 use mailrook_types::{Uid, UidSet};
 
-/// UIDs of a bitmap.
+/// Number of UIDs covered by one bitmap.
 const BLOCK_LEN: u32 = 1 << BLOCK_SHIFT;
 const BLOCK_SHIFT: u32 = 10;
 
-/// Ranges within a block above which a bitmap takes less memory.
+/// Number of ranges in a block above which a bitmap takes less memory.
 const RANGES_MAX: usize = 6;
 
 /// UIDs of the selected mailbox's messages, by the client's sequence numbers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SequenceMap {
-    /// Ascending and disjoint.
+    /// Disjoint UID ranges and bitmaps, in ascending order.
     pieces: Vec<Piece>,
 }
 
@@ -31,11 +32,11 @@ struct Piece {
     end: u32,
     /// Number of messages before the piece.
     before: u32,
-    /// Bitmap of the block that has the piece; `None` if all UIDs from start to end are in it.
+    /// Bitmap of the piece's block; `None` if the piece contains every UID from start to end.
     bits: Option<Arc<BlockBits>>,
 }
 
-/// Part of a piece without gaps.
+/// Run of consecutive UIDs within a piece of the sequence map.
 #[derive(Clone, Copy, Debug)]
 struct Run {
     start: u32,
@@ -62,7 +63,7 @@ impl SequenceMap {
             .map_or(0, |last| last.before + last.len())
     }
 
-    /// Memory that the map takes, in bytes. Bitmaps that it shares with others are included.
+    /// Memory used by the map in bytes, including bitmaps shared with other maps.
     pub(crate) fn memory_bytes(&self) -> usize {
         let bitmaps = self.pieces.iter().filter(|piece| piece.bits.is_some());
         self.pieces.capacity() * size_of::<Piece>() + bitmaps.count() * size_of::<BlockBits>()
@@ -73,14 +74,14 @@ impl SequenceMap {
         self.pieces.last().and_then(|last| Uid::new(last.end))
     }
 
-    /// Lowest UID from `uid` on.
+    /// Lowest UID that is greater than or equal to `uid`.
     pub(crate) fn first_from(&self, uid: Uid) -> Option<Uid> {
         let uid = uid.get();
         let at = self.pieces.partition_point(|piece| piece.end < uid);
         Uid::new(self.pieces.get(at)?.runs(uid).next()?.start)
     }
 
-    /// UID of a sequence number, which counts from 1.
+    /// UID of a one-based sequence number.
     pub(crate) fn uid(&self, sequence: u32) -> Option<Uid> {
         let index = sequence.checked_sub(1)?;
         let piece = &self.pieces[self.piece_of_index(index)?];
@@ -100,14 +101,14 @@ impl SequenceMap {
         uids_of(&self.pieces)
     }
 
-    /// Returns those of `uids` that are in the map.
+    /// Returns the UIDs in `uids` that are in the map.
     pub(crate) fn intersection(&self, uids: &UidSet) -> UidSet {
         let mut known = UidSet::new();
         self.each_overlap(uids, |run| insert(&mut known, run.start, run.end));
         known
     }
 
-    /// Sequence numbers of those of `uids` that are in the map.
+    /// Sequence numbers of the UIDs in `uids` that are in the map.
     pub(crate) fn sequence_numbers(&self, uids: &UidSet) -> UidSet {
         let mut sequences = UidSet::new();
         self.each_overlap(uids, |run| {
@@ -127,9 +128,9 @@ impl SequenceMap {
         uids
     }
 
-    /// Returns a range of UIDs for each range of sequence numbers, from the first message to the
-    /// last one. Unlike [`SequenceMap::uids_at`], it includes UIDs between them that the map does not
-    /// have, and costs nothing for each message.
+    /// Maps each range of sequence numbers to the UID range from its first to its last message.
+    /// Unlike [`SequenceMap::uids_at`], the result includes UIDs that are not in the map, and the
+    /// cost does not depend on the number of messages.
     pub(crate) fn spans_at(&self, sequences: &UidSet) -> UidSet {
         let mut spans = UidSet::new();
         for wanted in sequences.ranges() {
@@ -151,12 +152,14 @@ impl SequenceMap {
         self.edit(uids, UidSet::union);
     }
 
-    /// Replaces the pieces around `changed` by those of the changed set of their UIDs.
+    /// Applies `change` to the UIDs of the pieces that overlap `changed`, and rebuilds those
+    /// pieces.
     fn edit(&mut self, changed: &UidSet, change: fn(&UidSet, &UidSet) -> UidSet) {
         let (Some(first), Some(last)) = (changed.first(), changed.last()) else {
             return;
         };
-        // Whole blocks, so that their ranges are counted anew, and the range before, which may grow.
+        // Rebuild whole blocks, so that their ranges are recounted, and include the preceding
+        // range, which may grow.
         let (first, last) = (first_of_block(first.get()), last_of_block(last.get()));
         let is_before = |piece: &Piece| piece.end.saturating_add(1) < first;
         let from = self.pieces.partition_point(is_before);
@@ -183,7 +186,7 @@ impl SequenceMap {
         self.pieces.splice(from..to, changed.pieces);
     }
 
-    /// Adds a range of UIDs above all others.
+    /// Appends a range of UIDs, which must be higher than all UIDs in the map.
     fn push(&mut self, start: u32, end: u32) {
         let before = self.len();
         match self.pieces.last_mut() {
@@ -219,7 +222,7 @@ impl SequenceMap {
         }
     }
 
-    /// Replaces the ranges from `first` on, which begin in one block, by a bitmap.
+    /// Replaces the ranges from index `first` onwards, which all start in one block, with a bitmap.
     fn merge_ranges(&mut self, first: usize) {
         let ranges = self.pieces.split_off(first);
         let (start, before) = (ranges[0].start, ranges[0].before);
@@ -240,13 +243,13 @@ impl SequenceMap {
         }
     }
 
-    /// Index of the piece with the message at `index`, which counts from 0.
+    /// Index of the piece that contains the message at zero-based `index`.
     fn piece_of_index(&self, index: u32) -> Option<usize> {
         let after = self.pieces.partition_point(|piece| piece.before <= index);
         after.checked_sub(1)
     }
 
-    /// Calls `visit` for each common range of the map and `uids`.
+    /// Calls `visit` for each range in the intersection of the map and `uids`.
     fn each_overlap(&self, uids: &UidSet, mut visit: impl FnMut(Run)) {
         for wanted in uids.ranges() {
             self.each_run(wanted.start().get(), wanted.end().get(), &mut visit);
@@ -276,7 +279,7 @@ impl Piece {
         }
     }
 
-    /// UID with `index` smaller ones in the piece.
+    /// UID at zero-based position `index` in the piece.
     fn nth(&self, index: u32) -> Option<u32> {
         match &self.bits {
             None => Some(self.start + index).filter(|uid| *uid <= self.end),
@@ -284,7 +287,8 @@ impl Piece {
         }
     }
 
-    /// Runs of the piece from the UID `from` on; the first one begins there if it has that UID.
+    /// Runs of the piece at or after the UID `from`. If the piece contains `from`, the first run
+    /// starts there.
     fn runs(&self, from: u32) -> impl Iterator<Item = Run> + '_ {
         let mut next = self.next_member(from.max(self.start));
         let mut before = match (next, &self.bits) {
@@ -308,7 +312,7 @@ impl Piece {
         })
     }
 
-    /// First UID from `uid` on that is in the piece.
+    /// First UID in the piece that is greater than or equal to `uid`.
     fn next_member(&self, uid: u32) -> Option<u32> {
         match &self.bits {
             _ if uid > self.end => None,
@@ -318,12 +322,12 @@ impl Piece {
     }
 }
 
-/// UIDs of a block: bit `n % 64` of the `n / 64`-th number for the `n`-th one.
+/// Bitmap of a block's UIDs: the `n`-th UID is bit `n % 64` of word `n / 64`.
 #[derive(Clone, Debug, Default)]
 struct BlockBits([u64; (BLOCK_LEN / 64) as usize]);
 
 impl BlockBits {
-    /// Adds the UIDs from `start` to `end`, which are of one block.
+    /// Adds the UIDs from `start` to `end`, which must be in the same block.
     fn insert(&mut self, start: u32, end: u32) {
         let (start, end) = (start % BLOCK_LEN, end % BLOCK_LEN);
         for (word, bits) in (0..).step_by(64).zip(&mut self.0) {
@@ -345,7 +349,7 @@ impl BlockBits {
         whole + (self.0[word] & !(u64::MAX << bit)).count_ones()
     }
 
-    /// Position of the UID with `index` smaller ones.
+    /// Position of the set bit with zero-based rank `index`.
     fn nth(&self, mut index: u32) -> Option<u32> {
         for (word, bits) in (0..).step_by(64).zip(self.0) {
             if index < bits.count_ones() {
@@ -357,7 +361,7 @@ impl BlockBits {
         None
     }
 
-    /// First position from that of `uid` on that is in the set, or that is not.
+    /// First position at or after that of `uid` whose membership equals `is_member`.
     fn find(&self, uid: u32, is_member: bool) -> Option<u32> {
         let (first, bit) = place(uid);
         let mut mask = u64::MAX << bit;
@@ -372,7 +376,7 @@ impl BlockBits {
     }
 }
 
-/// Index of a UID's number in a bitmap, and of its bit there.
+/// Word index and bit index of a UID in a bitmap.
 fn place(uid: u32) -> (usize, u32) {
     ((uid % BLOCK_LEN / 64) as usize, uid % 64)
 }

@@ -1,7 +1,9 @@
-//! Cache of the UIDs of large mailboxes, as clients select the same mailbox again and again.
+//! Cache of the sequence maps of large mailboxes, because clients select the same mailbox
+//! repeatedly.
 //!
-//! A cached map is brought up to date by the few changes since then. So SELECT reads no more of a
-//! large mailbox than of a small one, and the sessions of a user share most of their maps.
+//! A cached map is updated incrementally from the changes since it was cached. SELECT therefore
+//! reads no more for a large mailbox than for a small one, and a user's sessions share most of
+//! their maps.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,25 +13,26 @@ use moka::sync::Cache;
 
 use crate::sequence_map::SequenceMap;
 
-/// Maximum memory of all cached maps: those of some hundred mailboxes of a million messages.
+/// Maximum total memory of cached sequence maps: a few hundred mailboxes of a million messages
+/// each.
 const CACHE_LEN_MAX: u64 = 32 << 20;
 
-/// Time for which an unused map is kept.
+/// Idle time after which a sequence map is evicted from the cache.
 const CACHE_IDLE: Duration = Duration::from_secs(30 * 60);
 
-/// UIDs that a mailbox must have assigned to be cached: the store reads fewer in less time than the
-/// changes. Small in tests.
+/// Minimum number of assigned UIDs for a mailbox to be cached. Below that, reading all UIDs is
+/// faster than reading the changes. Small in tests.
 const UIDS_MIN: u32 = if cfg!(test) { 8 } else { 16 << 10 };
 
 /// Maximum number of changed messages that are read to update a map: reading more of them would take
 /// longer than reading all UIDs.
 const CHANGES_MAX: u32 = if cfg!(test) { 4 } else { 256 };
 
-/// Cache of the process's maps. No UID of a mailbox is given twice.
+/// Per-process cache of sequence maps. Relies on UIDs never being reused.
 #[derive(Debug)]
 pub(crate) struct SequenceMapCache(Cache<(AccountId, MailboxId), Arc<CachedMap>>);
 
-/// Map of a mailbox, with all changes up to a MODSEQ.
+/// Cached sequence map of a mailbox, with all changes up to a MODSEQ.
 #[derive(Debug)]
 struct CachedMap {
     mod_seq: ModSeq,
@@ -47,8 +50,8 @@ impl Default for SequenceMapCache {
 }
 
 impl SequenceMapCache {
-    /// Returns the map of a mailbox with all changes up to `status`, and perhaps later ones; `None`
-    /// if the mailbox does not exist any more.
+    /// Returns the sequence map of a mailbox, including at least all changes up to `status`; `None`
+    /// if the mailbox no longer exists.
     pub(crate) async fn read(
         &self,
         store: &dyn Mailstore,
@@ -90,8 +93,8 @@ impl SequenceMapCache {
 }
 
 impl CachedMap {
-    /// Returns the map with all changes since; `None` if there are too many, or if it is not known
-    /// which messages were expunged.
+    /// Returns the map updated with all later changes; `None` if there are too many, or if the
+    /// expunge history is incomplete.
     async fn update(
         &self,
         store: &dyn Mailstore,

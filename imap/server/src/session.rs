@@ -18,7 +18,7 @@ use mailrook_types::{
 };
 
 use crate::{
-    MailAccessContext, MailClientConnection,
+    MailAccessContext, MailClientConnection, PROXY_TTL,
     account::LoggedInAccount,
     buffered_stream::BufferedStream,
     client_info::ClientInfo,
@@ -28,21 +28,23 @@ use crate::{
     shared_mailboxes::GuestAccess,
 };
 
-/// IMAP session. Its state (RFC 9051 §3) follows from its fields: no account, an account, a
+/// IMAP session. Its protocol state (RFC 9051 §3) is implied by whether it has an account and a
 /// selected mailbox.
 pub(crate) struct ImapSession {
     pub(crate) context: Arc<MailAccessContext>,
     pub(crate) stream: BufferedStream,
     pub(crate) framer: ImapFramer,
     pub(crate) account: Option<LoggedInAccount>,
-    /// True if all nodes supported access lists and annotations at the login.
+    /// True if all nodes supported ACLs and annotations at login time.
     pub(crate) has_sharing: bool,
-    /// Boxed, as most sessions of some clients never select a mailbox.
+    /// Selected mailbox. Boxed, because with some clients most sessions never select one.
     pub(crate) selected: Option<Box<SelectedMailbox>>,
     pub(crate) enabled: EnabledExtensions,
     pub(crate) client_info: ClientInfo,
     /// Number of consecutive commands that were answered with BAD.
     pub(crate) bad_commands: u32,
+    /// Number of proxies that the session may still pass, this one included.
+    pub(crate) proxy_ttl: u8,
 }
 
 /// Extensions that the client has enabled (RFC 9051 §6.3.1).
@@ -71,7 +73,7 @@ impl EnabledExtensions {
     }
 }
 
-/// State of the selected mailbox that the client knows.
+/// State of the selected mailbox as known to the client.
 pub(crate) struct SelectedMailbox {
     /// Account that the mailbox belongs to.
     pub(crate) account: AccountId,
@@ -82,35 +84,36 @@ pub(crate) struct SelectedMailbox {
     pub(crate) read_only: bool,
     /// Rights of the user: all, unless the mailbox is another user's.
     pub(crate) rights: Rights,
-    /// Access of the user as a guest; `None` in the user's own mailboxes.
+    /// The user's access to the owner's account; `None` for the user's own mailboxes.
     pub(crate) guest: Option<GuestAccess>,
-    /// Directory from which the domains of owner and user are read.
+    /// Directory used to look up the domains of the owner and the user.
     pub(crate) directory: Arc<dyn AccountDirectory>,
     /// Sequence numbers and UIDs of the messages that the client knows, including
     /// `unreported_expunges`.
     pub(crate) sequence_map: SequenceMap,
-    /// UID from which on new messages are expected: all lower ones are in the map, or expunged.
+    /// Lowest UID of messages not yet seen by this session. All lower UIDs are in the sequence map
+    /// or expunged.
     pub(crate) uid_next: Uid,
     /// Expunged messages that could not be reported yet.
     pub(crate) unreported_expunges: UidSet,
     /// Highest MODSEQ before the first unreported expunge.
     pub(crate) mod_seq_before_expunges: Option<ModSeq>,
-    /// MODSEQ up to which all changes are in the map.
+    /// MODSEQ up to which all changes are reflected in the sequence map.
     pub(crate) known_mod_seq: ModSeq,
-    /// MODSEQs of this session's changes whose results the client knows already; later than
-    /// `known_mod_seq`, ascending.
+    /// MODSEQs of this session's own changes whose results the client already knows. Ascending, and
+    /// all above `known_mod_seq`.
     pub(crate) own_changes: Vec<ModSeq>,
     /// True if a MODSEQ beyond `known_mod_seq` was sent, so that earlier changes must still be
     /// reported.
     pub(crate) has_unreported_changes: bool,
-    /// New messages of a report that is not complete, and the MODSEQ up to which they count as
-    /// unchanged.
+    /// New messages already announced by an interrupted mailbox update, and the MODSEQ up to which
+    /// they count as unchanged.
     pub(crate) announced: Option<(UidSet, ModSeq)>,
     /// Keywords that were sent to the client.
     pub(crate) known_keywords: Vec<Keyword>,
     /// Saved search result, `$` (RFC 9051 §6.4.4.1). It may contain expunged messages.
     pub(crate) saved_search: UidSet,
-    /// Watch on the account. `None` after its back end has gone.
+    /// Watch on the account; `None` after its back end has failed.
     pub(crate) watch: Option<AccountWatch>,
 }
 
@@ -122,8 +125,8 @@ impl SelectedMailbox {
 }
 
 impl SelectedMailbox {
-    /// UIDs of those messages of a command's set that the client knows. Sequence numbers beyond the
-    /// mailbox are an error (RFC 9051 §9, `seq-number`).
+    /// Resolves a command's set to the UIDs of messages known to the client. Sequence numbers
+    /// beyond the end of the mailbox are an error (RFC 9051 §9, `seq-number`).
     pub(crate) fn resolve(
         &self,
         set: &SequenceSet,
@@ -145,9 +148,9 @@ impl SelectedMailbox {
         })
     }
 
-    /// Ranges of UIDs that contain, of the messages that the client knows, exactly those of a
-    /// command's set. Other messages and gaps may lie between them. Unlike
-    /// [`SelectedMailbox::resolve`], it costs nothing for each message.
+    /// Resolves a command's set to UID ranges. Of the messages known to the client, the ranges
+    /// contain exactly those in the set, but they may also cover gaps and other messages. Unlike
+    /// [`SelectedMailbox::resolve`], the cost does not depend on the number of messages.
     pub(crate) fn resolve_spans(
         &self,
         set: &SequenceSet,
@@ -177,7 +180,8 @@ impl SelectedMailbox {
         self.known_mod_seq.min(held).max(ModSeq(1))
     }
 
-    /// Sends new keywords before the first message that has them (RFC 9051 §7.3.5).
+    /// Announces new keywords to the client before the first message that has them
+    /// (RFC 9051 §7.3.5).
     #[inline]
     pub(crate) fn send_new_keywords(
         &mut self,
@@ -199,8 +203,8 @@ impl SelectedMailbox {
         writer.flags(all_system_flags(), names);
     }
 
-    /// Forgets keywords that the mailbox has reclaimed, once the session knows more than a mailbox
-    /// can have.
+    /// Drops keywords that the mailbox has reclaimed, once the session holds more keywords than a
+    /// mailbox can have.
     pub(crate) fn forget_reclaimed_keywords(&mut self, of_mailbox: &[Keyword]) {
         if self.known_keywords.len() > KEYWORDS_MAX {
             self.known_keywords
@@ -208,21 +212,21 @@ impl SelectedMailbox {
         }
     }
 
-    /// Marks changes from `modseq` on as unreported, after the result of the client's own change
-    /// could not be sent. One of the next commands reports them.
+    /// Marks changes from `modseq` onwards as unreported, after the result of the client's own
+    /// change could not be sent. A later command reports them.
     pub(crate) fn repeat_changes_from(&mut self, modseq: ModSeq) {
         self.own_changes.retain(|own| *own != modseq);
         self.known_mod_seq = self.known_mod_seq.min(ModSeq(modseq.0.saturating_sub(1)));
-        // So that changes are read again.
+        // Drop the watch to force the changes to be read again.
         self.watch = None;
     }
 }
 
-/// Line that a command in progress expects.
+/// Client line received during IDLE or AUTHENTICATE.
 pub(crate) enum ClientLine {
     /// `DONE`
     Done,
-    /// The answer to a SASL challenge.
+    /// A SASL response.
     AuthResponse(Option<SecretBytes>),
     /// Any other line.
     Bad(ParseError),
@@ -243,11 +247,12 @@ impl ImapSession {
             enabled: EnabledExtensions::default(),
             client_info: client,
             bad_commands: 0,
+            proxy_ttl: PROXY_TTL,
             context,
         }
     }
 
-    /// Printer for responses.
+    /// Returns a response writer.
     pub(crate) fn writer(&mut self) -> ImapResponseWriter<'_> {
         ImapResponseWriter::new(self.stream.output(), self.enabled.uses_utf8())
     }
@@ -269,8 +274,8 @@ impl ImapSession {
             .ok_or_else(|| TaggedResponse::bad("log in first"))
     }
 
-    /// Fails before [`LEVEL_SHARING`](mailrook_store_api::shard::LEVEL_SHARING), as if the command
-    /// were unknown.
+    /// Fails as if the command were unknown when the feature level is below
+    /// [`LEVEL_SHARING`](mailrook_store_api::shard::LEVEL_SHARING).
     pub(crate) fn require_sharing(&mut self) -> Result<(), TaggedResponse> {
         self.account()?;
         match self.has_sharing {
@@ -325,8 +330,8 @@ impl ImapSession {
         }
     }
 
-    /// Sends the output and waits for input, at most for `max_wait`, and before the login at most
-    /// until its deadline.
+    /// Flushes the output and waits up to `max_wait` for input. Before login, the login deadline
+    /// also applies.
     pub(crate) async fn await_input(&mut self, max_wait: Duration) -> Result<(), CommandError> {
         let has_login = self.account.is_some();
         let input = self
@@ -335,8 +340,8 @@ impl ImapSession {
         Ok(input.await?)
     }
 
-    /// Returns the line that [`ImapFramer::expect_done`] or [`ImapFramer::expect_auth_response`]
-    /// announced, if it was received.
+    /// Returns the line expected after [`ImapFramer::expect_done`] or
+    /// [`ImapFramer::expect_auth_response`], if it has arrived.
     pub(crate) fn take_line(&mut self) -> Result<Option<ClientLine>, CommandError> {
         let (used, event) = self.framer.next(self.stream.input());
         let line = match event {
@@ -347,9 +352,11 @@ impl ImapSession {
             }
             Some(ImapFramerEvent::Bad { error, .. }) => Some(ClientLine::Bad(error)),
             Some(ImapFramerEvent::Close(_)) => {
-                return Err(CommandError::CloseSession("too much of what was refused"));
+                return Err(CommandError::CloseSession(
+                    "rejected command is too large to discard",
+                ));
             }
-            // The framer returns nothing else while it expects one of these.
+            // The framer returns no other event while it expects DONE or a SASL response.
             Some(_) => return Err(CommandError::CloseSession("internal error")),
         };
         self.stream.consume(used);

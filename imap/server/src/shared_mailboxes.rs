@@ -1,10 +1,10 @@
 //! Mailboxes that other users share (RFC 2342, RFC 4314), with names such as
 //! `Other Users/bob@example.org/Projects`.
 //!
-//! The session checks the user's rights by the mailbox's access list, which it reads from the
-//! owner's shard: with each command that names the mailbox, and for the selected one if it was last
-//! read more than [`RIGHTS_KEPT`] ago. A change of the list wakes all sessions that have the
-//! mailbox selected.
+//! The session checks the user's rights against the mailbox's ACL, which it reads from the owner's
+//! shard. It does so for every command that names the mailbox, and for the selected mailbox
+//! whenever the cached rights are older than [`RIGHTS_KEPT`]. An ACL change wakes all sessions that
+//! have the mailbox selected.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -12,9 +12,8 @@ use futures::{FutureExt, StreamExt, stream};
 use mailrook_imap_proto::response::ImapResponseCode;
 use mailrook_store_api::{
     AccountDirectory, Mailstore, ShareAudience, SharingOwners, StoreError,
-    meta::{AccountRecord, MetaAnswer, MetaQuery},
+    meta::AccountRecord,
     shard::{AclGrantee, MailboxRef, MailboxStatus, SharedMailbox, effective_rights},
-    unexpected_reply,
 };
 use mailrook_types::{AccountId, Address, Flags, MailboxId, MailboxName, Rights, SystemFlags};
 use tokio::time::Instant;
@@ -26,11 +25,10 @@ use crate::{
     session::{ImapSession, SelectedMailbox},
 };
 
-/// Prefix of the names of others' mailboxes: the words of RFC 2342's examples, which Cyrus uses as
-/// well.
+/// Namespace prefix for other users' mailboxes, as in the examples of RFC 2342 and in Cyrus.
 pub(crate) const OTHER_USERS: &str = "Other Users/";
 
-/// Rights of which any lets a user know that the mailbox exists (RFC 4314 §4, MYRIGHTS).
+/// Any of these rights allows a user to know that the mailbox exists (RFC 4314 §4, MYRIGHTS).
 pub(crate) const VISIBILITY_RIGHTS: Rights = Rights::LOOKUP
     .union(Rights::READ)
     .union(Rights::INSERT)
@@ -42,7 +40,8 @@ pub(crate) const VISIBILITY_RIGHTS: Rights = Rights::LOOKUP
 /// do.
 pub(crate) const REMOVAL_RIGHTS: Rights = Rights::DELETE_MESSAGES.union(Rights::EXPUNGE);
 
-/// Time for which a session that has the mailbox selected may use rights that were taken away.
+/// Time for which rights to the selected mailbox are cached, and thus remain usable after being
+/// revoked.
 const RIGHTS_KEPT: Duration = Duration::from_secs(1);
 
 /// Number of owners whose shared mailboxes are read in parallel. Each takes two calls, and LIST
@@ -54,26 +53,26 @@ const OWNERS_AT_ONCE: usize = 16;
 pub(crate) struct MailboxTarget {
     /// Account that the mailbox belongs to.
     pub(crate) owner: AccountId,
-    /// Name of the mailbox in that account.
+    /// Name of the mailbox in the owner's account.
     pub(crate) name: MailboxName,
-    /// Access of the user as a guest; `None` in the user's own mailboxes.
+    /// The user's access to the owner's account; `None` for the user's own mailboxes.
     pub(crate) guest: Option<GuestAccess>,
 }
 
-/// Access of a user to another account.
+/// Access of a user to another user's shared mailboxes.
 #[derive(Clone, Debug)]
 pub(crate) struct GuestAccess {
-    /// Prefix of the names of the owner's mailboxes.
+    /// Namespace prefix under which the user sees the owner's mailboxes.
     prefix: String,
     user: AccountId,
-    /// Subjects in the owner's access lists that the user matches.
+    /// Grantees in the owner's ACLs that apply to the user.
     subjects: Vec<AclGrantee>,
     /// Time at which the user's rights were last read.
     checked_at: Instant,
 }
 
 impl MailboxTarget {
-    /// Returns a mailbox of the user's own.
+    /// Returns a target in the user's own account.
     pub(crate) fn own(owner: AccountId, name: MailboxName) -> MailboxTarget {
         MailboxTarget {
             owner,
@@ -82,7 +81,7 @@ impl MailboxTarget {
         }
     }
 
-    /// Name of the mailbox for the client.
+    /// Mailbox name as the client sees it.
     pub(crate) fn client_name(&self) -> Result<MailboxName, CommandError> {
         match &self.guest {
             None => Ok(self.name.clone()),
@@ -113,8 +112,8 @@ impl MailboxTarget {
         Ok(rights)
     }
 
-    /// Fails unless the user has the `needed` rights to the mailbox of this id, whatever its name
-    /// is by now.
+    /// Fails unless the user has the `needed` rights to the mailbox with this id, regardless of its
+    /// current name.
     pub(crate) async fn require_rights_by_id(
         &self,
         store: &dyn Mailstore,
@@ -160,16 +159,16 @@ impl GuestAccess {
         }
     }
 
-    /// Refreshes the subjects that the user matches: one of the accounts may have moved to another
-    /// domain.
+    /// Refreshes the ACL grantees that apply to the user, because either account may have moved to
+    /// another domain.
     async fn refresh_subjects(
         &mut self,
         directory: &dyn AccountDirectory,
         owner: AccountId,
     ) -> Result<(), StoreError> {
         let (user, owner) = futures::try_join!(
-            account_by_id(directory, self.user),
-            account_by_id(directory, owner)
+            directory.account_by_id(self.user),
+            directory.account_by_id(owner)
         )?;
         self.subjects = match (user, owner) {
             (Some(user), Some(owner)) => subjects(&user, &owner),
@@ -197,7 +196,7 @@ impl GuestAccess {
     }
 }
 
-/// Subjects in an owner's access lists that a user matches.
+/// Grantees in an owner's ACLs that apply to a user.
 fn subjects(user: &AccountRecord, owner: &AccountRecord) -> Vec<AclGrantee> {
     let mut subjects = vec![AclGrantee::Account(user.id)];
     if owner.address.domain == user.address.domain {
@@ -224,11 +223,11 @@ pub(crate) fn require_rights(rights: Rights, needed: Rights) -> Result<(), Tagge
 }
 
 pub(crate) fn no_such_mailbox() -> TaggedResponse {
-    TaggedResponse::no("there is no such mailbox").with_code(ImapResponseCode::NonExistent)
+    TaggedResponse::no("no such mailbox").with_code(ImapResponseCode::NonExistent)
 }
 
 pub(crate) fn no_permission() -> TaggedResponse {
-    TaggedResponse::no("the owner of the mailbox has not given you the right to do this")
+    TaggedResponse::no("permission denied: the mailbox owner has not granted you this right")
         .with_code(ImapResponseCode::NoPerm)
 }
 
@@ -270,22 +269,12 @@ fn parse_shared_name(name: &str) -> Option<(Address, &str)> {
     Some((owner, &name[end + 1..]))
 }
 
-/// Reads the account of this id; `None` if it was removed.
-pub(crate) async fn account_by_id(
-    directory: &dyn AccountDirectory,
-    id: AccountId,
-) -> Result<Option<Box<AccountRecord>>, StoreError> {
-    match directory.query(MetaQuery::AccountById(id)).await? {
-        MetaAnswer::Account(account) => Ok(account),
-        other => Err(unexpected_reply(&other)),
-    }
-}
-
 impl ImapSession {
-    /// Resolves the name of a mailbox to its owner and its name there.
+    /// Resolves a mailbox name to the owner and the name within the owner's account.
     ///
-    /// A user's own mailbox with such a name, for example from another server, comes first. A name
-    /// whose owner is no user here is the user's own as well.
+    /// If the user's own account has a mailbox with that exact name, for example one migrated from
+    /// another server, it takes precedence. A name whose owner part is not a local user also refers
+    /// to the user's own account.
     pub(crate) async fn resolve_target(
         &mut self,
         name: &str,
@@ -314,8 +303,8 @@ impl ImapSession {
         })
     }
 
-    /// Resolves a name like [`ImapSession::resolve_target`]. If the mailbox exists and the user may
-    /// know of it, the result has its stored name, which may be normalised differently.
+    /// Resolves a name like [`ImapSession::resolve_target`]. If the mailbox exists and is visible
+    /// to the user, the result has its stored name, which may be normalised differently.
     pub(crate) async fn resolve_existing_target(
         &mut self,
         name: &str,
@@ -354,7 +343,8 @@ impl ImapSession {
         )
     }
 
-    /// Lists others' mailboxes to which the user has any right, by owner, each in ascending order.
+    /// Lists other users' mailboxes to which the user has any right, grouped by owner and sorted
+    /// within each group.
     pub(crate) async fn list_shared_mailboxes(
         &mut self,
     ) -> Result<Vec<AccessibleMailbox>, CommandError> {
@@ -396,7 +386,7 @@ impl ImapSession {
             if !idle.is_empty()
                 && let Err(error) = sharers.remove_idle_owners(tables, &idle).await
             {
-                tracing::debug!(%error, "accounts that no longer share mailboxes could not be removed from the index");
+                tracing::debug!(%error, "cannot remove stale owners from the shared mailbox index");
             }
         }
         Ok(found)
@@ -414,9 +404,8 @@ impl ImapSession {
     /// Reads the user's account again, as its address may have changed since the login.
     async fn own_record(&mut self) -> Result<Arc<AccountRecord>, CommandError> {
         let id = self.account()?.id;
-        let record = account_by_id(&*self.context.directory, id).await?;
-        let missing =
-            || StoreError::Unavailable("the directory does not have the account".to_owned());
+        let record = self.context.directory.account_by_id(id).await?;
+        let missing = || StoreError::Unavailable("account not found in the directory".to_owned());
         Ok(record.map(Arc::from).ok_or_else(missing)?)
     }
 
@@ -430,8 +419,8 @@ impl ImapSession {
 }
 
 impl SelectedMailbox {
-    /// Refreshes the user's rights, unless that was done just now. Without the right to read, the
-    /// session ends as if the mailbox were deleted.
+    /// Refreshes the user's rights unless they were checked recently. If the read right has been
+    /// revoked, the session is closed as if the mailbox had been deleted.
     pub(crate) async fn refresh_rights(
         &mut self,
         store: &dyn Mailstore,
@@ -451,7 +440,7 @@ impl SelectedMailbox {
         match self.rights.contains(Rights::READ) {
             true => Ok(()),
             false => Err(CommandError::CloseSession(
-                "the selected mailbox is not shared with you any more",
+                "the selected mailbox is no longer shared with you",
             )),
         }
     }
@@ -463,7 +452,7 @@ async fn shared_by_id(
     user: Arc<AccountRecord>,
     owner: AccountId,
 ) -> Result<Vec<AccessibleMailbox>, StoreError> {
-    match account_by_id(&*context.directory, owner).await? {
+    match context.directory.account_by_id(owner).await? {
         Some(owner) => shared_by(&*context.store, &user, &owner).await,
         None => Ok(Vec::new()),
     }

@@ -1,4 +1,4 @@
-//! Reader of message bodies that continues after a failure of the back end.
+//! Reads message bodies, retrying across back-end failures.
 
 use std::{borrow::Cow, ops::Range, time::Duration};
 
@@ -28,16 +28,17 @@ pub(crate) struct StoredBody<'s> {
     pub(crate) hash: BlobHash,
 }
 
-/// Pause before a failed read is repeated. Most failures take a while themselves, but some occur at
-/// once.
+/// Delay before retrying a failed read. Most failures are slow anyway, but some are immediate.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 impl StoredBody<'_> {
-    /// Reads bytes from the start of a range that is not empty: at least one, and perhaps not all.
+    /// Reads from the start of a non-empty range. Returns at least one byte, but possibly less than
+    /// the whole range.
     ///
-    /// `retry_timeout` is the time for which an unavailable store is asked again, beyond the time of the
-    /// calls themselves. It is zero where the client can be told to try again later; within a
-    /// literal the only alternative is to close the connection.
+    /// `retry_timeout` is the time, from the first attempt, during which a read is retried while
+    /// the store is unavailable; it does not cut a running call short. It is zero when a temporary
+    /// failure can be returned to the client; inside a literal, the only alternative to retrying is
+    /// closing the connection.
     pub(crate) async fn read(
         self,
         range: Range<u32>,
@@ -51,11 +52,11 @@ impl StoredBody<'_> {
                 .read(self.store, account, hash, range.clone());
             match read.await {
                 Ok(bytes) if bytes.is_empty() => return Err(self.truncated_error()),
-                // A back end that died has a successor soon, so that the client need not notice.
+                // Failover is quick, so a retry can hide the failure from the client.
                 Err(StoreError::Unavailable(cause)) if begun.elapsed() < retry_timeout => {
                     tracing::debug!(
                         cause,
-                        "the store is unavailable; trying again to read a message that is being sent"
+                        "the store is unavailable while sending a message; retrying the read"
                     );
                     sleep(RETRY_PAUSE).await;
                 }
@@ -79,6 +80,9 @@ impl StoredBody<'_> {
     }
 
     fn truncated_error(self) -> StoreError {
-        StoreError::Internal(format!("the body {} ends before its size", self.hash))
+        StoreError::Internal(format!(
+            "body {} is shorter than its recorded size",
+            self.hash
+        ))
     }
 }

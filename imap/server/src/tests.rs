@@ -1,5 +1,6 @@
 //! Tests of whole sessions on the in-memory store.
 
+mod adopted;
 mod rig;
 
 mod append;

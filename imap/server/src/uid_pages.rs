@@ -1,5 +1,4 @@
-//! Splitting of a set of UIDs into pages, so that no query or answer of the store is as large as a
-//! mailbox.
+//! Splits a UID set into pages, so that no store request or response grows with the mailbox size.
 
 use mailrook_types::{Uid, UidSet};
 

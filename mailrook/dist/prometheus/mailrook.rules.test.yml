@@ -18,9 +18,9 @@ tests:
         exp_alerts:
           - exp_labels: { job: mailrook, instance: n1, severity: critical }
             exp_annotations:
-              summary: "n1 does not answer scrapes"
+              summary: "n1 does not respond to scrapes"
 
-  - name: a dead node is missed by the others
+  - name: other nodes report a dead node as unreachable
     interval: 1m
     input_series:
       - series: 'mailrook_cluster_node_up{job="mailrook", instance="n1", node="n3"}'
@@ -39,7 +39,7 @@ tests:
             exp_annotations:
               summary: "Other nodes cannot reach n3"
 
-  - name: a restart is quiet, a lasting failure is not
+  - name: a restart does not alert, a lasting failure does
     interval: 1m
     input_series:
       - series: 'mailrook_ready{job="mailrook", instance="n1"}'
@@ -52,7 +52,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: mailrook, instance: n1, severity: critical }
             exp_annotations:
-              summary: "n1 neither accepts nor serves mail; `mailrook status` there says why"
+              summary: "n1 is not ready to accept or serve mail; run `mailrook status` on it for the reason"
 
   - name: missing replicas
     interval: 1m
@@ -86,7 +86,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: mailrook, subsystem: backup, severity: warning }
             exp_annotations:
-              summary: "Problem in the subsystem backup; `mailrook status` has the details"
+              summary: "Problem in the backup subsystem; run `mailrook status` for details"
 
   - name: little free space
     interval: 1m
@@ -131,7 +131,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: mailrook, instance: n1, severity: warning }
             exp_annotations:
-              summary: "n1 accepts mail without all spam checks; check its DNS resolver"
+              summary: "n1 accepts mail with some spam checks skipped; check its DNS resolver"
 
   - name: commands time out
     interval: 1m
@@ -146,12 +146,12 @@ tests:
         exp_alerts:
           - exp_labels: { job: mailrook, instance: n1, severity: warning }
             exp_annotations:
-              summary: "Commands of clients at n1 timed out in the store"
+              summary: "Client commands on n1 timed out in the store"
 
   - name: a bounce fails
     interval: 1m
     input_series:
-      - series: 'mailrook_outgoing_report_faults_total{job="mailrook", instance="n1"}'
+      - series: 'mailrook_outgoing_bounce_errors_total{job="mailrook", instance="n1"}'
         values: 0x5 1x5
     alert_rule_test:
       - alertname: MailrookBounceFailed

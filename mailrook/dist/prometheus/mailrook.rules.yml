@@ -9,7 +9,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} does not answer scrapes"
+          summary: "{{ $labels.instance }} does not respond to scrapes"
 
       - alert: MailrookNotReady
         expr: mailrook_ready == 0
@@ -17,7 +17,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} neither accepts nor serves mail; `mailrook status` there says why"
+          summary: "{{ $labels.instance }} is not ready to accept or serve mail; run `mailrook status` on it for the reason"
 
       - alert: MailrookNodeUnreachable
         expr: min by (job, node) (mailrook_cluster_node_up) == 0
@@ -35,12 +35,12 @@ groups:
         annotations:
           summary: "{{ $value }} shards have too few replicas"
 
-      # Everything that `mailrook status` lists. The severity is the metric's.
+      # Everything that `mailrook status` lists. The severity label comes from the metric.
       - alert: MailrookProblem
         expr: max by (job, subsystem, severity) (mailrook_problems) > 0
         for: 5m
         annotations:
-          summary: "Problem in the subsystem {{ $labels.subsystem }}; `mailrook status` has the details"
+          summary: "Problem in the {{ $labels.subsystem }} subsystem; run `mailrook status` for details"
 
       - alert: MailrookDiskLow
         expr: mailrook_disk_free_bytes < 5e9
@@ -65,17 +65,17 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} accepts mail without all spam checks; check its DNS resolver"
+          summary: "{{ $labels.instance }} accepts mail with some spam checks skipped; check its DNS resolver"
 
       - alert: MailrookStoreTimeouts
         expr: sum by (job, instance) (increase(mailrook_sessions_given_up_total[10m])) > 0
         labels:
           severity: warning
         annotations:
-          summary: "Commands of clients at {{ $labels.instance }} timed out in the store"
+          summary: "Client commands on {{ $labels.instance }} timed out in the store"
 
       - alert: MailrookBounceFailed
-        expr: increase(mailrook_outgoing_report_faults_total[1d]) > 0
+        expr: increase(mailrook_outgoing_bounce_errors_total[1d]) > 0
         labels:
           severity: warning
         annotations:

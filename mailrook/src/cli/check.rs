@@ -1,23 +1,20 @@
-//! `mailrook config check`: tests whether a server can work with the configuration, as the user
-//! that it runs as.
+//! `mailrook config check`: validates the configuration as the user that the server runs as.
 
 use std::{fs::File, path::Path};
 
 use mailrook_admin_cli::list_domains;
 use mailrook_config::{Config, MailRouteDomain};
 use mailrook_net::CertificateExpiry;
+use mailrook_privileges::{self as privileges, UnixIdentity};
 use mailrook_types::{NodeRole, Timestamp};
 
 use super::{CliError, Context};
-use crate::{
-    privileges::{self, UnixIdentity},
-    tls,
-};
+use crate::tls;
 
 /// Hint for files that the server's user cannot read, such as certbot's.
 const HELP: &str = "see docs/certificates.md";
 
-/// Checks the files that a start needs. As root, this process changes to the server's user first.
+/// Checks the files needed at startup. When run as root, switches to the server's user first.
 pub fn check(file: &Path, config: &Config, context: &Context) -> Result<(), CliError> {
     privileges::check_is_directory(&config.data_dir).map_err(CliError::Refused)?;
     check_files(config).map_err(CliError::Refused)?;
@@ -27,7 +24,7 @@ pub fn check(file: &Path, config: &Config, context: &Context) -> Result<(), CliE
         let fails = |why: String| {
             let name = user.name();
             CliError::Refused(format!(
-                "the server runs as the user {name}, for whom this fails: {why}"
+                "the check fails for the server's user, {name}: {why}"
             ))
         };
         // A reload reads the configuration again.
@@ -48,7 +45,8 @@ pub fn check(file: &Path, config: &Config, context: &Context) -> Result<(), CliE
     Ok(())
 }
 
-/// Warns of routes for local domains. Only a running server knows those; `doctor` checks it, too.
+/// Warns about routes for local domains, which are never used. Needs a running server, which knows
+/// the domains. `doctor` checks this too.
 fn warn_of_unused_routes(file: &Path, config: &Config, context: &Context) {
     let routes = config.outgoing.route.iter();
     let routed: Vec<&str> = routes
@@ -71,8 +69,8 @@ fn warn_of_unused_routes(file: &Path, config: &Config, context: &Context) {
     }
 }
 
-/// User that a server started by root changes to. Without `user` in the configuration, systemd may
-/// have chosen it: then it is the owner of the data directory.
+/// User that a server started as root switches to. Without `user` in the configuration, systemd may
+/// set the user, so the owner of the data directory is used.
 fn served_as(config: &Config) -> Result<Option<UnixIdentity>, CliError> {
     if !privileges::is_root() {
         return Ok(None);
@@ -118,7 +116,7 @@ fn expired(certificate: &CertificateExpiry) -> Option<String> {
     let expires = Timestamp::from_secs(expires);
     (expires <= Timestamp::now()).then(|| {
         format!(
-            "the certificate {} has expired at {}: clients do not connect",
+            "the certificate {} expired at {}: clients cannot connect",
             certificate.name,
             expires.rfc3339()
         )

@@ -1,38 +1,49 @@
-//! `mailrook cluster …` and `mailrook node …`: the commands that need no running server. The others
-//! are in [`mailrook_admin_cli`].
-
-use std::io::{self, BufRead, Read};
+//! `mailrook cluster …` and `mailrook node …`: the commands that need no running server. Those that
+//! need one are in [`mailrook_admin_cli`].
 
 use clap::Subcommand;
 use mailrook_admin_cli::{self as admin_cli, CliError, Context};
 use mailrook_cluster::Node;
 use mailrook_config::Config;
 use mailrook_control::{FEATURE_LEVELS, JoinClusterError, NodeCredentialFiles, join_cluster};
-use mailrook_transport::JoinToken;
+use mailrook_privileges::{self as privileges, UnixIdentity};
+use mailrook_setup::read_token;
 use mailrook_types::NodeRole;
 use serde_json::json;
-use zeroize::Zeroizing;
 
 use super::recover::{self, RecoverArguments};
-use crate::{
-    privileges::{self, UnixIdentity},
-    server::{cluster_dir, member, store_dir},
-};
+use crate::server::member;
 
 /// Commands for the whole cluster.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Make a new cluster, with this machine as its first node
+    /// Create a new cluster with this machine as its first node
     #[command(
-        after_help = "Example:\n  mailrook cluster init\n  mailrook serve\n\nTo be said once, on one machine; further ones say `mailrook node join`. The data directory must be new."
+        after_help = "Example:\n  mailrook cluster init\n  mailrook serve\n\nRun this once, on one machine; \
+         run `mailrook node join` on the others. The data directory must be new."
     )]
     Init,
-    /// Commands that a running server carries out.
+    /// Commands handled by a running server.
     #[command(flatten)]
     Running(admin_cli::ClusterCommand),
-    /// Bring shards back that lost most of their copies for good, from this machine's copy alone
+    /// Recover shards that have permanently lost their quorum, using only the replicas on this
+    /// machine
     #[command(
-        after_help = "Examples:\n  mailrook cluster recover                         what this machine has; changes nothing\n  mailrook cluster recover --shards 3,5\n  mailrook cluster recover --all\n\nThe last resort, when most nodes of a shard are lost with their disks. THIS MAY LOSE MAIL: what was acknowledged after\nthis copy's last entry is gone, and nobody can say what it was.\n\n1. Stop the server here, and on every other machine that has copies. Lost ones must not come back meanwhile.\n2. Run it without arguments on each machine that is left, and choose the one whose copy goes furthest: the highest term,\n   and within it the highest entry. Recover a shard on one machine only.\n3. Run it there for the shards that lack a quorum, then start the server here first, and then the others: what they hold\n   of these shards is put aside (quarantine/ in the data directory) and they are filled anew.\n4. `mailrook node replace NAME` for each node that is lost; let new ones join.\n\nLimits: it works on a stopped server alone. Two machines that come back together, without this one, still have a\nmajority of three among themselves and would serve what is old until they reach it: start this one first.\nUIDs and MODSEQs that may have been given in what is lost are left out: the next ones are far above them."
+        after_help = "Examples:\n  mailrook cluster recover                         list the local replicas; \
+         changes nothing\n  mailrook cluster recover --shards 3,5\n  mailrook cluster recover \
+         --all\n\nA last resort for shards that have permanently lost their quorum. THIS MAY LOSE \
+         MAIL: everything acknowledged after\nthe local replica's last entry is lost, and there \
+         is no way to list it.\n\n1. Stop the server on every machine that has replicas, \
+         including this one. Lost nodes must not restart during recovery.\n2. Run this command \
+         without arguments on each surviving machine. Choose the most up-to-date replica: highest \
+         term,\n   then highest entry. Recover each shard on one machine only.\n3. On that \
+         machine, run the command for the shards without a quorum. Start its server first, then \
+         the others. They\n   move their replicas of these shards to quarantine/ in the data \
+         directory and rebuild them.\n4. Run `mailrook node replace NAME` for each lost node, and \
+         add new nodes.\n\nThe server must be stopped. Start the recovered node first: two old \
+         nodes that restart without it still form a quorum\nof three, and would serve stale data \
+         until they reach it.\nNew UIDs and MODSEQs skip far ahead, so that values assigned in \
+         the lost entries are not reused."
     )]
     Recover(RecoverArguments),
 }
@@ -40,15 +51,20 @@ pub enum ClusterCommand {
 /// Commands for the cluster's nodes.
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {
-    /// Have this machine join a cluster
+    /// Add this machine to an existing cluster
     #[command(
-        after_help = "Examples:\n  mailrook node join -\n  mailrook node join mrj1.…\n\nThe data directory must be new. A member prints the token: `mailrook node token`. With - it is read from standard input,\nand does not show in the list of processes. Then start the server. Ends with 3 if no member can be reached.\nA machine whose roles in the configuration leave out \"store\" joins without one: it serves clients, and gets no copies."
+        after_help = "Examples:\n  mailrook node join -\n  mailrook node join mrj1.…\n\nRun `mailrook node \
+         token` on a cluster member to get the token. With -, the token is read from standard \
+         input and does\nnot appear in the process list. The data directory must be new. Start \
+         the server after joining.\nExits with status 3 if no member is reachable.\nA node \
+         without \"store\" in its configured roles joins as a front end: it serves clients and \
+         holds no replicas."
     )]
     Join {
-        /// Token that a member printed; - reads it from standard input
+        /// Join token from `mailrook node token`; - reads it from standard input
         token: String,
     },
-    /// Commands that a running server carries out.
+    /// Commands handled by a running server.
     #[command(flatten)]
     Running(admin_cli::NodeCommand),
 }
@@ -70,14 +86,14 @@ pub fn run_node(command: NodeCommand, context: &Context) -> Result<(), CliError>
     }
 }
 
-/// Reads the configuration for a cluster member, and makes the data directory for the server's
+/// Reads the configuration of a cluster member, and creates the data directory for the server's
 /// user.
 pub(super) fn prepare(context: &Context) -> Result<Config, CliError> {
     let config = context.config()?;
     if config.cluster.listen.is_empty() {
         let text = format!(
-            "the configuration has no [cluster] listen: say where the other nodes reach this one, as in\n\n[cluster]\n\
-             listen = [\"10.0.0.1:7424\"]\nname = \"{}\"",
+            "[cluster] listen is not configured: set the address that other nodes connect to, for \
+             example\n\n[cluster]\nlisten = [\"10.0.0.1:7424\"]\nname = \"{}\"",
             config.cluster.name
         );
         return Err(CliError::Refused(text));
@@ -86,12 +102,12 @@ pub(super) fn prepare(context: &Context) -> Result<Config, CliError> {
     Ok(config)
 }
 
-/// Makes the data directory for the server's user, and becomes that user.
+/// Creates the data directory for the server's user, and switches to that user.
 pub(super) fn prepare_data_dir(config: &Config) -> Result<(), CliError> {
     let identity = UnixIdentity::find(config.user.as_deref()).map_err(CliError::Refused)?;
     let at_fault = |error| {
         CliError::Refused(format!(
-            "cannot make the data directory {}: {error}",
+            "cannot create the data directory {}: {error}",
             config.data_dir.display()
         ))
     };
@@ -100,53 +116,33 @@ pub(super) fn prepare_data_dir(config: &Config) -> Result<(), CliError> {
         identity.assume().map_err(CliError::Refused)?;
     }
     privileges::check_data_dir(&config.data_dir).map_err(CliError::Refused)?;
-    privileges::make_data_dir(&store_dir(config), None).map_err(at_fault)
+    privileges::make_data_dir(&config.store_dir(), None).map_err(at_fault)
 }
 
 fn init(context: &Context) -> Result<(), CliError> {
     let config = prepare(context)?;
     if !config.has_role(NodeRole::Store) {
-        let text = "roles leaves \"store\" out: a cluster begins with a node that has copies. Say it there, and have this one \
-                    join: `mailrook node join`";
+        let text = "`roles` does not include \"store\": the first node of a cluster must hold replicas. Run \
+         this command on such a node, then run `mailrook node join` here";
         return Err(CliError::Refused(text.to_owned()));
     }
     let shards = u32::try_from(config.store.shards).unwrap_or(u32::MAX);
     let refused = |error: &dyn std::fmt::Display| CliError::Refused(error.to_string());
     let (cluster, node) =
-        Node::create_first_node(&store_dir(&config), shards).map_err(|error| refused(&error))?;
-    NodeCredentialFiles::in_folder(cluster_dir(&config))
+        Node::create_first_node(&config.store_dir(), shards).map_err(|error| refused(&error))?;
+    NodeCredentialFiles::in_folder(config.cluster_dir())
         .create_with_new_ca(cluster, node)
         .map_err(|error| refused(&error))?;
     let reply = json!({ "cluster": format!("{cluster:032x}"), "node": node.0 });
     context.output.print(&reply, || {
         format!(
-            "A new cluster is made; {} is its first node. Start it: mailrook serve\nThen let others join: mailrook node token",
-            config.cluster.name
+            "Created a new cluster with {} as its first node. Start it: {}\nTo add \
+             more nodes: mailrook node token",
+            config.cluster.name,
+            context.start_command(&config)
         )
     });
     Ok(())
-}
-
-/// Longest token line. A token has some hundred bytes.
-const TOKEN_LINE_BYTES_MAX: u64 = 4096;
-
-/// Reads the token from standard input: every user of the machine can read a command's arguments.
-fn typed_token() -> Result<Zeroizing<String>, CliError> {
-    let mut line = Zeroizing::new(String::new());
-    let read = (&mut io::stdin().lock())
-        .take(TOKEN_LINE_BYTES_MAX)
-        .read_line(&mut line);
-    read.map_err(|error| CliError::Usage(format!("cannot read the token: {error}")))?;
-    Ok(line)
-}
-
-/// Parses the token from the arguments, or from standard input if the argument is `-`.
-pub fn read_token(argument: &str) -> Result<JoinToken, CliError> {
-    let token = match argument {
-        "-" => typed_token()?,
-        given => Zeroizing::new(given.to_owned()),
-    };
-    JoinToken::parse(token.trim()).map_err(|error| CliError::Usage(error.to_string()))
 }
 
 fn join_as_node(context: &Context, token: &str) -> Result<(), CliError> {
@@ -156,7 +152,7 @@ fn join_as_node(context: &Context, token: &str) -> Result<(), CliError> {
         .enable_all()
         .build()
         .map_err(|error| CliError::Refused(error.to_string()))?;
-    let (store, folder) = (store_dir(&config), cluster_dir(&config));
+    let (store, folder) = (config.store_dir(), config.cluster_dir());
     let member = member(&config, FEATURE_LEVELS);
     let joining = join_cluster(&token, &config.cluster.seeds, &member, &store, &folder);
     let (node, joined) = runtime.block_on(joining).map_err(|error| match error {
@@ -166,14 +162,15 @@ fn join_as_node(context: &Context, token: &str) -> Result<(), CliError> {
     let reply = json!({ "cluster": format!("{:032x}", joined.cluster), "node": node.0 });
     context.output.print(&reply, || {
         format!(
-            "{} is a node of the cluster now, beside {}. Start it: mailrook serve",
+            "{} has joined the cluster with {}. Start it: {}",
             config.cluster.name,
             joined
                 .nodes
                 .iter()
                 .filter(|node| node.is_member())
                 .count()
-                .saturating_sub(1)
+                .saturating_sub(1),
+            context.start_command(&config)
         )
     });
     Ok(())

@@ -5,13 +5,13 @@ use clap_complete::Shell;
 
 use super::{Cli, CliError, Output};
 
-/// Print a completion script for a shell.
+/// Print a shell completion script.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  mailrook completion bash > /etc/bash_completion.d/mailrook\n  mailrook completion zsh > \"${fpath[1]}/_mailrook\"\n  mailrook completion fish > ~/.config/fish/completions/mailrook.fish"
 )]
 pub struct Arguments {
-    /// Shell
+    /// Shell to generate the script for
     pub shell: Shell,
 }
 

@@ -3,26 +3,28 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use mailrook_config::{Config, EXAMPLE};
-use serde_json::json;
+use mailrook_config::{Config, EXAMPLE, FORMER_KEYS};
+use serde_json::{Value, json};
 
 use super::{CliError, Context, check::check};
 
 /// Check and show the configuration.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Say what is wrong in a configuration file, with lines and the nearest right names
+    /// Validate a configuration file, and report errors with line numbers and suggestions
     #[command(
-        after_help = "Examples:\n  mailrook config check\n  mailrook config check ./mailrook.toml\n  mailrook config check && systemctl restart mailrook\n\nRoot sees it as the user that the server runs as, who has to be able to read certificates and passwords."
+        after_help = "Examples:\n  mailrook config check\n  mailrook config check ./mailrook.toml\n  mailrook \
+         config check && systemctl restart mailrook\n\nAs root, the check runs as the server's \
+         user, who must be able to read the certificate and password files."
     )]
     Check {
-        /// Configuration file; by default that of --config
+        /// Configuration file (default: the value of --config)
         file: Option<PathBuf>,
     },
-    /// Print every key with its default, commented
+    /// Print a commented example with every key and its default
     #[command(after_help = "Example:\n  mailrook config example > mailrook.toml")]
     Example,
-    /// Print what is in force, defaults included
+    /// Print the effective configuration, including defaults
     #[command(after_help = "Examples:\n  mailrook config show\n  mailrook config show --json")]
     Show,
 }
@@ -35,7 +37,7 @@ pub fn run(command: &Command, context: &Context) -> Result<(), CliError> {
             let config = Config::load(file)?;
             check(file, &config, context)?;
             context.output.print(&json!({"done": true}), || {
-                format!("{} is right.", file.display())
+                format!("{} is valid.", file.display())
             });
             Ok(())
         }
@@ -47,8 +49,26 @@ pub fn run(command: &Command, context: &Context) -> Result<(), CliError> {
             let config = context.config()?;
             let text =
                 toml::to_string(&config).map_err(|error| CliError::Refused(error.to_string()))?;
-            context.output.print(&config, || text);
+            context.output.print(&with_former_keys(&config), || text);
             Ok(())
         }
     }
+}
+
+/// Returns the configuration as JSON, with each renamed key under both names.
+fn with_former_keys(config: &Config) -> Value {
+    let mut shown = json!(config);
+    for (table, name, former) in FORMER_KEYS {
+        let tables = match shown.get_mut(table) {
+            Some(Value::Array(tables)) => tables.as_mut_slice(),
+            Some(table) => std::slice::from_mut(table),
+            None => continue,
+        };
+        for table in tables {
+            if let Some(value) = table.get(name).cloned() {
+                table[former] = value;
+            }
+        }
+    }
+    shown
 }

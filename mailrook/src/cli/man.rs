@@ -11,13 +11,14 @@ use serde_json::json;
 
 use super::{Cli, CliError, Output};
 
-/// Write the manual pages into a folder, one for each command
+/// Write the man pages, one per command, to a directory
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  mailrook man ~/.local/share/man/man1\n\nThe Debian package has installed them already: man mailrook"
+    after_help = "Example:\n  mailrook man ~/.local/share/man/man1\n\nThe Debian package already includes \
+     these pages: see man mailrook"
 )]
 pub struct Arguments {
-    /// Folder for the pages, made if it is missing
+    /// Output directory, created if it does not exist
     folder: PathBuf,
 }
 
@@ -28,7 +29,7 @@ pub fn run(arguments: &Arguments, output: &Output) -> Result<(), CliError> {
         CliError::Refused(format!("cannot write to {}: {error}", folder.display()))
     })?;
     output.print(&json!({"pages": pages}), || {
-        format!("{pages} pages are in {}.", folder.display())
+        format!("Wrote {pages} pages to {}.", folder.display())
     });
     Ok(())
 }
@@ -72,8 +73,8 @@ fn page(command: &Command, man: &Man) -> io::Result<Vec<u8>> {
     Ok(page)
 }
 
-/// Formats the text below the options in `--help`: a line that ends in a colon is a heading, an
-/// indented one stands as it is.
+/// Formats the text that follows the options in `--help`: a line ending in a colon becomes a
+/// heading, and indented lines are kept verbatim.
 fn notes(text: &str) -> String {
     let mut roff = String::new();
     let mut is_example = false;
@@ -97,7 +98,8 @@ fn notes(text: &str) -> String {
     roff
 }
 
-/// Escapes text for roff(7): hyphens can be pasted, and no line begins with a command.
+/// Escapes text for roff(7), so that hyphens survive copy and paste and no line is read as a roff
+/// request.
 fn escaped(text: &str) -> String {
     let text = text.replace('\\', "\\e").replace('-', "\\-");
     match text.starts_with(['.', '\'']) {

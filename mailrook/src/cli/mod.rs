@@ -1,19 +1,17 @@
 //! The command line: one file for each group of commands.
 //!
-//! Exit status: 0 done, 1 refused (the text says why), 2 wrong usage, 3 the server or its store
-//! cannot be reached, 130 Ctrl-C while the command waited for the server's work, which goes on.
+//! Exit status: 0 success, 1 refused (the message says why), 2 usage error, 3 the server or its
+//! store is unreachable, 130 Ctrl-C while waiting for work that continues on the server.
 
-mod backup;
-mod backup_verify;
 mod check;
 mod cluster;
 mod completion;
 mod config;
+pub mod mailq;
 mod man;
 mod recover;
 #[cfg(test)]
 mod released;
-mod restore;
 #[cfg(test)]
 mod tests;
 mod usage;
@@ -23,10 +21,10 @@ use std::{path::PathBuf, process::ExitCode};
 use clap::{Args, Parser, Subcommand};
 use mailrook_admin_cli::{CliError, Context, Output, ServerCommand};
 use mailrook_config::DEFAULT_PATH;
+use mailrook_setup::SetupArgs;
 
-use crate::{dev::DevArgs, setup::SetupArgs};
+use crate::dev::DevArgs;
 
-pub use cluster::read_token;
 pub use usage::parse;
 
 /// Mailrook: a mail cluster in one program.
@@ -35,10 +33,15 @@ pub use usage::parse;
     name = "mailrook",
     version,
     arg_required_else_help = true,
-    after_help = "Examples:\n  mailrook dev                                  try it: a throwaway server with accounts\n  mailrook setup                                set this machine up, with the first domain and account\n  mailrook config check                         after a change: is it right?\n  mailrook domain add example.org\n  mailrook account add alice@example.org        asks for the password\n\nExit status: 0 done, 1 refused, 2 wrong usage, 3 the server cannot be reached."
+    after_help = "Examples:\n  mailrook dev                                  run a throwaway server with test \
+     accounts\n  mailrook setup                                set up this machine, with a first \
+     domain and account\n  mailrook config check                         validate the \
+     configuration\n  mailrook domain add example.org\n  mailrook account add alice@example.org        \
+     prompts for the password\n\nExit status: 0 success, 1 refused, 2 usage error, 3 \
+     server unreachable."
 )]
 pub struct Cli {
-    /// Options of every command
+    /// Global options
     #[command(flatten)]
     pub global: Global,
     /// Command to run
@@ -46,13 +49,13 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// Options of every command.
+/// Global options.
 #[derive(Debug, Args)]
 pub struct Global {
     /// Configuration file
     #[arg(long, global = true, value_name = "FILE", env = "MAILROOK_CONFIG", default_value = DEFAULT_PATH, hide_env_values = true)]
     pub config: PathBuf,
-    /// Print JSON
+    /// Print the output as JSON
     #[arg(long, global = true)]
     pub json: bool,
 }
@@ -60,56 +63,63 @@ pub struct Global {
 /// Commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Set this machine up: configuration, certificate, the first domain and account
+    /// Set up this machine: configuration, certificate, first domain and account
     Setup(SetupArgs),
     /// Run the server
     #[command(
-        after_help = "Examples:\n  mailrook serve\n  mailrook --config ./mailrook.toml serve\n\nSIGTERM or SIGINT stops it gracefully, SIGHUP reads certificates and settings again."
+        after_help = "Examples:\n  mailrook serve\n  mailrook --config ./mailrook.toml serve\n\nSIGTERM or \
+         SIGINT stops the server gracefully. SIGHUP reloads certificates and settings."
     )]
     Serve(ServeArgs),
-    /// Run a throwaway server with certificates, a domain and accounts
+    /// Run a throwaway test server with certificates, a domain and accounts
     Dev(DevArgs),
     /// Check and show the configuration
     #[command(subcommand)]
     Config(config::Command),
-    /// Commands that a running server carries out.
+    /// Commands handled by a running server.
     #[command(flatten)]
     Running(ServerCommand),
-    /// The cluster as a whole
+    /// Create, configure, upgrade and recover the cluster
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Machines of the cluster
+    /// Add, list, drain and remove cluster nodes
     #[command(subcommand)]
     Node(cluster::NodeCommand),
-    /// Backups: make a key, make one now, list them, read them again
+    /// Create, list, browse and verify backups
     #[command(subcommand)]
-    Backup(backup::BackupCommand),
-    /// Bring mail back from a backup
+    Backup(mailrook_restore::BackupCommand),
+    /// Restore mail from a backup
     #[command(subcommand)]
-    Restore(restore::RestoreCommand),
-    /// Send a message from standard input, as programs do
+    Restore(mailrook_restore::RestoreCommand),
+    /// Import mail from a Maildir or from mbox files
+    Import(mailrook_migrate_files::ImportArguments),
+    /// Export an account to a Maildir, to mbox files or to an IMAP server
+    Export(mailrook_migrate_files::ExportArguments),
+    /// Send a message from standard input (Sendmail-compatible interface)
     #[command(
         disable_help_flag = true,
-        after_help = "Example:\n  printf 'To: root\\nSubject: test\\n\\nhello\\n' | mailrook sendmail -t\n\nTakes the options of Sendmail: -t, -i, -f, -F, -N, -R, -V, -bs, -bp, -bv. A link /usr/sbin/sendmail to this program does the same."
+        after_help = "Example:\n  printf 'To: root\\nSubject: test\\n\\nhello\\n' | mailrook sendmail \
+         -t\n\nAccepts the Sendmail options -t, -i, -f, -F, -N, -R, -V, -bs, -bp and -bv. A link \
+         from /usr/sbin/sendmail to this program works the same way."
     )]
     Sendmail {
         /// Options and recipients
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<std::ffi::OsString>,
     },
-    /// Print a completion script for a shell
+    /// Print a shell completion script
     Completion(completion::Arguments),
-    /// Write the manual pages into a folder, one for each command
+    /// Write the man pages, one per command, to a directory
     Man(man::Arguments),
 }
 
 /// Arguments of `mailrook serve`.
 #[derive(Debug, Args)]
 pub struct ServeArgs {
-    /// Stay root, for a throwaway server
+    /// Do not drop root privileges (for throwaway servers only)
     #[arg(long, hide = true)]
     keep_root: bool,
-    /// Stop when standard input ends, with the process that started this one
+    /// Stop when standard input is closed, so that the server exits with its parent process
     #[arg(long, hide = true)]
     end_with_stdin: bool,
 }
@@ -117,7 +127,7 @@ pub struct ServeArgs {
 /// Runs the command and returns its exit status.
 pub fn run(cli: Cli) -> ExitCode {
     if let Command::Sendmail { arguments } = &cli.command {
-        return crate::sendmail::run(Some(&cli.global.config), arguments);
+        return mailrook_sendmail::run(Some(&cli.global.config), arguments, mailq::run);
     }
     let context = Context::new(cli.global.config, Output::new(cli.global.json));
     let result = match cli.command {
@@ -129,16 +139,20 @@ pub fn run(cli: Cli) -> ExitCode {
                 .map_err(CliError::Refused)
         }),
         Command::Setup(arguments) => {
-            crate::setup::run(&arguments, context.config_path(), &context.output)
+            mailrook_setup::run(&arguments, context.config_path(), &context.output)
         }
         Command::Dev(arguments) => crate::dev::run(&arguments, &context.output),
         Command::Config(command) => config::run(&command, &context),
         Command::Running(command) => mailrook_admin_cli::run(command, &context),
         Command::Cluster(command) => cluster::run_cluster(command, &context),
         Command::Node(command) => cluster::run_node(command, &context),
-        Command::Backup(command) => backup::run(command, &context),
-        Command::Restore(command) => restore::run(command, &context),
-        // Sendmail has exit codes of its own.
+        Command::Backup(command) => mailrook_restore::run_backup(command, &context),
+        Command::Restore(command) => {
+            mailrook_restore::run_restore(command, &context, cluster::prepare_data_dir)
+        }
+        Command::Import(arguments) => mailrook_migrate_files::run_import(&arguments, &context),
+        Command::Export(arguments) => mailrook_migrate_files::run_export(&arguments, &context),
+        // Sendmail has its own exit codes.
         Command::Sendmail { .. } => Ok(()),
         Command::Completion(arguments) => completion::run(&arguments, &context.output),
         Command::Man(arguments) => man::run(&arguments, &context.output),
@@ -152,11 +166,12 @@ pub fn run(cli: Cli) -> ExitCode {
     }
 }
 
-/// Fails if the output was not written: it may hold a password that nobody else knows.
+/// Fails if the output could not be written, because it may contain the only copy of a generated
+/// password.
 fn all_printed(output: &Output) -> Result<(), CliError> {
     output.loss().map_or(Ok(()), |error| {
         Err(CliError::Refused(format!(
-            "the command was carried out, and its result could not be written: {error}"
+            "the command succeeded, but its output could not be written: {error}"
         )))
     })
 }

@@ -1,4 +1,4 @@
-//! `mailrook cluster recover`: brings shards back from a stopped server's data directory.
+//! `mailrook cluster recover`: recovers shards from a stopped server's data directory.
 
 use std::{
     collections::BTreeSet,
@@ -16,13 +16,12 @@ use mailrook_types::{NodeId, ShardId, Timestamp};
 use serde_json::{Value, json};
 
 use super::{CliError, Context, cluster::prepare};
-use crate::server::{cluster_dir, store_dir};
 
 /// Confirmation to type before anything is changed.
 const SENTENCE: &str = "yes, this may lose mail";
 
-/// Ids of accounts and clients that a recovered meta group skips: more than are ever granted in the
-/// hours that it may lack.
+/// Number of account and client IDs that a recovered meta group skips: more than could have been
+/// allocated in the hours that it may have lost.
 const IDS_SKIPPED: u64 = 1_000_000;
 
 /// Arguments of `mailrook cluster recover`.
@@ -36,10 +35,10 @@ pub struct RecoverArguments {
         conflicts_with = "all"
     )]
     shards: Vec<u32>,
-    /// All shards that have copies both here and on other machines
+    /// Recover all shards that have replicas both on this machine and on others
     #[arg(long)]
     all: bool,
-    /// Do not ask
+    /// Skip the confirmation and accept that mail may be lost
     #[arg(long)]
     yes_lose_mail: bool,
 }
@@ -53,7 +52,7 @@ struct RecoverySession<'c> {
     copies: Vec<ReplicaReport>,
 }
 
-/// Reports on the copies, and recovers the chosen ones.
+/// Lists the local replicas, and recovers the selected ones.
 pub fn run(arguments: &RecoverArguments, context: &Context) -> Result<(), CliError> {
     let config = prepare(context)?;
     let patient = RecoverySession::open(&config, context)?;
@@ -64,7 +63,7 @@ pub fn run(arguments: &RecoverArguments, context: &Context) -> Result<(), CliErr
     }
     if !arguments.yes_lose_mail {
         if context.output.is_json() {
-            let text = "with --json nobody is asked: say --yes-lose-mail";
+            let text = "--json disables the confirmation prompt: pass --yes-lose-mail";
             return Err(CliError::Usage(text.to_owned()));
         }
         patient.show();
@@ -78,8 +77,8 @@ pub fn run(arguments: &RecoverArguments, context: &Context) -> Result<(), CliErr
 
 impl<'c> RecoverySession<'c> {
     fn open(config: &Config, context: &'c Context) -> Result<RecoverySession<'c>, CliError> {
-        let recovery = QuorumRecovery::open(&store_dir(config)).map_err(refused)?;
-        let path = cluster_dir(config).join("nodes");
+        let recovery = QuorumRecovery::open(&config.store_dir()).map_err(refused)?;
+        let path = config.cluster_dir().join("nodes");
         let book = MemberList::open(path, recovery.node_id()).map_err(refused)?;
         let copies = recovery.replicas().map_err(refused)?;
         Ok(RecoverySession {
@@ -95,16 +94,19 @@ impl<'c> RecoverySession<'c> {
         let asked: BTreeSet<ShardId> = arguments.shards.iter().copied().map(ShardId).collect();
         for shard in &asked {
             let Some(copy) = self.copies.iter().find(|copy| copy.shard == *shard) else {
-                let text = format!("there is no copy of shard {shard} on this machine");
+                let text = format!("this machine has no replica of shard {shard}");
                 return Err(CliError::Refused(text));
             };
             if self.is_alone(copy) {
-                let text = format!("shard {shard} needs no other node already: start the server");
+                let text = format!(
+                    "shard {shard} already has a quorum on this node alone: start the server"
+                );
                 return Err(CliError::Refused(text));
             }
             if !copy.has_content() {
-                let text =
-                    format!("the copy of shard {shard} was still to be filled: it holds nothing");
+                let text = format!(
+                    "the replica of shard {shard} is empty: it has not received its initial data"
+                );
                 return Err(CliError::Refused(text));
             }
         }
@@ -153,20 +155,22 @@ impl<'c> RecoverySession<'c> {
                 ]
             };
             let rows: Vec<_> = self.copies.iter().map(row).collect();
-            let heads = ["SHARD", "TERM", "ENTRY", "AS OF", "OTHER COPIES ON"];
-            let table = table(&heads, &rows, "This machine has no copies.");
-            format!("{} of cluster {cluster} has\n\n{table}", self.name)
+            let heads = ["SHARD", "TERM", "ENTRY", "AS OF", "OTHER REPLICAS ON"];
+            let table = table(&heads, &rows, "This machine has no replicas.");
+            format!("Replicas on {} of cluster {cluster}:\n\n{table}", self.name)
         });
     }
 
     /// Warning that lists the mail that may be missing, and the conditions for a recovery.
     fn warning(&self, chosen: &[&ReplicaReport]) -> String {
-        let mut text = "\nThese are brought back from this machine\u{2019}s copies alone. What may be missing:\n".to_owned();
+        let mut text =
+            "\nRecovery uses only the replicas on this machine. The following data may be lost:\n"
+                .to_owned();
         let mut away = BTreeSet::new();
         for copy in chosen {
             let others = self.others(copy);
             text += &format!(
-                "  {}: whatever {} acknowledged after {} (entry {} of term {})\n",
+                "  {}: everything that {} acknowledged after {} (entry {} of term {})\n",
                 match copy.shard {
                     ShardId::META =>
                         "the directory (domains, accounts, passwords, placement)".to_owned(),
@@ -181,21 +185,21 @@ impl<'c> RecoverySession<'c> {
         }
         let away: Vec<String> = away.into_iter().collect();
         text += &format!(
-            "Nobody can say what that was. {} must be stopped now, and must not be started before this one runs: what they\n\
-             have of these shards is then put aside.\n\n",
+            "The lost data cannot be listed. Stop {} now. Start this node before any other: the \
+             old replicas\nof these shards are then quarantined.\n\n",
             away.join(", ")
         );
         text
     }
 
     fn bring_back(self, shards: &[ShardId], config: &Config) -> Result<(), CliError> {
-        // Written first: a group that is recovered and not recorded would take old copies as
-        // members.
-        let noted = QuorumRecoveredGroups::open(&cluster_dir(config)).map_err(refused)?;
+        // Record the recovery first: a recovered group without this record would accept stale
+        // replicas as members.
+        let noted = QuorumRecoveredGroups::open(&config.cluster_dir()).map_err(refused)?;
         noted.add(shards).map_err(refused)?;
         for shard in shards {
-            // The lost entries may have given numbers to mail, accounts and clients that others
-            // still know.
+            // The lost entries may have assigned IDs to messages, accounts and clients that are
+            // still in use elsewhere.
             let first = match *shard {
                 ShardId::META => MetaCommand::SkipIds { by: IDS_SKIPPED }.encode(),
                 _ => ShardCommand::SkipNumbers.encode(),
@@ -204,12 +208,14 @@ impl<'c> RecoverySession<'c> {
             self.recovery.recover(*shard, first).map_err(refused)?;
         }
         let (output, name) = (self.context.output, self.name);
+        let start = self.context.start_command(config);
         self.recovery.close();
         let numbers: Vec<u32> = shards.iter().map(|shard| shard.0).collect();
         output.print(&json!({ "recovered": numbers }), || {
             let shards: Vec<String> = shards.iter().copied().map(shard_name).collect();
             format!(
-                "{name} has these alone now: {}. Start it before any other node: mailrook serve\nThen, for each node that is lost: mailrook node replace NAME",
+                "{name} now holds the only replica of: {}. Start it before any other node: \
+                 {start}\nThen, for each lost node: mailrook node replace NAME",
                 shards.join(", ")
             )
         });
@@ -228,12 +234,12 @@ fn time(copy: &ReplicaReport) -> String {
     }
 }
 
-/// Goes on only if exactly `wanted` is typed.
+/// Prompts, and fails unless the user types exactly `wanted`.
 fn ask(question: &str, wanted: &str) -> Result<(), CliError> {
-    // Errors are ignored: where nothing can be printed, no answer comes either.
+    // Ignore errors: if the prompt cannot be printed, no answer will come either.
     let _ = io::Write::write_fmt(&mut io::stderr(), format_args!("{question}: "));
     let mut answer = String::new();
-    // Bounded to one line: the rest of the input answers the next question.
+    // Read only one line: the remaining input answers the next prompt.
     let read = (&mut io::stdin().lock()).take(256).read_line(&mut answer);
     read.map_err(refused)?;
     if answer.trim() == wanted {

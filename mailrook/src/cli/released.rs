@@ -1,7 +1,7 @@
-//! Commands, options and settings of released versions, which later ones go on taking.
+//! Checks that the commands, options and settings of released versions are still accepted.
 //!
-//! `tests/released` lists them as the versions of commits fa0d0e2 and f856f89 had them: each command with its options, and a
-//! configuration with the keys that can be used together.
+//! `tests/released` lists them: each released command with its options, and a configuration with
+//! all keys that can be used together.
 
 use std::path::Path;
 
@@ -40,13 +40,13 @@ fn commands_and_options_are_still_taken() {
                         .unwrap_or_else(|| panic!("{line}: there is no command {word}"));
                 }
                 Some(option) => {
-                    assert!(takes(command, option), "{line}: --{option} is not taken");
+                    assert!(takes(command, option), "{line}: --{option} is not accepted");
                     options += 1;
                 }
             }
         }
     }
-    assert!(options > 300, "only {options} options were looked for");
+    assert!(options > 300, "only {options} options were checked");
 }
 
 #[test]

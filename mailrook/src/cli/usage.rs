@@ -1,5 +1,5 @@
-//! Reads the arguments: accepts the command names of other programs, and reports errors in the form
-//! of all others.
+//! Argument parsing: accepts command names familiar from other programs, and reports usage errors
+//! in the same format as other errors.
 
 use std::{env, ffi::OsString, process::ExitCode};
 
@@ -7,7 +7,7 @@ use clap::{Command, CommandFactory, FromArgMatches, error::ErrorKind};
 
 use super::{Cli, Output};
 
-/// Names that other programs give to commands. Accepted, but shown nowhere.
+/// Command names familiar from other programs, accepted as hidden aliases.
 const HABITS: [(&str, &[&str]); 13] = [
     ("account", &["accounts", "user", "users"]),
     ("domain", &["domains"]),
@@ -24,7 +24,7 @@ const HABITS: [(&str, &[&str]); 13] = [
     ("reload", &["refresh"]),
 ];
 
-/// Parses the command line. An error is the exit code of a process that ends without a command.
+/// Parses the command line. On error, returns the exit code to use without running a command.
 pub fn parse() -> Result<Cli, ExitCode> {
     let arguments: Vec<OsString> = env::args_os().collect();
     read(&arguments).map_err(|error| {
@@ -32,7 +32,7 @@ pub fn parse() -> Result<Cli, ExitCode> {
         let is_help = !error.use_stderr()
             || error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
         if is_help {
-            // A reader that closed the pipe has seen enough.
+            // A closed pipe is not an error.
             return match error.print() {
                 Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => ExitCode::FAILURE,
                 _ => code,
@@ -53,7 +53,8 @@ pub(super) fn read<T: Into<OsString> + Clone>(
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
 }
 
-/// Adds the aliases of other programs, except where a command has a subcommand of that name.
+/// Adds the command aliases familiar from other programs, except where a subcommand of that name
+/// exists.
 fn with_habits(command: Command) -> Command {
     let below = command.get_subcommands();
     let taken: Vec<String> = below.map(|below| below.get_name().to_owned()).collect();
@@ -72,7 +73,7 @@ fn wants_json(arguments: &[OsString]) -> bool {
     options.any(|argument| argument == "--json")
 }
 
-/// Formats the parser's error; for programs in one line, without hints.
+/// Formats a parser error. With `json`, the result is a single line without hints.
 fn complaint(text: &str, json: bool) -> String {
     let text = text.strip_prefix("error: ").unwrap_or(text).trim_end();
     if !json {

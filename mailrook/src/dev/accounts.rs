@@ -6,13 +6,14 @@ use std::{collections::BTreeSet, fs, io, path::Path};
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_admin_api::{AdminClient, AdminReply, AdminRequest, Secret};
 use mailrook_admin_cli::generate_password;
+use mailrook_privileges::write_secret;
 use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 
-use crate::{server::Server, tls::write_secret};
+use crate::server::Server;
 
-/// Accounts added at the same time: hashing takes a core each, and the log writes the others as a
-/// batch.
+/// Number of accounts added concurrently. Each password hash occupies a core, while the Raft log
+/// batches the other accounts' writes.
 const AT_ONCE: usize = 16;
 
 /// Login of an account.
@@ -20,7 +21,7 @@ const AT_ONCE: usize = 16;
 pub struct Account {
     /// `user1@example.test`
     pub user: String,
-    /// Plain text.
+    /// Plaintext password.
     pub password: String,
 }
 
@@ -47,7 +48,7 @@ impl RequestSender<'_> {
     }
 }
 
-/// Makes the domain and its first `count` accounts, except those that exist.
+/// Creates the domain and its first `count` accounts, skipping those that exist.
 pub async fn make(
     asker: &RequestSender<'_>,
     folder: &Path,
@@ -75,8 +76,8 @@ pub async fn make(
     Ok(accounts)
 }
 
-/// Reads the passwords, or writes new ones before the first account is made: a crash in between
-/// leaves no account without a known password.
+/// Reads the passwords, or writes new ones before any account is created, so that a crash cannot
+/// leave an account with an unknown password.
 fn known_or_new(path: &Path, domain: &str, count: u32) -> Result<Vec<Account>, String> {
     let at_fault = |error: io::Error| format!("{}: {error}", path.display());
     let mut accounts: Vec<Account> = match fs::read(path) {
@@ -116,7 +117,7 @@ async fn known(asker: &RequestSender<'_>) -> Result<BTreeSet<String>, String> {
                 after = Some(last.user.clone());
                 known.extend(accounts.iter().map(|account| account.user.to_string()));
             }
-            other => return Err(format!("the answer does not fit: {other:?}")),
+            other => return Err(format!("unexpected response: {other:?}")),
         }
     }
 }

@@ -1,13 +1,21 @@
-//! Text for people when a throwaway server is ready: its ports and accounts, and commands to paste.
+//! Banner printed when a throwaway server is ready: its ports, accounts and example commands.
 
 use std::path::{Path, PathBuf};
 
 use super::{DevArgs, ReadyLine};
 
 /// Services whose ports are shown for each node of a cluster.
-const CLUSTER_SERVICES: [&str; 6] = ["smtp", "submission", "imaps", "pop3s", "http", "https"];
+const CLUSTER_SERVICES: [&str; 7] = [
+    "smtp",
+    "submission",
+    "imaps",
+    "pop3s",
+    "managesieve",
+    "http",
+    "https",
+];
 
-/// Command that runs this program again: its name if the shell finds it by that, else its path.
+/// Command for invoking this program: its name if it is on the `PATH`, otherwise its full path.
 pub fn program() -> PathBuf {
     let name = PathBuf::from("mailrook");
     let Ok(here) = std::env::current_exe() else {
@@ -22,28 +30,29 @@ pub fn program() -> PathBuf {
     if found { name } else { here }
 }
 
-/// Text for a single server. `program` is the command that runs this program.
+/// Banner for a single server. `program` is the command that runs this program.
 pub fn text(ready: &ReadyLine, program: &Path, arguments: &DevArgs, temporary: bool) -> String {
     let Some(node) = ready.nodes.first() else {
         return String::new();
     };
     let port = |service: &str| node.ports.get(service).copied().filter(|port| *port != 0);
     let mut text = format!(
-        "Mailrook {} is ready: a throwaway server for the domain {}, reachable from this machine alone.\n\n",
+        "Mailrook {} is ready: a throwaway server for the domain {}, reachable only from this machine.\n\n",
         env!("CARGO_PKG_VERSION"),
         ready.domain
     );
     for (service, what) in [
-        ("smtp", "mail from other systems"),
+        ("smtp", "mail from remote hosts"),
         ("submission", "mail from users, STARTTLS"),
         ("submissions", "mail from users, TLS"),
-        ("lmtp", "mail from a local mail system"),
+        ("lmtp", "mail from a local MTA"),
         ("imap", "mail clients, STARTTLS"),
         ("imaps", "mail clients, TLS"),
         ("pop3", "mail clients, STLS"),
         ("pop3s", "mail clients, TLS"),
+        ("managesieve", "Sieve editors, STARTTLS"),
         ("http", "/livez, /readyz, /metrics"),
-        ("https", "webmail, JMAP, settings for mail programs"),
+        ("https", "webmail, JMAP, mail client autoconfiguration"),
     ] {
         if let Some(port) = port(service) {
             text += &format!("  {service:<12} localhost:{port:<6} {what}\n");
@@ -66,14 +75,14 @@ pub fn text(ready: &ReadyLine, program: &Path, arguments: &DevArgs, temporary: b
     text += &commands(ready, program, &port);
     text += &webmail(ready);
     text += if temporary {
-        "\nCtrl-C stops it and removes everything.\n"
+        "\nCtrl-C stops the server and removes all its data.\n"
     } else {
-        "\nCtrl-C stops it. The data stays.\n"
+        "\nCtrl-C stops the server. Its data is kept.\n"
     };
     text
 }
 
-/// Text for a cluster: its nodes, and how to watch one fail.
+/// Banner for a cluster: its nodes, and how to test a failover.
 pub fn cluster_text(
     ready: &ReadyLine,
     program: &Path,
@@ -82,7 +91,8 @@ pub fn cluster_text(
 ) -> String {
     let count = ready.nodes.len();
     let mut text = format!(
-        "Mailrook {} is ready: a throwaway cluster of {count} nodes for the domain {}, reachable from this machine alone.\n\n",
+        "Mailrook {} is ready: a throwaway cluster of {count} nodes for the domain {}, reachable \
+         only from this machine.\n\n",
         env!("CARGO_PKG_VERSION"),
         ready.domain
     );
@@ -117,26 +127,29 @@ pub fn cluster_text(
         text += &format!("  {program} --config {config} status --watch\n");
         text += &webmail(ready);
         text += &format!(
-            "\nThen have a node die while mail is sent and read at the others: who is connected there should not notice, and who was\nconnected to it connects to another:\n  kill -9 {}\n",
+            "\nTo test failover, kill a node while sending and reading mail on the others. Their \
+             clients should not notice;\nclients of the killed node must reconnect to another \
+             node:\n  kill -9 {}\n",
             last.pid
         );
     }
     text += if temporary {
-        "\nCtrl-C stops all nodes and removes everything.\n"
+        "\nCtrl-C stops all nodes and removes all their data.\n"
     } else {
-        "\nCtrl-C stops all nodes. The data stays.\n"
+        "\nCtrl-C stops all nodes. Their data is kept.\n"
     };
     text
 }
 
-/// Differences from a real server.
+/// Describes how the throwaway server differs from a production server.
 fn manners(arguments: &DevArgs) -> String {
     let mut text = match arguments.relay {
-        None => "\nMail for other systems stays in the queue; --relay ADDRESS:PORT sends it to a server of yours.\n".to_owned(),
-        Some(relay) => format!("\nMail for other systems is sent to {relay}, whomever it is for.\n"),
+        None => "\nMail for remote recipients stays in the queue; use --relay ADDRESS:PORT to send it to \
+         a relay host.\n".to_owned(),
+        Some(relay) => format!("\nAll mail for remote recipients is sent to {relay}.\n"),
     };
     if arguments.plaintext {
-        text += "Passwords are taken without TLS, too.\n";
+        text += "Passwords are also accepted without TLS.\n";
     }
     text
 }
@@ -145,7 +158,7 @@ fn manners(arguments: &DevArgs) -> String {
 fn webmail(ready: &ReadyLine) -> String {
     let port = ready.nodes.first().and_then(|node| node.ports.get("https"));
     port.filter(|port| **port != 0).map_or_else(String::new, |port| {
-        format!("\nWebmail: https://localhost:{port}/ (the browser warns, as it does not know this server's CA)\n")
+        format!("\nWebmail: https://localhost:{port}/ (expect a browser warning: this server's CA is not trusted)\n")
     })
 }
 

@@ -1,7 +1,8 @@
-//! `mailrook dev --nodes N`: a throwaway cluster on this machine, each node a process of its own.
+//! `mailrook dev --nodes N`: a throwaway cluster on this machine, with one process per node.
 //!
-//! The first node founds the cluster; the others join it as real ones do, with a token over TLS.
-//! This process makes the folders, starts the nodes and reports their state; it holds no mail.
+//! The first node creates the cluster; the others join as in production, with a token over TLS.
+//! This process creates the directories, starts the nodes and reports their state; it holds no
+//! mail.
 
 use std::{
     collections::BTreeMap,
@@ -17,6 +18,8 @@ use mailrook_admin_cli::{CliError, Output};
 use mailrook_cluster::Node;
 use mailrook_config::{Config, ListenAddress};
 use mailrook_control::{NodeCredentialFiles, join_cluster};
+use mailrook_privileges::make_data_dir;
+use mailrook_setup::{CertificateSubject, SERVICES, SelfSignedCertificateFiles};
 use mailrook_transport::JoinToken;
 use mailrook_types::NodeRole;
 use tokio::{
@@ -26,34 +29,32 @@ use tokio::{
 
 use super::{
     DOMAIN, DevArgs, DevDirectory, NodeInfo, PORT_ATTEMPTS, ReadyLine, accounts, banner,
-    config_text, free_ports, levels,
+    config_text, free_ports, levels, managesieve_port,
 };
-use crate::{
-    privileges, process,
-    server::{SERVICES, cluster_dir, member, store_dir},
-    tls::{CertificateSubject, SelfSignedCertificateFiles},
-};
+use crate::{process, server::member};
 
-/// Most nodes. Three survive the loss of any one; more than nine strain one machine.
+/// Maximum number of nodes. Three tolerate the loss of any one; more than nine overload one
+/// machine.
 const NODES_MAX: u32 = 9;
-/// Time for a node to start, and for its copies to be made.
+/// Timeout for a node to start and for its replicas to be created.
 const START_MAX: Duration = Duration::from_secs(120);
-/// Interval between checks of a node that starts or stops.
+/// Polling interval while a node starts or stops.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Pause before a node that ended is started again: long enough to watch the cluster without it.
+/// Delay before restarting a node that exited; long enough to observe the cluster without it.
 const START_AGAIN_AFTER: Duration = Duration::from_secs(20);
-/// Time for a node to answer with its identity. One that cannot reach the directory tries for two
-/// seconds first.
+/// Timeout for a node to report its identity. A node that cannot reach the directory first tries
+/// for two seconds.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// Time for nodes to stop when asked to.
+/// Timeout for the nodes to stop.
 const STOP_MAX: Duration = Duration::from_secs(60);
-/// File name of a node's configuration, in its folder.
+/// Name of the configuration file in a node's directory.
 const CONFIG: &str = "mailrook.toml";
-/// Ports of a node: its services and the one for other nodes.
+/// Number of ports per node: one for each service, plus the port for traffic between nodes.
 const NODE_PORTS: usize = SERVICES.len() + 1;
-/// Consecutive ports of a node with `--base-port`. The public site, a later service, has its port behind those of all
-/// nodes, so that every other port stays where scripts expect it.
-const CONSECUTIVE_PORTS: usize = NODE_PORTS - 1;
+/// Number of consecutive ports per node with `--base-port`. The HTTPS ports come after the ranges
+/// of all nodes, so that the other ports stay where scripts expect them. ManageSieve has a free
+/// port.
+const CONSECUTIVE_PORTS: usize = NODE_PORTS - 2;
 /// Lifetime of the join token in seconds, which covers the start of the next node.
 const TOKEN_SECONDS: u64 = 600;
 
@@ -75,7 +76,8 @@ pub async fn run(
     let (nodes, fronts) = (arguments.nodes, arguments.fronts);
     if nodes == 0 || nodes.saturating_add(fronts) > NODES_MAX {
         let text = format!(
-            "--nodes {nodes} --fronts {fronts}: a throwaway cluster has 1 to {NODES_MAX} nodes, one of them with copies"
+            "--nodes {nodes} --fronts {fronts}: a throwaway cluster has 1 to {NODES_MAX} nodes, \
+             and at least one must hold replicas"
         );
         return Err(CliError::Usage(text));
     }
@@ -127,7 +129,7 @@ async fn start(
     let names = ["localhost", DOMAIN, "mail.example.test"];
     let certificates =
         SelfSignedCertificateFiles::obtain(folder, &CertificateSubject::throwaway(&names))
-            .map_err(|error| CliError::Refused(format!("cannot make certificates: {error}")))?;
+            .map_err(|error| CliError::Refused(format!("cannot create certificates: {error}")))?;
     let prepare = |number, ports| {
         let member = prepare(arguments, folder, &certificates, number, ports, level);
         member.map_err(CliError::Refused)
@@ -169,8 +171,8 @@ fn has_ended(member: &mut ClusterProcess) -> bool {
     child.is_some_and(|child| matches!(child.try_wait(), Ok(Some(_))))
 }
 
-/// Ports for a node. One of an earlier run keeps those that it had, as the other nodes know it by
-/// them.
+/// Chooses a node's ports. A node from an earlier run keeps its ports, because the other nodes know
+/// it by them.
 fn ports(arguments: &DevArgs, folder: &Path, number: u32) -> Result<Vec<u16>, String> {
     let kept = kept_ports(folder, number);
     let Some(base) = arguments.base_port else {
@@ -180,23 +182,31 @@ fn ports(arguments: &DevArgs, folder: &Path, number: u32) -> Result<Vec<u16>, St
     let first = u32::from(base) + (number - 1) * consecutive;
     let site = u32::from(base) + (arguments.nodes + arguments.fronts) * consecutive + number - 1;
     let port = |port| {
-        u16::try_from(port)
-            .map_err(|_| format!("--base-port {base}: {port} is no port; choose a lower one"))
+        u16::try_from(port).map_err(|_| {
+            format!("--base-port {base}: port {port} is out of range; choose a lower base port")
+        })
     };
     let own = first + consecutive - 1;
     let ports: Result<Vec<u16>, String> = (first..own).chain([site, own]).map(port).collect();
     let mut ports = ports?;
+    let range = (arguments.nodes + arguments.fronts) as usize * (CONSECUTIVE_PORTS + 1);
+    let managesieve = managesieve_port(&own_folder(folder, number).join(CONFIG), base, range)?;
+    ports.insert(SERVICES.len() - 1, managesieve);
     if let (Some(own), Some(kept)) = (ports.last_mut(), kept.as_ref().and_then(|all| all.last())) {
         *own = *kept;
     }
     Ok(ports)
 }
 
-/// Ports in the configuration of an earlier run; none without a readable one.
+/// Reads the ports from an earlier run's configuration; `None` if it is missing or unreadable.
 fn kept_ports(folder: &Path, number: u32) -> Option<Vec<u16>> {
     let config = Config::load(&own_folder(folder, number).join(CONFIG)).ok()?;
     let services = config.listen.services();
-    let lists = (services.iter().map(|(_, list)| *list)).chain([&config.cluster.listen]);
+    let list = |name: &&str| Some(services.iter().find(|(service, _)| service == name)?.1);
+    let lists = SERVICES
+        .iter()
+        .filter_map(list)
+        .chain([&config.cluster.listen]);
     let ports = lists.map(|list| match list.first() {
         Some(ListenAddress::Tcp(address)) => Some(address.port()),
         // A service that the earlier version did not have.
@@ -206,7 +216,7 @@ fn kept_ports(folder: &Path, number: u32) -> Option<Vec<u16>> {
     ports.collect()
 }
 
-/// Ports with others in place of those that are taken; none if all are free.
+/// Replaces the ports that are in use with free ones; `None` if all are free.
 fn with_taken_replaced(ports: &[u16]) -> Option<Vec<u16>> {
     let is_free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     let mut replaced = false;
@@ -235,7 +245,7 @@ fn prepare(
     level: &str,
 ) -> Result<ClusterProcess, String> {
     let own = own_folder(folder, number);
-    privileges::make_data_dir(&own, None).map_err(|error| error.to_string())?;
+    make_data_dir(&own, None).map_err(|error| error.to_string())?;
     let roles = match number <= arguments.nodes {
         true => "",
         false => "roles = [\"front\", \"proxy\"]\n",
@@ -257,11 +267,11 @@ fn prepare(
     })
 }
 
-/// Makes a node's data directory, unless an earlier run did.
+/// Initializes a node's data directory, unless an earlier run did.
 async fn begin(members: &[ClusterProcess], at: usize) -> Result<(), String> {
     let config = &members[at].config;
-    let (store, folder) = (store_dir(config), cluster_dir(config));
-    privileges::make_data_dir(&store, None).map_err(|error| error.to_string())?;
+    let (store, folder) = (config.store_dir(), config.cluster_dir());
+    make_data_dir(&store, None).map_err(|error| error.to_string())?;
     let known = Node::read_identity(&store).map_err(|error| error.to_string())?;
     if known.is_some() {
         return Ok(());
@@ -289,7 +299,7 @@ async fn token(first: &ClusterProcess) -> Result<JoinToken, String> {
             Ok(AdminReply::Token { token, .. }) => {
                 return JoinToken::parse(token.reveal()).map_err(|error| error.to_string());
             }
-            Ok(other) => return Err(format!("the answer does not fit: {other:?}")),
+            Ok(other) => return Err(format!("unexpected response: {other:?}")),
             // The certificates are still being written to the directory.
             Err(_) if begun.elapsed() < START_MAX => tokio::time::sleep(LOOK_EVERY).await,
             Err(error) => return Err(error.to_string()),
@@ -307,50 +317,50 @@ fn spawn(member: &ClusterProcess) -> Result<Child, String> {
         .arg("--config")
         .arg(&member.config_path)
         .args(["serve", "--keep-root", "--end-with-stdin"])
-        // The node ends with this process, however that ends.
+        // The node exits when this process does, even if this process is killed.
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
-        // A terminal's Ctrl-C reaches this process alone, which stops the nodes in order.
+        // Ctrl-C at the terminal reaches only this process, which then stops the nodes gracefully.
         .process_group(0)
         .kill_on_drop(true)
         .spawn()
         .map_err(|error| format!("cannot start node {}: {error}", member.number))
 }
 
-/// Waits until a node's admin socket answers. It does not yet answer while the node waits for
-/// others.
+/// Waits until a node's admin socket responds, which it does not while the node is waiting for
+/// other nodes.
 async fn until_answering(member: &mut ClusterProcess) -> Result<(), String> {
     let begun = Instant::now();
-    // In a cluster that ran before, one node alone has no majority: the next ones are started.
+    // In a restarted cluster, one node has no quorum by itself, so go on to start the next ones.
     let patience = if member.number == 1 && !is_first_start(member) {
         Duration::from_secs(2)
     } else {
         START_MAX
     };
-    // A request that concerns no other node.
+    // A request that involves no other node.
     let anything = AdminRequest::DomainList { after: None };
     while begun.elapsed() < patience {
         if client(member).call(&anything).await.is_ok() {
             return Ok(());
         }
         if let Some(Ok(Some(status))) = member.child.as_mut().map(Child::try_wait) {
-            return Err(format!("node {} ended: {status}", member.number));
+            return Err(format!("node {} exited: {status}", member.number));
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
     if patience < START_MAX {
         Ok(())
     } else {
-        Err(format!("node {} does not answer", member.number))
+        Err(format!("node {} does not respond", member.number))
     }
 }
 
 /// True if the node has no peers yet.
 fn is_first_start(member: &ClusterProcess) -> bool {
-    !cluster_dir(&member.config).join("nodes").exists()
+    !member.config.cluster_dir().join("nodes").exists()
 }
 
-/// Waits until all copies exist, and makes the accounts.
+/// Waits until all replicas exist, then creates the accounts.
 async fn ready(
     arguments: &DevArgs,
     place: &DevDirectory,
@@ -362,7 +372,7 @@ async fn ready(
         let missing = match &status {
             Some(status) if is_whole(status, members) => break,
             Some(status) => status.under_replicated.join(", "),
-            None => "the cluster's directory does not answer".to_owned(),
+            None => "the cluster's directory does not respond".to_owned(),
         };
         if begun.elapsed() > START_MAX {
             return Err(format!("not ready after {START_MAX:?}: {missing}"));
@@ -408,12 +418,12 @@ fn is_whole(status: &ClusterStatus, members: &[ClusterProcess]) -> bool {
     let all_led = status.groups.iter().all(|group| group.leader.is_some());
     let everywhere =
         (status.groups.iter()).all(|group| group.voters.len() + group.learners.len() == nodes);
-    // Two nodes cannot hold the three copies that shards should have.
+    // Two nodes cannot hold the target of three replicas per shard.
     all_here && all_led && (status.under_replicated.is_empty() || nodes == 2 && everywhere)
 }
 
-/// Reports nodes that ended, and starts them again after a pause, as a service manager would. With
-/// JSON output, the caller restarts them; then this returns once no node runs.
+/// Reports nodes that exit and restarts them after a delay, like a service manager. With JSON
+/// output, the caller restarts them, and this returns once no node is running.
 async fn look_after(members: &mut [ClusterProcess], output: &Output) {
     let mut looked_at: Vec<Instant> = members.iter().map(|_| Instant::now()).collect();
     loop {
@@ -449,13 +459,13 @@ async fn look_after(members: &mut [ClusterProcess], output: &Output) {
 
 fn ended(member: &ClusterProcess, status: ExitStatus) -> String {
     format!(
-        "\nnode{} ended ({status}); the others go on. It is started again in {} seconds.\n",
+        "\nnode{} exited ({status}); the other nodes keep running. Restarting it in {} seconds.\n",
         member.number,
         START_AGAIN_AFTER.as_secs()
     )
 }
 
-/// Starts a node that ended, unless it was already restarted elsewhere.
+/// Restarts a node that exited, unless something else already has.
 async fn start_again(member: &mut ClusterProcess, output: &Output) {
     if process_of(member).await.is_some() {
         return;
@@ -464,7 +474,7 @@ async fn start_again(member: &mut ClusterProcess, output: &Output) {
         Ok(child) => {
             let pid = child.id().unwrap_or(0);
             output.raw(&format!(
-                "node{} is started again: process {pid}.\n",
+                "node{} restarted: process {pid}.\n",
                 member.number
             ));
             member.child = Some(child);
@@ -473,7 +483,7 @@ async fn start_again(member: &mut ClusterProcess, output: &Output) {
     }
 }
 
-/// Process ID of a node, also of one that another program started.
+/// Process ID of a node, even if another program started it.
 async fn process_of(member: &ClusterProcess) -> Option<u32> {
     let client = client(member);
     let reply = tokio::time::timeout(ANSWER_MAX, client.call(&AdminRequest::Status));
@@ -483,7 +493,7 @@ async fn process_of(member: &ClusterProcess) -> Option<u32> {
     }
 }
 
-/// Stops all nodes at once: one after the other, each would hand over to the next.
+/// Stops all nodes at once. Stopped one by one, each would transfer leadership to the next.
 async fn stop(mut members: Vec<ClusterProcess>) {
     for member in &members {
         let pid = match &member.child {

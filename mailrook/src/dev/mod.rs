@@ -1,4 +1,5 @@
-//! `mailrook dev`: a throwaway server with certificates, a domain and accounts, on this machine alone.
+//! `mailrook dev`: a throwaway server with certificates, a domain and accounts, reachable only from
+//! this machine.
 
 mod accounts;
 mod banner;
@@ -16,62 +17,69 @@ use accounts::Account;
 use clap::Args;
 use mailrook_admin_cli::{CliError, Output};
 use mailrook_cluster::FaultInjection;
-use mailrook_config::{Config, LogFormat, LogLevel};
+use mailrook_config::{Config, ListenAddress, LogFormat, LogLevel};
 use mailrook_control::{FEATURE_LEVELS, feature_levels_up_to};
+use mailrook_privileges::make_data_dir;
+use mailrook_setup::{CertificateSubject, SERVICES, SelfSignedCertificateFiles};
 use mailrook_store_api::meta::FeatureLevels;
 use serde::Serialize;
 
 use crate::{
     logging, process, serve,
-    server::{SERVICES, Server, StartOptions},
-    tls::{CertificateSubject, SelfSignedCertificateFiles},
+    server::{Server, StartOptions},
 };
 
 /// Domain of a throwaway server, which is never registered (RFC 6761 §6.2).
 const DOMAIN: &str = "example.test";
-/// Most accounts: more would take minutes to make.
+/// Maximum number of accounts; more would take minutes to create.
 const ACCOUNTS_MAX: u32 = 10_000;
-/// Time for a server to become ready. Elections take a second or two; a busy machine gets more.
+/// Timeout for the server to become ready. Elections take a second or two; the rest is margin for a
+/// busy machine.
 const READY_MAX: Duration = Duration::from_secs(60);
 /// Attempts to find free ports, as another program may take one first.
 const PORT_ATTEMPTS: u32 = 5;
-/// Environment variable that names a fault to inject, for tests that must be able to fail.
+/// Environment variable that names a fault to inject, used to verify that tests can fail.
 const PLANT_VARIABLE: &str = "MAILROOK_PLANT";
-/// Environment variable that makes a node pretend to be of an older version, for tests of mixed
-/// clusters.
+/// Environment variable that makes a node pretend to be an older version, for mixed-version cluster
+/// tests.
 const LEVEL_VARIABLE: &str = "MAILROOK_FEATURE_LEVEL_MAX";
 
 /// Arguments of `mailrook dev`.
 #[derive(Debug, Default, Args)]
 #[command(
-    after_help = "Examples:\n  mailrook dev\n  mailrook dev --base-port 10000 --data ./mail --accounts 10\n  mailrook dev --plaintext --json\n  mailrook dev --relay 127.0.0.1:1025\n  mailrook dev --nodes 3\n  mailrook dev --nodes 3 --fronts 1\n\nIt listens on 127.0.0.1, runs in the foreground until SIGTERM or SIGINT, and says what to try once it is ready.\nWith --data, a second start finds the mail of the first, with the same accounts and passwords."
+    after_help = "Examples:\n  mailrook dev\n  mailrook dev --base-port 10000 --data ./mail --accounts 10\n  \
+     mailrook dev --plaintext --json\n  mailrook dev --relay 127.0.0.1:1025\n  mailrook dev \
+     --nodes 3\n  mailrook dev --nodes 3 --fronts 1\n\nThe server listens on 127.0.0.1, prints \
+     example commands when ready, and runs in the foreground until SIGTERM or SIGINT.\nWith \
+     --data, mail, accounts and passwords are kept between runs."
 )]
 pub struct DevArgs {
-    /// Number of nodes, each a process of its own if there are several
+    /// Number of nodes; in a cluster, each runs as a separate process
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub nodes: u32,
-    /// Number of further nodes that hold no copies and only serve clients
+    /// Number of additional front-end nodes, which serve clients but hold no replicas
     #[arg(long, default_value_t = 0, value_name = "N")]
     pub fronts: u32,
-    /// First of ten ports, or of eleven for each of several nodes; by default free ones, and those
-    /// of the earlier run for a cluster that is started again
+    /// First port of the range to use: ten ports, or eleven per cluster node (default: any free
+    /// ports; a restarted cluster reuses its previous ports). ManageSieve gets a free port outside
+    /// the range, and keeps it with --data
     #[arg(long, value_name = "P", value_parser = clap::value_parser!(u16).range(1..=65_526))]
     pub base_port: Option<u16>,
-    /// Directory for all data; by default a temporary one that is removed at the end
+    /// Data directory (default: a temporary directory, removed on exit)
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
     /// Number of accounts, user1 to userK
     #[arg(long, default_value_t = 3, value_name = "K", value_parser = clap::value_parser!(u32).range(0..=i64::from(ACCOUNTS_MAX)))]
     pub accounts: u32,
-    /// Accept passwords without TLS, from this machine
+    /// Accept passwords without TLS from this machine
     #[arg(long)]
     pub plaintext: bool,
-    /// Server that takes mail for other systems; without it, that mail stays in the queue
+    /// Relay host for remote recipients; without one, their mail stays in the queue
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub relay: Option<SocketAddr>,
 }
 
-/// Line of JSON that reports a server's ports and accounts.
+/// JSON line that a ready server prints, with its ports and accounts.
 #[derive(Debug, Serialize)]
 struct ReadyLine {
     nodes: Vec<NodeInfo>,
@@ -85,7 +93,7 @@ struct ReadyLine {
 struct NodeInfo {
     id: u64,
     pid: u32,
-    /// Zero for a service that is off.
+    /// Port of each service; zero if the service is disabled.
     ports: BTreeMap<&'static str, u16>,
 }
 
@@ -98,7 +106,8 @@ struct DevDirectory {
 
 impl DevDirectory {
     fn make(data: Option<&Path>) -> Result<DevDirectory, CliError> {
-        let at_fault = |error| CliError::Refused(format!("cannot make a data directory: {error}"));
+        let at_fault =
+            |error| CliError::Refused(format!("cannot create a data directory: {error}"));
         let Some(data) = data else {
             let temporary = tempfile::Builder::new()
                 .prefix("mailrook-dev-")
@@ -109,7 +118,7 @@ impl DevDirectory {
                 temporary: Some(temporary),
             });
         };
-        crate::privileges::make_data_dir(data, None).map_err(at_fault)?;
+        make_data_dir(data, None).map_err(at_fault)?;
         let folder = fs::canonicalize(data).map_err(at_fault)?;
         Ok(DevDirectory {
             folder,
@@ -169,11 +178,11 @@ async fn start(
     let names = ["localhost", DOMAIN, "mail.example.test"];
     let certificates =
         SelfSignedCertificateFiles::obtain(folder, &CertificateSubject::throwaway(&names))
-            .map_err(|e| format!("cannot make certificates: {e}"))?;
+            .map_err(|e| format!("cannot create certificates: {e}"))?;
     let config_path = folder.join("mailrook.toml");
     let mut attempt = 0;
     let server = loop {
-        let ports = ports(arguments.base_port)?;
+        let ports = ports(arguments.base_port, &config_path)?;
         let text = config_text(folder, &certificates, &ports, arguments, level);
         fs::write(&config_path, text)
             .map_err(|error| format!("cannot write {}: {error}", config_path.display()))?;
@@ -193,7 +202,7 @@ async fn start(
             // Another program took a port between the check and the start.
             Err(why)
                 if why.contains("cannot listen")
-                    && arguments.base_port.is_none()
+                    && (arguments.base_port.is_none() || why.contains("listen.managesieve"))
                     && attempt < PORT_ATTEMPTS =>
             {
                 attempt += 1;
@@ -229,18 +238,39 @@ async fn start(
 }
 
 /// Ports for the services: consecutive ones from `base`, or any that are free.
-fn ports(base: Option<u16>) -> Result<Vec<u16>, String> {
-    if let Some(base) = base {
-        return Ok((base..).take(SERVICES.len()).collect());
+fn ports(base: Option<u16>, config: &Path) -> Result<Vec<u16>, String> {
+    let Some(base) = base else {
+        return free_ports(SERVICES.len());
+    };
+    let mut ports: Vec<u16> = (base..=u16::MAX).take(SERVICES.len() - 1).collect();
+    ports.push(managesieve_port(config, base, ports.len())?);
+    Ok(ports)
+}
+
+/// Chooses ManageSieve's port outside the `count` ports from `base`: the one in an earlier run's
+/// configuration, or any that is free. The range does not grow, as the next server's may follow it.
+fn managesieve_port(config: &Path, base: u16, count: usize) -> Result<u16, String> {
+    let is_outside = |port: &u16| *port < base || usize::from(*port - base) >= count;
+    let earlier = Config::load(config).map(|config| config.listen.managesieve);
+    if let Ok([ListenAddress::Tcp(address)]) = earlier.as_deref()
+        && is_outside(&address.port())
+        && TcpListener::bind(address).is_ok()
+    {
+        return Ok(address.port());
     }
-    free_ports(SERVICES.len())
+    for _ in 0..PORT_ATTEMPTS {
+        if let Some(port) = free_ports(1)?.into_iter().find(is_outside) {
+            return Ok(port);
+        }
+    }
+    Err("no free port for ManageSieve".to_owned())
 }
 
 /// Finds ports that are free.
 fn free_ports(count: usize) -> Result<Vec<u16>, String> {
     let find = || {
         let open = |_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
-        // Opened together, so that they differ.
+        // Keep all listeners open at once, so that the ports are distinct.
         let listeners = (0..count).map(open).collect::<std::io::Result<Vec<_>>>()?;
         listeners
             .iter()
@@ -273,7 +303,7 @@ fn config_text(
         "\n[login]\nplaintext = {}\n\n[store]\ndisk_reserve = \"64MiB\"\n\n[log]\nlevel = \"{level}\"\n",
         arguments.plaintext
     );
-    // A trial must not send mail to strangers.
+    // A test server must not send mail to the internet.
     text += &match arguments.relay {
         None => "\n[outgoing]\nsend = false\n".to_owned(),
         Some(relay) => format!(
@@ -284,7 +314,8 @@ fn config_text(
     };
     let socket = folder.join("admin.sock");
     if socket.as_os_str().len() > 100 {
-        // The kernel bounds the length of socket paths: a deep folder gets its socket in /tmp.
+        // The kernel limits the length of socket paths, so a deeply nested directory gets its
+        // socket in /tmp.
         let name = format!("mailrook-dev-{}.sock", std::process::id());
         text += &format!(
             "\n[admin]\nsocket = {}\n",
@@ -311,26 +342,26 @@ async fn wait_until_ready(server: &Server) -> Result<(), String> {
     }
 }
 
-/// Fault that a test asks for.
+/// Returns the fault to inject, if a test requested one.
 pub fn planted() -> Result<Option<FaultInjection>, String> {
     match std::env::var(PLANT_VARIABLE) {
         Err(_) => Ok(None),
         Ok(name) => match FaultInjection::parse(&name) {
             Some(plant) => Ok(Some(plant)),
-            None => Err(format!(
-                "{PLANT_VARIABLE}={name}: there is no such fault to plant"
-            )),
+            None => Err(format!("{PLANT_VARIABLE}={name}: unknown fault to inject")),
         },
     }
 }
 
-/// Feature levels that this program has, or pretends to have.
+/// Feature levels that this version supports, or pretends to support.
 pub fn levels() -> Result<FeatureLevels, String> {
     let Ok(max) = std::env::var(LEVEL_VARIABLE) else {
         return Ok(FEATURE_LEVELS);
     };
     let at_fault = |why: String| format!("{LEVEL_VARIABLE}={max}: {why}");
-    let number = max.parse().map_err(|_| at_fault("no number".to_owned()))?;
+    let number = max
+        .parse()
+        .map_err(|_| at_fault("not a number".to_owned()))?;
     feature_levels_up_to(number).map_err(at_fault)
 }
 
@@ -355,7 +386,7 @@ mod tests {
             let text = config_text(
                 folder,
                 &certificates,
-                &ports(Some(10_000)).unwrap(),
+                &ports(Some(10_000), &folder.join("mailrook.toml")).unwrap(),
                 &arguments,
                 "info",
             );
@@ -382,10 +413,10 @@ mod tests {
                     .listen
                     .services()
                     .iter()
-                    .all(|(_, list)| list.iter().all(mailrook_config::ListenAddress::is_local))
+                    .all(|(_, list)| list.iter().all(ListenAddress::is_local))
             );
         }
-        let free = ports(None).unwrap();
+        let free = ports(None, Path::new("")).unwrap();
         let different: std::collections::BTreeSet<_> = free.iter().collect();
         assert_eq!(different.len(), SERVICES.len());
     }

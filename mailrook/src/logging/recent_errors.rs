@@ -1,4 +1,4 @@
-//! Errors that were logged lately, so that no failure shows in the log alone.
+//! Tracks recently logged errors, so that no failure is visible only in the log.
 
 use std::{
     collections::HashMap,
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tracing::{Event, Level, Subscriber, callsite::Identifier, field::Field};
 use tracing_subscriber::{Layer, layer::Context};
 
-/// Time for which an error is reported: a daily check sees it.
+/// Time for which an error stays in the status, long enough for a daily check to see it.
 const REPORTED_FOR: Duration = Duration::from_secs(25 * 3_600);
 
 /// Log layer that keeps the last error of each call site, which bounds its size.
@@ -23,11 +23,12 @@ pub struct RecentErrors(Arc<Mutex<HashMap<Identifier, LoggedError>>>);
 /// Errors of one call site.
 #[derive(Clone, Debug)]
 pub struct LoggedError {
-    /// Message of the last one, without its fields, which may hold users' data.
+    /// Message of the last error, with its shard but no other log field, because fields may hold
+    /// users' data.
     pub message: String,
     /// Number of occurrences.
     pub count: u64,
-    /// Time of the last one.
+    /// Time of the last error.
     pub last: Timestamp,
     logged: Instant,
 }
@@ -42,7 +43,7 @@ impl RecentErrors {
         list
     }
 
-    /// Forgets all errors: an administrator has dealt with them.
+    /// Clears all errors after an administrator has dealt with them.
     pub fn clear(&self) {
         self.0.lock().clear();
     }
@@ -52,17 +53,20 @@ impl<S: Subscriber> Layer<S> for RecentErrors {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let metadata = event.metadata();
         let target = metadata.target();
-        // Libraries log at this level what their callers handle.
+        // Libraries log errors that their callers handle, so ignore those.
         let is_ours = target.starts_with("mailrook") || target.starts_with("murder_proxy");
         if *metadata.level() != Level::ERROR || !is_ours || target == CHECKED_ELSEWHERE {
             return;
         }
-        let mut message = String::new();
+        let (mut message, mut shard) = (String::new(), String::new());
         event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
             if field.name() == "message" {
                 message = format!("{value:?}");
+            } else if field.name() == "shard" {
+                shard = format!("shard {value:?}: ");
             }
         });
+        message.insert_str(0, &shard);
         let last = Timestamp::now();
         let mut errors = self.0.lock();
         let before = errors
@@ -83,6 +87,16 @@ mod tests {
     use tracing_subscriber::layer::SubscriberExt;
 
     use super::*;
+
+    #[test]
+    fn an_error_names_its_shard() {
+        let errors = RecentErrors::default();
+        tracing::subscriber::with_default(
+            tracing_subscriber::registry().with(errors.clone()),
+            || tracing::error!(shard = %mailrook_types::ShardId(2), cause = "CRC", "a replica was stopped"),
+        );
+        assert_eq!(errors.list()[0].message, "shard 2: a replica was stopped");
+    }
 
     #[test]
     fn errors_are_counted_by_call_site_without_their_fields() {

@@ -1,4 +1,4 @@
-//! Sessions of each service, and the ports that accept them.
+//! Listening ports of each service, and the servers that run their sessions.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -7,14 +7,18 @@ use futures::future::join_all;
 use mailrook_bayes::{JunkClassifier, JunkTrainer};
 use mailrook_config::Config;
 use mailrook_imap_server::MailAccessContext;
+use mailrook_managesieve::ManageSieveContext;
 use mailrook_net::{
     ConnectionLimiter, ConnectionLimits, ConnectionRefusal, IpNetwork, Listener, ListenerSettings,
     ShutdownSignal, TlsAcceptor,
 };
+use mailrook_sieve_store::SieveStore;
 use mailrook_smtp_server::{SmtpEndpoint, SmtpServer, SmtpServerDependencies, SmtpServiceKind};
-use mailrook_store_api::SharedTables;
+use mailrook_store_api::{AccountDirectory, SharedTables};
+use mailrook_web::{HealthSource, serve_probes};
 use murder_proxy::{
-    InProcessSessionHandler, MailAccessEndpoint, MailAccessProtocol, MailAccessServer,
+    ExternalBackends, InProcessSessionHandler, MailAccessEndpoint, MailAccessProtocol,
+    MailAccessServer,
 };
 use parking_lot::RwLock;
 use tokio::{task::JoinSet, time::sleep};
@@ -24,28 +28,30 @@ use super::{
     early_listeners::EarlyListener, listen::ListeningSocket, running_server::RunningServer,
     settings,
 };
-use crate::http;
 
-/// Service that answers probes.
+/// Name of the `[listen]` service for health probes.
 const HTTP: &str = "http";
-/// Service of the public site.
+/// Name of the `[listen]` service for the public HTTPS site.
 const HTTPS: &str = "https";
-/// Service that answers certificate authorities.
+/// Name of the `[listen]` service for ACME challenges.
 const ACME: &str = "acme";
-/// Connections of probes at a time: they come from a few monitors.
+/// Maximum concurrent probe connections; they come from only a few monitors.
 const HTTP_CONNECTIONS_MAX: usize = 256;
 
-/// Time within which a store opens that waits for no other node. Clients that connect meanwhile
-/// wait in the port's queue: a refusal after each restart would cost them minutes.
+/// Time that the store normally needs to open, unless it waits for other nodes. Clients that
+/// connect meanwhile wait in the listen backlog, because refusing them at each restart would delay
+/// them by minutes.
 const OPENS_WITHIN: Duration = Duration::from_secs(2);
 
 /// Servers that run the sessions, by protocol.
 pub struct SessionAcceptors {
-    /// Server of new SMTP sessions. One that a reload replaced lives as long as its sessions; both
-    /// share metrics and limits.
+    /// Server for new SMTP sessions. A server replaced by a reload lives as long as its sessions;
+    /// old and new share metrics and limits.
     front: RwLock<SmtpServer>,
-    /// Server of IMAP and POP3. Its registry lists the SMTP sessions, too.
+    /// Server for IMAP, POP3 and ManageSieve. Its registry also lists the SMTP sessions.
     pub door: MailAccessServer,
+    /// Proxy for users who live at external back ends.
+    pub backends: Arc<ExternalBackends>,
     tls: Option<TlsAcceptor>,
     plaintext: bool,
     proxies: Vec<IpNetwork>,
@@ -53,19 +59,22 @@ pub struct SessionAcceptors {
 }
 
 impl SessionAcceptors {
-    /// Makes the servers with these settings, for these services.
+    /// Creates the servers for these services and settings.
     pub fn new(
         config: &Config,
         tls: Option<TlsAcceptor>,
         services: SmtpServerDependencies,
         bayes: &Arc<JunkClassifier>,
         tables: &Arc<dyn SharedTables>,
+        scripts: SieveStore,
+        backends: Arc<ExternalBackends>,
     ) -> SessionAcceptors {
-        let sessions = mail_sessions(config, &services, bayes, tables);
+        let sessions = mail_sessions(config, &services, bayes, tables, scripts, &backends);
         let listed = Arc::clone(&services.sessions);
         SessionAcceptors {
             front: RwLock::new(SmtpServer::new(settings::smtp_server(config), services)),
             door: MailAccessServer::new(sessions, listed),
+            backends,
             tls,
             plaintext: config.login.plaintext,
             proxies: settings::networks(&config.connections.proxies),
@@ -73,20 +82,20 @@ impl SessionAcceptors {
         }
     }
 
-    /// Changes the settings of new SMTP sessions, except limits of the whole process.
+    /// Updates the settings for new SMTP sessions, except process-wide limits.
     pub fn change_smtp(&self, config: &Config) {
         let mut front = self.front.write();
         let changed = front.with_settings(settings::smtp_server(config));
         *front = changed;
     }
 
-    /// Server of new SMTP sessions.
+    /// Returns the server for new SMTP sessions.
     pub fn front(&self) -> SmtpServer {
         self.front.read().clone()
     }
 }
 
-/// Limits the connections of a service.
+/// Creates the connection limiter of a service.
 fn limiter(config: &Config, service: &str) -> Arc<ConnectionLimiter> {
     let connections = &config.connections;
     let count = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
@@ -110,7 +119,7 @@ fn limiter(config: &Config, service: &str) -> Arc<ConnectionLimiter> {
             login_timeout: None,
             ..limits
         },
-        // Nobody logs in here: the time limit ends requests that trickle in.
+        // These services have no login; the timeout stops slow requests.
         HTTPS | ACME => limits,
         HTTP => ConnectionLimits {
             connections_max: HTTP_CONNECTIONS_MAX,
@@ -127,14 +136,14 @@ fn limiter(config: &Config, service: &str) -> Arc<ConnectionLimiter> {
 
 /// An open port with its connection limits.
 pub struct MailPort {
-    /// `imaps`
+    /// Service name, such as `imaps`.
     pub service: &'static str,
     listener: Listener,
     /// Counts the connections; the ports of a service share it.
     pub limiter: Arc<ConnectionLimiter>,
 }
 
-/// Ports of mail, and those of probes.
+/// Open ports for mail and for health probes.
 pub struct OpenPorts {
     /// Ports that are served once the store is open.
     pub mail: Vec<MailPort>,
@@ -142,7 +151,7 @@ pub struct OpenPorts {
     pub http: Vec<MailPort>,
 }
 
-/// Adds connection limits to all ports; returns the address of each, too.
+/// Attaches connection limits to all ports, and also returns each port's address.
 pub fn count_all(
     config: &Config,
     sockets: Vec<ListeningSocket>,
@@ -150,7 +159,7 @@ pub fn count_all(
     let (mut ports, mut listening) = (Vec::new(), Vec::<EarlyListener>::new());
     for socket in sockets {
         let service = socket.service;
-        // Sockets of one service follow one another, and share its limits.
+        // Sockets of the same service are adjacent in the list and share its limiter.
         let limiter = match listening.last() {
             Some(last) if last.service == service => Arc::clone(&last.limiter),
             _ => limiter(config, service),
@@ -174,7 +183,7 @@ pub fn count_all(
     (OpenPorts { mail, http }, listening)
 }
 
-/// Refuses mail clients temporarily, once the store has not opened at once.
+/// Gives mail clients a temporary error if the store is slow to open.
 pub async fn turn_away(ports: &[MailPort]) -> Infallible {
     sleep(OPENS_WITHIN).await;
     let turned_away = ports.iter().map(|port| {
@@ -192,10 +201,10 @@ pub async fn turn_away(ports: &[MailPort]) -> Infallible {
     std::future::pending().await
 }
 
-/// Answers probes, each port in a task of its own.
+/// Serves health probes, with one task per port.
 pub fn serve_http(
     config: &Config,
-    health: &Arc<dyn http::HealthSource>,
+    health: &Arc<dyn HealthSource>,
     ports: Vec<MailPort>,
     shutdown: &ShutdownSignal,
     tasks: &mut JoinSet<()>,
@@ -214,20 +223,20 @@ pub fn serve_http(
             port.listener,
             settings,
             shutdown.clone(),
-            move |connection| http::session(connection, Arc::clone(&health)),
+            move |connection| serve_probes(connection, Arc::clone(&health)),
         ));
     }
 }
 
-/// Paths of the ports that speak HTTP to strangers.
+/// Routers of the public HTTP ports.
 pub struct HttpRouters {
     /// Public site.
     pub https: Router,
-    /// Port for certificate authorities, without TLS.
+    /// Plain HTTP port for ACME challenges.
     pub acme: Router,
 }
 
-/// Serves mail, each port in a task of its own.
+/// Serves mail, with one task per port.
 pub fn serve_mail(
     running: &Arc<RunningServer>,
     routers: &HttpRouters,
@@ -324,12 +333,14 @@ fn serve_site(
     ));
 }
 
-/// Sessions of IMAP and POP3 with the store of this process.
+/// Handler for IMAP, POP3 and ManageSieve sessions, backed by this process's store client.
 fn mail_sessions(
     config: &Config,
     services: &SmtpServerDependencies,
     bayes: &Arc<JunkClassifier>,
     tables: &Arc<dyn SharedTables>,
+    scripts: SieveStore,
+    backends: &Arc<ExternalBackends>,
 ) -> Arc<InProcessSessionHandler> {
     let SmtpServerDependencies {
         mailstore,
@@ -339,8 +350,16 @@ fn mail_sessions(
         sessions: _,
         filter: _,
         outgoing: _,
+        sieve: _,
     } = services.clone();
     let trainer = JunkTrainer::start(Arc::clone(bayes), Arc::clone(&mailstore));
+    let sieve = ManageSieveContext {
+        proxy: Some(Arc::clone(backends) as _),
+        scripts,
+        directory: Arc::clone(&directory),
+        logins: logins.clone(),
+        settings: settings::imap_server(config),
+    };
     let context = MailAccessContext::new(
         mailstore,
         directory,
@@ -349,8 +368,9 @@ fn mail_sessions(
         settings::imap_server(config),
     );
     context.set_trainer(trainer);
+    context.set_proxy(Arc::clone(backends) as _);
     context.enable_sharing(Arc::clone(tables));
-    InProcessSessionHandler::new(context)
+    InProcessSessionHandler::new(context, Arc::new(sieve))
 }
 
 fn serve_clients(
@@ -375,10 +395,23 @@ fn serve_clients(
     let (door, shutdown) = (acceptors.door.clone(), shutdown.clone());
     tasks.spawn(async move {
         if let Err(error) = door.serve(port.listener, endpoint, shutdown).await {
-            // The configuration's check prevents this.
-            error!(service, %error, "not served");
+            // Configuration validation prevents this.
+            error!(service, %error, "cannot serve this port");
         }
     });
+}
+
+/// Probes the external back ends until shutdown.
+pub async fn watch_backends(
+    running: Arc<RunningServer>,
+    directory: Arc<dyn AccountDirectory>,
+    mut shutdown: ShutdownSignal,
+) {
+    let hostname = running.config.read().hostname.clone();
+    tokio::select! {
+        () = running.acceptors.backends.watch(&*directory, &hostname) => {}
+        () = shutdown.wait_for_request() => {}
+    }
 }
 
 fn protocol(service: &str) -> Option<MailAccessProtocol> {

@@ -1,4 +1,5 @@
-//! Certificates that the site orders: their shared entries, and the names that this node needs.
+//! ACME certificates: their records in the cluster-wide table, and the DNS names that this node
+//! needs certificates for.
 
 use std::{
     net::IpAddr,
@@ -20,6 +21,7 @@ use mailrook_dns::{
     resolve::{QueryType, open_resolver},
 };
 use mailrook_doctor::{OrderedName, renewed_before};
+use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_net::{CertificateExpiry, Certificates, ShutdownSignal, TlsAcceptor};
 use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError,
@@ -34,21 +36,21 @@ use tokio::sync::Mutex;
 use tracing::{error, warn};
 
 use super::{RunningServer, web};
-use crate::metrics::{MetricKind, MetricsPage};
 
-/// Most certificates of a site: their records are read at once.
+/// Maximum number of certificates per site; their records are read in one request.
 const CERTIFICATES_MAX: u32 = 20_000;
-/// Time that the list of domains is kept for.
+/// Time for which the list of domains is cached.
 const DOMAINS_KEPT: Duration = Duration::from_secs(60);
-/// Domains that are read at a time.
+/// Number of domains read per page.
 const DOMAINS_PAGE: u32 = 1_000;
-/// Time in which certificates of earlier orders are waited for before clients are served.
+/// Time to wait for previously ordered certificates to load before serving clients.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Starts the management of certificates by `[acme]`; `None` without that table.
+/// Starts ACME certificate management; returns `None` if `[acme]` is not configured.
 ///
 /// # Errors
-/// The CAs of the authority cannot be read, or the DNS resolver cannot be made.
+/// Fails if the trust roots for the ACME server cannot be read, or the DNS resolver cannot be
+/// created.
 pub(super) async fn start(
     running: &Arc<RunningServer>,
     tables: &Arc<dyn SharedTables>,
@@ -77,8 +79,8 @@ pub(super) async fn start(
     tls.answer_challenges(Arc::clone(&manager) as _);
     match tokio::time::timeout(FIRST_READ_TIMEOUT, manager.refresh()).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => warn!(%error, "cannot read the ordered certificates yet"),
-        Err(_) => warn!("cannot read the ordered certificates yet"),
+        Ok(Err(error)) => warn!(%error, "cannot read the ACME certificates yet"),
+        Err(_) => warn!("cannot read the ACME certificates yet"),
     }
     Ok(Some(manager))
 }
@@ -99,7 +101,7 @@ fn settings(config: &Config, acme: &AcmeConfig) -> Result<AcmeSettings, String> 
     })
 }
 
-/// Names of this server that it needs certificates for.
+/// Host names for which this server needs certificates.
 pub(super) fn own_names(config: &Config) -> Vec<Domain> {
     let Some(acme) = &config.acme else {
         return Vec::new();
@@ -115,7 +117,7 @@ pub(super) fn own_names(config: &Config) -> Vec<Domain> {
     names
 }
 
-/// The same for `mailrook doctor`, without those that have a certificate from a file.
+/// Host names for `mailrook doctor` to check, excluding those with a certificate from a file.
 pub(super) fn examined_names(config: &Config, tls: Option<&TlsAcceptor>) -> Vec<OrderedName> {
     let Some(tls) = tls else {
         return Vec::new();
@@ -146,7 +148,8 @@ struct OwnCertificates {
 }
 
 impl OwnCertificates {
-    /// Domains of the site, as they were a minute ago at most, unless the directory is away.
+    /// Returns the site's domains, cached for a minute, or longer while the directory is
+    /// unreachable.
     async fn domains(&self) -> Vec<Domain> {
         let mut known = self.domains.lock().await;
         if let Some((asked, domains)) = &*known
@@ -239,7 +242,7 @@ impl CertificateHost for OwnCertificates {
             let own = join_all(hosts).await.concat();
             let found = join_all(names.iter().map(|name| self.addresses(name))).await;
             let led_here = names.iter().zip(found).filter(|(_, found)| {
-                // One address elsewhere, and the authority may ask there.
+                // All addresses must be ours, because the CA may validate against any of them.
                 !found.is_empty() && found.iter().all(|address| own.contains(address))
             });
             led_here.map(|(name, _)| name.clone()).collect()
@@ -249,12 +252,12 @@ impl CertificateHost for OwnCertificates {
 
     fn install(&self, certificates: Certificates) {
         if let Err(error) = self.tls.replace_ordered(certificates) {
-            error!(%error, "the ordered certificates cannot be used; the old ones stay");
+            error!(%error, "cannot use the new ACME certificates; keeping the old ones");
         }
     }
 }
 
-/// Entries in the cluster-wide table.
+/// ACME certificate state, stored in the cluster-wide table.
 struct CertificateEntries(Arc<dyn SharedTables>);
 
 impl CertificateEntries {
@@ -264,8 +267,10 @@ impl CertificateEntries {
         match replies.as_slice() {
             [SharedTableReply::Done(_)] => Ok(true),
             [SharedTableReply::Mismatch(_)] => Ok(false),
-            // Not the replies themselves: there may be keys in them.
-            _ => Err(StateError("the table's reply does not fit".to_owned())),
+            // Do not include the responses in the error: they may contain private keys.
+            _ => Err(StateError(
+                "unexpected response from the shared table".to_owned(),
+            )),
         }
     }
 }
@@ -335,7 +340,7 @@ pub(super) async fn run(manager: Arc<CertificateManager>, mut shutdown: Shutdown
     }
 }
 
-/// Paths of the port at which authorities ask.
+/// Router of the port for ACME challenges.
 pub(super) fn port_router(config: &Config, manager: Option<Arc<CertificateManager>>) -> Router {
     let has_https = !config.listen.https.is_empty();
     mailrook_web::plain_http_router(Arc::new(PortAnswers(manager)), has_https)
@@ -365,7 +370,7 @@ pub(super) async fn renew(
     new_key: bool,
 ) -> Result<String, AdminError> {
     let Some(manager) = manager else {
-        let text = "this node orders no certificates: it was started without [acme]";
+        let text = "this node does not order certificates: it was started without [acme]";
         return Err(AdminError::Refused(text.to_owned()));
     };
     let outcome = manager.renew(name.as_ref(), new_key).await;
@@ -392,7 +397,7 @@ pub(super) async fn renew(
     };
     if needs_other_node {
         return Ok(format!(
-            "Renewal requested for {names}, but this node cannot order: it has no port for ACME challenges. Nothing happens unless another node with such a port orders these names. To order here, set acme = [\"*:80\"] in [listen], and restart."
+            "Renewal requested for {names}, but this node cannot order: it has no listener for ACME challenges. Nothing happens unless another node with such a port orders these names. To order here, set acme = [\"*:80\"] in [listen], and restart."
         ));
     }
     Ok(format!(
@@ -400,7 +405,7 @@ pub(super) async fn renew(
     ))
 }
 
-/// Failed orders and all other problems of `[acme]`, for administrators.
+/// Lists the failed ACME orders and any other problems with `[acme]`, for the status.
 pub(super) fn failed_orders(running: &RunningServer) -> Vec<FailedOrderInfo> {
     let Some(manager) = running.certificate_orders.get() else {
         return Vec::new();
@@ -424,7 +429,8 @@ pub(super) fn failed_orders(running: &RunningServer) -> Vec<FailedOrderInfo> {
     failed.chain(problems).chain(files).collect()
 }
 
-/// Certificate files that nobody renews, such as one left by certbot. They take precedence over ordered certificates.
+/// Certificate files that are no longer renewed, such as one left by certbot. They take precedence
+/// over ACME certificates.
 fn stale_files(
     config: &Config,
     expiries: &[CertificateExpiry],
@@ -455,7 +461,7 @@ fn problem(certificate: String, reason: String, advice: &str) -> FailedOrderInfo
     }
 }
 
-/// Adds how often each certificate could not be had.
+/// Adds the number of failed orders for each certificate.
 pub(super) fn add_figures(page: &mut MetricsPage, manager: Option<&Arc<CertificateManager>>) {
     let Some(manager) = manager else {
         return;
@@ -467,7 +473,7 @@ pub(super) fn add_figures(page: &mut MetricsPage, manager: Option<&Arc<Certifica
     page.add(
         MetricKind::Gauge,
         "certificate_order_failures",
-        "Failed attempts in a row to get a certificate of [acme].",
+        "Consecutive failed attempts to obtain an ACME certificate.",
         states,
     );
 }

@@ -1,4 +1,4 @@
-//! Logins of users at the public site, revocation of open sessions, and the record of the last use of app passwords.
+//! Browser logins, revocation of open sessions, and last-use tracking of app passwords.
 
 use std::sync::Arc;
 
@@ -7,7 +7,8 @@ use mailrook_net::{SessionRegistry, ShutdownSignal};
 use mailrook_store_api::{AccountDirectory, SharedTables};
 use tokio::task::JoinSet;
 
-/// Logins at the site of this node. Starts the task that ends revoked sessions of all protocols.
+/// Sets up browser logins on this node, and starts the task that closes revoked sessions of all
+/// protocols and keeps the offered SASL mechanisms up to date.
 pub(super) fn start(
     logins: LoginServices,
     directory: Arc<dyn AccountDirectory>,
@@ -17,11 +18,13 @@ pub(super) fn start(
     tasks: &mut JoinSet<()>,
 ) -> Arc<BrowserLogins> {
     let watcher = Arc::<RevocationWatcher>::default();
+    let foreign_passwords = Arc::clone(&logins.foreign_passwords);
     let users = BrowserLogins::new(logins, Arc::clone(&directory), tables, Arc::clone(&watcher));
     let (registry, mut shutdown) = (Arc::clone(registry), shutdown.clone());
     tasks.spawn(async move {
         tokio::select! {
             () = watcher.run(&*directory, &registry) => {}
+            () = foreign_passwords.watch(&*directory) => {}
             () = shutdown.wait_for_request() => {}
         }
     });

@@ -6,13 +6,13 @@ use std::{sync::Arc, time::Duration};
 use mailrook_admin_api::CertificateInfo;
 use mailrook_cluster::CHECKED_ELSEWHERE;
 use mailrook_doctor::renewed_before;
+use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_net::{CertificateExpiry, ShutdownSignal};
 use mailrook_types::Timestamp;
 use tokio::time::sleep;
 use tracing::{error, warn};
 
 use super::running_server::RunningServer;
-use crate::metrics::{MetricKind, MetricsPage};
 
 /// Interval between checks.
 const EVERY: Duration = Duration::from_secs(86_400);
@@ -35,14 +35,14 @@ pub(super) fn warn_of(expiries: &[CertificateExpiry]) {
         let (name, expires) = (&expiry.name, timestamp(expiry.expires));
         let at = expires.rfc3339();
         if expires <= now {
-            error!(target: CHECKED_ELSEWHERE, certificate = %name, expired = %at, "the certificate has expired, and clients do not connect: have it renewed, then `mailrook reload`");
+            error!(target: CHECKED_ELSEWHERE, certificate = %name, expired = %at, "the certificate has expired and clients cannot connect: renew it, then run `mailrook reload`");
         } else if expires <= now.saturating_add(renewed_before(lifetime(expiry))) {
-            warn!(certificate = %name, expires = %at, "the certificate expires soon, and was not renewed: see why, then `mailrook reload`");
+            warn!(certificate = %name, expires = %at, "the certificate expires soon and has not been renewed: renew it, then run `mailrook reload`");
         }
     }
 }
 
-/// Adds the expiry times, in the form that Prometheus' own exporters use.
+/// Adds the certificate expiry metrics, in the form that Prometheus' own exporters use.
 pub(super) fn add_figures(page: &mut MetricsPage, expiries: &[CertificateExpiry]) {
     let value = |expiry: &CertificateExpiry| {
         let label = ("certificate", expiry.name.clone());
@@ -51,12 +51,12 @@ pub(super) fn add_figures(page: &mut MetricsPage, expiries: &[CertificateExpiry]
     page.add(
         MetricKind::Gauge,
         "certificate_expires_timestamp_seconds",
-        "When a certificate in use expires, in seconds since 1970.",
+        "Expiry time of a certificate in use, in seconds since the Unix epoch.",
         expiries.iter().map(value),
     );
 }
 
-/// Converts the expiry times for administrators.
+/// Converts the certificate expiry times for the admin API.
 pub(super) fn infos(expiries: &[CertificateExpiry]) -> Vec<CertificateInfo> {
     let info = |expiry: &CertificateExpiry| CertificateInfo {
         name: expiry.name.clone(),

@@ -1,4 +1,5 @@
-//! The process's time, the problems of its clock, and the recovery from a clock that ran ahead.
+//! Time keeping: the process's notion of the current time, clock problems, and recovery from a
+//! clock that ran ahead.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -11,7 +12,7 @@ use mailrook_doctor::clock_off;
 use mailrook_net::ShutdownSignal;
 use mailrook_store_api::{StoreError, shard::ShardCommand};
 use mailrook_store_client::ShardClient;
-use mailrook_types::{Domain, ShardId, Timestamp};
+use mailrook_types::{Domain, ShardId, Timestamp, millis};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
@@ -20,19 +21,22 @@ use super::{RunningServer, store::StoreServices};
 /// Interval between readings of the node's clock. [`Timestamp::now`] follows the monotonic clock in between.
 const READ_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Interval between comparisons of the logs' time with the clock.
+/// Interval between comparisons of the Raft logs' time with the clock.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(20);
 
-/// Time for which a log has to be ahead before it is rewound. NTP sets a machine that started in the past sooner.
+/// Time for which a Raft log's timestamps must stay ahead of the clock before they are rewound. NTP
+/// corrects a machine that booted with a past date sooner than this.
 const REWIND_AFTER: Duration = Duration::from_secs(300);
 
-/// Time for which a believed jump is listed as a problem: long enough to raise an alert. It is often a real downtime.
+/// Time for which an accepted clock jump is listed as a problem, long enough to raise an alert. The
+/// jump is often real downtime.
 const JUMP_REPORTED_FOR: Duration = Duration::from_secs(3600);
 
-/// Time without log entries after which a node writes one. Its next start compares the clock with the newest entry.
+/// Idle time after which a node writes a Raft log entry, so that the next start can check the clock
+/// against a recent timestamp.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
 
-/// Keeps the process's time, and rewinds logs that are ahead, until the server stops.
+/// Maintains the process time and rewinds Raft logs that are ahead, until the server stops.
 pub(super) async fn run(running: Arc<RunningServer>, mut shutdown: ShutdownSignal) {
     tokio::select! {
         () = shutdown.wait_for_request() => {}
@@ -42,25 +46,25 @@ pub(super) async fn run(running: Arc<RunningServer>, mut shutdown: ShutdownSigna
     }
 }
 
-/// Passes the node's time on to [`Timestamp`].
+/// Publishes the node's time to [`Timestamp`].
 pub(super) fn publish(store: &StoreServices) -> ClockStatus {
     let clock = store.node.clock_status();
     Timestamp::set_unconfirmed_jump(clock.unconfirmed_jump);
-    // Otherwise the pings of other nodes set the time, together with the correction that fits it.
+    // Otherwise, pings from other nodes set the time together with the matching correction.
     if most_clocks_agree(store).is_none() {
         Timestamp::set_cluster_time(Some(Timestamp(clock.now_ms)));
     }
     clock
 }
 
-/// Sets the time of the logs back to the clock, and returns the number of those that were ahead.
+/// Rewinds the time of the Raft logs to the clock, and returns the number of logs that were ahead.
 pub(super) async fn rewind(running: &RunningServer) -> Result<u32, AdminError> {
     let stopping = || AdminError::Unavailable("the server is stopping".to_owned());
     let store = open_store(running).ok_or_else(stopping)?;
     let now = Timestamp::now();
     if now.0 < EARLIEST_PLAUSIBLE_MS {
         let text = format!(
-            "the clock shows {}, which cannot be right: set it first",
+            "the system clock shows {}, which cannot be correct: set the clock first",
             now.rfc3339()
         );
         return Err(AdminError::Refused(text));
@@ -70,21 +74,30 @@ pub(super) async fn rewind(running: &RunningServer) -> Result<u32, AdminError> {
         other => other?,
     };
     if logs > 0 {
-        info!(logs, "the time of the Raft logs was set back to the clock");
+        info!(
+            logs,
+            "rewound the time of the Raft logs to the system clock"
+        );
     }
     Ok(logs)
 }
 
 /// Problems of this node's clock.
 pub(super) fn problems(running: &RunningServer, host: &Domain, node: &NodeStatus) -> Vec<Finding> {
-    let clock = open_store(running).map(|store| store.node.clock_status());
+    let clock = open_store(running).map(|store| {
+        let mut clock = store.node.clock_status();
+        let others = store.others.as_ref();
+        if others.is_some_and(|others| others.introductions.is_time_confirmed(CLOCK_JUMP_MIN)) {
+            clock.unconfirmed_jump = Duration::ZERO;
+        }
+        clock
+    });
     let log_time = node.groups.iter().map(|group| group.log_time_ms).max();
     let lead = Timestamp(log_time.unwrap_or(0)).saturating_since(Timestamp::now());
     findings(host, &clock.unwrap_or_default(), lead)
 }
 
 fn findings(host: &Domain, clock: &ClockStatus, log_lead: Duration) -> Vec<Finding> {
-    let ms = |span: Duration| Timestamp(0).saturating_add(span).0;
     let mut findings = Vec::new();
     let mut add = |found: String, advice: &str| {
         let finding = Finding::new(Severity::Warning, "node", host, found);
@@ -92,7 +105,7 @@ fn findings(host: &Domain, clock: &ClockStatus, log_lead: Duration) -> Vec<Findi
     };
     if !clock.ignored_jump.is_zero() {
         let (off, minutes) = (
-            clock_off(ms(clock.ignored_jump)),
+            clock_off(millis(clock.ignored_jump)),
             JUMP_BELIEVED_AFTER.as_secs() / 60,
         );
         add(
@@ -103,21 +116,25 @@ fn findings(host: &Domain, clock: &ClockStatus, log_lead: Duration) -> Vec<Findi
         );
     }
     if !clock.unconfirmed_jump.is_zero() && clock.unconfirmed_for < JUMP_REPORTED_FOR {
-        let off = clock_off(ms(clock.unconfirmed_jump));
+        let off = clock_off(millis(clock.unconfirmed_jump));
         add(
             format!(
                 "The clock of {host} is {off} its last known time: the server was off for that long, or the clock is wrong."
             ),
-            "Check the date. If it is right, this notice ends within an hour. For a day, the gap bounces no mail and prunes no backup.",
+            "Check the date. If it is correct, this notice clears within an hour. For one day, \
+             the gap does not cause mail to bounce or backups to be pruned.",
         );
     }
     if log_lead > CLOCK_JUMP_MIN {
-        let off = clock_off(-ms(log_lead));
+        let off = clock_off(-millis(log_lead));
         add(
             format!(
-                "The clock is {off} the newest entry of the Raft log: it is wrong, or once ran ahead."
+                "The clock is {off} the newest entry of the Raft log: the clock is wrong now, or \
+                 was ahead earlier."
             ),
-            "Correct the clocks of all nodes. The log's time is set back within minutes, or at once by `mailrook cluster rewind-time`. Until then, logins and scheduled mail may fail.",
+            "Correct the clocks of all nodes. The Raft log's time is rewound within minutes, or \
+             immediately by `mailrook cluster rewind-time`. Until then, logins and scheduled mail \
+             may fail.",
         );
     }
     findings
@@ -131,7 +148,7 @@ async fn keep_time(running: &RunningServer) -> Infallible {
                 let seconds = clock.ignored_jump.as_secs();
                 warn!(
                     seconds,
-                    "this machine's clock has jumped ahead; ignoring that unless it lasts"
+                    "the system clock has jumped ahead; ignoring the jump unless it persists"
                 );
             }
             if before.unconfirmed_jump.is_zero() && !clock.unconfirmed_jump.is_zero() {
@@ -156,7 +173,7 @@ async fn rewind_when_ahead(running: &RunningServer) -> Infallible {
         } else if ahead_since.get_or_insert_with(Instant::now).elapsed() >= REWIND_AFTER {
             ahead_since = None;
             if let Err(error) = rewind(running).await {
-                warn!(%error, "cannot set the time of the Raft logs back; trying again");
+                warn!(%error, "cannot rewind the time of the Raft logs; retrying");
             }
         }
     }
@@ -174,12 +191,12 @@ async fn record_time_when_idle(running: &RunningServer) -> Infallible {
         if let Some(shard) = shard_to_tick(&log_times, Timestamp::now())
             && let Err(error) = store.client.shard_command(shard, ShardCommand::Tick).await
         {
-            debug!(%error, "cannot record the time in an idle log; trying again");
+            debug!(%error, "cannot record the time in an idle Raft log; retrying");
         }
     }
 }
 
-/// Shard that gets an entry, if all of the node's logs are idle.
+/// Chooses a shard to write an entry to, if all of the node's Raft logs are idle.
 fn shard_to_tick(log_times: &[(ShardId, Timestamp)], now: Timestamp) -> Option<ShardId> {
     let newest = log_times.iter().map(|(_, time)| *time).max()?;
     let mut shards = log_times.iter().map(|(shard, _)| *shard);
@@ -187,7 +204,9 @@ fn shard_to_tick(log_times: &[(ShardId, Timestamp)], now: Timestamp) -> Option<S
     (now.saturating_since(newest) >= IDLE_MAX).then_some(first)
 }
 
-/// False without a majority of clocks: leaders would take turns in setting the time back and forth.
+/// True if this node leads a Raft group whose log timestamps are ahead of the clock. Always false
+/// unless a majority of clocks agree, because successive leaders would move the time back and
+/// forth.
 fn leads_a_log_that_is_ahead(store: &StoreServices) -> bool {
     let now = Timestamp::now();
     most_clocks_agree(store).unwrap_or(true)
@@ -201,7 +220,7 @@ fn leads_a_log_that_is_ahead(store: &StoreServices) -> bool {
             })
 }
 
-/// `None` if no other node has told its time.
+/// Returns whether a majority of clocks agree; `None` if no other node has reported its time.
 fn most_clocks_agree(store: &StoreServices) -> Option<bool> {
     store
         .others

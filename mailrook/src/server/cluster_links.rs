@@ -1,7 +1,8 @@
-//! Connections of a node with the others.
+//! Connections between this node and the other nodes.
 
 use std::{path::Path, sync::Arc};
 
+use mailrook_admin_cluster::ClusterPeers;
 use mailrook_cluster::Node;
 use mailrook_config::{Config, ListenAddress};
 use mailrook_control::{
@@ -18,36 +19,34 @@ use mailrook_types::Timestamp;
 use tokio::{net::TcpListener, task::JoinHandle};
 use tracing::info;
 
-use super::{cluster_dir, cluster_peers::ClusterPeers};
-
-/// Connections to other nodes, before this node's groups are open.
+/// Connections to other nodes, set up before this node's Raft groups are open.
 pub struct ClusterLinks {
     /// Network with TLS.
     pub tls: Arc<TlsNetwork>,
-    /// Ports for other nodes, which are not served yet.
+    /// Cluster listeners, bound but not yet served.
     pub listeners: Vec<TcpListener>,
     /// Known nodes.
     pub book: Arc<MemberList>,
     /// Known nodes, with the state of the connections.
     pub neighbours: Arc<ClusterPeers>,
-    /// Search for nodes that have moved, which is not started yet.
+    /// Discovery of nodes whose address has changed; not started yet.
     pub discovery: AddressDiscovery,
     /// Credentials of this node.
     pub keeper: Arc<NodeCredentialStore>,
     /// Admission of nodes by the identity that they present.
     pub introductions: Arc<PeerAdmission>,
-    /// Answers controllers and programs of other nodes.
+    /// Handles control requests from other nodes.
     pub desk: Arc<ControlService>,
-    /// Counts the accounts that this node moves.
+    /// Metrics of the account moves that this node performs.
     pub moves: Arc<AccountMoveMetrics>,
     recovered: Arc<QuorumRecoveredGroups>,
 }
 
 impl ClusterLinks {
-    /// Reads this node's identity and opens the port for others, without serving it yet.
+    /// Reads this node's identity and binds the cluster port, without serving it yet.
     ///
     /// # Errors
-    /// The problem, with a remedy.
+    /// Returns a description of the problem, with a remedy.
     pub async fn open(
         config: &Config,
         dir: &Path,
@@ -56,18 +55,19 @@ impl ClusterLinks {
         let identity = Node::read_identity(dir).map_err(|error| error.to_string())?;
         let Some((cluster, node)) = identity else {
             return Err(format!(
-                "{} is empty, and with [cluster] listen nothing is made by itself: an empty disk must not pass for a new \
-                 cluster. Say `mailrook cluster init` on the first node, or `mailrook node join TOKEN` on a further one; \
-                 a member says `mailrook node token`",
+                "{} is empty. With [cluster] listen set, no store is created automatically, so \
+                 that an empty disk is not mistaken for a new cluster. Run `mailrook cluster \
+                 init` on the first node, or `mailrook node join TOKEN` on an additional node; \
+                 `mailrook node token` on a member prints the token",
                 dir.display()
             ));
         };
-        let folder = cluster_dir(config);
+        let folder = config.cluster_dir();
         let papers = NodeCredentialFiles::in_folder(&folder);
         let text = |error: mailrook_control::FileError| error.to_string();
         if !papers.exists_for_node(cluster, node).map_err(text)? {
-            // The node was alone until now.
-            info!("making the cluster's certificates");
+            // The node was standalone until now.
+            info!("creating the cluster's certificates");
             papers.create_with_new_ca(cluster, node).map_err(text)?;
         }
         let book = MemberList::open(folder.join("nodes"), node).map_err(text)?;
@@ -115,7 +115,7 @@ impl ClusterLinks {
         })
     }
 
-    /// Serves the other nodes and connects to them. The controller works with `directory`.
+    /// Starts serving and connecting to the other nodes. The controller uses `directory`.
     pub fn connect(
         self,
         node: &Arc<Node>,
@@ -140,7 +140,7 @@ impl ClusterLinks {
         };
         for listener in self.listeners {
             if let Ok(address) = listener.local_addr() {
-                info!(%address, "other nodes are answered");
+                info!(%address, "listening for other nodes");
             }
             self.tls.listen(listener, handlers.clone());
         }
@@ -153,11 +153,12 @@ impl ClusterLinks {
             control_service: Arc::clone(&self.desk),
             credentials: Arc::clone(&self.keeper),
         };
-        // The renewal ends with the node.
+        // The renewal task stops with the node.
         drop(renewal.start());
         let controller = ClusterController {
             node: Arc::downgrade(node),
             directory,
+            settings: Arc::new(client.cached_directory()),
             shards: Arc::new(client.clone()),
             network: Arc::clone(&self.tls) as _,
             addresses: Arc::clone(&self.tls) as _,
@@ -178,7 +179,7 @@ async fn listeners(addresses: &[ListenAddress]) -> Result<Vec<TcpListener>, Stri
         let bound = match address {
             ListenAddress::Tcp(address) => TcpListener::bind(address).await,
             ListenAddress::Any(port) => TcpListener::bind(("::", *port)).await,
-            // The configuration's check refuses these.
+            // Configuration validation rejects these.
             ListenAddress::Unix(_) | ListenAddress::Systemd(_) => continue,
         };
         let at_fault = |error| format!("cluster.listen: cannot listen on {address}: {error}");

@@ -1,23 +1,20 @@
-//! The process around the store, before and after that opens: its name, its ports, and its request
-//! to stop.
+//! Process state that does not depend on the store: host name, ports, and the shutdown request.
 
 use std::{net::SocketAddr, sync::Arc, time::Instant};
 
 use mailrook_admin_api::{ListenerInfo, ServerStatus};
 use mailrook_cluster::NodeStatus;
+use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_net::{ConnectionLimiter, ShutdownSignal, ShutdownTrigger};
 use mailrook_types::Domain;
 
-use crate::{
-    metrics::{MetricKind, MetricsPage},
-    process,
-};
+use crate::process;
 
 /// An open port.
 pub struct EarlyListener {
-    /// `imaps`
+    /// Service name, such as `imaps`.
     pub service: &'static str,
-    /// Address for people.
+    /// Address for display.
     pub address: String,
     /// Bound address; `None` for a unix socket.
     pub bound: Option<SocketAddr>,
@@ -34,8 +31,7 @@ pub struct EarlyListeners {
 }
 
 impl EarlyListeners {
-    /// Makes the state of a process that has opened these ports, and the signal that it should
-    /// stop.
+    /// Creates the state for a process with these open ports, and its shutdown signal.
     pub fn new(
         hostname: Domain,
         listeners: Vec<EarlyListener>,
@@ -70,7 +66,7 @@ impl EarlyListeners {
             .any(|listening| listening.service == service)
     }
 
-    /// Status without the cluster's part.
+    /// Server status without the cluster section.
     pub fn status(
         &self,
         not_ready_because: Vec<String>,
@@ -100,6 +96,7 @@ impl EarlyListeners {
             catch_ups: Vec::new(),
             backup: None,
             scrub: None,
+            migrations: None,
             reported_problems: Vec::new(),
         }
     }
@@ -110,26 +107,26 @@ impl EarlyListeners {
         page.add(
             MetricKind::Gauge,
             "build_info",
-            "The version that runs.",
+            "Version of the running server.",
             [version],
         );
         page.one(
             MetricKind::Gauge,
             "ready",
-            "Whether it takes what it is there for.",
+            "1 if the server is ready to serve clients.",
             u8::from(ready),
         );
         page.one(
             MetricKind::Gauge,
             "uptime_seconds",
-            "Since the start.",
+            "Seconds since the server started.",
             self.started.elapsed().as_secs(),
         );
         if let Some(bytes) = process::resident_bytes() {
             page.one(
                 MetricKind::Gauge,
                 "resident_memory_bytes",
-                "Memory in use.",
+                "Resident memory in bytes.",
                 bytes,
             );
         }

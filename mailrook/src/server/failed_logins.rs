@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use mailrook_auth::LoginThrottleSync;
+use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_net::{LoginThrottle, ShutdownSignal};
 use mailrook_store_api::SharedTables;
-
-use crate::metrics::{MetricKind, MetricsPage};
 
 /// Shares failed logins with all front ends until the server stops.
 pub async fn exchange(
@@ -27,19 +26,19 @@ pub fn add_figures(page: &mut MetricsPage, throttle: &LoginThrottle) {
     page.one(
         MetricKind::Counter,
         "login_failures_total",
-        "Wrong passwords and tokens, of all services that users log in to.",
+        "Logins that failed with a wrong password or token, across all services.",
         figures.failures,
     );
     page.one(
         MetricKind::Counter,
         "login_delays_total",
-        "Logins that had to wait for wrong passwords before them.",
+        "Logins that were delayed because of earlier failed logins.",
         figures.delays,
     );
     page.one(
         MetricKind::Gauge,
         "login_addresses_delayed",
-        "Addresses whose wrong passwords delay logins by users who are new there.",
+        "Client addresses with enough failed logins to delay users who have not logged in from them before.",
         figures.delayed_addresses,
     );
 }

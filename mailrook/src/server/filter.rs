@@ -1,4 +1,4 @@
-//! Filter for mail from other systems, made from the configuration.
+//! Inbound mail filter, built from the configuration.
 
 use std::sync::Arc;
 
@@ -7,17 +7,17 @@ use mailrook_config::Config;
 use mailrook_dns::Resolve;
 use mailrook_filter::{SpamFilter, SpamFilterDependencies};
 use mailrook_hooks::{HookStatus, Hooks};
+use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_net::BlockingPool;
 use mailrook_reports::DmarcResultCollector;
 use mailrook_store_api::SharedTables;
 
 use super::{WAITING_MAX, settings};
-use crate::metrics::{MetricKind, MetricsPage};
 
-/// Makes the filter, on nodes that accept mail and so have a DNS resolver.
+/// Creates the filter on nodes that accept mail, which are those with a DNS resolver.
 ///
 /// # Errors
-/// The problem, with a remedy.
+/// Returns a description of the problem, with a remedy.
 pub fn filter(
     config: &Config,
     dns: Option<&Arc<dyn Resolve>>,
@@ -48,10 +48,10 @@ pub fn filter(
     Ok(Some(Arc::new(filter)))
 }
 
-/// Adds the filter's results.
+/// Adds the filter's metrics.
 pub fn add_figures(page: &mut MetricsPage, filter: &SpamFilter) {
     for (name, total) in filter.metrics().snapshot() {
-        let help = format!("Mail from other systems: {}.", name.replace('_', " "));
+        let help = format!("Inbound mail filter: {}.", name.replace('_', " "));
         page.one(
             MetricKind::Counter,
             &format!("filter_{name}_total"),
@@ -61,25 +61,20 @@ pub fn add_figures(page: &mut MetricsPage, filter: &SpamFilter) {
     }
     let rests: Vec<HookStatus> = filter.hooks().statuses().collect();
     let label = |rest: &HookStatus| vec![("hook", rest.hook.clone())];
-    // Each has its former name, too: alerts go by it.
-    for name in ["hook_circuit_open", "hook_resting"] {
-        page.add(
-            MetricKind::Gauge,
-            name,
-            "Whether a filter of the site hangs, and is not asked until it answers.",
-            rests
-                .iter()
-                .map(|rest| (label(rest), u8::from(rest.is_circuit_open))),
-        );
-    }
-    for name in ["hook_circuit_opened_total", "hook_rests_total"] {
-        page.add(
-            MetricKind::Counter,
-            name,
-            "How often a filter of the site was found to hang.",
-            rests
-                .iter()
-                .map(|rest| (label(rest), rest.circuit_open_count)),
-        );
-    }
+    page.add(
+        MetricKind::Gauge,
+        "hook_circuit_open",
+        "1 if the hook's circuit breaker is open: the filter hangs and is not called until it responds.",
+        rests
+            .iter()
+            .map(|rest| (label(rest), u8::from(rest.is_circuit_open))),
+    );
+    page.add(
+        MetricKind::Counter,
+        "hook_circuit_opened_total",
+        "Number of times the hook's circuit breaker opened because the filter hung.",
+        rests
+            .iter()
+            .map(|rest| (label(rest), rest.circuit_open_count)),
+    );
 }

@@ -6,6 +6,7 @@ use mailrook_admin_server::{AUTO_REBALANCE_TICK, AutoRebalancer, RequestHandler}
 use mailrook_cluster::RaftRole;
 use mailrook_jmap_submission::complete_interrupted_undos;
 use mailrook_net::ShutdownSignal;
+use mailrook_store_api::meta::LEVEL_READ_LEASES;
 use mailrook_store_client::StoreClient;
 use mailrook_types::ShardId;
 use tokio::time::{Instant, sleep};
@@ -15,15 +16,17 @@ use super::RunningServer;
 
 /// Interval between checks for unfinished work. A check costs one read of the directory.
 const EVERY: Duration = Duration::from_secs(60);
-/// Pause after a failure: a new leader, or disk space, is usually there within seconds.
+/// Retry delay after a failure. A new leader or free disk space is usually available within
+/// seconds.
 const RETRY: Duration = Duration::from_secs(5);
-/// Interval between checks for interrupted undos of JMAP submissions. A check reads each shard once.
+/// Interval between checks for interrupted undo-send requests of JMAP submissions. A check reads
+/// each shard once.
 const UNDO_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Time after which a task that keeps failing is logged as an error, which `status` reports.
 const FAILING_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// Run of failures of one task.
+/// Consecutive failures of one task.
 #[derive(Default)]
 struct Failures {
     since: Option<Instant>,
@@ -58,7 +61,7 @@ pub(super) async fn run(
         () = shutdown.wait_for_request() => {}
         _ = remove_mail_of_removed(&client) => {}
         _ = sweep(&running, &client) => {}
-        _ = complete_undos(&client) => {}
+        _ = complete_undos(&running, &client) => {}
         _ = rebalance(&running, &admin) => {}
     }
 }
@@ -68,10 +71,9 @@ async fn rebalance(running: &RunningServer, admin: &RequestHandler) -> Infallibl
     let (mut rebalancer, mut failures) = (AutoRebalancer::default(), Failures::default());
     loop {
         sleep(AUTO_REBALANCE_TICK).await;
-        let store = running.store.read().clone();
-        let meta = (store.filter(|store| store.others.is_some()))
-            .and_then(|store| Some(store.node.group(ShardId::META)?.status().role));
-        if meta == Some(RaftRole::Leader) {
+        let is_clustered =
+            (running.store.read().as_ref()).is_some_and(|store| store.others.is_some());
+        if is_clustered && leads_meta_group(running) {
             failures.record("automatic rebalancing", rebalancer.tick(admin).await);
         } else {
             (rebalancer, failures) = Default::default();
@@ -79,13 +81,25 @@ async fn rebalance(running: &RunningServer, admin: &RequestHandler) -> Infallibl
     }
 }
 
-/// Completes undos of JMAP submissions whose node has died.
-async fn complete_undos(client: &StoreClient) -> Infallible {
+fn leads_meta_group(running: &RunningServer) -> bool {
+    let store = running.store.read().clone();
+    let meta = store.and_then(|store| store.node.group(ShardId::META));
+    meta.is_some_and(|meta| meta.status().role == RaftRole::Leader)
+}
+
+/// Completes JMAP undo-send requests whose node has failed. Only one node does this, because a
+/// check reads every shard.
+async fn complete_undos(running: &RunningServer, client: &StoreClient) -> Infallible {
     let mut failures = Failures::default();
     loop {
         sleep(UNDO_CHECK_INTERVAL).await;
-        let completed = complete_interrupted_undos(client, client).await;
-        failures.record("completing interrupted undos", completed);
+        // Below this level the leader may run a release that does not complete undos.
+        if leads_meta_group(running) || !client.has_reached(LEVEL_READ_LEASES) {
+            let completed = complete_interrupted_undos(client, client).await;
+            failures.record("completing interrupted undo-send requests", completed);
+        } else {
+            failures = Failures::default();
+        }
     }
 }
 
@@ -98,15 +112,15 @@ async fn sweep(running: &RunningServer, client: &StoreClient) -> Infallible {
         if running.node_status().is_some_and(|node| node.disk_full) {
             bodies.record(
                 "freeing the space of deleted mail",
-                client.remove_unused_bodies().await,
+                client.free_disk_space().await,
             );
         }
         expiry.record("removing expired data", client.remove_expired().await);
     }
 }
 
-/// Removes the mail of accounts whose removal was interrupted: at once after the start, and again
-/// whenever some may be left.
+/// Deletes the mail of accounts whose removal was interrupted: at startup, and again whenever some
+/// may remain.
 async fn remove_mail_of_removed(client: &StoreClient) -> Infallible {
     let mut failures = Failures::default();
     loop {

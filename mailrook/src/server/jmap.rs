@@ -1,4 +1,4 @@
-//! JMAP at the public site: the parts of this node that it is made of.
+//! Wires the JMAP server of the public site to this node's components.
 
 use std::sync::Arc;
 
@@ -11,10 +11,15 @@ use mailrook_jmap::{Id, Limits, Methods};
 use mailrook_jmap_mail::{
     BLOB_CAPABILITY, BlobMethods, MAIL_CAPABILITY, MailMethods, UploadSource,
 };
+use mailrook_jmap_sieve::{
+    FILTERS_CAPABILITY, SIEVE_CAPABILITY, ScriptBlobs, SieveMethods, SieveServices,
+    VACATION_CAPABILITY,
+};
 use mailrook_jmap_submission::{
     QUOTA_CAPABILITY, SUBMISSION_CAPABILITY, SubmissionMethods, Submitter,
     submission_account_properties,
 };
+use mailrook_sieve_store::SieveStore;
 use mailrook_smtp_server::{DirectSubmission, SubmissionRefusal};
 use mailrook_store_api::{StoreFuture, UploadError, UploadedFiles};
 use mailrook_store_client::StoreClient;
@@ -26,16 +31,17 @@ use serde_json::json;
 
 use super::running_server::RunningServer;
 
-/// Paths of JMAP. The limits are those at the start of the process.
+/// Builds the JMAP router. Its limits are fixed at startup.
 pub(super) fn router(
     running: &Arc<RunningServer>,
     client: &StoreClient,
     logins: Arc<BrowserLogins>,
     bayes: Arc<JunkClassifier>,
+    sieve: SieveStore,
 ) -> Router {
     let message_bytes_max = running.config.read().smtp.message_size_max.0;
     let limits = Limits {
-        // A message may also come in whole, to be imported.
+        // An upload may be a complete message for import.
         max_size_upload: message_bytes_max,
         ..Limits::default()
     };
@@ -44,7 +50,10 @@ pub(super) fn router(
     let emails = Arc::new(
         MailMethods::new(
             Arc::clone(&store) as _,
-            Arc::new(WholeUploads(UploadedBlobs(uploads.clone()))),
+            Arc::new(ScriptBlobs {
+                sieve: sieve.clone(),
+                uploads: Arc::new(WholeUploads(UploadedBlobs(uploads.clone()))),
+            }),
             usize::try_from(message_bytes_max).unwrap_or(usize::MAX),
         )
         .with_trainer(JunkTrainer::start(bayes, Arc::clone(&store) as _)),
@@ -59,7 +68,14 @@ pub(super) fn router(
         message_bytes_max,
     });
     let blobs = BlobMethods(Arc::clone(&emails));
-    let capabilities = vec![
+    let filters = SieveMethods::new(SieveServices {
+        sieve,
+        mailstore: Arc::clone(&store) as _,
+        directory: Arc::new(client.cached_directory()),
+        tables: Arc::clone(&store) as _,
+        blobs: Arc::clone(&emails),
+    });
+    let mut capabilities = vec![
         JmapCapability {
             uri: MAIL_CAPABILITY,
             properties: json!({}),
@@ -93,6 +109,7 @@ pub(super) fn router(
             methods: submission,
         },
     ];
+    capabilities.extend(sieve_capabilities(Arc::new(filters)));
     jmap_router(JmapServices {
         logins,
         mailstore: Arc::clone(&store) as _,
@@ -102,6 +119,35 @@ pub(super) fn router(
         capabilities,
         limits,
     })
+}
+
+fn sieve_capabilities(methods: Arc<SieveMethods>) -> [JmapCapability; 3] {
+    [
+        JmapCapability {
+            uri: SIEVE_CAPABILITY,
+            properties: methods.sieve_properties(),
+            account_properties: methods.sieve_account_properties(),
+            data_types: &["SieveScript"],
+            polled_types: &["SieveScript"],
+            methods: Arc::clone(&methods) as _,
+        },
+        JmapCapability {
+            uri: VACATION_CAPABILITY,
+            properties: json!({}),
+            account_properties: json!({}),
+            data_types: &["VacationResponse"],
+            polled_types: &["VacationResponse"],
+            methods: Arc::clone(&methods) as _,
+        },
+        JmapCapability {
+            uri: FILTERS_CAPABILITY,
+            properties: json!({}),
+            account_properties: methods.filters_account_properties(),
+            data_types: &["Forwarding"],
+            polled_types: &["Forwarding"],
+            methods,
+        },
+    ]
 }
 
 /// SMTP server with the settings of the last reload.
@@ -117,7 +163,7 @@ impl Submitter for CurrentSmtpServer {
     }
 }
 
-/// Uploaded files, each read as a whole to be part of a message.
+/// Source of uploaded JMAP blobs, each read in full to become part of a message.
 struct WholeUploads(UploadedBlobs);
 
 impl UploadSource for WholeUploads {
@@ -137,7 +183,7 @@ impl UploadSource for WholeUploads {
     }
 }
 
-/// Messages, their parts, and uploaded files.
+/// Source of JMAP blobs: messages, their parts, uploaded files and Sieve scripts.
 struct EmailBlobs(Arc<MailMethods>);
 
 impl BlobSource for EmailBlobs {

@@ -5,43 +5,29 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
-use mailrook_config::{Config, ListenAddress};
+use mailrook_config::{Config, ListenAddress, ListenConfig};
 use mailrook_net::{BindAddress, InheritedSockets, Listener};
+use mailrook_privileges::UnixIdentity;
 
-use crate::privileges::UnixIdentity;
-
-/// Names of the services that trials and the setup open, in the order of [`mailrook_config::ListenConfig::services`].
-pub const SERVICES: [&str; 10] = [
-    "smtp",
-    "submission",
-    "submissions",
-    "lmtp",
-    "imap",
-    "imaps",
-    "pop3",
-    "pop3s",
-    "http",
-    "https",
-];
-
-/// Access to unix sockets: the server's user and group.
+/// Mode of Unix sockets: accessible to the server's user and group.
 const SOCKET_MODE: u32 = 0o660;
 
 /// An open port.
 #[derive(Debug)]
 pub struct ListeningSocket {
-    /// `imaps`
+    /// Service name, such as `imaps`.
     pub service: &'static str,
     /// Address as configured.
     pub configured: String,
     pub listener: Listener,
 }
 
-/// Opens all configured ports. Unix sockets belong to the server's user: programs that deliver over
-/// them are in its group.
+/// Binds all configured ports. Unix sockets are owned by the server's user; programs that deliver
+/// through them must be in its group.
 ///
 /// # Errors
-/// The first port that cannot be opened.
+/// Fails at the first port that cannot be opened, unless it is
+/// [optional](ListenConfig::is_optional).
 pub fn bind_all(
     config: &Config,
     owner: Option<&UnixIdentity>,
@@ -50,8 +36,15 @@ pub fn bind_all(
     let mut sockets = Vec::new();
     for (service, addresses) in config.listen.services() {
         for address in addresses {
-            let opened = bind(address, owner, &mut inherited)
-                .map_err(|error| explain(service, address, &error))?;
+            let opened = match bind(address, owner, &mut inherited) {
+                Ok(opened) => opened,
+                Err(error) if ListenConfig::is_optional(service, address) => {
+                    let problem = explain(service, address, &error);
+                    tracing::warn!(problem, "starting without this listener");
+                    continue;
+                }
+                Err(error) => return Err(explain(service, address, &error)),
+            };
             sockets.extend(opened.into_iter().map(|listener| ListeningSocket {
                 service,
                 configured: address.to_string(),
@@ -81,7 +74,7 @@ fn bind(
         }
         ListenAddress::Any(port) => {
             let v4 = Listener::bind(&BindAddress::Tcp((Ipv4Addr::UNSPECIFIED, *port).into()))?;
-            // For port zero the kernel chose one; both address families use the same.
+            // For port zero, the kernel chose a port; use the same one for both address families.
             let port = v4.local_addr().map_or(*port, |address| address.port());
             match Listener::bind(&BindAddress::Tcp(SocketAddr::from((
                 Ipv6Addr::UNSPECIFIED,
@@ -99,7 +92,7 @@ fn bind(
             }
             match listeners.is_empty() {
                 true => Err(io::Error::other(format!(
-                    "systemd handed over no socket with FileDescriptorName={name}"
+                    "systemd passed no socket with FileDescriptorName={name}"
                 ))),
                 false => Ok(listeners),
             }
@@ -116,10 +109,10 @@ fn lacks_ipv6(error: &io::Error) -> bool {
 fn explain(service: &str, address: &ListenAddress, error: &io::Error) -> String {
     let remedy = match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            "; ports below 1024 are opened by root (which is given up afterwards), by systemd (\"systemd:NAME\"), or with \
-             the capability CAP_NET_BIND_SERVICE"
+            "; ports below 1024 require starting as root (privileges are dropped afterwards), \
+             systemd socket activation (\"systemd:NAME\"), or the capability CAP_NET_BIND_SERVICE"
         }
-        io::ErrorKind::AddrInUse => "; another program listens there",
+        io::ErrorKind::AddrInUse => "; another program is listening on that address",
         _ => "",
     };
     format!("listen.{service}: cannot listen on {address}: {error}{remedy}")

@@ -1,51 +1,35 @@
 //! A running server, assembled from the configured roles.
 //!
-//! The start has this order, so that a fault stops it before anything is half done: the
-//! configuration and certificates are checked, all ports are opened, root is given up, the store is
-//! opened, and only then the first session begins. The stop has the reverse order. While the store
-//! waits for other nodes, probes and administrators see the reason ([`startup_status`]), and mail
-//! clients are soon asked to try later.
+//! Startup is ordered so that an error aborts it before anything is half done: check the
+//! configuration and certificates, bind all ports, drop root, open the store, and only then accept
+//! sessions. Shutdown runs in reverse order. While the store waits for other nodes, probes and
+//! administrators see the reason ([`startup_status`]), and mail clients soon get a temporary error.
 
 mod accept;
 mod acme;
-mod backup;
 mod browser_logins;
 mod certificates;
-mod client_drain;
 mod clock;
-mod cluster;
 mod cluster_links;
-mod cluster_peers;
-mod connection_counts;
 mod early_listeners;
-mod erasure;
 mod failed_logins;
 mod filter;
-mod garbage_health;
+mod former_metrics;
 mod health;
 mod housekeeping;
 mod jmap;
-mod leaderless;
 mod listen;
 mod observed_directory;
 mod outgoing;
-mod partial_partition;
 mod peer_requests;
-mod queue_metrics;
 mod readiness;
 mod reload;
 mod reports;
 mod running_server;
-mod scrub;
-mod sessions;
 mod settings;
 mod shared_limits;
-mod spool_notice;
-mod spool_pickup;
-mod stall_log;
 mod startup_status;
 mod store;
-mod ticket_keys;
 mod web;
 
 use std::{
@@ -55,21 +39,28 @@ use std::{
 };
 
 use accept::SessionAcceptors;
-use backup::BackupService;
 use early_listeners::EarlyListeners;
 use listen::ListeningSocket;
-use mailrook_admin_server::{AdminEntryPoint, AdminListener, ClientDrain, RequestHandler};
-use mailrook_auth::LoginServices;
+use mailrook_admin_cluster::{ClusterSessions, NetworkPeers, ScrubService, ShardLeaderHints};
+use mailrook_admin_server::{AdminEntryPoint, AdminListener, RequestHandler};
+use mailrook_auth::{ForeignPasswords, LoginServices};
+use mailrook_backup_service::BackupService;
 use mailrook_bayes::JunkClassifier;
 use mailrook_cluster::FaultInjection;
 use mailrook_config::Config;
 use mailrook_dns::{Resolve, resolve::open_resolver};
+use mailrook_health::{LeaderlessGroups, QueueMetrics, probe_shards};
+use mailrook_migrate_service::MigrationService;
+use mailrook_migrate_sync::SyncStores;
 use mailrook_net::{
     BlockingPool, LoginThrottle, LoginThrottleSettings, SessionRegistry, ShutdownSignal,
     ShutdownTrigger, TlsAcceptor,
 };
 use mailrook_oauth::TokenVerifier;
+use mailrook_privileges::{self as privileges, UnixIdentity};
 use mailrook_sasl::{FakeSaltKey, PasswordCache};
+use mailrook_sendmail::{SpoolPickup, make_spool};
+use mailrook_sieve_store::SieveStore;
 use mailrook_smtp_server::SmtpServerDependencies;
 use mailrook_store_api::{
     AccountDirectory, Mailstore, SharedTables, StoreError,
@@ -77,46 +68,32 @@ use mailrook_store_api::{
 };
 use mailrook_store_client::StoreClient;
 use mailrook_types::NodeRole;
+use mailrook_web::HealthSource;
+use murder_proxy::{
+    ClientDrain, ClusterHints, ExternalBackends, LocalSessions, PeerNodes, StallLog,
+    follow_client_drain, share_ticket_keys,
+};
 use outgoing::OutgoingMail;
 use parking_lot::RwLock;
-use peer_requests::PeerRequestRouter;
-use queue_metrics::QueueMetrics;
-use sessions::{
-    ClusterHints, ClusterSessions, LocalSessions, NetworkPeers, PeerNodes, PeerSessionService,
-    ShardLeaderHints,
-};
-use spool_pickup::SpoolPickup;
-use stall_log::StallLog;
 use startup_status::{ProbeTarget, StartupStatus};
 use store::StoreServices;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 use web::NodeSite;
 
-use crate::{
-    http::HealthSource,
-    logging::LogHandle,
-    privileges::{self, UnixIdentity},
-    tls,
-};
+use crate::{logging::LogHandle, tls};
 
-pub use backup::{
-    cache_dir as backup_cache_dir, configured_access as backup_access, target as backup_target,
-};
-pub use listen::SERVICES;
 pub use running_server::RunningServer;
-pub use store::{cluster_dir, member, store_dir};
+pub use store::member;
 
-// The configuration permits what the store can open.
-const _: () = assert!(mailrook_config::SHARDS_MAX == mailrook_cluster::SHARDS_MAX);
-
-/// Password hashes and message preparations that may wait for a core. At 20 ms each, the last one
-/// waits 10 s with two cores, which mail clients tolerate.
+/// Maximum number of CPU-bound tasks (password hashing, message preparation) waiting for a core. At
+/// 20 ms each on two cores, the last one waits 10 s, which mail clients tolerate.
 const WAITING_MAX: usize = 1_000;
-/// Name of the directory setting with the key of [`FakeSaltKey`]: one for all nodes, never changed.
+/// Name of the directory setting that holds the [`FakeSaltKey`]. All nodes share the key, and it
+/// never changes.
 const SETTING_SCRAM_KEY: &str = "scram-fake-salt-key";
 
-/// Options of a server's start.
+/// Options for starting a server.
 pub struct StartOptions {
     /// Checked configuration.
     pub config: Config,
@@ -124,11 +101,11 @@ pub struct StartOptions {
     pub config_path: PathBuf,
     /// Handle of the running log.
     pub log: LogHandle,
-    /// True if root may stay root: for throwaway servers only.
+    /// True to keep root privileges; for throwaway servers only.
     pub keep_root: bool,
     /// Fault to inject, for tests.
     pub plant: Option<FaultInjection>,
-    /// Feature levels that this program has, or pretends to have.
+    /// Feature levels that this version supports, or pretends to support.
     pub levels: FeatureLevels,
 }
 
@@ -143,10 +120,10 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts the server. When this returns, it accepts and answers connections.
+    /// Starts the server. It is serving connections when this returns.
     ///
     /// # Errors
-    /// The problem, with a remedy.
+    /// Returns a description of the problem, with a remedy.
     pub async fn start(start: StartOptions) -> Result<Server, String> {
         let StartOptions {
             config,
@@ -174,9 +151,10 @@ impl Server {
         let health = Arc::clone(&probed) as Arc<dyn HealthSource>;
         accept::serve_http(&config, &health, ports.http, &shutdown, &mut tasks);
         let dns = resolver(&config)?;
+        let backends = Arc::<ExternalBackends>::default();
         let opening = async {
             let store = StoreServices::open(&config, plant, levels, &starting).await?;
-            let logins = logins(&config, &store.client).await?;
+            let logins = logins(&config, &store.client, &backends).await?;
             let outgoing = outgoing(&config, &store.client, dns.as_ref()).await?;
             Ok::<_, String>((Arc::new(store), logins, outgoing))
         };
@@ -187,13 +165,19 @@ impl Server {
                 close.shut_down();
                 // The caller of `stop` learns that it is done.
                 ended(tasks).await;
-                return Err("stopped while it was starting".to_owned());
+                return Err("stopped during startup".to_owned());
             }
         };
 
         let client = store.client.clone();
         let directory: Arc<dyn AccountDirectory> = Arc::new(client.cached_directory());
         let mailstore: Arc<dyn Mailstore> = Arc::new(client.clone());
+        let sieve = SieveStore::new(
+            Arc::clone(&mailstore),
+            Arc::clone(&directory),
+            config.sieve.clone(),
+        )
+        .with_routes(&config.outgoing.route);
         let bayes = JunkClassifier::new(Arc::new(client.clone()));
         let entrance = outgoing.as_ref();
         let shared: Arc<dyn SharedTables> = Arc::new(client.clone());
@@ -216,11 +200,15 @@ impl Server {
                 sessions: SessionRegistry::new(),
                 outgoing: entrance.map(|outgoing| outgoing.entrance(&config, &client)),
                 filter: filter.as_ref().map(|filter| Arc::clone(filter) as _),
+                sieve: entrance.map(OutgoingMail::sieve),
             },
             &bayes,
             &shared,
+            sieve.clone(),
+            Arc::clone(&backends),
         );
-        // Known before the first probe, which a restarted node must not tell that it takes clients.
+        // Read the drain state before the first probe, so that a restarted node that is drained
+        // does not report itself ready for clients.
         let own = store.others.as_ref().map(|_| store.node.node_id());
         let client_drain = match own {
             Some(node) => ClientDrain::fetch(&client, node)
@@ -228,24 +216,26 @@ impl Server {
                 .map_err(|error| error.to_string())?,
             None => None,
         };
-        let backups = BackupService::new(&store, &config);
-        let scrub = scrub::ScrubService::new(&store, &config);
-        tasks.spawn(Arc::clone(&scrub).run(Arc::clone(&store), shutdown.clone()));
+        let backups = BackupService::new(store.replicas(), &config);
+        let local = store.local();
+        let scrub = ScrubService::new(&local, &config);
+        tasks.spawn(Arc::clone(&scrub).run(local.clone(), shutdown.clone()));
         let registry = acceptors.door.registry();
-        let health = health::HealthService::default();
-        let (sessions, stories) = sessions_of(
-            &config,
-            &store,
-            registry,
-            tls.as_ref(),
-            &backups,
-            &health,
-            &scrub,
-        );
+        let (sessions, stories) = sessions_of(&config, &store, registry, tls.as_ref());
+        let control = store.others.as_ref().map(|others| Arc::clone(&others.desk));
+        let stores = SyncStores {
+            mailstore: Arc::clone(&mailstore),
+            directory: Arc::clone(&directory),
+            tables: Arc::clone(&shared),
+            sieve: sieve.clone(),
+        };
+        let (name, backends) = (config.cluster.name.clone(), Arc::clone(&acceptors.backends));
+        let migrations = MigrationService::new(name, stores, backends, Arc::clone(&sessions) as _);
         let running = Arc::new(RunningServer {
             sessions,
             stories,
             backups: Arc::clone(&backups),
+            migrations: Arc::clone(&migrations),
             scrub,
             config: RwLock::new(config),
             config_path,
@@ -257,32 +247,36 @@ impl Server {
             acceptors,
             throttle: Arc::clone(&logins.throttle),
             filter,
+            sieve_delivery: outgoing.as_ref().map(OutgoingMail::sieve),
             stopping: AtomicBool::new(false),
-            client_drain: RwLock::new(client_drain),
+            client_drain: Arc::new(RwLock::new(client_drain)),
             queue: QueueMetrics::new(outgoing.as_ref().map(OutgoingMail::handle)),
-            spool_health: RwLock::default(),
+            spool_health: Arc::default(),
             health_metrics: health::HealthMetrics::default(),
-            leaderless: leaderless::LeaderlessGroups::default(),
-            unreached_shard: RwLock::default(),
+            leaderless: LeaderlessGroups::default(),
+            unreached_shard: Arc::default(),
             close,
         });
-        health.attach(&running);
+        if let Some(control) = control {
+            control.set_peer_services(peer_requests::services(&running, &local));
+        }
         let admin = RequestHandler {
-            // Administrators also read where accounts are, which no lease covers.
+            // Admin requests also read account placement, which the leases do not cover.
             directory: Arc::new(client.clone()),
             mailstore,
             tables: Arc::clone(&shared),
             queue: Arc::new(client.clone()),
             hashing: logins.hashing.clone(),
             bayes,
+            sieve,
             host: Arc::clone(&running) as Arc<dyn mailrook_admin_server::ServerHost>,
         };
         shared_limits::share(&running, &ports.mail, &client, &shutdown, &mut tasks);
         if let Some(node) = own {
-            let (running, directory) = (Arc::clone(&running), Arc::clone(&directory));
-            tasks.spawn(client_drain::follow(
-                running,
-                directory,
+            tasks.spawn(follow_client_drain(
+                Arc::clone(&running.client_drain),
+                Arc::clone(running.acceptors.door.registry()),
+                Arc::clone(&directory),
                 node,
                 shutdown.clone(),
             ));
@@ -295,15 +289,16 @@ impl Server {
             shutdown.clone(),
         ));
         tasks.spawn(backups.run_schedule(shutdown.clone()));
-        tasks.spawn(partial_partition::probe_shards(
-            Arc::clone(&running),
+        tasks.spawn(probe_shards(
+            local,
+            Arc::clone(&running.unreached_shard),
             shutdown.clone(),
         ));
         tasks.spawn(clock::run(Arc::clone(&running), shutdown.clone()));
         tasks.spawn(certificates::watch(Arc::clone(&running), shutdown.clone()));
         if let Some(tls) = &running.tls {
             let (keys, nodes) = (tls.ticket_keys().clone(), running.sessions.fellows.clone());
-            tasks.spawn(ticket_keys::share(keys, nodes, shutdown.clone()));
+            tasks.spawn(share_ticket_keys(keys, nodes, shutdown.clone()));
         }
         let throttle = Arc::clone(&logins.throttle);
         let uses = Arc::clone(&logins.app_password_uses);
@@ -311,8 +306,21 @@ impl Server {
         tasks.spawn(browser_logins::record_uses(uses, tables, shutdown.clone()));
         tasks.spawn(failed_logins::exchange(throttle, shared, shutdown.clone()));
         if running.config.read().has_role(NodeRole::Front) {
-            let pickup = SpoolPickup::new(&running, Arc::clone(&directory), &shutdown);
+            let server = Arc::clone(&running);
+            let pickup = SpoolPickup::new(
+                &running.config.read(),
+                move || server.acceptors.front(),
+                Arc::clone(&directory),
+                Arc::clone(&running.spool_health),
+                &shutdown,
+            );
             tasks.spawn(pickup.run());
+        }
+        // A node without mail ports, such as a witness, need not reach the back ends.
+        if !ports.mail.is_empty() {
+            let (server, directory) = (Arc::clone(&running), Arc::clone(&directory));
+            tasks.spawn(accept::watch_backends(server, directory, shutdown.clone()));
+            tasks.spawn(migrations.run(shutdown.clone()));
         }
         let orders = acme::start(&running, &admin.tables, &directory, dns.as_ref()).await?;
         if let Some(orders) = &orders {
@@ -332,6 +340,7 @@ impl Server {
                 &store_client,
                 users,
                 Arc::clone(&admin.bayes),
+                admin.sieve.clone(),
             ));
         let routers = accept::HttpRouters {
             https: site,
@@ -406,16 +415,12 @@ impl Server {
     }
 }
 
-/// Connects the sessions of this node with those of others, and reports the sessions that the store
-/// delayed.
+/// Links this node's sessions with those of other nodes, and sets up logging of stalled sessions.
 fn sessions_of(
     config: &Config,
     store: &StoreServices,
     registry: &Arc<SessionRegistry>,
     tls: Option<&TlsAcceptor>,
-    backups: &Arc<BackupService>,
-    health: &health::HealthService,
-    scrub: &Arc<scrub::ScrubService>,
 ) -> (Arc<ClusterSessions>, Arc<StallLog>) {
     let (node, others) = (config.cluster.name.clone(), store.others.as_ref());
     let neighbours = others.map(|others| Arc::clone(&others.neighbours));
@@ -432,16 +437,6 @@ fn sessions_of(
         heard,
         ticket_keys: tls.map(|tls| tls.ticket_keys().clone()),
     });
-    if let Some(others) = others {
-        let answering = PeerRequestRouter {
-            sessions: PeerSessionService(Arc::downgrade(&here)),
-            backups: Arc::downgrade(backups),
-            health: health.clone(),
-            erasure: erasure::ErasureService::new(store),
-            scrub: Arc::downgrade(scrub),
-        };
-        others.desk.set_peer_service(Arc::new(answering));
-    }
     let wired = |neighbours| {
         let network = Arc::clone(&store.network);
         Arc::new(NetworkPeers {
@@ -457,19 +452,19 @@ fn sessions_of(
 async fn ended(mut tasks: JoinSet<()>) {
     while let Some(ended) = tasks.join_next().await {
         if let Err(error) = ended {
-            warn!(%error, "a listener ended badly");
+            warn!(%error, "a listener task failed");
         }
     }
 }
 
-/// Resources whose opening needs root, or fails without its rights.
+/// Resources that must be opened before root is dropped.
 struct OpenedResources {
     tls: Option<TlsAcceptor>,
     sockets: Vec<ListeningSocket>,
     door: AdminListener,
 }
 
-/// Reads the certificates, opens all ports, and changes to an ordinary user.
+/// Reads the certificates, binds all ports, and drops root privileges.
 fn open_doors(config: &Config, keep_root: bool) -> Result<OpenedResources, String> {
     let identity = if keep_root {
         None
@@ -480,29 +475,29 @@ fn open_doors(config: &Config, keep_root: bool) -> Result<OpenedResources, Strin
     let sockets = listen::bind_all(config, identity.as_ref())?;
     let at_fault = |error| {
         format!(
-            "cannot make the data directory {}: {error}",
+            "cannot create the data directory {}: {error}",
             config.data_dir.display()
         )
     };
     privileges::make_data_dir(&config.data_dir, identity.as_ref()).map_err(at_fault)?;
     if config.has_role(NodeRole::Front) {
         let give = |path: &Path| identity.as_ref().map_or(Ok(()), |owner| owner.give(path));
-        spool_pickup::make_spool(&config.local.spool, give);
+        make_spool(&config.local.spool, give);
     }
     if let Some(identity) = &identity {
         identity.assume()?;
-        info!(user = identity.name(), "became an ordinary user");
+        info!(user = identity.name(), "dropped root privileges");
         if tls.is_some()
             && let Err(error) = tls::load(config)
         {
-            warn!(%error, "the certificate was read as root, and the user cannot read it: a reload will fail");
+            warn!(%error, "the certificate was loaded as root, but the server's user cannot read it: a reload will fail");
         }
     }
     privileges::check_data_dir(&config.data_dir)?;
     let door = AdminListener::open(&config.admin.socket, &config.admin.listen)
         .map_err(|error| error.to_string())?;
     for address in door.tcp_addresses() {
-        info!(%address, "admin commands are taken, with the token");
+        info!(%address, "listening for admin commands with token authentication");
     }
     Ok(OpenedResources { tls, sockets, door })
 }
@@ -536,6 +531,7 @@ fn cores() -> usize {
 async fn logins(
     config: &Config,
     directory: &dyn AccountDirectory,
+    backends: &Arc<ExternalBackends>,
 ) -> Result<LoginServices, String> {
     let entries = usize::try_from(config.login.cache_entries).unwrap_or(usize::MAX);
     let cache = PasswordCache::new(entries, config.login.cache_lifetime.0)
@@ -544,6 +540,8 @@ async fn logins(
         trusted: settings::networks(&config.login.trusted),
         ..LoginThrottleSettings::default()
     };
+    let foreign_passwords = Arc::new(ForeignPasswords::new(Arc::clone(backends) as _));
+    foreign_passwords.refresh(directory).await;
     Ok(LoginServices {
         cache: Arc::new(cache),
         fake_salts: FakeSaltKey::new(fake_salt_key(directory).await?),
@@ -552,6 +550,8 @@ async fn logins(
         tokens: tokens(config)?,
         default_domain: config.login.default_domain.clone(),
         app_password_uses: Arc::default(),
+        foreign_passwords,
+        masters: config.login.masters.clone(),
     })
 }
 
@@ -560,7 +560,8 @@ fn tokens(config: &Config) -> Result<Option<Arc<TokenVerifier>>, String> {
     let Some(oauth) = &config.oauth else {
         return Ok(None);
     };
-    let verifier = TokenVerifier::new(oauth.settings()).map_err(|error| error.to_string())?;
+    let verifier =
+        TokenVerifier::new(settings::token_verifier(oauth)).map_err(|error| error.to_string())?;
     let verifier = Arc::new(verifier);
     // An unreachable issuer does not delay the start; the log reports it.
     let first = Arc::clone(&verifier);
@@ -568,7 +569,7 @@ fn tokens(config: &Config) -> Result<Option<Arc<TokenVerifier>>, String> {
     Ok(Some(verifier))
 }
 
-/// Reads the cluster's key for fake salts, or makes it at the first start.
+/// Reads the cluster's key for fake SCRAM salts, or generates it at the first start.
 async fn fake_salt_key(directory: &dyn AccountDirectory) -> Result<[u8; 32], String> {
     for _ in 0..2 {
         let query = MetaQuery::Setting(SETTING_SCRAM_KEY.to_owned());
@@ -593,20 +594,22 @@ async fn fake_salt_key(directory: &dyn AccountDirectory) -> Result<[u8; 32], Str
                 )
                 .await?;
             }
-            other => return Err(format!("the directory's answer does not fit: {other:?}")),
+            other => return Err(format!("unexpected response from the directory: {other:?}")),
         }
     }
-    Err(format!("the setting {SETTING_SCRAM_KEY} does not stay"))
+    Err(format!(
+        "the setting {SETTING_SCRAM_KEY} is missing after it was written"
+    ))
 }
 
 async fn expect_done(directory: &dyn AccountDirectory, command: MetaCommand) -> Result<(), String> {
     match directory.command(command).await {
-        Ok(MetaReply::Refused(refusal)) => {
-            Err(format!("the directory refuses to start: {refusal}"))
-        }
+        Ok(MetaReply::Refused(refusal)) => Err(format!(
+            "the directory refused a write during startup: {refusal}"
+        )),
         Ok(_) => Ok(()),
         Err(error @ StoreError::Full(_)) => Err(format!(
-            "{error}: make room on the disk, or lower store.disk_reserve"
+            "{error}: free disk space, or lower store.disk_reserve"
         )),
         Err(error) => Err(error.to_string()),
     }
@@ -615,6 +618,6 @@ async fn expect_done(directory: &dyn AccountDirectory, command: MetaCommand) -> 
 fn random<const N: usize>() -> Result<[u8; N], String> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes)
-        .map_err(|error| format!("no random bytes from the system: {error}"))?;
+        .map_err(|error| format!("cannot get random bytes from the system: {error}"))?;
     Ok(bytes)
 }

@@ -1,4 +1,4 @@
-//! Reachability of the cluster's directory, as ordinary calls show it.
+//! Tracks the reachability of the cluster's directory by observing regular requests.
 
 use std::{
     sync::Arc,
@@ -12,12 +12,12 @@ use mailrook_store_api::{
 };
 use parking_lot::Mutex;
 
-/// Time without an answer after which a node counts as cut off. A take-over after a silent
-/// partition is over by then.
+/// Time without a response after which a node counts as partitioned. A failover after a silent
+/// partition has completed by then.
 const REACHED_WITHIN: Duration = Duration::from_secs(5);
 
-/// Directory that remembers its last answer. The controller calls it once a second on every idle
-/// node, so this needs no calls of its own.
+/// Directory wrapper that records the time of the last response. The controller queries it once a
+/// second even on an idle node, so no extra probes are needed.
 pub struct ObservedDirectory {
     directory: Arc<dyn AccountDirectory>,
     last: Mutex<LastAnswer>,
@@ -25,12 +25,12 @@ pub struct ObservedDirectory {
 
 struct LastAnswer {
     answer: Instant,
-    /// Error of a call since the last answer.
+    /// Error of a request since the last response.
     error: Option<String>,
 }
 
 impl ObservedDirectory {
-    /// Wraps a directory that has just answered.
+    /// Wraps a directory that has just responded.
     pub fn new(directory: Arc<dyn AccountDirectory>) -> Arc<ObservedDirectory> {
         let last = LastAnswer {
             answer: Instant::now(),
@@ -42,12 +42,12 @@ impl ObservedDirectory {
         })
     }
 
-    /// Time since the last answer.
+    /// Time since the last response.
     pub fn silent_for(&self) -> Duration {
         self.last.lock().answer.elapsed()
     }
 
-    /// Reason why the directory is unreachable; `None` if it answers.
+    /// Reason why the directory is unreachable; `None` if it responds.
     pub fn trouble(&self) -> Option<String> {
         let last = self.last.lock();
         let waited = last.answer.elapsed();
@@ -55,7 +55,7 @@ impl ObservedDirectory {
             return None;
         }
         let seconds = waited.as_secs();
-        let text = format!("the cluster's directory has not answered for {seconds} s");
+        let text = format!("the cluster's directory has not responded for {seconds} s");
         Some(match &last.error {
             Some(error) => format!("{text}: {error}"),
             None => text,
@@ -88,6 +88,10 @@ impl AccountDirectory for ObservedDirectory {
 
     fn ping(&self) -> StoreFuture<'_, ()> {
         self.note(self.directory.ping()).boxed()
+    }
+
+    fn homes_revision(&self) -> Option<u64> {
+        self.directory.homes_revision()
     }
 }
 
@@ -126,7 +130,7 @@ mod tests {
         assert_eq!(reached.trouble(), None);
         // A call under way may last longer than clients should wait.
         wait(2);
-        let text = "the cluster's directory has not answered for 6 s".to_owned();
+        let text = "the cluster's directory has not responded for 6 s".to_owned();
         assert_eq!(reached.trouble(), Some(text.clone()));
         reached.query(MetaQuery::Shards).await.unwrap_err();
         assert_eq!(reached.trouble(), Some(text + ": nobody is there"));

@@ -1,56 +1,59 @@
-//! Requests of other nodes' programs, for the part of the server that they are for.
+//! The services that this node offers to other nodes.
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
-use futures::future::{BoxFuture, FutureExt};
-use mailrook_cluster::ScrubRequest;
-use mailrook_control::PeerService;
+use mailrook_admin_cluster::{ErasureService, FaultsRequest, LocalNode, NodeFaults};
+use mailrook_control::{PeerCallError, PeerService, PeerServices};
+use mailrook_health::{HealthReport, HealthRequest};
 
-use super::{
-    backup::{BackupQuestion, BackupService},
-    erasure::{ErasureRequest, ErasureService},
-    health::{HealthRequest, HealthService},
-    scrub::ScrubService,
-    sessions::PeerSessionService,
-};
+use super::running_server::RunningServer;
 
-/// Answers requests about sessions, backups, erasure, health and the scrub.
-pub struct PeerRequestRouter {
-    pub sessions: PeerSessionService,
-    pub backups: Weak<BackupService>,
-    pub health: HealthService,
-    pub erasure: ErasureService,
-    pub scrub: Weak<ScrubService>,
+/// Registers all services. The store holds the registry, so its references to the server are weak.
+pub fn services(running: &Arc<RunningServer>, local: &LocalNode) -> PeerServices {
+    let mut services = PeerServices::default();
+    running.backups.register(&mut services);
+    let erasure = ErasureService::new(local);
+    services.register(PeerService::Erasure, move |request| {
+        let response = erasure.clone().answer(request);
+        async move { response.await.map_err(PeerCallError::Refused) }
+    });
+    let server = Arc::downgrade(running);
+    services.register(PeerService::Faults, move |_: FaultsRequest| {
+        std::future::ready(upgrade(&server).and_then(|server| {
+            let store = server.local_node().ok_or_else(stopping)?;
+            Ok(NodeFaults::local(
+                &*store.network,
+                &store.other_members(),
+                &server.scrub,
+            ))
+        }))
+    });
+    let server = Arc::downgrade(running);
+    services.register(PeerService::Health, move |_: HealthRequest| {
+        let server = upgrade(&server);
+        async move {
+            let server = server?;
+            let status = server.refreshed_local_status().await;
+            Ok(HealthReport::of(&status, &server.config.read()))
+        }
+    });
+    let scrub = Arc::downgrade(&running.scrub);
+    services.register(PeerService::Scrub, move |request| {
+        let scrub = upgrade(&scrub);
+        async move { Ok(scrub?.answer(request).await) }
+    });
+    let sessions = Arc::downgrade(&running.sessions.here);
+    services.register(PeerService::Sessions, move |request| {
+        let sessions = upgrade(&sessions);
+        async move { sessions?.answer(request).map_err(PeerCallError::Refused) }
+    });
+    services
 }
 
-impl PeerService for PeerRequestRouter {
-    fn handle_request(&self, request: Bytes) -> BoxFuture<'static, Result<Vec<u8>, String>> {
-        if serde_json::from_slice::<HealthRequest>(&request).is_ok() {
-            return std::future::ready(self.health.answer()).boxed();
-        }
-        if let Ok(request) = serde_json::from_slice::<ErasureRequest>(&request) {
-            return self.erasure.clone().answer(request).boxed();
-        }
-        if let Ok(request) = serde_json::from_slice::<ScrubRequest>(&request) {
-            let scrub = self.scrub.upgrade();
-            return async move {
-                let response = scrub.ok_or("this node is stopping")?.answer(request).await;
-                serde_json::to_vec(&response).map_err(|error| error.to_string())
-            }
-            .boxed();
-        }
-        // Each kind refuses the other's names. A name that neither knows is refused by the sessions, in the words by which
-        // other versions recognise that.
-        let Ok(question) = serde_json::from_slice::<BackupQuestion>(&request) else {
-            return self.sessions.handle_request(request);
-        };
-        let backups = self.backups.upgrade();
-        async move {
-            let backups = backups.ok_or("this node is stopping")?;
-            let answer = backups.answer(question).await?;
-            serde_json::to_vec(&answer).map_err(|error| error.to_string())
-        }
-        .boxed()
-    }
+fn upgrade<T>(service: &Weak<T>) -> Result<Arc<T>, PeerCallError> {
+    service.upgrade().ok_or_else(stopping)
+}
+
+fn stopping() -> PeerCallError {
+    PeerCallError::Refused("this node is stopping".to_owned())
 }

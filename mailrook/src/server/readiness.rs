@@ -1,4 +1,4 @@
-//! Readiness of the running server: for its work, and for new clients.
+//! Readiness of the running server, both in general and for new clients.
 
 use std::{
     sync::atomic::Ordering,
@@ -7,28 +7,28 @@ use std::{
 
 use futures::future::{BoxFuture, FutureExt};
 use mailrook_admin_api::ServerHealth;
+use mailrook_admin_cluster::group_name;
 use mailrook_cluster::{GroupStatus, RaftRole};
+use mailrook_health::is_cut_off_from_leader;
+use mailrook_metrics::MetricsPage;
+use mailrook_web::{HealthSource, Readiness};
 
-use super::{
-    cluster::group_name, partial_partition::is_cut_off_from_leader, running_server::RunningServer,
-};
-use crate::{
-    http::{HealthSource, Readiness},
-    metrics::MetricsPage,
-};
+use super::{former_metrics::FORMER_METRICS, running_server::RunningServer};
 
-/// Reason of a server that is about to stop.
+/// Not-ready reason of a server that is shutting down.
 const STOPPING: &str = "stopping";
 
-/// Reason of a witness, which never takes clients.
+/// Not-ready reason of a witness, which never accepts clients.
 const WITNESS: &str = "a witness serves no clients";
 
-/// Time without an answer of the directory after which a node that reaches too few others counts as
-/// cut off: the directory is called twice a second, and silent nodes are noticed after 1.5 seconds.
+/// Time without a response from the directory after which a node that reaches too few peers counts
+/// as partitioned. The directory is queried twice a second, and silent nodes are detected after 1.5
+/// seconds.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
 
 impl RunningServer {
-    /// Reasons why the process does not take its work; empty when it does. A drained node serves whoever comes.
+    /// Reasons why the server is not ready; empty if it is. A drained node still serves any client
+    /// that connects.
     pub fn not_ready_because(&self) -> Vec<String> {
         match self.readiness() {
             Readiness::Leaving(STOPPING) => vec![STOPPING.to_owned()],
@@ -37,7 +37,7 @@ impl RunningServer {
         }
     }
 
-    /// Health for whoever moves an address between nodes.
+    /// Health for tools that move a virtual IP address between nodes.
     pub fn health(&self) -> ServerHealth {
         let readiness = self.readiness();
         let stops = readiness == Readiness::Leaving(STOPPING) || self.config.read().cluster.witness;
@@ -53,8 +53,9 @@ impl RunningServer {
         }
     }
 
-    /// True if the directory is out of reach, and the nodes that are as well may go on without this
-    /// one. If they have ended, there is nobody better.
+    /// True if this node may be on the minority side of a partition: the directory is unreachable,
+    /// and the unreachable nodes may be continuing without it. False if those nodes are down,
+    /// because no node is then a better choice.
     fn is_cut_off(&self) -> bool {
         let store = self.store.read().clone();
         let others = store.as_ref().and_then(|store| store.others.as_ref());
@@ -64,7 +65,7 @@ impl RunningServer {
         })
     }
 
-    /// Reasons why the store does not serve.
+    /// Reasons why the store is unavailable.
     fn store_troubles(&self) -> Vec<String> {
         let Some(store) = self.store.read().clone() else {
             return vec!["the store is closed".to_owned()];
@@ -87,7 +88,7 @@ impl RunningServer {
         };
         let status = store.node.status();
         let own = status.groups.iter().filter_map(waits);
-        // A node with few or no replicas is useless without the others, too.
+        // A node with few or no replicas also depends on the other nodes.
         let others = store.others.as_ref();
         own.chain(others.and_then(|others| others.reached.trouble()))
             .chain(self.unreached_shard.read().clone())
@@ -110,7 +111,8 @@ impl HealthSource for RunningServer {
         }
     }
 
-    /// Writes are refused if the disk is full and leadership could not pass to a node with space.
+    /// Lists the operations that the server refuses. Writes are refused if the disk is full and
+    /// leadership could not pass to a node with space.
     fn refuses(&self) -> Vec<String> {
         let status = self.store.read().clone().map(|store| store.node.status());
         let leads = |group: &GroupStatus| group.role == RaftRole::Leader;
@@ -118,7 +120,7 @@ impl HealthSource for RunningServer {
         let words = full.map(|status| {
             let megabytes = |bytes: u64| bytes / 1_000_000;
             format!(
-                "new mail is refused, as the disk is full: {} MB are free, and {} MB must stay so",
+                "new mail is refused because the disk is full: {} MB free, {} MB reserved",
                 megabytes(status.disk_free_bytes),
                 megabytes(status.disk_reserve_bytes)
             )
@@ -134,11 +136,15 @@ impl HealthSource for RunningServer {
         async {
             let mut page = MetricsPage::default();
             self.add_figures(&mut page);
-            let store = self.store.read().clone();
+            let store = self.local_node();
             let mut health = MetricsPage::default();
             if let Some(store) = store {
                 let queue = self.queue.add(&mut page, &store);
                 futures::join!(queue, self.health_metrics.add(&mut health, self));
+            }
+            for (name, former) in FORMER_METRICS {
+                page.alias(name, former);
+                health.alias(name, former);
             }
             page.into_text() + health.into_text().as_str()
         }

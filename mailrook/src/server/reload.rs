@@ -1,5 +1,5 @@
-//! SIGHUP and `mailrook reload`: certificates and settings are read again, all or nothing, and no
-//! session is dropped. Changes that need a restart are reported.
+//! SIGHUP and `mailrook reload`: reloads certificates and settings atomically, without dropping
+//! sessions. Changes that need a restart are reported.
 
 use mailrook_admin_api::ReloadResult;
 use mailrook_config::{Config, SmtpConfig};
@@ -10,11 +10,11 @@ use tracing::info;
 use super::{certificates::warn_of, running_server::RunningServer, settings::networks};
 use crate::tls;
 
-/// Changes at run time, as long as the memory suffices for such messages.
+/// Setting that can be reloaded only if the memory limit allows messages of the new size.
 const MESSAGE_SIZE_MAX: &str = "smtp.message_size_max";
 
-/// Settings that a running server can change. A test compares them with the example's "(restart)"
-/// remarks.
+/// Settings that can be reloaded without a restart. A test compares them with the "(restart)"
+/// remarks in the example configuration.
 const LIVE: [&str; 31] = [
     "tls.certificate",
     MESSAGE_SIZE_MAX,
@@ -49,14 +49,16 @@ const LIVE: [&str; 31] = [
     "backup.s3_ca_file",
 ];
 
-/// Settings that are read only when the data directory is new: no restart applies them.
+/// Settings that apply only to a new data directory; even a restart does not apply them.
 const FIXED: [&str; 1] = ["store.shards"];
 
 impl RunningServer {
-    /// Reads everything again. Returns the changes, and which of them need a restart, or more.
+    /// Reloads everything. Returns the changed settings, and which of them need a restart or have
+    /// no effect.
     ///
     /// # Errors
-    /// A mistake in the files; then nothing has changed.
+    /// Fails if the configuration or a certificate file is invalid; nothing is changed in that
+    /// case.
     pub fn reload(&self) -> Result<ReloadResult, String> {
         let new = Config::load(&self.config_path).map_err(|error| error.to_string())?;
         let orders_certificates = self.certificate_orders.get().is_some() && new.acme.is_some();
@@ -70,7 +72,7 @@ impl RunningServer {
         let (mut live, mut needs_restart) = differences(&config, &new);
 
         let merged = in_force(&config, &new, certificates.is_some());
-        // A larger limit waits for the memory that it needs.
+        // A larger size limit is deferred until the memory that it needs is available.
         let waits = merged.smtp.message_size_max != new.smtp.message_size_max;
         needs_restart.extend(live.extract_if(.., |name| waits && name == MESSAGE_SIZE_MAX));
         needs_restart.sort();
@@ -83,7 +85,8 @@ impl RunningServer {
                 .map_err(|error| error.to_string())?;
             reloaded.push("certificates".to_owned());
         } else if live.iter().any(|name| name == "tls.certificate") {
-            // From no certificate to one, or back: the listeners have no TLS, or need it.
+            // Adding the first certificate or removing the last one changes whether the listeners
+            // use TLS.
             needs_restart.push("tls.certificate".to_owned());
         }
         self.log.set_level(merged.log.level)?;
@@ -105,7 +108,7 @@ impl RunningServer {
         info!(?reloaded, ?needs_restart, ?without_effect, "reloaded");
         warn_of(&self.expiries());
         if let Some(orders) = self.certificate_orders.get().cloned() {
-            // The administrator may just have mended what kept the authority away.
+            // The administrator may just have fixed the cause of a failed ACME order.
             tokio::spawn(async move { orders.retry_now().await });
         }
         Ok(ReloadResult {
@@ -116,8 +119,8 @@ impl RunningServer {
     }
 }
 
-/// Configuration in force after a reload: new values for [`LIVE`] settings, old ones for the others
-/// until the restart. The next reload reports those again.
+/// Effective configuration after a reload: new values for [`LIVE`] settings, and old values for the
+/// others until a restart. The next reload reports those again.
 fn in_force(old: &Config, new: &Config, certificates: bool) -> Config {
     let mut merged = old.clone();
     if certificates {
@@ -130,7 +133,7 @@ fn in_force(old: &Config, new: &Config, certificates: bool) -> Config {
     merged.relay = new.relay.clone();
     merged.backup = new.backup.clone();
     merged.web = new.web.clone();
-    // All fields are listed, so that a new one needs a decision here.
+    // All fields are listed, so that adding one forces a decision here.
     let SmtpConfig {
         message_size_max,
         recipients_max,

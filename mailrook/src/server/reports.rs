@@ -1,5 +1,5 @@
-//! Reports to other domains: all nodes that accept mail count, and one of them writes the report
-//! for a domain.
+//! DMARC and TLS reports to other domains. Every node that accepts mail collects counts, and one
+//! node writes each domain's report.
 
 use std::sync::Arc;
 
@@ -7,16 +7,17 @@ use mailrook_config::Config;
 use mailrook_dns::Resolve;
 use mailrook_net::ShutdownSignal;
 use mailrook_reports::{AggregateReportSender, DmarcResultCollector};
+use mailrook_smtp_server::DomainSigners;
 use mailrook_store_client::StoreClient;
 use tokio::task::JoinSet;
 
-use super::{outgoing::DomainSigners, settings};
+use super::settings;
 
 /// Starts to send reports, if a sender is configured. Returns the counter for DMARC reports, if
 /// they are enabled.
 ///
 /// # Errors
-/// A mistake in the configuration.
+/// Fails if the configuration is invalid.
 pub fn start(
     config: &Config,
     dns: Option<&Arc<dyn Resolve>>,

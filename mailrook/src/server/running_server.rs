@@ -1,4 +1,4 @@
-//! The running server, as administrators, probes and meters see it.
+//! The running server, as seen by administrators, probes and metrics.
 
 use std::{
     collections::BTreeMap,
@@ -13,46 +13,46 @@ use std::{
 use futures::future::{BoxFuture, FutureExt};
 use mailrook_acme::CertificateManager;
 use mailrook_admin_api::{ErasureReport, ReloadResult, ServerHealth, ServerStatus};
+use mailrook_admin_cluster::{
+    ClusterAdministration, ClusterSessions, LocalNode, ScrubService, erase_deleted,
+};
 use mailrook_admin_server::{
-    AdminError, BackupHost, ClientDrain, ClusterHost, ExaminationInput, PublicSite, ServerHost,
+    AdminError, BackupHost, ClusterHost, ExaminationInput, MigrationHost, PublicSite, ServerHost,
     SessionHost,
 };
+use mailrook_backup_service::BackupService;
 use mailrook_cluster::{GroupStatus, NodeStatus, RaftRole};
 use mailrook_config::{Config, MailRouteDomain, RewriteScope};
 use mailrook_control::{AccountMoveMetrics, PAUSE_BUCKETS_MS};
 use mailrook_doctor::SiteFacts;
 use mailrook_filter::SpamFilter;
+use mailrook_health::{LeaderlessGroups, QueueMetrics, add_garbage_metrics};
+use mailrook_metrics::{Histogram, MetricKind, MetricsPage};
+use mailrook_migrate_service::MigrationService;
 use mailrook_net::{CertificateExpiry, LoginThrottle, ShutdownTrigger, TlsAcceptor};
 use mailrook_sender::DsnGenerator;
+use mailrook_sendmail::SpoolHealth;
+use mailrook_sieve_delivery::SieveDelivery;
+use mailrook_smtp_server::DomainSigners;
 use mailrook_store_client::StoreClient;
 use mailrook_types::{AddressPattern, Domain, ShardId};
-use murder_proxy::MailAccessProtocol;
+use murder_proxy::{ClientDrain, MailAccessProtocol, StallLog};
 use parking_lot::RwLock;
 use tracing::info;
 
 use super::{
     accept::SessionAcceptors,
-    acme,
-    backup::BackupService,
-    certificates,
-    cluster::ClusterAdministration,
+    acme, certificates,
     early_listeners::EarlyListeners,
     failed_logins, filter,
     health::{Freshness, HealthMetrics},
-    leaderless::LeaderlessGroups,
-    queue_metrics::QueueMetrics,
-    sessions::ClusterSessions,
-    stall_log::StallLog,
     store::StoreServices,
     web,
 };
-use crate::{
-    logging::LogHandle,
-    metrics::{Histogram, MetricKind, MetricsPage},
-    process,
-};
+use crate::{logging::LogHandle, process};
 
-/// Time to end sessions and flush, beyond the pause: the unit file gives a stop this much in all.
+/// Time allowed for closing sessions and flushing, in addition to `cluster.stop_pause`. The systemd
+/// unit allows this much for the whole shutdown.
 const CLOSE_MAX: Duration = Duration::from_secs(120);
 
 /// State of the running server.
@@ -62,37 +62,41 @@ pub struct RunningServer {
     pub(super) shell: Arc<EarlyListeners>,
     pub(super) log: LogHandle,
     pub(super) tls: Option<TlsAcceptor>,
-    /// Certificates of `[acme]`; empty without that table.
+    /// ACME certificate manager; unset if `[acme]` is not configured.
     pub(super) certificate_orders: OnceLock<Arc<CertificateManager>>,
-    /// `None` once the server stops.
+    /// Handles of the store; `None` once the server stops.
     pub(super) store: RwLock<Option<Arc<StoreServices>>>,
     pub(super) acceptors: SessionAcceptors,
-    /// Delays logins after failed ones.
+    /// Delays logins after failed attempts.
     pub(super) throttle: Arc<LoginThrottle>,
     /// Filter for incoming mail; `None` on nodes that accept none.
     pub(super) filter: Option<Arc<SpamFilter>>,
+    /// Delivery through Sieve scripts; `None` on nodes that accept no mail.
+    pub(super) sieve_delivery: Option<Arc<SieveDelivery>>,
     /// Sessions of all nodes.
     pub(super) sessions: Arc<ClusterSessions>,
-    /// Reports sessions that the store delayed.
+    /// Logs sessions that stalled waiting for the store.
     pub(super) stories: Arc<StallLog>,
-    /// Backups, of this node and others.
+    /// Backup service, which also handles backup requests from other nodes.
     pub(super) backups: Arc<BackupService>,
+    /// Migrations from external back ends.
+    pub(super) migrations: Arc<MigrationService>,
     /// Scrub of this node's replicas.
-    pub(super) scrub: Arc<super::scrub::ScrubService>,
+    pub(super) scrub: Arc<ScrubService>,
     pub(super) stopping: AtomicBool,
-    /// Present while clients are to leave this node.
-    pub(super) client_drain: RwLock<Option<ClientDrain>>,
+    /// Set while clients are being drained from this node.
+    pub(super) client_drain: Arc<RwLock<Option<ClientDrain>>>,
     /// Metrics of the outbound queue.
     pub(super) queue: QueueMetrics,
     /// State of the `sendmail` spool, as last read.
-    pub(super) spool_health: RwLock<crate::spool::SpoolHealth>,
+    pub(super) spool_health: Arc<RwLock<SpoolHealth>>,
     /// Metrics of the problems that `status` lists.
     pub(super) health_metrics: HealthMetrics,
-    /// Groups without a leader, with the time of its loss.
+    /// Leaderless Raft groups, with the time at which each lost its leader.
     pub(super) leaderless: LeaderlessGroups,
-    /// Reason why a shard does not answer, while a running node is out of range.
-    pub(super) unreached_shard: RwLock<Option<String>>,
-    /// Closes the ports.
+    /// Reason why a shard does not respond while a running node is unreachable.
+    pub(super) unreached_shard: Arc<RwLock<Option<String>>>,
+    /// Trigger that closes the listening ports.
     pub(super) close: ShutdownTrigger,
 }
 
@@ -102,11 +106,13 @@ impl RunningServer {
         self.stopping.store(true, Ordering::Release);
     }
 
-    /// Closes the ports after a pause, in which load balancers notice at `/readyz` that the server
-    /// stops.
+    /// Closes the ports after a pause that lets load balancers see the shutdown at `/readyz`.
     pub(super) async fn close_after(&self, pause: Duration) {
         if !pause.is_zero() {
-            info!(?pause, "serving until balancers have noticed");
+            info!(
+                ?pause,
+                "still serving until load balancers notice the shutdown"
+            );
             let us = (pause + CLOSE_MAX).as_micros();
             process::notify_systemd(&format!("EXTEND_TIMEOUT_USEC={us}"));
             tokio::time::sleep(pause).await;
@@ -121,6 +127,11 @@ impl RunningServer {
             .map_or_else(Vec::new, TlsAcceptor::expiries)
     }
 
+    /// Handles of the store; `None` once the server stops.
+    pub(super) fn local_node(&self) -> Option<LocalNode> {
+        self.store.read().as_deref().map(StoreServices::local)
+    }
+
     pub(super) fn node_status(&self) -> Option<NodeStatus> {
         let store = self.store.read().clone()?;
         Some(store.node.status())
@@ -133,7 +144,7 @@ impl RunningServer {
         page.one(
             MetricKind::Gauge,
             "draining",
-            "Whether new clients are sent to other nodes, as an administrator asked.",
+            "1 if an administrator has drained this node, so that new clients go to other nodes.",
             u8::from(self.client_drain.read().is_some()),
         );
         certificates::add_figures(page, &self.expiries());
@@ -148,7 +159,7 @@ impl RunningServer {
         page.add(
             MetricKind::Counter,
             "mail_sessions_started_total",
-            "Sessions of mail clients that began.",
+            "Mail client sessions started.",
             begun,
         );
         for (name, total) in self.acceptors.front().metrics().snapshot() {
@@ -160,12 +171,19 @@ impl RunningServer {
                 total,
             );
         }
+        let sieve = self.sieve_delivery.iter();
+        for (name, total) in sieve.flat_map(|sieve| sieve.metrics().snapshot()) {
+            let help = format!("Sieve: {}.", name.replace('_', " "));
+            let name = format!("sieve_{name}_total");
+            page.one(MetricKind::Counter, &name, &help, total);
+        }
         failed_logins::add_figures(page, &self.throttle);
         if let Some(filter) = &self.filter {
             filter::add_figures(page, filter);
         }
         self.stories.add_figures(page, door.registry());
-        self.backups.add_figures(page);
+        self.backups.add_metrics(page);
+        self.migrations.add_metrics(page);
         self.scrub.add_metrics(page);
         if let Some(store) = self.store.read().clone() {
             RunningServer::add_store(page, &store.node.status());
@@ -173,28 +191,27 @@ impl RunningServer {
             page.add(
                 MetricKind::Counter,
                 "leader_changes_total",
-                "How often calls of this node's sessions met another leader than before.",
+                "Leader changes seen by store requests of this node's sessions.",
                 changes.map(|(shard, count)| (vec![("shard", shard.to_string())], count)),
             );
             page.add(
                 MetricKind::Gauge,
                 "shard_load",
-                "Requests an hour of a shard by this node's sessions and deliveries; of all nodes together what the shard does.",
+                "Requests per hour to the shard from this node's sessions and deliveries. Sum \
+                 over all nodes for the shard's total load.",
                 shard_loads(&store.client),
             );
             if let Some(others) = &store.others {
                 let own = store.node.node_id();
                 let ahead_ms = others.introductions.clock_offset_ms(own);
-                // The second is its former name: alerts go by it.
-                for name in ["clock_offset_seconds", "clock_ahead_seconds"] {
-                    page.add(
-                        MetricKind::Gauge,
-                        name,
-                        "By how much this machine's clock is ahead of that of most nodes, or behind it, if it is negative. From five on mail goes by theirs.",
-                        // Exact for any clock offset.
-                        ahead_ms.map(|ms| (Vec::new(), ms as f64 / 1_000.0)),
-                    );
-                }
+                page.add(
+                    MetricKind::Gauge,
+                    "clock_offset_seconds",
+                    "Offset of this node's clock from the majority of nodes; positive if \
+                         ahead. At five seconds or more, the majority's time is used for mail.",
+                    // The conversion is exact for any realistic clock offset.
+                    ahead_ms.map(|ms| (Vec::new(), ms as f64 / 1_000.0)),
+                );
                 RunningServer::add_moves(page, &others.moves);
             }
         }
@@ -209,51 +226,52 @@ impl RunningServer {
         page.add(
             MetricKind::Counter,
             "moves_total",
-            "Moves of accounts that this node brought to an end.",
+            "Account moves finished by this node.",
             outcomes.map(|(outcome, count)| (vec![("outcome", outcome.to_owned())], count)),
         );
         page.one(
             MetricKind::Gauge,
-            "moves_under_way",
-            "Moves of accounts that this node carries on.",
+            "moves_in_flight",
+            "Account moves in progress on this node.",
             moves.active_moves(),
         );
         let seconds = |ms: f64| ms / 1_000.0;
         let bounds = PAUSE_BUCKETS_MS.map(|ms| seconds(f64::from(ms))).to_vec();
-        // Exact in milliseconds for as long as the process can live.
+        // The conversion is exact to the millisecond for any realistic uptime.
         let sum = seconds(moves.pause_sum_ms() as f64);
         let pauses = Histogram::counted(bounds, moves.pause_buckets(), sum);
         page.histogram(
             "move_pause_seconds",
-            "For how long accounts were not served while they moved.",
+            "Time for which accounts were unavailable during a move.",
             &pauses,
         );
     }
 
     fn add_store(page: &mut MetricsPage, status: &NodeStatus) {
-        super::garbage_health::add_metrics(page, &status.garbage);
+        add_garbage_metrics(page, &status.garbage);
         page.one(
             MetricKind::Gauge,
             "disk_free_bytes",
-            "Free space where the data lies.",
+            "Free space on the data directory's file system.",
             status.disk_free_bytes,
         );
         page.one(
             MetricKind::Gauge,
             "disk_full",
-            "Whether nothing new is taken for want of space.",
+            "1 if new data is refused because the disk is full.",
             u8::from(status.disk_full),
         );
         page.one(
             MetricKind::Gauge,
             "log_bytes",
-            "What the log occupies.",
+            "Disk space used by the Raft log.",
             status.log_bytes,
         );
         page.one(
             MetricKind::Counter,
             "catch_up_received_bytes_total",
-            "Bytes that this node's replicas received to catch up beyond the log's reach.",
+            "Bytes received by this node's replicas to catch up when the Raft log no longer had \
+             the entries they needed.",
             status.catch_up_received_bytes,
         );
         let by_shard = |value: fn(&GroupStatus) -> u64| {
@@ -266,43 +284,43 @@ impl RunningServer {
         page.add(
             MetricKind::Gauge,
             "shard_leader",
-            "Whether this node leads the shard.",
+            "1 if this node is the shard's leader.",
             leads,
         );
         page.add(
             MetricKind::Gauge,
             "shard_term",
-            "The shard's term.",
+            "Current Raft term of the shard.",
             by_shard(|group| group.term),
         );
-        // Gauges: after a crash they resume at the last flushed value, and a counter that falls
-        // would count as restarted from zero.
+        // These are gauges: after a crash they restart from the last flushed value, and a counter
+        // that decreased would be read as a reset to zero.
         let applied = by_shard(|group| group.applied_index);
         page.add(
             MetricKind::Gauge,
             "shard_applied_index",
-            "The last applied entry of the shard's log.",
+            "Index of the last applied entry in the shard's Raft log.",
             applied,
         );
         let committed = by_shard(|group| group.committed_index);
         page.add(
             MetricKind::Gauge,
             "shard_committed_index",
-            "The last committed entry of the shard's log.",
+            "Index of the last committed entry in the shard's Raft log.",
             committed,
         );
         let flushed = by_shard(|group| group.flushed_index);
         page.add(
             MetricKind::Gauge,
             "shard_flushed_index",
-            "The last entry whose changes are in synced tables.",
+            "Index of the last entry whose changes have been flushed to the database files.",
             flushed,
         );
         let in_flight = by_shard(|group| group.in_flight_bytes as u64);
         page.add(
             MetricKind::Gauge,
             "shard_in_flight_bytes",
-            "Commands that wait for their reply.",
+            "Total size of the shard's in-flight commands.",
             in_flight,
         );
     }
@@ -323,10 +341,7 @@ impl ServerHost for RunningServer {
         let store = self.store.read().clone();
         let config = self.config.read();
         let signers = store.map(|store| {
-            super::outgoing::DomainSigners::new(
-                Arc::new(store.client.clone()),
-                config.hostname.clone(),
-            )
+            DomainSigners::new(Arc::new(store.client.clone()), config.hostname.clone())
         });
         DsnGenerator {
             signer: signers.map(|signers| Arc::new(signers) as _),
@@ -362,9 +377,13 @@ impl ServerHost for RunningServer {
             }
             let mut site = SiteFacts::new(&config, chain.unwrap_or_default(), &nodes).await?;
             site.ordered_names = acme::examined_names(&config, self.tls.as_ref());
+            let skipped = (config.listen.services().into_iter()).filter(|(service, addresses)| {
+                !addresses.is_empty() && !self.shell.listens(service)
+            });
             Ok(ExaminationInput {
                 site,
                 listeners: self.shell.addresses(),
+                skipped_services: skipped.map(|(service, _)| service).collect(),
                 local_mail_to: config.local.mail_to.clone(),
             })
         }
@@ -397,11 +416,11 @@ impl ServerHost for RunningServer {
 
     fn erase_deleted(&self, no_wait: bool) -> BoxFuture<'_, Result<ErasureReport, AdminError>> {
         let name = self.config.read().cluster.name.clone();
-        super::erasure::erase_deleted(self.store.read().clone(), name, no_wait).boxed()
+        erase_deleted(self.local_node(), name, no_wait).boxed()
     }
 
     fn start_scrub(&self) -> BoxFuture<'_, Result<(), AdminError>> {
-        let store = self.store.read().clone();
+        let store = self.local_node();
         async move {
             let stopping = || AdminError::Unavailable("the server is stopping".to_owned());
             let store = store.ok_or_else(stopping)?;
@@ -413,6 +432,11 @@ impl ServerHost for RunningServer {
 
     fn stop(&self) {
         self.shell.stop();
+    }
+
+    fn migrations(&self) -> Option<Arc<dyn MigrationHost>> {
+        let is_open = self.store.read().is_some();
+        is_open.then(|| Arc::clone(&self.migrations) as _)
     }
 
     fn backups(&self) -> Option<Arc<dyn BackupHost>> {
@@ -453,9 +477,11 @@ impl ServerHost for RunningServer {
             network: Arc::clone(&store.network),
             directory: Arc::new(store.client.clone()),
             looking: Arc::new(store.looking.clone()),
+            settings: Arc::new(store.looking.cached_directory()),
             keeper: Arc::clone(&others.keeper),
             neighbours: Arc::clone(&others.neighbours),
             introductions: Arc::clone(&others.introductions),
+            scrub: Arc::clone(&self.scrub),
         };
         Some(Arc::new(door) as Arc<dyn ClusterHost>)
     }

@@ -1,10 +1,12 @@
-//! Settings of the servers, made from the configuration, which knows none of them.
+//! Converts the configuration into the settings of each server, so that the configuration crate
+//! does not depend on them.
 
 use mailrook_config::{
     AuthorPolicyConfig, BareNewlineConfig, Config, DmarcEnforcementConfig, DnsListConfig,
     DnsListSubjectConfig, EarlyTalkerConfig, GreylistScopeConfig, HookAddressConfig, HookConfig,
-    HookFailureConfig, HookMailSource, HookProtocolConfig, NetworkSetting, RelayConfig,
-    RewriteConfig, RewriteScope, SpamFilterConfig,
+    HookFailureConfig, HookMailSource, HookProtocolConfig, JwksSourceConfig, NetworkSetting,
+    OauthConfig, RelayConfig, RewriteConfig, RewriteScope, SpamFilterConfig,
+    TokenVerificationConfig,
 };
 use mailrook_dns::dns_list::DnsList;
 use mailrook_filter::{
@@ -14,6 +16,7 @@ use mailrook_filter::{
 use mailrook_hooks::{HookAddress, HookFailurePolicy, HookProtocol, HookSettings};
 use mailrook_imap_server::MailAccessSettings;
 use mailrook_net::IpNetwork;
+use mailrook_oauth::{JwksSource, TokenVerificationMethod, TokenVerifierSettings};
 use mailrook_reports::ReportSettings;
 use mailrook_smtp_server::{
     AddressRewriteRule, AuthorAddressPolicy, BareNewlinePolicy, ClientRateLimits, RelayPermission,
@@ -26,7 +29,8 @@ pub fn networks(list: &[NetworkSetting]) -> Vec<IpNetwork> {
     list.iter().map(|network| network.0).collect()
 }
 
-/// SMTP and LMTP: `[smtp]`, `[submission]`, `[local]`, `[[rewrite]]` and `[[relay]]`.
+/// Builds the SMTP and LMTP settings from `[smtp]`, `[submission]`, `[local]`, `[[rewrite]]` and
+/// `[[relay]]`.
 pub fn smtp_server(config: &Config) -> SmtpServerSettings {
     let (smtp, submission) = (&config.smtp, &config.submission);
     let count = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
@@ -52,7 +56,7 @@ pub fn smtp_server(config: &Config) -> SmtpServerSettings {
         rewrite_rules: config.rewrite.iter().map(rewrite_rule).collect(),
         relay_permissions: config.relay.iter().map(relay).collect(),
         local_mail_to: config.local.mail_to.clone(),
-        sending_limits: sending_limits(
+        sending_limits: SendingLimits::per_hour(
             submission.messages_per_hour,
             submission.recipients_per_hour,
         ),
@@ -60,7 +64,8 @@ pub fn smtp_server(config: &Config) -> SmtpServerSettings {
     }
 }
 
-/// The kernel's node name and Debian's `/etc/mailname`, from which mutt and git build addresses.
+/// Returns this machine's host names, from which mutt and git build addresses: the kernel's node
+/// name and Debian's `/etc/mailname`.
 fn system_names() -> Vec<Domain> {
     let node = rustix::system::uname()
         .nodename()
@@ -74,7 +79,7 @@ fn system_names() -> Vec<Domain> {
         .collect()
 }
 
-/// IMAP and POP3: `[imap]` and `[pop3]`.
+/// Builds the IMAP and POP3 settings from `[imap]` and `[pop3]`.
 pub fn imap_server(config: &Config) -> MailAccessSettings {
     MailAccessSettings {
         append_limit: u32::try_from(config.imap.append_size_max.0).unwrap_or(u32::MAX),
@@ -84,14 +89,6 @@ pub fn imap_server(config: &Config) -> MailAccessSettings {
         imap_idle_timeout: config.imap.idle_timeout.0,
         pop3_idle_timeout: config.pop3.idle_timeout.0,
         ..MailAccessSettings::default()
-    }
-}
-
-/// Limits for a user within an hour. Zero means none.
-pub fn sending_limits(messages: u64, recipients: u64) -> SendingLimits {
-    SendingLimits {
-        messages: limit(messages),
-        recipients: limit(recipients),
     }
 }
 
@@ -120,19 +117,19 @@ fn relay_permission(relay: &RelayConfig, hostname: &Domain) -> RelayPermission {
         networks,
         senders: relay.senders.clone(),
         domain: domain.unwrap_or(hostname).clone(),
-        limits: sending_limits(relay.messages_per_hour, relay.recipients_per_hour),
-        may_relay: relay.elsewhere,
+        limits: SendingLimits::per_hour(relay.messages_per_hour, relay.recipients_per_hour),
+        may_relay: relay.allow_remote,
     }
 }
 
-/// Filter for mail from other systems: `[filter]`.
+/// Builds the spam filter settings from `[filter]`.
 pub fn spam_filter(filter: &SpamFilterConfig) -> SpamFilterSettings {
     SpamFilterSettings {
-        enabled: filter.judge,
+        enabled: filter.enabled,
         trusted_networks: networks(&filter.trusted),
-        junk_score_min: SpamScore(filter.junk_from.0),
-        refuse_score_min: filter.refuse_from.map(|score| SpamScore(score.0)),
-        forward_junk: filter.forward_junk,
+        junk_score_min: SpamScore(filter.spam_threshold.0),
+        refuse_score_min: filter.reject_threshold.map(|score| SpamScore(score.0)),
+        forward_spam: filter.forward_spam,
         dmarc_policy: match filter.dmarc {
             DmarcEnforcementConfig::Honour => DmarcEnforcement::Honour,
             DmarcEnforcementConfig::Refuse => DmarcEnforcement::Refuse,
@@ -174,7 +171,7 @@ fn dns_list(list: &DnsListConfig) -> DnsListSettings {
     }
 }
 
-/// Filter of the site's own: one `[[hook]]`.
+/// Builds the settings of an external filter from one `[[hook]]`.
 pub fn hook(hook: &HookConfig) -> HookSettings {
     HookSettings {
         name: hook.name.clone(),
@@ -188,8 +185,8 @@ pub fn hook(hook: &HookConfig) -> HookSettings {
             HookAddressConfig::Tcp { host, port } => HookAddress::Tcp { host, port },
             HookAddressConfig::Unix(path) => HookAddress::Unix(path),
         },
-        inbound: hook.judges.contains(&HookMailSource::Inbound),
-        submission: hook.judges.contains(&HookMailSource::Submission),
+        inbound: hook.applies_to.contains(&HookMailSource::Inbound),
+        submission: hook.applies_to.contains(&HookMailSource::Submission),
         timeout: hook.timeout.0,
         on_failure: match hook.on_failure {
             HookFailureConfig::Accept => HookFailurePolicy::Accept,
@@ -198,7 +195,7 @@ pub fn hook(hook: &HookConfig) -> HookSettings {
     }
 }
 
-/// Reports to other domains: `[reports]`. `None` if none are sent.
+/// Builds the DMARC and TLS report settings from `[reports]`; `None` if no reports are sent.
 pub fn reports(config: &Config) -> Option<ReportSettings> {
     let reports = &config.reports;
     let organization = reports.organization.clone();
@@ -209,6 +206,44 @@ pub fn reports(config: &Config) -> Option<ReportSettings> {
         tls: config.outgoing.tls_reports,
         ..ReportSettings::new(config.hostname.clone())
     })
+}
+
+/// Builds the token verifier settings from `[oauth]`.
+pub fn token_verifier(oauth: &OauthConfig) -> TokenVerifierSettings {
+    let source = match &oauth.source {
+        TokenVerificationConfig::Keys(keys) => TokenVerificationMethod::Keys {
+            from: match &keys.source {
+                JwksSourceConfig::File { jwks_file } => JwksSource::File(jwks_file.clone()),
+                JwksSourceConfig::Url { jwks_url } => JwksSource::Url(jwks_url.clone()),
+            },
+            algorithms: keys.algorithms.clone(),
+            refresh: keys.jwks_refresh.0,
+            keep: keys.jwks_keep.0,
+            retry: keys.jwks_retry.0,
+        },
+        TokenVerificationConfig::Introspection(asked) => TokenVerificationMethod::Introspection {
+            url: asked.introspection_url.clone(),
+            client_id: asked.client_id.clone(),
+            client_secret_file: asked.client_secret_file.clone(),
+            cache_entries: asked.cache_entries,
+            cache_lifetime: asked.cache_lifetime.0,
+        },
+    };
+    TokenVerifierSettings {
+        issuer: oauth.issuer.clone(),
+        audiences: oauth.audience.clone(),
+        any_audience: match &oauth.source {
+            TokenVerificationConfig::Keys(_) => false,
+            TokenVerificationConfig::Introspection(asked) => asked.any_audience,
+        },
+        account_claim: oauth.account_claim.clone(),
+        trust_email: oauth.trust_email,
+        accept_id_token_claims: oauth.accept_id_token_claims,
+        scope: oauth.scope.clone(),
+        timeout: oauth.timeout.0,
+        ca_file: oauth.ca_file.clone(),
+        source,
+    }
 }
 
 #[cfg(test)]
@@ -237,7 +272,7 @@ mod tests {
     fn hooks_keep_their_addresses_and_scopes() {
         let config = parse(
             "[[hook]]\nkind = \"milter\"\naddress = \"unix:/run/a.sock\"\n\
-             [[hook]]\nkind = \"rspamd\"\naddress = \"[::1]:11333\"\njudges = [\"submission\"]\n\
+             [[hook]]\nkind = \"rspamd\"\naddress = \"[::1]:11333\"\napplies_to = [\"submission\"]\n\
              on_failure = \"defer\"\npassword_file = \"/secret\"\n",
         );
         let [first, second] = [0, 1].map(|n| hook(&config.hook[n]));
@@ -260,7 +295,7 @@ mod tests {
         let permission = &smtp_server(&config).relay_permissions[0];
         assert_eq!(permission.name, "relay 10.0.0.0/8");
         assert_eq!(permission.domain.as_str(), "a.test");
-        assert_eq!(permission.limits, sending_limits(100, 0));
+        assert_eq!(permission.limits, SendingLimits::per_hour(100, 0));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Limits for one client or user that hold at all nodes together.
+//! Per-client and per-user limits that apply across all nodes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,19 +7,17 @@ use mailrook_smtp_server::SmtpServer;
 use mailrook_store_client::StoreClient;
 use mailrook_transport::LinkState;
 use mailrook_types::NodeId;
+use murder_proxy::ConnectionCountExchange;
 use tokio::{task::JoinSet, time::sleep};
 use tracing::debug;
 
-use super::{
-    accept::MailPort, connection_counts::ConnectionCountExchange, running_server::RunningServer,
-    settings,
-};
+use super::{accept::MailPort, running_server::RunningServer, settings};
 
-/// Interval at which the directory is asked again for this process's client ID.
+/// Retry interval for getting this process's client ID from the directory.
 const ASKED_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// Limits the sessions of each user, and shares all limits for one address or user with the other nodes until the
-/// server stops.
+/// Limits the sessions of each user, and shares all per-address and per-user counts with the other
+/// nodes until the server stops.
 pub fn share(
     running: &Arc<RunningServer>,
     ports: &[MailPort],
@@ -60,12 +58,14 @@ pub fn share(
     }
 }
 
-/// Shares the rates of clients of port 25.
+/// Shares the per-client rate counters of port 25 with the other nodes.
 async fn share_client_rates(front: SmtpServer, client: StoreClient) {
     let process = loop {
         match client.client_id().await {
             Ok(id) => break id,
-            Err(error) => debug!(%error, "clients of port 25 are counted here alone"),
+            Err(error) => {
+                debug!(%error, "cannot share client rates; rate limits on port 25 count only this node")
+            }
         }
         sleep(ASKED_AGAIN_AFTER).await;
     };

@@ -4,19 +4,16 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use futures::future::{BoxFuture, FutureExt};
 use mailrook_admin_api::{ServerHealth, ServerStatus};
+use mailrook_admin_cluster::ClusterPeers;
 use mailrook_cluster::Node;
+use mailrook_metrics::MetricsPage;
+use mailrook_web::{HealthSource, Readiness};
 use parking_lot::Mutex;
 
-use super::{
-    cluster_peers::ClusterPeers, early_listeners::EarlyListeners, running_server::RunningServer,
-};
-use crate::{
-    http::{HealthSource, Readiness},
-    metrics::MetricsPage,
-};
+use super::{early_listeners::EarlyListeners, running_server::RunningServer};
 
-/// First phase of the start.
-pub const OPENING: &str = "the store is being opened";
+/// Not-ready reason during the first phase of startup.
+pub const OPENING: &str = "opening the store";
 
 /// Status of a starting server.
 pub struct StartupStatus {
@@ -24,7 +21,7 @@ pub struct StartupStatus {
     known: Mutex<StartupProgress>,
 }
 
-/// Parts that are ready.
+/// Components of a starting server that are already available.
 struct StartupProgress {
     waits_for: String,
     neighbours: Option<Arc<ClusterPeers>>,
@@ -32,7 +29,7 @@ struct StartupProgress {
 }
 
 impl StartupStatus {
-    /// Makes the status of a server that has opened its ports.
+    /// Creates the status of a server that has bound its ports.
     pub fn new(shell: Arc<EarlyListeners>) -> Arc<StartupStatus> {
         let known = StartupProgress {
             waits_for: OPENING.to_owned(),
@@ -55,7 +52,7 @@ impl StartupStatus {
         self.known.lock().neighbours = Some(neighbours);
     }
 
-    /// Adds this node's back end, whose replicas are open.
+    /// Adds this node's storage back end once its replicas are open.
     pub fn opened(&self, node: &Arc<Node>) {
         self.known.lock().node = Arc::downgrade(node);
     }
@@ -86,14 +83,14 @@ impl mailrook_admin_server::StartupHost for StartupStatus {
     }
 }
 
-/// Source for probes: first the starting server, then the running one.
+/// Target of health probes: first the starting server, then the running one.
 pub struct ProbeTarget {
     starting: Arc<StartupStatus>,
     running: OnceLock<Arc<RunningServer>>,
 }
 
 impl ProbeTarget {
-    /// Makes the source for a starting server.
+    /// Creates the probe target for a starting server.
     pub fn new(starting: Arc<StartupStatus>) -> Arc<ProbeTarget> {
         Arc::new(ProbeTarget {
             starting,

@@ -1,17 +1,19 @@
 //! The store of a running server: this node's back end, the network to other nodes, and the
 //! controller of the cluster.
 //!
-//! Opened in this order: the node's identity, its credentials, its groups; then it listens for
-//! other nodes and connects to them; then it waits until the directory answers, which may need
-//! others.
+//! The store opens in this order: the node's identity, its credentials, and its Raft groups. It
+//! then listens for and connects to other nodes, and finally waits for the directory to respond,
+//! which may require a quorum.
 
 use std::{
     collections::BTreeMap,
-    path::{Path, PathBuf},
+    path::Path,
     sync::Arc,
     time::{Duration, Instant},
 };
 
+use mailrook_admin_cluster::{ClusterPeers, LocalNode};
+use mailrook_backup_service::Replicas;
 use mailrook_cluster::{
     ConsensusGroup, DamagedNode, FaultInjection, Node, NodeOpenError, NodeOptions,
 };
@@ -20,6 +22,7 @@ use mailrook_control::{
     AccountMoveMetrics, ControlService, NodeConfig, NodeCredentialStore, PeerAddressRegistry,
     PeerAdmission, RepairService,
 };
+use mailrook_privileges::make_data_dir;
 use mailrook_store_api::{
     AccountDirectory as _, StoreError,
     meta::{FeatureLevels, MetaAnswer, MetaCommand, MetaQuery, MetaReply, StorelessNodeRoles},
@@ -35,29 +38,29 @@ use tracing::{info, warn};
 
 use super::{
     cluster_links::ClusterLinks,
-    cluster_peers::ClusterPeers,
     observed_directory::ObservedDirectory,
     random,
     startup_status::{OPENING, StartupStatus},
 };
-use crate::{privileges, process};
+use crate::process;
 
-/// File that every store has from its beginning: it holds the format and the node's ID.
+/// Name of the file that marks a directory as a store; it holds the format version and the node's
+/// ID.
 const FORMAT: &str = "FORMAT";
 /// Size of each cache on a node that stores no mail.
 const STORELESS_CACHE_BYTES: usize = 1 << 20;
-/// Time for the store to flush when it is closed.
+/// Timeout for flushing the store when it is closed.
 const STORE_STOP_MAX: Duration = Duration::from_secs(30);
-/// Time to hand over leaderships when the server stops.
+/// Timeout for transferring leadership at shutdown.
 const LEAVE_MAX: Duration = Duration::from_secs(10);
-/// Interval between checks whether the directory answers.
+/// Polling interval while waiting for the directory.
 const REACH_EVERY: Duration = Duration::from_millis(200);
-/// Interval at which systemd is told that the start still waits.
+/// Interval between notifications to systemd that startup is still waiting.
 const STAND_BY_TOLD_EVERY: Duration = Duration::from_secs(20);
-/// Interval between log lines about the wait.
+/// Interval between log lines while startup waits for the account directory.
 const WAIT_TOLD_EVERY: Duration = Duration::from_secs(10);
-/// Timeout of the directory for status requests: longer than the detection of a silent node, and
-/// short enough for a person to wait.
+/// Directory timeout for status requests: longer than it takes to detect a silent node, but short
+/// enough for interactive use.
 const LOOK_MAX: Duration = Duration::from_secs(2);
 
 /// Parts of the store.
@@ -70,39 +73,29 @@ pub struct StoreServices {
     pub looking: StoreClient,
     /// Network to the other nodes.
     pub network: Arc<dyn ClusterNetwork>,
-    /// Services for other nodes; `None` if this one is alone.
+    /// Services for other nodes; `None` on a standalone server.
     pub others: Option<ClusterServices>,
 }
 
-/// Services of a node in a cluster of several.
+/// Services of a node in a multi-node cluster.
 pub struct ClusterServices {
     tls: Arc<TlsNetwork>,
     /// Credentials of this node.
     pub keeper: Arc<NodeCredentialStore>,
     /// State of the other nodes.
     pub neighbours: Arc<ClusterPeers>,
-    /// Directory that remembers its last answer.
+    /// Directory wrapper that tracks reachability.
     pub reached: Arc<ObservedDirectory>,
     /// Admission of nodes by the identity that they present.
     pub introductions: Arc<PeerAdmission>,
-    /// Answers requests of other nodes.
+    /// Handles requests from other nodes.
     pub desk: Arc<ControlService>,
-    /// Counts the accounts that this node moves.
+    /// Metrics of the account moves that this node performs.
     pub moves: Arc<AccountMoveMetrics>,
     controller: JoinHandle<()>,
 }
 
-/// Folder of the back end's data.
-pub fn store_dir(config: &Config) -> PathBuf {
-    config.data_dir.join("store")
-}
-
-/// Folder of the node's credentials, and of its member list.
-pub fn cluster_dir(config: &Config) -> PathBuf {
-    config.data_dir.join("cluster")
-}
-
-/// Configuration of this node, with the feature levels of its program.
+/// Configuration of this node, with the feature levels that its version supports.
 pub fn member(config: &Config, levels: FeatureLevels) -> NodeConfig {
     let front = StorelessNodeRoles {
         front: config.has_role(NodeRole::Front),
@@ -119,25 +112,40 @@ pub fn member(config: &Config, levels: FeatureLevels) -> NodeConfig {
 }
 
 impl StoreServices {
-    /// Opens the store, and returns once the directory answers. Reports to `starting` what it waits
-    /// for.
+    /// Access to the replicas of all nodes, for backups.
+    pub fn replicas(&self) -> Replicas {
+        Replicas {
+            node: Arc::clone(&self.node),
+            directory: self.looking.clone(),
+            network: Arc::clone(&self.network),
+            is_alone: self.others.is_none(),
+        }
+    }
+
+    /// Opens the store, and returns once the directory responds. Reports what it is waiting for to
+    /// `starting`.
     ///
     /// # Errors
-    /// The problem, with a remedy.
+    /// Returns a description of the problem, with a remedy.
     pub async fn open(
         config: &Config,
         plant: Option<FaultInjection>,
         levels: FeatureLevels,
         starting: &StartupStatus,
     ) -> Result<StoreServices, String> {
-        let dir = store_dir(config);
+        let dir = config.store_dir();
         let is_new = config.cluster.listen.is_empty() && !dir.join(FORMAT).exists();
         if is_new {
             check_new(config)?;
         }
-        let at_fault = |error| format!("cannot make the store's folder {}: {error}", dir.display());
-        // Closed to others even if the data directory was made with another mode.
-        privileges::make_data_dir(&dir, None).map_err(at_fault)?;
+        let at_fault = |error| {
+            format!(
+                "cannot create the store directory {}: {error}",
+                dir.display()
+            )
+        };
+        // Keep the store private even if the data directory was created with a different mode.
+        make_data_dir(&dir, None).map_err(at_fault)?;
         let place = NodeOpenOptions {
             config,
             dir: &dir,
@@ -184,6 +192,18 @@ impl StoreServices {
         Ok(store)
     }
 
+    /// Handles for the services that work on the open store.
+    pub fn local(&self) -> LocalNode {
+        let others = self.others.as_ref();
+        LocalNode {
+            node: Arc::clone(&self.node),
+            client: self.client.clone(),
+            looking: self.looking.clone(),
+            network: Arc::clone(&self.network),
+            peers: others.map(|others| Arc::clone(&others.neighbours)),
+        }
+    }
+
     /// Waits for the directory, which may need other nodes.
     async fn wait_for_directory(&self, starting: &StartupStatus) -> Result<(), String> {
         const WAITING: &str = "waiting for the cluster's directory";
@@ -203,7 +223,7 @@ impl StoreServices {
                         warn!(
                             why,
                             others = troubles,
-                            "waiting for the cluster's directory: too few nodes can be reached"
+                            "waiting for the cluster's directory: too few nodes are reachable"
                         );
                         if others.neighbours.reaches_nobody() {
                             warn!("{}", mailrook_doctor::SEEDS_ADVICE);
@@ -226,12 +246,12 @@ impl StoreServices {
         let settings = self.client.query(MetaQuery::ClusterSettings).await;
         let level = match settings.map_err(|error| error.to_string())? {
             MetaAnswer::ClusterSettings(settings) => settings.feature_level,
-            other => return Err(format!("the directory's answer does not fit: {other:?}")),
+            other => return Err(format!("unexpected response from the directory: {other:?}")),
         };
         if level > levels.highest {
             return Err(format!(
-                "the data directory is at feature level {level}, and this program knows {} at most: run the version that it was last \
-                 used with, or a newer one",
+                "the data directory is at feature level {level}, but this version supports at \
+                 most {}: run the version that last used it, or a newer one",
                 levels.highest
             ));
         }
@@ -244,11 +264,12 @@ impl StoreServices {
             .command(MetaCommand::RaiseFeatureLevel { to })
             .await
         {
-            Ok(MetaReply::Refused(refusal)) => Err(format!(
-                "the directory does not rise to feature level {to}: {refusal}"
-            )),
+            Ok(MetaReply::Refused(refusal)) => {
+                Err(format!("cannot raise the feature level to {to}: {refusal}"))
+            }
             Ok(_) => Ok(()),
-            // Functions of the new level wait for the next start; existing data is served.
+            // Features of the new level stay off until the next start; existing data is still
+            // served.
             Err(error @ StoreError::Full(_)) => {
                 warn!(%error, "the feature level stays at {level}");
                 Ok(())
@@ -267,8 +288,7 @@ impl StoreServices {
         if present != configured {
             warn!(
                 configured,
-                present,
-                "store.shards is of no effect: it counts only when the data directory is new"
+                present, "store.shards is ignored: it applies only to a new data directory"
             );
         }
     }
@@ -277,7 +297,7 @@ impl StoreServices {
     async fn announce_first_shards(&self) -> Result<(), String> {
         let text = |error: StoreError| match error {
             StoreError::Full(_) => {
-                format!("{error}: make room on the disk, or lower store.disk_reserve")
+                format!("{error}: free disk space, or lower store.disk_reserve")
             }
             error => error.to_string(),
         };
@@ -290,7 +310,7 @@ impl StoreServices {
         self.client.register_shards(shards).await.map_err(text)
     }
 
-    /// Hands over this node's leaderships, so that no client waits for an election.
+    /// Transfers leadership of this node's groups, so that no client has to wait for an election.
     pub async fn leave(&self) {
         let Some(others) = &self.others else {
             return;
@@ -300,9 +320,9 @@ impl StoreServices {
             Ok(left) if left.is_empty() => {}
             Ok(left) => info!(
                 ?left,
-                "no other node can lead these shards: they stand still until this one is back"
+                "no other node can take over these shards: they are unavailable until this node is back"
             ),
-            Err(_) => warn!("handing over took too long"),
+            Err(_) => warn!("leadership transfer timed out"),
         }
     }
 
@@ -313,13 +333,13 @@ impl StoreServices {
             others.neighbours.remember();
         }
         if timeout(STORE_STOP_MAX, self.node.shutdown()).await.is_err() {
-            warn!("the store did not close in time; the next start replays its log");
+            warn!("closing the store timed out; the next start replays the Raft log");
         }
     }
 }
 
 impl ClusterServices {
-    /// Starts to answer the other nodes and to connect to them.
+    /// Starts serving and connecting to the other nodes.
     fn join(
         wires: ClusterLinks,
         node: &Arc<Node>,
@@ -347,17 +367,19 @@ fn check_new(config: &Config) -> Result<(), String> {
     if config.store.create {
         info!(
             %data_dir,
-            "there is no mail store yet, and a new, empty one is made; if there was one, stop the server and see whether its disk is mounted"
+            "no mail store found; creating a new, empty one. If a store should exist, stop the \
+             server and check that its disk is mounted"
         );
         return Ok(());
     }
     Err(format!(
-        "there is no mail store in {data_dir}, and store.create = false forbids to make a new one: is its disk mounted?"
+        "there is no mail store in {data_dir}, and store.create = false forbids creating one: is \
+         its disk mounted?"
     ))
 }
 
-/// Refuses to start a node without the store role that still has replicas: others may count on
-/// them.
+/// Refuses to start a node that lacks the store role but still has replicas, because their groups
+/// may need them for a quorum.
 fn check_copies(config: &Config, node: &Node) -> Result<(), String> {
     let copies = node.status().groups.len();
     if config.has_role(NodeRole::Store) || copies == 0 {
@@ -365,8 +387,9 @@ fn check_copies(config: &Config, node: &Node) -> Result<(), String> {
     }
     let name = &config.cluster.name;
     Err(format!(
-        "roles leaves \"store\" out, and this node has copies of {copies} groups: add \"store\" to roles again, start it, say \
-         `mailrook node drain {name}`, and take the role away once `mailrook node list` shows no copies here"
+        "`roles` does not include \"store\", but this node has replicas of {copies} Raft groups: \
+         add \"store\" to `roles` again, start the node, run `mailrook node drain {name}`, and \
+         remove the role once `mailrook node list` shows no replicas on it"
     ))
 }
 
@@ -397,7 +420,7 @@ impl NodeOpenOptions<'_> {
             return Err(error.to_string());
         };
         self.starting.waits_for(format!(
-            "{}; this node waits until the others do without its copies, and is then filled anew",
+            "{}; waiting for the other nodes to drop this node's replicas, which are then rebuilt",
             damaged.cause()
         ));
         stand_by(wires, damaged).await?;
@@ -427,7 +450,7 @@ impl NodeOpenOptions<'_> {
             log_bytes_max: store.log_max.0,
             catch_up_bytes_per_second: store.catch_up_rate_max.0,
             disk_reserve_bytes: store.disk_reserve.0,
-            garbage_bytes_per_second: store.gc_rate.0,
+            garbage_bytes_per_second: store.gc_rate_max.0,
             erase_within: store.erase_within.0,
             fault_injection: self.plant,
             is_witness: self.config.cluster.witness,
@@ -442,8 +465,8 @@ impl NodeOpenOptions<'_> {
     }
 }
 
-/// Waits until the other nodes have replaced the replicas here, whose log is damaged, and puts
-/// these aside.
+/// Waits until the other nodes have replaced this node's replicas, whose Raft log is damaged, then
+/// quarantines them.
 async fn stand_by(wires: ClusterLinks, damaged: DamagedNode) -> Result<(), String> {
     let damaged = Arc::new(damaged);
     wires.introductions.set_damaged_node(&damaged);

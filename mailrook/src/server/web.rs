@@ -21,7 +21,7 @@ use tokio::sync::Mutex;
 
 use super::running_server::RunningServer;
 
-/// Services for mail programs, the best of each protocol first, with their usual ports.
+/// Services for mail clients with their standard ports, the preferred one of each protocol first.
 const MAIL_SERVICES: [(&str, MailServerProtocol, ConnectionSecurity, u16); 6] = {
     use ConnectionSecurity::{StartTls, Tls};
     use MailServerProtocol::{Imap, Pop3, Submission};
@@ -35,10 +35,12 @@ const MAIL_SERVICES: [(&str, MailServerProtocol, ConnectionSecurity, u16); 6] = 
     ]
 };
 
-/// Time that the list of mail hosts is kept for: asking all nodes is too dear for a stranger's request.
+/// Time for which the list of mail hosts is cached. Querying all nodes is too expensive for an
+/// unauthenticated request.
 const HOSTS_KEPT: Duration = Duration::from_secs(60);
 
-/// The site that domains publish records for; `None` if this node serves none.
+/// Returns the public HTTPS site that the domains' DNS records point to; `None` if this node serves
+/// none.
 pub(super) fn public_site(config: &Config) -> Option<PublicSite> {
     let mta_sts = match config.web.mta_sts {
         MtaStsConfig::Off => None,
@@ -51,8 +53,8 @@ pub(super) fn public_site(config: &Config) -> Option<PublicSite> {
     })
 }
 
-/// Path by which the webmail gets images from other sites. They are looked up and trusted as the hosts of outgoing mail
-/// are.
+/// Router of the webmail's remote image proxy. It uses the same DNS resolver and trust roots as
+/// outbound mail.
 pub(super) fn image_router(
     running: &RunningServer,
     dns: Option<&Arc<dyn Resolve>>,
@@ -67,16 +69,17 @@ pub(super) fn image_router(
     Ok(mailrook_web::image_router(Arc::clone(logins), fetcher))
 }
 
-/// Name that mail programs connect to.
+/// Host name that mail clients connect to.
 fn mail_host(config: &Config) -> &Domain {
     config.web.mail_host.as_ref().unwrap_or(&config.hostname)
 }
 
-/// The site, as this node knows it.
+/// This node's view of the public site's mail servers and domains.
 pub(super) struct NodeSite {
     running: Arc<RunningServer>,
     directory: Arc<dyn AccountDirectory>,
-    /// Held while it is asked for, so that strangers' requests ask once.
+    /// Cached MX hosts. The lock is held during a refresh, so that concurrent requests trigger only
+    /// one query.
     mx_hosts: Mutex<Option<(Instant, Vec<Domain>)>>,
 }
 
@@ -132,7 +135,8 @@ impl Site for NodeSite {
                 return hosts.clone();
             }
             let status = ServerHost::status(&*self.running).await;
-            // Senders keep the policy that they have, which is better than one without some of the hosts.
+            // Senders then keep their cached policy, which is better than a policy that omits some
+            // hosts.
             if status.cluster_unreached.is_some() {
                 return Vec::new();
             }

@@ -2,13 +2,14 @@
 
 use std::fs;
 
-use crate::by_hand::Machines;
+use crate::{by_hand::Machines, harness::failing_dns};
 
 #[test]
 fn answers_come_from_the_directory_and_not_from_the_request() {
     let mut machines = Machines::new(1);
+    machines.nodes[0].configure(&failing_dns());
     machines.nodes[0].configure(
-        "[dns]\nservers = [\"127.0.0.1:1\"]\n[[rewrite]]\nfrom = \"@old.test\"\nto = \"@a.test\"\n\
+        "[[rewrite]]\nfrom = \"@old.test\"\nto = \"@a.test\"\n\
          [[outgoing.route]]\ndomain = \"a.test\"\nhost = \"127.0.0.1\"\n",
     );
     machines.start(1);
@@ -26,7 +27,7 @@ fn answers_come_from_the_directory_and_not_from_the_request() {
     let (code, _, said) = run("alias remove all@a.test anm@a.test");
     assert_eq!(code, 1);
     assert!(
-        said.contains("it leads to ann@a.test, bob@a.test"),
+        said.contains("it expands to ann@a.test, bob@a.test"),
         "{said}"
     );
     let said = done("alias remove sales@a.test");
@@ -36,7 +37,7 @@ fn answers_come_from_the_directory_and_not_from_the_request() {
     );
     let (_, said, _) = run("doctor a.test");
     assert!(
-        said.contains("orders@a.test leads to sales@a.test, which does not exist"),
+        said.contains("orders@a.test points to sales@a.test, which does not exist"),
         "{said}"
     );
 
@@ -51,7 +52,7 @@ fn answers_come_from_the_directory_and_not_from_the_request() {
     );
     let (_, said, _) = run("doctor old.test");
     assert!(
-        said.contains("old.test") && !said.contains("is refused here"),
+        said.contains("old.test") && !said.contains("is not a local domain"),
         "{said}"
     );
     assert!(done("domain dns old.test").contains("MX"));

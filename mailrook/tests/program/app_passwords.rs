@@ -31,7 +31,7 @@ fn app_password_opens_its_protocols_until_it_is_removed() {
     let remove = [&["remove", user], &phone[..]].concat();
     let (code, said, _) = app_password(&remove);
     assert_eq!(code, 0);
-    let ended = "The app password \"Old phone\" is removed, and its session was told to end.\n";
+    let ended = "Removed the app password \"Old phone\"; closing its session.\n";
     assert_eq!(said, ended);
     assert_eq!(
         imap.line().trim_end(),
@@ -42,7 +42,12 @@ fn app_password_opens_its_protocols_until_it_is_removed() {
     let (code, said, _) = dev.admin(&["account", "second-factor", "off", user]);
     assert_eq!(
         (code, said),
-        (0, format!("{user} logs in with the password alone.\n"))
+        (
+            0,
+            format!(
+                "Turned off the second factor of {user}; the password alone is enough to log in.\n"
+            )
+        )
     );
     assert_eq!(dev.end(Signal::TERM), Some(0));
 }

@@ -296,7 +296,7 @@ fn backups_and_restores_outlive_their_processes() {
     restart(&mut nodes[at]);
     wait_for_archive(&nodes[0], moment);
     let verified = nodes[0].done(&["backup", "verify"]);
-    assert!(verified.contains("All is whole"), "{verified}");
+    assert!(verified.contains("All backups are intact"), "{verified}");
     let sample = ["backup", "verify", "--restore", "2", "--key", &key];
     let sample = nodes[0].done(&sample);
     assert!(sample.contains("2 accounts"), "{sample}");

@@ -1,6 +1,6 @@
 //! Mail that goes to an S3-compatible store, and comes back from it.
 
-#[path = "../../../store/backup/tests/support/seaweedfs.rs"]
+#[path = "../../../backup/repository/tests/integration/support/seaweedfs.rs"]
 mod seaweedfs;
 
 use seaweedfs::SeaweedFs;
@@ -68,7 +68,7 @@ fn mail_comes_back_from_a_bucket() {
         &["backup", "create", "--to", to, "--recipient", &key],
     );
     let verified = say(first, &["backup", "verify", "--from", to]);
-    assert!(verified.contains("All is whole"), "{verified}");
+    assert!(verified.contains("All backups are intact"), "{verified}");
 
     // Mistakes are answered with what would be right.
     let restore = |from: &'static str| ["restore", "account", USER, "--from", from, "--key", &key];
@@ -83,7 +83,7 @@ fn mail_comes_back_from_a_bucket() {
 
     first.done(&["account", "remove", USER, "--yes"]);
     let said = say(first, &restore(to));
-    assert!(said.contains("20 messages are back"), "{said}");
+    assert!(said.contains("20 messages were restored"), "{said}");
     assert_eq!(letters(first), before);
 
     machines.nodes[0].kill();

@@ -26,7 +26,15 @@ pub fn until(what: &str, mut wanted: impl FnMut() -> Result<(), String>) {
 }
 
 /// Services of a node, each on its own port; the first one is for other nodes.
-const PORTS: [&str; 6] = ["cluster", "smtp", "submission", "imap", "pop3", "http"];
+const PORTS: [&str; 7] = [
+    "cluster",
+    "smtp",
+    "submission",
+    "imap",
+    "pop3",
+    "managesieve",
+    "http",
+];
 
 /// A node that is configured and started by commands.
 pub struct Node {
@@ -49,13 +57,14 @@ impl Node {
         let listen = |service| format!("[\"127.0.0.1:{}\"]", node.port(service));
         let text = format!(
             "hostname = \"{name}.example.test\"\ndata_dir = \"{}\"\nuser = \"nobody\"\n[listen]\nsmtp = {}\nsubmission = {}\n\
-             submissions = []\nimap = {}\nimaps = []\npop3 = {}\npop3s = []\nhttp = {}\n[login]\nplaintext = true\n\
-             [store]\nshards = 2\ndisk_reserve = \"1MiB\"\n[cluster]\nname = \"{name}\"\nlisten = {}\n",
+             submissions = []\nimap = {}\nimaps = []\npop3 = {}\npop3s = []\nmanagesieve = {}\nhttp = {}\n\
+             [login]\nplaintext = true\n[store]\nshards = 2\ndisk_reserve = \"1MiB\"\n[cluster]\nname = \"{name}\"\nlisten = {}\n",
             folder.join(name).display(),
             listen("smtp"),
             listen("submission"),
             listen("imap"),
             listen("pop3"),
+            listen("managesieve"),
             listen("http"),
             listen("cluster"),
         );

@@ -101,7 +101,7 @@ impl Site {
             std::thread::sleep(std::time::Duration::from_secs(270));
         } else {
             let said = self.first().done(&["cluster", "rewind-time"]);
-            assert!(said.contains("was set back"), "{said}");
+            assert!(said.contains("Rewound the time of"), "{said}");
         }
         self.until_status(|status| status.contains("ready") && !status.contains("clock"));
         self.first().done(&["node", "token"]);
@@ -177,8 +177,17 @@ fn nodes_meet_with_expired_and_with_future_certificates() {
     // Eleven years on, the CA has expired as well. The third node returns after the others have renewed.
     site.restart(4_000, 2);
     site.until_renewed(4_000, 2);
+    // Nodes with the same gap confirm nothing to each other. After an orderly stop, which stores the time, they have none.
+    site.until_status(|status| status.contains("last known time"));
+    site.machines.nodes[..2].iter_mut().for_each(Node::stop);
+    site.restart(4_000, 2);
     site.machines.nodes[2].serve();
     site.until_renewed(4_000, 3);
+    until("the third node to trust the others' time", || {
+        let (_, printed, _) = site.machines.nodes[2].run(&["status"]);
+        let trusts = printed.contains("ready") && !printed.contains("last known time");
+        trusts.then_some(()).ok_or(printed)
+    });
     site.first().token();
 
     site.restart(0, 3);

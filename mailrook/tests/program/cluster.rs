@@ -94,10 +94,10 @@ fn nobody_notices_that_a_node_dies() {
     let (_, text, _) = dev.admin_of(others[0], &["status"]);
     let dead = format!("node{}", leader + 1);
     assert!(
-        text.contains(&dead) && text.contains("not reached"),
+        text.contains(&dead) && text.contains(", unreachable"),
         "{text}"
     );
-    let why = "cannot be reached, and no other node can take its copy";
+    let why = "is unreachable, and no other node can take over its replica";
     assert!(text.contains(why), "{text}");
     assert_eq!(dev.end(Signal::TERM), Some(0));
 }
@@ -174,7 +174,7 @@ fn a_data_directory_that_was_put_back_is_refused() {
     nodes[2].serve();
     until("the others refuse it", || {
         let log = nodes[2].log();
-        if log.contains("old copy") && log.contains("must not serve what it holds") {
+        if log.contains("old copy") && log.contains("must not serve its data") {
             Ok(())
         } else {
             Err(log)
@@ -248,7 +248,7 @@ fn an_old_copy_finds_no_majority(end: fn(&mut Node)) {
     nodes[2].serve();
     until("it stops serving", || {
         let log = nodes[1].log();
-        match log.contains("must not serve what it holds") {
+        match log.contains("must not serve its data") {
             true => Ok(()),
             false => Err(log),
         }
@@ -328,7 +328,7 @@ fn an_old_copy_of_the_only_voter_serves_nothing() {
     nodes[0].serve();
     until("it stops serving", || {
         let log = nodes[0].log();
-        match log.contains("must not serve what it holds") {
+        match log.contains("must not serve its data") {
             true => Ok(()),
             false => Err(log),
         }
@@ -375,16 +375,16 @@ fn nodes_join_are_drained_and_removed() {
         nodes[1].json(&["cluster", "verify", "--json"]).map(drop)
     });
     // With three nodes, none can be drained: the error says so, and a fourth node permits it.
-    let why = "no other node can take its copy: add a node";
+    let why = "no other node can take over its replica: add a node";
     let said = nodes[1].done(&["node", "drain", "n1"]);
     assert!(said.contains(why), "{said}");
     let shown = nodes[1].done(&["status"]);
     assert!(
-        shown.contains("Cannot leave their nodes:") && shown.contains(why),
+        shown.contains("Replicas that cannot be moved:") && shown.contains(why),
         "{shown}"
     );
     let said = nodes[1].refused(&["cluster", "set", "--shards", "1"]);
-    assert!(said.contains("not taken away"), "{said}");
+    assert!(said.contains("added but not removed"), "{said}");
     let (token, unused) = (nodes[1].token(), nodes[1].token());
     let typed = nodes[3].run_typing(&["node", "join", "-"], &format!("{token}\n"));
     assert_eq!(typed.0, 0, "{}", typed.2);

@@ -58,7 +58,7 @@ fn a_lost_node_is_replaced_and_never_comes_back() {
     nodes[2].serve();
     until("the reason", || {
         let log = nodes[2].log();
-        match log.contains("was removed from the cluster, and cannot come back") {
+        match log.contains("was removed from the cluster and cannot rejoin") {
             true => Ok(()),
             false => Err(log),
         }
@@ -142,7 +142,7 @@ fn a_version_is_used_once_all_nodes_run_it() {
     assert_eq!(level(&nodes[1]).unwrap(), 1);
     let said = nodes[1].refused(&["cluster", "upgrade"]);
     assert!(
-        said.contains("the programs of n1 know no level above 1"),
+        said.contains("the version on n1 supports no feature level above 1"),
         "{said}"
     );
     let said = nodes[1].refused(&["cluster", "rotate-ca"]);
@@ -177,7 +177,7 @@ fn a_version_is_used_once_all_nodes_run_it() {
 
 #[test]
 fn added_shards_get_their_slots_once_all_nodes_know_how() {
-    const MOVED: &str = "slots of the shared tables have moved";
+    const MOVED: &str = "moved slots of the shared tables";
     let mut machines = Machines::new(1);
     let node = &mut machines.nodes[0];
     node.environment = vec![("MAILROOK_FEATURE_LEVEL_MAX", "2")];
@@ -265,10 +265,13 @@ fn what_lost_its_quorum_is_brought_back_from_one_copy() {
     // A wrong confirmation changes nothing.
     let (code, printed, said) = nodes[1].run_typing(&["cluster", "recover", "--all"], "n2\nyes\n");
     assert_eq!(code, 1, "{printed}{said}");
-    assert!(printed.contains("What may be missing"), "{printed}");
+    assert!(
+        printed.contains("The following data may be lost"),
+        "{printed}"
+    );
     assert!(said.contains("nothing was changed"), "{said}");
     let said = nodes[1].refused(&["cluster", "recover", "--shards", "9", "--yes-lose-mail"]);
-    assert!(said.contains("no copy of shard 9"), "{said}");
+    assert!(said.contains("no replica of shard 9"), "{said}");
     let typed = "n2\nyes, this may lose mail\n";
     let (code, printed, said) = nodes[1].run_typing(&["cluster", "recover", "--all"], typed);
     assert_eq!(code, 0, "{printed}{said}");
@@ -362,7 +365,7 @@ fn damage_is_mended_from_the_other_nodes() {
     nodes[2].kill();
     fs::remove_file(data.join("store/groups/1/current")).unwrap();
     nodes[2].serve();
-    until_logged(&nodes[2], "a copy of the group is made");
+    until_logged(&nodes[2], "created a replica of the group");
     nodes[0].until_copies(&all);
     until_copies_are_equal(&nodes[2]);
 
@@ -377,10 +380,10 @@ fn damage_is_mended_from_the_other_nodes() {
     let before = quarantine(&data).len();
     damage_log(&data);
     nodes[2].serve();
-    until_logged(&nodes[2], "groups still count with this node's copies");
-    nodes[2].until_not_ready("the log is damaged: ");
+    until_logged(&nodes[2], "groups still depend on this node's replicas");
+    nodes[2].until_not_ready("the Raft log is damaged: ");
     let status = nodes[2].done(&["status"]);
-    assert!(status.contains("the log is damaged: "), "{status}");
+    assert!(status.contains("the Raft log is damaged: "), "{status}");
     assert_eq!(quarantine(&data).len(), before);
     nodes[0].serve();
     nodes[1].serve();

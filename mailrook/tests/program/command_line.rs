@@ -15,7 +15,8 @@ fn exit_status_tells_what_happened() {
         dev.admin(&["domain", "add", "b.test"]),
         (
             0,
-            "Mail for b.test is taken. What to publish: mailrook domain dns b.test\n".to_owned(),
+            "Mail for b.test is now accepted. DNS records to publish: mailrook domain dns b.test\n"
+                .to_owned(),
             String::new()
         )
     );
@@ -25,7 +26,7 @@ fn exit_status_tells_what_happened() {
         (
             1,
             String::new(),
-            "mailrook: nowhere.test is not one of the domains here\n".to_owned()
+            "mailrook: nowhere.test is not a local domain\n".to_owned()
         )
     );
     let refused = dev.admin(&["account", "show", "x@b.test", "--json"]);
@@ -89,7 +90,7 @@ fn the_configuration_is_checked_and_shown() {
     let (code, _, said) = outcome(&mailrook(&["config", "check"]).arg(&file).output().unwrap());
     assert_eq!(code, 1);
     let wanted = format!(
-        "{}:5: there is no key \"mesage_size_max\" in [smtp]; did you mean \"message_size_max\"?",
+        "{}:5: unknown key \"mesage_size_max\" in [smtp]; did you mean \"message_size_max\"?",
         file.display()
     );
     assert!(said.contains(&wanted), "{said}");

@@ -31,6 +31,7 @@ fn keeps_its_contract_and_leaves_nothing_behind() {
         "imaps",
         "pop3",
         "pop3s",
+        "managesieve",
         "http",
         "https",
     ] {
@@ -92,7 +93,8 @@ fn a_second_start_finds_everything_also_after_a_kill() {
             .0,
         0
     );
-    let port = first.port("smtp");
+    let (port, managesieve) = (first.port("smtp"), first.port("managesieve"));
+    assert!(!(port..port + 10).contains(&managesieve));
     assert_eq!(first.end(Signal::KILL), None);
 
     let second = Dev::start(
@@ -135,6 +137,7 @@ fn a_cluster_is_found_again_where_its_nodes_know_each_other() {
     };
     let (accounts, addresses) = (first.info["accounts"].clone(), nodes(&first));
     let ports: Vec<_> = (0..3).map(|node| first.port_of(node, "imaps")).collect();
+    let managesieve = first.port_of(0, "managesieve");
     assert_eq!(first.end(Signal::TERM), Some(0));
 
     // Another program takes one of its ports meanwhile.
@@ -143,6 +146,7 @@ fn a_cluster_is_found_again_where_its_nodes_know_each_other() {
     assert_eq!(second.info["accounts"], accounts);
     assert_eq!(nodes(&second), addresses);
     assert_eq!(second.port_of(0, "imaps"), ports[0]);
+    assert_eq!(second.port_of(0, "managesieve"), managesieve);
     assert_ne!(second.port_of(1, "imaps"), ports[1]);
     drop(taken);
     assert_eq!(second.end(Signal::INT), Some(0));
@@ -170,8 +174,8 @@ fn a_node_that_is_killed_comes_back() {
     let line = line_with("  kill -9 ");
     let pid: i32 = line.split_whitespace().last().unwrap().parse().unwrap();
     kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
-    line_with("node2 ended (signal: 9 (SIGKILL)); the others go on");
-    line_with("node2 is started again: process");
+    line_with("node2 exited (signal: 9 (SIGKILL)); the other nodes keep running");
+    line_with("node2 restarted: process");
     let own = Pid::from_raw(child.id().cast_signed()).unwrap();
     kill_process(own, Signal::TERM).unwrap();
     assert_eq!(wait(&mut child), Some(0));
@@ -227,7 +231,10 @@ fn says_what_it_cannot_do() {
             .unwrap(),
     );
     assert_eq!(code, 1);
-    assert!(said.contains("no data directory of Mailrook"), "{said}");
+    assert!(
+        said.contains("neither empty nor a Mailrook data directory"),
+        "{said}"
+    );
 }
 
 #[test]

@@ -155,7 +155,7 @@ fn refused_mail_comes_back_whole_or_is_kept() {
     }
     let log = dev.log();
     let is_logged = |line: &str| {
-        line.contains("command refused") && line.contains("SIZE=") && line.contains("552 5.3.4")
+        line.contains("command rejected") && line.contains("SIZE=") && line.contains("552 5.3.4")
     };
     assert!(log.lines().any(is_logged), "{log}");
 }
@@ -343,10 +343,7 @@ impl Spooled {
 
 #[test]
 fn one_who_sends_much_holds_up_nobody() {
-    if !rustix::process::geteuid().is_root() {
-        eprintln!("not root: nobody else's mail can be left");
-        return;
-    }
+    assert!(rustix::process::geteuid().is_root(), "[skip: needs root]");
     let dev = Dev::start(&["--plaintext"], &[]);
     let to = dev.info["accounts"][0]["user"].as_str().unwrap();
     let spool = dev.config().parent().unwrap().join("spool");

@@ -32,7 +32,7 @@ fn sessions_of_a_drained_node_end_when_their_time_is_up() {
     assert_eq!(code, 0, "{said}");
 
     let (mut imap, mut smtp) = connect(&nodes[1]);
-    nodes[0].done(&["node", "drain", "n2", "--keep-copies"]);
+    nodes[0].done(&["node", "drain", "n2", "--keep-replicas"]);
     nodes[1].until_not_ready("draining");
     let of_imap = || http(nodes[1].port("http"), "/readyz/imap");
     assert_eq!(of_imap(), (404, "not ready: draining\n".to_owned()));
@@ -53,11 +53,11 @@ fn sessions_of_a_drained_node_end_when_their_time_is_up() {
     });
 
     let (mut imap, mut smtp) = connect(&nodes[1]);
-    let drain = ["node", "drain", "n2", "--keep-copies"];
+    let drain = ["node", "drain", "n2", "--keep-replicas"];
     nodes[0].done(&[&drain[..], &["--end-sessions-after", "1s"]].concat());
     let (bye, closing) = (imap.line(), smtp.line());
     assert!(
-        bye.starts_with("* BYE ") && bye.contains("connect again"),
+        bye.starts_with("* BYE ") && bye.contains("please reconnect"),
         "{bye}"
     );
     assert!(closing.starts_with("421 "), "{closing}");

@@ -61,7 +61,7 @@ fn deleted_mail_is_in_no_file_once_the_command_succeeds() {
     // This also moves both messages from the log into the same files.
     let printed = node.done(&["erase-deleted"]);
     assert!(
-        printed.starts_with("Deleted mail is erased on n1, n2, n3."),
+        printed.starts_with("Deleted mail was erased on n1, n2, n3."),
         "{printed}"
     );
     ok(&mut imap, "STORE 1 +FLAGS (\\Deleted)");

@@ -75,7 +75,7 @@ fn a_node_without_a_store_serves_all_mail_whoever_dies() {
     dev.kill_node(left);
     until("balancers hear of it", || {
         match http(dev.port_of(FRONT, "http"), "/readyz") {
-            (503, said) if said.contains("directory has not answered") => Ok(()),
+            (503, said) if said.contains("directory has not responded") => Ok(()),
             (status, said) => Err(format!("{status} {said}")),
         }
     });
@@ -214,7 +214,7 @@ fn what_cannot_be_says_why() {
     nodes[1].configure_first(WITHOUT);
     let said = nodes[1].refused(&["cluster", "init"]);
     assert!(
-        said.contains("a cluster begins with a node that has copies"),
+        said.contains("the first node of a cluster must hold replicas"),
         "{said}"
     );
     // As if all nodes had the version before such nodes existed.
@@ -233,6 +233,9 @@ fn what_cannot_be_says_why() {
     nodes[0].configure_first(WITHOUT);
     let (code, _, said) = nodes[0].run_with(&["serve", "--keep-root"], &[]);
     assert_eq!(code, 1, "{said}");
-    assert!(said.contains("this node has copies of 3 groups"), "{said}");
+    assert!(
+        said.contains("this node has replicas of 3 Raft groups"),
+        "{said}"
+    );
     assert!(said.contains("`mailrook node drain n1`"), "{said}");
 }

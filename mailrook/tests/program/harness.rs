@@ -5,12 +5,15 @@ use std::{
     net::{SocketAddr, TcpStream},
     path::{Path, PathBuf},
     process::{Child, ChildStdout, Command, Output, Stdio},
+    sync::LazyLock,
     time::{Duration, Instant},
 };
 
+use mailrook_dns::test_server::{SimulatedDnsFault, TestDnsServer};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use socket2::{Domain, Socket, Type};
+use tokio::runtime::Runtime;
 
 /// Timeout of a debug build on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -26,6 +29,18 @@ pub fn mailrook(arguments: &[&str]) -> Command {
         .env_remove("MAILROOK_FEATURE_LEVEL_MAX");
     command.stdin(Stdio::null());
     command
+}
+
+/// Section `[dns]` with a server that refuses every query. At a closed port, each lookup would
+/// wait for its timeout.
+pub fn failing_dns() -> String {
+    static SERVER: LazyLock<(Runtime, TestDnsServer)> = LazyLock::new(|| {
+        let runtime = Runtime::new().unwrap();
+        let server = runtime.block_on(TestDnsServer::start()).unwrap();
+        server.set_default_fault(Some(SimulatedDnsFault::Refused));
+        (runtime, server)
+    });
+    format!("[dns]\nservers = [\"{}\"]\n", SERVER.1.address())
 }
 
 /// Exit status, standard output and standard error.

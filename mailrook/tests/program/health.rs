@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::{
     by_hand::{Machines, Node, until},
-    harness::{Session, http, outcome},
+    harness::{Session, failing_dns, http, outcome},
 };
 
 const RULES: &str = concat!(
@@ -23,10 +23,8 @@ const RULES: &str = concat!(
 const USER: &str = "a@example.test";
 const PASSWORD: &str = "correct horse battery";
 
-/// Nothing listens on port 1, so the DNS and the relay host fail at once, and nothing leaves the machine.
+/// Nothing listens on port 1, so the relay host fails at once, and nothing leaves the machine.
 const SETTINGS: &str = "\
-[dns]
-servers = [\"127.0.0.1:1\"]
 [outgoing]
 delay_notice_after = \"1s\"
 [[outgoing.route]]
@@ -58,6 +56,7 @@ impl Cluster {
         let settings = settings(&machines.data(""));
         for node in &mut machines.nodes {
             node.environment = vec![KEEP_USER];
+            node.configure(&failing_dns());
             node.configure(SETTINGS);
             node.configure(&settings);
         }
@@ -230,6 +229,14 @@ fn use_expired_certificate(cluster: &mut Cluster) {
     });
 }
 
+fn deliver_with_site_script(cluster: &Cluster, commands: &str) {
+    let script = format!("require \"fileinto\"; {commands}");
+    let put = ["sieve", "put", "site", "before"];
+    let stored = cluster.observer().run_typing(&put, &script);
+    assert_eq!(stored.0, 0, "{stored:?}");
+    cluster.submit(USER);
+}
+
 /// Puts a file in the place of a folder of the repository, or the reverse: permissions would not stop root.
 fn block(cluster: &Cluster, name: &str) {
     let (path, aside) = (cluster.path("backup").join(name), cluster.path("aside"));
@@ -271,7 +278,7 @@ fn each_failure_of_backups_shows_everywhere() {
         },
         Failure {
             subsystem: "backup",
-            says: "the log is not archived",
+            says: "the Raft log is not archived",
             cause: |cluster| {
                 block(cluster, "logs");
                 cluster.submit(USER);
@@ -344,7 +351,7 @@ fn each_failure_of_a_node_shows_everywhere() {
         },
         Failure {
             subsystem: "certificate",
-            says: "has expired at 2020-01-01",
+            says: "expired at 2020-01-01",
             cause: use_expired_certificate,
             repair: Cluster::restart_healthy,
         },
@@ -398,13 +405,19 @@ fn each_failure_of_mail_intake_shows_everywhere() {
     Cluster::start(|_| String::new()).break_each(&[
         Failure {
             subsystem: "filter",
+            says: "The Sieve script site/before failed",
+            cause: |cluster| deliver_with_site_script(cluster, "fileinto \"Missing\";"),
+            repair: |cluster| deliver_with_site_script(cluster, "keep;"),
+        },
+        Failure {
+            subsystem: "filter",
             says: "The last call to the filter absent failed: cannot connect",
             cause: |cluster| {
                 let socket = cluster.path("absent.sock");
                 cluster.restart_with(|config| {
                     format!(
                         "{config}[[hook]]\nkind = \"milter\"\nname = \"absent\"\naddress = \"unix:{}\"\n\
-                         judges = [\"submission\"]\non_failure = \"defer\"\n",
+                         applies_to = [\"submission\"]\non_failure = \"defer\"\n",
                         socket.display()
                     )
                 });

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests may")]
 
+mod account_import;
 mod aliases;
 mod app_passwords;
 mod backup_damage;
@@ -23,6 +24,7 @@ mod harness;
 mod health;
 mod load;
 mod mail;
+mod migrate_config;
 mod package;
 mod released;
 mod reload;
@@ -33,6 +35,8 @@ mod secrets;
 mod serve;
 mod sessions;
 mod setup;
+mod sieve_commands;
+mod sieve_dry_run;
 mod sites;
 mod systemd;
 mod tokens;

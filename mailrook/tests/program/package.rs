@@ -20,10 +20,6 @@ fn run(command: &mut Command) -> String {
 
 #[test]
 fn the_packages_are_right_and_live_well() {
-    if Command::new("dh").arg("--version").output().is_err() {
-        eprintln!("debhelper is not installed: nothing is packed");
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     // Relative to the folder where cargo runs tests.
     run(Command::new("dist/package.sh")
@@ -36,16 +32,16 @@ fn the_packages_are_right_and_live_well() {
 
     // Test builds link RocksDB dynamically, from a folder of this machine.
     let suppressed = "custom-library-search-path";
+    // These checks are slow, and none of their tags is an error.
+    let skipped = "binaries/spelling,files/contents/line-length,files/encoding";
     run(Command::new("lintian")
+        .args(["--dont-check-part", skipped])
         .args(["--fail-on", "error", "--suppress-tags", suppressed])
         .args(&packages));
 
+    let is_root = rustix::process::geteuid().is_root();
+    assert!(is_root, "[skip: needs root to install the packages]");
     let isolated = ["--mount", "--net", "--pid", "--fork", "--kill-child"];
-    let may_isolate = Command::new("unshare").args(isolated).arg("true").output();
-    if !may_isolate.is_ok_and(|output| output.status.success()) {
-        eprintln!("only root can install them in a root of its own: not tried");
-        return;
-    }
     let scripts = Path::new("tests/program/package");
     let text = run(Command::new("unshare")
         .args(isolated)

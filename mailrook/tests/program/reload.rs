@@ -101,8 +101,8 @@ fn a_mistake_changes_nothing() {
     assert!(code == 0 && said.contains("did you mean"), "{said}");
     dev.signal(Signal::HUP);
     let begin = Instant::now();
-    while !dev.log().contains("nothing was reloaded") {
-        assert!(begin.elapsed() < Duration::from_secs(30), "{}", dev.log());
+    while !dev.log().contains("reload failed; nothing was changed") {
+        assert!(begin.elapsed() < Duration::from_secs(60), "{}", dev.log());
         std::thread::sleep(Duration::from_millis(20));
     }
     assert!(dev.log().contains("did you mean"), "{}", dev.log());

@@ -136,7 +136,7 @@ fn all_nodes_move_and_one_seed_each_is_enough() {
     assert_mail_flows(&nodes[3], &nodes[2], 2);
 
     let (code, _, said) = nodes[4].run(&["node", "join", &old_token]);
-    assert!(code == 3 && said.contains("make a new token"), "{said}");
+    assert!(code == 3 && said.contains("create a new token"), "{said}");
     renumber(&nodes[4], nodes[4].port("cluster"), &[ports[2]]);
     nodes[4].done(&["node", "join", &old_token]);
 }

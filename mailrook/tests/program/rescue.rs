@@ -2,6 +2,12 @@
 
 use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
+use mailrook_admin_api::AdminClient;
+use mailrook_migrate_mailbox::{
+    AccountMail, AddOutcome, ForeignMessage, ForeignNumbers, StoredUidl, UidChoice, Uidl,
+};
+use mailrook_types::{Address, Flags, MailboxName, ModSeq, Uid, UidValidity};
+
 use crate::{
     by_hand::{Machines, Node, until},
     harness::{Session, outcome},
@@ -69,6 +75,19 @@ fn dkim_records(node: &Node) -> Vec<String> {
     keys.map(str::to_owned).collect()
 }
 
+/// Stores a script, as the active one if it is the user's.
+fn put_script(node: &Node, owner: &str, name: &str, text: &str) {
+    let mut put = vec!["sieve", "put", owner, name];
+    put.extend((owner == USER).then_some("--activate"));
+    let (code, _, said) = node.run_typing(&put, text);
+    assert_eq!(code, 0, "{said}");
+}
+
+/// The user's script list with digests, vacation and forwarding.
+fn sieve(node: &Node) -> serde_json::Value {
+    node.json(&["account", "show", USER, "--json"]).unwrap()["sieve"].take()
+}
+
 /// Starts a server with the domain and the user.
 fn start_with_user(node: &mut Node) {
     node.done(&["cluster", "init"]);
@@ -129,6 +148,12 @@ fn mail_comes_back_with_its_numbers() {
     assert_eq!(files.len(), 60);
     let (names, keys) = (pop3_names(first), dkim_records(first));
     assert!(names.len() == 30 && !keys.is_empty(), "{names:?} {keys:?}");
+    put_script(first, USER, "rules", "keep; # old");
+    put_script(first, "site", "before", "keep;");
+    first.done(&["account", "vacation", "set", USER, "--text", "Away"]);
+    first.done(&["account", "forward", "set", USER, "bob@else.test"]);
+    let filters = sieve(first);
+    assert_eq!(filters["scripts"][0]["active"], true, "{filters}");
 
     first.done(&["backup", "key", &key]);
     first.done(&["backup", "create", "--to", &backup, "--recipient", &key]);
@@ -140,16 +165,28 @@ fn mail_comes_back_with_its_numbers() {
     imap.tagged("g", "SELECT INBOX");
     imap.tagged("h", "UID STORE 1:15 +FLAGS.SILENT (\\Deleted)");
     assert!(imap.tagged("i", "EXPUNGE").contains("i OK"));
+    put_script(first, USER, "rules", "keep; # new");
+    first.done(&["account", "forward", "off", USER]);
     let said = restore(first, &["account", USER, "--dry-run"]);
     assert!(said.contains("lacks 45"), "{said}");
     let said = restore(first, &["account", USER, "--folder", "Projects"]);
-    assert!(said.contains("30 messages are back"), "{said}");
+    assert!(said.contains("30 messages were restored"), "{said}");
+    assert!(said.contains("only with the whole account"), "{said}");
     assert_eq!(content(&mut imap, "Projects"), before[1], "as it was");
     let said = restore(first, &["account", USER]);
-    assert!(said.contains("15 messages are back"), "{said}");
+    assert!(said.contains("15 messages were restored"), "{said}");
     assert!(said.contains("new UIDs"), "{said}");
+    assert!(said.contains("left unchanged: forwarding to bob"), "{said}");
     let said = restore(first, &["account", USER]);
-    assert!(said.contains("lacks none of these"), "{said}");
+    assert!(said.contains("none of these are missing"), "{said}");
+    let merged = sieve(first);
+    assert_eq!(first.done(&["sieve", "get", USER]), "keep; # new");
+    assert_eq!(merged["scripts"].as_array().unwrap().len(), 2, "{merged}");
+    assert_eq!(
+        merged["scripts"][1]["digest"],
+        filters["scripts"][0]["digest"]
+    );
+    assert_eq!(merged["forwarding"]["targets"], serde_json::json!([]));
 
     // The account itself is removed, and comes back with its password.
     first.done(&["account", "remove", USER, "--yes"]);
@@ -159,6 +196,7 @@ fn mail_comes_back_with_its_numbers() {
         assert_eq!(&content(&mut imap, name), before, "{name}");
     }
     assert_eq!(sync(first, &local), files, "nothing is downloaded again");
+    assert_eq!(sieve(first), filters);
 
     // All machines burn down.
     machines.nodes[0].kill();
@@ -166,7 +204,7 @@ fn mail_comes_back_with_its_numbers() {
     assert!(said.contains("mailrook serve"), "{said}");
     assert!(said.contains("change backup.to"), "{said}");
     let again = machines.nodes[1].refused(&[&["restore", "cluster"], &from[..]].concat());
-    assert!(again.contains("has a mail store already"), "{again}");
+    assert!(again.contains("already contains a mail store"), "{again}");
     machines.nodes[1].serve();
     let second = &machines.nodes[1];
     second.until_ready();
@@ -176,10 +214,91 @@ fn mail_comes_back_with_its_numbers() {
     }
     assert_eq!(sync(second, &local), files, "nothing is downloaded again");
     assert_eq!((pop3_names(second), dkim_records(second)), (names, keys));
+    assert_eq!(sieve(second), filters);
+    assert_eq!(second.done(&["sieve", "get", "site"]), "keep;");
     append(&mut imap, "INBOX", "new");
     until("a token for others", || {
         second.json(&["node", "token", "--json"]).map(drop)
     });
+}
+
+/// Imports messages with the UIDs 3, 5 and 8 and UIDLs in reverse order, and reads them back. The
+/// first is larger than an entry of the Raft log.
+async fn import(socket: &Path) {
+    let mail = AccountMail::connect(AdminClient::new(socket), Address::parse(USER).unwrap());
+    let uids = [3, 5, 8].map(|uid| Uid::new(uid).unwrap());
+    let numbers = ForeignNumbers {
+        uid_validity: UidValidity::new(77).unwrap(),
+        uid_next: Uid::new(12).unwrap(),
+        highest_modseq: ModSeq::ZERO,
+    };
+    let inbox = MailboxName::inbox();
+    let inbox = mail
+        .open_folder(&inbox, None, Some(numbers))
+        .await
+        .unwrap()
+        .folder;
+    let messages = uids.map(|uid| {
+        let mut content = format!("Subject: {uid}\r\n\r\n").into_bytes();
+        let mut noise = vec![0; if uid == uids[0] { 600_000 } else { 10 }];
+        blake3::Hasher::new().finalize_xof().fill(&mut noise);
+        content.extend(noise);
+        ForeignMessage {
+            uid: UidChoice::Keep(uid),
+            flags: Flags::default(),
+            date: None,
+            content,
+        }
+    });
+    for outcome in [AddOutcome::Added, AddOutcome::Present] {
+        let added = mail.add_messages(&inbox, messages.to_vec()).await.unwrap();
+        assert_eq!(added.outcomes, uids.map(outcome));
+    }
+    mail.finish_folder(&inbox).await.unwrap();
+    let uidls = uids.map(|uid| StoredUidl {
+        uid,
+        order: 10 - uid.get(),
+        uidl: Uidl::parse(format!("old.{uid}").as_bytes()).unwrap(),
+    });
+    mail.set_uidls(&inbox, uidls.into()).await.unwrap();
+    let read = mail
+        .read_messages(&inbox, uids.into_iter().collect())
+        .await
+        .unwrap();
+    assert!(
+        read.iter()
+            .map(|of| &of.content)
+            .eq(messages.iter().map(|of| &of.content))
+    );
+}
+
+#[test]
+fn imported_uids_and_uidls_are_served_and_restored() {
+    let mut machines = Machines::new(1);
+    let backup = machines.data("backup").display().to_string();
+    let key = machines.data("backup.key").display().to_string();
+    start_with_user(&mut machines.nodes[0]);
+    let node = &machines.nodes[0];
+    // The data directory is named like the configuration file.
+    let socket = node.config().with_extension("").join("admin.sock");
+    tokio::runtime::Runtime::new()
+        .unwrap()
+        .block_on(import(&socket));
+    append(&mut login(node), "INBOX", "new");
+    let uidls = || -> Vec<_> {
+        pop3_names(node)
+            .iter()
+            .map(|of| of.trim().to_owned())
+            .collect()
+    };
+    let expected = ["1 old.8", "2 old.5", "3 old.3", "4 0000004d0000000c"];
+    assert_eq!(uidls(), expected);
+
+    node.done(&["backup", "key", &key]);
+    node.done(&["backup", "create", "--to", &backup, "--recipient", &key]);
+    node.done(&["account", "remove", USER, "--yes"]);
+    node.done(&["restore", "account", USER, "--from", &backup, "--key", &key]);
+    assert_eq!(uidls(), expected);
 }
 
 #[test]
@@ -216,13 +335,13 @@ fn a_domain_or_some_messages_come_back_and_mistakes_are_explained() {
     let said = with_backup(&["backup", "browse", USER, "INBOX"]);
     assert!(said.contains("holidays"), "{said}");
     let said = with_backup(&["restore", "account", USER, "--search", "Invoice"]);
-    assert!(said.contains("2 messages are back"), "{said}");
+    assert!(said.contains("2 messages were restored"), "{said}");
     with_backup(&["restore", "account", USER]);
 
     let restore = ["restore", "account", USER, "--from", &backup];
     for (mistake, advice) in [
         (&[][..], "--key backup.key"),
-        (&["--key", &other_key], "does not open"),
+        (&["--key", &other_key], "cannot decrypt"),
         (&["--key", &key, "--at", "soon"], "yesterday 14:00"),
         (
             &["--key", &key, "--at", "2020-01-01"],
@@ -237,6 +356,7 @@ fn a_domain_or_some_messages_come_back_and_mistakes_are_explained() {
     node.done(&["account", "quota", USER, "none", "--messages", "2"]);
     let had = content(&mut imap, "INBOX");
     assert_eq!(had.len(), before.len());
+    put_script(node, "example.test", "after", "keep;");
     node.done(&create);
     node.done(&["domain", "catch-all", "example.test", "--none"]);
     node.done(&["alias", "remove", "info@example.test"]);
@@ -244,6 +364,7 @@ fn a_domain_or_some_messages_come_back_and_mistakes_are_explained() {
     node.done(&["domain", "remove", "example.test", "--yes"]);
     node.done(&[&["restore", "domain", "example.test"], &from[..4]].concat());
     assert_eq!(content(&mut login(node), "INBOX"), had);
+    assert_eq!(node.done(&["sieve", "get", "example.test"]), "keep;");
     let uses = login(node).tagged("g", r#"LIST (SPECIAL-USE) "" (Archive Sent)"#);
     let uses: Vec<&str> = uses.lines().filter(|line| line.starts_with('*')).collect();
     assert_eq!(uses, [r#"* LIST (\Sent) "/" Archive"#]);
@@ -317,11 +438,11 @@ fn restore_follows_the_account_and_brings_back_its_aliases() {
     assert!(imap.tagged("h", "DELETE Copies").contains("h OK"));
     node.done(&["account", "rename", USER, RENAMED]);
     let said = restore(&["account", RENAMED]);
-    assert!(said.contains("2 messages are back"), "{said}");
+    assert!(said.contains("2 messages were restored"), "{said}");
     assert_eq!(message_count(node, RENAMED, "Copies"), 2);
     let said = restore(&["account", USER]);
     assert!(
-        said.contains(&format!("{RENAMED} lacks none of these")),
+        said.contains(&format!("none of these are missing from {RENAMED}")),
         "{said}"
     );
     let said = refused(&["account", USER, "--search", "nowhere"]);
@@ -370,7 +491,7 @@ fn restore_follows_the_account_and_brings_back_its_aliases() {
     imap.tagged("i", "SELECT INBOX");
     assert!(imap.tagged("j", "MOVE 1:2 Sent").contains("j OK"));
     let said = restore(&["account", USER]);
-    assert!(said.contains("lacks none of these"), "{said}");
+    assert!(said.contains("none of these are missing"), "{said}");
 }
 
 #[test]
@@ -414,7 +535,7 @@ fn restore_of_nothing_names_the_option_that_finds_deleted_mail() {
     // Nor is a restored copy taken for such a one, once the backup has it.
     crate::backup_kills::wait_for_archive(node, chrono::Utc::now());
     let said = node.done(&[&restore[..], &["--deleted-since", since]].concat());
-    assert!(said.contains("lacks none of these"), "{said}");
+    assert!(said.contains("none of these are missing"), "{said}");
 }
 
 #[test]
@@ -444,7 +565,7 @@ fn restore_names_removed_accounts_and_explains_a_wrong_place_or_key() {
         "{said}"
     );
     let said = node.done(&[&account[..], &["--at", at]].concat());
-    assert!(said.contains("1 message is back"), "{said}");
+    assert!(said.contains("1 message was restored"), "{said}");
     let (code, _, said) = node.run(&domain);
     assert!(code == 0 && !said.contains(USER), "{said}");
 
@@ -457,7 +578,10 @@ fn restore_names_removed_accounts_and_explains_a_wrong_place_or_key() {
     node.done(&["backup", "key", &new_key]);
     node.done(&["backup", "create", "--to", &backup, "--recipient", &new_key]);
     let (code, _, said) = node.run(&account);
-    assert!(code == 1 && said.contains("use that key"), "{code}: {said}");
+    assert!(
+        code == 1 && said.contains("use the matching key"),
+        "{code}: {said}"
+    );
 
     let list = node
         .json(&["backup", "list", "--from", &backup, "--json"])
@@ -477,5 +601,5 @@ fn restore_names_removed_accounts_and_explains_a_wrong_place_or_key() {
     ];
     let (_, printed, said) = node.run(&verify);
     assert!(said.contains(ids[0]), "{said}");
-    assert!(!printed.contains("All is as it was"), "{printed}");
+    assert!(!printed.contains("Restore test passed"), "{printed}");
 }

@@ -1,4 +1,4 @@
-//! The scrub finds a wrong bit in mail that nobody reads.
+//! The scrub repairs a wrong bit in stored mail, whether it finds the bit itself or a reader does.
 
 use std::{fs, os::unix::fs::FileExt};
 
@@ -7,19 +7,20 @@ use serde_json::Value;
 use crate::{
     by_hand::{Machines, Node, until},
     cluster::deliver,
-    harness::{files_below, http},
+    harness::{Session, files_below, http},
 };
 
 const USER: &str = "a@example.test";
+const PASSWORD: &str = "correct horse battery";
 
-/// Starts nodes with one message, and flips a bit of its body on the last node.
-fn start_with_damage(count: u16) -> Machines {
+/// Starts nodes with one message.
+fn start_with_message(count: u16) -> Machines {
     let mut machines = Machines::new(count);
     machines.start(count.into());
     let first = &machines.nodes[0];
     first.done(&["domain", "add", "example.test"]);
     let add = ["account", "add", USER, "--password-stdin"];
-    assert_eq!(first.run_typing(&add, "correct horse battery").0, 0);
+    assert_eq!(first.run_typing(&add, PASSWORD).0, 0);
     let noise: Vec<String> = (0..100)
         .map(|line| blake3::hash(&[line]).to_string())
         .collect();
@@ -29,10 +30,15 @@ fn start_with_damage(count: u16) -> Machines {
             first.json(&["cluster", "verify", "--json"]).map(drop)
         });
     }
-    let groups = machines.data(&format!("n{count}/store/groups"));
-    let last = machines.nodes.last_mut().unwrap();
+    machines
+}
+
+/// Flips a bit of the message's body on a node, which restarts.
+fn damage_message(machines: &mut Machines, number: u16) {
+    let groups = machines.data(&format!("n{number}/store/groups"));
+    let node = &mut machines.nodes[usize::from(number) - 1];
     // A stop flushes the message into a blob file.
-    last.stop();
+    node.stop();
     let mut blobs = files_below(&groups);
     blobs.retain(|path| path.extension().is_some_and(|end| end == "blob"));
     let blob = fs::File::options()
@@ -43,7 +49,14 @@ fn start_with_damage(count: u16) -> Machines {
     let (mut byte, middle) = ([0], blob.metadata().unwrap().len() / 2);
     blob.read_exact_at(&mut byte, middle).unwrap();
     blob.write_all_at(&[byte[0] ^ 1], middle).unwrap();
-    last.serve();
+    node.serve();
+}
+
+/// Starts nodes with one message that is damaged on the last node, and has them scrubbed.
+fn start_with_damage(count: u16) -> Machines {
+    let mut machines = start_with_message(count);
+    damage_message(&mut machines, count);
+    let last = machines.nodes.last().unwrap();
     until("a scrub on all nodes", || {
         last.json(&["cluster", "scrub", "--json"]).map(drop)
     });
@@ -75,7 +88,32 @@ fn scrub_repairs_a_wrong_bit_from_the_other_nodes() {
     until("equal replicas", || {
         first.json(&["cluster", "verify", "--json"]).map(drop)
     });
-    assert!(!damaged.log().contains("the group stops on this node"));
+    assert!(!damaged.log().contains("replica was stopped"));
+}
+
+#[test]
+fn message_that_is_damaged_on_a_majority_is_read_and_repaired() {
+    let mut machines = start_with_message(3);
+    for number in [2, 3] {
+        damage_message(&mut machines, number);
+        machines.nodes[usize::from(number) - 1].until_ready();
+    }
+    for node in &machines.nodes[1..] {
+        let (mut imap, _) = Session::open(node.port("imap"));
+        let reply = imap.tagged("a", &format!("LOGIN {USER} \"{PASSWORD}\""));
+        assert!(reply.contains("a OK"), "{reply}");
+        imap.tagged("b", "EXAMINE INBOX");
+        let reply = imap.tagged("c", "FETCH 1 BODY.PEEK[]");
+        let last_line = blake3::hash(&[99]).to_string();
+        assert!(
+            reply.contains(&last_line) && reply.contains("c OK"),
+            "{reply}"
+        );
+    }
+    for node in &machines.nodes[1..] {
+        until_status_says(node, ", 1 chunk repaired");
+        assert!(!node.log().contains("replica was stopped"));
+    }
 }
 
 #[test]

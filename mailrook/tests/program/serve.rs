@@ -10,6 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mailrook_setup::{CertificateSubject, SelfSignedCertificateFiles};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::harness::{HeldPorts, mailrook, outcome, wait};
@@ -66,10 +67,7 @@ fn wait_until_it_answers(child: &mut Child, config: &Path) {
 
 #[test]
 fn root_is_given_up() {
-    if !is_root() {
-        eprintln!("not root: there is nothing to give up");
-        return;
-    }
+    assert!(is_root(), "[skip: needs root]");
     // The user `nobody` must be able to enter it.
     let folder = tempfile::Builder::new()
         .prefix("mailrook-test-")
@@ -129,10 +127,7 @@ fn root_is_given_up() {
 /// with.
 #[test]
 fn a_unix_socket_belongs_to_the_user_that_root_becomes() {
-    if !is_root() {
-        eprintln!("not root: the socket belongs to this user anyway");
-        return;
-    }
+    assert!(is_root(), "[skip: needs root]");
     let folder = tempfile::tempdir().unwrap();
     fs::set_permissions(
         folder.path(),
@@ -213,14 +208,6 @@ fn systemd_is_told() {
 /// A socket that systemd opened is used without changes.
 #[test]
 fn sockets_come_from_systemd() {
-    let Ok(found) = Command::new("systemd-socket-activate")
-        .arg("--version")
-        .output()
-    else {
-        eprintln!("systemd-socket-activate is not installed: not looked at");
-        return;
-    };
-    assert!(found.status.success());
     let folder = tempfile::tempdir().unwrap();
     fs::set_permissions(
         folder.path(),
@@ -251,7 +238,7 @@ fn sockets_come_from_systemd() {
     // The first connection starts the server, and waits in the socket meanwhile.
     let begin = Instant::now();
     while std::net::TcpStream::connect(("127.0.0.1", port)).is_err() {
-        assert!(begin.elapsed() < Duration::from_secs(30));
+        assert!(begin.elapsed() < Duration::from_secs(60));
         std::thread::sleep(Duration::from_millis(20));
     }
     let (mut session, greeting) = crate::harness::Session::open(port);
@@ -278,6 +265,47 @@ fn a_port_in_use_is_said_before_anything_starts() {
         said.contains(&format!("listen.smtp: cannot listen on 127.0.0.1:{port}")),
         "{said}"
     );
-    assert!(said.contains("another program listens there"), "{said}");
+    assert!(said.contains("another program is listening"), "{said}");
     assert!(!folder.path().join("data").exists());
+}
+
+#[test]
+fn a_taken_managesieve_port_does_not_stop_the_server() {
+    assert!(is_root(), "[skip: needs root]");
+    let folder = tempfile::tempdir().unwrap();
+    let subject = CertificateSubject::throwaway(&["m.test"]);
+    let files = SelfSignedCertificateFiles::obtain(folder.path(), &subject).unwrap();
+    let config = folder.path().join("m.toml");
+    let text = format!(
+        "hostname = \"m.test\"\ndata_dir = \"data\"\n[[tls.certificate]]\nchain = {:?}\nkey = {:?}\n\
+         [dns]\nservers = [\"127.0.0.1\"]\n[store]\nshards = 2\ndisk_reserve = \"0B\"\n",
+        files.chain, files.key
+    );
+    fs::write(&config, text).unwrap();
+    // In a network namespace of its own, the server inherits a socket that listens on the port.
+    let occupy = "import os, socket, sys; s = socket.create_server(('', 4190)); \
+                  s.set_inheritable(True); os.execv(sys.argv[1], sys.argv[1:])";
+    let mut command = Command::new("unshare");
+    command.args([
+        "--net",
+        "python3",
+        "-c",
+        occupy,
+        env!("CARGO_BIN_EXE_mailrook"),
+    ]);
+    command.args(["serve", "--keep-root", "--end-with-stdin", "--config"]);
+    command
+        .arg(&config)
+        .stdin(Stdio::piped())
+        .stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    wait_until_it_answers(&mut child, &config);
+    let doctor = mailrook(&["doctor", "--config"]).arg(&config).output();
+    let (_, found, said) = outcome(&doctor.unwrap());
+    assert!(
+        found.contains("There is no managesieve listener"),
+        "{found}{said}"
+    );
+    drop(child.stdin.take());
+    assert_eq!(wait(&mut child), Some(0));
 }

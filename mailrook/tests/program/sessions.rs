@@ -59,7 +59,7 @@ fn sessions_are_seen_survive_and_end_wherever_they_are() {
         .collect();
     assert_eq!(listed, expected, "{list}");
     let (_, table, _) = dev.admin_of(asked, &["session", "list", "--protocol", "pop3"]);
-    assert_eq!(table.trim(), "Nobody is connected.");
+    assert_eq!(table.trim(), "No clients are connected.");
 
     // Kill the shard's leader: the session continues, and its delay is recorded.
     dev.kill_node(leader);
@@ -85,7 +85,7 @@ fn sessions_are_seen_survive_and_end_wherever_they_are() {
         "mailrook_sessions{protocol=\"imap\"} 1",
         "mailrook_sessions_resumed_total{protocol=\"imap\"} 1",
         "mailrook_session_stall_seconds_count 1",
-        "mailrook_moves_under_way 0",
+        "mailrook_moves_in_flight 0",
     ] {
         assert!(figures.lines().any(|line| line == figure), "{figures}");
     }
@@ -95,7 +95,7 @@ fn sessions_are_seen_survive_and_end_wherever_they_are() {
     let kill = [&kill[..], &["--reason", "go away", "--json"]].concat();
     let (code, printed, said) = dev.admin_of(asked, &kill);
     assert_eq!(code, NOT_REACHED, "{said}");
-    assert!(said.contains("not reached"), "{said}");
+    assert!(said.contains("unreachable nodes"), "{said}");
     let ended: Value = serde_json::from_str(&printed).unwrap();
     assert_eq!((&ended["ended"], &ended["ids"][0]), (&1.into(), &id.into()));
     assert_eq!(imap.line().trim_end(), "* BYE go away");
@@ -114,7 +114,22 @@ fn revoked_access_ends_on_another_node() {
     let plain = STANDARD.encode(format!("\0{user}\0{password}"));
     assert!(smtp.ask(&format!("AUTH PLAIN {plain}")).starts_with("235"));
 
+    let (mut sieve, mut line) = Session::open(dev.port_of(1, "managesieve"));
+    while !line.starts_with("OK") {
+        line = sieve.line();
+    }
+    sieve.send(&format!("AUTHENTICATE \"PLAIN\" \"{plain}\""));
+    assert!(sieve.line().starts_with("OK"));
+    let listed = ask(&dev, 0, &["session", "list", "--protocol", "managesieve"]);
+    assert_eq!(listed["sessions"].as_array().unwrap().len(), 1, "{listed}");
+    assert_eq!(listed["sessions"][0]["user"], user.as_str());
+    let probe = dev.port_of(1, "http");
+    assert_eq!(http(probe, "/readyz/managesieve").0, 200);
+    let (_, metrics) = http(probe, "/metrics");
+    assert!(metrics.contains("mailrook_sessions{protocol=\"managesieve\"} 1"));
+
     ask(&dev, 0, &["account", "disable", &user]);
+    assert_eq!(sieve.line().trim_end(), "BYE \"your account was disabled\"");
     assert_eq!(imap.line().trim_end(), "* BYE your account was disabled");
     assert!(smtp.line().starts_with("421"));
     assert!(bystander.tagged("b", "NOOP").contains("b OK"));
@@ -194,7 +209,7 @@ fn admin_commands_do_not_pass_mistakes_off_as_success() {
     let file = machines.data("empty");
     std::fs::write(&file, "").unwrap();
     says(
-        &["bayes", "train", "--junk", file.to_str().unwrap()],
+        &["bayes", "train", "--spam", file.to_str().unwrap()],
         0,
         "no messages were found",
     );

@@ -169,10 +169,10 @@ async fn a_new_machine_takes_mail_and_is_set_up_once() {
     assert_eq!(code, 0, "{printed}{said}");
     for wanted in [
         "- Add the account alice@example.test\n",
-        "SHA-256 fingerprint:",
+        "SHA-256 fingerprint is:",
         "serve\n",
         "._domainkey.example.test.",
-        "`mailrook doctor` says whether",
+        "Run `mailrook doctor` to check that",
     ] {
         assert!(printed.contains(wanted), "{wanted}: {printed}");
     }
@@ -192,7 +192,9 @@ async fn a_new_machine_takes_mail_and_is_set_up_once() {
     let (code, printed, said) = typed(machine.first(), PASSWORD);
     assert_eq!(code, 0, "{printed}{said}");
     assert!(
-        printed.contains("keeps its password") && !printed.contains("Start the server"),
+        printed.contains("keeps its password")
+            && !printed.contains("Start the server")
+            && !printed.contains("Start a temporary server"),
         "{printed}"
     );
     let (code, printed, said) = typed(machine.command(&["setup", "--json"]), "");
@@ -338,13 +340,13 @@ fn what_is_wrong_is_said_in_a_sentence() {
     refused(&["--host-name", "mail"], "has no dot");
     refused(
         &with(&["--domain", "Example.TEST."]),
-        "is written example.test",
+        "as example.test, in lower case",
     );
-    refused(&with(&["--domain", "192.0.2.1"]), "is an address");
+    refused(&with(&["--domain", "192.0.2.1"]), "is an IP address");
     refused(&with(&[]), "--account alice@example.org");
     refused(
         &with(&["--account", ALICE]),
-        "--password-file FILE, or --generate",
+        "--password-file FILE or --generate",
     );
     refused(
         &with(&["--account", ALICE, "--password-file", "-"]),

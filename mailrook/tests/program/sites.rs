@@ -18,7 +18,7 @@ fn machines_in(zones: &[&str]) -> Machines {
         node.configure(&format!("zone = \"{zone}\"\n"));
         if *zone == "far" {
             let text = fs::read_to_string(node.config()).unwrap();
-            let mail_ports = ["smtp", "submission", "imap", "pop3"];
+            let mail_ports = ["smtp", "submission", "imap", "pop3", "managesieve"];
             let is_kept = |line: &&str| !mail_ports.iter().any(|port| line.starts_with(port));
             let lines: Vec<&str> = text.lines().filter(is_kept).collect();
             fs::write(node.config(), lines.join("\n") + "\nwitness = true\n").unwrap();
@@ -94,7 +94,7 @@ fn status_and_doctor_name_the_zone_with_a_majority() {
     let node = &machines.nodes[2];
     let warning = "Losing zone east stops all mail.";
     until_status_says(node, warning);
-    until_status_says(node, "zone west: nothing is lost");
+    until_status_says(node, "zone west: no data loss");
     assert_eq!(node.run(&["status", "--check"]).0, 1);
     let (_, printed, said) = node.run(&["doctor"]);
     assert!(printed.contains(warning), "{printed}{said}");
@@ -136,7 +136,7 @@ fn accounts_move_by_themselves_unless_they_are_pinned() {
     node.done(&[
         "cluster",
         "set",
-        "--copies",
+        "--replicas",
         "1",
         "--heal-after",
         "1s",

@@ -12,11 +12,8 @@ fn the_unit_exposes_little() {
     let analysed = Command::new("systemd-analyze")
         .args(["security", "--offline=true", "--no-pager"])
         .arg(unit)
-        .output();
-    let Ok(analysed) = analysed else {
-        eprintln!("systemd-analyze is not installed: not looked at");
-        return;
-    };
+        .output()
+        .expect("systemd-analyze, of Debian's package systemd");
     let text = String::from_utf8_lossy(&analysed.stdout);
     let complaints = String::from_utf8_lossy(&analysed.stderr);
     assert!(!complaints.contains("Failed to parse"), "{complaints}");

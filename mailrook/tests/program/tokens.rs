@@ -128,8 +128,8 @@ fn a_token_lets_in_its_user_and_nobody_else() {
     let expired = token(&key, -120);
     // Each with one mechanism, in turn: repeated failures lead to long delays.
     for (bad, why, turn) in [
-        (&forged, "its signature is wrong", 0),
-        (&expired, "it has expired", 1),
+        (&forged, "invalid token signature", 0),
+        (&expired, "token has expired", 1),
     ] {
         let messages = messages(bad);
         let of = |turn: usize| &messages[turn % messages.len()];

@@ -10,8 +10,9 @@ use crate::{
     harness::{Session, http},
 };
 
-/// Time within which a command or probe must be answered.
-const AT_ONCE: Duration = Duration::from_secs(5);
+/// Time within which a command or probe must be answered: half of what a query waits for a
+/// directory without a quorum.
+const AT_ONCE: Duration = Duration::from_secs(15);
 
 /// Fails if a request takes too long.
 fn soon<T>(what: &str, ask: impl FnOnce() -> T) -> T {
@@ -46,6 +47,7 @@ fn a_node_that_waits_for_the_others_says_so() {
         ("smtp", "421 4.3.2 "),
         ("imap", "* BYE [UNAVAILABLE] "),
         ("pop3", "-ERR [SYS/TEMP] "),
+        ("managesieve", "BYE (TRYLATER) "),
     ] {
         for _ in 0..3 {
             let greeting = greeting(asked, service);
@@ -92,7 +94,7 @@ fn a_node_that_waits_can_be_stopped() {
     nodes[1].until_not_ready("directory");
     nodes[1].done(&["stop"]);
     assert_eq!(nodes[1].end(), Some(1));
-    assert!(nodes[1].log().contains("stopped while it was starting"));
+    assert!(nodes[1].log().contains("stopped during startup"));
 }
 
 #[test]
@@ -104,18 +106,18 @@ fn a_node_that_is_cut_off_shows_what_it_knows() {
     nodes[1].kill();
     let asked = &nodes[2];
     // Its replicas may still name a leader that is gone.
-    asked.until_not_ready("the cluster's directory has not answered for ");
+    asked.until_not_ready("the cluster's directory has not responded for ");
     let status = soon("status", || asked.json(&["status", "--json"])).unwrap();
     assert_eq!(status["cluster"], Value::Null, "{status}");
     let known = &status["cluster_unreached"];
     let error = known["error"].as_str().unwrap();
-    assert!(error.contains("directory cannot be reached: "), "{error}");
+    assert!(error.contains("directory is unreachable: "), "{error}");
     let gone = |node: &&Value| node["link"] == "refused";
     let others = known["nodes"].as_array().unwrap();
     assert_eq!(others.iter().filter(gone).count(), 2, "{known}");
     let (code, _, said) = soon("node list", || asked.run(&["node", "list"]));
     assert_eq!(code, 3, "{said}");
-    assert!(said.contains("directory cannot be reached"), "{said}");
+    assert!(said.contains("directory is unreachable"), "{said}");
     assert!(said.contains("n1 (127.0.0.1:"), "{said}");
 }
 
@@ -140,7 +142,7 @@ fn a_node_without_copies_says_that_it_is_cut_off() {
     });
     nodes[0].kill();
     nodes[1].kill();
-    nodes[3].until_not_ready("the cluster's directory has not answered for ");
+    nodes[3].until_not_ready("the cluster's directory has not responded for ");
     nodes[0].serve();
     nodes[3].until_not_ready(DRAINING);
 }
@@ -148,14 +150,14 @@ fn a_node_without_copies_says_that_it_is_cut_off() {
 /// A load balancer must notice the stop before clients do.
 #[test]
 fn a_node_that_stops_says_so_first() {
-    const PAUSE: Duration = Duration::from_secs(6);
+    const SHORT_PAUSE: Duration = Duration::from_secs(2);
     let mut machines = Machines::new(3);
-    machines.nodes[0].configure("stop_pause = \"6s\"\n");
+    machines.nodes[0].configure("stop_pause = \"10m\"\n");
+    machines.nodes[1].configure("stop_pause = \"2s\"\n");
     machines.start(3);
     let nodes = &mut machines.nodes;
     nodes[0].until_ready();
     nodes[0].done(&["stop"]);
-    let begun = Instant::now();
     nodes[0].until_not_ready("stopping");
     // Other nodes lead already, and new clients are served.
     until("others lead", || {
@@ -168,7 +170,10 @@ fn a_node_that_stops_says_so_first() {
         }
     });
     assert!(greeting(&nodes[0], "smtp").starts_with("220 "));
-    assert!(begun.elapsed() < PAUSE, "too slow a machine for this test");
-    assert_eq!(nodes[0].end(), Some(0));
-    assert!(begun.elapsed() >= PAUSE);
+
+    // The process ends once the pause is over.
+    let begun = Instant::now();
+    nodes[1].done(&["stop"]);
+    assert_eq!(nodes[1].end(), Some(0));
+    assert!(begun.elapsed() >= SHORT_PAUSE);
 }

@@ -10,6 +10,7 @@ use mailrook_sasl::{
     ChannelBindings, FakeSaltKey, Mechanism, Password, PasswordCache, PasswordSalt,
     PasswordVerifier,
 };
+use mailrook_sieve_store::{SieveConfig, SieveStore};
 use mailrook_store_api::{
     AccountDirectory,
     memory::MemoryCluster,
@@ -66,8 +67,17 @@ async fn sessions() -> Arc<InProcessSessionHandler> {
         tokens: None,
         default_domain: None,
         app_password_uses: Arc::default(),
+        foreign_passwords: Arc::default(),
+        masters: Vec::new(),
     };
     let (store, directory) = (Arc::new(cluster.clone()), Arc::new(cluster));
+    let sieve = ManageSieveContext {
+        proxy: None,
+        scripts: SieveStore::new(store.clone(), directory.clone(), SieveConfig::default()),
+        directory: directory.clone(),
+        logins: logins.clone(),
+        settings: MailAccessSettings::default(),
+    };
     let context = MailAccessContext::new(
         store,
         directory,
@@ -75,7 +85,7 @@ async fn sessions() -> Arc<InProcessSessionHandler> {
         BlockingPool::new(1, 10),
         MailAccessSettings::default(),
     );
-    InProcessSessionHandler::new(context)
+    InProcessSessionHandler::new(context, Arc::new(sieve))
 }
 
 fn bindings(client: &TlsStream<TcpStream>) -> ChannelBindings {

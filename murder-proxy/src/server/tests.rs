@@ -88,6 +88,10 @@ async fn refuses_in_the_protocol() {
             MailAccessProtocol::Pop3,
             "-ERR [SYS/TEMP] Too many connections, try again later\r\n",
         ),
+        (
+            MailAccessProtocol::ManageSieve,
+            "BYE (TRYLATER) \"Too many connections, try again later\"\r\n",
+        ),
     ] {
         let running = start(
             Arc::new(Greeter),

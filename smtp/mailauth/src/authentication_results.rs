@@ -5,9 +5,9 @@ use crate::{ArcChain, DkimSignature, DmarcOutcome, SpfOutcome};
 /// Authentication results of a message, with all details that a DMARC report needs (RFC 9990).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthenticationResults {
-    /// SPF: whether the client may send mail of the sender's domain.
+    /// SPF: whether the client is authorised to send for the envelope sender's domain.
     pub spf: SpfOutcome,
-    /// DKIM signatures, from the top.
+    /// DKIM signatures, in header order.
     pub dkim: Vec<DkimSignature>,
     /// DMARC: whether the domain in `From` is authenticated.
     pub dmarc: DmarcOutcome,

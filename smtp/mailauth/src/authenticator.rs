@@ -35,8 +35,8 @@ impl MessageAuthenticator {
         &self.host
     }
 
-    /// Checks whether the client may send mail of the reverse path's domain, or of its HELO domain if the path is null.
-    /// Needs no message, and takes at most [`SPF_TIMEOUT`].
+    /// Checks whether the client may send for the envelope sender's domain, or for the HELO domain
+    /// if the sender is null. Does not need the message, and takes at most [`SPF_TIMEOUT`].
     pub async fn check_spf(
         &self,
         client: IpAddr,
@@ -68,8 +68,9 @@ impl MessageAuthenticator {
         self.verify_within(VERIFY_TIMEOUT, octets, ready(spf)).await
     }
 
-    /// Like `verify`, with another time limit and an SPF check that may still be running. All lookups run at once, so
-    /// that a slow DNS server delays only its own domain's. `spf` must have a time limit of its own.
+    /// Like `verify`, but with a custom timeout and an SPF check that may still be running. All
+    /// lookups run concurrently, so a slow DNS server delays only the lookups for its own domain.
+    /// `spf` must have its own timeout.
     pub async fn verify_within(
         &self,
         time: Duration,
@@ -131,7 +132,7 @@ async fn verify_signatures(
 }
 
 impl SpfOutcome {
-    /// Result of a check that has not finished in time.
+    /// Result of a check that timed out.
     pub fn timed_out(client: IpAddr, helo: &str, reverse_path: &ReversePath) -> SpfOutcome {
         let (identity, domain) = match reverse_path {
             ReversePath::Null => (SpfIdentity::Helo, helo),
@@ -142,13 +143,13 @@ impl SpfOutcome {
             identity,
             domain: DnsName::parse(domain).ok(),
             client,
-            problem: Some("the DNS did not answer in time".into()),
+            problem: Some("DNS lookup timed out".into()),
         }
     }
 }
 
 impl Default for SpfOutcome {
-    /// No result, as for mail that did not arrive over the network.
+    /// Empty result, used for mail that did not arrive over the network.
     fn default() -> SpfOutcome {
         SpfOutcome {
             result: SpfResult::None,

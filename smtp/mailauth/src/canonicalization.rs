@@ -1,6 +1,6 @@
 //! Canonicalization of header fields and bodies (RFC 6376 §3.4).
 //!
-//! Only CRLF ends a line, as on the wire. A lone CR or LF is an octet like any other.
+//! Only CRLF ends a line, as on the wire. A bare CR or LF is treated as an ordinary octet.
 
 use mailrook_mime::HeaderField;
 use memchr::{memchr2, memmem};
@@ -38,7 +38,8 @@ impl Canonicalization {
         }
     }
 
-    /// Appends a signature's own field with another value, and without its line end (RFC 6376 §3.7).
+    /// Appends the signature field itself, with its value replaced and without the trailing CRLF
+    /// (RFC 6376 §3.7).
     pub(crate) fn write_signature_field(
         self,
         field: &HeaderField<'_>,
@@ -104,7 +105,7 @@ impl BodyHash {
         hasher.finish()
     }
 
-    /// Hashes a body and its prefixes of these lengths, and lets other tasks run in between.
+    /// Hashes a body and its prefixes of the given lengths, yielding to other tasks periodically.
     pub(crate) async fn compute_with_prefixes(
         mut body: &[u8],
         canonicalization: Canonicalization,
@@ -121,11 +122,11 @@ impl BodyHash {
     }
 }
 
-/// Canonicalizes and hashes a body piece by piece.
+/// Canonicalizes and hashes a body incrementally.
 struct BodyHasher {
     canonicalization: Canonicalization,
     hasher: PrefixHasher,
-    /// Line ends that are only hashed if more text follows.
+    /// Pending line endings, hashed only if more text follows.
     line_ends: usize,
 }
 
@@ -133,7 +134,7 @@ struct BodyHasher {
 struct PrefixHasher {
     context: Context,
     length: u64,
-    /// Lengths still to come, in descending order.
+    /// Remaining prefix lengths, in descending order.
     prefix_lengths: Vec<u64>,
     prefixes: Vec<(u64, Sha256Digest)>,
 }
@@ -171,7 +172,7 @@ impl BodyHasher {
         rest
     }
 
-    /// Hashes text as it is, except for line ends at its end.
+    /// Hashes text unchanged, except for trailing line endings.
     fn update_simple(&mut self, lines: &[u8]) {
         let mut text = lines;
         let mut line_ends = 0;
@@ -200,7 +201,8 @@ impl BodyHasher {
         }
     }
 
-    /// Hashes a line without trailing space, with each run of space as one.
+    /// Hashes a line with trailing whitespace removed and each run of whitespace collapsed to one
+    /// space.
     fn write_relaxed_line(&mut self, line: &[u8]) {
         let mut from = 0;
         let mut at = 0;
@@ -236,7 +238,8 @@ impl BodyHasher {
         }
     }
 
-    /// Adds the final line end. An empty body is one line end in simple form, and nothing in relaxed form.
+    /// Adds the final CRLF. An empty body is a single CRLF in simple form, and empty in relaxed
+    /// form.
     fn finish(mut self) -> BodyHash {
         if self.hasher.length > 0 || self.canonicalization == Canonicalization::Simple {
             self.hasher.write(b"\r\n");

@@ -5,11 +5,12 @@
 //! - [`DkimSigner`] signs outgoing messages, and seals forwarded ones.
 //! - [`DomainDkimKeys`] are a domain's keys with their selectors and states, as stored in the directory.
 //!
-//! A failed DNS lookup gives a *temporary error*, which no caller can take for a failed check. [`limits`] bounds what
-//! an attacker can cause: lookups, time, signatures, fields.
+//! A failed DNS lookup yields a *temporary error*, which callers cannot mistake for a failed check.
+//! [`limits`] bounds the work that an attacker can cause: lookups, time, signatures and header
+//! fields.
 //!
-//! *Architecture Invariant:* this crate knows no SMTP session and no store, and rejects nothing: it reports results and
-//! requested policies, and others decide.
+//! *Architecture Invariant:* this crate knows nothing of SMTP sessions or the store, and never
+//! rejects mail: it reports results and requested policies, and the caller decides.
 
 mod arc;
 mod authentication_results;

@@ -1,4 +1,4 @@
-//! Message as header fields and body.
+//! A message split into header fields and body.
 
 use mailrook_mime::{HeaderField, parse_header_fields};
 
@@ -6,15 +6,16 @@ use crate::limits::{FIELDS_MAX, HEADER_BYTES_MAX};
 
 /// Parsed message.
 pub(crate) struct Message<'a> {
-    /// Empty if there are more than [`FIELDS_MAX`], or more than [`HEADER_BYTES_MAX`] octets. The message then has no
-    /// signatures, but its author is still checked.
+    /// Header fields. Empty if the header exceeds [`FIELDS_MAX`] fields or [`HEADER_BYTES_MAX`]
+    /// octets; the message is then treated as unsigned, but its author is still checked.
     pub(crate) fields: Vec<HeaderField<'a>>,
     pub(crate) body: &'a [u8],
     octets: &'a [u8],
 }
 
 impl<'a> Message<'a> {
-    /// Parses a message with `head` in front. If `head` ends with an empty line, `octets` are the body.
+    /// Parses a message with `head` prepended. If `head` ends with an empty line, `octets` is the
+    /// body.
     pub(crate) fn with_prepended_fields(head: &'a [u8], octets: &'a [u8]) -> Message<'a> {
         if head.ends_with(b"\r\n\r\n") {
             return Message {
@@ -56,7 +57,7 @@ impl<'a> Message<'a> {
         parse_header_fields(self.octets).filter(|field| field.has_name("From"))
     }
 
-    /// Fields with this name, from the top.
+    /// Fields with this name, in header order.
     pub(crate) fn fields_named<'m>(
         &'m self,
         name: &'m str,
@@ -64,8 +65,9 @@ impl<'a> Message<'a> {
         self.fields.iter().filter(move |field| field.has_name(name))
     }
 
-    /// Fields that a signature covers (RFC 6376 §5.4.2). Each repetition of a name takes the next field from the
-    /// bottom; one more than there are signs that there is no other.
+    /// Fields that a signature covers (RFC 6376 §5.4.2). Each repetition of a name selects the next
+    /// field from the bottom. Listing a name more often than it occurs (oversigning) asserts that
+    /// there is no further instance.
     pub(crate) fn signed_fields<'m>(
         &'m self,
         names: impl Iterator<Item = &'m str>,

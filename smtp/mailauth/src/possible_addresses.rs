@@ -1,5 +1,5 @@
-//! Finds addresses anywhere in a header field: in names, in comments, after other addresses. Mail programs differ in
-//! which they show as the author.
+//! Finds addresses anywhere in a header field: in display names, in comments and after other
+//! addresses. Mail clients differ in which one they display as the author.
 
 /// Text that looks like an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

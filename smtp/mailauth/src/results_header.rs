@@ -1,8 +1,8 @@
 //! `Authentication-Results` header field (RFC 8601).
 //!
-//! Mail programs and filters trust fields with this server's name. Those in incoming mail are forged, or from an
-//! earlier pass through this server, and [`MessageAuthenticator::without_forged_results`] removes them first (RFC 8601
-//! §5).
+//! Mail clients and filters trust fields that carry this server's name. In incoming mail, such
+//! fields are either forged or left from an earlier pass through this server, so
+//! [`MessageAuthenticator::without_forged_results`] removes them first (RFC 8601 §5).
 
 use std::fmt::Write;
 
@@ -16,14 +16,15 @@ use crate::{
 const NAME: &str = "Authentication-Results";
 
 impl MessageAuthenticator {
-    /// Header field with these results, with its line end.
+    /// Formats the header field for these results, including the trailing CRLF.
     pub fn results_header(&self, results: &AuthenticationResults) -> Vec<u8> {
         let mut field = FieldWriter::new(NAME);
         results.write_results(&mut field, self.host().as_str());
         (field.finish() + "\r\n").into_bytes()
     }
 
-    /// Message without fields that claim to be from this server; `None` if there are none, as in nearly all messages.
+    /// Returns the message with all fields removed that claim to be from this server, or `None` if
+    /// it has no such field (the usual case).
     pub fn without_forged_results(&self, octets: &[u8]) -> Option<Vec<u8>> {
         remove_fields(octets, |field| self.is_forged(field))
     }
@@ -149,8 +150,8 @@ pub fn remove_fields(octets: &[u8], is_out: impl Fn(&HeaderField<'_>) -> bool) -
     Some(kept)
 }
 
-/// True if the server's name comes before the first result. Comments, quotes and folding are ignored, as other programs
-/// may read past them: better to remove one field too many.
+/// True if the server's name appears before the first result. Comments, quotes and folding are
+/// ignored because other parsers may skip them: removing one field too many is the safer error.
 fn names_host(value: &[u8], host: &DnsName) -> bool {
     let mut depth = 0_usize;
     let mut name = String::new();

@@ -9,7 +9,7 @@ pub(crate) struct TagList<'a> {
     tags: Vec<(&'a str, Range<usize>)>,
 }
 
-/// Tags per list. Real lists have a dozen.
+/// Maximum number of tags per tag list. Real lists have a dozen.
 const TAGS_MAX: usize = 64;
 
 impl<'a> TagList<'a> {

@@ -20,7 +20,7 @@ impl<'a> TimedResolver<'a> {
         TimedResolver { dns, deadline }
     }
 
-    /// Copy with an earlier deadline.
+    /// Returns a copy of the resolver with an earlier deadline.
     pub(crate) fn with_time_limit(self, time: Duration) -> TimedResolver<'a> {
         let deadline = self.deadline.min(Instant::now() + time);
         TimedResolver { deadline, ..self }

@@ -7,21 +7,22 @@ use crate::limits;
 /// Service that a port provides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SmtpServiceKind {
-    /// Mail from other systems: SMTP on port 25 (RFC 5321).
+    /// Inbound mail from remote hosts: SMTP on port 25 (RFC 5321).
     Mx,
     /// Mail from users: submission on ports 587 and 465 (RFC 6409).
     Submission,
-    /// Mail from a local mail system: LMTP (RFC 2033), with one reply for each recipient.
+    /// Mail from a local MTA: LMTP (RFC 2033), with one reply per recipient.
     Lmtp,
 }
 
 /// Treatment of a message with a bare CR or LF, which RFC 5321 §2.3.8 forbids.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BareNewlinePolicy {
-    /// Reads the message to its end and refuses it with 550 5.6.11.
+    /// Reads the entire message, then rejects it with 550 5.6.11.
     #[default]
     Refuse,
-    /// Replaces each by `<CR><LF>`. It still neither ends the message nor starts a line that a dot could end.
+    /// Replaces each bare CR or LF with `<CR><LF>`. The replacement never counts as part of the
+    /// end-of-data sequence.
     Normalise,
 }
 
@@ -32,15 +33,15 @@ pub struct SmtpSessionConfig {
     pub service: SmtpServiceKind,
     /// Host name in the greeting (RFC 5321 §4.2).
     pub hostname: Domain,
-    /// The largest message in octets (RFC 1870).
+    /// Maximum message size in octets (RFC 1870).
     pub size_max: u64,
-    /// Recipients of one message (RFC 9422 RCPTMAX).
+    /// Maximum number of recipients per message (RFC 9422 RCPTMAX).
     pub rcpt_max: u32,
-    /// Messages on one connection (RFC 9422 MAILMAX).
+    /// Maximum number of messages per connection (RFC 9422 MAILMAX).
     pub mail_max: u32,
     /// Offers STARTTLS on connections without TLS (RFC 3207).
     pub starttls: bool,
-    /// Refuses MAIL before AUTH (RFC 6409 §4.3).
+    /// Rejects MAIL before AUTH (RFC 6409 §4.3).
     pub auth_required: bool,
     /// SASL mechanisms under TLS, in order of preference. Empty: AUTH is not offered.
     pub mechanisms_tls: Vec<String>,
@@ -52,7 +53,7 @@ pub struct SmtpSessionConfig {
     pub require_tls: bool,
     /// Treatment of a bare CR or LF in a message.
     pub bare_newlines: BareNewlinePolicy,
-    /// Accepts MAIL without HELO, and its parameters without EHLO, as the site's devices send them.
+    /// Accepts MAIL without HELO, and MAIL parameters without EHLO, for the site's own devices.
     pub hello_optional: bool,
 }
 

@@ -1,12 +1,14 @@
-//! Tests as conversations.
+//! Test harness that runs scripted SMTP conversations.
 //!
-//! A script has lines `C: …` (the client says this and `<CR><LF>`), `c: …` (the client says this alone, with `\r`, `\n`
-//! and `\0` as escapes) and `S: …` (the server answers just this line; a closing `*` stands for any rest). Each
-//! script runs several times, its bytes cut in pieces of every size, and must go the same way.
+//! A script consists of lines `C: …` (the client sends this text and `<CR><LF>`), `c: …` (the
+//! client sends only this text, with `\r`, `\n` and `\0` as escapes) and `S: …` (the server replies
+//! with exactly this line; a trailing `*` matches any suffix). Each script runs several times with
+//! the input split into chunks of different sizes, and must give the same result each time.
 //!
-//! The driver here accepts everything, except: the sender `banned@` and the recipient `unknown@` are refused with
-//! 550, the recipient `later@` with 451, data for a recipient `nodata@` with 451, a hello of `bad.test` with 550. PLAIN
-//! succeeds with the password `secret`, LOGIN asks twice.
+//! The test driver accepts everything, with these exceptions: the sender `banned@`, the recipient
+//! `unknown@` and the HELO name `bad.test` get 550; the recipient `later@` and data for the
+//! recipient `nodata@` get 451. PLAIN succeeds with the password `secret`, and LOGIN sends two
+//! challenges.
 
 use std::sync::Arc;
 
@@ -170,7 +172,8 @@ impl Driver {
     }
 }
 
-/// Runs the conversation several times with pieces of different sizes. Returns the driver of the last run.
+/// Runs the conversation several times with different input chunk sizes. Returns the driver of the
+/// last run.
 pub(crate) fn converse(config: &SmtpSessionConfig, script: &str) -> Driver {
     converse_from(config, false, script)
 }
@@ -229,7 +232,10 @@ fn hold(driver: &mut Driver, script: &str, size: usize) {
     said.chunks(size.max(1))
         .for_each(|piece| driver.feed(piece));
     let rest = String::from_utf8_lossy(&driver.output);
-    assert!(rest.is_empty(), "the server said more: {rest}\nin {script}");
+    assert!(
+        rest.is_empty(),
+        "unexpected server output: {rest}\nin {script}"
+    );
 }
 
 fn expect(driver: &mut Driver, expected: &str, script: &str) {

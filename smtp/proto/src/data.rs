@@ -1,43 +1,45 @@
-//! Decoder of a message's text: finds its end, removes stuffed dots, checks line ends (RFC 5321 §4.5.2, §2.3.8).
+//! Decoder for message data: finds the end of data, undoes dot-stuffing and checks line endings
+//! (RFC 5321 §4.5.2, §2.3.8).
 //!
-//! It works on pieces of any size and copies nothing: text is returned as slices of the input where possible. A CR or a
-//! leading dot at the end of a piece is kept as a state, not in a buffer. The cost is linear: each byte is looked at
-//! once, most of them by `memchr`.
+//! The decoder accepts chunks of any size and is zero-copy: it returns slices of the input where
+//! possible. A CR or a leading dot at the end of a chunk is recorded in the state, not buffered.
+//! The cost is linear: each byte is examined once, mostly by `memchr`.
 //!
-//! Only `<CR><LF>.<CR><LF>` ends the text. A bare CR or LF does not start a line, so a dot behind it is neither removed
-//! nor ends the text: what another server would read as the end stays inside.
+//! Only `<CR><LF>.<CR><LF>` ends the data. A bare CR or LF does not start a line, so a dot after it
+//! is neither removed nor treated as the end of data: a sequence that another server might read as
+//! the end stays part of the message.
 
 use memchr::memchr2;
 
 use crate::config::BareNewlinePolicy;
 
-/// Position before the next byte.
+/// Decoder state before the next byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DecoderState {
-    /// At the start of the text, or behind `<CR><LF>`.
+    /// At the start of the data, or after `<CR><LF>`.
     LineStart,
-    /// Behind any other byte.
+    /// After any other byte.
     Text,
-    /// Behind a CR that is held back.
+    /// After a CR that has not been emitted yet.
     Cr,
-    /// Behind a dot at the start of a line, held back.
+    /// After a leading dot that has not been emitted yet.
     Dot,
-    /// Behind a dot at the start of a line and a CR, held back.
+    /// After a leading dot and a CR, neither emitted yet.
     DotCr,
 }
 
 /// Result of decoding part of the input.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum DecodedPart<'a> {
-    /// Text of the message.
+    /// Message data.
     Text(&'a [u8]),
-    /// A bare CR or LF that the policy refuses.
+    /// A bare CR or LF that the policy rejects.
     BareNewline,
-    /// The end of the text.
+    /// End of data.
     End,
 }
 
-/// Streaming decoder for the text of one message.
+/// Streaming decoder for the data of one message.
 #[derive(Debug)]
 pub(crate) struct BodyDecoder {
     state: DecoderState,
@@ -47,7 +49,7 @@ pub(crate) struct BodyDecoder {
 }
 
 impl BodyDecoder {
-    /// Decoder for the text after DATA.
+    /// Creates a decoder for DATA.
     pub(crate) fn for_data(policy: BareNewlinePolicy) -> BodyDecoder {
         BodyDecoder {
             state: DecoderState::LineStart,
@@ -56,7 +58,7 @@ impl BodyDecoder {
         }
     }
 
-    /// Decoder for the octets of BDAT without BINARYMIME: only line ends are checked.
+    /// Creates a decoder for BDAT without BINARYMIME, which only checks line endings.
     pub(crate) fn for_bdat(policy: BareNewlinePolicy) -> BodyDecoder {
         BodyDecoder {
             state: DecoderState::LineStart,
@@ -82,12 +84,12 @@ impl BodyDecoder {
         (taken, None)
     }
 
-    /// Ends BDAT's last chunk: a CR that was held back was a bare one.
+    /// Finishes the last BDAT chunk. A pending CR is then known to be bare.
     pub(crate) fn finish(&mut self) -> Option<DecodedPart<'static>> {
         (self.state == DecoderState::Cr).then(|| self.bare())
     }
 
-    /// Decodes one byte at the start of a line or behind bytes that were held back.
+    /// Decodes one byte at the start of a line or after pending bytes.
     fn resolve<'a>(&mut self, byte: u8) -> (usize, Option<DecodedPart<'a>>) {
         match (self.state, byte) {
             (DecoderState::LineStart, b'.') if self.dots => self.hold(DecoderState::Dot),
@@ -110,7 +112,7 @@ impl BodyDecoder {
                 self.state = DecoderState::LineStart;
                 (1, Some(DecodedPart::End))
             }
-            // The byte itself comes next: it may be a CR, too.
+            // Do not consume the byte yet: it may be another CR.
             (DecoderState::Cr | DecoderState::DotCr, _) => (0, Some(self.bare())),
         }
     }
@@ -129,7 +131,7 @@ impl BodyDecoder {
         }
     }
 
-    /// Finds the longest stretch of text that needs no change.
+    /// Finds the longest run of data that needs no change.
     fn scan<'a>(&mut self, input: &'a [u8]) -> (usize, Option<DecodedPart<'a>>) {
         let text = |end: usize| (end, (end > 0).then(|| DecodedPart::Text(&input[..end])));
         let mut at = 0;
@@ -151,7 +153,8 @@ impl BodyDecoder {
                     self.state = DecoderState::LineStart;
                     return text(after);
                 }
-                // A CR at the end of the input or before another byte: the next byte decides.
+                // A CR at the end of the input, or not followed by LF: the next byte determines how
+                // it is handled.
                 _ => {
                     self.state = DecoderState::Cr;
                     return (newline + 1, text(newline).1);

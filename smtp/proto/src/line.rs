@@ -1,7 +1,7 @@
-//! Reader for command lines from bytes in pieces of any size.
+//! Assembles command lines from input chunks of any size.
 //!
-//! Only `<CR><LF>` ends a line. A bare LF is answered at once, as the client waits for a reply, but the bytes up to the
-//! next `<CR><LF>` are never read as a command.
+//! Only `<CR><LF>` ends a line. A bare LF gets an immediate error reply, because the client is
+//! waiting for one, but the bytes up to the next `<CR><LF>` are never parsed as a command.
 
 use std::borrow::Cow;
 
@@ -14,11 +14,11 @@ use crate::limits;
 pub(crate) enum ReceivedLine {
     /// Line without its `<CR><LF>`: printable, without control characters and bare CR or LF. It may contain UTF-8.
     Whole(String),
-    /// Line, or part of one, that is refused.
+    /// A rejected line or partial line.
     Bad(LineError),
 }
 
-/// Reason why a line is refused.
+/// Reason why a line is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LineError {
     /// A LF without a CR before it.
@@ -29,7 +29,7 @@ pub(crate) enum LineError {
     NotUtf8,
     /// Line longer than its command allows.
     TooLong,
-    /// Line longer than [`limits::LINE_DISCARD_MAX`] without an end.
+    /// Unterminated line longer than [`limits::LINE_DISCARD_MAX`].
     Unterminated,
 }
 
@@ -63,7 +63,7 @@ impl LineReader {
         (taken, Some(line))
     }
 
-    /// Number of bytes in memory.
+    /// Number of buffered bytes.
     #[cfg(test)]
     pub(crate) fn held(&self) -> usize {
         self.held.len()
@@ -112,7 +112,8 @@ impl LineReader {
         }
         let text = match std::str::from_utf8(line) {
             Ok(text) => Cow::Borrowed(text),
-            // A PC's name comes in the charset of its system, and nothing depends on it.
+            // Desktop machines send the HELO name in their system charset, and nothing depends on
+            // the name.
             Err(_) if is_hello(line) => String::from_utf8_lossy(line),
             Err(_) => return ReceivedLine::Bad(LineError::NotUtf8),
         };
@@ -126,7 +127,7 @@ fn is_hello(line: &[u8]) -> bool {
     matches!(verb.as_slice(), b"EHLO " | b"HELO " | b"LHLO ")
 }
 
-/// Limit of a line with its `<CR><LF>`.
+/// Maximum length of this line, including `<CR><LF>`.
 fn line_max(line: &[u8], auth: bool) -> usize {
     let verb = line.get(..4).unwrap_or_default();
     if auth || verb.eq_ignore_ascii_case(b"AUTH") {

@@ -18,45 +18,45 @@ macro_rules! reply_codes {
 reply_codes! {
     /// Help.
     Help214 = 214,
-    /// The greeting, and the answer to STARTTLS.
+    /// The greeting, and the reply to STARTTLS.
     Ready220 = 220,
-    /// The answer to QUIT.
+    /// The reply to QUIT.
     Closing221 = 221,
-    /// RFC 4954 §6.
+    /// Authentication succeeded (RFC 4954 §6).
     AuthSucceeded235 = 235,
-    /// Done.
+    /// Requested action completed.
     Ok250 = 250,
     /// Reply to VRFY that does not reveal whether the address exists.
     CannotVerify252 = 252,
     /// Next step of a SASL exchange (RFC 4954 §4).
     AuthContinue334 = 334,
-    /// Start of the message's text.
+    /// Start mail input.
     StartMail354 = 354,
     /// The server closes the connection.
     ServiceNotAvailable421 = 421,
     /// RFC 4954 §6, X.7.12: a password transition is needed.
     PasswordTransition432 = 432,
-    /// The mailbox is busy or blocked for now.
+    /// The mailbox is busy or temporarily blocked.
     MailboxBusy450 = 450,
-    /// Local fault: try again later.
+    /// Local error in processing: try again later.
     LocalError451 = 451,
-    /// No room, or too many recipients.
+    /// Insufficient storage, or too many recipients.
     InsufficientStorage452 = 452,
-    /// RFC 4954 §6: authentication could not be checked now.
+    /// RFC 4954 §6: temporary authentication failure.
     TemporaryAuthFailure454 = 454,
-    /// Parameters cannot be honoured now.
+    /// The server is temporarily unable to accommodate the parameters.
     CannotAccommodate455 = 455,
     /// Unknown or malformed command.
     SyntaxError500 = 500,
     /// Malformed parameters.
     ParameterError501 = 501,
-    /// A known command that is not offered.
+    /// Command not implemented.
     NotImplemented502 = 502,
-    /// A command in the wrong order.
+    /// Bad sequence of commands.
     BadSequence503 = 503,
-    /// A parameter or mechanism that is not offered.
+    /// Parameter or mechanism not implemented.
     ParameterNotImplemented504 = 504,
-    /// This host accepts no mail, or refuses this client permanently (RFC 7504).
+    /// This host does not accept mail, or rejects this client permanently (RFC 7504).
     NoMail521 = 521,
     /// RFC 4954 §6: authentication is required.
     AuthRequired530 = 530,
@@ -64,11 +64,11 @@ reply_codes! {
     AuthFailed535 = 535,
     /// RFC 4954 §6: the mechanism needs encryption.
     EncryptionRequired538 = 538,
-    /// No such mailbox, or refused by policy.
+    /// No such mailbox, or rejected by policy.
     MailboxUnavailable550 = 550,
-    /// The user's mailbox is on another system.
+    /// The user is not local.
     UserNotLocal551 = 551,
-    /// Too large, or permanently beyond the mailbox's quota.
+    /// The message is too large, or can never fit in the mailbox's quota.
     ExceededStorage552 = 552,
     /// The address is not allowed.
     MailboxNameNotAllowed553 = 553,
@@ -128,29 +128,29 @@ enhanced_codes! {
     BAD_SENDER_SYNTAX = 1 . 7;
     /// X.1.8: the sender's domain cannot exist.
     BAD_SENDER_SYSTEM = 1 . 8;
-    /// X.2.1: the mailbox takes no mail.
+    /// X.2.1: the mailbox is disabled and does not accept mail.
     MAILBOX_DISABLED = 2 . 1;
     /// X.2.2: the mailbox is full.
     MAILBOX_FULL = 2 . 2;
     /// X.2.4: the mailing list cannot be expanded.
     MAILING_LIST_EXPANSION = 2 . 4;
-    /// X.3.0: something about the system.
+    /// X.3.0: other mail system status.
     SYSTEM = 3 . 0;
-    /// X.3.0: other system status.
+    /// X.3.1: the mail system is full.
     SYSTEM_FULL = 3 . 1;
-    /// X.3.2: the system takes no mail now.
+    /// X.3.2: the system is not accepting messages.
     SYSTEM_SHUTTING_DOWN = 3 . 2;
-    /// X.3.2: the system accepts no mail now.
+    /// X.3.4: the message is too big for the system.
     MESSAGE_TOO_BIG = 3 . 4;
     /// X.4.2: the connection is bad, for example too slow.
     BAD_CONNECTION = 4 . 2;
-    /// X.4.2: bad connection, for example a slow one.
+    /// X.4.6: routing loop detected.
     ROUTING_LOOP = 4 . 6;
-    /// X.4.6: routing loop.
-    PROTOCOL = 5 . 0;
     /// X.5.0: other protocol status.
+    PROTOCOL = 5 . 0;
+    /// X.5.1: the command is invalid or out of sequence.
     INVALID_COMMAND = 5 . 1;
-    /// X.5.1: invalid command, or not valid now.
+    /// X.5.2: syntax error.
     SYNTAX = 5 . 2;
     /// X.5.3: too many recipients.
     TOO_MANY_RECIPIENTS = 5 . 3;
@@ -181,7 +181,8 @@ pub struct SmtpReply {
     pub code: ReplyCode,
     /// Enhanced status code. `None` where RFC 2034 §4 excludes it: greeting, HELO and EHLO, and 3yz.
     pub enhanced: Option<EnhancedCode>,
-    /// Text for people. Line feeds separate lines; characters that are not printable ASCII are sent as `?`.
+    /// Human-readable text. Line feeds separate lines; characters other than printable ASCII are
+    /// sent as `?`.
     pub text: Cow<'static, str>,
 }
 

@@ -1,9 +1,9 @@
-//! Comparison with a second parser (`smtp-proto`, that of Stalwart): generated commands must have the same meaning for
-//! both.
+//! Differential tests against Stalwart's `smtp-proto`: both parsers must interpret generated
+//! commands in the same way.
 //!
-//! The second parser refuses addresses without a domain, and address types other than `rfc822` in ORCPT (RFC 3461 §4.2),
-//! and accepts domains with characters that RFC 5321 §4.1.2 excludes. So only commands that both accept are compared if
-//! they are not valid.
+//! `smtp-proto` rejects addresses without a domain and ORCPT address types other than `rfc822`
+//! (RFC 3461 §4.2), and accepts domains with characters that RFC 5321 §4.1.2 excludes. Invalid
+//! commands are therefore compared only if both parsers accept them.
 
 use proptest::{
     prelude::*,
@@ -16,7 +16,7 @@ use crate::{
     command::{self, ClientCommand},
 };
 
-/// Runs a test with the same inputs each time.
+/// Runs a property test with deterministic inputs.
 fn run(cases: u32, lines: impl Strategy<Value = String>, test: impl Fn(&str)) {
     let config = Config {
         cases,
@@ -33,7 +33,7 @@ fn run(cases: u32, lines: impl Strategy<Value = String>, test: impl Fn(&str)) {
     }
 }
 
-/// Meaning of a command for our parser, or `None` if it is refused.
+/// Our parser's interpretation of a command, or `None` if it rejects the command.
 fn ours(line: &str) -> Option<String> {
     Some(match command::parse(line).ok()? {
         ClientCommand::Hello(verb, name) => format!("{verb:?} {}", name.as_str()).to_lowercase(),
@@ -89,7 +89,7 @@ fn ours(line: &str) -> Option<String> {
     })
 }
 
-/// Meaning of a command for the second parser, or `None` if it is refused.
+/// The second parser's interpretation of a command, or `None` if it rejects the command.
 fn theirs(line: &str) -> Option<String> {
     use smtp_proto as theirs;
     let line = format!("{line}\r\n");
@@ -149,7 +149,7 @@ fn theirs(line: &str) -> Option<String> {
     })
 }
 
-/// Keyword in capitals or not.
+/// Generates a keyword in varying case.
 fn keyword(word: &'static str) -> impl Strategy<Value = String> {
     any::<bool>().prop_map(move |lower| match lower {
         true => word.to_lowercase(),
@@ -255,11 +255,26 @@ fn damaged() -> impl Strategy<Value = String> {
 fn damaged_commands_have_the_same_meaning_if_both_accept_them() {
     run(6000, damaged(), |line| {
         if let (Some(ours), Some(theirs)) = (ours(line), theirs(line)) {
-            // RFC 5321 §4.1.4: a wrong name is no reason to refuse mail. We replace what must not get into a header.
+            // RFC 5321 §4.1.4: an invalid HELO name is no reason to reject mail. Our parser
+            // replaces characters that are unsafe in a header.
             let mut greetings = ["ehlo ", "helo ", "lhlo "].into_iter();
             if !greetings.any(|greeting| ours.starts_with(greeting)) {
                 assert_eq!(ours, theirs, "{line:?}");
             }
         }
     });
+}
+
+/// Checks the reasons that docs/design/code.md gives for our own reply parser. Replace that parser
+/// once none of them applies.
+#[test]
+fn smtp_proto_loses_details_of_replies() {
+    let parse = |reply: &str| {
+        let mut receiver = smtp_proto::response::parser::ResponseReceiver::default();
+        receiver.parse(&mut reply.as_bytes().iter())
+    };
+    assert_eq!(parse("550 5.7.708 denied\r\n").unwrap().esc, [5, 7, 255]);
+    assert_eq!(parse("250-fine\r\n550 no\r\n").unwrap().code, 250);
+    let long = format!("550-{}\r\n", "x".repeat(500)).repeat(10) + "550 no\r\n";
+    assert!(parse(&long).is_err());
 }

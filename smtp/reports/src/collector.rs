@@ -1,5 +1,5 @@
-//! Counts DMARC results on one front end, and writes them to the table. TLS results are counted by the sender of the
-//! mail.
+//! Counts DMARC results on one front end and writes them to the shared table. TLS results are
+//! counted by the outbound SMTP transport.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -27,7 +27,7 @@ use crate::{
     },
 };
 
-/// Change of the table.
+/// Update to the shared table.
 type TableChange = (SharedTableId, Vec<u8>, SharedTableOp);
 
 /// Collects DMARC results for the reports. Clones share their counts, which [`DmarcResultCollector::run`] writes to the
@@ -37,10 +37,10 @@ pub struct DmarcResultCollector(Arc<CollectorState>);
 
 struct CollectorState {
     shared: Arc<dyn SharedTables>,
-    /// Random ID of this process in the keys of its pages.
+    /// Random ID that identifies this process in the keys of the DMARC counts that it writes.
     writer: u64,
     pending: Mutex<PendingCounts>,
-    /// Notified when much has been counted.
+    /// Notified when the counts are large enough for an early flush.
     flush_needed: Notify,
     /// Changes not written yet, the oldest first.
     unwritten: tokio::sync::Mutex<VecDeque<TableChange>>,
@@ -52,7 +52,7 @@ struct PendingCounts {
     /// Approximate size of all rows.
     bytes: usize,
     next_number: u32,
-    /// Messages not counted for lack of space since the last flush.
+    /// Number of messages skipped since the last flush because the collector was full.
     left_out: u64,
 }
 
@@ -68,8 +68,8 @@ impl DmarcResultCollector {
         }))
     }
 
-    /// Counts a message with its DMARC result and treatment. `reason` says why the treatment differs from the domain's
-    /// policy.
+    /// Counts a message with its DMARC result and disposition. `reason` explains why the
+    /// disposition differs from the domain's policy.
     pub fn add_message(
         &self,
         verdict: &AuthenticationResults,
@@ -102,7 +102,8 @@ impl DmarcResultCollector {
         }
     }
 
-    /// Writes the counts every few minutes, or earlier if there are many, until `stopped`, and then once more.
+    /// Flushes the counts every few minutes, or sooner if they grow large. Flushes once more when
+    /// `stopped` completes.
     pub async fn run(&self, stopped: impl Future<Output = ()>) {
         tokio::pin!(stopped);
         loop {
@@ -112,7 +113,7 @@ impl DmarcResultCollector {
                 () = self.0.flush_needed.notified() => false,
             };
             if let Err(error) = self.flush(Timestamp::now()).await {
-                debug!(%error, "cannot store counts for reports yet");
+                debug!(%error, "cannot store report counters, will retry");
             }
             if stop {
                 return;
@@ -120,7 +121,7 @@ impl DmarcResultCollector {
         }
     }
 
-    /// Writes the counts.
+    /// Flushes the collected DMARC counts to the shared table.
     ///
     /// # Errors
     /// Fails if the store cannot be reached. The next call tries again.
@@ -138,7 +139,7 @@ impl DmarcResultCollector {
         if excess > 0 {
             warn!(
                 excess,
-                "the store was unreachable for long: old counts for reports are dropped"
+                "dropping old report counters: the store has been unreachable for too long"
             );
         }
         while !waiting.is_empty() {
@@ -149,8 +150,8 @@ impl DmarcResultCollector {
         Ok(())
     }
 
-    /// Takes the counts since the last call as changes of the table: a page per domain, and the entry that a report is
-    /// due.
+    /// Drains the DMARC counts into table updates: for each domain, a page (one batch of counts)
+    /// and an entry that marks its report as due.
     fn take_pages(&self, now: Timestamp) -> Vec<TableChange> {
         let counted = {
             let mut counted = self.0.pending.lock();
@@ -165,7 +166,7 @@ impl DmarcResultCollector {
             let left_out = counted.left_out;
             warn!(
                 left_out,
-                "too many messages to count for reports: some are left out"
+                "too many messages to count: DMARC reports will be incomplete"
             );
         }
         let expires = Some(now.saturating_add(RETENTION));
@@ -174,7 +175,8 @@ impl DmarcResultCollector {
             let page = subject.page_key(self.0.writer, counted.next_number);
             let value = counts.encode();
             changes.push((REPORTS, page, SharedTableOp::Put { value, expires }));
-            // Written after the page, so that whoever finds it finds the page. An existing entry is left unchanged.
+            // Written after the page, so that a reader who sees the entry also sees the page. An
+            // existing entry is left unchanged.
             let free = SharedTableOp::CompareAndPut {
                 expected: None,
                 value: ReportLease::Free.encode(),
@@ -197,7 +199,7 @@ fn size((_, key, op): &TableChange) -> usize {
     key.len() + value
 }
 
-/// First changes that fit one command, at least one.
+/// Returns the leading changes that fit in one command, and always at least one.
 fn next_batch(waiting: &VecDeque<TableChange>) -> Vec<TableChange> {
     let mut bytes = 0;
     let fits = |change: &&TableChange| {

@@ -16,12 +16,12 @@ impl UtcDay {
         UtcDay(u32::try_from(at.as_secs().div_euclid(SECONDS)).unwrap_or(0))
     }
 
-    /// First second, since 1970.
+    /// First second of the day, as a Unix time.
     pub(crate) fn start(self) -> u64 {
         u64::from(self.0) * SECONDS.unsigned_abs()
     }
 
-    /// Last second, since 1970.
+    /// Last second of the day, as a Unix time.
     pub(crate) fn last_second(self) -> u64 {
         self.start() + SECONDS.unsigned_abs() - 1
     }

@@ -8,5 +8,5 @@ use flate2::{Compression, write::GzEncoder};
 pub(crate) fn compress(out: Vec<u8>, octets: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(out, Compression::default());
     let compressed = encoder.write_all(octets).and_then(|()| encoder.finish());
-    compressed.expect("a vector takes all that is written")
+    compressed.expect("writing to a Vec cannot fail")
 }

@@ -1,4 +1,4 @@
-//! Layout of counts and due reports in [`tables::REPORTS`](mailrook_store_api::tables::REPORTS). Numbers are
+//! Layout of counts and due reports in [`table_ids::REPORTS`](mailrook_store_api::table_ids::REPORTS). Numbers are
 //! big-endian.
 //!
 //! | key | value |
@@ -7,18 +7,17 @@
 //! | `p`, day (4), domain, 0, writer (8), number (4) | *page*: DMARC results of a domain, counted by one front end over some minutes |
 //! | `t` … | TLS results, as described in [`storage`] |
 //!
-//! The topic is `d` for DMARC and `t` for TLS. The entry of a DMARC report is written with the first page, that of a
-//! TLS report when a front end takes it. Pages are written once, under a unique key, so that a repeated write counts
-//! once. Values start with their version. Pages are JSON, to which later versions can add fields; long ones are
-//! compressed, and have a version of their own.
+//! The topic is `d` for DMARC and `t` for TLS. A DMARC report's entry is written with its first
+//! page; a TLS report's entry is written when a front end claims the report. Each page is written
+//! under a unique key, so retries are idempotent. Values start with a version number. Pages are
+//! JSON, so later versions can add fields; large pages are compressed and use a separate version
+//! number.
 
 use std::{cmp::Reverse, io::Read};
 
 use flate2::read::GzDecoder;
-use mailrook_dns::{
-    DnsName,
-    tlsrpt::storage::{self, TlsResultsKey},
-};
+use mailrook_dns::DnsName;
+use mailrook_routing::tlsrpt::storage::{self, TlsResultsKey};
 use mailrook_types::Timestamp;
 
 use crate::{
@@ -31,13 +30,13 @@ use crate::{
 /// Kind of report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum ReportTopic {
-    /// DMARC results of mail with the domain as author.
+    /// DMARC results for mail that has the domain in `From`.
     Dmarc,
-    /// Results of TLS with the domain's hosts.
+    /// TLS results for connections to the domain's MX hosts.
     Tls,
 }
 
-/// Report that is due: one domain on one day.
+/// Aggregate report that is due for one domain and one day.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct DueReport {
     pub(crate) topic: ReportTopic,
@@ -45,24 +44,25 @@ pub(crate) struct DueReport {
     pub(crate) domain: DnsName,
 }
 
-/// Lease of a due report.
+/// Lease that a front end holds while it sends a due report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReportLease {
     /// No front end is working on the report.
     Free,
-    /// A sender is working on the report until this time.
+    /// A front end is working on the report until this time.
     Held { by: u64, until: Timestamp },
 }
 
 const VERSION: u8 = 1;
 
-/// Version of a page with compressed JSON.
+/// Format version of stored DMARC counts that are compressed JSON.
 const VERSION_COMPRESSED: u8 = 2;
 
-/// Largest page that is not compressed: some ten rows.
+/// Maximum size of a page of DMARC counts that is stored uncompressed: about ten rows.
 const UNCOMPRESSED_BYTES_MAX: usize = 4 << 10;
 
-/// Largest page after decompression. Real ones have a fraction of it, however long their names are.
+/// Maximum size of a page of DMARC counts after decompression. Valid pages are a fraction of this
+/// size, even with very long names.
 const UNPACKED_BYTES_MAX: u64 = 2 << 20;
 
 impl ReportTopic {
@@ -86,14 +86,16 @@ impl DueReport {
         key
     }
 
-    /// ID of the report, equal on all front ends and versions. The queue recognises repetitions by it.
+    /// Report ID, identical across front ends and versions. The queue uses it to deduplicate
+    /// reports.
     pub(crate) fn id(&self) -> String {
         let (topic, day) = (char::from(self.topic.key_letter()), self.day.0);
         let domain = blake3::hash(self.domain.as_str().as_bytes()).to_hex();
         format!("{topic}{day}.{}", &domain[..16])
     }
 
-    /// ID for recipients: letters and digits only, as required in file names (RFC 9990 §3.5, RFC 8460 §5.1).
+    /// Report ID as shown to recipients: letters and digits only, as required in file names
+    /// (RFC 9990 §3.5, RFC 8460 §5.1).
     pub(crate) fn public_id(&self) -> String {
         self.id().replace('.', "")
     }
@@ -105,7 +107,7 @@ impl DueReport {
         key
     }
 
-    /// Common prefix of the keys of a slot's reports.
+    /// Common key prefix of the reports that are sent in one time slot.
     pub(crate) fn slot_prefix(topic: ReportTopic, day: UtcDay, slot: u8) -> Vec<u8> {
         let mut key = DueReport::day_prefix(topic, day);
         key.push(slot);
@@ -145,7 +147,7 @@ impl DueReport {
         }
     }
 
-    /// Key of a page.
+    /// Table key of one page of the report's DMARC counts.
     pub(crate) fn page_key(&self, writer: u64, number: u32) -> Vec<u8> {
         let mut key = self.counts_prefix();
         key.extend_from_slice(&writer.to_be_bytes());
@@ -154,7 +156,7 @@ impl DueReport {
     }
 }
 
-/// Time slot of a bucket of TLS results.
+/// Time slot in which the reports for a bucket of TLS results are sent.
 pub(crate) fn slot_of_bucket(bucket: u8) -> u8 {
     bucket % SLOT_COUNT
 }
@@ -190,11 +192,12 @@ impl ReportLease {
 }
 
 impl DmarcCounts {
-    /// Encodes a page. Leaves out the rarest rows if it is too large.
+    /// Encodes DMARC counts for storage, dropping the least frequent rows if they are too large.
     pub(crate) fn encode(mut self) -> Vec<u8> {
         self.rows.sort_by_key(|(_, count)| Reverse(*count));
         loop {
-            let json = serde_json::to_vec(&self).expect("counts are texts and numbers");
+            let json =
+                serde_json::to_vec(&self).expect("counters contain only strings and numbers");
             let page = match json.len() {
                 ..=UNCOMPRESSED_BYTES_MAX => [&[VERSION], &json[..]].concat(),
                 _ => compress(vec![VERSION_COMPRESSED], &json),
@@ -206,7 +209,7 @@ impl DmarcCounts {
         }
     }
 
-    /// Decodes a page; `None` if it is damaged or from a later version.
+    /// Decodes stored DMARC counts; `None` if they are damaged or from a later version.
     pub(crate) fn decode(value: &[u8]) -> Option<DmarcCounts> {
         let (version, rest) = value.split_first()?;
         match *version {

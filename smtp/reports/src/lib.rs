@@ -1,19 +1,22 @@
-//! Aggregate reports to other domains: DMARC results of mail with them as author (RFC 9990), and results of TLS with
-//! their hosts (RFC 8460). Each domain gets one report per day from the whole cluster.
+//! Aggregate reports to remote domains: DMARC results for mail that has the domain in `From`
+//! (RFC 9990), and TLS results for its MX hosts (RFC 8460). Each domain gets one report per day
+//! from the entire cluster.
 //!
 //! - [`DmarcResultCollector`] counts on each front end, and writes the counts to the cluster-wide table every few
 //!   minutes. `layout` describes the table.
-//! - [`AggregateReportSender`] runs on each front end, too. After the end of a day, one of them takes a domain, merges
-//!   all counts, and queues the report.
-//! - `dmarc` and `tls` know the reports' formats and recipients, and `mail` sends them.
+//! - [`AggregateReportSender`] also runs on each front end. After the day ends, one front end
+//!   claims a domain, merges all counts, and queues the report.
+//! - `dmarc` and `tls` implement the report formats and find the recipients; `mail` sends the
+//!   reports.
 //!
-//! **Once.** A lease keeps front ends from working on the same domain. It only saves work: the queue accepts a report
-//! once per key, which consists of topic, day, domain and recipient. So whoever takes over from a crashed front end
-//! sends nothing twice.
+//! **Deduplication.** A lease keeps two front ends from working on the same domain, but only as an
+//! optimization: the queue accepts one report per key, which consists of the topic, day, domain and
+//! recipient. A front end that takes over after a crash therefore sends no duplicates.
 //!
-//! Counts that a front end has not written yet are lost with it: some minutes of a day.
+//! If a front end crashes, the counts that it has not flushed yet are lost: a few minutes' worth.
 //!
-//! *Architecture Invariant:* this crate judges no mail and makes no SMTP connection. Its callers supply the time.
+//! *Architecture Invariant:* this crate does not evaluate mail or open SMTP connections. Its
+//! callers supply the time.
 
 mod collector;
 mod day;

@@ -1,9 +1,7 @@
-//! Mail with a report as attachment.
+//! Messages that carry a report as an attachment.
 
-use std::fmt::Write;
-
-use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use mail_builder::{headers::raw::Raw, mime::MimePart};
 use mailrook_store_api::{
     MailQueue, OutgoingMessage, PreparedMessage, StoreError, StoreFuture,
     shard::{
@@ -15,10 +13,7 @@ use mailrook_types::{Address, Domain, ReversePath, Timestamp};
 
 use crate::settings::ReportSettings;
 
-/// Length of a Base64 line (RFC 2045 §6.8).
-const BASE64_LINE_LENGTH: usize = 76;
-
-/// Signs the mails.
+/// Signs report messages with DKIM.
 pub trait ReportSigner: Send + Sync + 'static {
     /// Returns the `DKIM-Signature` fields of a message, each with its line end; empty if the domain has no key.
     fn signature_fields<'a>(
@@ -28,17 +23,17 @@ pub trait ReportSigner: Send + Sync + 'static {
     ) -> StoreFuture<'a, Vec<u8>>;
 }
 
-/// Mail with a report, for any recipient.
+/// Report message, independent of its recipient.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReportMail {
-    /// ID of the report, equal if it is written again.
+    /// Report ID, unchanged if the report is regenerated.
     pub(crate) id: String,
     pub(crate) subject: String,
-    /// Further header fields with their line ends.
+    /// Additional header fields, including line endings.
     pub(crate) header_fields: String,
     /// `multipart/mixed`, or a more specific type.
     pub(crate) multipart_type: &'static str,
-    /// Text for people.
+    /// Human-readable text.
     pub(crate) text: String,
     pub(crate) file: ReportAttachment,
 }
@@ -53,35 +48,36 @@ pub(crate) struct ReportAttachment {
 
 impl ReportMail {
     /// Writes the whole message.
-    fn render(&self, settings: &ReportSettings, to: &Address, now: Timestamp) -> String {
+    fn render(&self, settings: &ReportSettings, to: &Address, now: Timestamp) -> Vec<u8> {
         let (id, hostname, sender) = (&self.id, &settings.hostname, &settings.sender);
-        // No line of Base64 or of the text looks like this.
+        // The boundary cannot collide with a line of Base64 or of the text.
         let boundary = format!("report-{}", &blake3::hash(id.as_bytes()).to_hex()[..32]);
         let ReportAttachment {
             name, content_type, ..
         } = &self.file;
+        // Formatted by hand, because mail-builder would fold the subject, which report processors
+        // match against a pattern.
         let mut mail = format!(
             "From: <{sender}>\r\nTo: <{to}>\r\nSubject: {}\r\nDate: {}\r\nMessage-ID: <{id}@{hostname}>\r\n\
-             Auto-Submitted: auto-generated\r\n{}MIME-Version: 1.0\r\nContent-Type: {};\r\n boundary=\"{boundary}\"\r\n\r\n\
-             --{boundary}\r\nContent-Type: text/plain; charset=us-ascii\r\n\r\n{}\r\n\
-             --{boundary}\r\nContent-Type: {content_type}\r\nContent-Transfer-Encoding: base64\r\n\
-             Content-Disposition: attachment;\r\n filename=\"{name}\"\r\n\r\n",
+             Auto-Submitted: auto-generated\r\n{}MIME-Version: 1.0\r\n",
             self.subject,
             now.rfc5322_date(),
             self.header_fields,
-            self.multipart_type,
-            self.text,
-        );
-        let encoded = STANDARD.encode(&self.file.octets);
-        for line in encoded.as_bytes().chunks(BASE64_LINE_LENGTH) {
-            mail.push_str(std::str::from_utf8(line).expect("base64 is ASCII"));
-            mail.push_str("\r\n");
-        }
-        write!(mail, "--{boundary}--\r\n").expect("a String takes all");
+        )
+        .into_bytes();
+        let text = MimePart::new("text/plain", &self.text);
+        // Raw, so that a long name is not split (RFC 2231 §3).
+        let disposition = Raw::new(format!("attachment; filename=\"{name}\""));
+        let file = MimePart::new(*content_type, &self.file.octets[..])
+            .header("Content-Disposition", disposition);
+        let media_type = format!("{}; boundary=\"{boundary}\"", self.multipart_type);
+        MimePart::raw(vec![text, file])
+            .header("Content-Type", Raw::new(media_type))
+            .write_part(&mut mail);
         mail
     }
 
-    /// Queues the mail for a recipient. Does nothing if any front end has queued it before.
+    /// Queues the message for a recipient. Does nothing if any front end has already queued it.
     pub(crate) async fn enqueue(
         &self,
         queue: &dyn MailQueue,
@@ -102,7 +98,7 @@ impl ReportMail {
         let recipient = QueuedRecipient {
             address: to.clone(),
             original_recipient: None,
-            // No one needs to know if a report does not arrive.
+            // Request no DSNs: an undelivered report needs no bounce.
             notify: Some(QueuedDsnNotify {
                 success: false,
                 failure: false,
@@ -142,8 +138,8 @@ impl ReportMail {
         Ok(())
     }
 
-    /// Key by which the queue recognises a repetition. The text is not part of it, as a front end that takes over may
-    /// have more counts.
+    /// Key that the queue uses for deduplication. It excludes the content, because a front end that
+    /// takes over may see more counts.
     fn delivery_key(&self, to: &Address) -> DeduplicationKey {
         let mut hasher = blake3::Hasher::new_derive_key("mailrook report 1");
         hasher.update(self.id.as_bytes());

@@ -8,11 +8,8 @@ use futures::{
     future::join_all,
     stream::{self, StreamExt, TryStreamExt},
 };
-use mailrook_dns::{
-    DnsName, Resolve,
-    resolve::LookupError,
-    tlsrpt::{DomainTlsResults, storage::TlsResultsKey},
-};
+use mailrook_dns::{DnsName, Resolve, resolve::LookupError};
+use mailrook_routing::tlsrpt::{DomainTlsResults, storage::TlsResultsKey};
 use mailrook_store_api::{
     MailQueue, SharedTables, StoreError,
     shard::{SharedTableOp, SharedTableReply},
@@ -45,23 +42,23 @@ pub struct AggregateReportSender {
     dns: Arc<dyn Resolve>,
     signer: Option<Arc<dyn ReportSigner>>,
     poster: Arc<dyn ReportPoster>,
-    /// Random ID of this sender in leases.
+    /// Random ID that identifies this process as the holder of a report lease.
     sender_id: u64,
-    /// Buckets of TLS results that are empty and will stay so.
+    /// Buckets of TLS results that are known to be permanently empty.
     empty_buckets: Mutex<BTreeSet<(UtcDay, u8)>>,
 }
 
-/// Reason why a report has to wait.
+/// Reason why a report is deferred.
 #[derive(Debug, Error)]
 enum PostponeReason {
-    #[error("the store: {0}")]
+    #[error("store error: {0}")]
     Store(#[from] StoreError),
-    #[error("the DNS: {0}")]
+    #[error("DNS error: {0}")]
     Dns(#[from] LookupError),
 }
 
 impl AggregateReportSender {
-    /// Creates a sender that trusts `roots` for HTTPS.
+    /// Creates a report sender that trusts `roots` for HTTPS.
     ///
     /// # Errors
     /// Fails if rustls's provider lacks a default protocol version.
@@ -99,8 +96,8 @@ impl AggregateReportSender {
             tokio::time::sleep(CHECK_INTERVAL).await;
             match self.send_due_reports(Timestamp::now()).await {
                 Ok(0) => {}
-                Ok(reports) => info!(reports, "reports to other domains are queued"),
-                Err(error) => debug!(%error, "cannot look for due reports"),
+                Ok(reports) => info!(reports, "queued aggregate reports"),
+                Err(error) => debug!(%error, "cannot check for due reports"),
             }
         }
     }
@@ -190,7 +187,7 @@ impl AggregateReportSender {
         Ok(sent)
     }
 
-    /// Processes reports, some at the same time. Each comes with the lease as it was read.
+    /// Processes reports with bounded concurrency. Each report comes with its lease as last read.
     async fn process_reports(
         &self,
         subjects: Vec<(DueReport, Option<Vec<u8>>)>,
@@ -218,20 +215,20 @@ impl AggregateReportSender {
         let domain = &due_report.domain;
         match self.send_report(due_report, now).await {
             Ok(sent) => return Ok(sent),
-            // Domains with a dead DNS must not block the others for days.
+            // A domain with broken DNS must not block other domains for days.
             Err(PostponeReason::Dns(error))
                 if now >= due_report.day.end_plus(DNS_GIVE_UP_AFTER) =>
             {
-                debug!(%domain, %error, "a report is dropped: its recipients cannot be looked up");
+                debug!(%domain, %error, "dropping a report: cannot look up its recipients");
                 self.delete_counts(due_report).await?;
             }
-            // It is retried when the lease expires.
-            Err(error) => debug!(%domain, %error, "a report is postponed"),
+            // The report is retried when the lease expires.
+            Err(error) => debug!(%domain, %error, "report deferred"),
         }
         Ok(0)
     }
 
-    /// Takes the lease, unless another front end has it.
+    /// Acquires the lease on a due report, unless another front end holds it.
     async fn acquire_lease(
         &self,
         due_report: &DueReport,
@@ -339,7 +336,7 @@ impl AggregateReportSender {
         let report = match written {
             Ok(report) => report,
             Err(error) => {
-                warn!(%domain, error, "cannot write a TLS report");
+                warn!(%domain, error, "cannot generate a TLS report");
                 return Ok(0);
             }
         };
@@ -349,7 +346,8 @@ impl AggregateReportSender {
         let mut sent = report.mail_to.len();
         let file = Bytes::from(report.mail.file.octets);
         let posts = report.post_to.iter().map(|url| {
-            // If it is posted again after a crash, the recipient recognises the ID.
+            // If the report is posted again after a crash, the recipient can deduplicate it by its
+            // ID.
             let posted = self.poster.post(url, file.clone());
             posted.map(move |posted| (url, posted))
         });
@@ -373,7 +371,7 @@ impl AggregateReportSender {
         queued.await
     }
 
-    /// Deletes the counts of a report, and then its entry.
+    /// Deletes a report's stored counts, and then the entry that marks the report as due.
     async fn delete_counts(&self, due_report: &DueReport) -> Result<(), StoreError> {
         loop {
             let pages = self
@@ -394,7 +392,7 @@ impl AggregateReportSender {
     }
 }
 
-/// Runs a computation on a blocking thread. With an attacker's counts it may take seconds.
+/// Runs a computation on a blocking thread. With attacker-controlled counts it may take seconds.
 async fn run_blocking<T: Send + 'static>(
     compute: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, StoreError> {
@@ -402,7 +400,7 @@ async fn run_blocking<T: Send + 'static>(
     computed.map_err(|error| StoreError::Internal(error.to_string()))
 }
 
-/// Decodes the counts. Skips unreadable ones, and logs that.
+/// Decodes the counts, skipping and logging any that are unreadable.
 fn decode_readable<T>(
     counts: Vec<Vec<u8>>,
     domain: &DnsName,
@@ -411,7 +409,7 @@ fn decode_readable<T>(
     counts.into_iter().filter_map(move |value| {
         let counts = read(&value);
         if counts.is_none() {
-            warn!(%domain, "some counts for a report are unreadable, and left out");
+            warn!(%domain, "omitting unreadable counters from a report");
         }
         counts
     })

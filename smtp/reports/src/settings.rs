@@ -1,20 +1,20 @@
-//! Settings of reports, and all limits with their reasons.
+//! Report settings and limits, with their rationale.
 
 use std::time::Duration;
 
-use mailrook_dns::tlsrpt::storage::COMPLETE_AFTER;
+use mailrook_routing::tlsrpt::storage::COMPLETE_AFTER;
 use mailrook_types::{Address, Domain};
 
 /// Settings of reports.
 #[derive(Clone, Debug)]
 pub struct ReportSettings {
-    /// Name of the site for people.
+    /// Human-readable name of the reporting organisation.
     pub organization: String,
     /// Host name of the site, which identifies it as the sender of the reports.
     pub hostname: Domain,
-    /// Sender address. Its domain signs the mails.
+    /// Sender address. Reports are DKIM-signed for its domain.
     pub sender: Address,
-    /// Time for which delivery is tried.
+    /// Queue lifetime of a report message.
     pub lifetime: Duration,
     /// True to send DMARC reports.
     pub dmarc: bool,
@@ -23,13 +23,14 @@ pub struct ReportSettings {
 }
 
 impl ReportSettings {
-    /// Sends both kinds, from `postmaster` at this name.
+    /// Creates settings that send both kinds of report from `postmaster` at this host name.
     pub fn new(hostname: Domain) -> ReportSettings {
         let sender = format!("postmaster@{hostname}");
         ReportSettings {
             organization: hostname.to_string(),
             // `postmaster` is a valid local part at any domain.
-            sender: Address::parse(&sender).expect("a domain has a postmaster"),
+            sender: Address::parse(&sender)
+                .expect("postmaster at a valid domain is a valid address"),
             hostname,
             // RFC 8460 §4.3: delivery is tried for 24 hours.
             lifetime: Duration::from_secs(86_400),
@@ -39,70 +40,78 @@ impl ReportSettings {
     }
 }
 
-/// Interval at which counts are written. At most so much is lost in a crash.
+/// Interval between flushes of the DMARC counts to the shared table. A crash loses at most one
+/// interval.
 pub(crate) const FLUSH_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Interval at which due reports are looked for.
+/// Interval between checks for due reports.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 
-/// Time after the end of a day in which front ends write their last counts.
+/// Grace period after the end of a day for front ends to flush their last counts.
 pub(crate) const COUNTS_GRACE_PERIOD: Duration = COMPLETE_AFTER;
 
-/// Time slots over which domains are spread, so that recipients do not get all reports at midnight (RFC 8460 §4.1: a
-/// delay of up to four hours).
+/// Number of time slots across which domains are spread, so that recipients do not get all reports
+/// at midnight (RFC 8460 §4.1: a delay of up to four hours).
 pub(crate) const SLOT_COUNT: u8 = 12;
 
-/// Length of a slot.
+/// Length of each time slot in which reports are sent.
 pub(crate) const SLOT_DURATION: Duration = Duration::from_secs(900);
 
-/// Time after the end of a day at which a report is given up if DNS lookups still fail: an hour after the last slot.
+/// Time after the end of a day at which a report is dropped if DNS lookups still fail: one hour
+/// after the last slot.
 pub(crate) const DNS_GIVE_UP_AFTER: Duration = Duration::from_secs(5 * 3600);
 
-/// Timeout of a lookup for recipients.
+/// Timeout for looking up a report's recipients.
 pub(crate) const DNS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Reports processed at the same time, so that a domain with a dead DNS does not hold up others.
+/// Number of reports processed concurrently, so that a domain with broken DNS does not delay the
+/// rest.
 pub(crate) const REPORTS_AT_ONCE: usize = 4;
 
-/// Duration of a lease. Merging takes a second, and an HTTPS request up to a minute.
+/// Duration of the lease on a report. Merging its counts takes a second, and an HTTPS request up to
+/// a minute.
 pub(crate) const LEASE_DURATION: Duration = Duration::from_secs(600);
 
 /// Time after which unreported counts are deleted.
 pub(crate) const RETENTION: Duration = Duration::from_secs(4 * 86_400);
 
-/// Domains counted between two flushes. Each makes a page; a front end with more has worse problems.
+/// Maximum number of domains counted between two flushes. Each produces one table entry of counts.
 pub(crate) const DOMAINS_MAX: usize = 50_000;
 
-/// Size of all rows that triggers an early flush: some 100,000 rows of ordinary mail. Rows of forged mail may have 5
-/// KiB each.
+/// Total row size that triggers an early flush: about 100,000 rows of ordinary mail. Rows for
+/// forged mail may take 5 KiB each.
 pub(crate) const COUNTED_BYTES_MAX: usize = 64 << 20;
 
-/// Distinct rows of a domain between two flushes. A forger with more addresses still shows up in the report.
+/// Maximum number of distinct rows per domain between two flushes. A forger who uses more addresses
+/// still appears in the report.
 pub(crate) const ROWS_PER_PAGE_MAX: usize = 150;
 
-/// Largest page after compression, twice what full pages of ordinary mail take. Forged mail may have signatures with
-/// names of maximum length. All pages of a report have at most 32 MiB, on eight shards or more, so that no reply
-/// exceeds the 8 MiB limit between nodes.
+/// Maximum compressed size of a page (one domain's DMARC counts from one flush): twice that of a
+/// full page of ordinary mail. Forged mail may have signatures with names of maximum length. The
+/// pages of a report total at most 32 MiB across eight or more shards, so no response exceeds the 8
+/// MiB limit between nodes.
 pub(crate) const PAGE_BYTES_MAX: usize = 16 << 10;
 
-/// Rows merged for a report. They take some 100 MB if each has the maximum length.
+/// Maximum number of rows merged for a report. At maximum length they take about 100 MB.
 pub(crate) const ROWS_GATHERED_MAX: usize = 20_000;
 
-/// Rows per report, the most frequent ones: some megabytes of XML, 200 KiB compressed.
+/// Maximum number of rows per report; the most frequent are kept. This is a few megabytes of XML,
+/// or 200 KiB compressed.
 pub(crate) const ROWS_PER_REPORT_MAX: usize = 10_000;
 
-/// Pages merged for a report. Ten front ends with a page every ten minutes write 1,440, and most only for the largest
-/// domains.
+/// Maximum number of pages of DMARC counts merged for a report. Ten front ends that each write a
+/// page every ten minutes produce 1,440 a day, which only the largest domains reach.
 pub(crate) const PAGES_PER_REPORT_MAX: u32 = 2_000;
 
-/// Due reports read at a time.
+/// Maximum number of due reports read per request.
 pub(crate) const DUE_REPORTS_MAX: u32 = 500;
 
-/// Size of a command to the table, well below a log entry.
+/// Maximum size of a table command, well below the limit for a Raft log entry.
 pub(crate) const BATCH_BYTES_MAX: usize = 256 << 10;
 
-/// Changes per command.
+/// Maximum number of table changes per store command.
 pub(crate) const BATCH_MAX: usize = 256;
 
-/// Size of all pages that wait for an unreachable store: some 100,000. The oldest ones are dropped first.
+/// Maximum total size of the DMARC counts buffered while the store is unreachable: about 100,000
+/// pages. The oldest are dropped first.
 pub(crate) const UNWRITTEN_BYTES_MAX: usize = 64 << 20;

@@ -13,10 +13,8 @@ use std::{
     time::Duration,
 };
 
-use mailrook_dns::{
-    resolve::FakeResolver,
-    route::{MailRoute, MailRouteTarget, MailRouteTls},
-};
+use mailrook_dns::resolve::FakeResolver;
+use mailrook_routing::route::{MailRoute, MailRouteTarget, MailRouteTls};
 use mailrook_sender::{
     QueueRunner, QueueRunnerHandle, QueueRunnerSettings, SmtpRoute, SmtpTransport,
     SmtpTransportDependencies, SmtpTransportSettings,

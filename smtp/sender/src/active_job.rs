@@ -1,4 +1,4 @@
-//! Job that is being processed, from its claim until its worker has the result.
+//! A delivery job in flight, from its claim until its worker receives the result.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -16,14 +16,14 @@ use crate::{
     shard_worker::FinishedJob,
 };
 
-/// Job that is being processed. Its worker is notified whenever it is dropped.
+/// A delivery job in flight. Dropping it always notifies its worker.
 pub(crate) struct ActiveJob {
     pub(crate) attempt: DeliveryAttempt,
     claim: JobClaimId,
-    /// `None` after its result was combined with that of another job.
+    /// Channel to the worker. `None` once the result has been merged into another job's.
     finished: Option<mpsc::UnboundedSender<FinishedJob>>,
     report: Option<JobReportWithDsn>,
-    /// Other jobs of the same message, as long as this one counts among them.
+    /// Group of jobs for the same message, while this job is still a member.
     message_jobs: Option<Arc<MessageJobs>>,
 }
 
@@ -43,7 +43,7 @@ impl ActiveJob {
         }
     }
 
-    /// Evaluates the results, and writes a report to the sender if one is due.
+    /// Evaluates the results, and generates a DSN if one is due.
     pub(crate) async fn finish(
         mut self,
         shared: &Arc<RunnerState>,
@@ -51,7 +51,8 @@ impl ActiveJob {
         rest: Option<Timestamp>,
     ) {
         shared.metrics.count_results(&results.results);
-        // A bounce cannot be undone, so a jump of the clock that may be a mistake does not age the message.
+        // A bounce cannot be undone, so a suspect clock jump does not count towards the message's
+        // age.
         let expires = &mut self.attempt.job.envelope.expires;
         *expires = expires.saturating_add(Timestamp::unconfirmed_jump());
         let (job, now) = (&self.attempt.job, Timestamp::now());
@@ -61,7 +62,8 @@ impl ActiveJob {
             return;
         };
         attempt_log::log_attempt(job, results, &evaluation);
-        // From here on the result counts, even if the report fails: what a remote has accepted must not be sent again.
+        // Record the result now, even if generating the DSN fails: mail that a remote host has
+        // accepted must not be sent again.
         self.report = Some(JobReportWithDsn {
             report: evaluation.report,
             dsn: None,
@@ -76,7 +78,8 @@ impl ActiveJob {
         }
     }
 
-    /// True if a recipient got the message in this attempt. Until the store knows that, the recipient may get it again.
+    /// True if this attempt delivered to any recipient. Until the result is stored, that recipient
+    /// may receive a duplicate.
     pub(crate) fn has_delivered(&self) -> bool {
         let report = self.report.as_ref();
         report.is_some_and(|report| !report.report.delivered.is_empty())
@@ -86,12 +89,12 @@ impl ActiveJob {
         let told = delay_report::report_delay(shared, &self.attempt, dsn, now).await;
         if let (Err(error), Some(report)) = (told, &mut self.report) {
             let id = &self.attempt.job.envelope.log_id;
-            tracing::debug!(%error, id, "cannot queue the report of a delay: trying again after the next attempt");
+            tracing::debug!(%error, id, "cannot queue a delay DSN: will retry after the next delivery attempt");
             report.report.delay_dsn_sent = self.attempt.job.delay_dsn_sent;
         }
     }
 
-    /// Writes the report to the sender that is stored with this job's result.
+    /// Generates the DSN that is stored together with this job's result.
     pub(crate) async fn generate_dsn(&mut self, shared: &RunnerState, dsn: &PendingDsn) {
         let attempt = &self.attempt;
         let reporter = shared.settings.dsn_generator();
@@ -107,7 +110,8 @@ impl ActiveJob {
         }
     }
 
-    /// Adds the result of another job of the same claim, whose report to the sender is combined with this one's.
+    /// Merges in the result of another delivery job that was claimed with this one, so that both
+    /// share one DSN.
     pub(crate) fn absorb(&mut self, mut other: ActiveJob) {
         if let Some(own) = &mut self.report
             && let Some(report) = other.report.take()
@@ -124,7 +128,7 @@ impl Drop for ActiveJob {
             message_jobs.job_finished();
         }
         if let Some(finished) = self.finished.take() {
-            // A missing worker belongs to a runner that has ended.
+            // The worker is gone only if the runner has stopped.
             let _ = finished.send(FinishedJob {
                 claim: self.claim,
                 report: self.report.take(),

@@ -1,5 +1,5 @@
-//! Evaluation of an attempt: the state of each recipient, the time of the next attempt, and the report to the sender
-//! (RFC 3461 §5, §6). It has no I/O, so that every rule can be tested directly.
+//! Evaluates a delivery attempt: the state of each recipient, the next retry time, and the DSN
+//! (RFC 3461 §5, §6). The module does no I/O, so every rule can be tested directly.
 
 use std::time::Duration;
 
@@ -10,32 +10,33 @@ use mailrook_types::{Address, ReversePath, Timestamp};
 
 use crate::{AttemptResults, DeliveryDiagnostic, DeliveryResult, QueueRunnerSettings};
 
-/// Time after which a requested report of delay is sent if the site sends none by default.
+/// Time after which an explicitly requested delay DSN is sent, if delay DSNs are disabled by
+/// default.
 const REQUESTED_DELAY_REPORT_AFTER: Duration = Duration::from_secs(4 * 3600);
 
-/// Minimum time before the last attempt. Our clock may be behind the log's: an attempt just before the end of the
-/// lifetime would otherwise be due again at once.
+/// Minimum delay before the last attempt. The local clock may lag behind the Raft log's time, so a
+/// job tried just before it expires would otherwise be due again immediately.
 const LAST_ATTEMPT_SPACING: Duration = Duration::from_secs(60);
 
-/// Consequences of an attempt.
+/// Outcome of a delivery attempt: the result to store, and the DSN that is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttemptEvaluation {
-    /// Result for the store. Its report to the sender is not written yet.
+    /// Result for the store. The DSN has not been generated yet.
     pub report: DeliveryJobReport,
-    /// Report to the sender, if one is due.
+    /// DSN for the sender, if one is due.
     pub dsn: Option<PendingDsn>,
 }
 
-/// Report to a sender, before it is written.
+/// A DSN that has not been generated yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingDsn {
     /// Address of the sender; never `<>` (RFC 5321 §4.5.5, RFC 3461 §4).
     pub to: Address,
-    /// Recipients that the report is about.
+    /// Recipients that the DSN covers.
     pub recipients: Vec<DsnRecipient>,
 }
 
-/// Entry of a report for one recipient.
+/// Per-recipient entry of a DSN.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DsnRecipient {
     /// Recipient.
@@ -44,7 +45,7 @@ pub struct DsnRecipient {
     pub action: DsnAction,
     /// Reason for the action.
     pub status: DeliveryDiagnostic,
-    /// Time for which delivery was tried, if it was given up after temporary failures only.
+    /// Duration of the retries, if the message expired after only temporary failures.
     pub tried_for: Option<Duration>,
 }
 
@@ -53,9 +54,9 @@ pub struct DsnRecipient {
 pub enum DsnAction {
     /// Permanent failure.
     Failed,
-    /// Delivery is still being tried.
+    /// Delivery is still being retried.
     Delayed,
-    /// Passed on to a system that does not report.
+    /// Relayed to a host that does not send DSNs.
     Relayed,
     /// Delivered to the recipient's mailbox.
     Delivered,
@@ -92,7 +93,7 @@ pub fn evaluate_attempt(
             delivered: Vec::new(),
             failed: Vec::new(),
             deferred: Vec::new(),
-            // The last attempt is at the end of the message's lifetime, not before.
+            // Schedule the last attempt for when the message expires, not earlier.
             retry_at: next.min(
                 envelope
                     .expires
@@ -120,18 +121,18 @@ pub fn evaluate_attempt(
 struct EvaluationBuilder<'a> {
     settings: &'a QueueRunnerSettings,
     waited: Duration,
-    /// True if the delay was reported before this attempt.
+    /// True if a delay DSN was sent before this attempt.
     delay_dsn_sent: bool,
     lines: Vec<DsnRecipient>,
     report: DeliveryJobReport,
 }
 
 impl DsnAction {
-    /// Beginning of the report's subject.
+    /// Prefix of the DSN's subject.
     pub(crate) fn subject_prefix(self) -> &'static str {
         match self {
             DsnAction::Failed => "Undelivered",
-            DsnAction::Delayed => "Delayed, and still being tried",
+            DsnAction::Delayed => "Delayed (still being retried)",
             DsnAction::Relayed | DsnAction::Delivered => "Delivered",
         }
     }
@@ -218,7 +219,7 @@ impl EvaluationBuilder<'_> {
     }
 }
 
-/// Time after which a delay is reported, depending on the sender's request. `None` is never.
+/// Time after which a delay DSN is sent, given the sender's NOTIFY. `None` means never.
 pub(crate) fn delay_report_after(
     settings: &QueueRunnerSettings,
     notify: Option<QueuedDsnNotify>,

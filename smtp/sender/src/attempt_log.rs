@@ -1,13 +1,14 @@
 //! Log of delivery attempts: one line for each recipient, to answer "what happened to my mail to …?".
 
 use mailrook_store_api::shard::ClaimedDeliveryJob;
+use mailrook_types::ReversePath;
 use tracing::info;
 
 use crate::{
     AttemptResults, DeliveryDiagnostic, DeliveryResult, attempt_evaluation::AttemptEvaluation,
 };
 
-/// Characters of another system's text in the log: some lines of a reply.
+/// Maximum number of characters of remote text logged: a few reply lines.
 const WORDS_MAX: usize = 500;
 
 /// Logs the results of an attempt. Recipients that were not attempted are left out.
@@ -26,30 +27,35 @@ pub(crate) fn log_attempt(
             DeliveryResult::Deferred(status) => (status, !evaluation.report.failed.contains(place)),
         };
         let DeliveryDiagnostic { status, remote, .. } = result;
-        let to = one_line(&recipient.address.to_string());
-        let host = remote.as_deref().map(one_line);
+        let to = escape_for_log(&recipient.address.to_string());
+        let host = remote.as_deref().map(escape_for_log);
         let reply = result.reply.as_ref().or(result.reason.as_ref());
-        let reply = reply.map(|reply| one_line(reply)).unwrap_or_default();
+        let reply = reply.map(|reply| escape_for_log(reply)).unwrap_or_default();
         match outcome {
             DeliveryResult::Delivered { .. } => info!(id, to, host, status, reply, "delivered"),
             _ if is_deferred => {
                 let next_try = evaluation.report.retry_at.rfc3339();
-                info!(id, to, host, status, reply, next_try, "not delivered yet");
+                info!(id, to, host, status, reply, next_try, "deferred");
             }
-            DeliveryResult::Refused(_) => info!(id, to, host, status, reply, "refused"),
-            _ => info!(id, to, host, status, reply, "given up: its time is over"),
+            DeliveryResult::Refused(_) => info!(id, to, host, status, reply, "rejected"),
+            _ => info!(id, to, host, status, reply, "expired"),
         }
     }
     if !evaluation.report.failed.is_empty() && evaluation.dsn.is_none() {
-        info!(
-            id,
-            "no report of the failure is sent: the message has no sender, or its sender wants no reports"
-        );
+        let why = match job.envelope.reverse_path {
+            ReversePath::Null => "the envelope sender is null",
+            // The queue keeps only the resulting NOTIFY, not its cause.
+            ReversePath::Address(_) => {
+                "the sender failed SPF or did not request failure DSNs, or the message is spam"
+            }
+        };
+        info!(id, "no bounce sent: {why}");
     }
 }
 
-/// Text in one line, without control characters, and short enough to leave room for others.
-fn one_line(text: &str) -> String {
+/// Escapes control characters and truncates the text, so that it fits on one log line with the
+/// other fields.
+fn escape_for_log(text: &str) -> String {
     let mut out = String::new();
     for (n, c) in text.chars().enumerate() {
         if n == WORDS_MAX {
@@ -71,9 +77,12 @@ mod tests {
     #[test]
     fn strangers_write_no_lines_of_their_own() {
         assert_eq!(
-            one_line("550 no\r\n\u{1b}[2Jüser"),
+            escape_for_log("550 no\r\n\u{1b}[2Jüser"),
             "550 no\\r\\n\\u{1b}[2Jüser"
         );
-        assert_eq!(one_line(&"x".repeat(10_000)).chars().count(), WORDS_MAX + 1);
+        assert_eq!(
+            escape_for_log(&"x".repeat(10_000)).chars().count(),
+            WORDS_MAX + 1
+        );
     }
 }

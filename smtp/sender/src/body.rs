@@ -1,4 +1,4 @@
-//! Reader for the bytes of a queued message, in chunks, so that a large one is never completely in memory.
+//! Reads a queued message in chunks, so that a large message is never held in memory in full.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -11,30 +11,31 @@ use parking_lot::Mutex;
 
 use crate::{DeliveryDiagnostic, DeliveryResult};
 
-/// Size up to which a message is kept in memory while it is sent: 32 KiB, which covers most mail. With the largest
-/// number of active jobs this is 64 MB.
+/// Maximum size of a message that is cached during delivery: 32 KiB, which covers most mail. With
+/// the maximum number of active jobs, the cache takes 64 MB.
 const CACHED_LEN_MAX: usize = 32 << 10;
 
-/// Chunks that are read at a time from another node: a megabyte for each round trip, and for each message in transit.
+/// Number of chunks fetched from another node per request: one megabyte per round trip and per
+/// message in flight.
 const REMOTE_CHUNKS: u32 = 4;
 
 /// Reason why a message could not be read.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum BodyReadError {
-    /// The store cannot be reached now.
+    /// The store is temporarily unavailable.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The queue no longer has the message: the job is finished or deleted.
-    #[error("the message is gone from the queue")]
+    #[error("the message is no longer in the queue")]
     Gone,
 }
 
-/// Result for the recipients of a message that cannot be read. It is not "not attempted": the job would be claimed
-/// again at once, endlessly.
+/// Result for the recipients of an unreadable message. It is a deferral rather than "not
+/// attempted", which would make the job be claimed again in a tight loop.
 pub(crate) fn unreadable_body_result() -> DeliveryResult {
     DeliveryResult::Deferred(DeliveryDiagnostic::local(
         "4.3.0",
-        "the message cannot be read from the queue now",
+        "temporary error reading the message from the queue",
     ))
 }
 
@@ -46,9 +47,9 @@ pub struct QueuedBodyReader {
     hash: BlobHash,
     size: u32,
     prefix: Arc<[u8]>,
-    /// The message, if it was queued here a moment ago.
+    /// The cached message, if this front end has just queued it.
     cached: Option<Arc<PreparedMessage>>,
-    /// Chunks that were read with an earlier one, by their numbers.
+    /// Read-ahead chunks, by index.
     ahead: Arc<Mutex<BTreeMap<u32, BodyChunk>>>,
 }
 
@@ -79,7 +80,7 @@ impl QueuedBodyReader {
         }
     }
 
-    /// Keeps the message in memory, if it is the right one and small enough, so that it need not be read from the
+    /// Caches the message if it matches the job and is small enough, to avoid reading it from the
     /// store.
     pub(crate) fn with_cached(self, message: Option<&Arc<PreparedMessage>>) -> QueuedBodyReader {
         let is_it = |message: &&Arc<PreparedMessage>| {
@@ -91,22 +92,30 @@ impl QueuedBodyReader {
         }
     }
 
+    /// Returns a reader with one more header field at the top.
+    pub(crate) fn with_field(&self, field: &str) -> QueuedBodyReader {
+        QueuedBodyReader {
+            prefix: [field.as_bytes(), &self.prefix[..]].concat().into(),
+            ..self.clone()
+        }
+    }
+
     /// Number of bytes, including the added header fields.
     pub fn size(&self) -> u64 {
         self.prefix.len() as u64 + u64::from(self.size)
     }
 
-    /// Header fields that were added before the message.
+    /// Header fields prepended to the message.
     pub fn prefix(&self) -> &[u8] {
         &self.prefix
     }
 
-    /// Chunk of the message by its index. `None` behind the last.
+    /// Reads the chunk with this index. Returns `None` past the last chunk.
     ///
     /// # Errors
     /// See [`BodyReadError`].
     pub async fn read_chunk(&self, number: u32) -> Result<Option<Vec<u8>>, BodyReadError> {
-        // Most messages have one chunk: there is no need to ask for a second.
+        // Most messages have a single chunk; avoid a request for a second.
         if number as usize >= (self.size as usize).div_ceil(BodyChunk::RAW_LEN) {
             return Ok(None);
         }

@@ -1,4 +1,4 @@
-//! Storing of the results of jobs.
+//! Stores job results.
 
 use mailrook_store_api::{JobReportWithDsn, MailQueue, StoreError, shard::JobReportOutcome};
 use mailrook_types::ShardId;
@@ -6,8 +6,8 @@ use tokio::time::sleep;
 
 use crate::settings::STORE_RETRY_DELAY;
 
-/// Sends reports until the store has them: what a remote has accepted must not be sent again. The store applies each
-/// report once, however often it is sent.
+/// Retries until the store has accepted the results, because mail that a remote host has accepted
+/// must not be sent again. Storing a result is idempotent.
 pub(crate) async fn commit_reports(
     queue: &dyn MailQueue,
     shard: ShardId,
@@ -26,7 +26,8 @@ pub(crate) async fn commit_reports(
                     sleep(STORE_RETRY_DELAY).await;
                 }
             }
-            // One of them is invalid. The senders of the others still get their reports.
+            // One result in the batch is invalid. The senders in the remaining results must still
+            // get their DSNs.
             Err(StoreError::Unacceptable(_)) if reports.len() > 1 => {
                 let behind = reports.split_off(reports.len() / 2);
                 batches.push(behind);
@@ -38,11 +39,11 @@ pub(crate) async fn commit_reports(
                 }
                 tracing::error!(
                     what,
-                    "dropping a report to a sender, or a remote's replies, to fit the store's limits"
+                    "dropping a DSN or remote replies to fit the store's limits"
                 );
             }
             Err(error) => {
-                tracing::debug!(%shard, %error, "cannot store results of outgoing mail yet");
+                tracing::debug!(%shard, %error, "cannot store delivery results, will retry");
                 sleep(STORE_RETRY_DELAY).await;
             }
         }
@@ -50,8 +51,8 @@ pub(crate) async fn commit_reports(
     }
 }
 
-/// Removes an optional part of a report: first the remotes' texts, which only administrators read, then the report to
-/// the sender. Returns false if nothing is left to remove.
+/// Drops one optional part of a result: first the remote replies, which only administrators read,
+/// then the DSN. Returns false if nothing is left to drop.
 fn shrink_reports(report: &mut JobReportWithDsn) -> bool {
     let mut had_texts = false;
     for one in std::iter::once(&mut report.report).chain(&mut report.other_reports) {

@@ -1,4 +1,5 @@
-//! Reports of delays: one for each message, written when the first of its destinations has waited long enough.
+//! Delay DSNs: one per message, generated when the first of its destinations reaches the delay
+//! threshold.
 
 use std::sync::atomic::Ordering;
 
@@ -15,8 +16,8 @@ use crate::{
     runner::RunnerState,
 };
 
-/// Queues the report `notice`, extended by all other destinations that the message waits for. Later reports on the same
-/// message have no effect.
+/// Queues the delay DSN, extended with all other destinations for which the message is still
+/// pending. Later delay DSNs for the same message are ignored.
 pub(crate) async fn report_delay(
     shared: &RunnerState,
     attempt: &DeliveryAttempt,
@@ -62,7 +63,7 @@ fn other_delayed_recipients(
         let after = delay_report_after(settings, recipient.notify)?;
         let status = match &recipient.last_diagnostic {
             Some(last) => DeliveryDiagnostic::parse(last).as_temporary(),
-            None => DeliveryDiagnostic::local("4.0.0", "It was not tried yet."),
+            None => DeliveryDiagnostic::local("4.0.0", "No delivery attempt has been made yet."),
         };
         (!is_held && waited >= after).then(|| DsnRecipient {
             recipient: recipient.clone(),
@@ -73,8 +74,8 @@ fn other_delayed_recipients(
     })
 }
 
-/// Key that identifies the report on a message's delay. It includes the message's octets, as a recovered shard may
-/// reuse a number.
+/// Deduplication key for a message's delay DSN. It covers the message's content, because a
+/// recovered shard may reuse a message number.
 fn delay_report_key(attempt: &DeliveryAttempt) -> DeduplicationKey {
     let job = &attempt.job;
     let mut hasher = blake3::Hasher::new_derive_key("mailrook delay report 1");

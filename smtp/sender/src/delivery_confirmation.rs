@@ -1,8 +1,10 @@
-//! Confirmation of deliveries from the queue, so that mailboxes can forget a transmission.
+//! Confirms deliveries from the queue, so that mailboxes can drop the deduplication key of a
+//! transmission.
 //!
-//! The client that handed in the message may not have received the `250`, and sends the same bytes again: they must not
-//! be delivered twice. After it has received the `250`, they are a new message. If this process ends before that is
-//! known, such a copy counts as a repetition for a week.
+//! The submitting client may have missed the `250` and retry with the same bytes, which must not be
+//! delivered twice. Once the client has received the `250`, the same bytes are a new message. If
+//! this process exits before it knows which case applies, identical messages are treated as retries
+//! for a week.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,15 +17,17 @@ use tokio::time::{sleep, timeout};
 
 use crate::JobLease;
 
-/// Time until the store has the result of a job: usually seconds, or an election. After it, the runner is gone.
+/// Timeout for a job's result to be stored, which normally takes seconds or a leader election.
+/// After it, the runner is assumed to be gone.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Number of checks if the client has received its `250`, which its next command proves. They follow after 1, 2, 4 …
-/// seconds: two minutes in all.
+/// Number of times to check whether the submitting client has received its `250`, as shown by its
+/// next command. The checks are 1, 2, 4 … seconds apart, two minutes in total.
 pub(crate) const ACKNOWLEDGEMENT_CHECKS: u32 = 7;
 
-/// Tells the store to forget the key of these deliveries, after the queue has the result and the client its `250`.
-/// Without `tables` it is not known what the client has received.
+/// Removes the deduplication key of these deliveries once the queue has stored the result and the
+/// client has received its `250`. Without `tables`, there is no way to check what the client
+/// received.
 pub(crate) async fn confirm_deliveries(
     delivered: Vec<DeliveryAckConfirmation>,
     key: DeduplicationKey,
@@ -44,7 +48,7 @@ pub(crate) async fn confirm_deliveries(
         return;
     }
     if let Err(error) = mailstore.confirm_delivery_acks(delivered).await {
-        tracing::debug!(%error, "cannot confirm deliveries from the queue");
+        tracing::debug!(%error, "cannot remove the deduplication keys of mail delivered from the queue");
     }
 }
 
@@ -55,9 +59,13 @@ async fn is_acknowledged(tables: &dyn SharedTables, key: DeduplicationKey) -> bo
             Ok(Some(value)) => match has_unconfirmed_transmissions(&value) {
                 Ok(false) => return true,
                 Ok(true) => {}
-                Err(error) => tracing::warn!(%error, "cannot read the transmissions of a message"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot read the deduplication records of a queued message")
+                }
             },
-            Err(error) => tracing::debug!(%error, "whether a client has heard is not known"),
+            Err(error) => {
+                tracing::debug!(%error, "cannot check whether the client received the acknowledgement")
+            }
         }
         sleep(Duration::from_secs(1 << look)).await;
     }

@@ -9,21 +9,23 @@ pub enum DeliveryResult {
     Delivered {
         /// Reply of the remote.
         status: DeliveryDiagnostic,
-        /// True if the remote reports to the sender as requested (RFC 3461 §5.2.1), so that we do not.
+        /// True if the remote host takes responsibility for the requested DSNs (RFC 3461 §5.2.1),
+        /// so this server sends none.
         reports: bool,
-        /// True for the final mailbox, false for a relay on the way (RFC 3464 §2.3.3).
+        /// True for final delivery to the mailbox, false for an intermediate relay
+        /// (RFC 3464 §2.3.3).
         is_final: bool,
     },
-    /// Permanent failure: 5yz, or an error that no further attempt can solve.
+    /// Permanent failure: 5yz, or an error that a retry cannot fix.
     Refused(DeliveryDiagnostic),
-    /// Temporary failure: 4yz, no connection, or no reply. If the reply to the final dot was lost, the remote may have
-    /// the message nevertheless.
+    /// Temporary failure: 4yz, no connection, or no reply. If the reply to the final dot was lost,
+    /// the remote host may still have accepted the message.
     Deferred(DeliveryDiagnostic),
-    /// Not attempted, for a reason on our side: the claim was lost, or the runner stops.
+    /// Not attempted for a local reason: the claim was lost, or the runner is stopping.
     NotAttempted,
 }
 
-/// Status of an attempt, for reports to the sender and for the queue's list.
+/// Status of a delivery attempt, for DSNs and the queue listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeliveryDiagnostic {
     /// Status code by RFC 3463, such as `4.4.1`.
@@ -32,12 +34,12 @@ pub struct DeliveryDiagnostic {
     pub reply: Option<String>,
     /// Host name of the remote that replied.
     pub remote: Option<String>,
-    /// Our own explanation, if there was no reply.
+    /// Locally generated explanation, if there was no reply.
     pub reason: Option<String>,
 }
 
 impl DeliveryDiagnostic {
-    /// Status determined by us.
+    /// Creates a locally generated status.
     pub fn local(status: &str, reason: impl Into<String>) -> DeliveryDiagnostic {
         DeliveryDiagnostic {
             status: status.to_owned(),
@@ -47,7 +49,7 @@ impl DeliveryDiagnostic {
         }
     }
 
-    /// Status given by a remote.
+    /// Creates a status from a remote host's reply.
     pub fn from_remote(remote: &str, status: &str, reply: impl Into<String>) -> DeliveryDiagnostic {
         DeliveryDiagnostic {
             status: status.to_owned(),
@@ -57,8 +59,8 @@ impl DeliveryDiagnostic {
         }
     }
 
-    /// The same status with class 4, for an attempt that will be repeated (RFC 3463 §2: 4 is a persistent transient
-    /// failure).
+    /// Returns the same status with class 4, for an attempt that will be retried (RFC 3463 §2:
+    /// persistent transient failure).
     pub(crate) fn as_temporary(&self) -> DeliveryDiagnostic {
         let mut status = self.clone();
         if let Some(rest) = status.status.strip_prefix('5') {

@@ -1,12 +1,12 @@
-//! Recipient as the reader of a report may see it: by the address that the message was sent to. Users who forward their
-//! mail need not reveal the target.
+//! The recipient as a DSN may disclose it: the address that the message was originally sent to.
+//! Users who forward their mail need not reveal the forwarding target.
 
 use std::borrow::Cow;
 
 use mailrook_store_api::shard::{QueuedMessageOrigin, QueuedRecipient};
 use mailrook_types::{Address, Domain};
 
-/// Recipient, with the address that reports may show.
+/// A recipient, with the address that DSNs may disclose.
 pub(crate) struct DisclosedRecipient<'a> {
     recipient: &'a QueuedRecipient,
     /// Local address that forwarded to the recipient.
@@ -14,14 +14,18 @@ pub(crate) struct DisclosedRecipient<'a> {
 }
 
 impl<'a> DisclosedRecipient<'a> {
-    /// Creates the view of a recipient whose message came by `origin`.
+    /// Determines the address that DSNs may disclose for a recipient of a message with the given
+    /// `origin`.
     pub(crate) fn new(
         recipient: &'a QueuedRecipient,
         origin: QueuedMessageOrigin,
     ) -> DisclosedRecipient<'a> {
         let leads_on = matches!(
             origin,
-            QueuedMessageOrigin::Forward | QueuedMessageOrigin::Inbound(_)
+            QueuedMessageOrigin::Forward
+                | QueuedMessageOrigin::Inbound(_)
+                | QueuedMessageOrigin::Deferred(..)
+                | QueuedMessageOrigin::LocalRedirect(_)
         );
         let original = recipient.original_recipient.as_ref().filter(|_| leads_on);
         let known = original.and_then(|(_, address)| Address::parse_lenient(address).ok());
@@ -39,12 +43,12 @@ impl<'a> DisclosedRecipient<'a> {
             .unwrap_or(&self.recipient.address)
     }
 
-    /// True if the recipient's own address must stay hidden.
+    /// True if the recipient is a forwarding target, whose address DSNs must not disclose.
     pub(crate) fn is_forwarded(&self) -> bool {
         self.disclosed_address.is_some()
     }
 
-    /// Domain of the recipient's system. `None` if it must stay hidden.
+    /// The recipient's domain, or `None` if it must stay hidden.
     pub(crate) fn domain(&self) -> Option<&Domain> {
         match self.disclosed_address {
             None => Some(&self.recipient.address.domain),
@@ -52,7 +56,7 @@ impl<'a> DisclosedRecipient<'a> {
         }
     }
 
-    /// Replaces the hidden address in a text by the known one.
+    /// Replaces the hidden address in a text with the disclosed address.
     pub(crate) fn redact<'t>(&self, text: &'t str) -> Cow<'t, str> {
         let Some(known) = &self.disclosed_address else {
             return Cow::Borrowed(text);

@@ -1,4 +1,5 @@
-//! Assignment of jobs to connections: messages for one destination share its connections, one after the other.
+//! Assigns jobs to connections. Messages for one destination share its connections, and each
+//! connection sends them sequentially.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -28,20 +29,23 @@ struct DestinationQueue {
     connections: usize,
     /// Connections that are being opened.
     connecting: usize,
-    /// Connections that wait for a job.
+    /// Number of idle connections waiting for a job.
     idle: usize,
-    /// Time until which no further connection is opened, because one was refused while others are open.
+    /// End of the backoff for new connections, which starts when one is refused while others are
+    /// open.
     no_new_connections_until: Option<Instant>,
     work_added: Arc<Notify>,
 }
 
 impl DestinationQueue {
-    /// True if there are more jobs than the connections can take at once, and another connection is allowed.
+    /// True if there are more jobs than the connections can start immediately, and the limit allows
+    /// another connection.
     fn wants_connection(&self, connections_max: usize) -> bool {
         let is_enough = self
             .no_new_connections_until
             .is_some_and(|end| Instant::now() < end);
-        // Starts with one and doubles each time: a host that does not answer blocks one connection, not all.
+        // Slow start: begin with one connection and double, so that an unresponsive host ties up
+        // only one.
         let answered = self.connections - self.connecting;
         self.waiting.len() > self.idle + self.connecting
             && !(is_enough && self.connections > 0)
@@ -76,12 +80,13 @@ impl Dispatcher {
         }
     }
 
-    /// Accepts a job. While the runner stops the job is released, as no connection would take it.
+    /// Accepts a job. If the runner is stopping, the job is released, because no connection would
+    /// pick it up.
     pub(crate) fn accept(self: &Arc<Self>, active_job: ActiveJob) {
         let destination = active_job.attempt.job.destination.clone();
         {
             let mut queues = self.queues.lock();
-            // Checked under the lock that is also held while waiting jobs are released after the stop.
+            // Checked under the same lock that is held when waiting jobs are released at shutdown.
             if *self.shared.stopping.borrow() {
                 return;
             }
@@ -92,12 +97,12 @@ impl Dispatcher {
         self.open_connections(&destination);
     }
 
-    /// Opens connections as long as there are jobs and free places for them.
+    /// Opens connections while there are jobs and free connection slots.
     fn open_connections(self: &Arc<Self>, destination: &Domain) {
         while self.open_connection(destination) {}
     }
 
-    /// Releases the jobs that wait for a connection.
+    /// Returns the delivery jobs that are waiting for a connection to the queue.
     pub(crate) fn release_waiting(&self) {
         let waiting: Vec<ActiveJob> = {
             let mut queues = self.queues.lock();
@@ -109,7 +114,7 @@ impl Dispatcher {
         drop(waiting);
     }
 
-    /// Opens a connection if one is needed and there is a free place. Returns true if it did.
+    /// Opens a connection if one is needed and a slot is free. Returns true if it did.
     fn open_connection(self: &Arc<Self>, destination: &Domain) -> bool {
         let mut queues = self.queues.lock();
         let Some(queue) = queues.get_mut(destination) else {
@@ -133,8 +138,9 @@ impl Dispatcher {
         true
     }
 
-    /// Gives free places to the destinations with the fewest connections. Several ending connections may find the same
-    /// destination, so this repeats until no destination needs one, or no place is free.
+    /// Assigns free connection slots to the destinations with the fewest connections. Several
+    /// closing connections may pick the same destination, so this loops until no destination needs
+    /// a connection or no slot is free.
     fn assign_free_connections(self: &Arc<Self>) {
         let most = self.shared.settings.connections_per_destination_max;
         while self.connections.available_permits() > 0 {
@@ -155,7 +161,8 @@ impl Dispatcher {
         self.queues.lock().get_mut(destination)?.next()
     }
 
-    /// Waits for the next job of a destination. `None` if there is none for a while, or the runner stops.
+    /// Waits for the destination's next job. Returns `None` after the idle timeout, or if the
+    /// runner is stopping.
     async fn next_job(&self, destination: &Domain) -> Option<ActiveJob> {
         if *self.shared.stopping.borrow() {
             return None;
@@ -184,12 +191,13 @@ impl Dispatcher {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(destination)?;
         queue.idle -= 1;
-        // A job that arrived at the moment of the timeout was left to this connection: no other was opened for it.
+        // A job that arrived just as the timeout fired was left for this connection, and no other
+        // was opened for it.
         active_job.or_else(|| queue.next())
     }
 }
 
-/// Connection to a destination, from before it is opened.
+/// Connection slot for a destination, held from before the connection is opened.
 struct DestinationConnection {
     dispatcher: Arc<Dispatcher>,
     destination: Domain,
@@ -217,7 +225,7 @@ impl DestinationConnection {
             let Some(active_job) = self.dispatcher.next_job(&self.destination).await else {
                 break;
             };
-            // This connection is busy now and works: others may be opened.
+            // This connection works and is now busy, so more may be opened.
             self.dispatcher.open_connections(&self.destination);
             if active_job.attempt.lease.is_lost() {
                 continue;
@@ -226,11 +234,11 @@ impl DestinationConnection {
                 .catch_unwind()
                 .await;
             let Ok(results) = sent else {
-                // If it were released unchanged, the message would fail in the same way at once, and endlessly. The
+                // Releasing the job unchanged would repeat the same failure in a tight loop. The
                 // state of the connection is unknown.
                 let fault = DeliveryDiagnostic::local(
                     "4.3.0",
-                    "sending it failed by a fault of this server",
+                    "delivery failed because of an internal error",
                 );
                 let recipients = active_job.attempt.job.recipients.len();
                 let results = AttemptResults::all(recipients, &DeliveryResult::Deferred(fault));

@@ -1,4 +1,4 @@
-//! Generator for reports to senders, as messages that are ready for the queue.
+//! Generates DSNs as messages that are ready to be queued.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -12,22 +12,23 @@ use mailrook_types::{Domain, Timestamp};
 use crate::{
     DsnSigner, QueuedBodyReader,
     attempt_evaluation::PendingDsn,
-    dsn::{self, DsnWriter, ReturnedContent},
+    dsn::{self, DsnWriter},
+    dsn_message::{HEADER_LEN_MAX, ReturnedContent, bounded_header},
     dsn_signer, is_program_account,
 };
 
-/// Generator for reports to senders.
+/// Generates DSNs.
 #[derive(Clone, Debug)]
 pub struct DsnGenerator {
     /// Name of this server.
     pub hostname: Domain,
-    /// Time for which delivery of a report is tried.
+    /// Queue lifetime of a DSN.
     pub lifetime: Duration,
     /// DKIM signer. Without one, DSNs are unsigned.
     pub signer: Option<Arc<dyn DsnSigner>>,
 }
 
-/// Result of writing a report.
+/// Result of generating a DSN.
 pub(crate) struct GeneratedDsn {
     pub(crate) mail: Option<OutgoingMessage>,
     /// Number of attempts that failed because of an internal error.
@@ -35,7 +36,7 @@ pub(crate) struct GeneratedDsn {
 }
 
 impl DsnGenerator {
-    /// Writes a report on a job. `body` reads its message.
+    /// Generates a DSN for a job. `body` reads the original message.
     pub(crate) async fn generate(
         &self,
         dsn: &PendingDsn,
@@ -44,13 +45,11 @@ impl DsnGenerator {
         now: Timestamp,
     ) -> GeneratedDsn {
         let whole = dsn::returned_message_len(dsn, job);
-        let limit = whole.map_or(dsn::HEADER_LEN_MAX, |size| {
-            size as usize + body.prefix().len()
-        });
+        let limit = whole.map_or(HEADER_LEN_MAX, |size| size as usize + body.prefix().len());
         let head = match body.read_head(limit).await {
             Ok(head) => Some(head),
             Err(error) => {
-                tracing::warn!(%error, id = job.envelope.log_id, "cannot read the message to return in a report");
+                tracing::warn!(%error, id = job.envelope.log_id, "cannot read the original message to include in a DSN");
                 None
             }
         };
@@ -58,7 +57,7 @@ impl DsnGenerator {
         let write = |head: Option<&[u8]>| {
             let returned = head.map(|head| match whole {
                 Some(_) => ReturnedContent::Whole(head),
-                None => ReturnedContent::Header(dsn::bounded_header(head)),
+                None => ReturnedContent::Header(bounded_header(head)),
             });
             let writer = DsnWriter {
                 hostname: &self.hostname,
@@ -82,7 +81,7 @@ impl DsnGenerator {
         };
         let mut generated = generate_with_fallback(head.as_deref(), &job.envelope.log_id, write);
         if let Some(mail) = &mut generated.mail {
-            // Local delivery recognises the DSN of a program by it.
+            // Local delivery uses the account to recognise a DSN for a local program.
             mail.envelope.account = job.envelope.account.filter(|id| is_program_account(*id));
         }
         if let (Some(signer), Some(mail)) = (&self.signer, &mut generated.mail) {
@@ -92,8 +91,8 @@ impl DsnGenerator {
     }
 }
 
-/// Writes a report with the returned part of the message, or without it if that fails. A stranger may have written that
-/// part, and an error in processing it must not prevent the report. `id` is the message's id in the log.
+/// Generates a DSN with the returned content, or without it if that fails. The content is
+/// untrusted, and an error in processing it must not prevent the DSN. `id` is the message's log id.
 fn generate_with_fallback(
     head: Option<&[u8]>,
     id: &str,
@@ -106,12 +105,14 @@ fn generate_with_fallback(
                 let mail = Some(mail);
                 return GeneratedDsn { mail, faults };
             }
-            Ok(Err(error)) => tracing::error!(%error, id, "a report cannot be queued as it is"),
-            Err(_panic) => tracing::error!(id, "writing a report failed by a fault of this server"),
+            Ok(Err(error)) => {
+                tracing::error!(%error, id, "cannot queue a DSN: the generated message is invalid")
+            }
+            Err(_panic) => tracing::error!(id, "internal error while generating a DSN"),
         }
         faults += 1;
     }
-    tracing::error!(id, "cannot write the report on a message to its sender");
+    tracing::error!(id, "cannot generate a DSN for the sender");
     GeneratedDsn { mail: None, faults }
 }
 

@@ -6,7 +6,8 @@ use mailrook_store_api::{OutgoingMessage, StoreFuture};
 use mailrook_types::Domain;
 use tokio::time::timeout;
 
-/// Timeout for reading the keys: the result of the failed delivery is not stored meanwhile.
+/// Timeout for reading the keys. The result of the failed delivery is not stored until signing has
+/// finished.
 const SIGNING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Signer of DSNs.
@@ -15,7 +16,8 @@ pub trait DsnSigner: Debug + Send + Sync + 'static {
     fn sign_dsn<'a>(&'a self, hostname: &'a Domain, message: &'a [u8]) -> StoreFuture<'a, Vec<u8>>;
 }
 
-/// Signs a DSN whose text is `octets`. If the keys cannot be read it stays unsigned: nothing would write it again.
+/// Signs the DSN in `octets`. If the keys cannot be read, the DSN is sent unsigned, because it
+/// would never be regenerated.
 pub(crate) async fn sign(
     signer: &dyn DsnSigner,
     hostname: &Domain,

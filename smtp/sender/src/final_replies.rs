@@ -1,11 +1,12 @@
-//! Messages whose final dot is sent, and whose reply is still awaited.
+//! Tracks messages whose final dot has been sent and whose reply is still pending.
 //!
-//! The remote may have such a message already. If the process ended now, another runner would send it again
-//! (RFC 1047). So a stopping runner first lets no more messages get that far, and then waits for these replies.
+//! The remote host may already have accepted such a message. If the process exited now, another
+//! runner would send a duplicate (RFC 1047). A stopping runner therefore first blocks further final
+//! dots, and then waits for the pending replies.
 
 use tokio::sync::watch;
 
-/// Count of the awaited final replies of one runner. Clones share it.
+/// Number of pending final replies of one runner. Clones share the count.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FinalReplies(watch::Sender<State>);
 
@@ -20,7 +21,8 @@ struct State {
 pub struct AwaitedReply(FinalReplies);
 
 impl FinalReplies {
-    /// Counts one more reply. `None` once the runner is about to end: the message must not be completed.
+    /// Registers a pending reply. Returns `None` if the runner is about to exit, in which case the
+    /// final dot must not be sent.
     pub(crate) fn expect_one(&self) -> Option<AwaitedReply> {
         let is_counted = self.0.send_if_modified(|state| {
             state.awaited += usize::from(!state.is_closed);
@@ -29,13 +31,14 @@ impl FinalReplies {
         is_counted.then(|| AwaitedReply(self.clone()))
     }
 
-    /// Admits no more messages. Returns the number of replies that are still awaited.
+    /// Blocks any further end of data from being sent. Returns the number of final replies still
+    /// pending.
     pub(crate) fn close(&self) -> usize {
         self.0.send_modify(|state| state.is_closed = true);
         self.0.borrow().awaited
     }
 
-    /// Waits until no reply is awaited.
+    /// Waits until no reply is pending.
     pub(crate) async fn wait_for_all(&self) {
         // The sender lives as long as `self`.
         let _ = self

@@ -1,18 +1,18 @@
-//! Forwarding of queued mail through local addresses: reports to the senders of forwarded mail, and mail of local users
-//! to an account that has become a forward since. Each is queued as a new message, only once however often that is
-//! tried.
+//! Forwards queued mail addressed to local addresses: DSNs for the senders of forwarded mail, and
+//! mail from local users to an account that has since become a forward. Each is queued as a new
+//! message, exactly once regardless of retries. So are the copies for a group's members at back ends.
 
 use std::sync::Arc;
 
 use mailrook_store_api::{
-    MailQueue, OutgoingMessage, PreparedMessage, StoreError,
+    MailQueue, OutgoingMessage, PreparedMessage, StoreError, batch_jobs,
     shard::{
         DeduplicationKey, QueuedDsnNotify, QueuedEnvelope, QueuedMessageOrigin, QueuedRecipient,
     },
 };
 use mailrook_types::{Address, Timestamp};
 
-use crate::{DeliveryAttempt, SrsRewriter, batch_jobs};
+use crate::{DeliveryAttempt, SrsRewriter};
 
 /// Queues messages for the addresses that a local address forwards to.
 #[derive(Clone)]
@@ -22,7 +22,8 @@ pub(crate) struct Forwarder {
 }
 
 impl Forwarder {
-    /// Queues a message for the addresses that a recipient's address leads to. `key` identifies the message.
+    /// Queues a message for the addresses that a recipient forwards to. `key` is the deduplication
+    /// key.
     pub(crate) async fn forward(
         &self,
         attempt: &DeliveryAttempt,
@@ -42,20 +43,33 @@ impl Forwarder {
             origin: QueuedMessageOrigin::Forward,
             ..envelope.clone()
         };
-        // RFC 3461 §5.2.7: reports name the address that the sender knows.
+        self.enqueue(&envelope, message, recipient, to, key).await
+    }
+
+    /// Queues a message with this envelope for addresses that a recipient expands to.
+    pub(crate) async fn enqueue(
+        &self,
+        envelope: &QueuedEnvelope,
+        message: &Arc<PreparedMessage>,
+        recipient: &QueuedRecipient,
+        to: &[Address],
+        key: DeduplicationKey,
+    ) -> Result<(), StoreError> {
+        // RFC 3461 §5.2.7: DSNs name the address that the sender used.
         let known = || {
             let known = recipient.address.to_string();
             let kind = if known.is_ascii() { "rfc822" } else { "utf-8" };
             (kind.to_owned(), known)
         };
-        // An invalid one could not replace the address behind ours.
+        // An invalid ORCPT could not stand in for the forwarding target in a DSN.
         let original = recipient.original_recipient.clone();
         let original = original.filter(|(_, named)| Address::parse_lenient(named).is_ok());
         let original = original.unwrap_or_else(known);
         let next = |address: &Address| QueuedRecipient {
             address: address.clone(),
             original_recipient: Some(original.clone()),
-            // RFC 3461 §5.2.7.3: if several addresses are behind it, none reports success.
+            // RFC 3461 §5.2.7.3: if the address expands to several targets, none of them requests a
+            // success DSN.
             notify: recipient.notify.map(|notify| QueuedDsnNotify {
                 success: notify.success && to.len() == 1,
                 ..notify

@@ -1,8 +1,9 @@
-//! Removal of jobs by an administrator, with a report to their senders.
+//! Lets an administrator remove jobs from the queue and bounce them.
 //!
-//! The queue has no single operation for both, and needs none, as each step can be repeated. First the job is held, so
-//! that no runner takes it. Then the report is queued with a key that identifies the job, so that it is sent only once.
-//! Then the job is removed. If the process dies in between, the job stays held, and can be given up again.
+//! The queue has no atomic operation for this, and needs none, because each step is idempotent.
+//! First the job is put on hold, so that no runner claims it. Then the bounce is queued with a
+//! deduplication key for the job. Finally the job is removed. If the process dies in between, the
+//! job stays on hold and the command can be rerun.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -21,17 +22,19 @@ use crate::{
     attempt_evaluation::{DsnAction, DsnRecipient, PendingDsn},
 };
 
-/// Messages that are processed at the same time.
+/// Maximum number of messages processed concurrently.
 const CONCURRENT_MESSAGES_MAX: usize = 16;
 
-/// Result of giving up jobs.
+/// Result of removing and bouncing jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GiveUpResult {
     /// Jobs removed from the queue.
     pub removed: u32,
-    /// Removed jobs that were reported to a sender. The others have no sender, or one who wants no report.
+    /// Number of removed jobs that were bounced. The rest have a null sender, or did not request
+    /// failure DSNs.
     pub reported: u32,
-    /// Jobs that are being sent, with an unknown result. They are held now, and not tried again automatically.
+    /// Number of jobs in flight, whose result is unknown. They are now on hold and are not retried
+    /// automatically.
     pub under_way: u32,
 }
 
@@ -42,15 +45,15 @@ struct MessageResult {
     ready: Vec<DeliveryJobId>,
     under_way: u32,
     reported: u32,
-    /// Confirmations of the queued reports.
+    /// Confirmations to send to the queue for the bounces that were enqueued.
     queued: Vec<EnqueueAckConfirmation>,
 }
 
-/// Gives up jobs of a shard, at most as many as one change allows, and reports the failure to their senders (RFC 3464).
-/// The report covers the recipients that have not received the message, if reports on them are wanted.
+/// Removes jobs from a shard, at most as many as fit in one change, and bounces them (RFC 3464). A
+/// bounce covers the undelivered recipients for which failure DSNs are requested.
 ///
 /// # Errors
-/// A part of the cluster could not be reached. Call this again with the same jobs.
+/// Fails if part of the cluster was unreachable. Retry with the same jobs.
 pub async fn give_up_jobs(
     queue: &Arc<dyn MailQueue>,
     reporter: &DsnGenerator,
@@ -67,7 +70,7 @@ pub async fn give_up_jobs(
     let dependencies = messages.into_iter().map(|(message, jobs)| async move {
         match queue.queued_message(shard, message).await? {
             Some(shown) => report(queue, reporter, shard, &shown, &jobs).await,
-            // Another process was faster.
+            // Another process removed the message first.
             None => Ok(MessageResult::default()),
         }
     });
@@ -92,8 +95,8 @@ pub async fn give_up_jobs(
         .flat_map(|part| part.queued.clone())
         .collect();
     if let Err(error) = queue.confirm_enqueue_acks(queued).await {
-        // The keys of the reports expire by themselves.
-        tracing::debug!(%error, "cannot confirm the reports on removed jobs");
+        // The deduplication keys of the bounces expire on their own.
+        tracing::debug!(%error, "cannot remove the deduplication keys of the bounces for removed queue jobs");
     }
     Ok(GiveUpResult {
         removed,
@@ -102,7 +105,7 @@ pub async fn give_up_jobs(
     })
 }
 
-/// Queues the reports for a message's jobs, which are held.
+/// Queues the bounces for a message's held jobs.
 async fn report(
     queue: &Arc<dyn MailQueue>,
     reporter: &DsnGenerator,
@@ -127,7 +130,7 @@ async fn report(
             .await;
         let mail = generated.mail.ok_or_else(|| {
             StoreError::Internal(format!(
-                "no report can be written on {}",
+                "cannot generate a bounce for {}",
                 job.envelope.log_id
             ))
         })?;
@@ -136,18 +139,18 @@ async fn report(
             .await?;
         part.reported += 1;
         part.queued.extend(queued.confirmations);
-        tracing::info!(id = job.envelope.log_id, to = %notice.to, "removed from the queue by an administrator, with a report to its sender");
+        tracing::info!(id = job.envelope.log_id, to = %notice.to, "removed from the queue by an administrator, bounce sent");
     }
     Ok(part)
 }
 
-/// Report on a job, if its sender wants one.
+/// Builds the bounce for a job, unless the sender requested none.
 fn failure_dsn(
     reporter: &DsnGenerator,
     shown: &QueuedMessageInfo,
     job: &DeliveryJobInfo,
 ) -> Option<PendingDsn> {
-    // RFC 5321 §4.5.5: no reports to `<>`.
+    // RFC 5321 §4.5.5: never send a DSN to `<>`.
     let ReversePath::Address(to) = &shown.envelope.reverse_path else {
         return None;
     };
@@ -159,7 +162,7 @@ fn failure_dsn(
     let lines: Vec<DsnRecipient> = recipients
         .map(|recipient| {
             let mut reason = format!(
-                "an administrator of {} took it out of the queue",
+                "removed from the queue by an administrator of {}",
                 reporter.hostname
             );
             if let Some(last) = recipient
@@ -167,12 +170,12 @@ fn failure_dsn(
                 .as_ref()
                 .filter(|last| !last.is_empty())
             {
-                reason += &format!("; the last try had ended with: {last}");
+                reason += &format!("; last error: {last}");
             }
             DsnRecipient {
                 recipient: recipient.clone(),
                 action: DsnAction::Failed,
-                // RFC 3463 §3.1: no other code than X.0.0 fits.
+                // RFC 3463 §3.1: no code more specific than X.0.0 applies.
                 status: DeliveryDiagnostic::local("5.0.0", reason),
                 tried_for: None,
             }
@@ -184,7 +187,7 @@ fn failure_dsn(
     })
 }
 
-/// Converts a job to the form that a report is written from.
+/// Converts a job to the form that DSN generation expects.
 fn as_claimed(shown: &QueuedMessageInfo, job: &DeliveryJobInfo) -> ClaimedDeliveryJob {
     ClaimedDeliveryJob {
         id: job.id,
@@ -198,8 +201,8 @@ fn as_claimed(shown: &QueuedMessageInfo, job: &DeliveryJobInfo) -> ClaimedDelive
     }
 }
 
-/// Key that identifies the report on a job that was given up. It includes the message, as a recovered shard may reuse a
-/// number.
+/// Deduplication key for the bounce of a removed job. It covers the message, because a recovered
+/// shard may reuse a job number.
 fn give_up_report_key(shard: ShardId, job: &ClaimedDeliveryJob) -> DeduplicationKey {
     let mut hasher = blake3::Hasher::new_derive_key("mailrook given up report 1");
     hasher.update(&shard.0.to_le_bytes());
@@ -303,7 +306,7 @@ mod tests {
         assert_eq!(to, "sender@example.test");
         for part in [
             "Action: failed\r\nStatus: 5.0.0\r\n",
-            "an administrator of mx.example.test took it out of the queue; the last try had ended with: mx.remote.test said: 451 later",
+            "removed from the queue by an administrator of mx.example.test; last error: mx.remote.test said: 451 later",
             "Subject: x\r\n\r\ntext\r\n",
         ] {
             assert!(text.contains(part), "{part:?} is not in {text}");

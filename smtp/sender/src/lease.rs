@@ -1,4 +1,4 @@
-//! Lease of a claim, as its holder sees it.
+//! A queue runner's local view of the lease on its claimed delivery jobs.
 
 use std::time::Duration;
 
@@ -13,15 +13,16 @@ use crate::{
     settings::LEASE_TRUST_DURATION,
 };
 
-/// Time to wait for a renewal before the final dot: the store may be electing a leader. Then the message is given up.
+/// Time to wait for a lease renewal before the final dot, in case the store is electing a leader.
+/// After that, the attempt is aborted.
 const RENEWAL_WAIT: Duration = Duration::from_secs(10);
 
-/// Error after the loss of a lease: another runner may have the claim, so nothing more may be sent.
+/// The lease was lost: another runner may hold the claim, so nothing more may be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the claim to this job was lost, or could not be renewed")]
+#[error("the lease on this delivery job was lost or could not be renewed")]
 pub struct LeaseLostError;
 
-/// Lease of one claim, shared by its jobs and the task that renews it.
+/// Lease on one batch of claimed delivery jobs, shared by those jobs and the task that renews it.
 #[derive(Debug)]
 pub struct JobLease {
     state: Mutex<State>,
@@ -38,7 +39,7 @@ struct State {
 }
 
 impl JobLease {
-    /// Lease of a claim that was requested at `sent`.
+    /// Creates the lease for a job claim that was requested at `sent`.
     pub(crate) fn new(sent: Instant) -> JobLease {
         JobLease {
             state: Mutex::new(State { sent, lost: false }),
@@ -48,7 +49,7 @@ impl JobLease {
         }
     }
 
-    /// Counts the final replies to the claim's jobs among those of a runner.
+    /// Registers the claim's pending final replies with the runner's tracker.
     pub(crate) fn with_final_replies(self, final_replies: FinalReplies) -> JobLease {
         JobLease {
             final_replies,
@@ -75,7 +76,7 @@ impl JobLease {
         self.renewed.notify_waiters();
     }
 
-    /// Marks the claim as lost.
+    /// Marks the lease as lost, because another runner may now hold the jobs.
     pub(crate) fn mark_lost(&self) {
         self.state.lock().lost = true;
         self.renewed.notify_waiters();
@@ -86,16 +87,18 @@ impl JobLease {
         self.state.lock().lost
     }
 
-    /// Like [`Self::ensure_valid`], for a message to a remote host. Keep the result until the host has replied.
+    /// Like [`Self::ensure_valid`], for a message to a remote host. Hold the returned guard until
+    /// the host has replied.
     ///
     /// # Errors
-    /// [`LeaseLostError`], also if the runner is about to end.
+    /// Returns [`LeaseLostError`] if the lease is lost, or if the runner is about to exit.
     pub async fn begin_commit(&self) -> Result<AwaitedReply, LeaseLostError> {
         self.ensure_valid().await?;
         self.final_replies.expect_one().ok_or(LeaseLostError)
     }
 
-    /// Checks the lease before the final dot. Returns when the claim certainly belongs to this runner.
+    /// Checks the lease before the final dot. Returns once this runner is certain to hold the
+    /// claim.
     ///
     /// # Errors
     /// [`LeaseLostError`] if the claim is lost, or cannot be renewed in time.
@@ -104,7 +107,8 @@ impl JobLease {
         loop {
             let renewed = self.renewed.notified();
             tokio::pin!(renewed);
-            // Listen before the check, so that no renewal between the check and the wait is missed.
+            // Subscribe before checking, so that a renewal between the check and the wait is not
+            // missed.
             renewed.as_mut().enable();
             {
                 let state = self.state.lock();

@@ -1,5 +1,5 @@
-//! Jobs of one message that were claimed together: their failures are reported to the sender in one report, instead of
-//! one for each destination.
+//! Jobs of one message that were claimed together. Their failures are combined into one bounce
+//! instead of one per destination.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -12,11 +12,11 @@ use tokio::{
 
 use crate::{active_job::ActiveJob, attempt_evaluation::PendingDsn, runner::RunnerState};
 
-/// Time for which a failure waits for those of other destinations, one of which may be a host that does not answer. The
-/// job stays claimed: if this front end dies, another one tries it again.
+/// Maximum time that a failure waits for the results of other destinations, one of which may be
+/// unresponsive. The job stays claimed meanwhile, so another front end retries it if this one dies.
 const FAILURE_GATHERING_MAX: Duration = Duration::from_secs(60);
 
-/// Jobs of one message under one claim.
+/// Delivery jobs of one message that were claimed together.
 #[derive(Default)]
 pub(crate) struct MessageJobs {
     state: Mutex<State>,
@@ -27,9 +27,9 @@ pub(crate) struct MessageJobs {
 struct State {
     /// Number of jobs that are still being processed.
     left: usize,
-    /// Finished jobs, with their reports to the sender.
+    /// Finished jobs with their pending DSNs.
     waiting: Vec<(ActiveJob, PendingDsn)>,
-    /// Latest time for sending the combined report. `None` if no job waits for it.
+    /// Deadline for sending the combined DSN. `None` if no job is waiting.
     until: Option<Instant>,
 }
 
@@ -54,8 +54,9 @@ impl MessageJobs {
         }
     }
 
-    /// Reports on a finished job, together with those that finish soon. A job that has delivered to a recipient does
-    /// not wait: if this front end died meanwhile, that recipient would get the message again.
+    /// Combines a finished job's DSN with those of jobs that finish soon after. A job that
+    /// delivered to any recipient does not wait, because that recipient would get a duplicate if
+    /// this front end died in the meantime.
     pub(crate) async fn report_with_others(
         self: Arc<MessageJobs>,
         shared: &Arc<RunnerState>,

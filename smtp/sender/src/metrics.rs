@@ -1,4 +1,4 @@
-//! Counters of the queue runner.
+//! Queue runner metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -7,15 +7,15 @@ use crate::DeliveryResult;
 /// Counters since the start of the process.
 #[derive(Debug, Default)]
 pub struct QueueRunnerMetrics {
-    /// Recipients whose mail a remote has accepted.
+    /// Recipients accepted by a remote host.
     pub delivered: AtomicU64,
     /// Recipients that were deferred, counted at each attempt.
     pub deferred: AtomicU64,
     /// Recipients with a permanent failure.
     pub failed: AtomicU64,
-    /// Reports to senders.
+    /// DSNs generated.
     pub notices: AtomicU64,
-    /// Reports that could not be written because of an internal error.
+    /// DSNs that could not be generated because of an internal error.
     pub notice_faults: AtomicU64,
     /// Claims that were lost to another front end.
     pub claims_lost: AtomicU64,

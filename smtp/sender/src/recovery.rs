@@ -1,8 +1,10 @@
-//! Early retries for destinations that have recovered. After an outage of some hours, older mail would wait for its
-//! next attempt, up to three hours, while new mail gets through at once. So when a host or destination accepts mail
-//! again, the jobs that failed because of it are tried.
+//! Early retries for destinations that have recovered. After an outage of several hours, deferred
+//! mail would wait up to three hours for its next attempt while new mail is delivered immediately.
+//! So when a host or destination accepts mail again, the jobs that it caused to be deferred are
+//! retried.
 //!
-//! The store has the result of each job's last attempt, from all front ends, which tells which jobs these are.
+//! These jobs are identified by the result of their last attempt, which the store records for all
+//! front ends.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -13,7 +15,7 @@ use mailrook_store_api::{
         limits::{JOBS_CHANGED_MAX, JOBS_LISTED_MAX},
     },
 };
-use mailrook_types::{Domain, ShardId, Timestamp};
+use mailrook_types::{Domain, ShardId, Timestamp, millis};
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
@@ -24,30 +26,30 @@ use crate::{
     AttemptResults, DeliveryDiagnostic, DeliveryResult, RetrySchedule, runner::RunnerState,
 };
 
-/// Time without success after which a host counts as recovered when it accepts mail.
+/// Minimum time without a successful delivery for the next success to count as a recovery.
 const OUTAGE_MIN: Duration = Duration::from_secs(300);
 
-/// Time to collect recovered hosts before the queue is searched.
+/// Delay for batching recovered hosts before the queue is scanned.
 const CHECK_DELAY: Duration = Duration::from_secs(2);
 
-/// Limits the search of a long queue to a twentieth of the time.
+/// Limits scans of a long queue for early retries to one twentieth of the elapsed time.
 const CHECK_TIME_DIVISOR: u32 = 20;
 
-/// Number of hosts and destinations that are remembered: some megabytes. With more in five minutes, all are forgotten,
-/// and found again.
+/// Maximum number of hosts and destinations tracked: a few megabytes. If more are seen within five
+/// minutes, the table is cleared and refilled.
 const REMEMBERED_HOSTS_MAX: usize = 20_000;
 
-/// Pages of a shard's queue that are searched: 100,000 jobs.
+/// Maximum number of pages scanned per shard: 100,000 jobs.
 const PAGES_MAX: usize = 200;
 
-/// Hosts and destinations that accept mail.
+/// Tracks which hosts and destinations accept mail again after an outage.
 #[derive(Default)]
 pub(crate) struct DestinationRecovery {
     reachable: Mutex<HashMap<String, ReachableSince>>,
     recovered: Notify,
 }
 
-/// Period in which a host or destination accepts mail.
+/// Period during which a host or destination has been accepting mail.
 #[derive(Clone, Copy)]
 struct ReachableSince {
     since: Timestamp,
@@ -101,10 +103,7 @@ impl DestinationRecovery {
             return false;
         }
         let wait = schedule.retry_delay(job.id, job.attempts);
-        let tried = job
-            .due
-            .0
-            .saturating_sub(i64::try_from(wait.as_millis()).unwrap_or(i64::MAX));
+        let tried = job.due.0.saturating_sub(millis(wait));
         let all = self.reachable.lock();
         let is_back = |place: &str| {
             all.get(place)
@@ -121,7 +120,8 @@ impl DestinationRecovery {
     }
 }
 
-/// Host that did not answer, or refused the connection; empty if no host was found. `None` for other results.
+/// Returns the host that was unreachable or refused the connection, or an empty string if no host
+/// was found. Returns `None` for other results.
 fn unreachable_host(status: &DeliveryDiagnostic) -> Option<&str> {
     match (&status.reply, &status.reason) {
         // RFC 5321 §3.8: the service is closing, whatever the command was.
@@ -182,7 +182,7 @@ async fn retry_waiting_jobs(shared: &RunnerState, shard: ShardId) -> Result<(), 
             .queue
             .change_jobs(shard, some.to_vec(), DeliveryJobAction::Retry)
             .await?;
-        tracing::info!(%shard, jobs, "retrying older mail, as its destination has recovered");
+        tracing::info!(%shard, jobs, "destination has recovered: retrying deferred mail");
     }
     Ok(())
 }

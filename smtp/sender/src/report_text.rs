@@ -1,22 +1,23 @@
-//! Text elements of reports for people: the message's title, durations, and wrapped lines.
+//! Helpers for the human-readable part of a DSN: message titles, durations and line wrapping.
 
 use std::{fmt, time::Duration};
 
+use mailrook_mime::header_text;
 use mailrook_types::Timestamp;
 
-use crate::text_encoding::header_text;
-
-/// Characters of a message's subject that a report repeats.
+/// Maximum number of characters of the original subject that a DSN quotes.
 const SUBJECT_CHARS_MAX: usize = 150;
 
-/// Columns of a line: fewer than the 78 of RFC 5322 §2.1.1, and than quoted-printable would break.
+/// Maximum line width: below the 78 columns of RFC 5322 §2.1.1, and short enough that
+/// quoted-printable adds no line breaks.
 const LINE_COLUMNS_MAX: usize = 74;
 
-/// Octets of a word that is kept whole, of the 998 that a line may have.
+/// Maximum length of an unbroken word, within the line limit of 998 octets.
 const WORD_LEN_MAX: usize = 900;
 
-/// Subject of a report: `what` happened, and the subject of the message with this header. For use behind `Subject: `.
-pub fn report_subject(what: &str, header: &[u8]) -> String {
+/// Builds the `Subject` value of a DSN from the prefix `what` and the subject in the original
+/// `header`.
+pub(crate) fn report_subject(what: &str, header: &[u8]) -> String {
     let of = subject_text(header).unwrap_or_else(|| "your message".to_owned());
     header_text(&format!("{what}: {of}"))
 }
@@ -76,7 +77,7 @@ pub(crate) fn format_duration(time: Duration) -> String {
     format!("{count} {unit}{plural}")
 }
 
-/// Wraps a text to lines that fit a screen, each behind `indent`. Words are kept whole.
+/// Wraps text at word boundaries, prefixing each line with `indent`.
 pub(crate) fn wrap_text(text: &str, indent: &str) -> String {
     let mut out = String::new();
     let mut columns = 0;

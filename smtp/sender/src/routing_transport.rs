@@ -1,6 +1,7 @@
 //! Transport that chooses by destination: local mailboxes for local domains, SMTP for all others.
 
 use futures::{FutureExt, future::BoxFuture};
+use mailrook_store_api::StoreError;
 use mailrook_types::Domain;
 
 use crate::{
@@ -12,7 +13,7 @@ use crate::{
 pub struct RoutingTransport {
     /// Transport for local domains.
     pub local: LocalTransport,
-    /// Transport for all other domains. Without it their mail waits.
+    /// Transport for remote domains. If `None`, their mail is deferred.
     pub remote: Option<SmtpTransport>,
 }
 
@@ -22,25 +23,33 @@ impl MailTransport for RoutingTransport {
         destination: &'a Domain,
     ) -> BoxFuture<'a, Result<Box<dyn TransportConnection>, UnreachableDestination>> {
         async move {
-            match self.local.is_local_domain(destination).await {
-                Ok(true) => self.local.open(destination).await,
-                Ok(false) => match &self.remote {
-                    Some(remote) => remote.open(destination).await,
-                    // RFC 3463 §3.4: disabled by the system's administrator.
-                    None => Err(later(
-                        "4.3.2",
-                        "mail for other systems is kept here for now",
-                    )),
-                },
-                // A domain that cannot be looked up may be local: its mail would be sent out and come back.
-                Err(error) => {
-                    tracing::debug!(%destination, %error, "cannot look up if a destination is local");
-                    Err(later("4.3.0", "the directory cannot be asked now"))
+            let is_local = self.local.is_local_domain(destination).await;
+            if is_local.map_err(|error| lookup_failed(destination, &error))? {
+                return self.local.open(destination).await;
+            }
+            let Some(remote) = &self.remote else {
+                // RFC 3463 §3.4: disabled by the system's administrator.
+                return Err(later("4.3.2", "outbound delivery is suspended"));
+            };
+            let opened = remote.open(destination).await;
+            if matches!(opened, Err(UnreachableDestination::Permanent(_))) {
+                // The cache may lack a domain that was added a moment ago.
+                let is_local = self.local.is_local_domain_now(destination).await;
+                if is_local.map_err(|error| lookup_failed(destination, &error))? {
+                    return self.local.open(destination).await;
                 }
             }
+            opened
         }
         .boxed()
     }
+}
+
+/// Defers mail whose domain cannot be looked up: the domain may be local, and sending the mail out
+/// would loop it back.
+fn lookup_failed(destination: &Domain, error: &StoreError) -> UnreachableDestination {
+    tracing::debug!(%destination, %error, "cannot check whether a destination is local");
+    later("4.3.0", "temporary directory lookup failure")
 }
 
 fn later(status: &str, reason: &str) -> UnreachableDestination {

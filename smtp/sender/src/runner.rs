@@ -30,14 +30,15 @@ use crate::{
     shard_worker::{self, GrantedJobs},
 };
 
-/// Interval of the search for new shards.
+/// Interval between checks for new shards.
 const SHARD_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Time from the begin of a stop for which final replies are awaited. The systemd unit and the Compose file allow two
-/// minutes for the whole stop, which also hands over leaderships and closes the store.
+/// Timeout for pending final replies, measured from the start of shutdown. The systemd unit and the
+/// Compose file allow two minutes for the entire shutdown, which also transfers leadership and
+/// closes the store.
 const STOP_FINAL_REPLY_TIMEOUT: Duration = Duration::from_secs(80);
 
-/// Time to store the results of these replies: enough for an election.
+/// Timeout for storing the results of the last final replies: long enough for a leader election.
 const STOP_RESULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// State that all parts of a runner share.
@@ -47,23 +48,23 @@ pub(crate) struct RunnerState {
     pub(crate) settings: QueueRunnerSettings,
     pub(crate) client: StoreClientId,
     pub(crate) metrics: QueueRunnerMetrics,
-    /// Hosts and destinations that accept mail.
+    /// Tracks which hosts and destinations accept mail again after an outage.
     pub(crate) recovery: DestinationRecovery,
     pub(crate) final_replies: FinalReplies,
-    /// Number of claimed jobs whose result the store does not have yet.
+    /// Number of claimed jobs whose results have not been stored yet.
     active_jobs: AtomicUsize,
     /// Notified when there are no active jobs left.
     became_idle: Notify,
     /// Becomes `true` when the runner stops.
     pub(crate) stopping: watch::Sender<bool>,
     shard_workers: Mutex<HashMap<ShardId, mpsc::UnboundedSender<GrantedJobs>>>,
-    /// Mean interval between claims in shards without a replica here.
+    /// Mean interval between polls for due jobs on shards that have no local replica.
     remote_poll_interval: Mutex<Duration>,
 }
 
 impl RunnerState {
-    /// Additional random pause before the next claim in a shard, so that the front ends do not come all at once. None
-    /// in a shard with a replica here.
+    /// Random jitter before the next claim on a shard, so that front ends do not poll in lockstep.
+    /// Zero for a shard with a local replica.
     pub(crate) fn poll_spread(&self, shard: ShardId) -> Duration {
         let extra = self
             .remote_poll_interval
@@ -79,7 +80,7 @@ impl RunnerState {
         2 * extra * u32::from(u16::from_le_bytes(random)) / u32::from(u16::MAX)
     }
 
-    /// Spreads the claims over the present shards.
+    /// Recomputes the poll interval for the current set of shards.
     fn update_poll_interval(&self, shards: &[ShardId]) {
         let remote = shards
             .iter()
@@ -88,7 +89,8 @@ impl RunnerState {
         *self.remote_poll_interval.lock() = remote_poll_interval(remote, remote < shards.len());
     }
 
-    /// Request for as many jobs as there is room for. `None` if there is no room.
+    /// Builds a claim request for the remaining job capacity. Returns `None` if the runner is at
+    /// capacity.
     pub(crate) fn claim_request(&self) -> Option<JobClaimRequest> {
         if *self.stopping.borrow() {
             return None;
@@ -209,7 +211,7 @@ impl QueueRunner {
             let left = shared.active_jobs.load(Ordering::Relaxed);
             tracing::warn!(
                 left,
-                "stopped before all outgoing mail was sent: other front ends will continue"
+                "stopped with outbound deliveries pending: other front ends will take them over"
             );
         }
     }
@@ -222,15 +224,15 @@ impl Drop for QueueRunner {
 }
 
 impl QueueRunnerHandle {
-    /// Request for jobs of a message that is about to be queued, to be sent along with it. `None` if there is enough to
-    /// do: another runner with room takes the jobs then.
+    /// Builds a claim request to send along with a message that is about to be queued. Returns
+    /// `None` if this runner is at capacity; another runner then claims the jobs.
     pub fn claim_request(&self) -> Option<JobClaimRequest> {
         self.0.claim_request()
     }
 
-    /// Accepts jobs that the store granted to a [request](QueueRunnerHandle::claim_request) made before `asked`.
-    /// Returns false for an unknown shard, or while the runner stops: the lease then expires, and another runner takes
-    /// the jobs.
+    /// Accepts jobs that the store granted for a [request](QueueRunnerHandle::claim_request) sent
+    /// no earlier than `asked`. Returns false for an unknown shard or during shutdown; the lease
+    /// then expires and another runner claims the jobs.
     pub fn accept_jobs(&self, shard: ShardId, claimed: ClaimedJobBatch, asked: Instant) -> bool {
         self.send_to_worker(
             shard,
@@ -272,7 +274,7 @@ impl QueueRunnerHandle {
         &self.0.metrics
     }
 
-    /// Number of claimed jobs whose result the store does not have yet.
+    /// Number of claimed jobs whose results have not been stored yet.
     pub fn active_jobs(&self) -> usize {
         self.0.active_jobs.load(Ordering::Relaxed)
     }

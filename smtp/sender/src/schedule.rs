@@ -1,4 +1,4 @@
-//! Schedule for repeated attempts.
+//! Retry schedule.
 
 use std::time::Duration;
 
@@ -12,18 +12,18 @@ pub struct RetrySchedule {
 }
 
 impl RetrySchedule {
-    /// Number of delays: more than any configuration needs.
+    /// Maximum number of delays, more than any configuration needs.
     pub const WAITS_MAX: usize = 100;
 
-    /// Creates a schedule. `None` if there are no delays, too many, or one of zero.
+    /// Creates a schedule. Returns `None` if the list is empty, too long, or contains a zero delay.
     pub fn new(waits: Vec<Duration>) -> Option<RetrySchedule> {
         let well = (1..=RetrySchedule::WAITS_MAX).contains(&waits.len())
             && waits.iter().all(|wait| *wait >= Duration::from_secs(1));
         well.then_some(RetrySchedule { waits })
     }
 
-    /// Delay after a job's attempt number `tries`, counted from one. Up to a tenth is subtracted depending on the job's
-    /// number, so that jobs that failed together are not repeated together.
+    /// Delay after attempt number `tries` (1-based) of a job. Up to a tenth is subtracted as
+    /// jitter, based on the job id, so that jobs that failed together are not retried together.
     pub fn retry_delay(&self, job: DeliveryJobId, tries: u32) -> Duration {
         let at = (tries.max(1) - 1) as usize;
         let last = self
@@ -42,8 +42,8 @@ impl RetrySchedule {
 }
 
 impl Default for RetrySchedule {
-    /// Starts with short delays, as most failures are greylisting or a restart, and continues with the half hour of RFC
-    /// 5321 §4.5.4.1 and more.
+    /// Starts with short delays, because most failures are due to greylisting or a restart, then
+    /// backs off to the 30 minutes of RFC 5321 §4.5.4.1 and beyond.
     fn default() -> RetrySchedule {
         const MINUTES: [u64; 8] = [1, 5, 10, 15, 30, 60, 120, 180];
         RetrySchedule {

@@ -1,4 +1,4 @@
-//! Settings of the queue runner, and its limits with their reasons.
+//! Queue runner settings and limits, with their rationale.
 
 use std::{sync::Arc, time::Duration};
 
@@ -6,37 +6,40 @@ use mailrook_types::Domain;
 
 use crate::{DsnGenerator, DsnSigner, RetrySchedule};
 
-/// Duration of a lease, in the log's time. With the store's notice period, the jobs of a dead runner continue within
-/// five seconds, and one lost renewal is harmless.
+/// Duration of the lease on claimed delivery jobs, in Raft log time. Including the store's takeover
+/// delay, the jobs of a dead runner resume within five seconds, and one lost renewal is harmless.
 pub(crate) const LEASE_DURATION: Duration = Duration::from_millis(1500);
 
-/// Interval of renewals: three in the duration of a lease.
+/// Interval between lease renewals: three per lease duration.
 pub(crate) const RENEWAL_INTERVAL: Duration = Duration::from_millis(400);
 
-/// Time for which a lease is trusted after its last renewal was sent. The store grants the claim to another runner only
-/// after a notice period of two seconds in the log's time, which is at most an eighth faster than ours: 1.78 seconds of
-/// our time.
+/// Time for which a lease is trusted after its last renewal was sent. The store reassigns the jobs
+/// only after a takeover delay of two seconds of Raft log time. That clock runs at most one eighth
+/// faster than the local one, so the delay lasts at least 1.78 local seconds.
 pub(crate) const LEASE_TRUST_DURATION: Duration = Duration::from_millis(1200);
 
 const _: () = assert!(
     LEASE_TRUST_DURATION.as_millis() * 9 / 8
         < mailrook_store_api::shard::limits::CLAIM_TAKEOVER_DELAY.as_millis(),
-    "a lease that is believed must be alive, also where the log's time jumped over it"
+    "a lease that is valid locally must still be valid in the store, even if the Raft log's time jumps"
 );
 
-/// Longest interval between claims in a shard with a replica here. Jobs that another front end left are found within
-/// it.
+/// Maximum interval between polls for due jobs on a shard with a local replica. Jobs abandoned by
+/// another front end are found within this time.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Questions per second to shards without a replica here, for front ends that have other replicas: those with one ask
-/// for almost nothing, so the rest need only notice that none of them is at work.
+/// Polls per second across shards without a local replica, for front ends that host replicas of
+/// other shards. Polling a local replica is almost free, so remote polls only need to detect that
+/// none of a shard's own nodes is serving its queue.
 const REMOTE_POLLS_PER_SECOND: u32 = 4;
 
-/// The same for front ends without a store. Eight shards, as a new cluster has, are asked as often as local ones.
+/// Polls per second for front ends without a store. With the eight shards of a new cluster, each is
+/// polled as often as a local one.
 const STORELESS_POLLS_PER_SECOND: u32 = 16;
 
-/// Mean interval between claims in each shard without a replica here. It grows with the number of these shards, so
-/// that a front end does not ask more in a larger cluster, where more of them ask.
+/// Mean interval between polls for due jobs on each shard without a local replica. It grows with
+/// the number of such shards, so that the poll rate per front end stays constant as the cluster
+/// grows.
 pub(crate) fn remote_poll_interval(remote_shards: usize, has_replicas: bool) -> Duration {
     let polls_per_second = match has_replicas {
         true => REMOTE_POLLS_PER_SECOND,
@@ -47,56 +50,59 @@ pub(crate) fn remote_poll_interval(remote_shards: usize, has_replicas: bool) -> 
     interval.max(POLL_INTERVAL)
 }
 
-/// Delay after the store could not be reached.
+/// Backoff after the store was unreachable.
 pub(crate) const STORE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Number of active jobs: some megabytes, and seconds of work for all connections.
+/// Maximum number of active jobs: a few megabytes, and a few seconds of work for all connections.
 pub(crate) const ACTIVE_JOBS_MAX: usize = 2_000;
 
-/// Results in one command. With a report of usual size each, they fit a log entry.
+/// Maximum number of delivery results per store command. With a typical DSN each, they fit in one
+/// Raft log entry.
 pub(crate) const REPORT_BATCH_MAX: usize = 64;
 
-/// Time for which an open connection waits for another message. RFC 5321 §4.5.3.2.7 requires servers to wait five
-/// minutes, but few do when they are busy.
+/// Idle timeout of an open connection. RFC 5321 §4.5.3.2.7 requires servers to wait five minutes,
+/// but few do when they are busy.
 pub(crate) const IDLE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Size up to which a message is returned completely in a report of failure, unless its sender asked otherwise.
+/// Maximum size of a message returned in full in a bounce, unless the sender specified RET.
 pub(crate) const RETURNED_WHOLE_MAX: u32 = 64 * 1024;
 
-/// The same limit if the sender asked for it (RFC 3461 §4.3 leaves it to the reporter).
+/// Maximum size of a message returned in full if the sender specified `RET=FULL` (RFC 3461 §4.3
+/// leaves the limit to the reporting MTA).
 pub(crate) const RETURNED_ON_REQUEST_MAX: u32 = 1 << 20;
 
 /// Settings of the queue runner.
 #[derive(Clone, Debug)]
 pub struct QueueRunnerSettings {
-    /// Name of this server in reports.
+    /// Name of this server in DSNs.
     pub hostname: Domain,
     /// Delays between the attempts of a job.
     pub retry_schedule: RetrySchedule,
-    /// Time after which the sender gets a report of the delay. `None`: only if it was requested (RFC 3461 §4.1).
+    /// Time after which the sender gets a delay DSN. If `None`, one is sent only on request
+    /// (RFC 3461 §4.1).
     pub delay_notice_after: Option<Duration>,
-    /// Delay for all mail to a destination that could not be reached.
+    /// Backoff for all mail to an unreachable destination.
     pub unreachable_retry_delay: Duration,
-    /// Time for which delivery of a report is tried.
+    /// Queue lifetime of a DSN.
     pub notice_lifetime: Duration,
     /// DKIM signer for DSNs.
     pub dsn_signer: Option<Arc<dyn DsnSigner>>,
-    /// Connections of this front end to one destination.
+    /// Maximum number of connections from this front end to one destination.
     pub connections_per_destination_max: usize,
-    /// Connections in all.
+    /// Maximum total number of connections.
     pub connections_max: usize,
-    /// Jobs for one destination that all front ends together may process in one shard.
+    /// Maximum number of concurrent jobs per destination and shard, across all front ends.
     pub jobs_per_destination_max: u32,
 }
 
 impl QueueRunnerSettings {
-    /// Defaults for a host name.
+    /// Creates the default settings for this host name.
     pub fn new(hostname: Domain) -> QueueRunnerSettings {
         QueueRunnerSettings {
             hostname,
             retry_schedule: RetrySchedule::default(),
-            // RFC 5321 §4.5.4.1 asks for a retry interval of at least half an hour; after four hours the sender should
-            // know.
+            // RFC 5321 §4.5.4.1 recommends a retry interval of at least half an hour; notify the
+            // sender after four hours.
             delay_notice_after: Some(Duration::from_secs(4 * 3600)),
             unreachable_retry_delay: Duration::from_secs(60),
             // RFC 5321 §4.5.4.1: four to five days.

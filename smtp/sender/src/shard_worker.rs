@@ -26,14 +26,14 @@ use crate::{
     settings::{POLL_INTERVAL, RENEWAL_INTERVAL, REPORT_BATCH_MAX, STORE_RETRY_DELAY},
 };
 
-/// Longest pause after a claim without jobs. If the log's time is behind ours, a shard has no due job yet, and is asked
-/// less and less often.
+/// Maximum backoff after a claim that returned no jobs. If the Raft log's time lags behind the
+/// local clock, the shard has no due job yet and is polled less and less often.
 const EMPTY_CLAIM_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// Jobs that the store granted to a claim request.
 pub(crate) struct GrantedJobs {
     pub(crate) claimed: ClaimedJobBatch,
-    /// Time before the request was sent.
+    /// Time just before the request was sent.
     pub(crate) requested_at: Instant,
     /// The message, if it was queued together with the request.
     pub(crate) message: Option<Arc<PreparedMessage>>,
@@ -48,7 +48,7 @@ pub(crate) struct FinishedJob {
 
 struct HeldClaim {
     lease: Arc<JobLease>,
-    /// Jobs whose result the store does not have yet.
+    /// Number of jobs whose results have not been stored yet.
     jobs_left: usize,
     /// True if some of the jobs must be released.
     must_release: bool,
@@ -70,7 +70,7 @@ pub(crate) async fn run(
     dispatcher: Arc<Dispatcher>,
     granted: mpsc::UnboundedReceiver<GrantedJobs>,
 ) {
-    // The number of active jobs limits this channel.
+    // The limit on active jobs bounds this channel.
     let (finished, receiver) = mpsc::unbounded_channel();
     let worker = ShardQueueWorker {
         shard,
@@ -100,7 +100,7 @@ impl ShardQueueWorker {
         }
     }
 
-    /// Claims due jobs as long as there is room for them.
+    /// Claims due jobs while there is capacity.
     async fn run_claims(&self) {
         let mut pause = Duration::ZERO;
         loop {
@@ -122,7 +122,8 @@ impl ShardQueueWorker {
         }
     }
 
-    /// Claims once, and returns the time of the next claim. `None` if the shard has due jobs, but granted none.
+    /// Claims due delivery jobs once, and returns the time of the next attempt to claim. `None` if
+    /// the shard has due jobs, but granted none.
     async fn claim_once(&self) -> Result<Option<Timestamp>, StoreError> {
         let queue = &self.shared.queue;
         let later = Timestamp::now().saturating_add(POLL_INTERVAL);
@@ -190,7 +191,7 @@ impl ShardQueueWorker {
         }
     }
 
-    /// Renews the claims.
+    /// Periodically renews the leases on claimed delivery jobs.
     async fn run_renewals(&self) {
         loop {
             let mut claims: Vec<JobClaimId> = self.claims.lock().keys().copied().collect();
@@ -217,7 +218,7 @@ impl ShardQueueWorker {
         {
             Ok(lost) => lost,
             Err(error) => {
-                tracing::debug!(shard = %self.shard, %error, "cannot renew claims");
+                tracing::debug!(shard = %self.shard, %error, "cannot renew the leases on claimed delivery jobs");
                 return;
             }
         };
@@ -255,7 +256,7 @@ impl ShardQueueWorker {
         }
     }
 
-    /// Forgets finished claims, and releases jobs without a result.
+    /// Drops job claims that are complete, and returns jobs without a result to the queue.
     async fn finish_claims(&self, claims: Vec<(JobClaimId, bool)>) {
         let mut back = Vec::new();
         {
@@ -280,7 +281,7 @@ impl ShardQueueWorker {
             return;
         }
         if let Err(error) = self.shared.queue.release_claims(self.shard, back).await {
-            tracing::debug!(shard = %self.shard, %error, "cannot release claims, which will expire");
+            tracing::debug!(shard = %self.shard, %error, "cannot release claimed delivery jobs; their leases will expire");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! SMTP or LMTP connection to another system: it runs the client state machine ([`mailrook_smtp_proto::client`]) over a
-//! stream.
+//! SMTP or LMTP connection to a remote host: drives the client state machine
+//! ([`mailrook_smtp_proto::client`]) over a stream.
 //!
 //! The state machine determines each step and its timeout; this module does the I/O. The caller provides the stream,
 //! and decides which certificates are valid.
@@ -11,11 +11,12 @@ use mailrook_smtp_proto::{
     BodyType, EnhancedCode, ForwardPath, NotifyParameter, OriginalRecipient, RetParameter,
     client::{
         ConnectionSecurity, DisconnectReason, EnvelopeRecipient, MissingCapability,
-        RecipientOutcome as Spoken, RemoteProtocol, RemoteReply, SmtpClient, SmtpClientAction,
-        SmtpClientConfig, SmtpEnvelope,
+        RecipientOutcome as Spoken, RemoteProtocol, RemoteReply, SentCommand, SmtpClient,
+        SmtpClientAction, SmtpClientConfig, SmtpEnvelope,
     },
 };
 use mailrook_store_api::shard::{ClaimedDeliveryJob, QueuedRecipient};
+use mailrook_types::ReversePath;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     time::{Instant, timeout},
@@ -26,18 +27,19 @@ use crate::{
     TransportConnection, body::unreadable_body_result,
 };
 
-/// Time limit for a message of any size: the sum of the timeouts of RFC 5321 §4.5.3.2, and some more.
+/// Base timeout for a message of any size: slightly more than the sum of the timeouts in
+/// RFC 5321 §4.5.3.2.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-/// Lowest rate at which a remote must take the text beyond that. Each reply has its own timeout, but a remote that
-/// takes or sends one octet at a time would never reach it.
+/// Minimum transfer rate, which extends the base timeout by the message size. Each reply has its
+/// own timeout, but a host that reads or writes one octet at a time would never trigger it.
 const OCTETS_PER_SECOND_MIN: u64 = 10_000;
 
-/// Time limit for the end of a message, from when it is sent: three minutes to take the last of the text, and ten for
-/// the reply (RFC 5321 §4.5.3.2). Closing the connection earlier would send the message twice.
+/// Timeout from sending the end of data: covers three minutes for the last data block and ten for
+/// the reply (RFC 5321 §4.5.3.2). Closing the connection earlier could cause a duplicate.
 const FINAL_REPLY_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// Byte stream to another system.
+/// Byte stream to a remote host.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
@@ -51,7 +53,7 @@ pub trait TlsHandshake: Send + Sync + 'static {
     ) -> BoxFuture<'a, io::Result<(Box<dyn ByteStream>, bool)>>;
 }
 
-/// Size of a read: some replies.
+/// Read buffer size, enough for several replies.
 const READ_LEN: usize = 4096;
 
 /// Time to wait for a last reply after a failed write.
@@ -60,8 +62,8 @@ const LAST_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Result of sending a message on one connection.
 pub(crate) struct SendResult {
     pub(crate) results: AttemptResults,
-    /// True if another host may be tried: the message was deferred for all recipients, and the remote certainly has it
-    /// for none of them.
+    /// True if another host may be tried: all recipients were deferred, and the remote host cannot
+    /// have accepted the message for any of them.
     pub(crate) can_try_other_host: bool,
 }
 
@@ -71,11 +73,11 @@ pub struct SmtpConnection {
     stream: Option<Box<dyn ByteStream>>,
     client: SmtpClient,
     handshake: Arc<dyn TlsHandshake>,
-    /// Name of the remote, for reports.
+    /// Name of the remote host, for DSNs.
     remote: String,
     is_final: bool,
     started_at: Instant,
-    /// Time limit of the current message.
+    /// Deadline for the current message.
     end: Duration,
     /// True if the current message was abandoned because it could not be read.
     is_unreadable: bool,
@@ -85,14 +87,14 @@ impl SmtpConnection {
     /// Sets up the connection, up to the first message.
     ///
     /// # Errors
-    /// The reason why the remote refused the connection, or could not continue.
+    /// Returns the reason why the remote host rejected the session or the setup failed.
     pub async fn open(
         stream: Box<dyn ByteStream>,
         config: SmtpClientConfig,
         handshake: Arc<dyn TlsHandshake>,
         remote: String,
     ) -> Result<SmtpConnection, DisconnectReason> {
-        // With LMTP, the remote has the mailbox (RFC 2033 §3).
+        // With LMTP, the remote host performs final delivery (RFC 2033 §3).
         let is_final = config.protocol == RemoteProtocol::Lmtp;
         let mut smtp = SmtpConnection {
             stream: Some(stream),
@@ -131,7 +133,7 @@ impl SmtpConnection {
         }
     }
 
-    /// Time left until the remote has been silent for too long.
+    /// Time remaining until the remote host times out.
     fn time_left(&self) -> Duration {
         let deadline = self.client.deadline().unwrap_or(Duration::MAX);
         deadline.min(self.end).saturating_sub(self.now())
@@ -144,7 +146,7 @@ impl SmtpConnection {
         };
         match timeout(time_limit, stream.write(self.client.output())).await {
             Ok(Ok(written)) if written > 0 => {
-                // The written bytes must not wait in a buffer of TLS.
+                // Flush, so that the bytes do not linger in the TLS buffer.
                 let flushed = timeout(time_limit, stream.flush()).await;
                 let now = self.now();
                 self.client.output_sent(written, now);
@@ -186,8 +188,8 @@ impl SmtpConnection {
     }
 
     fn expire(&mut self) {
-        // Timers are rounded: either the deadline has passed, or the time limit of the message, which the state machine
-        // does not know.
+        // Timers are rounded, so clamp to the deadline. Either that deadline has passed, or the
+        // per-message deadline, which the state machine does not know about.
         let now = self.now().max(self.client.deadline().unwrap_or_default());
         if !self.client.close_if_expired(now) {
             self.client.connection_lost();
@@ -206,7 +208,7 @@ impl SmtpConnection {
                 self.client.tls_started(verified, now);
             }
             Ok(Err(error)) => {
-                tracing::debug!(%error, remote = self.remote, "no TLS");
+                tracing::debug!(%error, remote = self.remote, "outbound TLS handshake failed");
                 self.client.connection_lost();
             }
             Err(_elapsed) => self.expire(),
@@ -215,12 +217,26 @@ impl SmtpConnection {
 
     /// Sends a message, in as many transactions as the remote needs for its recipients.
     pub(crate) async fn send_message(&mut self, attempt: &DeliveryAttempt) -> SendResult {
+        let recipients = attempt.job.recipients.iter().map(|(_, to)| to);
+        let envelope = envelope(&attempt.job, recipients, attempt.body.size());
+        self.send_with_envelope(attempt, &envelope).await
+    }
+
+    /// Like [`Self::send_message`], with an envelope in place of the job's.
+    pub(crate) async fn send_with_envelope(
+        &mut self,
+        attempt: &DeliveryAttempt,
+        whole: &SmtpEnvelope,
+    ) -> SendResult {
         let mut is_untouched = true;
-        let mut results = vec![DeliveryResult::NotAttempted; attempt.job.recipients.len()];
+        let mut results = vec![DeliveryResult::NotAttempted; whole.recipients.len()];
         let mut left: Vec<usize> = (0..results.len()).collect();
         while !left.is_empty() {
-            let recipients = left.iter().map(|at| &attempt.job.recipients[*at].1);
-            let envelope = envelope(&attempt.job, recipients, attempt.body.size());
+            let mut envelope = whole.clone();
+            envelope.recipients = left
+                .iter()
+                .map(|at| whole.recipients[*at].clone())
+                .collect();
             let spoken = match self.run_transaction(envelope, attempt).await {
                 Ok(spoken) => spoken,
                 Err(ended) => vec![Spoken::NotSent(ended); left.len()],
@@ -238,6 +254,39 @@ impl SmtpConnection {
         SendResult {
             results: AttemptResults { results },
             can_try_other_host: is_untouched,
+        }
+    }
+
+    /// Offers a recipient with the null sender, and sends no message. Returns the reply to RCPT if
+    /// it is a failure, and an error if there was none.
+    pub(crate) async fn probe(
+        &mut self,
+        path: ForwardPath,
+    ) -> Result<Option<RemoteReply>, DeliveryDiagnostic> {
+        let recipients = vec![EnvelopeRecipient::new(path)];
+        let envelope = SmtpEnvelope::new(ReversePath::Null, recipients, 0);
+        let now = self.now();
+        self.client.probe_envelope(envelope, now);
+        let outcome = match self.run_until_idle().await {
+            SmtpClientAction::NeedBody => {
+                let now = self.now();
+                self.client.abandon(now);
+                self.run_until_idle().await;
+                return Ok(None);
+            }
+            SmtpClientAction::TransactionFinished(mut outcomes) => outcomes.pop(),
+            _ => None,
+        };
+        match outcome {
+            Some(Spoken::Refused(reply) | Spoken::Deferred(reply)) => match reply.command {
+                SentCommand::Rcpt(_) => Ok(Some(reply)),
+                _ => Err(self.remote_status(&reply)),
+            },
+            Some(Spoken::NotSent(ended)) => Err(disconnect_status(&self.remote, &ended)),
+            _ => Err(DeliveryDiagnostic::local(
+                "4.5.0",
+                "cannot offer the recipient",
+            )),
         }
     }
 
@@ -281,7 +330,7 @@ impl SmtpConnection {
                         self.client.commit(now);
                     }
                     Err(lost) => {
-                        tracing::debug!(%lost, "abandoned a message before its end");
+                        tracing::debug!(%lost, "aborted a message before the end of data");
                         self.client.abandon(now);
                     }
                 },
@@ -325,7 +374,7 @@ impl SmtpConnection {
             }
             Spoken::Unknown(ended) => {
                 let status = disconnect_status(&self.remote, &ended);
-                let reason = format!("{status}; whether the message arrived is not known");
+                let reason = format!("{status}; the message may have been delivered");
                 DeliveryResult::Deferred(DeliveryDiagnostic {
                     reason: Some(reason),
                     reply: None,
@@ -340,10 +389,11 @@ impl SmtpConnection {
     }
 }
 
-/// True if the recipient was only deferred, and the remote certainly does not have the message for it.
+/// True if the recipient was only deferred, and the remote host cannot have accepted the message
+/// for it.
 fn can_try_other_host(outcome: &Spoken) -> bool {
     match outcome {
-        // Another host may offer it (RFC 8689 §4.2.1).
+        // Another host may offer REQUIRETLS (RFC 8689 §4.2.1).
         Spoken::Deferred(_) | Spoken::Unsupported(MissingCapability::RequireTls) => true,
         Spoken::NotSent(ended) => *ended != DisconnectReason::Abandoned,
         _ => false,
@@ -386,7 +436,7 @@ fn local_status(remote: &str, status: &str, ended: &DisconnectReason) -> Deliver
     }
 }
 
-/// Position within the text that is being sent.
+/// Position within the message data being sent.
 enum BodyPosition {
     Prefix,
     Chunk(u32),
@@ -408,7 +458,8 @@ impl BodyPosition {
     }
 }
 
-fn envelope<'a>(
+/// Builds the envelope of a job for some of its recipients.
+pub(crate) fn envelope<'a>(
     job: &ClaimedDeliveryJob,
     recipients: impl Iterator<Item = &'a QueuedRecipient>,
     size: u64,

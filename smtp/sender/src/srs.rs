@@ -1,7 +1,7 @@
 //! Sender Rewriting Scheme: local addresses that stand for the senders of forwarded mail.
 //!
-//! SPF checks if the forwarding host may send for the domain of the reverse path. So the path becomes a local address,
-//! which contains the original sender, for reports:
+//! SPF checks whether the forwarding host may send for the envelope sender's domain. The sender is
+//! therefore rewritten to a local address that encodes the original sender, for bounces:
 //!
 //! ```text
 //! SRS0=hhhhhh=tt=domain=local@ours          for local@domain
@@ -9,34 +9,35 @@
 //! SRS0=hhhhhh=tt==token@ours                for a sender that does not fit into the 64 octets of a local part, and is kept in a table
 //! ```
 //!
-//! `h` is a hash that proves that we wrote the address, `t` is the day. Systems on the way may change letters to lower
-//! case, so both are written in base 32 and compared without regard to case. This module has no I/O; `srs_rewriter` has
-//! the keys and the table.
+//! `h` is a hash that authenticates the address, and `t` is the day. Hosts in transit may lowercase
+//! the address, so both are encoded in base 32 and compared case-insensitively. This module does no
+//! I/O; `srs_rewriter` holds the keys and the table.
 
 use mailrook_types::{Address, Domain, LocalPart, Timestamp};
 
-/// Length of the hash: 30 bits. Guessing one takes a billion RCPT commands, and gains mail to a single address.
+/// Length of the hash in an SRS address: 30 bits. Guessing one takes a billion RCPT commands, and
+/// only allows mail to a single address.
 const HASH_LEN: usize = 6;
 
-/// Length of the token for a stored sender: 80 bits.
+/// Length of the token in an SRS address whose original sender is stored in a table: 80 bits.
 const TOKEN_LEN: usize = 16;
 
-/// Modulus for the day: two letters.
+/// Modulus of the day number in an SRS address, which is encoded in two characters.
 const DAYS: u64 = 1024;
 
-/// Days for which an address is valid, as in postsrsd. RFC 5321 §4.5.4.1 lets other systems try for five days, some try
-/// longer, and a reader may be away before replying.
+/// Number of days for which an SRS address is valid, as in postsrsd. RFC 5321 §4.5.4.1 lets remote
+/// hosts retry for five days, some retry longer, and a recipient may be away before replying.
 const VALID_DAYS: u64 = 21;
 
 const DAY_MS: i64 = 86_400_000;
 
 const ALPHABET: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
 
-/// Key that authenticates our addresses, the same on all nodes.
+/// Key that authenticates SRS addresses, shared by all nodes.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct SrsKey(pub(crate) [u8; 32]);
 
-/// Sender in the form of a local address.
+/// Sender encoded as a local SRS address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum EncodedSender {
     /// Address that contains the sender.
@@ -45,7 +46,7 @@ pub(crate) enum EncodedSender {
     Stored(Address, String),
 }
 
-/// Sender that a local address stands for.
+/// Sender decoded from a local SRS address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DecodedSender {
     /// Sender that was contained in the address.
@@ -84,13 +85,14 @@ pub(crate) fn encode_sender(
         None => {
             let name = base32(&digest(key, "kept", &sender.to_string()), TOKEN_LEN);
             let address = signed_address(key, "0", &format!("{}=={name}", stamp(now)), domain);
-            let address = address.expect("32 letters, digits and equal signs are a local part");
+            let address =
+                address.expect("32 letters, digits and equal signs form a valid local part");
             EncodedSender::Stored(address, name)
         }
     }
 }
 
-/// Address with a hash. `None` if it exceeds the length of a local part.
+/// Builds an SRS address with its hash. `None` if it exceeds the maximum length of a local part.
 fn signed_address(key: &SrsKey, kind: &str, rest: &str, domain: &Domain) -> Option<Address> {
     let local = format!("SRS{kind}={}={rest}", hash(key, kind, rest));
     Some(Address {
@@ -99,7 +101,8 @@ fn signed_address(key: &SrsKey, kind: &str, rest: &str, domain: &Domain) -> Opti
     })
 }
 
-/// Decodes a local address. `None` if we did not write it, or if it has expired.
+/// Decodes a local SRS address. Returns `None` if this cluster did not generate it, or if it has
+/// expired.
 pub(crate) fn decode_sender(
     keys: &[SrsKey],
     address: &Address,
@@ -110,7 +113,7 @@ pub(crate) fn decode_sender(
     let (proof, rest) = rest.split_once('=')?;
     let kind_text = if kind == 0 { "0" } else { "1" };
     let is_ours = |key: &SrsKey| eq_constant_time(proof, &hash(key, kind_text, rest));
-    // All keys are tried, so that the time does not reveal which one matched.
+    // Try all keys, so that timing does not reveal which one matched.
     if keys.iter().filter(|key| is_ours(key)).count() == 0 {
         return None;
     }
@@ -135,13 +138,13 @@ pub(crate) fn decode_sender(
     }))
 }
 
-/// Sender that an SRS address of any system claims to stand for. Only for display, never for sending. `None` if the
-/// sender is stored in a table.
+/// Original sender that an SRS address from any host claims to encode. Unverified: use it for
+/// display only, never for sending. `None` if the sender is stored in a table.
 pub(crate) fn claimed_sender(address: &Address) -> Option<Address> {
     let (kind, rest) = split(address.local.as_str())?;
     let rest = match kind {
         0 => rest.get(1..)?,
-        // The part behind the first forwarder is what that one wrote.
+        // The part after the first forwarder's domain was written by that forwarder.
         _ => after_hash(rest)?.split_once('=')?.1.get(1..)?,
     };
     // Hash, day, domain, local part.
@@ -153,7 +156,8 @@ pub(crate) fn claimed_sender(address: &Address) -> Option<Address> {
     })
 }
 
-/// Splits off `SRS0` or `SRS1`. The rest includes its separator: other systems use `+` or `-`.
+/// Splits off the `SRS0` or `SRS1` prefix. The rest includes its separator, because other
+/// implementations use `+` or `-`.
 fn split(local: &str) -> Option<(u8, &str)> {
     let (head, rest) = local.split_at_checked(4)?;
     let kind = match head.to_ascii_uppercase().as_str() {
@@ -164,7 +168,7 @@ fn split(local: &str) -> Option<(u8, &str)> {
     rest.starts_with(['=', '+', '-']).then_some((kind, rest))
 }
 
-/// Part of a foreign SRS1 address behind the separator and the hash.
+/// Part of a foreign SRS1 address after the separator and the hash.
 fn after_hash(rest: &str) -> Option<&str> {
     let (_, rest) = rest.get(1..)?.split_once('=')?;
     rest.contains('=').then_some(rest)

@@ -1,11 +1,11 @@
-//! Reverse paths for forwarded mail: the addresses of [`srs`](crate::srs), with their keys and long senders in the
-//! store.
+//! Envelope senders for forwarded mail: [`srs`] addresses, with the keys and overlong
+//! senders kept in the store.
 
 use std::{sync::Arc, time::Duration};
 
 use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError,
-    meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply, RecipientResolution},
+    meta::{MetaCommand, MetaReply, RecipientResolution},
     shard::{SharedTableOp, SharedTableReply},
     table_ids, unexpected_reply,
 };
@@ -15,18 +15,18 @@ use tokio::time::Instant;
 
 use crate::srs::{self, DecodedSender, EncodedSender, SrsKey};
 
-/// Setting with the keys, 32 bytes each. The first one signs, all are valid. To change keys, insert a new one at the
-/// front.
+/// Directory setting that holds the SRS keys, 32 bytes each. The first key signs, and all keys
+/// verify. To rotate, prepend a new key.
 const KEYS_SETTING: &str = "srs-keys";
 
-/// Time after which the keys are read again.
+/// Time for which the SRS keys are cached.
 const KEYS_CACHE_LIFETIME: Duration = Duration::from_secs(600);
 
-/// Table entry in which nodes agree on the first key, and its lifetime.
+/// Table entry through which nodes agree on the initial key, and its lifetime.
 const FIRST_KEY: &[u8] = b"first srs key";
 const FIRST_KEY_LIFETIME: Duration = Duration::from_secs(3600);
 
-/// Lifetime of a stored sender, some days longer than that of its address.
+/// Lifetime of a stored sender: a few days longer than that of its SRS address.
 const SENDER_LIFETIME: Duration = Duration::from_secs(28 * 86_400);
 
 /// Creates and resolves the reverse paths of forwarded mail.
@@ -55,7 +55,7 @@ impl SrsRewriter {
     /// in local domains are kept.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store is unavailable.
     pub async fn reverse_path(
         &self,
         sender: &ReversePath,
@@ -71,7 +71,7 @@ impl SrsRewriter {
     /// True if the sender's domain is local.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store is unavailable.
     pub async fn is_local_sender(&self, sender: &ReversePath) -> Result<bool, StoreError> {
         match sender {
             ReversePath::Null => Ok(false),
@@ -84,7 +84,7 @@ impl SrsRewriter {
     /// Like [`Self::reverse_path`], but also rewrites senders in local domains.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store is unavailable.
     pub async fn rewrite(
         &self,
         sender: &ReversePath,
@@ -105,10 +105,10 @@ impl SrsRewriter {
         Ok(ReversePath::Address(ours))
     }
 
-    /// Sender that an SRS address stands for. `None` if it is not a valid one, or has expired.
+    /// Original sender encoded in an SRS address. `None` if the address is invalid or has expired.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store is unavailable.
     pub async fn original_sender(
         &self,
         ours: &Address,
@@ -143,7 +143,7 @@ impl SrsRewriter {
         self.tables.update(vec![change]).await.map(|_done| ())
     }
 
-    /// Current keys, at least one.
+    /// Returns the current SRS keys, at least one.
     async fn keys(&self) -> Result<Arc<[SrsKey]>, StoreError> {
         let known = self.keys.lock().clone();
         if let Some((keys, read)) = known
@@ -160,22 +160,20 @@ impl SrsRewriter {
     }
 
     async fn read_keys(&self) -> Result<Option<Arc<[SrsKey]>>, StoreError> {
-        let query = MetaQuery::Setting(KEYS_SETTING.to_owned());
-        let value = match self.directory.query(query).await? {
-            MetaAnswer::Setting(value) => value.unwrap_or_default(),
-            other => return Err(unexpected_reply(&other)),
-        };
+        let value = self.directory.setting(KEYS_SETTING).await?;
+        let value = value.unwrap_or_default();
         let (keys, _) = value.as_chunks::<32>();
         let keys: Arc<[SrsKey]> = keys.iter().copied().map(SrsKey).collect();
         Ok((!keys.is_empty()).then_some(keys))
     }
 
-    /// Creates the first key. Several nodes may do so at once: they agree in a table, where the first one wins, and
-    /// copy the result to the setting.
+    /// Creates the initial SRS key. Several nodes may do so concurrently: the first write to a
+    /// shared table wins, and each node copies that key to the directory setting.
     async fn create_key(&self) -> Result<Arc<[SrsKey]>, StoreError> {
         let mut own = [0; 32];
-        getrandom::fill(&mut own)
-            .map_err(|error| StoreError::Internal(format!("no random number: {error}")))?;
+        getrandom::fill(&mut own).map_err(|error| {
+            StoreError::Internal(format!("cannot generate random bytes: {error}"))
+        })?;
         let put = SharedTableOp::CompareAndPut {
             expected: None,
             value: own.to_vec(),
@@ -187,7 +185,8 @@ impl SrsRewriter {
             Some(SharedTableReply::Done(_)) => own.to_vec(),
             other => return Err(unexpected_reply(&other)),
         };
-        // If this process was delayed after it found no setting, it must not replace a newer key by the old agreement.
+        // Check again: if this process stalled after finding no setting, it must not overwrite a
+        // newer key with the initial one.
         if let Some(keys) = self.read_keys().await? {
             return Ok(keys);
         }
@@ -201,6 +200,6 @@ impl SrsRewriter {
         }
         self.read_keys()
             .await?
-            .ok_or_else(|| StoreError::Internal("the setting with the SRS keys is gone".to_owned()))
+            .ok_or_else(|| StoreError::Internal("the SRS key setting is missing".to_owned()))
     }
 }

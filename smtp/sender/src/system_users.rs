@@ -3,7 +3,8 @@
 use mailrook_store_api::{AccountDirectory, StoreError, meta::RecipientResolution};
 use mailrook_types::{AccountId, Address, LocalPart};
 
-/// Users that write mail on Debian and other systems, and addresses that exist at any host (RFC 2142).
+/// System users that send mail on Debian and other systems, and the role addresses that exist at
+/// every host (RFC 2142).
 const SYSTEM_USERS: [&str; 15] = [
     "root",
     "postmaster",
@@ -35,7 +36,7 @@ pub fn is_program_account(account: AccountId) -> bool {
     account.0 & PROGRAM_ACCOUNT_PREFIX == PROGRAM_ACCOUNT_PREFIX
 }
 
-/// True for a user that every machine has.
+/// True for a standard system user or role address.
 pub fn is_system_user(local: &LocalPart) -> bool {
     let local = local.as_str();
     SYSTEM_USERS
@@ -46,7 +47,7 @@ pub fn is_system_user(local: &LocalPart) -> bool {
 /// Resolves the address that receives the mail of system users, which may be remote.
 ///
 /// # Errors
-/// The directory does not answer.
+/// Fails if the directory is unavailable.
 pub async fn resolve_system_mail_reader(
     directory: &dyn AccountDirectory,
     reader: &Address,
@@ -55,6 +56,7 @@ pub async fn resolve_system_mail_reader(
         RecipientResolution::NotLocal => RecipientResolution::Local {
             accounts: Vec::new(),
             elsewhere: vec![reader.clone()],
+            external: Vec::new(),
         },
         found => found,
     })

@@ -109,8 +109,8 @@ pub(crate) async fn errand_of(
         per_destination_max: 1,
     };
     let queued = store.enqueue(mail, None, Some(request)).await;
-    let claimed = queued.expect("the twin is there").claimed;
-    let job = claimed.expect("it was wished for").jobs.remove(0);
+    let claimed = queued.expect("the in-memory store is available").claimed;
+    let job = claimed.expect("a claim was requested").jobs.remove(0);
     DeliveryAttempt {
         shard: ShardId(1),
         body: QueuedBodyReader::new(Arc::clone(&store) as _, ShardId(1), &job),
@@ -119,7 +119,7 @@ pub(crate) async fn errand_of(
     }
 }
 
-/// Queue that applies every other batch of reports and loses the answer.
+/// Queue that applies every other batch of results but loses the response.
 pub(crate) struct ForgetfulQueue {
     pub(crate) store: MemoryCluster,
     pub(crate) reported: AtomicUsize,

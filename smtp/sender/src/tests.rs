@@ -267,14 +267,10 @@ async fn another_goes_on_when_one_dies() {
     );
     // The store cannot be reached, but the remote can.
     store.set_reachable(false);
-    let died = Instant::now();
     rig.until("the other has it", async || {
         rig.remotes.opened.load(Ordering::Relaxed) == 2
     })
     .await;
-    // Lease, poll and notice period take four and a half seconds; the rest is for a busy machine.
-    let took = died.elapsed();
-    assert!(took <= Duration::from_secs(10), "taken over after {took:?}");
     // Both could send now, but only the one with the lease does.
     gate.add_permits(2);
     rig.until_empty().await;

@@ -8,9 +8,9 @@ use mailrook_types::{Domain, ShardId};
 
 use crate::{AttemptResults, DeliveryDiagnostic, JobLease, QueuedBodyReader};
 
-/// Transport that opens connections to destinations: to other systems, or to local mailboxes.
+/// Transport that opens connections to destinations: remote hosts or local mailboxes.
 pub trait MailTransport: Send + Sync + 'static {
-    /// Opens a connection to a destination, for one job after the other.
+    /// Opens a connection to a destination, on which jobs are sent sequentially.
     fn open<'a>(
         &'a self,
         destination: &'a Domain,
@@ -19,9 +19,9 @@ pub trait MailTransport: Send + Sync + 'static {
 
 /// Connection to a destination.
 pub trait TransportConnection: Send {
-    /// Sends a message to its recipients. It must call [`JobLease::ensure_valid`] directly before the step that makes
-    /// the remote responsible, and stop there if the lease is lost. A transport to other hosts does so through
-    /// [`JobLease::begin_commit`].
+    /// Sends a message to its recipients. The implementation must call [`JobLease::ensure_valid`]
+    /// immediately before the step that transfers responsibility for the message, and stop if the
+    /// lease is lost. A transport to remote hosts does so through [`JobLease::begin_commit`].
     fn send<'a>(&'a mut self, errand: &'a DeliveryAttempt) -> BoxFuture<'a, AttemptResults>;
 
     /// True if another message can be sent.
@@ -34,9 +34,9 @@ pub trait TransportConnection: Send {
 /// Error for a destination that cannot be reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UnreachableDestination {
-    /// None of its hosts can be reached now: all its jobs are deferred.
+    /// None of the destination's hosts is reachable at the moment: all its jobs are deferred.
     Temporary(DeliveryDiagnostic),
-    /// It cannot be reached at all: it accepts no mail (RFC 7505), or does not exist.
+    /// The destination does not exist, or accepts no mail (RFC 7505).
     Permanent(DeliveryDiagnostic),
 }
 

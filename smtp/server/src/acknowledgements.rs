@@ -1,15 +1,18 @@
-//! Tracks which acknowledgements a client is known to have received, so that a message that is sent again by mistake is
+//! Tracks which acknowledgements a client is known to have received, so that a retried message is
 //! delivered only once.
 //!
-//! A client that sends a command after a `250` has received it: the same bytes are then a new message. Commands that it
-//! had already sent (pipelined, as Postfix does with QUIT) prove nothing: if the connection breaks, the client sends
-//! the message again, and it must not be delivered twice. But if the connection ends properly and the client's system
-//! has acknowledged all our bytes, the `250` was received as well. A device that disconnects after it, and sends the
-//! same alarm an hour later, sends a new message. That does not hold after a temporary failure: an LMTP client may
-//! give up at the first `4yz`, with the `250` for other recipients unread in its own buffer, and retry for all of them.
+//! A client that sends a command after a `250` has received the reply, so identical bytes after
+//! that are a new message. Commands that were already pipelined (as Postfix does with QUIT) prove
+//! nothing: if the connection breaks, the client retries, and the message must not be delivered
+//! twice. The `250` also counts as received if the connection closes cleanly and the client's TCP
+//! stack has acknowledged all bytes sent to it. A device that then disconnects and sends the same
+//! alarm an hour later is sending a new message. The exception is a temporary failure: an LMTP
+//! client may stop at the first `4yz`, leave the `250` for other recipients unread in its buffer,
+//! and retry for all recipients.
 //!
-//! Devices with a relay permission get the benefit of the doubt, as their firmware may use one `Message-ID` for all
-//! alarms, reset its connections, or leave them open: a `250` that was written before they left counts as received.
+//! Devices with a relay permission get the benefit of the doubt, because their firmware may use one
+//! `Message-ID` for all alarms, reset its connections, or leave them open. A `250` written before
+//! such a device disconnected counts as received.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -23,31 +26,34 @@ use mailrook_store_api::shard::{
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::timeout};
 
-/// Acknowledgements of one connection: those sent, and those known to be received.
+/// Tracks the `250` replies to messages on one connection: those sent, and those that the client is
+/// known to have received.
 #[derive(Debug, Default)]
 pub(crate) struct AcknowledgementTracker {
     sent: Vec<DeliveryAckConfirmation>,
-    /// The same for messages in the queue.
+    /// Acknowledgements sent for queued messages.
     sent_queued: Vec<EnqueueAckConfirmation>,
     /// Number of client lines that may have been sent before the acknowledgement arrived.
     lines_before: u64,
     /// True if a temporary failure was sent along with the unconfirmed acknowledgements.
     has_deferral: bool,
     confirmed: Vec<DeliveryAckConfirmation>,
-    /// Confirmations that went along with a delivery: the store has them, or will soon.
+    /// Confirmations of received `250` replies that were piggybacked on a delivery. The store has
+    /// them, or will soon.
     in_flight: VecDeque<Vec<DeliveryAckConfirmation>>,
 }
 
-/// Number of deliveries whose confirmations are remembered. Older ones have had the time of as many commits to arrive.
+/// Number of deliveries whose piggybacked confirmations are tracked. Older confirmations have had
+/// that many commits in which to reach the store.
 const IN_FLIGHT_DELIVERIES_MAX: usize = 64;
 
-/// Number of recipients in all of them together, or in the last one alone: 600 KB.
+/// Maximum number of recipients across the tracked deliveries, or in the last one alone: 600 KB.
 const IN_FLIGHT_RECIPIENTS_MAX: usize = 10_000;
 
 impl AcknowledgementTracker {
-    /// Records an acknowledgement that is about to be sent, after `lines_seen` lines, while `unread` was waiting. Each
-    /// LF in it may end a line. `None` means that more was waiting than was read: it is then never known which line
-    /// came later.
+    /// Records an acknowledgement that is about to be sent, after `lines_seen` lines and with
+    /// `unread` input buffered. Each LF in `unread` may end a line. `None` means that more input
+    /// was pending than was read, so no later line can prove receipt.
     pub(crate) fn record_sent(
         &mut self,
         deliveries: Vec<DeliveryAckConfirmation>,
@@ -70,12 +76,13 @@ impl AcknowledgementTracker {
         self.has_deferral = true;
     }
 
-    /// True if an acknowledgement is not confirmed yet.
+    /// True if the client is not yet known to have received a `250` that was sent.
     pub(crate) fn has_unconfirmed(&self) -> bool {
         !self.sent.is_empty() || !self.sent_queued.is_empty()
     }
 
-    /// True if an orderly end of the connection confirms the acknowledgements.
+    /// True if a clean close of the connection proves that the client received the pending `250`
+    /// replies.
     pub(crate) fn is_confirmed_by_close(&self) -> bool {
         !self.has_deferral
     }
@@ -88,14 +95,15 @@ impl AcknowledgementTracker {
         self.confirm_all()
     }
 
-    /// Confirms all acknowledgements. Returns the queued messages among them.
+    /// Marks all `250` replies as received by the client. Returns the confirmations for queued
+    /// messages.
     pub(crate) fn confirm_all(&mut self) -> Vec<EnqueueAckConfirmation> {
         self.has_deferral = false;
         self.confirmed.append(&mut self.sent);
         std::mem::take(&mut self.sent_queued)
     }
 
-    /// Keys of messages whose `250` the client may not have received.
+    /// Deduplication keys of messages whose `250` the client may not have received.
     pub(crate) fn unconfirmed_keys(&self) -> Vec<DeduplicationKey> {
         let delivered = self.sent.iter().map(|confirmation| confirmation.key);
         let mut keys: Vec<_> = delivered
@@ -106,12 +114,12 @@ impl AcknowledgementTracker {
         keys
     }
 
-    /// Confirmations that the store does not have yet.
+    /// Confirmations of received `250` replies that have not been passed to the store yet.
     pub(crate) fn confirmed(&self) -> &[DeliveryAckConfirmation] {
         &self.confirmed
     }
 
-    /// Marks the confirmations as sent along with a delivery.
+    /// Marks the confirmations as piggybacked on a delivery.
     pub(crate) fn mark_in_flight(&mut self) {
         if !self.confirmed.is_empty() {
             self.in_flight
@@ -126,19 +134,20 @@ impl AcknowledgementTracker {
         }
     }
 
-    /// Confirmations that may still be on their way to the store.
+    /// Confirmations of received `250` replies that may still be in flight to the store.
     pub(crate) fn in_flight(&self) -> Vec<DeliveryAckConfirmation> {
         self.in_flight.iter().flatten().cloned().collect()
     }
 
-    /// Forgets all confirmations: the store has them.
+    /// Drops all confirmations once the store has them.
     pub(crate) fn mark_stored(&mut self) {
         self.confirmed.clear();
         self.in_flight.clear();
     }
 }
 
-/// Appends acknowledgements. For a client that never waits for replies the oldest are dropped, and stay unconfirmed.
+/// Appends acknowledgements. If a client never waits for replies, the oldest are dropped and stay
+/// unconfirmed.
 fn append<T>(confirmations: &mut Vec<T>, more: Vec<T>) {
     let kept = IN_FLIGHT_RECIPIENTS_MAX.max(more.len());
     confirmations.extend(more);
@@ -146,22 +155,25 @@ fn append<T>(confirmations: &mut Vec<T>, more: Vec<T>) {
     confirmations.drain(..excess);
 }
 
-/// Messages of sessions that are closing and still check if their clients received the `250`. That takes a round trip,
-/// in which a script may already send its next message with the same bytes.
+/// Messages of closing sessions that are still checking whether their client received the `250`.
+/// The check takes a round trip, during which a script may already send another message with
+/// identical bytes.
 #[derive(Debug, Default)]
 pub(crate) struct ClosingSessions {
-    /// Number of sessions for each key.
+    /// Number of closing sessions for each deduplication key.
     undecided: Mutex<HashMap<DeduplicationKey, usize>>,
     decided: Notify,
 }
 
-/// Time limit for the check of a closing session ([`CLIENT_ACK_TIMEOUT`]) and the storing of its result.
+/// Timeout for a closing session's check ([`CLIENT_ACK_TIMEOUT`]) and for storing its result.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time for the client's system to acknowledge the last replies: a lost packet is sent again within a second.
+/// Timeout for the client's TCP stack to acknowledge the last replies. A lost packet is
+/// retransmitted within a second.
 pub(crate) const CLIENT_ACK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Silence of a device after which its `250` is confirmed. A command that comes sooner saves the commit for that.
+/// Idle time after which a `250` sent to a device with a relay permission counts as received. If a
+/// command arrives sooner, no separate commit is needed.
 pub(crate) const DEVICE_CONFIRMATION_DELAY: Duration = Duration::from_millis(100);
 
 impl ClosingSessions {
@@ -177,7 +189,7 @@ impl ClosingSessions {
         }
     }
 
-    /// Waits until no closing session still checks a message with this key.
+    /// Waits until no closing session is still checking a message with this deduplication key.
     pub(crate) async fn wait_until_decided(&self, key: &DeduplicationKey) {
         let decided = async {
             loop {
@@ -192,7 +204,7 @@ impl ClosingSessions {
         };
         if timeout(DECISION_TIMEOUT, decided).await.is_err() {
             tracing::debug!(
-                "timed out waiting for the check of an earlier message with the same bytes"
+                "timed out waiting to learn whether an earlier identical message was acknowledged to its client"
             );
         }
     }

@@ -26,7 +26,7 @@ pub(crate) fn auth_failure_reply(failure: LoginFailure) -> SmtpReply {
             ReplyCode::ParameterNotImplemented504,
             EnhancedCode::INVALID_ARGUMENTS,
         ),
-        LoginFailure::Unavailable | LoginFailure::TooManySessions => {
+        LoginFailure::Unavailable | LoginFailure::TooManySessions | LoginFailure::HomeElsewhere => {
             (ReplyCode::TemporaryAuthFailure454, EnhancedCode::SECURITY)
         }
     };

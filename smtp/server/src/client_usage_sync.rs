@@ -1,12 +1,13 @@
-//! Exchange of client usage between the front ends of a cluster, through the table
-//! [`BUSY_CLIENTS`](mailrook_store_api::table_ids::BUSY_CLIENTS), so that rates of clients of port 25 hold for all of
-//! them together.
+//! Shares client usage between the front ends of a cluster through the table
+//! [`BUSY_CLIENTS`], so that the rate limits for port
+//! 25 apply cluster-wide.
 //!
-//! The rates decide in memory who is admitted. While clients connect, each front end writes one row
-//! every [`SYNC_INTERVAL`] with the changes for clients near a limit, and reads the rows of the others: a single read
-//! if there are none. So usage at one front end counts everywhere within two seconds, even if that front end is gone by
-//! then. A front end without clients reads nothing. If the table cannot be reached, each continues with what it knows:
-//! no mail is deferred for that.
+//! Admission is decided in memory. While clients are connecting, each front end writes one row
+//! every [`SYNC_INTERVAL`] with the usage of clients near a limit, and reads the other front ends'
+//! rows (a single read if there are none). Usage at one front end therefore counts everywhere
+//! within two seconds, even if that front end has died since. An idle front end reads nothing. If
+//! the table is unreachable, each front end continues with its local state, and no mail is deferred
+//! because of it.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
@@ -17,28 +18,30 @@ use tokio::time::sleep;
 
 use crate::policy::rate::{ClientUsage, RateLimiter};
 
-/// Interval of the exchange. With the reader's own interval, usage counts everywhere within two seconds.
+/// Interval at which front ends exchange rate limit usage. With the reader's own interval, usage
+/// counts everywhere within two seconds.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Number of exchanges after a client has connected, as mail comes in bursts.
+/// Number of sync rounds after a client has connected, because mail arrives in bursts.
 const SYNCS_AFTER_CLIENT: u32 = 10;
 
-/// Time for which a row counts.
+/// Lifetime of a front end's row in the table of rate limit usage.
 const ROW_LIFETIME: Duration = Duration::from_secs(60);
 
-/// Number of clients that are reported at a time: 80 KB.
+/// Maximum number of clients per row: 80 KB.
 const SHARED_CLIENTS_MAX: usize = 4_096;
 
-/// Task that exchanges one front end's usage with the others.
+/// Task that exchanges clients' rate limit usage with the other front ends.
 pub struct ClientUsageSync {
     process: StoreClientId,
     rate: Arc<RateLimiter>,
     notices: ClusterBroadcast,
-    /// Messages and recipients that are not written yet.
+    /// Message and recipient usage not yet written to the shared table.
     unsent: [ClientUsage; 2],
 }
 
-/// Stored row. Append-only: the variant's number is the version.
+/// Stored row with a front end's rate limit usage. Append-only: the variant's number is the
+/// version.
 #[derive(Serialize, Deserialize)]
 enum UsageRow {
     V1 {
@@ -46,7 +49,7 @@ enum UsageRow {
         process: u64,
         /// Time of writing: a new front end reads the rows of the last minute.
         at: Timestamp,
-        /// Connection counts of clients, which earlier programs exchanged here.
+        /// Connection counts of clients, which older versions exchanged in this row.
         connections: Option<Vec<(IpAddr, usize)>>,
         /// Messages and recipients accepted since the last row.
         usage: [ClientUsage; 2],
@@ -67,7 +70,7 @@ impl ClientUsageSync {
         }
     }
 
-    /// Runs the exchange for as long as it is polled. No client waits for it.
+    /// Runs the sync loop for as long as it is polled. Clients never wait for it.
     pub async fn run(mut self) {
         loop {
             self.rate.wait_for_activity().await;
@@ -83,7 +86,8 @@ impl ClientUsageSync {
     /// Writes changes, and applies the rows of other front ends.
     ///
     /// # Errors
-    /// The table cannot be reached. The changes are written next time; some of them may then count twice.
+    /// Fails if the table is unreachable. The changes are written in the next round, and some may
+    /// then be counted twice.
     pub(crate) async fn sync(&mut self) -> Result<(), StoreError> {
         for (pending, changes) in self.unsent.iter_mut().zip(self.rate.take_unshared_usage()) {
             append_usage(pending, changes);
@@ -96,7 +100,7 @@ impl ClientUsageSync {
                 usage: self.unsent.clone(),
             };
             let row = postcard::to_stdvec(&row);
-            let row = row.expect("numbers and addresses can be written into memory");
+            let row = row.expect("serializing numbers and addresses into memory cannot fail");
             self.notices.publish(row).await?;
             self.unsent = Default::default();
         }
@@ -118,7 +122,8 @@ impl ClientUsageSync {
     }
 }
 
-/// Appends usage to that which is not written yet. Beyond the size of a row, the oldest is dropped.
+/// Appends usage to the pending usage. The oldest entries are dropped if they exceed the size of a
+/// row.
 fn append_usage(pending: &mut ClientUsage, mut changes: ClientUsage) {
     let room = SHARED_CLIENTS_MAX.saturating_sub(changes.len());
     pending.truncate(room);

@@ -1,25 +1,30 @@
-//! Delivery of a received message, up to the replies for its recipients.
+//! Delivers a received message and produces the replies for its recipients.
 //!
-//! The message is prepared once. Each account gets one copy, however many recipients lead to it, with its own header
-//! fields. A reply is sent only after the store has committed. A message that comes again because its acknowledgement
-//! was lost is recognised by its key (`deduplication_key`), and adds nothing where it has arrived.
+//! The message is prepared once. Each account gets one copy with its own header fields, however
+//! many recipients resolve to it. A reply is sent only after the store has committed. A retry after
+//! a lost acknowledgement is recognised by its key (`deduplication_key`), and adds nothing to
+//! mailboxes that already have the message.
 //!
-//! Another server's mail is delivered to local mailboxes first, and then queued for other systems (`outgoing`): it
-//! retries until both are done. A mail client may never retry, so its mail is queued first. If the queue refuses it,
-//! nobody has it; if the queue accepts it, it can also take the local copies that fail.
+//! Mail from another MTA is delivered to local mailboxes first and then queued for remote
+//! recipients (`outgoing`), because the MTA retries until both steps succeed. A mail client may
+//! never retry, so its mail is queued first. If queueing fails, no recipient has the message; if it
+//! succeeds, the queue can also take over the local copies that fail.
 //!
-//! The steps: `preparation` has the message judged, checked and prepared, `copies` delivers to local accounts, `decision`
-//! decides about the replies and the queue's part, and `outgoing` enqueues that.
+//! The steps: `preparation` filters, checks and prepares the message, `copies` delivers it to local
+//! accounts through their Sieve scripts, `decision` determines the replies and what is left to the queue, and `outgoing`
+//! enqueues that part.
 //!
-//! SMTP has one reply for all recipients. If one cannot be served now, the reply is 4yz, and the client's next attempt
-//! adds what is missing.
+//! SMTP has one reply for all recipients. If delivery to any of them fails temporarily, the reply
+//! is 4yz, and the client's retry delivers the missing copies.
 
 mod copies;
 mod decision;
 mod deduplication_key;
+mod homes;
 pub(crate) mod outgoing;
 mod preparation;
 mod replies;
+mod sieve;
 
 use std::mem;
 
@@ -53,7 +58,7 @@ use crate::{
     transaction::MailTransaction,
 };
 
-/// Replies for a message, and the copies that they acknowledge.
+/// SMTP replies for a message, and the mailbox deliveries that they acknowledge.
 pub(crate) struct DeliveryReplies {
     /// One reply for each recipient, in order.
     pub(crate) replies: Vec<SmtpReply>,
@@ -63,26 +68,27 @@ pub(crate) struct DeliveryReplies {
     pub(crate) acknowledged: Vec<DeliveryAckConfirmation>,
     /// Queued messages that the replies acknowledge.
     pub(crate) acknowledged_queued: Vec<EnqueueAckConfirmation>,
-    /// True if the confirmations that went along have reached the store.
+    /// True if the piggybacked confirmations have reached the store.
     pub(crate) confirmations_stored: bool,
 }
 
 /// Session and client that a message belongs to.
 pub(crate) struct DeliveryContext<'a> {
     pub(crate) shared: &'a SmtpServerState,
-    /// User who is logged in.
+    /// Authenticated user.
     pub(crate) user: Option<&'a LoginAccount>,
-    /// Permission that replaces a login. `user` then stands for it, and has no mailbox.
+    /// Relay permission that replaces authentication. `user` is then its pseudo account, which has
+    /// no mailbox.
     pub(crate) permission: Option<&'a RelayPermission>,
-    /// Begin of the transmission.
+    /// Start time of the transmission.
     pub(crate) begun: TransmissionBegin,
-    /// Terms of a message whose user is logged in elsewhere.
+    /// Parameters of a direct submission, whose user authenticated outside SMTP.
     pub(crate) direct: Option<&'a DirectDelivery>,
     pub(crate) trace: TraceInfo<'a>,
 }
 
 impl<'a> DeliveryContext<'a> {
-    /// User who is logged in, not one that stands for a permission.
+    /// The authenticated user, excluding the pseudo account of a relay permission.
     pub(crate) fn logged_in(&self) -> Option<&'a LoginAccount> {
         self.user.filter(|_| self.permission.is_none())
     }
@@ -95,7 +101,7 @@ impl<'a> DeliveryContext<'a> {
         self.user.filter(|_| !is_device).map(|user| user.record.id)
     }
 
-    /// True if the client may send to other systems.
+    /// True if the client may send to remote recipients.
     pub(crate) fn may_relay(&self) -> bool {
         self.user.is_some()
             && self
@@ -103,7 +109,7 @@ impl<'a> DeliveryContext<'a> {
                 .is_none_or(|permission| permission.may_relay)
     }
 
-    /// Time before which nobody gets the message.
+    /// Earliest time at which the message may be delivered.
     pub(crate) fn release_at(&self) -> Option<Timestamp> {
         self.direct.and_then(|direct| direct.release_at)
     }
@@ -119,8 +125,8 @@ impl<'a> DeliveryContext<'a> {
     }
 }
 
-/// Delivers a message. `sequence` is the session's; it is replaced if the store left an operation without an answer.
-/// `confirmed` is sent along.
+/// Delivers a message. `sequence` is the session's operation sequence; it is replaced if an
+/// operation got no response from the store. `confirmed` is piggybacked on the delivery.
 pub(crate) async fn deliver(
     context: &DeliveryContext<'_>,
     filter: &mut GuardedFilterSession,
@@ -141,7 +147,7 @@ pub(crate) async fn deliver(
     verdict
 }
 
-/// Delivers a message. An error refuses it for all recipients.
+/// Delivers a message. An error applies to all recipients.
 async fn try_deliver(
     context: &DeliveryContext<'_>,
     filter: &mut GuardedFilterSession,
@@ -179,10 +185,10 @@ async fn try_deliver(
         enqueued = queued.map_err(|error| reply_to_error(&error))?;
     }
     let took_along = !confirmed.is_empty() && !plan.recipients.is_empty();
-    let (message, key) = (&prepared.message, prepared.key);
+    let key = prepared.key;
     let outcomes = match context.release_at() {
-        None => deliver_locally(context, sequence, &plan, message, key, confirmed).await,
-        // The queue delivers all of it when its time has come.
+        None => deliver_locally(context, sequence, &plan, &prepared, confirmed).await,
+        // The queue delivers to all recipients at the release time.
         Some(_) => hold(&plan),
     };
     count_copies(shared, &outcomes);
@@ -204,7 +210,7 @@ async fn try_deliver(
         if is_partial && context.direct.is_some() {
             return Err(partly_sent_reply());
         }
-        // The retry has to find the queued part unconfirmed.
+        // The queued part must stay unconfirmed, so that the retry is deduplicated.
         acknowledged_queued.clear();
     }
     drop(prepared.memory.take());
@@ -213,7 +219,8 @@ async fn try_deliver(
     let reported = success_dsn::reportable_recipients(&prepared.rcpts, &decision.replies, is_done);
     let mut report = ReportConfirmations::default();
     if !reported.is_empty() {
-        // Delivered copies are recognised when the message comes again, and the report is then sent.
+        // If this fails, the client retries: the delivered copies are deduplicated, and the DSN is
+        // sent then.
         let (mail, header) = (&prepared.mail, &prepared.report_header);
         let sent = send_report(context, sequence, mail, &reported, header, key).await;
         report = sent.map_err(|error| match context.direct {
@@ -227,7 +234,8 @@ async fn try_deliver(
     for (at, reply) in looping {
         replies[at] = reply;
     }
-    // The client does not know recipients that a filter added. With LMTP, where each has a reply, no filter is asked.
+    // The client expects no replies for recipients that a filter added. LMTP, which has
+    // per-recipient replies, runs no filter.
     replies.truncate(named);
     Ok(DeliveryReplies {
         replies,
@@ -239,15 +247,15 @@ async fn try_deliver(
     })
 }
 
-/// Reply to a direct submission that failed after some recipients got it. A refusal would tell a JMAP client that nothing
-/// was sent; this reply makes it retry under the same key.
+/// Reply to a direct submission that failed after some recipients got the message. A rejection
+/// would tell a JMAP client that nothing was sent; this reply makes it retry with the same key.
 fn partly_sent_reply() -> SmtpReply {
     let text = "a submission was only partly stored";
     reply_to_error(&StoreError::Unavailable(text.to_owned()))
 }
 
 impl DeliveryReplies {
-    /// Replies that acknowledge no copies.
+    /// Wraps SMTP replies that acknowledge no mailbox delivery.
     fn replies_only(replies: Vec<SmtpReply>) -> DeliveryReplies {
         DeliveryReplies {
             replies,

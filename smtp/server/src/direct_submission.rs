@@ -1,7 +1,8 @@
-//! Mail of users who are logged in elsewhere: at the site, by JMAP.
+//! Direct submission: mail from users who authenticated outside SMTP, through the website's JMAP
+//! API.
 //!
-//! It takes the way of all submitted mail, through a session in memory, so that the same rules hold: whose addresses a
-//! user may send from, how much, and what is completed, removed and signed.
+//! The message goes through an in-memory SMTP session like any other submission, so the same rules
+//! apply: allowed sender addresses, sending limits, header fixes and signing.
 
 use std::{fmt, io, sync::Arc, time::Duration};
 
@@ -14,19 +15,19 @@ use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply, SmtpServiceKind};
 use mailrook_store_api::{StoreFuture, meta::LoginAccount, shard::DeduplicationKey};
 use mailrook_types::{Address, ReversePath, Timestamp};
 use tokio::{
-    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
+    io::{AsyncWriteExt, BufReader},
     time::timeout,
 };
 
-use crate::{SmtpEndpoint, SmtpServer, policy};
+use crate::{SmtpEndpoint, SmtpServer, policy, read_reply};
 
-/// Time for a message: longer than the store waits for a shard without a leader.
+/// Timeout for a submission. It is longer than the store waits for a shard without a leader.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Buffer of the session in each direction.
 const BUFFER_LEN: usize = 64 << 10;
 
-/// Message of a user who is logged in elsewhere.
+/// Message from a user who authenticated outside SMTP.
 #[derive(Clone, Debug)]
 pub struct DirectSubmission {
     /// The user.
@@ -37,29 +38,30 @@ pub struct DirectSubmission {
     pub recipients: Vec<(Address, Vec<String>)>,
     /// The message.
     pub message: Bytes,
-    /// Key by which the submission is known if it is repeated. No other message may have it.
+    /// Idempotency key of the submission. It must be unique to this message.
     pub key: DeduplicationKey,
-    /// Time before which nobody gets the message; `None` for at once.
+    /// Earliest delivery time; `None` to deliver immediately.
     pub release_at: Option<Timestamp>,
     /// Last check before the message is stored.
     pub fence: Option<Arc<dyn SubmissionFence>>,
 }
 
-/// Stops a slow attempt after a retry of the same submission was refused.
+/// Fencing check that stops a slow submission attempt after a retry of the same submission was
+/// rejected.
 pub trait SubmissionFence: fmt::Debug + Send + Sync {
     /// Called after all filters and checks. Returns true if the message may be stored.
     fn pass(&self) -> StoreFuture<'_, bool>;
 }
 
 impl DirectSubmission {
-    /// Name in the log and in the queue of the message with this key, the same however often it is repeated.
+    /// Log and queue id of the message with this key. It is the same for every retry.
     pub fn log_id(key: &DeduplicationKey) -> String {
         let [a, b, c, d, e, ..] = key.0;
         format!("{:010x}.1", u64::from_be_bytes([0, 0, 0, a, b, c, d, e]))
     }
 }
 
-/// Terms of the message in a direct session.
+/// Parameters of a message submitted through JMAP rather than SMTP.
 #[derive(Debug)]
 pub(crate) struct DirectDelivery {
     pub(crate) key: DeduplicationKey,
@@ -68,7 +70,7 @@ pub(crate) struct DirectDelivery {
 }
 
 impl DirectDelivery {
-    /// Defers the message unless its fence lets it pass.
+    /// Defers the message unless its [`SubmissionFence`] allows this attempt to store it.
     pub(crate) async fn pass_fence(&self) -> Result<(), SmtpReply> {
         let Some(fence) = &self.fence else {
             return Ok(());
@@ -78,30 +80,31 @@ impl DirectDelivery {
             Ok(false) => Err(SmtpReply::new(
                 ReplyCode::LocalError451,
                 EnhancedCode::OTHER,
-                "another attempt of this request was refused: submit the message in a new request",
+                "another attempt of this request was rejected: submit the message in a new request",
             )),
             Err(error) => Err(policy::store_unreachable(&error)),
         }
     }
 }
 
-/// Reason why a message was not taken. After [`Self::Unavailable`], some recipients may get it all the same.
+/// Reason why a message was not accepted. After [`Self::Unavailable`], some recipients may still
+/// get it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SubmissionRefusal {
-    /// The user may not send from this address, or not so much.
+    /// The user may not send from this address, or has exceeded a sending limit.
     Sender(String),
-    /// These recipients cannot be reached; with the reply for the first.
+    /// These recipients were rejected. Includes the reply for the first one.
     Recipients(Vec<Address>, String),
     /// The message is not acceptable.
     Message(String),
-    /// It is not taken now, by a limit or a rule, and may be later.
+    /// Deferred by a limit or policy; a retry may succeed.
     Deferred(String),
-    /// The store has not answered: it may have the message or not.
+    /// The store did not respond, and may or may not have the message.
     Unavailable(String),
 }
 
 impl SmtpServer {
-    /// Takes a message. It is stored when this returns. The result is its id in the log and in the queue.
+    /// Submits a message, and returns its log and queue id once it is stored.
     ///
     /// # Errors
     /// See [`SubmissionRefusal`].
@@ -137,9 +140,10 @@ impl SmtpServer {
         };
         let session =
             self.run_direct_session(endpoint, connection, submission.user.clone(), delivery);
-        // It goes on if the caller is gone, so that a message is sent whole or not at all.
+        // The session continues if the caller is dropped, so that a message is sent completely or
+        // not at all.
         tokio::spawn(session);
-        // The connection ends without QUIT: the submission stays known by its key.
+        // Close without QUIT, so that the store keeps the submission's deduplication key.
         let answer = timeout(
             TIMEOUT,
             Conversation(BufReader::new(ours)).send(&submission),
@@ -148,7 +152,7 @@ impl SmtpServer {
         match answer {
             Ok(Ok(answer)) => answer,
             Ok(Err(error)) => Err(unavailable(format!("the session ended early: {error}"))),
-            Err(_) => Err(unavailable("the mail store does not answer".to_owned())),
+            Err(_) => Err(unavailable("the mail store is not responding".to_owned())),
         }
     }
 }
@@ -167,7 +171,7 @@ impl Conversation {
             message,
             ..
         } = submission;
-        let greeting = self.reply().await?;
+        let greeting = read_reply(&mut self.0).await?;
         if !greeting.starts_with('2') {
             return Ok(Err(refusal(greeting, SubmissionRefusal::Message)));
         }
@@ -210,7 +214,7 @@ impl Conversation {
         let command = format!("BDAT {size} LAST\r\n");
         stream.write_all(command.as_bytes()).await?;
         stream.write_all(message).await?;
-        let reply = self.reply().await?;
+        let reply = read_reply(&mut self.0).await?;
         Ok(match reply.strip_prefix("250 ") {
             // The id is the last word.
             Some(text) => Ok(text.rsplit(' ').next().unwrap_or_default().to_owned()),
@@ -220,24 +224,11 @@ impl Conversation {
 
     async fn ask(&mut self, line: &str) -> io::Result<String> {
         if line.contains(char::is_control) {
-            return Ok("501 5.5.4 a line has control characters".to_owned());
+            return Ok("501 5.5.4 a line contains control characters".to_owned());
         }
         let line = format!("{line}\r\n");
         self.0.get_mut().write_all(line.as_bytes()).await?;
-        self.reply().await
-    }
-
-    /// Last line of the next reply.
-    async fn reply(&mut self) -> io::Result<String> {
-        loop {
-            let mut line = String::new();
-            if self.0.read_line(&mut line).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            if line.as_bytes().get(3) != Some(&b'-') {
-                return Ok(line.trim_end().to_owned());
-            }
-        }
+        read_reply(&mut self.0).await
     }
 }
 
@@ -245,7 +236,7 @@ fn joined(parameters: &[String]) -> String {
     parameters.iter().map(|one| format!(" {one}")).collect()
 }
 
-/// Refusal for a reply.
+/// Converts a failure reply into a submission error.
 fn refusal(reply: String, permanent: fn(String) -> SubmissionRefusal) -> SubmissionRefusal {
     match reply.starts_with('5') {
         true => permanent(reply),
@@ -254,7 +245,7 @@ fn refusal(reply: String, permanent: fn(String) -> SubmissionRefusal) -> Submiss
 }
 
 fn temporary_refusal(reply: String) -> SubmissionRefusal {
-    // With 421 the server stops, and another one answers next time.
+    // 421 means that this server is stopping; another one will handle the retry.
     match reply.starts_with("421") || reply.ends_with(policy::STORE_UNREACHABLE) {
         true => SubmissionRefusal::Unavailable(reply),
         false => SubmissionRefusal::Deferred(reply),

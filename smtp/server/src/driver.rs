@@ -1,4 +1,4 @@
-//! Driver of a session: connects its state machine with the socket, the policies and the store.
+//! Session driver: connects the protocol state machine to the socket, the policies and the store.
 //!
 //! Replies are sent when all input is consumed, so that a pipelined group is answered by one write (RFC 2920). Each
 //! wait has a timeout (RFC 5321 §4.5.3.2), and ends when the process shuts down.
@@ -12,7 +12,7 @@ mod recipients;
 use std::{io, net::IpAddr, sync::Arc, time::Duration};
 
 use mailrook_auth::{LoginDriver, LoginGrant};
-use mailrook_mail_filter::{EarlyTalk, HelloInfo, SmtpConnectionInfo};
+use mailrook_filter_api::{EarlyTalk, HelloInfo, SmtpConnectionInfo};
 use mailrook_net::{
     ClientConnection, ConnectionPermit, PeerAddress, SessionEndMessage, SessionEndReason,
     SessionEndSignal, SessionRegistration, Stream,
@@ -41,32 +41,32 @@ use crate::{
     transaction::MailTransaction,
 };
 
-/// Timeout for sending the final reply, shorter than that of others.
+/// Timeout for sending the final reply, shorter than for other replies.
 const FINAL_REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reason for the end of a session.
 #[derive(Debug, thiserror::Error)]
 enum SmtpSessionEnd {
-    /// The client closed the connection, or we close it after all replies.
+    /// The client closed the connection, or the server closes it after sending all replies.
     #[error("closed")]
     Closed,
-    /// The client took too long.
-    #[error("the client took too long")]
+    /// The client timed out.
+    #[error("the client timed out")]
     Timeout,
     /// The connection broke.
-    #[error("the connection broke: {0}")]
+    #[error("connection lost: {0}")]
     Broken(io::Error),
     /// The TLS handshake failed: no reply can be sent.
-    #[error("no TLS")]
+    #[error("TLS handshake failed")]
     NoTls,
-    /// The server stops; the client gets a reply.
+    /// The server is stopping; the client gets a reply.
     #[error("the server is shutting down")]
     Stopping,
     /// An administrator ended the session; the client gets a reply.
     #[error("ended by an administrator: {0}")]
     Ended(SessionEndMessage),
     /// An administrator ended the session, and it did not finish in time.
-    #[error("ended by an administrator, and dropped because it did not finish in time")]
+    #[error("ended by an administrator, and dropped after the grace period")]
     Overdue,
 }
 
@@ -76,11 +76,11 @@ impl SmtpSessionEnd {
         let (status, text) = match self {
             SmtpSessionEnd::Timeout => (
                 EnhancedCode::BAD_CONNECTION,
-                "too slow, closing the connection",
+                "timeout exceeded, closing the connection",
             ),
             SmtpSessionEnd::Stopping => (
                 EnhancedCode::SYSTEM_SHUTTING_DOWN,
-                "this server is stopping, try again",
+                "server shutting down, try again",
             ),
             SmtpSessionEnd::Ended(reason) => (EnhancedCode::SYSTEM_SHUTTING_DOWN, reason.as_str()),
             SmtpSessionEnd::Closed
@@ -117,17 +117,18 @@ pub(crate) struct SessionDriver {
     user: Option<Box<LoginAccount>>,
     /// Credentials of `user`, after AUTH.
     grant: Option<Box<LoginGrant>>,
-    /// Permission of a client that needs no login. `user` stands for it.
+    /// Relay permission of a client that need not authenticate. `user` is its pseudo account.
     relay_permission: Option<Arc<RelayPermission>>,
-    /// Terms of the message of a user who is logged in elsewhere.
+    /// Parameters of a direct submission, whose user authenticated outside SMTP.
     direct: Option<DirectDelivery>,
     transaction: Option<MailTransaction>,
     messages: u64,
     sequence: Option<OperationTracker>,
     confirmations: AcknowledgementTracker,
-    /// The last confirmed message in the queue: the store may not have the confirmation yet.
+    /// Deduplication key of the last queued message whose `250` the client received. The store may
+    /// not have the confirmation yet.
     confirmed: Option<DeduplicationKey>,
-    /// Set while it is checked which replies the client has received.
+    /// Set while the session checks which replies the client has received.
     closing_session: Option<ClosingSession>,
     deadlines: ReadDeadlines,
     /// Moment just before the last replies were written.
@@ -155,7 +156,7 @@ impl SessionDriver {
                 PeerAddress::Tcp { address, .. } => address.port(),
                 PeerAddress::Unix => 0,
             },
-            // Filters for strangers do not judge the site's own clients.
+            // Inbound filters do not apply to the site's own clients.
             service: match permission {
                 Some(_) => SmtpServiceKind::Submission,
                 None => endpoint.service,
@@ -195,7 +196,7 @@ impl SessionDriver {
         }
     }
 
-    /// Session of a user who is logged in elsewhere, for one message.
+    /// Creates a single-message session for a user who authenticated outside SMTP.
     pub(crate) fn with_user(
         mut self,
         user: Box<LoginAccount>,
@@ -237,12 +238,13 @@ impl SessionDriver {
         count(&self.shared.metrics.sessions_ended);
     }
 
-    /// Closes the connection without a reply. Known confirmations are still stored, if that is quick.
+    /// Closes the connection without a reply. Known confirmations are still stored, with a short
+    /// timeout.
     async fn drop_overdue(mut self) {
         let awaiting = self.session.waits_for();
         info!(
             ?awaiting,
-            "session that was told to end did not finish in time, and was dropped"
+            "dropped a session that did not close within the grace period"
         );
         self.stream = None;
         let stored = async {
@@ -250,7 +252,7 @@ impl SessionDriver {
             self.wait_for_queue_confirmations().await;
         };
         if timeout(FINAL_REPLY_TIMEOUT, stored).await.is_err() {
-            debug!("confirmations could not be stored in time");
+            debug!("timed out recording which 250 replies the client received");
         }
         count(&self.shared.metrics.sessions_ended);
     }
@@ -295,7 +297,7 @@ impl SessionDriver {
         }
     }
 
-    /// Sends the greeting, unless the filter refuses the client.
+    /// Sends the greeting, unless the filter rejects the client.
     async fn greet(&mut self) {
         let mut permission = self.filter.on_connect().await;
         if permission.is_ok()
@@ -328,7 +330,7 @@ impl SessionDriver {
     }
 
     async fn on_event(&mut self, event: SmtpSessionEvent) -> Result<(), SmtpSessionEnd> {
-        // The text of a message is a part of DATA.
+        // The message data is part of the DATA command.
         let has_text = matches!(event, SmtpSessionEvent::MessageStart);
         self.registration.begin_command(command_name(&event));
         self.handle_event(event).await?;
@@ -338,7 +340,8 @@ impl SessionDriver {
         Ok(())
     }
 
-    /// The larger handlers are boxed, so that an idle session does not carry their state.
+    /// Handles an event of the SMTP state machine. The larger handlers are boxed, so that an idle
+    /// session does not carry their state.
     async fn handle_event(&mut self, event: SmtpSessionEvent) -> Result<(), SmtpSessionEnd> {
         match event {
             SmtpSessionEvent::Hello { name, .. } => self.on_hello(name).await,
@@ -384,7 +387,6 @@ impl SessionDriver {
         self.forget_transaction();
         let settings = &self.shared.settings;
         let verdict = policy::check_hello(
-            settings.hello_policy,
             self.endpoint.service,
             &name,
             &settings.hostname,
@@ -396,7 +398,7 @@ impl SessionDriver {
         };
         match verdict {
             Ok(()) => {
-                // Nobody logs in on port 25: a client that has sent EHLO counts as settled.
+                // There is no login on port 25, so EHLO ends the pre-login phase.
                 if self.endpoint.service == SmtpServiceKind::Mx {
                     self.admission.mark_logged_in();
                 }
@@ -437,7 +439,7 @@ impl SessionDriver {
         Ok(())
     }
 
-    /// User who is logged in.
+    /// Authenticated user.
     fn logged_in(&self) -> Option<&LoginAccount> {
         self.user
             .as_deref()

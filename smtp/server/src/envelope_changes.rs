@@ -1,13 +1,13 @@
 //! Changes that a filter makes to the recipients and the sender of a message.
 //!
-//! Added recipients are resolved as at RCPT, by the same rules for the same client, so that a filter's mistake does not
-//! create an open relay. The client does not know them: one that cannot be served is left out, with a line in the log.
-//! But if other recipients were removed, the message was probably meant to go to the added ones instead. Then it is
-//! deferred, so that it is not lost.
+//! Added recipients are resolved as at RCPT, with the same rules for the same client, so that a
+//! filter's mistake cannot create an open relay. The client does not know about them, so an
+//! undeliverable one is skipped and logged. But if the filter also removed recipients, it probably
+//! meant to redirect the message; in that case the message is deferred, so that it is not lost.
 
 use std::{mem, slice};
 
-use mailrook_mail_filter::{DeliveryInstructions, RecipientChange, SenderAuthentication};
+use mailrook_filter_api::{DeliveryInstructions, RecipientChange, SenderAuthentication};
 use mailrook_smtp_proto::{
     EnhancedCode, ForwardPath, MailCommand, NotifyParameter, ReplyCode, SmtpReply,
 };
@@ -25,7 +25,7 @@ use crate::{
     transaction::{self, AcceptedRecipient},
 };
 
-/// Applies the filter's changes. Added recipients come behind all others.
+/// Applies the filter's changes. Added recipients are appended after all others.
 pub(crate) async fn apply_envelope_changes(
     context: &DeliveryContext<'_>,
     mail: &mut MailCommand,
@@ -34,7 +34,9 @@ pub(crate) async fn apply_envelope_changes(
     instructions: &mut DeliveryInstructions,
 ) -> Result<(), SmtpReply> {
     let id = context.trace.id;
-    let lookup = context.shared.recipient_lookup(context.may_relay(), mail);
+    let lookup = context
+        .shared
+        .recipient_lookup(context.may_relay(), &mail.reverse_path);
     if let Some(reverse_path) = instructions.reverse_path.take() {
         info!(mail = id, from = %reverse_path, "a filter replaced the sender");
         mail.reverse_path = reverse_path;
@@ -83,7 +85,7 @@ pub(crate) async fn apply_envelope_changes(
         true => Err(SmtpReply::new(
             ReplyCode::LocalError451,
             EnhancedCode::SYSTEM,
-            "a filter of this site sends this message where it cannot go, try again later",
+            "a mail filter added an undeliverable recipient, try again later",
         )),
     }
 }
@@ -98,17 +100,18 @@ fn remove(address: &Address, rcpts: &mut [AcceptedRecipient]) -> bool {
     removed.map(AcceptedRecipient::exclude).count() > 0
 }
 
-/// Message to which a recipient is added.
+/// Message to which a filter adds a recipient.
 struct RecipientAddition<'a> {
     context: &'a DeliveryContext<'a>,
     lookup: RecipientLookup<'a>,
     mail: &'a MailCommand,
-    /// Octets as received: they contain the trace of earlier hops, whatever the filter removes.
+    /// Message as received. It contains the trace fields of earlier hops, even if the filter
+    /// removes them.
     received: &'a [u8],
     /// Octets as delivered.
     octets: &'a [u8],
     authentication: &'a SenderAuthentication,
-    /// Refusal of forwarding, if the filter does not allow it.
+    /// Reply that rejects forwarding, if the filter does not allow it.
     stays_here: Option<&'a SmtpReply>,
 }
 
@@ -137,8 +140,8 @@ impl RecipientAddition<'_> {
         );
         let route = policy::recipient::resolve_recipient(self.lookup, path).await?;
         transaction::check_count(rcpts, &route)?;
-        // There is one reply for all: a full mailbox would defer the message for the recipients that the client named.
-        // The same holds for the checks that follow.
+        // There is one reply for all recipients, so a full mailbox here would defer the message for
+        // the client's own recipients too. The same applies to the following checks.
         let mailstore = &*shared.dependencies.mailstore;
         let (size, has_queue) = (octets.len() as u64, shared.outgoing.is_some());
         policy::quota::check_address(mailstore, &route, size, has_queue).await?;
@@ -148,7 +151,7 @@ impl RecipientAddition<'_> {
             original,
         };
         // The client could not know that the message had to be encoded.
-        let leaves = added.resolved.remote != RemoteDelivery::NoRemote;
+        let leaves = !added.resolved.is_local();
         outgoing::check_binary_relay(
             leaves && message_preparation::stays_binary(mail.body, octets),
             leaves,

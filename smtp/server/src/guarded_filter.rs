@@ -1,7 +1,7 @@
-//! Guard for the session of a [`SmtpFilter`], with time limits.
+//! Runs the session of a [`SmtpFilter`] with timeouts and panic protection.
 //!
-//! Mail is accepted whatever happens to the filter: a step that panics or takes too long ends the filter's session, and
-//! the messages of the connection are delivered with a mark. Each such failure is counted.
+//! The guard fails open: a step that panics or times out ends the filter's session, and the
+//! connection's messages are delivered with a marker header. Each such failure is counted.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures::FutureExt;
-use mailrook_mail_filter::{
+use mailrook_filter_api::{
     DeliveryInstructions, EarlyTalk, FilterResult, FilterSession, HelloInfo, MessageVerdict,
     ReceivedMessage, RecipientInfo, STATUS_FIELD, SenderAuthentication, SmtpConnectionInfo,
     SmtpFilter,
@@ -23,13 +23,13 @@ use tracing::warn;
 
 use crate::{metrics::count, server::SmtpServerState};
 
-/// Session of a filter that cannot block or crash the connection.
+/// Wrapper that keeps a filter session from blocking or crashing the connection.
 pub(crate) struct GuardedFilterSession {
     shared: Arc<SmtpServerState>,
-    /// Time limit for a step before the message.
+    /// Timeout for each filter call before the message data.
     step_timeout: Duration,
-    /// Never contended. It allows the driver's `&self` to be sent between threads, although a filter's session is only
-    /// `Send`.
+    /// Filter state. The mutex is never contended; it lets the driver's `&self` cross threads,
+    /// although a filter session is only `Send`.
     state: Mutex<State>,
 }
 
@@ -43,12 +43,12 @@ enum State {
     Failed,
 }
 
-/// Failure of a filter at a step.
+/// Failure of a filter call.
 #[derive(Debug, thiserror::Error)]
 enum FilterFailure {
-    #[error("it panicked")]
+    #[error("the filter panicked")]
     Panicked,
-    #[error("it took too long")]
+    #[error("the filter timed out")]
     TookTooLong,
 }
 
@@ -72,7 +72,7 @@ impl GuardedFilterSession {
         let time_limit = shared.settings.timeouts.filter_step;
         let state = match judged {
             true => State::NoFilter,
-            // A local mail system has its own filter.
+            // A local MTA does its own filtering.
             false => State::Trusted,
         };
         let mut filter = GuardedFilterSession {
@@ -86,17 +86,18 @@ impl GuardedFilterSession {
         filter
     }
 
-    /// True if the filter judges this connection.
+    /// True if the filter is active for this connection.
     pub(crate) fn is_active(&mut self) -> bool {
         matches!(self.state.get_mut(), State::Active(_))
     }
 
-    /// True if the client is trusted, and its mail not judged.
+    /// True if the client is trusted, so its mail is not filtered.
     pub(crate) fn is_trusted(&self) -> bool {
         matches!(*self.state.lock(), State::Trusted)
     }
 
-    /// Calls [`FilterSession::on_connect`]. Without a working filter nothing is refused, here and in the other steps.
+    /// Calls [`FilterSession::on_connect`]. Without a working filter, neither this step nor any
+    /// other rejects anything.
     pub(crate) async fn on_connect(&mut self) -> FilterResult {
         let State::Active(visit) = self.state.get_mut() else {
             return Ok(());
@@ -145,7 +146,18 @@ impl GuardedFilterSession {
         self.take_result(said).unwrap_or(Ok(()))
     }
 
-    /// Judges a message, or accepts it with a mark if the filter has failed.
+    /// Calls [`FilterSession::is_sender_authorized`]. False without a working filter, and for a
+    /// trusted client, which may pass on forged senders.
+    pub(crate) async fn is_sender_authorized(&mut self) -> bool {
+        let State::Active(visit) = self.state.get_mut() else {
+            return false;
+        };
+        let asked = async { visit.is_sender_authorized().await };
+        let said = run_guarded(self.step_timeout, asked).await;
+        self.take_result(said).unwrap_or(false)
+    }
+
+    /// Filters a message, or accepts it with a marker header if the filter has failed.
     pub(crate) async fn judge_message(&mut self, message: ReceivedMessage<'_>) -> MessageVerdict {
         let time_limit = self.shared.settings.timeouts.filter_message;
         let said = match self.state.get_mut() {
@@ -164,7 +176,7 @@ impl GuardedFilterSession {
             }
         };
         said.unwrap_or_else(|| {
-            let mark = format!("{STATUS_FIELD}: Unknown, not judged as the filter failed\r\n");
+            let mark = format!("{STATUS_FIELD}: Unknown, not scored because the filter failed\r\n");
             MessageVerdict::Deliver(DeliveryInstructions {
                 header_fields: mark.into_bytes(),
                 authentication: SenderAuthentication::Unavailable,
@@ -194,7 +206,7 @@ impl GuardedFilterSession {
     }
 
     fn fail(&mut self, failed: &FilterFailure) {
-        count(&self.shared.metrics.screens_failed);
+        count(&self.shared.metrics.filter_errors);
         warn!(%failed, "the filter failed: accepting this session's mail without a verdict");
         *self.state.get_mut() = State::Failed;
     }

@@ -1,5 +1,6 @@
-//! Addresses in the header of a submitted message: rewrites those of the author like the envelope's sender, as readers
-//! see only the header. Names without a domain, which programs and devices write, become addresses.
+//! Rewrites addresses in the header of a submitted message. Author addresses are rewritten like the
+//! envelope sender, because readers see only the header. Unqualified names, which programs and
+//! devices write, are qualified with a domain.
 
 use bytes::Bytes;
 use mailrook_mime::HeaderField;
@@ -15,13 +16,13 @@ use crate::{
 /// Fields with the author, the sender and the address for replies (RFC 5322 §3.6.2).
 const SENDER_FIELDS: [&str; 3] = ["From", "Sender", "Reply-To"];
 
-/// The same, `Resent-From`, and the fields with recipients.
+/// The sender fields, plus `Resent-From` and the recipient fields.
 const ADDRESS_FIELDS: [&str; 6] = ["From", "Sender", "Reply-To", "Resent-From", "To", "Cc"];
 
 /// Placeholder for the domain of a name without one.
 const MISSING_DOMAIN: &[u8] = b"MISSING_DOMAIN";
 
-/// Function from a member of an address list to its address, and whether that is a new one.
+/// Maps a member of an address list to its address, and a flag that is true if the address changed.
 type AddressMapping<'a> = &'a dyn Fn(&HeaderAddress) -> Option<(Address, bool)>;
 
 /// Applies the rewrite rules for senders to the header. `None` if nothing changes.
@@ -146,8 +147,8 @@ fn format_mailbox(member: &HeaderAddress, address: &str, out: &mut Vec<u8>) {
     out.push(b'>');
 }
 
-/// Appends a display name as it stands in a header (RFC 5322 §3.2.5). Encoded words are atoms: inside quotes they would
-/// be text (RFC 2047 §5).
+/// Appends a display name in header syntax (RFC 5322 §3.2.5). Encoded words are written as atoms,
+/// because inside quotes they would be literal text (RFC 2047 §5).
 fn format_display_name(text: &[u8], out: &mut Vec<u8>) {
     let is_plain = |byte: &u8| {
         byte.is_ascii_alphanumeric() || !byte.is_ascii() || b" !#$%&'*+-/=?^_`{|}~".contains(byte)

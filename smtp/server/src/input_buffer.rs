@@ -7,10 +7,11 @@ use tokio::io::AsyncReadExt;
 
 /// Read size for commands: a pipelined group usually fits.
 const COMMAND_READ_LEN: usize = 4 * 1024;
-/// Read size for text. A fast client sends segments of at most this size; larger reads bring no measurable gain.
+/// Read size for message data. A fast client sends segments of at most this size; larger reads
+/// bring no measurable gain.
 const BODY_READ_LEN: usize = 32 * 1024;
 
-/// Buffer that exists only while it contains bytes or text is expected.
+/// Input buffer that is allocated only while it holds bytes or message data is expected.
 #[derive(Default)]
 pub(crate) struct InputBuffer {
     buffer: Vec<u8>,
@@ -39,8 +40,8 @@ impl InputBuffer {
         }
     }
 
-    /// Reads more after all bytes were consumed. Zero is the end of the connection. While a command is awaited no
-    /// buffer is allocated.
+    /// Reads more input once all bytes are consumed. Returns zero at the end of the connection. No
+    /// buffer is allocated while waiting for a command.
     pub(crate) async fn read(&mut self, stream: &mut Stream, text: bool) -> io::Result<usize> {
         let len = if text {
             BODY_READ_LEN
@@ -59,8 +60,9 @@ impl InputBuffer {
         Ok(self.end)
     }
 
-    /// Reads the bytes that have already arrived, without waiting. Returns true if that was all. It stops at the size
-    /// of a pipelined group, so that a client that never waits for replies cannot grow the buffer.
+    /// Reads the bytes that have already arrived, without waiting. Returns true if it read all of
+    /// them. It stops at the size of a pipelined group, so that a client that never waits for
+    /// replies cannot grow the buffer.
     pub(crate) async fn read_ready(&mut self, stream: &mut Stream) -> bool {
         self.buffer.copy_within(self.start..self.end, 0);
         (self.start, self.end) = (0, self.end - self.start);

@@ -1,7 +1,9 @@
-//! Mailbox for an account's junk: the one with the special use `\Junk` (RFC 6154), whatever its name.
+//! Finds the mailbox for an account's spam: the one with the special use `\Junk` (RFC 6154),
+//! whatever its name.
 //!
-//! The copy gets no `$Junk` keyword. Every client understands the mailbox. A client that ignores keywords would leave
-//! the mark on messages that its user moves out of Junk, and the next client would show them as junk in the INBOX.
+//! The message does not get the `$Junk` keyword. Every client understands the mailbox, whereas a
+//! client that ignores keywords would leave it set on messages moved out of Junk, and another
+//! client would then show them as spam in INBOX.
 
 use mailrook_store_api::{
     Mailstore, StoreError, default_mailboxes,
@@ -10,8 +12,8 @@ use mailrook_store_api::{
 use mailrook_types::{AccountId, MailboxName, SpecialUse};
 use tracing::warn;
 
-/// Name of the account's Junk mailbox, which is created if it is missing. `None` if it can neither be found nor
-/// created: the message then goes to the INBOX, so that it is delivered at all.
+/// Returns the name of the account's Junk mailbox, creating it if necessary. Returns `None` if it
+/// can be neither found nor created; the message is then delivered to INBOX.
 pub(crate) async fn junk_mailbox_name(
     mailstore: &dyn Mailstore,
     account: AccountId,
@@ -44,7 +46,7 @@ async fn find_or_create(
     {
         // Usually a mailbox of that name that the user created for the same purpose.
         Ok(_) | Err(CommandRefusal::MailboxExists) => Ok(Some(name)),
-        // Another front end was faster, and the user's client has renamed it since.
+        // Another front end created the mailbox first, and the user's client has since renamed it.
         Err(CommandRefusal::SpecialUseTaken) => find(mailstore, account).await,
         Err(refusal) => {
             warn!(%refusal, "cannot create the account's Junk mailbox: delivering to INBOX");

@@ -1,14 +1,17 @@
-//! SMTP server: mail from other systems (port 25), from users (587 and 465) and from a local mail system (LMTP).
+//! SMTP server for mail from remote hosts (port 25), from users (587 and 465) and from a local MTA
+//! (LMTP).
 //!
-//! [`SmtpServer::serve`] runs a listener. Each connection is one session: `driver` does its I/O and answers the events
-//! of [`mailrook_smtp_proto::SmtpSession`]; `policy` has the rules for the answers, one file each; `delivery` commits
-//! the message to every recipient's mailbox before the client gets `250`.
+//! [`SmtpServer::serve`] runs a listener. Each connection is one session: `driver` does its I/O and
+//! handles the events of [`mailrook_smtp_proto::SmtpSession`]; `policy` holds the rules for the
+//! replies, one per file; `delivery` commits the message to every recipient's mailbox before the
+//! client gets `250`.
 //!
-//! A front end holds no state that must last. When a session dies, it has either acknowledged a committed message, or
-//! not acknowledged it, and then the client sends it again. Copies that were delivered are recognised by their
-//! [key](mailrook_store_api::shard::DeduplicationKey).
+//! A front end holds no durable state. When a session dies, either it has acknowledged a committed
+//! message, or it has not and the client retries. Copies that were already delivered are
+//! deduplicated by their [key](mailrook_store_api::shard::DeduplicationKey).
 //!
-//! An [`SmtpFilter`](mailrook_mail_filter::SmtpFilter) judges mail, if one is configured; this crate does not know how.
+//! An [`SmtpFilter`](mailrook_filter_api::SmtpFilter), if configured, filters the mail; this crate
+//! does not know how.
 //!
 //! *Architecture Invariant:* this crate accesses the store only through the traits of `mailrook_store_api`, and decides
 //! nothing about syntax or order of commands, which is the job of `mailrook_smtp_proto`.
@@ -33,6 +36,7 @@ mod outgoing;
 mod policy;
 mod read_deadlines;
 mod relay_permission;
+mod reply_reader;
 mod report_delivery;
 mod server;
 mod settings;
@@ -47,12 +51,12 @@ pub use client_usage_sync::ClientUsageSync;
 pub use direct_submission::{DirectSubmission, SubmissionFence, SubmissionRefusal};
 pub use metrics::SmtpServerMetrics;
 pub use outgoing::{
-    DomainSigner, OutgoingMailDependencies, SendingLimits, SignerLookup, separate_body,
+    DomainSigner, DomainSigners, OutgoingMailDependencies, SendingLimits, SieveOutbound,
+    SignerLookup, separate_body,
 };
-pub use policy::{
-    AddressRewriteRule, AuthorAddressPolicy, ClientRateLimits, HelloPolicy, local_domain,
-};
+pub use policy::{AddressRewriteRule, AuthorAddressPolicy, ClientRateLimits, local_domain};
 pub use relay_permission::RelayPermission;
+pub use reply_reader::read_reply;
 pub use server::{SmtpEndpoint, SmtpServer, SmtpServerDependencies, connection_refusal_reply};
 pub use settings::{SmtpServerSettings, SmtpSessionTimeouts};
 

@@ -1,7 +1,8 @@
-//! Log lines about mail: one for each accepted message, and one for each recipient that was refused or deferred.
+//! Mail log: one line for each accepted message, and one for each rejected or deferred recipient.
 //!
-//! They answer "did the mail to Bob arrive?" and "why was it refused?". Texts of others are logged without control
-//! characters, and the number of lines about refused recipients is limited, against floods of guessed addresses.
+//! The lines answer "did the mail to Bob arrive?" and "why was it rejected?". Control characters
+//! are removed from untrusted text, and lines about rejected recipients are rate-limited against
+//! floods of guessed addresses.
 
 use std::{fmt::Display, net::IpAddr, time::Instant};
 
@@ -13,24 +14,25 @@ use tracing::{info, warn};
 
 use crate::transaction::MailTransaction;
 
-/// Recipients that the line of a message names: more than most messages have.
+/// Maximum number of recipients listed in a message's log line, which is more than most messages
+/// have.
 const LOGGED_RECIPIENTS_MAX: usize = 50;
 
-/// Octets of a foreign text, such as a reply or a long message id.
+/// Maximum logged length of untrusted text, such as a reply or a long message id.
 const TEXT_LEN_MAX: usize = 512;
 
-/// Facts about a message, taken before it is delivered.
+/// Details of a message for the log, captured before delivery.
 pub(crate) struct MessageLogEntry {
     from: ReversePath,
     to: Vec<String>,
-    /// Number of all recipients, including those that are not named.
+    /// Total number of recipients, including those not listed.
     rcpts: usize,
     size: u64,
     message_id: String,
 }
 
 impl MessageLogEntry {
-    /// Collects the facts about a received message of `size` octets.
+    /// Captures the details of a received message of `size` octets.
     pub(crate) fn new(transaction: &MailTransaction, size: u64) -> MessageLogEntry {
         let octets = transaction
             .body
@@ -62,8 +64,8 @@ pub(crate) struct MailLog<'a> {
 }
 
 impl MailLog<'_> {
-    /// Logs the result of a message, with a reply for each recipient. `retried` are the ascending indices of those
-    /// that had it already.
+    /// Logs the result of a message, given one reply per recipient. `retried` holds the ascending
+    /// indices of the recipients that already had the message.
     pub(crate) fn message(
         &self,
         mail: &str,
@@ -78,7 +80,10 @@ impl MailLog<'_> {
             size,
             message_id,
         } = message;
-        for (is_retry, event) in [(false, "message taken"), (true, "retry not stored again")] {
+        for (is_retry, event) in [
+            (false, "message accepted"),
+            (true, "retry not stored again"),
+        ] {
             let is_taken = |at: &usize| {
                 let reply = replies.get(*at);
                 reply.is_some_and(|reply| !reply.code.is_failure())
@@ -103,16 +108,16 @@ impl MailLog<'_> {
         }
     }
 
-    /// Logs a message that the session itself refused.
+    /// Logs a message that the session itself rejected.
     pub(crate) fn aborted(&self, message: &MessageLogEntry, why: &'static str) {
         if self.has_room() {
             let (client, user) = (self.client(), self.user());
             let (from, to) = (&message.from, message.to.join(","));
-            info!(%client, user, %from, to, why, "message refused");
+            info!(%client, user, %from, to, why, "message rejected");
         }
     }
 
-    /// Logs a recipient that was refused or deferred at RCPT.
+    /// Logs a recipient that was rejected or deferred at RCPT.
     pub(crate) fn refused_recipient(
         &self,
         from: Option<&ReversePath>,
@@ -127,15 +132,15 @@ impl MailLog<'_> {
         self.refused("-", from, &to, reply);
     }
 
-    /// Logs a sender that was refused or deferred at MAIL.
+    /// Logs a sender that was rejected or deferred at MAIL.
     pub(crate) fn refused_sender(&self, from: &ReversePath, reply: &SmtpReply) {
         if self.has_room() {
             let (client, user, reply) = (self.client(), self.user(), printable(reply));
-            info!(%client, user, %from, reply, "sender refused");
+            info!(%client, user, %from, reply, "sender rejected");
         }
     }
 
-    /// Logs a refused command line. `from` is the sender of the open transaction.
+    /// Logs a rejected command line. `from` is the sender of the open transaction.
     pub(crate) fn refused_command(
         &self,
         from: Option<&ReversePath>,
@@ -146,7 +151,7 @@ impl MailLog<'_> {
             let from = from.map_or_else(|| "-".to_owned(), ToString::to_string);
             let (client, user) = (self.client(), self.user());
             let (command, reply) = (printable(line), printable(reply));
-            info!(%client, user, %from, command, reply, "command refused");
+            info!(%client, user, %from, command, reply, "command rejected");
         }
     }
 
@@ -164,7 +169,7 @@ impl MailLog<'_> {
                 %from,
                 to,
                 reply = said,
-                "recipient put off"
+                "recipient deferred"
             ),
             false => info!(
                 mail,
@@ -173,7 +178,7 @@ impl MailLog<'_> {
                 %from,
                 to,
                 reply = said,
-                "recipient refused"
+                "recipient rejected"
             ),
         }
     }
@@ -182,14 +187,17 @@ impl MailLog<'_> {
         match self.budget.try_take(Instant::now()) {
             Some(0) => true,
             Some(left_out) => {
-                warn!(left_out, "further refusals are not logged for a while");
+                warn!(
+                    left_out,
+                    "rate limit reached: some rejections are not logged"
+                );
                 true
             }
             None => false,
         }
     }
 
-    /// Client as in the lines about failed logins.
+    /// Formats the client address as in the log lines for failed logins.
     fn client(&self) -> String {
         self.client
             .map_or_else(|| "-".to_owned(), |ip| ip.to_canonical().to_string())

@@ -1,8 +1,9 @@
 //! Memory budget for messages that are being received, and the share of each client.
 //!
-//! A message holds its memory while the client sends it, for up to an hour: a few slow clients could use all of it and
-//! block everybody else. So the messages of one user, or of one network without a login, also have a share of their
-//! own, and only they wait when it is used up. An office behind one address is many users.
+//! A message holds its memory while the client sends it, for up to an hour, so a few slow clients
+//! could exhaust the budget and block everyone else. Each user, and each unauthenticated network,
+//! is therefore limited to a share, and only that owner's messages wait when the share is
+//! exhausted. An office behind NAT counts as many users.
 
 use std::{
     collections::HashMap,
@@ -21,11 +22,13 @@ use tokio::{
     time::timeout,
 };
 
-/// Divisor for the share of one client. Eight must act together to use up the budget; of the default budget (1 GB) a
-/// company behind one address has 125 MB, two messages of the largest size or 25,000 of the usual.
+/// Each client's share is the budget divided by this number, so it takes eight clients to exhaust
+/// the budget. With the default budget (1 GB), a company behind one address gets 125 MB: two
+/// messages of maximum size, or 25,000 typical ones.
 const SHARE_DIVISOR: u64 = 8;
 
-/// Number of owners from which unused shares are removed; fewer are not worth the search.
+/// Minimum number of users and networks with a memory share before unused shares are pruned; fewer
+/// are not worth the scan.
 const OWNERS_PRUNED_MIN: usize = 64;
 
 /// Memory budget of all sessions.
@@ -37,16 +40,17 @@ pub(crate) struct MemoryBudget {
     owners: Mutex<OwnerShares>,
 }
 
-/// Owner of a share.
+/// User or network that a share of the memory budget belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum BudgetOwner {
     /// User, from any address.
     Account(AccountId),
-    /// Clients without a login at this address ([`mailrook_net::ConnectionLimiter::client_prefix`]).
+    /// Unauthenticated clients at this address
+    /// ([`mailrook_net::ConnectionLimiter::client_prefix`]).
     Network(IpAddr),
 }
 
-/// Shares of the owners that are receiving messages.
+/// Memory shares of the users and networks that are currently sending messages.
 #[derive(Debug)]
 struct OwnerShares {
     shares: HashMap<BudgetOwner, Weak<Semaphore>>,
@@ -54,7 +58,8 @@ struct OwnerShares {
     prune_at: usize,
 }
 
-/// Budget and owner's share that a message reserves from.
+/// Handle through which a message reserves memory from the total budget and from its client's
+/// share.
 pub(crate) struct MemoryShare {
     all: Arc<Semaphore>,
     of_owner: Option<Arc<Semaphore>>,
@@ -79,7 +84,8 @@ impl MemoryBudget {
         }
     }
 
-    /// Share for a message of up to `size_max` octets. Without an owner, only the whole budget limits it.
+    /// Returns the memory share for a message of up to `size_max` octets. Without an owner, only
+    /// the total budget applies.
     pub(crate) fn share(&self, owner: Option<BudgetOwner>, size_max: u64) -> MemoryShare {
         let units = self.share_units(size_max);
         MemoryShare {
@@ -106,7 +112,8 @@ fn units(octets: u64) -> usize {
 }
 
 impl OwnerShares {
-    /// Share of an owner. The semaphore lives while a message holds it or a permit of it.
+    /// Returns the semaphore for a user's or network's memory share. It lives while a message holds
+    /// it or one of its permits.
     fn share(&mut self, owner: BudgetOwner, units: usize) -> Arc<Semaphore> {
         if let Some(known) = self.shares.get(&owner).and_then(Weak::upgrade) {
             return known;
@@ -124,7 +131,7 @@ impl OwnerShares {
 impl MemoryShare {
     /// Reserves memory. Waits for it, but no longer than `timeout`.
     ///
-    /// The owner's share comes first: waiting for it blocks nobody else.
+    /// The owner's share is acquired first, because waiting for it blocks no other owner.
     pub(crate) async fn reserve(
         &self,
         units: u32,

@@ -14,7 +14,7 @@ pub(crate) struct MessageBuffer {
     patience: Duration,
     octets: Vec<u8>,
     reservation: Option<MemoryReservation>,
-    /// True if there was no memory: the message is deferred, and further text is dropped.
+    /// True if no memory was available: the message is deferred, and further data is discarded.
     overflowed: bool,
 }
 

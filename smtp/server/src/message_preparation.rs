@@ -18,23 +18,25 @@ use crate::{
     policy::{self, AuthorAddressPolicy},
 };
 
-/// Size up to which a message is prepared on the current thread: passing it on costs more (64 KiB take well under a
-/// millisecond).
+/// Maximum size of a message that is prepared on the current thread. Below it, offloading costs
+/// more than it saves (64 KiB takes well under a millisecond).
 const PREPARE_HERE_MAX: usize = 64 * 1024;
 
-/// Length of the header of a submitted message: 256 KiB are more than twice what Postfix accepts (`header_size_limit`,
-/// 100 KiB). All of it is checked, so that no author can hide behind the limit.
+/// Maximum header size of a submitted message: 256 KiB, more than twice what Postfix accepts
+/// (`header_size_limit`, 100 KiB). The entire header is checked, so an author field cannot be
+/// hidden past the limit.
 const SUBMITTED_HEADER_MAX: usize = 256 * 1024;
 
 /// Message that is ready for delivery and for the queue.
 pub(crate) struct DeliverableMessage {
     pub(crate) prepared: Arc<PreparedMessage>,
-    /// Hash of the received message. It identifies a repeated transmission, whatever was changed since.
+    /// Hash of the message as received. It identifies a retry regardless of later modifications.
     pub(crate) received_hash: BlobHash,
-    /// Signature fields for copies to other systems.
+    /// Signature fields for copies to remote recipients.
     pub(crate) signatures: SignatureFields,
-    /// True if there are octets beyond ASCII: anywhere, and in the header.
+    /// True if the message contains non-ASCII octets.
     pub(crate) eight_bit: bool,
+    /// True if the header contains non-ASCII octets.
     pub(crate) has_utf8_header: bool,
     /// True if there are octets that only BDAT can carry (RFC 3030 §3).
     pub(crate) is_binary: bool,
@@ -46,7 +48,7 @@ struct MessagePreparation {
     changed: Option<Bytes>,
     /// True if a user submits the message.
     submitted: bool,
-    /// Header fields that we add. They are signed with the message.
+    /// Header fields that the server adds. They are signed with the message.
     added_fields: Vec<u8>,
     signers: MessageSigners,
     body: Option<BodyType>,
@@ -63,7 +65,7 @@ pub(crate) async fn check_submitted_header(
     };
     let header = header(octets);
     if header.len() > SUBMITTED_HEADER_MAX {
-        let text = format!("the message's header has more than {SUBMITTED_HEADER_MAX} octets");
+        let text = format!("the message header exceeds {SUBMITTED_HEADER_MAX} octets");
         return Err(SmtpReply::new(
             ReplyCode::TransactionFailed554,
             EnhancedCode::SYSTEM,
@@ -92,7 +94,7 @@ pub(crate) async fn check_submitted_header(
     Ok(missing.build(octets))
 }
 
-/// Prepares a message. `added_fields` are the header fields that we add.
+/// Prepares a message. `added_fields` are the header fields that the server adds.
 pub(crate) async fn prepare_message(
     context: &DeliveryContext<'_>,
     mail: &MailCommand,
@@ -124,7 +126,7 @@ pub(crate) async fn prepare_message(
 
 impl MessagePreparation {
     fn prepare(mut self) -> Result<DeliverableMessage, StoreError> {
-        // After the check of the authors, which also reads display names.
+        // Runs after the author check, which also reads display names.
         if self.submitted {
             let current = self.changed.as_ref().unwrap_or(&self.received);
             self.changed = encode_header_text(current).or(self.changed);
@@ -154,7 +156,8 @@ impl MessagePreparation {
     }
 }
 
-/// True if the message needs BDAT, and its client has announced that (RFC 3030 §3).
+/// True if the message can only be sent with BDAT, and the client declared `BODY=BINARYMIME`
+/// (RFC 3030 §3).
 fn is_binary(announced: Option<BodyType>, octets: &[u8]) -> bool {
     announced == Some(BodyType::BinaryMime) && requires_binary(octets)
 }

@@ -1,50 +1,50 @@
-//! Counters of the SMTP server, for export.
+//! SMTP server metrics.
 
-pub(crate) use mailrook_mail_filter::{add, count};
+pub(crate) use mailrook_filter_api::{add, count};
 
-mailrook_mail_filter::counters! {
+mailrook_filter_api::counters! {
     /// Counters of the SMTP server since the start of the process. They never decrease.
     pub struct SmtpServerMetrics {
         /// Sessions that were started.
         sessions_started,
         /// Sessions that ended.
         sessions_ended,
-        /// Messages acknowledged: for LMTP, by at least one recipient.
+        /// Messages accepted; with LMTP, for at least one recipient.
         messages_accepted,
-        /// Messages refused for good after their text.
+        /// Messages rejected with 5yz after the end of data.
         messages_refused,
-        /// Messages deferred with 4yz after their text.
+        /// Messages deferred with 4yz after the end of data.
         messages_deferred,
         /// Octets of all messages that were received completely.
         octets_received,
-        /// Copies put into mailboxes.
+        /// Message copies delivered to mailboxes.
         copies_delivered,
-        /// Copies that a repeated transmission would have added.
+        /// Duplicate copies suppressed because the transmission was a retry.
         copies_suppressed,
-        /// RCPT answered with 250.
+        /// Recipients accepted with 250.
         recipients_accepted,
-        /// RCPT refused for good.
+        /// Recipients rejected with 5yz.
         recipients_refused,
-        /// RCPT deferred with 4yz.
+        /// Recipients deferred with 4yz.
         recipients_deferred,
         /// MAIL and RCPT deferred because the client exceeds its rate limit.
         clients_over_rate,
-        /// Refused attempts to relay.
+        /// Relay attempts rejected.
         relays_refused,
-        /// Messages from other systems in the name of a local domain that were not forwarded, because no authentication
-        /// supports the name.
-        impostors_refused,
-        /// Messages from other systems that were refused as junk because they would have been forwarded.
-        junk_not_passed_on,
+        /// Inbound messages that were not forwarded because they claim a local domain in `From`
+        /// without authentication.
+        spoofed_rejected,
+        /// Inbound messages rejected as spam because they would have been forwarded.
+        spam_not_forwarded,
         /// Forwarded messages without an ARC seal, because the keys could not be read.
         forwards_unsealed,
-        /// AUTH that succeeded.
+        /// Successful AUTH attempts.
         logins_succeeded,
-        /// AUTH that failed.
+        /// Failed AUTH attempts.
         logins_failed,
-        /// Sessions whose mail was accepted without a verdict, because the filter panicked or took too long.
-        screens_failed,
-        /// Recipients that a filter wanted to add, but that could not be served.
+        /// Sessions whose mail was accepted unfiltered because the filter panicked or timed out.
+        filter_errors,
+        /// Recipients added by a filter that were undeliverable.
         additions_missed,
         /// Copies delivered to Junk mailboxes.
         copies_junk,

@@ -1,4 +1,4 @@
-//! Deadlines for the client's commands and text (RFC 5321 §4.5.3.2).
+//! Read deadlines for the client's commands and message data (RFC 5321 §4.5.3.2).
 
 use tokio::time::Instant;
 
@@ -38,8 +38,8 @@ impl ReadDeadlines {
         self.message = None;
     }
 
-    /// Deadline for more of a command. `is_begun` is true between the chunks of BDAT: the message holds memory, and its
-    /// own deadline still applies.
+    /// Deadline for further command input. `is_begun` is true between BDAT chunks, when the message
+    /// holds memory and its own deadline still applies.
     pub(crate) fn command_deadline(&mut self, is_begun: bool) -> Instant {
         if !is_begun {
             self.message = None;
@@ -48,8 +48,8 @@ impl ReadDeadlines {
             .map_or(self.command, |end| end.min(self.command))
     }
 
-    /// Deadline for more text. It also applies to discarded text: a client that is cut off there never gets the reason,
-    /// and sends the message again.
+    /// Deadline for further message data. It also applies to discarded data, because a client that
+    /// is disconnected early never sees the rejection and retries the message.
     pub(crate) fn text_deadline(&mut self) -> Instant {
         let now = Instant::now();
         let end = self.message.get_or_insert(now + self.timeouts.message);

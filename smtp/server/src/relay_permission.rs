@@ -1,20 +1,23 @@
-//! Permissions to send without a login, for printers and scanners in a network and programs on this machine.
+//! Relay permissions: sending without authentication, for printers and scanners on a network and
+//! for programs on this machine.
 //!
-//! Such a client counts as a user without a mailbox: its messages are completed, signed, counted and limited like those
-//! of users. A program that logs in nevertheless is treated as that user.
+//! Such a client is treated as a user without a mailbox: its messages get the same header fixes,
+//! signatures, counters and limits. A client that authenticates anyway is treated as the
+//! authenticated user.
 
 use std::net::IpAddr;
 
 use mailrook_net::IpNetwork;
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
-use mailrook_store_api::meta::{AccountRecord, LoginAccount};
+use mailrook_store_api::meta::{AccountHome, AccountRecord, LoginAccount};
 use mailrook_types::{
     AccountId, Address, AddressPattern, Domain, LocalPart, ReversePath, ShardId, Timestamp,
 };
 
 use crate::{outgoing::SendingLimits, policy::author};
 
-/// Bit that marks the id of a permission. Ids of accounts grow from 1 and never reach it.
+/// Bit that marks the pseudo account id of a permission. Real account ids count up from 1 and never
+/// reach it.
 const PSEUDO_ACCOUNT_BIT: u64 = 1 << 63;
 
 /// Permission for clients to send without a login.
@@ -24,13 +27,13 @@ pub struct RelayPermission {
     pub name: String,
     /// Networks of the clients. Empty for programs on this machine.
     pub networks: Vec<IpNetwork>,
-    /// Addresses that they may send from, at least one.
+    /// Allowed sender addresses. Never empty.
     pub senders: Vec<AddressPattern>,
-    /// Domain of names without one, such as `root`.
+    /// Domain appended to unqualified names such as `root`.
     pub domain: Domain,
-    /// Limits for all these clients together.
+    /// Sending limits, shared by all clients of this permission.
     pub limits: SendingLimits,
-    /// Allows recipients on other systems.
+    /// Allows remote recipients.
     pub may_relay: bool,
 }
 
@@ -45,7 +48,7 @@ impl RelayPermission {
         self.networks.is_empty()
     }
 
-    /// User that stands for the clients of this permission.
+    /// Pseudo account that represents the clients of this permission.
     pub(crate) fn pseudo_account(&self) -> LoginAccount {
         let hash = blake3::hash(self.name.as_bytes());
         let (half, _) = hash.as_bytes().split_at(8);
@@ -64,12 +67,14 @@ impl RelayPermission {
                 credentials: Vec::new(),
                 credentials_version: 0,
                 created: Timestamp::default(),
+                home: AccountHome::Here,
+                home_epoch: 0,
             },
             senders: self.addresses().cloned().collect(),
         }
     }
 
-    /// Completes a name without a domain: to an address that the client may send from, if there is one.
+    /// Adds a domain to a bare local part, preferring an address that the client may send from.
     pub(crate) fn qualify(&self, local: LocalPart) -> Address {
         let domain = self.domain.clone();
         let address = Address { local, domain };
@@ -87,8 +92,9 @@ impl RelayPermission {
                     self.senders.iter().map(AddressPattern::to_string).collect();
                 let senders = senders.iter().take(3).map(String::as_str);
                 let senders = senders.collect::<Vec<_>>().join(", ");
-                let text =
-                    format!("{sender} may not send from here without a login, but {senders} may");
+                let text = format!(
+                    "{sender} may not send without authentication; allowed senders: {senders}"
+                );
                 Err(SmtpReply::new(
                     ReplyCode::MailboxNameNotAllowed553,
                     EnhancedCode::NOT_AUTHORISED,
@@ -99,7 +105,8 @@ impl RelayPermission {
         }
     }
 
-    /// Addresses that count as the client's own for this header: the listed ones, and the allowed ones that it names.
+    /// Addresses that count as the client's own for this header: the explicitly listed senders, and
+    /// any allowed addresses that appear in the header.
     pub(crate) fn own_addresses(&self, header: &[u8]) -> Vec<Address> {
         let names = ["From", "Sender", "Resent-From"];
         let named = mailrook_mime::parse_header_fields(header)
@@ -124,7 +131,7 @@ impl RelayPermission {
     fn sender(&self) -> Address {
         let named = self.addresses().next().cloned();
         named.unwrap_or_else(|| Address {
-            local: LocalPart::parse("root").expect("an atom is a local part"),
+            local: LocalPart::parse("root").expect("an atom is a valid local part"),
             domain: self.domain.clone(),
         })
     }

@@ -1,8 +1,9 @@
-//! Delivery of success reports (`success_dsn`) to senders, once for each transmission.
+//! Delivers success DSNs (`success_dsn`) to senders, once per transmission.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mailrook_sieve_delivery::{IncomingMail, IncomingRecipient};
 use mailrook_smtp_proto::MailCommand;
 use mailrook_store_api::{
     DeliveryRequest, MailboxRecipient, OperationTracker, OutgoingMessage, PreparedMessage,
@@ -10,26 +11,26 @@ use mailrook_store_api::{
     meta::LoginAccount,
     shard::{
         DeduplicationKey, DeliveryAckConfirmation, DeliveryOutcome, EnqueueAckConfirmation,
-        TransportRequirements,
+        MessageProvenance, SenderStatus, TransportRequirements,
     },
 };
 use mailrook_types::{Flags, ReversePath};
 
 use crate::{
     delivery::{DeliveryContext, send},
-    success_dsn::{SuccessAction, SuccessReport},
+    success_dsn::{SuccessAction, write_report},
     transaction::AcceptedRecipient,
 };
 
-/// Confirmations for a delivered or queued report.
+/// Confirmations to pass to the store for a success DSN that was delivered or queued.
 #[derive(Default)]
 pub(crate) struct ReportConfirmations {
     pub(crate) copy: Option<DeliveryAckConfirmation>,
     pub(crate) queued: Vec<EnqueueAckConfirmation>,
 }
 
-/// Sends a report to the sender of a message, unless that is `<>` (RFC 3461 §4). `header` is the message's header, `of`
-/// its key.
+/// Sends a DSN to the sender of a message, unless the sender is `<>` (RFC 3461 §4). `header` is the
+/// message's header, and `of` is its deduplication key.
 pub(crate) async fn send_report(
     context: &DeliveryContext<'_>,
     sequence: &mut Option<OperationTracker>,
@@ -42,29 +43,18 @@ pub(crate) async fn send_report(
         return Ok(ReportConfirmations::default());
     };
     let trace = &context.trace;
-    let report = SuccessReport {
-        hostname: trace.hostname,
-        to,
-        id: trace.id,
-        envid: mail.envid.as_deref(),
-        at: trace.at,
-        header,
-    };
-    let octets = report.write(reported);
+    let (octets, needs) = write_report(context, mail, to, reported, header);
     let message = Arc::new(PreparedMessage::new(&octets)?);
     let key = report_key(of, reported);
-    match (context.logged_in(), &context.shared.outgoing) {
+    let user = context
+        .logged_in()
+        .filter(|user| user.record.home.is_here());
+    match (user, &context.shared.outgoing) {
         (Some(user), _) => Ok(ReportConfirmations {
-            copy: deliver(context, sequence, user, message, key).await?,
+            copy: deliver(context, sequence, user, message, needs, key).await?,
             queued: Vec::new(),
         }),
         (None, Some(outgoing)) => {
-            let needs = TransportRequirements {
-                eight_bit: !octets.is_ascii(),
-                smtputf8: report.needs_smtputf8(reported),
-                // RFC 8689 §5: a report needs TLS as its message did.
-                require_tls: mail.require_tls,
-            };
             let (to, lifetime) = (to.clone(), outgoing.dependencies.lifetime);
             let begun = context.begun;
             let transmission = Transmission { key, begun };
@@ -88,8 +78,8 @@ pub(crate) async fn send_report(
     }
 }
 
-/// Key that identifies a repeated report. A sender may send one message in several transactions for many recipients,
-/// each with its report.
+/// Deduplication key of a DSN. A message for many recipients may arrive in several transactions,
+/// each of which gets its own DSN.
 fn report_key(
     of: DeduplicationKey,
     reported: &[(&AcceptedRecipient, SuccessAction)],
@@ -103,12 +93,13 @@ fn report_key(
     DeduplicationKey(*hasher.finalize().as_bytes())
 }
 
-/// Delivers a report to a user's INBOX, unless that is full.
+/// Delivers a DSN to a user, unless the mailbox is full.
 async fn deliver(
     context: &DeliveryContext<'_>,
     sequence: &mut Option<OperationTracker>,
     user: &LoginAccount,
     message: Arc<PreparedMessage>,
+    requirements: TransportRequirements,
     key: DeduplicationKey,
 ) -> Result<Option<DeliveryAckConfirmation>, StoreError> {
     let account = user.record.id;
@@ -127,7 +118,21 @@ async fn deliver(
         recipients: vec![recipient],
         confirmed_acks: Vec::new(),
     };
-    match send(context.shared, sequence, delivery).await?.pop() {
+    let provenance = MessageProvenance {
+        sender: SenderStatus::Submitted,
+        is_author_verified: true,
+        ..MessageProvenance::default()
+    };
+    let (log_id, sender) = (format!("{}-r", context.trace.id), ReversePath::Null);
+    let mail = IncomingMail {
+        requirements,
+        ..IncomingMail::new(&log_id, &sender, provenance)
+    };
+    let owner = [IncomingRecipient::new(&user.record.address)];
+    match send(context.shared, sequence, delivery, &mail, &owner)
+        .await?
+        .pop()
+    {
         Some(Ok(DeliveryOutcome::Delivered(place) | DeliveryOutcome::Duplicate(place))) => {
             Ok(Some(DeliveryAckConfirmation {
                 account,
@@ -137,10 +142,12 @@ async fn deliver(
             }))
         }
         Some(Ok(DeliveryOutcome::Refused(refusal))) => {
-            tracing::info!(%refusal, "cannot deliver a report of success");
+            tracing::info!(%refusal, "cannot deliver a success DSN");
             Ok(None)
         }
         Some(Err(error)) => Err(error),
-        None => Err(StoreError::Internal("an answer is missing".to_owned())),
+        None => Err(StoreError::Internal(
+            "a delivery result is missing".to_owned(),
+        )),
     }
 }

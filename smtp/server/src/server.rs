@@ -1,14 +1,15 @@
-//! SMTP server: state that all sessions share, and the run of an endpoint's listener.
+//! SMTP server: the state shared by all sessions, and the listener loop of an endpoint.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
 use mailrook_auth::LoginServices;
-use mailrook_mail_filter::SmtpFilter;
+use mailrook_filter_api::SmtpFilter;
 use mailrook_net::{
     BlockingPool, ClientConnection, ConnectionLimiter, ConnectionRefusal, IpNetwork, Listener,
     ListenerSettings, LogLineLimiter, SessionRegistry, ShutdownSignal, TlsAcceptor,
 };
-use mailrook_smtp_proto::{BareNewlinePolicy, MailCommand, SmtpServiceKind, SmtpSessionConfig};
+use mailrook_sieve_delivery::SieveDelivery;
+use mailrook_smtp_proto::{BareNewlinePolicy, ForwardPath, SmtpServiceKind, SmtpSessionConfig};
 use mailrook_store_api::{self as store_api, AccountDirectory, Mailstore, meta::LoginAccount};
 use mailrook_types::{ReversePath, StoreClientId};
 
@@ -20,7 +21,10 @@ use crate::{
     driver::SessionDriver,
     memory_budget::MemoryBudget,
     outgoing::OutgoingQueue,
-    policy::{rate::RateLimiter, recipient::RecipientLookup},
+    policy::{
+        rate::RateLimiter,
+        recipient::{RecipientLookup, route_rcpt},
+    },
 };
 
 /// SMTP server for any number of endpoints over one store. Clones share all state.
@@ -40,10 +44,12 @@ pub struct SmtpServerDependencies {
     pub blocking_pool: BlockingPool,
     /// List of sessions, shared with the other protocols.
     pub sessions: Arc<SessionRegistry>,
-    /// Filter that judges mail before it is delivered.
+    /// Filter that evaluates mail before delivery.
     pub filter: Option<Arc<dyn SmtpFilter>>,
-    /// Queue and signatures for outgoing mail. Without them, recipients on other systems are refused.
+    /// Queue and signers for outbound mail. If `None`, remote recipients are rejected.
     pub outgoing: Option<OutgoingMailDependencies>,
+    /// Runs Sieve scripts. If `None`, mail for an account that has any is deferred.
+    pub sieve: Option<Arc<SieveDelivery>>,
 }
 
 /// Settings of one port or socket.
@@ -53,15 +59,15 @@ pub struct SmtpEndpoint {
     pub name: &'static str,
     /// Service of the port.
     pub service: SmtpServiceKind,
-    /// Certificates for TLS, with the connection or by STARTTLS.
+    /// Certificates for implicit TLS or STARTTLS.
     pub tls: Option<TlsAcceptor>,
-    /// Starts TLS with the connection (port 465).
+    /// Uses implicit TLS (port 465).
     pub implicit_tls: bool,
     /// Offers AUTH without TLS to clients on loopback addresses. Only for submission.
     pub plaintext_auth: bool,
-    /// Balancers whose PROXY header is trusted.
+    /// Load balancers whose PROXY header is trusted.
     pub proxies: Vec<IpNetwork>,
-    /// Connection limits. For a service without logins, use one without a login deadline.
+    /// Connection limiter. For a service without logins, use a limiter without a login deadline.
     pub limiter: Arc<ConnectionLimiter>,
     /// Time for sessions to finish after a shutdown request.
     pub drain_timeout: Duration,
@@ -79,11 +85,11 @@ pub(crate) struct SmtpServerState {
 }
 
 impl SmtpServerState {
-    /// Lookup for the recipients of this message.
+    /// Builds the recipient lookup parameters for a message from `sender`.
     pub(crate) fn recipient_lookup(
         &self,
         authenticated: bool,
-        mail: &MailCommand,
+        sender: &ReversePath,
     ) -> RecipientLookup<'_> {
         RecipientLookup {
             directory: &*self.dependencies.directory,
@@ -93,7 +99,7 @@ impl SmtpServerState {
             is_site_client: authenticated,
             is_local_program: false,
             local_mail_to: self.settings.local_mail_to.as_ref(),
-            is_report: mail.reverse_path == ReversePath::Null,
+            is_report: *sender == ReversePath::Null,
         }
     }
 }
@@ -119,9 +125,10 @@ impl SmtpServer {
         }))
     }
 
-    /// Server with other settings for new sessions; existing sessions keep theirs. Both share counters, memory and
-    /// client rates, which are limits of the process: [`SmtpServerSettings::memory_max`] and
-    /// [`SmtpServerSettings::client_rate_limits`] stay those of the first server.
+    /// Returns a server that uses other settings for new sessions; existing sessions keep theirs.
+    /// Both servers share the per-process counters, memory budget and rate limiter, so
+    /// [`SmtpServerSettings::memory_max`] and [`SmtpServerSettings::client_rate_limits`] keep their
+    /// original values.
     pub fn with_settings(&self, settings: SmtpServerSettings) -> SmtpServer {
         let SmtpServerState {
             settings: first,
@@ -150,7 +157,7 @@ impl SmtpServer {
         }))
     }
 
-    /// Task that makes the rates of clients of port 25 hold for all front ends together, while it runs. `process`
+    /// Returns the task that applies the port 25 rate limits cluster-wide while it runs. `process`
     /// identifies this process in the cluster.
     pub fn client_usage_sync(
         &self,
@@ -158,6 +165,25 @@ impl SmtpServer {
         shared: Arc<dyn store_api::SharedTables>,
     ) -> ClientUsageSync {
         ClientUsageSync::new(process, Arc::clone(&self.0.rate), shared)
+    }
+
+    /// True if a local program's bounce to `recipient` is known to be delivered to a mailbox here. False if it is only
+    /// relayed or forwarded, or if the lookup fails.
+    pub async fn bounce_reaches_mailbox(&self, recipient: &str) -> bool {
+        let Ok(path) = ForwardPath::parse(recipient) else {
+            return false;
+        };
+        let lookup = RecipientLookup {
+            is_local_program: true,
+            ..self.0.recipient_lookup(true, &ReversePath::Null)
+        };
+        let route = route_rcpt(lookup, &self.0.settings, true, path, &mut None).await;
+        route.is_ok_and(|route| !route.targets.is_empty())
+    }
+
+    /// Size in octets of the largest message that is accepted.
+    pub fn message_size_max(&self) -> u64 {
+        self.0.settings.size_max
     }
 
     /// Counters since the start of the process.
@@ -225,7 +251,7 @@ impl SmtpServer {
         driver.run()
     }
 
-    /// Runs the session of a user who is logged in elsewhere.
+    /// Runs the session for a user who authenticated outside SMTP.
     pub(crate) fn run_direct_session(
         &self,
         endpoint: Arc<SmtpEndpoint>,
@@ -242,8 +268,8 @@ impl SmtpServer {
         driver.with_user(user, delivery).run()
     }
 
-    /// Permission by which this client may send without a login. Clients behind a balancer have none, as the
-    /// connection's address is not theirs.
+    /// Finds the relay permission for this client. Clients behind a load balancer get none, because
+    /// the connection's address is not theirs.
     fn relay_permission_for(
         &self,
         endpoint: &SmtpEndpoint,
@@ -279,8 +305,8 @@ impl SmtpServer {
             } else {
                 Vec::new()
             },
-            // RFC 3461 §5: a server that offers DSN is responsible for the reports. Those to local users do not need
-            // the queue.
+            // RFC 3461 §5: a server that advertises DSN must send the notifications. DSNs to local
+            // users do not need the queue.
             dsn: submission || is_outgoing,
             require_tls: is_outgoing,
             bare_newlines: match submission {

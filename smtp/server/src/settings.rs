@@ -8,7 +8,7 @@ use mailrook_types::{Address, Domain};
 use crate::{
     RelayPermission,
     outgoing::SendingLimits,
-    policy::{AddressRewriteRule, AuthorAddressPolicy, ClientRateLimits, HelloPolicy},
+    policy::{AddressRewriteRule, AuthorAddressPolicy, ClientRateLimits},
 };
 
 /// Settings for all endpoints.
@@ -18,17 +18,16 @@ pub struct SmtpServerSettings {
     pub hostname: Domain,
     /// Names that the operating system has for this machine, from which programs build addresses.
     pub system_names: Vec<Domain>,
-    /// The largest message in octets.
+    /// Maximum message size in octets.
     pub size_max: u64,
-    /// Recipients of one message.
+    /// Maximum number of recipients per message.
     pub rcpt_max: u32,
-    /// Messages on one connection.
+    /// Maximum number of messages per connection.
     pub mail_max: u32,
-    /// Treatment of a bare CR or LF in mail from other systems. That of users and devices is always normalised.
+    /// Handling of a bare CR or LF in mail from remote hosts. Mail from users and devices is always
+    /// normalised.
     pub bare_newlines: BareNewlinePolicy,
-    /// Requirements for the name in HELO on port 25.
-    pub hello_policy: HelloPolicy,
-    /// Rate limits for one client of port 25, at all front ends together.
+    /// Cluster-wide rate limits for one client on port 25.
     pub client_rate_limits: ClientRateLimits,
     /// Author addresses that users may write in the header.
     pub author_policy: AuthorAddressPolicy,
@@ -40,9 +39,10 @@ pub struct SmtpServerSettings {
     pub relay_permissions: Vec<RelayPermission>,
     /// Address that receives mail for this machine's own users, such as `root`. Default: the postmaster.
     pub local_mail_to: Option<Address>,
-    /// Octets of messages that all sessions together may hold in memory. A session that needs more waits, and after
-    /// [`SmtpSessionTimeouts::memory`] its message is deferred with 452. The sessions of one user, or of one network
-    /// without a login, hold at most an eighth of it, or one message of the largest size.
+    /// Total octets of messages that all sessions may hold in memory. A session that needs more
+    /// waits, and after [`SmtpSessionTimeouts::memory`] its message is deferred with 452. One user,
+    /// or one unauthenticated network, may hold at most an eighth of the total, or one message of
+    /// maximum size.
     pub memory_max: u64,
     /// Timeouts of a session.
     pub timeouts: SmtpSessionTimeouts,
@@ -51,19 +51,20 @@ pub struct SmtpServerSettings {
 /// Timeouts of a session.
 #[derive(Clone, Copy, Debug)]
 pub struct SmtpSessionTimeouts {
-    /// Next command: at least 5 minutes (RFC 5321 §4.5.3.2.7).
+    /// Timeout for the next command: at least 5 minutes (RFC 5321 §4.5.3.2.7).
     pub command: Duration,
-    /// More text of a message. RFC 5321 §4.5.3.2.5 gives the client 3 minutes for a block.
+    /// Timeout for further message data. RFC 5321 §4.5.3.2.5 gives the client 3 minutes per block.
     pub text: Duration,
-    /// The whole message: 1 hour is enough for 50 MB at 15 KB/s.
+    /// Timeout for an entire message: 1 hour is enough for 50 MB at 15 KB/s.
     pub message: Duration,
-    /// Sending of a reply, until the client takes it.
+    /// Timeout for writing a reply to the client.
     pub reply: Duration,
-    /// Memory within [`SmtpServerSettings::memory_max`].
+    /// Timeout for reserving memory within [`SmtpServerSettings::memory_max`].
     pub memory: Duration,
-    /// Filter step for a connection or a command.
+    /// Timeout for the filter to evaluate a connection or a command.
     pub filter_step: Duration,
-    /// Filter verdict on a message. RFC 5321 §4.5.3.2.6 has the client wait for 10 minutes.
+    /// Timeout for the filter's verdict on a message. Under RFC 5321 §4.5.3.2.6, the client waits
+    /// 10 minutes.
     pub filter_message: Duration,
 }
 
@@ -82,7 +83,7 @@ impl Default for SmtpSessionTimeouts {
 }
 
 impl SmtpServerSettings {
-    /// Defaults for a host name.
+    /// Creates the default settings for this host name.
     pub fn new(hostname: Domain) -> SmtpServerSettings {
         SmtpServerSettings {
             hostname,
@@ -91,14 +92,13 @@ impl SmtpServerSettings {
             rcpt_max: limits::RCPT_MAX_DEFAULT,
             mail_max: limits::MAIL_MAX_DEFAULT,
             bare_newlines: BareNewlinePolicy::default(),
-            hello_policy: HelloPolicy::default(),
             client_rate_limits: ClientRateLimits::default(),
             author_policy: AuthorAddressPolicy::default(),
             rewrite_rules: Vec::new(),
             sending_limits: SendingLimits::default(),
             relay_permissions: Vec::new(),
             local_mail_to: None,
-            // 1 GB: twenty messages of the largest size at once, or 200,000 of the usual one.
+            // 1 GB: twenty concurrent messages of maximum size, or 200,000 typical ones.
             memory_max: 1_000_000_000,
             timeouts: SmtpSessionTimeouts::default(),
         }

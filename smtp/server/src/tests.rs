@@ -1,5 +1,6 @@
 //! Whole conversations over in-process streams, against the in-memory twin of the store.
 
+mod backends;
 mod busy_clients;
 mod delivery;
 mod direct_submission;
@@ -15,5 +16,6 @@ mod queued;
 mod relay_permission;
 mod retries;
 mod rig;
+mod sieve;
 mod submission;
 mod tokens;

@@ -11,7 +11,7 @@ use mailrook_types::{Address, Domain, ReversePath, Timestamp};
 pub(crate) struct TraceInfo<'a> {
     pub(crate) hostname: &'a Domain,
     pub(crate) service: SmtpServiceKind,
-    /// Name that the client gave in EHLO.
+    /// The client's HELO name.
     pub(crate) hello: &'a str,
     /// Client address; `None` on a unix socket.
     pub(crate) ip: Option<IpAddr>,
@@ -31,7 +31,7 @@ impl TraceInfo<'_> {
         format!("Return-Path: {reverse_path}\r\n{received}").into_bytes()
     }
 
-    /// `Received` field. It names a recipient, or nobody if several get the same copy.
+    /// Formats the `Received` field. It omits the recipient if several share the same copy.
     pub(crate) fn received_field(&self, recipient: Option<&Address>) -> String {
         let from = match self.ip {
             Some(IpAddr::V4(v4)) => format!("{} ([{v4}])", self.hello),
@@ -39,7 +39,7 @@ impl TraceInfo<'_> {
             None => format!("{} (local)", self.hello),
         };
         let recipient = recipient.map_or(String::new(), |one| format!("\r\n\tfor <{one}>"));
-        // RFC 8314 §4.3. rustls puts the number of TLS 1.3 into the names of its cipher suites.
+        // RFC 8314 §4.3. rustls includes the version number in the names of TLS 1.3 cipher suites.
         let tls = self.tls.map_or(String::new(), |tls| {
             format!(
                 "\r\n\ttls {} ({})",

@@ -1,6 +1,6 @@
 //! Mail transaction of a session: sender, recipients, and the received part of the message.
 
-use mailrook_mail_filter::RecipientInfo;
+use mailrook_filter_api::RecipientInfo;
 use mailrook_smtp_proto::{
     EnhancedCode, MailCommand, NotifyParameter, OriginalRecipient, ReplyCode, SmtpReply,
 };
@@ -11,44 +11,48 @@ use crate::{
     policy::recipient::{RecipientRoute, RemoteDelivery},
 };
 
-/// Accounts behind all recipients of one message: ten times RCPTMAX, to allow for aliases.
+/// Maximum number of accounts that the recipients of one message may expand to: ten times RCPTMAX,
+/// to allow for aliases.
 const TARGETS_MAX: usize = 10_000;
 
-/// Mail transaction, from MAIL to the reply after the text.
+/// Mail transaction, from MAIL to the reply after the end of data.
 pub(crate) struct MailTransaction {
     /// Sender and parameters of MAIL.
     pub(crate) mail: MailCommand,
     /// Accepted recipients in order. With LMTP each gets a reply.
     pub(crate) recipients: Vec<AcceptedRecipient>,
-    /// Moment of MAIL.
+    /// Time of the MAIL command.
     pub(crate) begun: TransmissionBegin,
-    /// Moment of our last reply before MAIL, if the whole transaction may have been sent right after it: unlike DATA,
-    /// BDAT need not wait for any reply (RFC 3030 §2).
+    /// Time of the last reply before MAIL, if the entire transaction could have been sent right
+    /// after it: unlike DATA, BDAT need not wait for any reply (RFC 3030 §2).
     pub(crate) earliest_begin: Option<TransmissionBegin>,
+    /// Revision of the accounts' homes before the first recipient was resolved, if known.
+    pub(crate) homes_revision: Option<u64>,
     /// Text received so far.
     pub(crate) body: Option<MessageBuffer>,
 }
 
 /// Accepted recipient.
 pub(crate) struct AcceptedRecipient {
-    /// Accounts and addresses behind it.
+    /// Accounts and addresses that the recipient resolves to.
     pub(crate) resolved: RecipientRoute,
-    /// Reports that the sender wants.
+    /// DSNs that the sender requested (NOTIFY).
     pub(crate) notify: Option<NotifyParameter>,
-    /// Address as the sender first gave it.
+    /// Original recipient address (ORCPT).
     pub(crate) original: Option<OriginalRecipient>,
 }
 
 impl AcceptedRecipient {
-    /// Excludes the recipient from delivery and reports. Its place among the recipients stays, as each may have a
-    /// reply.
+    /// Excludes the recipient from delivery and DSNs. It keeps its position in the list, because
+    /// each recipient may need a reply.
     pub(crate) fn exclude(&mut self) {
         self.resolved.targets.clear();
         self.resolved.remote = RemoteDelivery::NoRemote;
+        self.resolved.external.clear();
         self.disable_reports();
     }
 
-    /// Disables all reports (`NOTIFY=NEVER`).
+    /// Disables all DSNs (`NOTIFY=NEVER`).
     pub(crate) fn disable_reports(&mut self) {
         self.notify = Some(NotifyParameter {
             success: false,
@@ -57,7 +61,7 @@ impl AcceptedRecipient {
         });
     }
 
-    /// Disables all reports except those of failure.
+    /// Disables all DSNs except bounces.
     pub(crate) fn report_failures_only(&mut self) {
         self.notify = Some(NotifyParameter {
             success: false,
@@ -73,7 +77,7 @@ impl AcceptedRecipient {
         RecipientInfo {
             address: &self.resolved.address,
             accounts: accounts.collect(),
-            is_forwarded: self.resolved.remote != RemoteDelivery::NoRemote,
+            is_forwarded: !self.resolved.is_local(),
         }
     }
 }
@@ -90,7 +94,7 @@ pub(crate) fn check_count(
     if earlier + route.delivery_count() <= TARGETS_MAX {
         return Ok(());
     }
-    let text = "too many addresses behind the recipients of one message";
+    let text = "the recipients of this message expand to too many addresses";
     Err(SmtpReply::new(
         ReplyCode::InsufficientStorage452,
         EnhancedCode::TOO_MANY_RECIPIENTS,
@@ -106,6 +110,7 @@ impl MailTransaction {
             recipients: Vec::new(),
             begun: TransmissionBegin::now(),
             earliest_begin: Some(last_reply),
+            homes_revision: None,
             body: None,
         }
     }

@@ -1,8 +1,9 @@
 //! Read-ahead of message bodies that come from another node.
 //!
-//! A command names the ranges that it is going to read, in order. A read that a local replica answers at once reads
-//! nothing else. A read that has to wait takes the next planned ranges with it, so that a window of them costs one round
-//! trip. Their failures are dropped: the command meets them again when it gets there.
+//! A command announces the ranges that it will read, in order. A read that a local replica serves
+//! immediately fetches nothing else. A read that has to wait also fetches the next planned ranges,
+//! so that a whole window costs one round trip. Errors in reading ahead are ignored: the command
+//! gets them again when it reaches those ranges.
 
 use std::{collections::VecDeque, ops::Range, task::Poll};
 
@@ -17,21 +18,21 @@ use crate::{Mailstore, StoreError};
 
 const CHUNK_LEN: u32 = BodyChunk::RAW_LEN as u32;
 
-/// Size of the chunks in a window: 80 MB a second at 50 ms between nodes.
+/// Maximum total size of the chunks in a window: allows 80 MB/s at a round-trip time of 50 ms.
 const WINDOW_KIB_MAX: u32 = 4 << 10;
 
-/// Reads in a window, each of which is a request to another node.
+/// Maximum number of reads in a read-ahead window. Each read is a request to another node.
 const WINDOW_READS_MAX: usize = 128;
 
-/// Free memory for the windows of this process, in KiB. Slow clients hold theirs for long, so nobody waits for it: a
-/// window is smaller instead.
+/// Free memory for the read-ahead windows of this process, in KiB. Slow clients hold their share
+/// for a long time, so a reader never waits for memory: it uses a smaller window instead.
 static FREE_KIB: Semaphore = Semaphore::const_new(256 << 10);
 
-/// Further reads that this process may have in flight ahead of their use: half of the requests of a connection between
-/// nodes, so that deliveries get through.
+/// Remaining budget of in-flight read-ahead requests in this process: half of the request limit of
+/// a connection between nodes, which leaves room for deliveries.
 static FREE_READS: Semaphore = Semaphore::const_new(512);
 
-/// Reader of the bodies of one command, for one read at a time.
+/// Reads the message bodies for one command, one read at a time.
 #[derive(Default)]
 pub struct BodyReadAhead {
     state: Mutex<ReadAheadState>,
@@ -39,9 +40,9 @@ pub struct BodyReadAhead {
 
 #[derive(Default)]
 struct ReadAheadState {
-    /// Ranges in the order of their use, from the one that is being read.
+    /// Planned ranges in order of use, starting with the range being read.
     plan: VecDeque<PlannedRange>,
-    /// Result of the last read that had to wait.
+    /// Body data that was fetched by the last read that had to wait for another node.
     window: Vec<Piece>,
     memory: Option<SemaphorePermit<'static>>,
 }
@@ -50,7 +51,8 @@ struct ReadAheadState {
 struct PlannedRange {
     hash: BlobHash,
     range: Range<u32>,
-    /// Size of a chunk of this body. Chunks are sent whole, however little of them is read.
+    /// Size of one chunk of this body, in KiB. A chunk is always transferred in full, even if only
+    /// a part of it is read.
     chunk_kib: u32,
 }
 
@@ -61,8 +63,8 @@ struct Piece {
 }
 
 impl BodyReadAhead {
-    /// Announces a range of a body of `body_size` bytes, which is read after those announced before. Any of them may be
-    /// skipped.
+    /// Adds a range of a body of `body_size` bytes to the read plan, after the ranges planned
+    /// earlier. The caller may skip any planned range.
     pub fn plan(&self, hash: BlobHash, body_size: u32, range: Range<u32>) {
         if !range.is_empty() {
             self.state.lock().plan.push_back(PlannedRange {
@@ -73,11 +75,11 @@ impl BodyReadAhead {
         }
     }
 
-    /// Reads bytes from the start of a range, planned or not: at most up to the end of their chunk, and none only
-    /// behind the end of the body.
+    /// Reads bytes from the start of a range, planned or not, at most to the end of that chunk. The
+    /// result is empty only past the end of the body.
     ///
     /// # Errors
-    /// Those of [`Mailstore::read_body`].
+    /// Same as [`Mailstore::read_body`].
     pub async fn read(
         &self,
         store: &dyn Mailstore,
@@ -124,7 +126,8 @@ impl BodyReadAhead {
     /// Appends all bytes of a range to `out`.
     ///
     /// # Errors
-    /// Those of [`Mailstore::read_body`]; [`StoreError::Internal`] if the body is shorter.
+    /// Same as [`Mailstore::read_body`]. Also fails with [`StoreError::Internal`] if the body ends
+    /// before the range does.
     pub async fn read_into(
         &self,
         store: &dyn Mailstore,
@@ -137,7 +140,7 @@ impl BodyReadAhead {
         while !range.is_empty() {
             let read = self.read(store, account, hash, range.clone()).await?;
             if read.is_empty() {
-                let text = format!("the body {hash} ends before its size");
+                let text = format!("body {hash} is shorter than its recorded size");
                 return Err(StoreError::Internal(text));
             }
             // A read is not longer than its range.
@@ -149,7 +152,8 @@ impl BodyReadAhead {
 }
 
 impl ReadAheadState {
-    /// Drops the planned ranges before the one that has this byte. Returns false if none has it.
+    /// Drops the planned ranges before the range that contains byte `at`. Returns false if no range
+    /// contains it.
     fn seek(&mut self, hash: BlobHash, at: u32) -> bool {
         let has_it = |planned: &PlannedRange| planned.hash == hash && planned.range.contains(&at);
         let Some(position) = self.plan.iter().position(has_it) else {
@@ -159,7 +163,7 @@ impl ReadAheadState {
         true
     }
 
-    /// Bytes of a range, if the window has all of them.
+    /// Returns the bytes of a range, if the read-ahead window contains all of them.
     fn find(&self, hash: BlobHash, range: &Range<u32>) -> Option<Bytes> {
         let mut of_body = self.window.iter().filter(|piece| piece.hash == hash);
         of_body.find_map(|piece| {
@@ -169,7 +173,8 @@ impl ReadAheadState {
         })
     }
 
-    /// Drops the window, and takes memory for the reads that follow byte `after` of the first planned range.
+    /// Drops the current window, and reserves memory for the reads that follow byte `after` of the
+    /// first planned range.
     fn begin_window(&mut self, after: u32, reads_max: usize) -> Vec<(BlobHash, Range<u32>)> {
         self.window.clear();
         self.memory = None;
@@ -200,13 +205,13 @@ impl ReadAheadState {
     }
 }
 
-/// Takes the slots for the reads of a window, as far as they are free.
+/// Acquires permits for the reads of a window, as many as are available.
 fn take_read_slots() -> Option<SemaphorePermit<'static>> {
     let count = FREE_READS.available_permits().min(WINDOW_READS_MAX);
     FREE_READS.try_acquire_many(count as u32).ok()
 }
 
-/// Part of a range that lies in its first chunk.
+/// Returns the part of a byte range that lies within the first body chunk that it touches.
 fn first_piece(range: Range<u32>) -> Range<u32> {
     let chunk_end = (range.start - range.start % CHUNK_LEN).saturating_add(CHUNK_LEN);
     range.start..range.end.min(chunk_end)

@@ -2,13 +2,12 @@
 //! table.
 //!
 //! A sender increments a counter and stores its message as the row of that number, with an expiry
-//! time. A receiver reads the counter and the rows added since its last look; while there is
-//! nothing new, that is one read. A row outlives its sender, so that processes that start later
-//! receive it too.
+//! time. A receiver reads the counter and the rows added since its last poll; if there are none,
+//! that costs one read. A row outlives its sender, so processes that start later receive it too.
 //!
 //! Keys in the table:
 //!
-//! - `h`: number of rows ever started
+//! - `h`: the counter, which is the last row number allocated
 //! - `r` and a big-endian number: a row
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -19,31 +18,32 @@ use mailrook_types::Timestamp;
 
 use crate::{SharedTables, StoreError, unexpected_reply};
 
-/// Only the newest of the stored rows are read: this many for each second of their lifetime, as two
-/// processes produce that send all the time. It bounds the work of a process that starts, or that
-/// could not read for long.
+/// Limit on the rows that one poll reads, per second of row lifetime; older rows are skipped. It
+/// equals the rate of two processes that send continuously, and bounds the work of a process that
+/// is starting or was unable to read for a long time.
 const ROWS_PER_SECOND_MAX: i64 = 2;
 
-/// Rows read concurrently.
+/// Number of broadcast rows that are read concurrently.
 const READ_AHEAD: usize = 16;
 
-/// Reads of a row that is missing although it was started. After that its sender is taken for dead.
+/// Maximum attempts to read a row whose number was allocated but which is missing. After that, its
+/// sender is presumed dead.
 const ROW_READS_MAX: u8 = 5;
 
-/// Number of newest rows that may still be missing: one for each process that is sending at this
-/// moment.
+/// Number of most recent rows that may be allocated but not yet written: one for each process that
+/// is currently sending.
 const LATE_ROWS_MAX: i64 = 64;
 
-/// Connection of one process to the broadcast.
+/// One process's handle for sending and receiving cluster broadcasts.
 pub struct ClusterBroadcast {
     shared: Arc<dyn SharedTables>,
     table: SharedTableId,
     retention: Duration,
     /// Number of the newest row when the table was last read.
     last_row_read: Option<i64>,
-    /// Rows still to be read.
+    /// Broadcast rows that have not been read yet.
     pending_rows: Vec<PendingRow>,
-    /// Rows of this process that [`ClusterBroadcast::receive`] is to skip.
+    /// Numbers of the rows that this process published, which [`ClusterBroadcast::receive`] skips.
     own_rows: BTreeSet<i64>,
 }
 
@@ -54,7 +54,8 @@ struct PendingRow {
 }
 
 impl ClusterBroadcast {
-    /// Uses `table`, where each row is kept for `kept_for`: the time for which a message matters.
+    /// Creates a broadcast over `table`. Each row is kept for `kept_for`, the time for which a
+    /// message is relevant.
     pub fn new(
         shared: Arc<dyn SharedTables>,
         table: SharedTableId,
@@ -73,7 +74,7 @@ impl ClusterBroadcast {
     /// Sends a message to all other processes.
     ///
     /// # Errors
-    /// The table cannot be reached. The others may receive the message all the same.
+    /// The table is unreachable. Other processes may still receive the message.
     pub async fn publish(&mut self, row: Vec<u8>) -> Result<(), StoreError> {
         let add = SharedTableOp::Add {
             delta: 1,
@@ -131,8 +132,8 @@ impl ClusterBroadcast {
         Ok(received)
     }
 
-    /// Adds the rows that were started since the last read, except our own and those that have
-    /// expired.
+    /// Queues the rows allocated since the last poll for reading, except this process's own rows
+    /// and expired ones.
     fn schedule_rows(&mut self, begun: i64) {
         let kept = i64::try_from(self.retention.as_secs()).unwrap_or(i64::MAX);
         let oldest = begun.saturating_sub(kept.saturating_mul(ROWS_PER_SECOND_MAX));

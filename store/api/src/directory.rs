@@ -1,9 +1,10 @@
 //! Access to the cluster's directory of accounts, addresses and domains.
 
 use mailrook_meta::{
-    AccountRecord, LoginAccount, MetaAnswer, MetaCommand, MetaQuery, MetaReply, RecipientResolution,
+    AccountRecord, BackendRecord, LoginAccount, LoginTarget, MetaAnswer, MetaCommand, MetaQuery,
+    MetaReply, RecipientResolution,
 };
-use mailrook_types::{Address, Domain, LocalPart};
+use mailrook_types::{AccountId, Address, Domain, LocalPart};
 
 use crate::{StoreFuture, unexpected_reply};
 
@@ -12,14 +13,49 @@ pub trait AccountDirectory: Send + Sync + 'static {
     /// Executes a command. It is committed when this returns.
     fn command(&self, command: MetaCommand) -> StoreFuture<'_, MetaReply>;
 
-    /// Answers a query. The answer reflects every command that has returned before the call.
+    /// Runs a directory query. The result reflects every command that completed before the call.
     fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer>;
 
-    /// Checks that the directory answers. Every node of a cluster calls this once a second, which
-    /// also renews its lease for local reads.
+    /// Checks that the directory is reachable. Every cluster node calls this once a second, which
+    /// also renews the node's lease for local reads.
     fn ping(&self) -> StoreFuture<'_, ()> {
         let answer = self.query(MetaQuery::ClusterSettings);
         Box::pin(async move { answer.await.map(drop) })
+    }
+
+    /// Returns a number that changes whenever the home of an account may have changed, without a
+    /// request. `None` if that is unknown.
+    fn homes_revision(&self) -> Option<u64> {
+        None
+    }
+
+    /// Reads a cluster-wide setting; `None` if it is not set.
+    fn setting<'a>(&'a self, name: &str) -> StoreFuture<'a, Option<Vec<u8>>> {
+        let answer = self.query(MetaQuery::Setting(name.to_owned()));
+        Box::pin(async move {
+            match answer.await? {
+                MetaAnswer::Setting(value) => Ok(value),
+                // Do not include the response in the error: it may contain keys.
+                _ => Err(unexpected_reply(&"no setting")),
+            }
+        })
+    }
+
+    /// Reads a setting that is stored as text; `None` also if it is not UTF-8.
+    fn text_setting<'a>(&'a self, name: &str) -> StoreFuture<'a, Option<String>> {
+        let value = self.setting(name);
+        Box::pin(async move { Ok(value.await?.and_then(|value| String::from_utf8(value).ok())) })
+    }
+
+    /// Looks up an account by ID; `None` if it was removed.
+    fn account_by_id(&self, id: AccountId) -> StoreFuture<'_, Option<Box<AccountRecord>>> {
+        let answer = self.query(MetaQuery::AccountById(id));
+        Box::pin(async move {
+            match answer.await? {
+                MetaAnswer::Account(record) => Ok(record),
+                other => Err(unexpected_reply(&other)),
+            }
+        })
     }
 
     /// Finds the accounts that receive mail for `address`.
@@ -33,24 +69,65 @@ pub trait AccountDirectory: Send + Sync + 'static {
         })
     }
 
-    /// True if the cluster takes mail for `domain`.
+    /// True if the cluster accepts mail for `domain`.
     fn has_domain<'a>(&'a self, domain: &Domain) -> StoreFuture<'a, bool> {
-        // Every domain of ours has this address.
+        // Every local domain has a postmaster address.
         let postmaster = Address {
-            local: LocalPart::parse("postmaster").expect("a plain word is a local part"),
+            local: LocalPart::parse("postmaster").expect("postmaster is a valid local part"),
             domain: domain.clone(),
         };
         let resolution = self.resolve(&postmaster);
         Box::pin(async move { Ok(resolution.await? != RecipientResolution::NotLocal) })
     }
 
-    /// Finds the account that logs in as `name`.
+    /// Finds the account that logs in as `name`, wherever its home is.
     fn login_account<'a>(&'a self, name: &str) -> StoreFuture<'a, Option<Box<LoginAccount>>> {
+        let target = self.login_target(name);
+        Box::pin(async move {
+            Ok(match target.await? {
+                LoginTarget::Account(account) => Some(account),
+                LoginTarget::Backend { .. } | LoginTarget::Unknown => None,
+            })
+        })
+    }
+
+    /// Finds the account that logs in as `name`, or else the back end of its domain.
+    fn login_target<'a>(&'a self, name: &str) -> StoreFuture<'a, LoginTarget> {
         let answer = self.query(MetaQuery::Login(name.to_owned()));
         Box::pin(async move {
             match answer.await? {
-                MetaAnswer::Login(account) => Ok(account),
+                MetaAnswer::Login(Some(account)) => Ok(LoginTarget::Account(account)),
+                MetaAnswer::Login(None) => Ok(LoginTarget::Unknown),
+                MetaAnswer::BackendLogin { address, backend } => {
+                    Ok(LoginTarget::Backend { address, backend })
+                }
                 other => Err(unexpected_reply(&other)),
+            }
+        })
+    }
+
+    /// Looks up a back end by name.
+    fn backend<'a>(&'a self, name: &str) -> StoreFuture<'a, Option<Box<BackendRecord>>> {
+        let answer = self.query(MetaQuery::Backend(name.to_owned()));
+        Box::pin(async move {
+            match answer.await? {
+                MetaAnswer::Backend(record) => Ok(record),
+                other => Err(unexpected_reply(&other)),
+            }
+        })
+    }
+
+    /// Lists all back ends, ascending by name.
+    fn backends(&self) -> StoreFuture<'_, Vec<BackendRecord>> {
+        Box::pin(async move {
+            let mut all: Vec<BackendRecord> = Vec::new();
+            loop {
+                let after = all.last().map(|last| last.backend.name.clone());
+                match self.query(MetaQuery::Backends { after }).await? {
+                    MetaAnswer::Backends(page) if page.is_empty() => return Ok(all),
+                    MetaAnswer::Backends(page) => all.extend(page),
+                    other => return Err(unexpected_reply(&other)),
+                }
             }
         })
     }

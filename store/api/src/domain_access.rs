@@ -1,6 +1,6 @@
-//! Withdrawal of the mailbox rights that an account granted to all users of its domain. Needed
-//! before the account moves to an address of another domain, whose users were never meant to have
-//! them.
+//! Revocation of the mailbox rights that an account granted to all users of its domain. This must
+//! happen before the account gets an address in another domain, whose users would otherwise inherit
+//! those rights.
 
 use mailrook_mailbox::{AccountOperation, AclGrantee, CommandRefusal, LEVEL_SHARING, MailboxRef};
 use mailrook_types::{AccountId, MailboxId, Rights, RightsUpdate};
@@ -41,7 +41,7 @@ impl RevokedDomainAccess {
         Ok(shares)
     }
 
-    /// Restores the rights, when the account keeps its domain after all.
+    /// Restores the revoked rights, if the account's domain was not changed after all.
     ///
     /// # Errors
     /// The store cannot be reached.

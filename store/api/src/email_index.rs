@@ -1,5 +1,4 @@
-//! Carrying over of an account's emails from before feature level 12, on behalf of whoever asks for
-//! them first.
+//! On-demand indexing of an account's emails that were stored before feature level 12.
 
 use mailrook_mailbox::{AccountOperation, AccountOperationReply, ShardAnswer, ShardQuery};
 use mailrook_types::{AccountId, MessageId};
@@ -10,9 +9,8 @@ use crate::{
 };
 
 impl dyn Mailstore {
-    /// Has the shard find all emails of an account by their IDs. This takes a few seconds for a hundred
-    /// thousand messages, once; what was done stays done if the caller goes away. Several callers do no
-    /// harm.
+    /// Indexes all emails of an account by ID. This takes a few seconds per hundred thousand
+    /// messages, once; progress is kept if the caller is cancelled. Concurrent calls are safe.
     ///
     /// # Errors
     /// The store cannot be reached, or is below feature level
@@ -23,10 +21,11 @@ impl dyn Mailstore {
         Ok(())
     }
 
-    /// Does one step of [`index_emails`](#method.index_emails). Returns true if no more is left.
+    /// Performs one step of [`index_emails`](#method.index_emails). Returns true if indexing is
+    /// complete.
     ///
     /// # Errors
-    /// As there.
+    /// Same as `index_emails`.
     pub async fn index_some_emails(
         &self,
         sequence: &mut OperationTracker,
@@ -55,7 +54,8 @@ impl dyn Mailstore {
     }
 }
 
-/// Derives the thread keys of a stored message. One whose detail cannot be read is a thread of its own.
+/// Derives the thread keys of a stored message. A message whose parsed details cannot be read forms
+/// its own thread.
 fn with_thread_keys((message, detail): (MessageId, Vec<u8>)) -> (MessageId, Vec<u64>) {
     let Ok(detail) = ParsedMessageDetail::decode(&detail) else {
         return (message, Vec::new());

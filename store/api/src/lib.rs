@@ -1,22 +1,25 @@
 //! Traits and types through which the servers use the store, with an in-memory implementation for
 //! tests.
 //!
-//! [`Mailstore`] has the accounts' mail, [`AccountDirectory`] the accounts and addresses,
-//! [`SharedTables`] the cluster-wide tables, and [`MailQueue`] the outgoing mail. The real
-//! implementation sends each call to the node that leads the shard; the one in [`memory`] runs the
-//! same state machines over a map.
+//! [`Mailstore`] holds the accounts' mail, [`AccountDirectory`] the accounts and addresses,
+//! [`SharedTables`] the cluster-wide tables, and [`MailQueue`] the outbound mail. The real
+//! implementation sends each call to the shard's leader; the one in `memory` (feature `test-store`)
+//! runs the same state machines over a map.
 //!
-//! *Architecture Invariant:* this crate knows no RocksDB and no Raft, so that everything above it
-//! compiles and tests fast.
+//! *Architecture Invariant:* this crate depends on neither RocksDB nor Raft, so that everything
+//! above it compiles and tests quickly.
 
+mod adoption;
 mod body_read_ahead;
 mod cluster_broadcast;
 mod directory;
 mod domain_access;
 mod email_index;
 mod error;
+mod job_batches;
 mod mail_queue;
 mod mailstore;
+#[cfg(any(test, feature = "test-store"))]
 pub mod memory;
 mod operation_fingerprint;
 mod operation_sequence;
@@ -30,16 +33,18 @@ mod thread_keys;
 mod transmission_begin;
 mod uploaded_files;
 
+pub use adoption::AdoptionRequest;
 pub use body_read_ahead::BodyReadAhead;
 pub use cluster_broadcast::ClusterBroadcast;
 pub use directory::AccountDirectory;
 pub use domain_access::RevokedDomainAccess;
 pub use error::{StoreError, unexpected_reply};
+pub use job_batches::batch_jobs;
 pub use mail_queue::{EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, Transmission};
 pub use mailstore::{
     AccountWatch, AppendRequest, BODY_READ_MAX, DeliveryRequest, MailboxRecipient,
-    MaildropLockOutcome, Mailstore, MessageLocation, RestoreRequest, RestoredMessage,
-    default_mailboxes,
+    MaildropLockOutcome, Mailstore, MessageLocation, PreparedActions, RestoreRequest,
+    RestoredMessage, default_mailboxes,
 };
 pub use operation_fingerprint::OperationFingerprint;
 pub use operation_sequence::{OperationTracker, StartedOperation};
@@ -57,6 +62,6 @@ pub use mailrook_meta as meta;
 
 use futures::future::BoxFuture;
 
-/// Result of every call to the store. A call ends by its own deadline, at the latest with
+/// Result of every call to the store. Each call has its own deadline, at which it fails with
 /// [`StoreError::Unavailable`].
 pub type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;

@@ -18,7 +18,7 @@ use crate::{PreparedMessage, StoreError, StoreFuture, TransmissionBegin, unexpec
 /// Message to be queued.
 #[derive(Clone, Debug)]
 pub struct OutgoingMessage {
-    /// Data that is the same for all recipients.
+    /// Envelope data that is common to all recipients.
     pub envelope: QueuedEnvelope,
     /// Content of the message.
     pub message: Arc<PreparedMessage>,
@@ -66,12 +66,12 @@ impl OutgoingMessage {
     }
 }
 
-/// Transmission of a message by a client.
+/// One attempt by a client to transmit a message.
 #[derive(Clone, Copy, Debug)]
 pub struct Transmission {
-    /// Key by which it is recognised when it is repeated.
+    /// Deduplication key that identifies retransmissions of the same message.
     pub key: DeduplicationKey,
-    /// Its begin.
+    /// Time at which the client started to transmit the message.
     pub begun: TransmissionBegin,
 }
 
@@ -83,26 +83,27 @@ pub struct EnqueueReceipt {
     /// ID of the message. `None` if an earlier transmission with the same key had queued it for all
     /// its recipients.
     pub message: Option<QueuedMessageId>,
-    /// To be [confirmed](MailQueue::confirm_enqueue_acks) once the sender has seen the
-    /// acknowledgement.
+    /// Confirmations to [submit](MailQueue::confirm_enqueue_acks) once the sender has received the
+    /// acknowledgement of the message.
     pub confirmations: Vec<EnqueueAckConfirmation>,
-    /// Jobs that were claimed for the requesting runner in the same step.
+    /// Delivery jobs that were claimed for the calling queue runner, atomically with the enqueue.
     pub claimed: Option<ClaimedJobBatch>,
 }
 
 /// Result of a delivery job, with the status notification for its sender.
 #[derive(Clone, Debug)]
 pub struct JobReportWithDsn {
-    /// Result of the job. Its own `dsn` is `None` here; it is built from the next field.
+    /// Result of the delivery job. Its `dsn` field is `None` here, and is filled in from this
+    /// struct's `dsn` when the command is built.
     pub report: DeliveryJobReport,
-    /// Status notification, queued in the same step and shard.
+    /// Delivery status notification (DSN), queued atomically with the report and on the same shard.
     pub dsn: Option<OutgoingMessage>,
-    /// Results of other jobs of the same message that the notification covers. All are reported in
-    /// one step.
+    /// Results of the message's other delivery jobs that the same DSN covers. All results are
+    /// committed atomically.
     pub other_reports: Vec<DeliveryJobReport>,
 }
 
-/// Extracts the expected variant of an answer.
+/// Extracts the expected variant from a response.
 macro_rules! answered {
     ($answer:pat => $value:expr) => {
         |answer| match answer? {
@@ -118,9 +119,9 @@ pub trait MailQueue: Send + Sync + 'static {
     /// True if all nodes support the queue. Until then nothing can be queued.
     fn is_ready(&self) -> StoreFuture<'_, bool>;
 
-    /// Queues a message. It is committed when this returns, and queued once however often it is
-    /// sent with the same key before it is confirmed. With `claim`, its jobs are claimed for a
-    /// runner in the same step.
+    /// Queues a message, which is committed when this returns. Retransmissions with the same key
+    /// are not queued again until the acknowledgement is confirmed. With `claim`, the message's
+    /// jobs are claimed for a queue runner atomically.
     fn enqueue(
         &self,
         mail: OutgoingMessage,
@@ -128,8 +129,8 @@ pub trait MailQueue: Send + Sync + 'static {
         claim: Option<JobClaimRequest>,
     ) -> StoreFuture<'_, EnqueueReceipt>;
 
-    /// Queues a message that a client transmits. It is recognised also if it arrives after the client
-    /// has sent the message again and seen the acknowledgement.
+    /// Queues a message that a client transmits. A duplicate is detected even if it arrives after
+    /// the client has retransmitted the message and seen the acknowledgement.
     fn enqueue_transmission(
         &self,
         mail: OutgoingMessage,
@@ -137,7 +138,7 @@ pub trait MailQueue: Send + Sync + 'static {
         claim: Option<JobClaimRequest>,
     ) -> StoreFuture<'_, EnqueueReceipt>;
 
-    /// Records that the senders of these messages have seen the acknowledgements.
+    /// Records that the senders of these queued messages have received the acknowledgements.
     fn confirm_enqueue_acks(&self, confirmed: Vec<EnqueueAckConfirmation>) -> StoreFuture<'_, ()>;
 
     /// Lists the shards of the cluster.
@@ -150,8 +151,8 @@ pub trait MailQueue: Send + Sync + 'static {
         reports: Vec<JobReportWithDsn>,
     ) -> StoreFuture<'_, Vec<JobReportOutcome>>;
 
-    /// Reads `count` chunks of a queued message, starting with `first`, or fewer at its end. `None`
-    /// if the message is gone.
+    /// Reads `count` body chunks of a queued message, starting with chunk `first`, or fewer at the
+    /// end of the body. Returns `None` if the message is no longer queued.
     fn read_body_chunks(
         &self,
         shard: ShardId,
@@ -167,14 +168,14 @@ pub trait MailQueue: Send + Sync + 'static {
     /// Sends a query to a shard's queue.
     fn queue_query(&self, shard: ShardId, query: QueueQuery) -> StoreFuture<'_, QueueAnswer>;
 
-    /// True if this process has a replica of a shard, so that [`MailQueue::next_claim_time`] asks no
-    /// other node.
+    /// True if this process has a replica of the shard, so that [`MailQueue::next_claim_time`] is a
+    /// local read.
     fn has_replica(&self, _shard: ShardId) -> bool {
         false
     }
 
-    /// Time from which a shard has jobs to claim; in the past if it has some already. It may be a
-    /// moment out of date, as only the claim decides.
+    /// Earliest time at which a shard has jobs to claim; in the past if some are already due. The
+    /// result may be slightly stale: only the claim itself is authoritative.
     fn next_claim_time(&self, shard: ShardId) -> StoreFuture<'_, Option<Timestamp>> {
         let asked = self.queue_query(shard, QueueQuery::NextClaimTime);
         asked
@@ -201,7 +202,7 @@ pub trait MailQueue: Send + Sync + 'static {
             .boxed()
     }
 
-    /// Extends the leases of claims. Returns those that are lost.
+    /// Extends the leases of claims. Returns the claims that were lost.
     fn renew_claims(
         &self,
         shard: ShardId,
@@ -219,7 +220,7 @@ pub trait MailQueue: Send + Sync + 'static {
             .boxed()
     }
 
-    /// Releases claims: their jobs are due again.
+    /// Releases claims on delivery jobs, which become due again.
     fn release_claims(&self, shard: ShardId, claims: Vec<JobClaimId>) -> StoreFuture<'_, ()> {
         let done = self.queue_command(shard, QueueCommand::Release(claims));
         done.map(answered!(QueueReply::Done => ())).boxed()
@@ -256,7 +257,7 @@ pub trait MailQueue: Send + Sync + 'static {
             .boxed()
     }
 
-    /// Returns the log IDs of messages.
+    /// Returns the log IDs of queued messages.
     fn log_ids(
         &self,
         shard: ShardId,
@@ -318,7 +319,8 @@ pub trait MailQueue: Send + Sync + 'static {
             .boxed()
     }
 
-    /// Stops jobs that were never due, all or none; false for none. See [`QueueCommand::Recall`].
+    /// Cancels jobs that have never been due, all or none. Returns false if none were cancelled.
+    /// See [`QueueCommand::Recall`].
     fn recall_jobs(&self, shard: ShardId, jobs: Vec<DeliveryJobId>) -> StoreFuture<'_, bool> {
         let done = self.queue_command(shard, QueueCommand::Recall(jobs));
         done.map(answered!(QueueReply::Recalled(is_recalled) => is_recalled))
@@ -327,7 +329,7 @@ pub trait MailQueue: Send + Sync + 'static {
 }
 
 impl OutgoingMessage {
-    /// Converts the message to the form that a command carries, with its body at `source`.
+    /// Converts the message to its representation in a queue command, with its body at `source`.
     pub fn to_new_queued_message(&self, source: BodySource) -> NewQueuedMessage {
         NewQueuedMessage {
             envelope: self.envelope.clone(),
@@ -343,8 +345,8 @@ impl OutgoingMessage {
 }
 
 impl JobReportWithDsn {
-    /// Creates the command that reports all jobs together with their common notification, whose
-    /// body is at `source`. `None` if there is only one job or no notification.
+    /// Creates the command that reports all delivery jobs together with their shared DSN, whose
+    /// body is at `source`. Returns `None` if there is only one job or no DSN.
     pub fn to_joint_report(&self, source: &BodySource) -> Option<QueueCommand> {
         let dsn = self
             .dsn
@@ -357,8 +359,8 @@ impl JobReportWithDsn {
         })
     }
 
-    /// Combines the outcomes of jobs that were reported one by one: the report counts if one of
-    /// them does.
+    /// Combines the outcomes of delivery jobs that were reported individually. The combined report
+    /// is accepted if any individual report was.
     pub fn combined_outcome(outcomes: &[JobReportOutcome]) -> JobReportOutcome {
         let decisive = [JobReportOutcome::BodyMissing, JobReportOutcome::Applied];
         let found = decisive.into_iter().find(|one| outcomes.contains(one));
@@ -367,7 +369,7 @@ impl JobReportWithDsn {
             .unwrap_or(JobReportOutcome::JobNotFound)
     }
 
-    /// Converts the report to the form that a command carries, with the body of its notification at
+    /// Converts the report to its representation in a queue command, with the body of its DSN at
     /// `source`.
     pub fn to_job_report(&self, source: Option<BodySource>) -> DeliveryJobReport {
         let dsn = self.dsn.as_ref().zip(source);
@@ -379,7 +381,7 @@ impl JobReportWithDsn {
 }
 
 impl EnqueueReceipt {
-    /// Creates the result from the shard's reply.
+    /// Creates the enqueue receipt from the shard's reply.
     pub fn new(
         shard: ShardId,
         key: Option<DeduplicationKey>,

@@ -9,6 +9,7 @@ use mailrook_mailbox::{
     EmailChanges, EmailRecord, LEVEL_SHORT_READS, MailboxChangeCursor, MailboxChanges, MailboxList,
     MailboxListChanges, MailboxRef, MailboxStatus, MaildropLockCommand, MessageDetail,
     MessageIndexEntry, NewMailbox, QuotaUsage, ShardAnswer, ShardQuery, SharedMailbox,
+    SieveActions,
 };
 use mailrook_types::{
     AccountId, BlobHash, Flags, MailboxId, MailboxName, MessageId, ModSeq, SpecialUse, SystemFlags,
@@ -17,16 +18,18 @@ use mailrook_types::{
 use tokio::sync::watch;
 
 use crate::{
-    OperationTracker, PreparedMessage, StoreError, StoreFuture, TransmissionBegin, unexpected_reply,
+    AdoptionRequest, OperationTracker, PreparedMessage, StoreError, StoreFuture, TransmissionBegin,
+    unexpected_reply,
 };
 
 /// Mail of all accounts of the cluster. A change is committed when its call returns; a read
 /// reflects everything that was committed before the call.
 pub trait Mailstore: Send + Sync + 'static {
-    /// Starts a new sequence of operations. A session uses one for its whole life.
+    /// Opens a sequence of numbered operations, whose numbers identify retries. A session uses one
+    /// sequence for its lifetime.
     fn open_operation_sequence(&self) -> StoreFuture<'_, OperationTracker>;
 
-    /// Executes an operation once, however often it has to be sent. For
+    /// Executes an operation exactly once, however often it has to be retried. For
     /// [`AccountOperation::Append`] use [`Mailstore::append`].
     fn execute_operation<'a>(
         &'a self,
@@ -53,15 +56,27 @@ pub trait Mailstore: Send + Sync + 'static {
         append: AppendRequest,
     ) -> StoreFuture<'a, Result<AppendResult, CommandRefusal>>;
 
-    /// Adds messages from a backup to a mailbox: all or none. They keep their UIDs where these are
-    /// still ahead of the mailbox, and since feature level
-    /// [`LEVEL_RESTORE`](mailrook_mailbox::LEVEL_RESTORE).
+    /// Adds messages from a backup to a mailbox: all or none. From feature level
+    /// [`LEVEL_RESTORE`](mailrook_mailbox::LEVEL_RESTORE) on, they keep their UIDs unless the
+    /// mailbox's UIDNEXT has passed them.
     fn restore<'a>(
         &'a self,
         sequence: &'a mut OperationTracker,
         account: AccountId,
         restore: RestoreRequest,
     ) -> StoreFuture<'a, Result<AppendResult, CommandRefusal>>;
+
+    /// Adopts the messages that a mailbox does not have yet, and replies as to
+    /// [`AdoptionChange::AddMessages`](mailrook_mailbox::AdoptionChange::AddMessages). By default,
+    /// all bodies are sent in the command, which suits only a store without a size limit for that.
+    fn adopt_messages<'a>(
+        &'a self,
+        sequence: &'a mut OperationTracker,
+        account: AccountId,
+        request: AdoptionRequest,
+    ) -> StoreFuture<'a, Result<AccountOperationReply, CommandRefusal>> {
+        self.execute_operation(sequence, account, request.to_inline_operation())
+    }
 
     /// Delivers one message to its recipients and returns an outcome for each, in order. A
     /// recipient whose shard cannot be reached gets an error; the others are still delivered.
@@ -71,17 +86,26 @@ pub trait Mailstore: Send + Sync + 'static {
         delivery: DeliveryRequest,
     ) -> StoreFuture<'a, Vec<Result<DeliveryOutcome, StoreError>>>;
 
-    /// Records that the sender has seen the acknowledgements of these deliveries: the same bytes
-    /// sent again are a new message from then on. Committed when it returns, so a session awaits it
-    /// before it answers the command that proves it (QUIT, for example). Before another delivery,
-    /// [`DeliveryRequest::confirmed_acks`] is cheaper.
+    /// Like [`Mailstore::deliver`], with the actions of each recipient's Sieve scripts; `None` for
+    /// a recipient without scripts. [`DeliveryRequest::begun`] must be set.
+    fn deliver_with_sieve<'a>(
+        &'a self,
+        sequence: &'a mut OperationTracker,
+        delivery: DeliveryRequest,
+        actions: Vec<Option<PreparedActions>>,
+    ) -> StoreFuture<'a, Vec<Result<DeliveryOutcome, StoreError>>>;
+
+    /// Records that the sender has seen the acknowledgements of these deliveries: from then on, the
+    /// same bytes count as a new message. The record is committed on return, so a session awaits
+    /// this before it replies to the command that implies the confirmation (QUIT, for example). If
+    /// another delivery follows, [`DeliveryRequest::confirmed_acks`] is cheaper.
     fn confirm_delivery_acks(
         &self,
         confirmations: Vec<DeliveryAckConfirmation>,
     ) -> StoreFuture<'_, ()>;
 
-    /// Waits until the confirmations that deliveries carried ([`DeliveryRequest::confirmed_acks`])
-    /// are committed.
+    /// Waits until the confirmations that were piggybacked on deliveries
+    /// ([`DeliveryRequest::confirmed_acks`]) are committed.
     fn flush_confirmations(
         &self,
         confirmations: Vec<DeliveryAckConfirmation>,
@@ -93,11 +117,11 @@ pub trait Mailstore: Send + Sync + 'static {
         command: MaildropLockCommand,
     ) -> StoreFuture<'_, Result<MaildropLockOutcome, CommandRefusal>>;
 
-    /// Answers a query about `account`.
+    /// Runs a read-only query on `account`.
     fn query(&self, account: AccountId, query: ShardQuery) -> StoreFuture<'_, ShardAnswer>;
 
-    /// Reads the bytes `start..end` of a body, without its prefix, or fewer at its end. At most
-    /// [`BODY_READ_MAX`] at a time.
+    /// Reads the bytes `start..end` of a message body, or fewer if the body ends earlier. Offsets
+    /// exclude the per-recipient header prefix. Reads at most [`BODY_READ_MAX`] bytes per call.
     fn read_body(
         &self,
         account: AccountId,
@@ -109,19 +133,19 @@ pub trait Mailstore: Send + Sync + 'static {
     /// Subscribes to changes of an account.
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch>;
 
-    /// True if all nodes support a feature level. Its features may be used only then. A level is
-    /// never lost again.
+    /// True if all nodes support a feature level. Its features may be used only then. The level
+    /// never decreases.
     fn has_feature_level(&self, level: u32) -> StoreFuture<'_, bool>;
 
-    /// Like [`Mailstore::has_feature_level`] by the last known level, without a call to another
-    /// node. A new level shows about a second later.
+    /// Like [`Mailstore::has_feature_level`], but uses the cached level and makes no call to
+    /// another node. A new level becomes visible after about a second.
     fn has_known_feature_level(&self, level: u32) -> StoreFuture<'_, bool> {
         self.has_feature_level(level)
     }
 }
 
-/// 1 MiB, which is four chunks. The reader asks again for more, so that a slow client holds no more
-/// memory than this.
+/// Maximum size of one body read: 1 MiB, or four chunks. This bounds the memory that a slow client
+/// can hold.
 pub const BODY_READ_MAX: u32 = 1 << 20;
 
 /// Mailboxes of a new account: one for each special use (RFC 6154), and INBOX. All are subscribed.
@@ -129,7 +153,7 @@ pub fn default_mailboxes() -> Vec<NewMailbox> {
     let mailbox = |(special_use, attribute): &(SpecialUse, &str)| {
         // Each attribute is a plain word after its backslash.
         let name = MailboxName::parse(&attribute[1..])
-            .expect("a special use's attribute is a mailbox name");
+            .expect("a special-use attribute is a valid mailbox name");
         NewMailbox {
             name,
             special_use: Some(*special_use),
@@ -144,10 +168,10 @@ pub fn default_mailboxes() -> Vec<NewMailbox> {
     SpecialUse::ALL.iter().map(mailbox).chain([inbox]).collect()
 }
 
-/// Outcome of a step with the lock of a maildrop.
+/// Outcome of an operation on a maildrop lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MaildropLockOutcome {
-    /// The step was carried out.
+    /// The operation succeeded.
     Done,
     /// Another session holds the lock.
     InUse,
@@ -166,12 +190,13 @@ pub struct AppendRequest {
 }
 
 impl AppendRequest {
-    /// 8 MiB of metadata for all messages of a request (see
-    /// [`AppendRequest::message_metadata_len`]): 8 KiB, several times the usual, for each of a
-    /// thousand messages. The shard accepts more, so that no request fails because of an estimate.
+    /// Maximum metadata for all messages of a request (see
+    /// [`AppendRequest::message_metadata_len`]): 8 MiB, which allows 8 KiB, several times the usual
+    /// size, for each of a thousand messages. The shard accepts more, so that no request fails
+    /// because of an estimate.
     pub const METADATA_LEN_MAX: usize = 8 << 20;
 
-    /// Upper bound of one message's metadata. What is derived from a message is bounded, and its
+    /// Upper bound of one message's metadata. The data derived from a message is bounded, and its
     /// keywords are limited by the length of the command line.
     pub const MESSAGE_METADATA_LEN_MAX: usize = 320 << 10;
 
@@ -183,7 +208,8 @@ impl AppendRequest {
         let carried = self.metadata_len();
         if carried > AppendRequest::METADATA_LEN_MAX {
             let count = self.messages.len();
-            let text = format!("{count} messages with {carried} bytes of metadata in one request");
+            let text =
+                format!("too much metadata in one request: {count} messages with {carried} bytes");
             return Err(StoreError::Unacceptable(text));
         }
         Ok(())
@@ -222,13 +248,13 @@ pub struct RestoreRequest {
 pub struct RestoredMessage {
     /// The message as it was received.
     pub message: Arc<PreparedMessage>,
-    /// Header fields that preceded the message in this copy.
+    /// Header fields that were prepended to this recipient's copy of the message.
     pub prefix: Bytes,
     /// Flags.
     pub flags: Flags,
     /// INTERNALDATE.
     pub internal_date: Timestamp,
-    /// UID that it had.
+    /// Original UID of the message.
     pub uid: Uid,
 }
 
@@ -239,29 +265,35 @@ pub struct DeliveryRequest {
     pub message: Arc<PreparedMessage>,
     /// Time of receipt.
     pub received: Timestamp,
-    /// Key by which a repeated transmission is recognised.
+    /// Deduplication key that identifies retransmissions of the same message.
     pub key: Option<DeduplicationKey>,
-    /// Begin of the transmission. With it, the delivery is recognised also if it arrives after the
-    /// client has sent the message again and seen the acknowledgement.
+    /// Time at which the client started to transmit the message. It allows a duplicate to be
+    /// detected even if the duplicate arrives after the client has retransmitted the message and
+    /// received the acknowledgement. If set, it also marks the message as incoming mail, which is
+    /// refused for an account whose Sieve scripts have not run.
     pub begun: Option<TransmissionBegin>,
     /// Recipients, each at most once.
     pub recipients: Vec<MailboxRecipient>,
-    /// Acknowledgements of earlier deliveries on the same connection that this one proves were
-    /// seen. They count for every later delivery of this process; for other processes they are
-    /// committed soon, or by [`Mailstore::flush_confirmations`]. Sending one twice does no harm.
+    /// Earlier deliveries on the same connection whose acknowledgements the client must have seen.
+    /// The confirmations apply to every later delivery of this process; for other processes they
+    /// are committed shortly, or by [`Mailstore::flush_confirmations`]. Sending one twice is
+    /// harmless.
     pub confirmed_acks: Vec<DeliveryAckConfirmation>,
 }
+
+/// Actions of Sieve scripts, with their messages ready for the store.
+pub type PreparedActions = SieveActions<Arc<PreparedMessage>>;
 
 /// Recipient of a delivery.
 #[derive(Clone, Debug)]
 pub struct MailboxRecipient {
     /// Account that gets the message.
     pub account: AccountId,
-    /// Requested mailbox. INBOX if it does not exist.
+    /// Target mailbox. The message is delivered to INBOX if this mailbox does not exist.
     pub mailbox: Option<MailboxName>,
-    /// Mailbox that would have been used if no filter had chosen another.
+    /// Original target mailbox, before a filter redirected the message to another one.
     pub instead_of: Option<MailboxName>,
-    /// Header fields that precede the message in this copy.
+    /// Header fields to prepend to this recipient's copy of the message.
     pub prefix: Bytes,
     /// Initial flags.
     pub flags: Flags,
@@ -283,7 +315,8 @@ pub struct AccountWatch {
 }
 
 impl AccountWatch {
-    /// Creates a watch over a channel that carries what [`AccountWatch::wait_for_change`] returns.
+    /// Creates a watch from a channel of change notifications, in the form that
+    /// [`AccountWatch::wait_for_change`] returns.
     pub fn new(notices: watch::Receiver<Option<ModSeq>>) -> AccountWatch {
         AccountWatch { notices }
     }
@@ -291,21 +324,21 @@ impl AccountWatch {
     /// Waits until the account may have changed since the last call, or since the watch began.
     /// Cancel-safe.
     ///
-    /// Returns its new MODSEQ, or `None` after a gap in the notices, as when a leader has died:
-    /// only a read tells then whether something has changed.
+    /// Returns the account's new MODSEQ, or `None` if notifications may have been missed, as after
+    /// a leader failure: the caller must then read the account to find out whether it has changed.
     ///
     /// # Errors
-    /// [`StoreError::Unavailable`] when the watched node is gone. Watch again, and compare the
-    /// current state with the known one.
+    /// [`StoreError::Unavailable`] if the connection to the watched node is lost. The caller must
+    /// create a new watch, and compare the account's current state with its last known state.
     pub async fn wait_for_change(&mut self) -> Result<Option<ModSeq>, StoreError> {
         let gone =
-            |_| StoreError::Unavailable("lost the connection to the watched node".to_owned());
+            |_| StoreError::Unavailable("the account's change subscription was lost".to_owned());
         self.notices.changed().await.map_err(gone)?;
         Ok(*self.notices.borrow_and_update())
     }
 }
 
-/// Queries with typed answers. `None` means that the account or the mailbox does not exist.
+/// Typed wrappers for queries. They return `None` if the account or the mailbox does not exist.
 impl dyn Mailstore {
     /// Lists all mailboxes and subscriptions.
     pub async fn mailboxes(&self, account: AccountId) -> Result<Option<MailboxList>, StoreError> {
@@ -318,8 +351,8 @@ impl dyn Mailstore {
         }
     }
 
-    /// Lists at least the mailboxes and subscriptions whose names begin with `prefix`: all of them
-    /// below feature level [`LEVEL_SHORT_READS`](mailrook_mailbox::LEVEL_SHORT_READS).
+    /// Lists the mailboxes and subscriptions whose names begin with `prefix`. The result may
+    /// include others: below feature level [`LEVEL_SHORT_READS`], the prefix is ignored.
     pub async fn mailboxes_by_prefix(
         &self,
         account: AccountId,
@@ -368,7 +401,7 @@ impl dyn Mailstore {
 
     /// Returns the messages among `uids`, or of the whole mailbox, that have all flags `with` and none
     /// of `without`. Since feature level
-    /// [`LEVEL_SHORT_READS`](mailrook_mailbox::LEVEL_SHORT_READS).
+    /// [`LEVEL_SHORT_READS`].
     pub async fn uids_by_flags(
         &self,
         account: AccountId,
@@ -389,7 +422,8 @@ impl dyn Mailstore {
         }
     }
 
-    /// Repeats `query` page by page until all `uids` are answered or there are `limit` items.
+    /// Runs `query` page by page, until all `uids` are covered or `limit` items have been
+    /// collected.
     async fn query_in_pages<T>(
         &self,
         account: AccountId,
@@ -494,8 +528,8 @@ impl dyn Mailstore {
     }
 
     /// Returns the details of at most `limit` messages, by ascending UID. A page may be shorter, as
-    /// the details of all messages can take tens of megabytes: ask again for the UIDs after the
-    /// last one until a page is empty.
+    /// the details of all messages can take tens of megabytes: request the UIDs after the last one
+    /// until a page is empty.
     pub async fn details(
         &self,
         account: AccountId,
@@ -555,7 +589,7 @@ impl dyn Mailstore {
         }
     }
 
-    /// Lists the account's mailboxes on which one of `subjects` has a right.
+    /// Lists the account's mailboxes whose ACL grants any right to one of `subjects`.
     pub async fn shared_mailboxes(
         &self,
         account: AccountId,
@@ -600,7 +634,8 @@ impl dyn Mailstore {
         }
     }
 
-    /// Answers a query that needs the account's index of emails, which it completes if need be.
+    /// Runs a query that depends on the account's email index, after completing the index if
+    /// necessary.
     async fn query_emails(
         &self,
         account: AccountId,
@@ -614,10 +649,10 @@ impl dyn Mailstore {
         }
     }
 
-    /// Returns emails by their IDs, in this order; unknown ones are left out. Since feature level
-    /// [`LEVEL_EMAILS`](mailrook_mailbox::LEVEL_EMAILS), as are the next ones.
+    /// Returns emails by ID, in the given order; unknown IDs are omitted. Requires feature level
+    /// [`LEVEL_EMAILS`](mailrook_mailbox::LEVEL_EMAILS), as do the following methods.
     ///
-    /// The details of an email may have 300 KiB, so ask for those of some emails at a time.
+    /// The details of one email can reach 300 KiB, so request details in small batches.
     pub async fn emails(
         &self,
         account: AccountId,
@@ -645,8 +680,7 @@ impl dyn Mailstore {
         Ok(Some(all))
     }
 
-    /// Returns the emails of threads, those received first coming first. Unknown threads are left
-    /// out.
+    /// Returns the emails of threads, in order of receipt. Unknown threads are omitted.
     pub async fn threads(
         &self,
         account: AccountId,
@@ -659,9 +693,9 @@ impl dyn Mailstore {
         }
     }
 
-    /// Returns the threads of at most `limit` messages from `first` on, ascending by ID. A page may be
-    /// shorter: ask again from behind the last message until a page is empty. What is told once never
-    /// changes.
+    /// Returns the threads of at most `limit` messages from `first` on, by ascending ID. A page may
+    /// be shorter: continue after the last message until a page is empty. A returned thread ID
+    /// never changes.
     pub async fn thread_ids(
         &self,
         account: AccountId,
@@ -721,7 +755,7 @@ impl dyn Mailstore {
     }
 }
 
-fn none_if_absent<T>(answer: ShardAnswer) -> Result<Option<T>, StoreError> {
+pub(crate) fn none_if_absent<T>(answer: ShardAnswer) -> Result<Option<T>, StoreError> {
     match answer {
         ShardAnswer::NoSuchAccount | ShardAnswer::NoSuchMailbox | ShardAnswer::NoSuchBody => {
             Ok(None)

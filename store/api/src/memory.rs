@@ -23,21 +23,23 @@ use mailrook_mailbox::{
     DeliveryAckConfirmation, DeliveryOutcome, LEVEL_EMAILS, LEVEL_LATE_TRANSMISSIONS,
     MaildropLockCommand, MaildropLockReply, NewMessage, QuotaLimit, ReplacementMessage,
     ShardAnswer, ShardCommand, ShardQuery, ShardReply, ShardStateMachine, SharedTableCommand,
-    SharedTableId, SharedTableOp, SharedTableReply,
+    SharedTableId, SharedTableOp, SharedTableReply, SieveActions,
 };
 use mailrook_meta::{
     AccountRecord, LEVEL_REVOCATIONS, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
     MetaStateMachine,
 };
-use mailrook_types::{AccountId, BlobHash, ModSeq, OperationId, ShardId, StoreClientId, Timestamp};
+use mailrook_types::{
+    AccountId, BlobHash, ModSeq, OperationId, ShardId, StoreClientId, Timestamp, millis,
+};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::{
     AccountDirectory, AccountWatch, AppendRequest, DeliveryRequest, MaildropLockOutcome, Mailstore,
-    MessageLocation, OperationFingerprint, OperationTracker, ParsedMessageDetail, PreparedMessage,
-    RestoreRequest, RestoredMessage, SharedTables, StoreError, StoreFuture, TransmissionBegin,
-    prepared_message, unexpected_reply,
+    MessageLocation, OperationFingerprint, OperationTracker, ParsedMessageDetail, PreparedActions,
+    PreparedMessage, RestoreRequest, RestoredMessage, SharedTables, StoreError, StoreFuture,
+    TransmissionBegin, prepared_message, unexpected_reply,
 };
 
 /// In-memory cluster as one process sees it. Clones share its state.
@@ -123,40 +125,42 @@ impl MemoryCluster {
         self.0.mail_queries.load(Ordering::Relaxed)
     }
 
-    /// Makes every call of this process fail with [`StoreError::Unavailable`], or succeed again.
+    /// Sets whether the cluster is reachable. While it is not, every call from this process fails
+    /// with [`StoreError::Unavailable`].
     pub fn set_reachable(&self, reachable: bool) {
         self.1.reachable.store(reachable, Ordering::SeqCst);
     }
 
-    /// Executes changes of mail but loses their replies, so that the calls fail with
-    /// [`StoreError::Unavailable`]; or delivers replies again.
+    /// Sets whether replies to mail changes are dropped. If so, the changes are executed, but the
+    /// calls fail with [`StoreError::Unavailable`].
     pub fn set_loses_replies(&self, loses: bool) {
         self.0.loses_answers.store(loses, Ordering::SeqCst);
     }
 
-    /// Has watchers learn of changes only that they may have missed some, as after the death of a leader.
+    /// Makes watchers receive only "changes may have been missed" notifications, as after a leader
+    /// failure.
     pub fn set_loses_notices(&self, loses: bool) {
         self.0.loses_notices.store(loses, Ordering::SeqCst);
     }
 
-    /// Sets whether all nodes support cluster-wide maildrop locks. They do at first.
+    /// Sets whether all nodes support cluster-wide maildrop locks. The default is true.
     pub fn set_locks_maildrops(&self, locks: bool) {
         self.0.locks_maildrops.store(locks, Ordering::SeqCst);
     }
 
-    /// Sets whether all nodes support the mail queue. They do at first.
+    /// Sets whether all nodes support the mail queue. The default is true.
     pub fn set_has_queue(&self, has: bool) {
         self.0.has_queue.store(has, Ordering::SeqCst);
     }
 
-    /// Sets the feature level that all nodes support. At first it is the highest one.
+    /// Sets the feature level that all nodes support. The default is the highest level.
     pub fn set_level(&self, level: u32) {
         self.0.level.store(level, Ordering::SeqCst);
     }
 
     /// Advances the log time.
     pub fn advance_log_time(&self, by: Duration) {
-        let ms = i64::try_from(by.as_millis()).unwrap_or(i64::MAX);
+        let ms = millis(by);
         self.0.ahead_ms.fetch_add(ms, Ordering::SeqCst);
     }
 
@@ -243,7 +247,10 @@ impl MemoryCluster {
         let reply = MetaReply::decode(&applied.reply).map_err(internal)?;
         drop(store);
         match (command, &reply) {
-            (MetaCommand::AddAccount(_), MetaReply::Account(record)) => {
+            (
+                MetaCommand::AddAccount(_) | MetaCommand::AddAccountWithHome { .. },
+                MetaReply::Account(record),
+            ) => {
                 self.create_account(record)?;
             }
             (MetaCommand::SetQuota { .. }, MetaReply::Account(record)) => {
@@ -384,6 +391,7 @@ impl MemoryCluster {
         &self,
         sequence: &mut OperationTracker,
         delivery: DeliveryRequest,
+        actions: &[Option<PreparedActions>],
     ) -> Result<Vec<DeliveryOutcome>, StoreError> {
         let op = sequence.begin_operation();
         let recipient = |recipient: crate::MailboxRecipient| DeliverCommandRecipient {
@@ -401,7 +409,12 @@ impl MemoryCluster {
             recipients: delivery.recipients.into_iter().map(recipient).collect(),
             confirmed_acks: delivery.confirmed_acks,
         };
-        let outcomes = self.deliver_as(command, delivery.begun)?;
+        let inline = |actions: &PreparedActions| {
+            let bodies = actions.bodies.iter().map(|body| self.inline(body));
+            actions.with_bodies(bodies.collect())
+        };
+        let actions: Vec<_> = actions.iter().map(|of| of.as_ref().map(inline)).collect();
+        let outcomes = self.deliver_as(command, delivery.begun, &actions)?;
         sequence.mark_answered(op);
         Ok(outcomes)
     }
@@ -410,6 +423,7 @@ impl MemoryCluster {
         &self,
         delivery: DeliverCommand,
         begun: Option<TransmissionBegin>,
+        actions: &[Option<SieveActions>],
     ) -> Result<Vec<DeliveryOutcome>, StoreError> {
         let deliver = |command| match self.shard_command(command)? {
             ShardReply::Deliver(outcomes) => Ok(outcomes),
@@ -420,8 +434,8 @@ impl MemoryCluster {
         };
         let needed = DeliveryOutcome::Refused(CommandRefusal::TransmissionTimeNeeded);
         let transmit = |begun| {
-            let delivery = delivery.clone();
-            deliver(ShardCommand::DeliverTransmission { delivery, begun })
+            let (delivery, actions) = (delivery.clone(), actions.to_vec());
+            deliver(ShardCommand::transmission(delivery, begun, actions))
         };
         match transmit(None)? {
             outcomes if outcomes.contains(&needed) => transmit(Some(self.log_time_of(begun))),
@@ -559,9 +573,18 @@ impl Mailstore for MemoryCluster {
         sequence: &'a mut OperationTracker,
         delivery: DeliveryRequest,
     ) -> StoreFuture<'a, Vec<Result<DeliveryOutcome, StoreError>>> {
+        self.deliver_with_sieve(sequence, delivery, Vec::new())
+    }
+
+    fn deliver_with_sieve<'a>(
+        &'a self,
+        sequence: &'a mut OperationTracker,
+        delivery: DeliveryRequest,
+        actions: Vec<Option<PreparedActions>>,
+    ) -> StoreFuture<'a, Vec<Result<DeliveryOutcome, StoreError>>> {
         async move {
             Ok(self
-                .deliver_now(sequence, delivery)?
+                .deliver_now(sequence, delivery, &actions)?
                 .into_iter()
                 .map(Ok)
                 .collect())
@@ -580,7 +603,7 @@ impl Mailstore for MemoryCluster {
         .boxed()
     }
 
-    /// Deliveries commit their confirmations at once.
+    /// Nothing to flush: in-memory deliveries commit their confirmations immediately.
     fn flush_confirmations(
         &self,
         _confirmations: Vec<DeliveryAckConfirmation>,
@@ -635,6 +658,11 @@ impl AccountDirectory for MemoryCluster {
             mailrook_meta::answer_query(&snapshot, self.now_ms(), &query).map_err(internal)
         }
         .boxed()
+    }
+
+    fn homes_revision(&self) -> Option<u64> {
+        let snapshot = self.0.meta.lock().snapshot();
+        mailrook_meta::directory_revision(&snapshot).ok()
     }
 }
 

@@ -1,5 +1,5 @@
-//! Recognition of an operation that a client requests again because its reply was lost. One
-//! operation sequence may serve several accounts.
+//! Detection of an operation that a client retries because its reply was lost. One operation
+//! sequence may serve several accounts.
 
 use mailrook_kv::encode;
 use mailrook_mailbox::{AccountOperation, MailboxRef};
@@ -38,8 +38,8 @@ impl OperationFingerprint {
             | AccountOperation::AppendUploaded { .. }
             | AccountOperation::Replace { .. }
             | AccountOperation::RestoreMessages { .. } => None,
-            // Another client may have changed the same thing in between, so that a repetition is a
-            // new operation.
+            // Another client may have changed the same data in between, so a retry is a new
+            // operation.
             AccountOperation::Account(_)
             | AccountOperation::Subscribe { .. }
             | AccountOperation::StoreFlags { .. }
@@ -51,6 +51,8 @@ impl OperationFingerprint {
             | AccountOperation::UpdateEmails(_)
             | AccountOperation::IndexEmails(_)
             | AccountOperation::ReclaimKeywords
+            | AccountOperation::Sieve(_)
+            | AccountOperation::Adopt(_)
             | AccountOperation::SetSpecialUse { .. }
             | AccountOperation::StoreFlagsWithUndelete { .. }
             | AccountOperation::RestoreNumbers { .. } => None,

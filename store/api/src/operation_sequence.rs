@@ -8,12 +8,12 @@ use tokio::time::Instant;
 
 use crate::OperationFingerprint;
 
-/// Numbered operations of one client, usually of one session. An operation is started, sent until a
-/// reply arrives, and marked as answered.
+/// Tracks the numbered operations of one client, usually one session. Each operation is started,
+/// retried until a reply arrives, and then marked as answered.
 ///
-/// The store keeps its replies from the oldest unanswered operation on. An operation that never got
-/// a reply is given up once [`OperationTracker::UNANSWERED_MAX`] more have been
-/// started: sent again, it is refused, never executed twice.
+/// The store caches replies from the oldest unanswered operation on. An operation that never got a
+/// reply is abandoned once [`OperationTracker::UNANSWERED_MAX`] more have been started: a later
+/// retry is refused, never executed twice.
 #[derive(Debug)]
 pub struct OperationTracker {
     client: StoreClientId,
@@ -23,7 +23,7 @@ pub struct OperationTracker {
     unanswered_operations: Vec<UnansweredOperation>,
 }
 
-/// Started operation that has no reply yet, with what it was for.
+/// Started operation that has no reply yet, with its fingerprint.
 #[derive(Debug)]
 struct UnansweredOperation {
     n: u64,
@@ -34,31 +34,32 @@ struct UnansweredOperation {
 /// Operation that is ready to be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StartedOperation {
-    /// Its ID.
+    /// ID of the operation.
     pub op: OperationId,
     /// True if it was sent before, so that it may already have taken effect.
     pub is_repeat: bool,
 }
 
 impl StartedOperation {
-    /// True if it is worth trying once more under a new ID: this reply is the stored refusal of an
-    /// earlier attempt, and its cause may be gone.
+    /// True if the operation should be retried under a new ID: this reply is the cached refusal of
+    /// an earlier attempt, whose cause may no longer apply.
     pub fn should_retry_as_new<T>(&self, outcome: &Result<T, CommandRefusal>) -> bool {
-        // `StaleOperation` does not say that nothing was done.
+        // `StaleOperation` does not imply that the operation had no effect.
         self.is_repeat && !matches!(outcome, Ok(_) | Err(CommandRefusal::StaleOperation))
     }
 }
 
 impl OperationTracker {
-    /// Number of operations that may follow an unanswered one before it is given up: as many
-    /// replies as the shard keeps.
+    /// Number of operations that may follow an unanswered one before it is abandoned. Equals the
+    /// number of replies that the shard caches.
     pub const UNANSWERED_MAX: usize = 64;
 
-    /// Time within which the same request counts as a retry of the unanswered operation. A client
-    /// that is told "try again later" does so soon; the shard keeps its reply for far longer.
+    /// Time within which an identical request counts as a retry of the unanswered operation.
+    /// Clients retry soon after a temporary failure; the shard caches the reply for much longer.
     pub const RESUME_WITHIN_MAX: Duration = Duration::from_secs(10 * 60);
 
-    /// Creates a sequence. `client` must not have used this number before.
+    /// Creates a tracker for a new operation sequence. `client` must not have used the number
+    /// `sequence` before.
     pub fn new(client: StoreClientId, sequence: u64) -> OperationTracker {
         OperationTracker {
             client,
@@ -81,8 +82,8 @@ impl OperationTracker {
     pub fn begin_operation(&mut self) -> OperationId {
         let n = self.next;
         self.next += 1;
-        // The shard keeps every reply from the lowest unanswered operation on, so the span counts,
-        // not the number of unanswered ones.
+        // The shard caches every reply from the lowest unanswered operation on, so the limit
+        // applies to the range of numbers, not to the count of unanswered operations.
         self.unanswered
             .retain(|earlier| n - earlier < OperationTracker::UNANSWERED_MAX as u64);
         self.unanswered.push(n);
@@ -129,8 +130,9 @@ impl OperationTracker {
         }
     }
 
-    /// Records that the reply to an operation arrived. Older unanswered operations on mailbox names
-    /// are no longer resumed after it: a mailbox that was deleted may have been created again.
+    /// Records that an operation's reply arrived. Earlier unanswered operations that create, delete
+    /// or rename mailboxes can no longer be resumed, because a deleted mailbox may have been
+    /// created again since.
     pub fn mark_answered(&mut self, op: OperationId) {
         self.unanswered.retain(|n| *n != op.number);
         let answered = self

@@ -24,21 +24,23 @@ pub struct PreparedMessage {
 }
 
 impl PreparedMessage {
-    /// 1 GiB, which 32-bit offsets hold with room to spare. The limits of the servers are far
+    /// Maximum message size: 1 GiB, well within 32-bit offsets. The servers' own limits are far
     /// lower.
     pub const SIZE_MAX: usize = 1 << 30;
 
-    /// Prepares `raw`.
+    /// Hashes, parses and compresses the message `raw`.
     ///
     /// # Errors
     /// [`StoreError::Unacceptable`] above [`PreparedMessage::SIZE_MAX`].
     pub fn new(raw: &[u8]) -> Result<PreparedMessage, StoreError> {
-        let too_large = || StoreError::Unacceptable(format!("a message of {} bytes", raw.len()));
+        let too_large =
+            || StoreError::Unacceptable(format!("a message of {} bytes is too large", raw.len()));
         if raw.len() > PreparedMessage::SIZE_MAX {
             return Err(too_large());
         }
         let size = u32::try_from(raw.len()).map_err(|_| too_large())?;
         let derived = mailrook_mime::parse_message(raw);
+        let signature = mailrook_search::SearchSignature::of_message(raw, &derived.structure);
         let thread_keys = derive_thread_keys(&derived.envelope, &derived.threading.references);
         let detail = ParsedMessageDetail {
             envelope: derived.envelope,
@@ -54,15 +56,15 @@ impl PreparedMessage {
             hash: BlobHash(*blake3::hash(raw).as_bytes()),
             chunks: raw.chunks(BodyChunk::RAW_LEN).map(compress_chunk).collect(),
             detail: detail.encode(),
-            signature: derived.signature.as_bytes().to_vec(),
+            signature: signature.as_bytes().to_vec(),
         })
     }
 
-    /// Takes over a message as a store had it, with its body. What is derived from it is kept, unless it is of an older
-    /// version, and then derived anew.
+    /// Creates a prepared message from its stored form, including the body. The derived data is
+    /// reused unless it is in an older format, in which case it is derived again.
     ///
     /// # Errors
-    /// [`StoreError::Unacceptable`] if the body is missing, damaged or another one.
+    /// [`StoreError::Unacceptable`] if the body is missing, damaged, or does not match its hash.
     pub fn from_stored(stored: NewMessageBody) -> Result<PreparedMessage, StoreError> {
         let hash = stored.hash;
         let unacceptable =
@@ -76,7 +78,7 @@ impl PreparedMessage {
         let mut raw = Cow::Borrowed(&[][..]);
         for (at, chunk) in chunks.iter().enumerate() {
             if raw.len() != at * BodyChunk::RAW_LEN {
-                return Err(unacceptable("has a body with a gap"));
+                return Err(unacceptable("has an incomplete body"));
             }
             match raw_chunk(chunk)? {
                 // Most bodies are one chunk.
@@ -85,7 +87,7 @@ impl PreparedMessage {
             }
         }
         if blake3::hash(&raw) != hash.0 {
-            return Err(unacceptable("has another body"));
+            return Err(unacceptable("has a body that does not match its digest"));
         }
         let detail = ParsedMessageDetail::decode(&stored.detail);
         if !detail.is_ok_and(|detail| detail.thread_keys.is_some()) || stored.signature.is_empty() {
@@ -121,14 +123,14 @@ impl PreparedMessage {
         self.chunks.iter().map(|chunk| chunk.bytes.len()).sum()
     }
 
-    /// Approximate size of what a command carries besides the body: derived data, chunk digests,
-    /// and about a hundred bytes of small fields.
+    /// Approximate size of the message's metadata in a command: derived data, chunk digests, and
+    /// about a hundred bytes of small fields.
     pub fn metadata_len(&self) -> usize {
         let digests = self.chunks.len() * size_of::<[u8; 32]>();
         self.detail.len() + self.signature.len() + digests + 128
     }
 
-    /// Converts the message to the form that a command carries.
+    /// Converts the message to its representation in a store command.
     pub fn to_new_body(&self, source: BodySource) -> NewMessageBody {
         NewMessageBody {
             hash: self.hash,
@@ -171,12 +173,12 @@ pub struct ParsedMessageDetail {
     /// [`ThreadingHeaders`](mailrook_mime::ThreadingHeaders). Stored since the same feature level
     /// as the preview.
     pub references: Option<Vec<Box<[u8]>>>,
-    /// Keys by which the message joins its thread. Stored since feature level
+    /// Keys that determine the message's thread. Stored since feature level
     /// [`LEVEL_EMAILS`](mailrook_mailbox::LEVEL_EMAILS).
     pub thread_keys: Option<Vec<u64>>,
 }
 
-/// Versions of the stored form.
+/// Versioned storage format of a message's parsed details.
 #[derive(Serialize, Deserialize)]
 enum StoredMessageDetail<'a> {
     V1 {
@@ -189,7 +191,7 @@ enum StoredMessageDetail<'a> {
         structure: Cow<'a, BodyPart>,
         sent: Option<SentDate>,
         preview: Cow<'a, str>,
-        /// Message IDs, one a line, as no ID contains a line break.
+        /// Message IDs, one per line. No ID contains a line break.
         references: Vec<u8>,
     },
     V3 {
@@ -205,7 +207,7 @@ enum StoredMessageDetail<'a> {
 }
 
 impl ParsedMessageDetail {
-    /// Encodes the stored form.
+    /// Encodes the parsed details in their storage format.
     pub fn encode(&self) -> Vec<u8> {
         let (envelope, structure) = (
             Cow::Borrowed(&self.envelope),
@@ -244,20 +246,20 @@ impl ParsedMessageDetail {
         })
     }
 
-    /// Converts the stored form for programs below feature level 10.
+    /// Converts the stored form to the format used below feature level 10.
     ///
     /// # Errors
-    /// The bytes are not a stored detail.
+    /// Fails if the bytes are not valid encoded message details.
     pub fn without_preview(bytes: &[u8]) -> Result<Vec<u8>, RecordError> {
         let mut detail = ParsedMessageDetail::decode(bytes)?;
         detail.preview = None;
         Ok(detail.encode())
     }
 
-    /// Converts the stored form for programs below feature level 12.
+    /// Converts the stored form to the format used below feature level 12.
     ///
     /// # Errors
-    /// The bytes are not a stored detail.
+    /// Fails if the bytes are not valid encoded message details.
     pub fn without_thread_keys(bytes: &[u8]) -> Result<Vec<u8>, RecordError> {
         let mut detail = ParsedMessageDetail::decode(bytes)?;
         detail.thread_keys = None;

@@ -7,9 +7,9 @@ use crate::StoreFuture;
 /// Key-value tables that all nodes share, for the greylist, Bayes statistics, rate limits and the
 /// like. Entries are distributed over the shards by hash.
 pub trait SharedTables: Send + Sync + 'static {
-    /// Applies changes, each once, and returns a reply for each in order. They are committed when
-    /// this returns. Changes on the same shard are made atomically, others are not. After an error
-    /// some may have been made, and a repeated call makes them again.
+    /// Applies each change exactly once, and returns a reply for each in order. The changes are
+    /// committed when this returns. Only changes on the same shard are atomic. After an error some
+    /// may have been applied, and a second call applies them again.
     fn update(
         &self,
         changes: Vec<(SharedTableId, Vec<u8>, SharedTableOp)>,

@@ -2,9 +2,9 @@
 //! every account.
 //!
 //! Each user, and each domain whose users all have a right, has an entry in a cluster-wide table.
-//! The access lists alone decide what is shared: an owner is added to the index before the access
-//! list is written, and removed by whoever finds that nothing is shared. The index may thus name an
-//! owner too many, but never one too few.
+//! Only the access lists are authoritative: an owner is added to the index before the access list
+//! is written, and removed by any reader that finds nothing shared. The index may therefore list
+//! extra owners, but never misses one.
 
 use mailrook_kv::{decode, encode};
 use mailrook_mailbox::{SharedTableOp, SharedTableReply};
@@ -13,17 +13,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::{SharedTables, StoreError, table_ids::SHARING_OWNERS};
 
-/// 1,000 owners: every LIST queries each of them.
+/// Maximum number of owners per entry. Every LIST queries each of them.
 pub const SHARING_OWNERS_MAX: usize = 1_000;
 
-/// An owner whose entry is older than an hour refreshes it before granting another right.
+/// Age (one hour) after which an owner refreshes its index entry before granting another right.
 const REFRESH_AFTER_SECS: i64 = 3_600;
 
-/// Entries younger than a day are not removed. By then, whoever relied on an older entry has long
-/// written the access list.
+/// Minimum age (one day) at which an owner may be removed from the index. By then, any writer that
+/// relied on the entry has long since written its access list.
 const RETENTION_SECS: i64 = 24 * 3_600;
 
-/// Concurrent writers of an entry are done after a few attempts.
+/// Maximum attempts to update an entry that has concurrent writers.
 const TRIES_MAX: usize = 20;
 
 /// Users with whom a mailbox is shared.
@@ -44,7 +44,7 @@ impl ShareAudience {
     }
 }
 
-/// Versions of the stored entry.
+/// Versioned storage format of an entry in the sharing index.
 #[derive(Debug, Serialize, Deserialize)]
 enum StoredSharingOwners {
     V1(Vec<SharingOwner>),
@@ -56,7 +56,7 @@ struct SharingOwner {
     noted_secs: i64,
 }
 
-/// Accounts that may share mailboxes with an audience, as last read.
+/// Accounts that may share mailboxes with a given user or domain, as last read from the index.
 #[derive(Debug)]
 pub struct SharingOwners {
     key: Vec<u8>,
@@ -65,7 +65,7 @@ pub struct SharingOwners {
 }
 
 impl SharingOwners {
-    /// Reads the entry of an audience.
+    /// Reads the index entry for a user or a domain.
     ///
     /// # Errors
     /// The tables cannot be reached, or the entry cannot be decoded.
@@ -128,11 +128,13 @@ impl SharingOwners {
             };
         }
         Err(StoreError::Unavailable(
-            "other accounts are sharing mailboxes with the same users, try again".to_owned(),
+            "conflict with concurrent sharing of mailboxes with the same users; try again"
+                .to_owned(),
         ))
     }
 
-    /// Removes owners that share nothing, unless they were added lately.
+    /// Removes owners that no longer share any mailbox from the index entry, unless they were added
+    /// recently.
     ///
     /// # Errors
     /// The tables cannot be reached.
@@ -147,14 +149,14 @@ impl SharingOwners {
             !idle.contains(&known.owner) || now - known.noted_secs < RETENTION_SECS
         });
         if self.sharers.len() < before {
-            // The entry may have changed meanwhile, and then one of them may have been added again.
+            // If the entry has changed meanwhile, one of these owners may have been added again.
             self.compare_and_put(shared).await?;
         }
         Ok(())
     }
 
-    /// Writes the entry unless it has changed since it was read. Returns the changed entry in that
-    /// case.
+    /// Writes the entry unless it has changed since it was read, in which case the current entry is
+    /// returned.
     async fn compare_and_put(
         self,
         shared: &dyn SharedTables,

@@ -1,8 +1,7 @@
 //! Reporting of delayed store calls to the session that made them.
 //!
-//! A session runs inside [`with_stall_observer`]. The store client asks for the
-//! [`current_stall_observer`] only when a call was delayed, so that calls without delay cost
-//! nothing.
+//! A session runs inside [`with_stall_observer`]. The store client looks up the
+//! [`current_stall_observer`] only when a call was delayed, so other calls have no overhead.
 
 use std::{fmt, sync::Arc};
 
@@ -12,7 +11,7 @@ tokio::task_local! {
     static OBSERVER: StallObserver;
 }
 
-/// Callback for delayed store calls, called when each has ended.
+/// Callback that is invoked after a delayed store call has finished.
 #[derive(Clone)]
 pub struct StallObserver(Arc<dyn Fn(StalledCall) + Send + Sync>);
 

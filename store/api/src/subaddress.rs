@@ -21,7 +21,7 @@ impl dyn Mailstore {
     }
 
     async fn resolve_subaddress(&self, account: AccountId, name: &mut MailboxName) {
-        // On an error the name stays: the delivery fails too and is retried, or goes to INBOX.
+        // On error, keep the name: the delivery either fails too and is retried, or goes to INBOX.
         let Ok(Some(list)) = self.mailboxes(account).await else {
             return;
         };
@@ -29,7 +29,8 @@ impl dyn Mailstore {
             return;
         }
         let wanted = name.as_str().to_lowercase();
-        // People hand out `user+junk@` and `user+trash@`, and expect that mail where it is read.
+        // Users hand out `user+junk@` and `user+trash@`, and expect that mail in a mailbox that
+        // they read.
         let mut names = (list.mailboxes.into_iter())
             .filter(|mailbox| matches!(mailbox.special_use, None | Some(SpecialUse::Archive)))
             .map(|mailbox| mailbox.name);

@@ -1,18 +1,18 @@
-//! Derivation of the keys by which an email joins its thread.
+//! Derivation of the keys that assign an email to a thread.
 //!
-//! RFC 8621 §3 suggests that two emails belong together if they have a message ID in common, in
-//! Message-ID, In-Reply-To or References, and the same subject without what replies add to it. So a key
-//! is a hash of both.
+//! RFC 8621 §3 suggests that two emails belong together if they share a message ID in Message-ID,
+//! In-Reply-To or References, and have the same subject once reply prefixes are stripped. A key is
+//! therefore a hash of a message ID and the subject.
 
 use mailrook_mime::{extract_base_subject, fold_case, parse_message_ids};
 use mailrook_types::Envelope;
 
-/// Number of nearest ancestors whose message IDs count, besides the eldest one. Few replies lack all of
-/// them, and each costs a look-up when the message is delivered.
+/// Number of nearest ancestors whose message IDs are used, in addition to the thread's root. Few
+/// replies lack all of them, and each costs a lookup at delivery.
 const NEAREST_ANCESTORS: usize = 3;
 
-/// Returns the keys of a message with these ancestors, the eldest first. Its own comes first, then those
-/// of the messages that it answers.
+/// Returns the thread keys of a message, given its ancestors, oldest first. The message's own key
+/// comes first, then the keys of the messages that it replies to.
 pub(crate) fn derive_thread_keys(envelope: &Envelope, references: &[Box<[u8]>]) -> Vec<u64> {
     let first_id = |field: Option<&[u8]>| parse_message_ids(field.unwrap_or_default()).next();
     let own = first_id(envelope.message_id.as_deref());

@@ -1,28 +1,30 @@
-//! Begin of a client's transmission, by which a late delivery is told from a new message.
+//! Start time of a client's transmission, which distinguishes a delayed duplicate from a new
+//! message.
 
 use std::time::Duration;
 
-use mailrook_types::Timestamp;
+use mailrook_types::{Timestamp, millis};
 use tokio::time::Instant;
 
-/// Moment at which a client began to transmit a message, at the latest when it was asked for the
-/// text.
+/// Moment at which a client started to transmit a message, no later than the server's prompt for
+/// the message data.
 ///
-/// Clocks of nodes may differ, so the moment is not sent as a time of day: a front end that has to
-/// tell it reads the log's time, and subtracts the time that has passed on its own clock.
+/// Node clocks may differ, so the moment is not sent as wall-clock time: a front end reads the Raft
+/// log's time, and subtracts the time that has elapsed on its own clock.
 #[derive(Clone, Copy, Debug)]
 pub struct TransmissionBegin {
     at: Instant,
     clock: Timestamp,
 }
 
-/// Difference between the clocks of a machine from which on it has stood still. Its steady clock has
-/// then lost that time, and the other one was set since.
+/// Minimum divergence between the monotonic clock and the wall clock that indicates that the
+/// machine was suspended. The monotonic clock does not count suspended time, whereas the wall clock
+/// is corrected.
 const STOOD_STILL_MIN: Duration = Duration::from_secs(1);
 
-/// Transmissions that are younger began at the current time. A new leader of a shard may be behind the
-/// one before, so that too early a time would result, and a message be lost. A late transmission is
-/// never as young: its client has waited for an answer, and sent the message again.
+/// Transmissions younger than this are treated as starting now. A shard's new leader may have a
+/// clock behind the previous leader's, which would yield too early a start time and lose a message.
+/// A delayed duplicate is never this young: its client has waited for a reply and retransmitted.
 const YOUNG_MAX: Duration = Duration::from_millis(200);
 
 impl TransmissionBegin {
@@ -34,7 +36,7 @@ impl TransmissionBegin {
         }
     }
 
-    /// Time that has passed since.
+    /// Time elapsed since the start.
     pub fn elapsed(self) -> Duration {
         let steady = self.at.elapsed();
         let by_clock = Timestamp::now().saturating_since(self.clock);
@@ -44,13 +46,14 @@ impl TransmissionBegin {
         }
     }
 
-    /// Log time of a begin after which `elapsed` had passed when the log's time was asked for. It is
-    /// later than the true one by at most the time until the answer, and never earlier.
+    /// Converts a transmission's start to log time. `elapsed` is the transmission's age when the
+    /// log time `now` was requested. The result is never earlier than the true start, and is later
+    /// by at most the latency of that request.
     pub fn log_time(elapsed: Duration, now: Timestamp) -> Timestamp {
         if elapsed < YOUNG_MAX {
             return now;
         }
-        let elapsed_ms = i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX);
+        let elapsed_ms = millis(elapsed);
         Timestamp(now.0.saturating_sub(elapsed_ms))
     }
 }

@@ -1,9 +1,9 @@
-//! Files that users have uploaded, and that are no mail yet (RFC 8620 §6.1).
+//! Files that users have uploaded and that are not yet part of a message (RFC 8620 §6.1).
 //!
-//! A file lies in chunks in a cluster-wide table, as queued mail does, so that every node can read it once the upload
-//! is answered. Each account has a list of its files. A file stands in it with its whole size before its first byte
-//! is stored, so that broken uploads count, too. A new file takes the place of the oldest ones when there is no more
-//! room.
+//! A file is stored in chunks in a cluster-wide table, so every node can read it once the upload is
+//! acknowledged. Each account has a list of its files. A file is listed with its full size before
+//! its first byte is stored, so that interrupted uploads count too. When space runs out, a new file
+//! evicts the oldest ones.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,35 +17,36 @@ use thiserror::Error;
 
 use crate::{SharedTables, StoreError, table_ids::UPLOADED_FILES};
 
-/// Time for which a file is kept. RFC 8620 §6 asks for 24 hours at least; the last hour is for mail that is being made
-/// of it.
+/// Retention time of a file. RFC 8620 §6 asks for at least 24 hours; the extra hour covers a
+/// message that is being composed from the file.
 const RETENTION: Duration = Duration::from_secs(25 * 3600);
 
-/// 1,000 files of one account: more than anybody attaches, and 40 KB in the list, which each upload rewrites.
+/// Maximum number of files per account: more than anyone attaches. The list then takes 40 KB, and
+/// each upload rewrites it.
 const FILES_MAX: usize = 1_000;
 
-/// Chunks that are written or read at a time: 1 MiB for each client.
+/// Number of chunks written or read concurrently: 1 MiB per client.
 const CHUNKS_UNDER_WAY: usize = 4;
 
-/// Concurrent uploads of an account are done with its list after a few attempts.
+/// Maximum attempts to update an account's file list during concurrent uploads.
 const TRIES_MAX: usize = 20;
 
 /// Uploaded files of all accounts.
 #[derive(Clone)]
 pub struct UploadedFiles {
     tables: Arc<dyn SharedTables>,
-    /// Bytes of one file.
+    /// Maximum size of one file.
     file_bytes_max: u64,
-    /// Bytes of all files of an account.
+    /// Maximum total size of an account's files.
     account_bytes_max: u64,
 }
 
 /// Uploaded file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UploadedFile {
-    /// Account that it belongs to. Others cannot find it.
+    /// Owner of the file. Other accounts cannot access it.
     pub account: AccountId,
-    /// Its id, drawn at random.
+    /// Random ID of the file.
     pub id: UploadId,
     /// Size in bytes.
     pub size: u64,
@@ -55,17 +56,17 @@ pub struct UploadedFile {
 #[derive(Debug, Error)]
 pub enum UploadError {
     /// The file is too large.
-    #[error("a file may have at most {0} bytes")]
+    #[error("the file exceeds the limit of {0} bytes")]
     TooLarge(u64),
     /// The client stopped sending.
     #[error("the upload ended early: {0}")]
     Interrupted(String),
-    /// The store did not take it.
+    /// The store failed to write the file.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// Versions of an account's list.
+/// Versioned storage format of an account's list of uploaded files.
 #[derive(Serialize, Deserialize)]
 enum StoredFileList {
     /// Oldest files first.
@@ -75,14 +76,15 @@ enum StoredFileList {
 #[derive(Clone, Serialize, Deserialize)]
 struct ListedFile {
     id: UploadId,
-    /// Its size, or the largest that it may have while it is uploaded.
+    /// Size of the file, or its maximum size while the upload is in progress.
     size: u64,
     since: Timestamp,
     is_complete: bool,
 }
 
 impl UploadedFiles {
-    /// Keeps files in these tables. An account may have four files of the largest size at a time.
+    /// Creates a file store over `tables`. Each account has room for four files of the maximum
+    /// size.
     pub fn new(tables: Arc<dyn SharedTables>, file_bytes_max: u64) -> UploadedFiles {
         UploadedFiles {
             tables,
@@ -91,10 +93,10 @@ impl UploadedFiles {
         }
     }
 
-    /// Stores a file as it arrives. `size` is what the client says of it.
+    /// Stores a file as it arrives. `size` is the size that the client declared.
     ///
     /// # Errors
-    /// See [`UploadError`]. Nothing can be read of a file that was not stored whole.
+    /// See [`UploadError`]. A partially stored file cannot be read.
     pub async fn store<E: ToString>(
         &self,
         account: AccountId,
@@ -106,8 +108,9 @@ impl UploadedFiles {
             return Err(UploadError::TooLarge(self.file_bytes_max));
         }
         let mut id = [0; 16];
-        getrandom::fill(&mut id)
-            .map_err(|error| StoreError::Internal(format!("no random number: {error}")))?;
+        getrandom::fill(&mut id).map_err(|error| {
+            StoreError::Internal(format!("cannot generate a random number: {error}"))
+        })?;
         let id = UploadId(u128::from_le_bytes(id));
         let since = Timestamp::now();
         let file = |size, is_complete| ListedFile {
@@ -133,7 +136,7 @@ impl UploadedFiles {
         let mut size = 0;
         while let Some(stored) = chunks.try_next().await? {
             size += stored;
-            // A chunk or a few more may be on their way: they expire.
+            // A few chunks may still be in flight; they will expire.
             if size > size_max {
                 return Err(UploadError::TooLarge(size_max));
             }
@@ -142,7 +145,8 @@ impl UploadedFiles {
         Ok(UploadedFile { account, id, size })
     }
 
-    /// Finds a file of an account; `None` if it has none of this id, or if it has expired.
+    /// Finds a file of an account. Returns `None` if there is no file with this ID or it has
+    /// expired.
     ///
     /// # Errors
     /// The tables cannot be reached.
@@ -160,7 +164,7 @@ impl UploadedFiles {
         }))
     }
 
-    /// The bytes of a file in chunks of at most 256 KiB, a few of which are read ahead.
+    /// Streams a file in chunks of at most 256 KiB, reading a few chunks ahead.
     pub fn read(&self, file: UploadedFile) -> BoxStream<'static, Result<Bytes, StoreError>> {
         let chunks = file.size.div_ceil(BodyChunk::RAW_LEN as u64);
         let tables = Arc::clone(&self.tables);
@@ -178,7 +182,7 @@ impl UploadedFiles {
             .boxed()
     }
 
-    /// Reads the list of an account, without expired files, and as it is stored.
+    /// Reads an account's file list. Returns the raw stored value and the unexpired files.
     async fn read_list(
         &self,
         account: AccountId,
@@ -187,7 +191,7 @@ impl UploadedFiles {
         decode_list(stored)
     }
 
-    /// Adds a file to the list of its account, or replaces what the list says of it. Removes the oldest files if there
+    /// Adds a file to its account's list, or replaces its entry. Evicts the oldest files if there
     /// is no room.
     async fn list_file(&self, account: AccountId, file: ListedFile) -> Result<(), UploadError> {
         let (mut stored, mut files) = self.read_list(account).await?;
@@ -195,7 +199,8 @@ impl UploadedFiles {
             match files.iter_mut().find(|known| known.id == file.id) {
                 Some(known) => *known = file.clone(),
                 None if file.is_complete => {
-                    let text = "newer uploads of this account took the room; try again later";
+                    let text =
+                        "newer uploads have used up this account's upload space; try again later";
                     return Err(StoreError::Unavailable(text.to_owned()).into());
                 }
                 None => files.push(file.clone()),
@@ -212,11 +217,11 @@ impl UploadedFiles {
                 _ => return Ok(self.delete_chunks(account, &removed).await?),
             }
         }
-        let text = "other uploads of this account are beginning; try again";
+        let text = "conflict with concurrent uploads to this account; try again";
         Err(StoreError::Unavailable(text.to_owned()).into())
     }
 
-    /// Removes files from the front of the list until the rest has room. The last one always stays.
+    /// Removes files from the front of the list until the rest fit. The last file is always kept.
     fn remove_oldest(&self, files: &mut Vec<ListedFile>) -> Vec<ListedFile> {
         let mut bytes: u64 = files.iter().map(|file| file.size).sum();
         let mut count = 0;
@@ -273,7 +278,7 @@ fn chunk_key(account: AccountId, id: UploadId, number: u64) -> Vec<u8> {
     [&[2], &account[..], &id, &number.to_be_bytes()].concat()
 }
 
-/// Joins and splits pieces, so that each but the last has the length of a chunk.
+/// Regroups a byte stream into chunks of full length, except for the last.
 fn into_chunks<E: ToString>(
     pieces: impl Stream<Item = Result<Bytes, E>> + Send,
 ) -> impl Stream<Item = Result<Bytes, UploadError>> + Send {

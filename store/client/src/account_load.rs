@@ -1,7 +1,7 @@
 //! Load that each account causes, counted on the node whose sessions and deliveries cause it.
 //!
-//! A count belongs to the account, whichever shard and leader serve it; an account's total load is the sum over all
-//! nodes. Counts are in memory only, and end with the process.
+//! Load is counted per account, whichever shard and leader serve it; an account's total load is the
+//! sum over all nodes. The counts are kept only in memory, and are lost when the process exits.
 
 use std::{collections::HashMap, f64::consts::LN_2, time::Duration};
 
@@ -12,11 +12,12 @@ use tokio::time::Instant;
 
 use crate::StoreClient;
 
-/// Half-life of a request's weight. With a shorter one, planned moves would follow every burst; with a longer one,
-/// yesterday's load.
+/// Half-life of a request's weight in an account's load. With a shorter half-life, planned account
+/// moves would react to every burst; with a longer one, to yesterday's load.
 pub const LOAD_HALF_LIFE: Duration = Duration::from_secs(600);
 
-/// Transferred bytes that count as another request: below this, the fixed cost of a request dominates.
+/// Number of transferred bytes that counts as one additional request. Below this size, the fixed
+/// cost of a request dominates.
 const REQUEST_BYTES: usize = 64 << 10;
 
 /// Bytes counted for each record that is scanned. `examples/reads.rs` measures 17 µs for a read of one message, and 1.1
@@ -26,7 +27,7 @@ const RECORD_BYTES: usize = REQUEST_BYTES / 16;
 /// Maximum number of counted accounts, which take 2 MB. The least active are evicted first.
 const ACCOUNTS_MAX: usize = 32_768;
 
-/// Fraction of the accounts, as a divisor, that is evicted at once, so that the search is rare.
+/// One in this many tracked accounts is evicted at a time, so that eviction scans are rare.
 const FORGOTTEN_PARTS: usize = 4;
 
 /// Recent load of one account.
@@ -59,12 +60,12 @@ impl DecayingCount {
 }
 
 impl AccountLoadTracker {
-    /// Counts an answered request with the bytes of question and answer.
+    /// Counts a completed request, with the bytes of request and response.
     pub(crate) fn record_request(&self, account: AccountId, shard: ShardId, bytes: usize) {
         self.count(account, shard, 1.0 + bytes as f64 / REQUEST_BYTES as f64);
     }
 
-    /// Counts bytes that were sent ahead of their request.
+    /// Counts bytes that were uploaded before the request that uses them.
     pub(crate) fn record_bytes(&self, account: AccountId, shard: ShardId, bytes: usize) {
         self.count(account, shard, bytes as f64 / REQUEST_BYTES as f64);
     }
@@ -114,7 +115,8 @@ fn forget_least(counts: &mut HashMap<AccountId, DecayingCount>, now: Instant) {
     });
 }
 
-/// Bytes to count for an answer, including those of the records scanned for it.
+/// Returns the bytes to charge for a response, including those charged for the records that were
+/// scanned to build it.
 pub(crate) fn answer_bytes(answer: &ShardAnswer) -> usize {
     match answer {
         ShardAnswer::Chunks(chunks) => chunks.iter().map(|chunk| chunk.bytes.len()).sum(),

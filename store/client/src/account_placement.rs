@@ -1,4 +1,4 @@
-//! Cached placement of accounts on shards, and changes of whole accounts on their shard.
+//! Cache of the account-to-shard mapping, and account-level changes on a shard.
 
 use std::collections::HashMap;
 
@@ -19,19 +19,20 @@ use crate::{StoreClient, client::unexpected_reply};
 #[derive(Default)]
 pub(crate) struct AccountPlacementCache {
     shards: RwLock<HashMap<AccountId, CachedPlacement>>,
-    /// Notified after an account was removed from the directory but not yet from its shard.
+    /// Notified when an account has been removed from the directory but not yet from its shard.
     pub(crate) removal_incomplete: Notify,
 }
 
-/// Maximum number of entries, which take about 30 MB; then the cache is cleared.
+/// Maximum number of cache entries (about 30 MB). The cache is cleared when it is full.
 const CACHED_MAX: usize = 1 << 20;
 
 #[derive(Clone, Copy)]
 struct CachedPlacement {
     shard: ShardId,
-    /// True once the shard said that the account is elsewhere.
+    /// True once the shard has reported that it no longer has the account.
     is_stale: bool,
-    /// Shard before a move that this process has seen. A message removed during the move may have its body only there.
+    /// The account's previous shard, if this process has seen it move. The body of a message that
+    /// was removed during the move may exist only on that shard.
     previous_shard: Option<ShardId>,
 }
 
@@ -72,7 +73,7 @@ impl AccountPlacementCache {
         self.shards.write().remove(&account);
     }
 
-    /// Marks an entry as outdated, as its shard says that the account is elsewhere.
+    /// Marks an entry as stale, because its shard reports that it no longer has the account.
     pub(crate) fn mark_stale(&self, account: AccountId) {
         if let Some(entry) = self.shards.write().get_mut(&account) {
             entry.is_stale = true;
@@ -81,7 +82,7 @@ impl AccountPlacementCache {
 }
 
 impl StoreClient {
-    /// Caches an account's shard, and moves its watch there.
+    /// Caches an account's shard, and moves the account's change subscription to that shard.
     pub(crate) fn cache_shard(&self, account: AccountId, shard: ShardId) {
         if self.inner.placement.put(account, shard) {
             self.move_watch(account, shard);
@@ -120,9 +121,10 @@ impl StoreClient {
         }
     }
 
-    /// Creates the account on its shard, unless it exists. Adding an account has two steps, in the directory and on the
-    /// shard; after a crash between them, the account's first use completes it. Returns false if the account was
-    /// removed since `record` was read, which the shard knows.
+    /// Creates the account on its shard, unless it exists. Adding an account takes two steps, in
+    /// the directory and on the shard; after a crash between them, the account's first use
+    /// completes it. Returns false if the shard reports that the account was removed after `record`
+    /// was read.
     pub(crate) async fn create_on_shard(&self, record: &AccountRecord) -> Result<bool, StoreError> {
         let change = AccountAdminOperation::Create {
             mailboxes: default_mailboxes(),
@@ -138,8 +140,9 @@ impl StoreClient {
         }
     }
 
-    /// Sets the quota of the account's record on its shard, and creates a missing account. Among concurrent changes the
-    /// last one finds a newer record, and sets the quota again.
+    /// Applies the quota from the account's directory record to its shard, and creates the account
+    /// there if it is missing. With concurrent changes, the last writer finds a newer record and
+    /// sets the quota again.
     pub(crate) async fn set_quota_on_shard(
         &self,
         record: &AccountRecord,
@@ -188,7 +191,7 @@ impl StoreClient {
         }
     }
 
-    /// Carries out an administrative change of an account on its shard.
+    /// Applies an account-level administrative change on the account's shard.
     async fn change_whole(
         &self,
         account: AccountId,
@@ -215,8 +218,8 @@ impl StoreClient {
         }
     }
 
-    /// Looks the account up again after its shard did not know it, and creates it if only that step was missing.
-    /// Returns true if the request is worth repeating.
+    /// Looks up an account again after its shard did not find it, and creates it there if only that
+    /// step was missing. Returns true if the request should be retried.
     pub(crate) async fn recover_account(&self, account: AccountId) -> Result<bool, StoreError> {
         self.inner.placement.forget(account);
         let Some(record) = self.account_record(account).await? else {
@@ -225,13 +228,13 @@ impl StoreClient {
         self.create_missing_account(&record).await
     }
 
-    /// Creates an account that is missing on its shard, unless its mail would be lost by that. Returns true if the
-    /// account exists now.
+    /// Creates an account that is missing on its shard, unless that would hide lost mail. Returns
+    /// true if the account now exists.
     async fn create_missing_account(&self, record: &AccountRecord) -> Result<bool, StoreError> {
-        // An account that has moved existed before, so its shard has lost it: an empty one in its place would hide the
-        // loss of its mail.
+        // An account that has moved existed before, so its shard has lost it. Creating an empty
+        // account would hide the loss of its mail.
         if self.has_moved(record.id).await? {
-            let text = "the account has moved, and the shard that it moved to does not have it";
+            let text = "the account has moved, but is missing from its new shard";
             tracing::error!(account = record.id.0, shard = %record.shard, "{text}");
             return Err(StoreError::Unavailable(text.to_owned()));
         }
@@ -256,7 +259,7 @@ impl StoreClient {
     }
 }
 
-/// One attempt, and another one after a missing account was created.
+/// Attempts to set a quota: one, and a retry after creating a missing account.
 const QUOTA_TRIES: usize = 2;
 
 fn quota_of(record: &AccountRecord) -> QuotaLimit {

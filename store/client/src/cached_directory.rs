@@ -1,14 +1,16 @@
-//! Directory for front ends, which reads under this node's [lease](crate::directory_leases): from the local replica, or
-//! else from a cache that the meta group's followers fill. Without a lease it asks the leader.
+//! Directory for front ends, which reads under this node's [lease](crate::directory_leases): from
+//! the local replica, or else from a cache filled from the meta group's followers. Without a lease
+//! it queries the leader.
 //!
-//! Invariant: the revision of a node's answers never goes back. The watcher of revocations relies on that when it reads
-//! an account after the log.
+//! Invariant: the revision of a node's responses never decreases. The revocation watcher relies on
+//! this when it reads an account after reading the revocation log.
 
 use std::{collections::HashMap, time::Duration};
 
 use futures::FutureExt;
 use mailrook_meta::{
     LEVEL_READ_LEASES, MetaAnswer, MetaCommand, MetaQuery, MetaReply, RecipientResolution,
+    SETTING_SHARED_SCRIPTS_VERSION,
 };
 use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture};
 use mailrook_types::{NodeId, ShardId};
@@ -20,41 +22,42 @@ use crate::{
     directory_leases::{LeaseAnswer, LeaseGrant, LeaseRequest},
 };
 
-/// Share of a lease that its holder uses, as clocks may run at different rates.
+/// Percentage of a lease's duration that its holder uses, to allow for clock drift.
 const LEASE_USED_PERCENT: u64 = 90;
 
-/// Maximum wait for a follower; then the leader is asked.
+/// Timeout for a read from a follower, after which the leader is queried.
 const FOLLOWER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Maximum size of the cache, enough for some 50,000 answers; then it is cleared.
+/// Maximum size of the cache, enough for about 50,000 responses. The cache is cleared when it is
+/// full.
 const CACHE_BYTES_MAX: usize = 32 << 20;
 
-/// Estimated memory of an entry beyond its encoded query and answer.
+/// Estimated memory overhead of a cache entry, excluding its encoded query and response.
 const ENTRY_OVERHEAD_BYTES: usize = 512;
 
-/// Directory whose reads of domains, accounts and settings mostly stay on this node.
+/// Directory that serves most reads of domains, accounts and settings locally.
 ///
-/// They reflect every command that has returned, on any node. Only an account's shard and the trusted CAs may be two
-/// seconds old.
+/// Reads reflect every command that has returned on any node. Only an account's shard and the
+/// trusted CAs may be up to two seconds stale.
 #[derive(Clone)]
 pub struct CachedDirectory(StoreClient);
 
-/// Lease of this node, and the answers that are cached under it.
+/// This node's directory read lease, and the responses cached under it.
 #[derive(Default)]
 pub(crate) struct HeldLease {
     expiry: Option<Instant>,
-    /// Latest revision that this node has heard of.
+    /// Latest revision known to this node.
     revision: u64,
     replicas: Vec<NodeId>,
     /// Counter that distributes reads over `replicas`.
     turn: usize,
-    /// Answers at `revision`, by their encoded query.
+    /// Cached responses at `revision`, keyed by encoded query.
     answers: HashMap<Vec<u8>, MetaAnswer>,
     answer_bytes: usize,
 }
 
 impl HeldLease {
-    /// Rules out all revisions before this one.
+    /// Invalidates all revisions before `revision`.
     pub(crate) fn advance(&mut self, revision: u64) {
         if revision > self.revision {
             self.revision = revision;
@@ -63,7 +66,8 @@ impl HeldLease {
     }
 
     fn renew(&mut self, requested: Instant, grant: LeaseGrant) {
-        // A late grant, or a meta group that was recovered to an earlier revision: its changes would clear nothing.
+        // The grant is late, or the meta group was recovered to an earlier revision, so that its
+        // changes would not invalidate the cache.
         if grant.revision < self.revision {
             self.clear_answers();
         }
@@ -74,7 +78,7 @@ impl HeldLease {
         self.replicas = grant.replicas;
     }
 
-    /// Earliest revision that a read may show; `None` without a valid lease.
+    /// Returns the oldest directory revision that a read may return; `None` without a valid lease.
     fn revision_min(&self) -> Option<u64> {
         (self.expiry? > Instant::now()).then_some(self.revision)
     }
@@ -105,12 +109,14 @@ impl HeldLease {
 }
 
 impl StoreClient {
-    /// Directory for recipients and logins. It needs [`AccountDirectory::ping`] once a second to be of use.
+    /// Returns the directory for recipient and login lookups. Its cache is effective only if
+    /// [`AccountDirectory::ping`] is called once a second.
     pub fn cached_directory(&self) -> CachedDirectory {
         CachedDirectory(self.clone())
     }
 
-    /// Renews this node's lease; below its feature level, reads the level.
+    /// Renews this node's lease. If the cluster's feature level is too low for leases, reads the
+    /// level instead.
     pub(crate) async fn renew_lease(&self) -> Result<(), StoreError> {
         if !self.is_at_level(LEVEL_READ_LEASES).await? {
             return Ok(());
@@ -133,7 +139,8 @@ impl CachedDirectory {
             Some(answer) => answer,
             None => self.read_at_leader(query).await?,
         };
-        // Mail for these accounts follows. A shard that is known already may be newer than the answer.
+        // Deliveries to these accounts will follow. An already cached shard may be newer than this
+        // response.
         if let MetaAnswer::Resolution(RecipientResolution::Local { accounts, .. }) = &answer {
             for target in accounts {
                 if self.0.last_known_shard(target.account).is_none() {
@@ -144,7 +151,7 @@ impl CachedDirectory {
         Ok(answer)
     }
 
-    /// Returns `None` without a lease, and if the replica that was asked is behind or fails.
+    /// Returns `None` if there is no lease, or if the queried replica is behind or fails.
     async fn read_under_lease(&self, query: &MetaQuery) -> Option<MetaAnswer> {
         let leases = &self.0.inner.leases;
         let revision_min = leases.held.lock().revision_min()?;
@@ -156,9 +163,20 @@ impl CachedDirectory {
             _ => None,
         };
         if let Some(replica) = self.0.inner.groups.local_replica(ShardId::META) {
+            // Every delivery reads this setting, so it is cached even next to a replica.
+            let is_hot =
+                matches!(query, MetaQuery::Setting(name) if name == SETTING_SHARED_SCRIPTS_VERSION);
+            let key = is_hot.then(|| query.encode());
+            let cached = |key: &Vec<u8>| leases.held.lock().answers.get(key).cloned();
+            if let Some(answer) = key.as_ref().and_then(cached) {
+                return Some(answer);
+            }
             let read = self.0.serve_lease_request(Some(replica), &request).await;
             let (revision, answer) = current(read.ok()?.ok()?)?;
-            leases.held.lock().advance(revision);
+            match key {
+                Some(key) => leases.held.lock().cache(key, revision, &answer),
+                None => leases.held.lock().advance(revision),
+            }
             return Some(answer);
         }
         let key = query.encode();
@@ -203,7 +221,10 @@ impl AccountDirectory for CachedDirectory {
                 | MetaQuery::Setting(_)
                 | MetaQuery::SecondFactor(_)
                 | MetaQuery::Revocations { .. }
+                | MetaQuery::NeedsPlaintextPasswords
                 | MetaQuery::ClusterTrust
+                | MetaQuery::Backend(_)
+                | MetaQuery::Backends { .. }
         );
         match is_leased && self.0.has_reached(LEVEL_READ_LEASES) {
             true => self.read(query).boxed(),
@@ -213,6 +234,16 @@ impl AccountDirectory for CachedDirectory {
 
     fn ping(&self) -> StoreFuture<'_, ()> {
         self.0.ping()
+    }
+
+    fn homes_revision(&self) -> Option<u64> {
+        let held = self.0.inner.leases.held.lock();
+        match held.expiry {
+            Some(_) => held.revision_min(),
+            // A standalone server takes no lease, and sees every change. A cluster whose feature
+            // level is too low for leases has no back ends.
+            None => Some(held.revision),
+        }
     }
 }
 

@@ -1,11 +1,13 @@
 //! Stream of a shard's changes, from the node that leads it to a front end without a replica.
 //!
-//! The front end names the accounts that its sessions watch, and hears of these alone. So its cost, and the leader's,
-//! follow the sessions and not the number of front ends. The front end also asks from time to time whether the other
-//! node still leads: silence alone may mean that it was cut off.
+//! The front end subscribes to the accounts that its sessions watch, and is notified of those only.
+//! The cost on both sides therefore scales with the sessions, not with the number of front ends.
+//! The front end also checks periodically that the other node is still the leader, because silence
+//! may mean a network partition.
 //!
-//! Older front ends open the stream with an empty request. They get all changes, and a sign of life every
-//! [`HEARTBEAT`]. Older leaders do not look at the request, and send the same.
+//! Front ends of older versions open the stream with an empty request. They receive all changes,
+//! and a heartbeat every [`HEARTBEAT`]. Leaders of older versions ignore the request and send the
+//! same.
 
 use std::{collections::HashSet, time::Duration};
 
@@ -15,49 +17,52 @@ use mailrook_kv::{decode, encode};
 use mailrook_transport::NodeChannel;
 use serde::{Deserialize, Serialize};
 
-/// Interval between items on a stream of all changes, if nothing changes.
+/// Heartbeat interval of an unfiltered change stream while nothing changes.
 pub(crate) const HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// Maximum number of keys in one item; more changes are reported as [`ChangeEvent::Everything`].
+/// Maximum number of changed keys in one stream event. More changes are reported as
+/// [`ChangeEvent::Everything`].
 const KEYS_MAX: usize = 4096;
 
-/// Accounts in one request, which take some 300 KB.
+/// Maximum number of accounts in one request (about 300 KB).
 pub(crate) const ACCOUNTS_PER_REQUEST_MAX: usize = 65_536;
 
-/// Accounts that are watched one by one on a stream: 16 MB. With more, all changes are sent.
+/// Maximum number of individually watched accounts per stream (16 MB). Above this, all changes are
+/// sent.
 const WATCHED_ACCOUNTS_MAX: usize = 1 << 20;
 
 /// Body of the request that opens a stream. Variants are only ever appended.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum ChangeStreamRequest {
-    /// Changes of the accounts that the front end will name.
+    /// Requests the changes of only those accounts to which the front end subscribes.
     WatchedAccounts,
 }
 
-/// Item from the front end. Variants are only ever appended.
+/// Message that a front end sends on a change stream. Variants are only ever appended.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum FrontEndItem {
     /// Report the changes of these accounts as well.
     Watch(Vec<u64>),
-    /// Report the changes of these accounts no longer.
+    /// Stop reporting the changes of these accounts.
     Forget(Vec<u64>),
     /// Answer with [`ChangeEvent::Nothing`] if this node still leads the shard.
     ConfirmLeader,
 }
 
-/// Item to the front end. Variants are only ever appended.
+/// Event that a front end receives on a change stream. Variants are only ever appended.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ChangeEvent {
-    /// The node leads the shard.
+    /// No changes; confirms that the sending node is still the shard's leader.
     Nothing,
-    /// Accounts with their highest MODSEQ.
+    /// Changed accounts, each with its highest MODSEQ.
     Keys(Vec<(u64, u64)>),
     /// Any account may have changed.
     Everything,
     /// First item of a stream for [`ChangeStreamRequest::WatchedAccounts`]: any account may have changed, and from here
     /// on only watched ones are reported.
     NameAccounts,
-    /// These accounts are watched from here on, and may have changed before.
+    /// Acknowledges the subscription to these accounts, which may have changed before it took
+    /// effect.
     Watching(Vec<u64>),
 }
 
@@ -69,7 +74,7 @@ pub(crate) async fn serve_changes(
 ) {
     match decode(request) {
         Ok(ChangeStreamRequest::WatchedAccounts) => serve_watched_accounts(group, stream).await,
-        // From an older program, or one that will understand the older answers.
+        // The request is from an older version, or from one that understands the older responses.
         Err(_) => serve_all_changes(group, stream).await,
     }
 }
@@ -85,7 +90,7 @@ async fn serve_all_changes(group: &dyn ConsensusGroup, stream: NodeChannel) {
         }
         let next = tokio::select! {
             next = next_change_event(group, &mut watch) => next,
-            // Without a quorum there may be nothing to send for long.
+            // Without a quorum there may be nothing to send for a long time.
             () = stream.outgoing.closed() => return,
         };
         match next {
@@ -107,7 +112,7 @@ async fn next_change_event(
             }
             Ok(Some(_)) => return Some(ChangeEvent::Everything),
             Ok(None) => return None,
-            // Only a leader with a quorum may say that nothing has changed.
+            // Only a leader with a quorum may report that nothing has changed.
             Err(_) => match group.read_barrier().await {
                 Ok(()) => return Some(ChangeEvent::Nothing),
                 Err(GroupError::Timeout) => {}
@@ -121,7 +126,7 @@ async fn next_change_event(
 #[derive(Default)]
 struct WatchedAccounts {
     accounts: HashSet<u64>,
-    /// True once there were too many to be told apart.
+    /// True once there were too many accounts to track individually.
     includes_all: bool,
 }
 
@@ -142,7 +147,7 @@ impl WatchedAccounts {
         }
     }
 
-    /// Event for the watched ones of the changed accounts, if there are any.
+    /// Returns the event for the changed accounts that are watched, if any.
     fn event(&self, keys: &[(u64, u64)]) -> Option<ChangeEvent> {
         let is_watched = |account| self.includes_all || self.accounts.contains(account);
         let watched = keys.iter().filter(|(account, _)| is_watched(account));
@@ -155,7 +160,7 @@ impl WatchedAccounts {
     }
 }
 
-/// Sends the changes of the accounts that the front end names.
+/// Streams the changes of the accounts to which the front end has subscribed.
 async fn serve_watched_accounts(group: &dyn ConsensusGroup, mut stream: NodeChannel) {
     let mut watch = group.watch();
     let mut watched = WatchedAccounts::default();
@@ -183,11 +188,12 @@ async fn serve_watched_accounts(group: &dyn ConsensusGroup, mut stream: NodeChan
                     }
                     Some(Ok(FrontEndItem::ConfirmLeader)) => match group.read_barrier().await {
                         Ok(()) => item = Some(ChangeEvent::Nothing),
-                        // The front end gives up by itself.
+                        // The front end has its own timeout.
                         Err(GroupError::Timeout) => {}
                         Err(_) => return,
                     },
-                    // The stream was closed, or the front end is of a newer version than it says.
+                    // The stream was closed, or the front end sent an item of a newer version than
+                    // it announced.
                     None | Some(Err(_)) => return,
                 }
             }

@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -22,7 +22,7 @@ use crate::{
     confirmation_queue::ConfirmationQueue, directory_leases::DirectoryLeases,
     email_index::EmailIndexQueue, feature_level::FeatureLevelCache, group_client::GroupClient,
     group_routes::StoreClientDependencies, operation_sequences::OperationSequencePool,
-    slot_map::SlotMapCache, watches::AccountWatches,
+    slot_map::SlotMapCache, upload_window::UploadWindows, watches::AccountWatches,
 };
 
 /// Returns the state machine for each group: the directory's for the meta group, a shard's for all others.
@@ -36,8 +36,9 @@ pub fn state_machine_factory() -> StateMachineFactory {
 /// Settings of a client.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreClientOptions {
-    /// Maximum duration of a call; then it fails with [`StoreError::Unavailable`]. Peers wait for longer: SMTP clients
-    /// 10 minutes for the reply to DATA (RFC 5321 §4.5.3.2.6), mail clients about one minute.
+    /// Timeout of a store call, after which it fails with [`StoreError::Unavailable`]. Protocol
+    /// clients wait longer: SMTP clients 10 minutes for the reply to DATA (RFC 5321 §4.5.3.2.6),
+    /// mail clients about one minute.
     pub deadline: Duration,
 }
 
@@ -61,24 +62,22 @@ pub(crate) struct Inner {
     pub(crate) placement: AccountPlacementCache,
     pub(crate) watches: AccountWatches,
     pub(crate) confirmations: ConfirmationQueue,
-    /// Requested at the first use, so that a process can start while the meta group is unreachable.
+    /// Client ID. It is requested on first use, so that a process can start while the meta group is
+    /// unreachable.
     id: OnceCell<StoreClientId>,
     nonce: [u8; 16],
     next_sequence: AtomicU64,
     pub(crate) operation_sequences: OperationSequencePool,
     pub(crate) slot_map: SlotMapCache,
+    pub(crate) upload_windows: UploadWindows,
     pub(crate) loads: AccountLoadTracker,
-    /// Set once the cluster's feature level includes POP3 locks.
-    pub(crate) locks_maildrops: AtomicBool,
     pub(crate) level: FeatureLevelCache,
     pub(crate) email_index: EmailIndexQueue,
-    /// Feature level for the mail queue, as last read.
-    pub(crate) queue_level: AtomicU32,
 }
 
 impl StoreClient {
-    /// Client of the groups that `connectivity` leads to. `nonce` must be random and new for each process: it makes the
-    /// request for a client id repeatable.
+    /// Creates a client of the groups reachable through `connectivity`. `nonce` must be random and
+    /// new for each process: it makes the request for a client ID idempotent.
     pub fn new(
         connectivity: StoreClientDependencies,
         nonce: [u8; 16],
@@ -88,8 +87,9 @@ impl StoreClient {
         StoreClient::with_leases(connectivity, nonce, options, Arc::new(leases))
     }
 
-    /// Further client of the same node, with other options. Unlike a new one it knows the leases on the directory that
-    /// the node has granted, which its commands have to reach.
+    /// Creates another client on the same node, with different options. Unlike an independent
+    /// client, it shares the record of directory leases that the node has granted, because its
+    /// commands must notify the lease holders.
     pub fn sibling(
         &self,
         connectivity: StoreClientDependencies,
@@ -117,11 +117,10 @@ impl StoreClient {
                 next_sequence: AtomicU64::new(1),
                 operation_sequences: OperationSequencePool::default(),
                 slot_map: SlotMapCache::default(),
+                upload_windows: UploadWindows::default(),
                 loads: AccountLoadTracker::default(),
-                locks_maildrops: AtomicBool::new(false),
                 level: FeatureLevelCache::default(),
                 email_index: EmailIndexQueue::default(),
-                queue_level: AtomicU32::new(0),
             }),
         }
     }

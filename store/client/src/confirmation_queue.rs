@@ -1,12 +1,14 @@
-//! Queue of confirmations for the shards: senders have received the acknowledgement of their deliveries.
+//! Queue of confirmations for the shards. A confirmation states that a sender has received the
+//! acknowledgement of a delivery.
 //!
-//! A delivery confirms the previous ones of its connection, which are usually on other shards. A command for each
-//! confirmation would double the work of the log. So they wait here until any delivery to their shard takes them along,
-//! and are sent on their own only if there is none.
+//! A delivery confirms the previous deliveries on its connection, which are usually on other
+//! shards. One command per confirmation would double the Raft log's load. Confirmations therefore
+//! wait here to be piggybacked on any delivery to their shard, and are sent separately only if
+//! there is none.
 //!
-//! Until the shard has answered, a delivery with the same key and account takes the confirmation along again. So the
-//! same bytes, sent again on purpose through this process, never arrive before the confirmation. For other processes, a
-//! session flushes its confirmations before it ends.
+//! Until the shard has replied, a delivery with the same key and account carries the confirmation
+//! again. A message that is deliberately resent through this process therefore never overtakes its
+//! confirmation. To cover other processes, a session flushes its confirmations before it ends.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,16 +21,18 @@ use mailrook_types::{AccountId, ShardId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Time for which confirmations wait for a delivery. Under load one comes within a few milliseconds.
+/// Time for which confirmations wait to be piggybacked on a delivery. Under load, a delivery
+/// arrives within a few milliseconds.
 pub(crate) const BATCH_DELAY: Duration = Duration::from_millis(20);
 
-/// Confirmations sent with a delivery, which take 4 KiB beside the message.
+/// Maximum number of confirmations piggybacked on one delivery (4 KiB).
 const CONFIRMATIONS_PER_DELIVERY: usize = 64;
 
-/// Confirmations in a command of their own, far below the maximum size of a log entry.
+/// Maximum number of confirmations in a separate command, far below the size limit of a log entry.
 const CONFIRMATIONS_PER_COMMAND: usize = 1024;
 
-/// Confirmations that wait for an unreachable shard, which take a megabyte. Beyond that the sessions wait.
+/// Maximum number of confirmations queued for an unreachable shard (one megabyte). Beyond that,
+/// sessions wait.
 const WAITING_MAX: usize = 10_000;
 
 /// Confirmations that have not reached their shards yet.
@@ -43,9 +47,9 @@ pub(crate) struct ConfirmationQueue {
 #[derive(Default)]
 struct PendingConfirmations {
     waiting: Vec<DeliveryAckConfirmation>,
-    /// Confirmations under way, by the number of their batch.
+    /// Confirmations in flight, by batch number.
     under_way: BTreeMap<u64, Vec<DeliveryAckConfirmation>>,
-    /// True while a task sends what no delivery takes along.
+    /// True while a task sends the confirmations that are not piggybacked on a delivery.
     has_task: bool,
 }
 
@@ -66,7 +70,7 @@ pub(crate) struct ConfirmationBatch<'a> {
     queue: &'a ConfirmationQueue,
     shard: ShardId,
     number: u64,
-    /// Confirmations for the command.
+    /// Delivery confirmations that the command includes.
     pub(crate) carried: Vec<DeliveryAckConfirmation>,
 }
 
@@ -105,7 +109,7 @@ impl ConfirmationQueue {
         }
     }
 
-    /// Shards for which some of `confirmations` are queued or under way.
+    /// Shards for which some of `confirmations` are queued or in flight.
     pub(crate) fn shards_holding(&self, confirmations: &[DeliveryAckConfirmation]) -> Vec<ShardId> {
         let shards = self.shards.lock();
         let holds =
@@ -124,7 +128,8 @@ impl ConfirmationQueue {
         !pending.waiting.is_empty() && !std::mem::replace(&mut pending.has_task, true)
     }
 
-    /// Takes queued confirmations for a delivery to `shard`, and copies of those under way that concern it.
+    /// Takes queued confirmations to piggyback on a delivery to `shard`, plus copies of the
+    /// in-flight ones that affect this delivery.
     pub(crate) fn take_for_delivery(
         &self,
         shard: ShardId,
@@ -136,7 +141,8 @@ impl ConfirmationQueue {
         self.take(shard, CONFIRMATIONS_PER_DELIVERY, concerns)
     }
 
-    /// Takes queued confirmations for a command of their own; empty if there are none.
+    /// Takes queued confirmations to send in a separate command. The batch is empty if none are
+    /// queued.
     pub(crate) fn take_for_command(&self, shard: ShardId) -> ConfirmationBatch<'_> {
         self.take(shard, CONFIRMATIONS_PER_COMMAND, |_| false)
     }
@@ -151,13 +157,14 @@ impl ConfirmationQueue {
         let mut shards = self.shards.lock();
         let mut taken = Vec::new();
         if let Some(pending) = shards.get_mut(&shard) {
-            // The delivery must not overtake those that concern it.
+            // The delivery must not overtake the confirmations that affect it.
             pending.waiting.sort_by_key(|c| !concerns(c));
             let must = pending.waiting.partition_point(&concerns);
             let take = pending.waiting.len().min(max.max(must));
             taken.extend(pending.waiting.drain(..take));
         }
-        // Copies of those that concern it and are unanswered, also on the way to the account's previous shard.
+        // Also copy the in-flight confirmations that affect the delivery, including those sent to
+        // the account's previous shard.
         let again = shards
             .values()
             .flat_map(PendingConfirmations::all)
@@ -184,8 +191,8 @@ impl ConfirmationQueue {
         }
     }
 
-    /// Returns true while confirmations are queued or under way, as the latter may return. After false the shard has no
-    /// task.
+    /// Returns true while confirmations are queued or in flight, since in-flight ones may be
+    /// requeued. After it returns false, the shard has no task.
     pub(crate) fn keep_task(&self, shard: ShardId) -> bool {
         let mut shards = self.shards.lock();
         let Some(pending) = shards.get_mut(&shard) else {
@@ -195,7 +202,7 @@ impl ConfirmationQueue {
         pending.has_task
     }
 
-    /// Returns once none of `confirmations` is queued for the shard or under way to it.
+    /// Waits until none of `confirmations` is queued for the shard or in flight to it.
     pub(crate) async fn wait_until_stored(
         &self,
         shard: ShardId,
@@ -217,7 +224,7 @@ impl ConfirmationQueue {
         }
     }
 
-    /// Returns those of `confirmations` that no shard has acknowledged yet.
+    /// Returns the subset of `confirmations` that no shard has acknowledged yet.
     pub(crate) fn not_yet_stored(
         &self,
         confirmations: &[DeliveryAckConfirmation],
@@ -230,7 +237,7 @@ impl ConfirmationQueue {
 }
 
 impl ConfirmationBatch<'_> {
-    /// Completes the batch, and queues those again that the shard returned.
+    /// Completes the batch, and requeues the confirmations that the shard returned.
     pub(crate) fn complete_except(self, back: &[DeliveryAckConfirmation]) {
         if let Some(pending) = self.queue.shards.lock().get_mut(&self.shard)
             && let Some(taken) = pending.under_way.remove(&self.number)

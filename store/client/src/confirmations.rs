@@ -67,11 +67,11 @@ impl StoreClient {
             while !left.is_empty() {
                 for shard in queue.shards_holding(&left) {
                     if self.send_waiting_confirmations(shard).await? {
-                        // Waits for those that deliveries took along.
+                        // Wait for the confirmations that were piggybacked on deliveries.
                         queue.wait_until_stored(shard, &left).await;
                     }
                 }
-                // Those of moving accounts are queued again.
+                // Confirmations for accounts that are moving have been requeued.
                 left = queue.not_yet_stored(&left);
                 if !left.is_empty() {
                     tokio::time::sleep(BATCH_DELAY).await;
@@ -79,14 +79,15 @@ impl StoreClient {
             }
             Ok(())
         };
-        let late = || StoreError::Unavailable("confirmations did not arrive in time".to_owned());
+        let late =
+            || StoreError::Unavailable("timed out storing delivery confirmations".to_owned());
         tokio::time::timeout(self.inner.groups.deadline(), settled)
             .await
             .map_err(|_elapsed| late())?
     }
 
-    /// Sends a command with confirmations. Those that the shard returns, as their accounts have moved, are queued
-    /// again.
+    /// Sends a command with confirmations. Requeues any that the shard returns because their
+    /// accounts have moved.
     pub(crate) async fn send_with_confirmations(
         &self,
         batch: ConfirmationBatch<'_>,
@@ -123,7 +124,7 @@ impl StoreClient {
         }
     }
 
-    /// Moves the queued confirmations of accounts that have left the shard.
+    /// Requeues the confirmations of accounts that have moved off the shard for their new shards.
     async fn redirect_waiting_confirmations(&self, shard: ShardId) -> Result<(), StoreError> {
         for account in self.inner.confirmations.accounts_waiting(shard) {
             if self.inner.placement.get(account) == Some(shard) {
@@ -133,7 +134,7 @@ impl StoreClient {
             if now == Some(shard) {
                 continue;
             }
-            // Those of a removed account are dropped.
+            // Confirmations for a removed account are dropped.
             self.inner.confirmations.redirect(account, shard, now);
             if let Some(now) = now {
                 self.ensure_confirmation_task(now);
@@ -157,14 +158,14 @@ impl StoreClient {
     }
 }
 
-/// Sends a shard's confirmations until none are queued or under way.
+/// Sends a shard's confirmations until none are queued or in flight.
 fn send_confirmations_until_done(inner: Weak<Inner>, shard: ShardId) -> BoxFuture<'static, ()> {
     async move {
         let mut pause = BATCH_DELAY;
         loop {
             tokio::time::sleep(pause).await;
-            // At worst a lost confirmation makes the shard take a copy, sent again on purpose within a week, for a
-            // repetition.
+            // At worst, a lost confirmation makes the shard treat a message that is deliberately
+            // resent within a week as a duplicate.
             let Some(inner) = inner.upgrade() else {
                 return;
             };
@@ -176,10 +177,11 @@ fn send_confirmations_until_done(inner: Weak<Inner>, shard: ShardId) -> BoxFutur
                 .await;
             pause = match sent {
                 Ok(true) => BATCH_DELAY,
-                // The accounts are moving. That ends soon as a rule, and each attempt is an entry of the log.
+                // The accounts are moving. Moves usually finish soon, but each attempt costs a Raft
+                // log entry.
                 Ok(false) => (2 * pause).min(RETRY),
                 Err(error) => {
-                    tracing::debug!(%shard, %error, "confirmations could not be stored");
+                    tracing::debug!(%shard, %error, "cannot store delivery confirmations");
                     RETRY
                 }
             };

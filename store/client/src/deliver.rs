@@ -7,17 +7,24 @@ use mailrook_mailbox::{
     CommandRefusal, DeliverCommand, DeliverCommandRecipient, DeliveryOutcome,
     LEVEL_LATE_TRANSMISSIONS, ShardCommand, ShardReply,
 };
-use mailrook_store_api::{DeliveryRequest, OperationTracker, StoreError};
+use mailrook_store_api::{DeliveryRequest, OperationTracker, PreparedActions, StoreError};
 use mailrook_types::{OperationId, ShardId};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{StoreClient, client::unexpected_reply, feature_level::new_body, move_wait::MoveWait};
+use crate::{
+    StoreClient, client::unexpected_reply, feature_level::new_body, move_wait::MoveWait,
+    upload::sieve_inline_len,
+};
 
-/// Recipients per command. With a kilobyte of header fields each, they and the message fit an entry of the log.
+/// Maximum recipients per command. With a kilobyte of header fields each, they fit in one Raft log
+/// entry together with the message.
 const RECIPIENTS_PER_COMMAND: usize = 50;
 
-/// Attempts per command; each time the cause of the last refusal was repaired: a missing body, account, or begin of the
-/// transmission.
+/// Size of Sieve actions after which no further recipient joins a command.
+const SIEVE_BYTES_PER_COMMAND: usize = 48 << 10;
+
+/// Maximum attempts per command. Before each retry, the client fixes the cause of the refusal: a
+/// missing body, account, or transmission start time.
 const REPAIR_ATTEMPTS_MAX: usize = 4;
 
 /// Maximum duration of a delivery with all recipients, uploads and slow shards: half the time that the sender waits
@@ -26,12 +33,14 @@ const DELIVERY_MAX: Duration = Duration::from_secs(5 * 60);
 
 type Outcome = Result<DeliveryOutcome, StoreError>;
 
-/// Part of a delivery for one command.
-struct ShardDelivery {
+/// Subset of a delivery's recipients that is sent to one shard in one command.
+struct ShardDelivery<'a> {
     shard: ShardId,
     op: OperationId,
     /// Indexes into the delivery's recipients.
     recipients: Vec<usize>,
+    /// Sieve actions of all the delivery's recipients; empty if none has scripts.
+    actions: &'a [Option<PreparedActions>],
 }
 
 impl StoreClient {
@@ -39,10 +48,11 @@ impl StoreClient {
         &self,
         sequence: &mut OperationTracker,
         delivery: DeliveryRequest,
+        actions: Vec<Option<PreparedActions>>,
     ) -> Result<Vec<Outcome>, StoreError> {
         let end = Instant::now() + DELIVERY_MAX;
-        let late = || StoreError::Unavailable("the delivery takes too long".to_owned());
-        let split = timeout_at(end, self.split_by_shard(sequence, &delivery)).await;
+        let late = || StoreError::Unavailable("the delivery timed out".to_owned());
+        let split = timeout_at(end, self.split_by_shard(sequence, &delivery, &actions)).await;
         let (parts, mut outcomes) = split.map_err(|_elapsed| late())??;
         let deliver = |part| {
             let delivering = timeout_at(end, self.deliver_part(part, &delivery));
@@ -69,13 +79,15 @@ impl StoreClient {
         Ok(outcomes)
     }
 
-    /// Groups the recipients by shard. A recipient whose shard cannot be found gets an error at once. All lookups
-    /// together have the time of one call, and after a failure the directory is not asked again.
-    async fn split_by_shard(
+    /// Groups the recipients by shard. A recipient whose shard cannot be found gets an error
+    /// immediately. All lookups share one deadline, and after a failure the directory is not
+    /// queried again.
+    async fn split_by_shard<'a>(
         &self,
         sequence: &mut OperationTracker,
         delivery: &DeliveryRequest,
-    ) -> Result<(Vec<ShardDelivery>, Vec<Outcome>), StoreError> {
+        actions: &'a [Option<PreparedActions>],
+    ) -> Result<(Vec<ShardDelivery<'a>>, Vec<Outcome>), StoreError> {
         let mut shards: BTreeMap<ShardId, Vec<usize>> = BTreeMap::new();
         let mut outcomes = Vec::with_capacity(delivery.recipients.len());
         let end = Instant::now() + self.inner.groups.deadline();
@@ -93,7 +105,7 @@ impl StoreClient {
                     shards.entry(shard).or_default().push(at);
                     // Replaced by the shard's answer.
                     Err(StoreError::Unavailable(
-                        "the shard did not answer for this recipient".to_owned(),
+                        "the shard returned no result for this recipient".to_owned(),
                     ))
                 }
                 Ok(None) => Ok(DeliveryOutcome::Refused(CommandRefusal::NoSuchAccount)),
@@ -106,11 +118,12 @@ impl StoreClient {
         self.enqueue_confirmations(&delivery.confirmed_acks).await?;
         let mut parts = Vec::with_capacity(shards.len());
         for (shard, recipients) in shards {
-            for recipients in recipients.chunks(RECIPIENTS_PER_COMMAND) {
+            for recipients in split_into_commands(recipients, actions) {
                 parts.push(ShardDelivery {
                     shard,
                     op: sequence.begin_operation(),
-                    recipients: recipients.to_vec(),
+                    recipients,
+                    actions,
                 });
             }
         }
@@ -121,7 +134,7 @@ impl StoreClient {
     /// move takes too long does not make the others fail.
     async fn deliver_part(
         &self,
-        part: &ShardDelivery,
+        part: &ShardDelivery<'_>,
         delivery: &DeliveryRequest,
     ) -> Result<Vec<Outcome>, StoreError> {
         let mut outcomes = self.send_delivery(part, delivery).await?;
@@ -147,10 +160,10 @@ impl StoreClient {
         }
     }
 
-    /// Repeats the delivery for recipients whose accounts have moved.
+    /// Retries the delivery for recipients whose accounts have moved.
     async fn redeliver_to_moved(
         &self,
-        part: &ShardDelivery,
+        part: &ShardDelivery<'_>,
         delivery: &DeliveryRequest,
         left: &[usize],
         outcomes: &mut [DeliveryOutcome],
@@ -169,11 +182,12 @@ impl StoreClient {
             }
         }
         for (shard, places) in parts {
-            // The same operation is safe to repeat, as each account keeps its own reply.
+            // Retrying the same operation is safe, because each account caches its own reply.
             let of_shard = ShardDelivery {
                 shard,
                 op: part.op,
                 recipients: places.iter().map(|at| part.recipients[*at]).collect(),
+                actions: part.actions,
             };
             let answers = self.send_delivery(&of_shard, delivery).await?;
             for (at, answer) in places.into_iter().zip(answers) {
@@ -185,24 +199,37 @@ impl StoreClient {
 
     async fn send_delivery(
         &self,
-        part: &ShardDelivery,
+        part: &ShardDelivery<'_>,
         delivery: &DeliveryRequest,
     ) -> Result<Vec<DeliveryOutcome>, StoreError> {
         let accounts: Vec<_> = (part.recipients.iter())
             .map(|at| delivery.recipients[*at].account)
             .collect();
         let detail_level = self.detail_level().await;
-        let transmission = delivery
-            .begun
-            .filter(|_| detail_level >= LEVEL_LATE_TRANSMISSIONS);
+        // Scripts exist only at a higher level, which this process may not have noticed yet.
+        let is_supported =
+            detail_level >= LEVEL_LATE_TRANSMISSIONS || part.actions.iter().any(Option::is_some);
+        let transmission = delivery.begun.filter(|_| is_supported);
         let mut begun = None;
         for _ in 0..REPAIR_ATTEMPTS_MAX {
             let source = self.send_body(part.shard, &delivery.message).await?;
+            let mut actions = Vec::new();
+            for of_recipient in part
+                .recipients
+                .iter()
+                .filter_map(|at| part.actions.get(*at))
+            {
+                actions.push(match of_recipient {
+                    Some(of) => Some(self.send_sieve_bodies(part.shard, of).await?),
+                    None => None,
+                });
+            }
             let batch =
                 self.inner
                     .confirmations
                     .take_for_delivery(part.shard, &accounts, delivery.key);
-            // The same bytes were confirmed by this process a moment ago: the shard would ask for the begin.
+            // This process has just confirmed an identical message, so the shard would ask for the
+            // transmission's start time.
             let mut carried = batch.carried.iter();
             if let Some(transmission) = transmission
                 && begun.is_none()
@@ -230,10 +257,7 @@ impl StoreClient {
             };
             let command = match transmission {
                 None => ShardCommand::Deliver(command),
-                Some(_) => ShardCommand::DeliverTransmission {
-                    delivery: command,
-                    begun,
-                },
+                Some(_) => ShardCommand::transmission(command, begun, actions),
             };
             let answers = match self
                 .send_with_confirmations(batch, part.shard, &command)
@@ -261,17 +285,18 @@ impl StoreClient {
                 }
                 return Ok(answers);
             }
-            // Deliveries are kept as replies and refusals are not: the same operation, repeated, completes the rest.
+            // The shard caches successful deliveries but not refusals, so retrying the same
+            // operation completes the rest.
         }
         Err(StoreError::Unavailable(
-            "the shard keeps refusing the message's body or account".to_owned(),
+            "the shard repeatedly reported the message body or the account as missing".to_owned(),
         ))
     }
 
-    /// Repairs the cause of a refusal, if that is possible. Returns true if the command is worth repeating.
+    /// Fixes the cause of a refusal, if possible. Returns true if the command should be retried.
     async fn repair_refusals(
         &self,
-        part: &ShardDelivery,
+        part: &ShardDelivery<'_>,
         delivery: &DeliveryRequest,
         answers: &[DeliveryOutcome],
     ) -> Result<bool, StoreError> {
@@ -293,6 +318,35 @@ impl StoreClient {
     }
 }
 
+/// Splits the recipients of one shard, so that each command fits in a Raft log entry.
+fn split_into_commands(
+    recipients: Vec<usize>,
+    actions: &[Option<PreparedActions>],
+) -> Vec<Vec<usize>> {
+    let mut commands: Vec<Vec<usize>> = Vec::new();
+    let mut bytes = 0;
+    for at in recipients {
+        let len = actions.get(at).and_then(Option::as_ref).map_or(0, |of| {
+            let metadata: usize = of.bodies.iter().map(|body| body.metadata_len()).sum();
+            of.encoded_len() + metadata + sieve_inline_len(of).unwrap_or(0)
+        });
+        match commands.last_mut() {
+            Some(last)
+                if last.len() < RECIPIENTS_PER_COMMAND
+                    && bytes + len <= SIEVE_BYTES_PER_COMMAND =>
+            {
+                last.push(at);
+                bytes += len;
+            }
+            _ => {
+                commands.push(vec![at]);
+                bytes = len;
+            }
+        }
+    }
+    commands
+}
+
 fn no_directory() -> StoreError {
-    StoreError::Unavailable("the directory did not answer in time".to_owned())
+    StoreError::Unavailable("the directory lookup timed out".to_owned())
 }

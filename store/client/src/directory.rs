@@ -2,8 +2,8 @@
 
 use futures::FutureExt;
 use mailrook_meta::{
-    IdempotentMetaCommand, LEVEL_APP_PASSWORDS, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
-    RecipientResolution,
+    IdempotentMetaCommand, LEVEL_APP_PASSWORDS, LEVEL_BACKENDS, LEVEL_FOREIGN_PASSWORDS,
+    MetaAnswer, MetaCommand, MetaQuery, MetaReply, RecipientResolution,
 };
 use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture};
 use mailrook_types::ShardId;
@@ -14,7 +14,7 @@ impl StoreClient {
     /// Adds existing shards to the directory, which then puts new accounts on them.
     ///
     /// # Errors
-    /// The meta group cannot be reached; or, as [`StoreError::Internal`], it refuses.
+    /// The meta group is unreachable, or refuses the command ([`StoreError::Internal`]).
     pub async fn register_shards(&self, shards: Vec<ShardId>) -> Result<(), StoreError> {
         match self
             .inner
@@ -27,13 +27,14 @@ impl StoreClient {
         }
     }
 
-    /// Changes the directory, and then the account's shard where the change has a second step. After a failure or crash
-    /// in between, a quota is completed by the same command, a missing account by its first use, and a removal by
+    /// Applies a command to the directory, and then to the account's shard if the command has a
+    /// second step. If a failure or crash occurs between the steps, a quota change is completed by
+    /// retrying the command, an account creation by the account's first use, and a removal by
     /// [`StoreClient::complete_removals`].
     async fn command_now(&self, command: MetaCommand) -> Result<MetaReply, StoreError> {
         if !command.has_regular_addresses() {
             return Err(StoreError::Unacceptable(
-                "an address here has at most 64 bytes before '@', and no underscore in its domain"
+                "a local address must have at most 64 bytes before '@' and no underscore in its domain"
                     .to_owned(),
             ));
         }
@@ -44,6 +45,20 @@ impl StoreClient {
                 "app passwords and second factors need feature level {LEVEL_APP_PASSWORDS}, which the cluster has once all nodes run this version"
             )));
         }
+        if command.concerns_foreign_password() && !self.is_at_level(LEVEL_FOREIGN_PASSWORDS).await?
+        {
+            return Err(StoreError::Unacceptable(format!(
+                "imported passwords need feature level {LEVEL_FOREIGN_PASSWORDS}, which the cluster has once all nodes run this version"
+            )));
+        }
+        if matches!(command, MetaCommand::PutSharedScript { .. }) {
+            self.require_sieve_level().await?;
+        }
+        if command.is_about_backends() && !self.is_at_level(LEVEL_BACKENDS).await? {
+            return Err(StoreError::Unacceptable(format!(
+                "back ends need feature level {LEVEL_BACKENDS}, which the cluster has once all nodes run this version"
+            )));
+        }
         let mut sequence = self.borrow_operation_sequence().await?;
         let op = sequence.begin_operation();
         let operation = IdempotentMetaCommand { op, command };
@@ -51,7 +66,10 @@ impl StoreClient {
         sequence.mark_answered(op);
         drop(sequence);
         match (&operation.command, &reply) {
-            (MetaCommand::AddAccount(_), MetaReply::Account(record)) => {
+            (
+                MetaCommand::AddAccount(_) | MetaCommand::AddAccountWithHome { .. },
+                MetaReply::Account(record),
+            ) => {
                 self.create_on_shard(record).await?;
             }
             (MetaCommand::SetQuota { .. }, MetaReply::Account(record)) => {
@@ -59,8 +77,8 @@ impl StoreClient {
             }
             (_, MetaReply::Removed(record)) => {
                 self.inner.placement.forget(record.id);
-                // The removal itself is done: nobody can log in, no mail arrives, and the directory has a note of the
-                // rest.
+                // The removal has taken effect: logins and deliveries fail, and the directory
+                // records the remaining cleanup.
                 if self
                     .complete_removal(record.id, record.shard)
                     .await
@@ -84,6 +102,17 @@ impl AccountDirectory for StoreClient {
 
     fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
         async move {
+            // Older leaders cannot decode these queries, and their clusters have no back ends.
+            let without_backends = match &query {
+                MetaQuery::Backend(_) => Some(MetaAnswer::Backend(None)),
+                MetaQuery::Backends { .. } => Some(MetaAnswer::Backends(Vec::new())),
+                _ => None,
+            };
+            if let Some(answer) = without_backends
+                && !self.is_at_level(LEVEL_BACKENDS).await?
+            {
+                return Ok(answer);
+            }
             let answer = self.inner.groups.meta_query(&query).await?;
             // Mail for these accounts follows: caching their shards saves a lookup.
             if let MetaAnswer::Resolution(RecipientResolution::Local { accounts, .. }) = &answer {

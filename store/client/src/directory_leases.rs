@@ -1,10 +1,12 @@
-//! Read leases on the directory: their protocol, and the side of the meta group's leader.
+//! Read leases on the directory: the protocol, and its implementation on the meta group's leader.
 //!
-//! A lease names a revision. Until it expires, its holder may answer from any replica or cache that has this revision
-//! or a later one. A command that changes such answers returns only once all holders have confirmed its revision, or
-//! their leases have expired. `docs/design/reads.md` has the argument.
+//! A lease carries a revision. Until the lease expires, its holder may serve reads from any replica
+//! or cache at this revision or later. A command that affects such reads returns only once all
+//! holders have acknowledged its revision or their leases have expired. See `docs/design/reads.md`
+//! for the reasoning.
 //!
-//! Invariant: a lease ends at most [`LEASE`] after the start of a read barrier that its grantor passed.
+//! Invariant: a lease expires at most [`LEASE`] after the start of a read barrier that its grantor
+//! passed.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -28,32 +30,37 @@ use crate::{
     wire::{self, StoreRequestKind},
 };
 
-/// Duration of a lease, and thus the longest delay of a command. Nodes renew theirs every second.
+/// Duration of a directory read lease, which is also the longest time that a lease can delay a
+/// command. Nodes renew their leases every second.
 pub(crate) const LEASE: Duration = Duration::from_secs(2);
 
-/// Age up to which a read barrier serves further grants, so that their number does not grow with the nodes.
+/// Maximum age at which a read barrier is reused for further grants, so that the number of barriers
+/// does not grow with the number of nodes.
 const BARRIER_REUSE: Duration = Duration::from_millis(400);
 
-/// Request about leases. Sent from [`LEVEL_READ_LEASES`] on. Variants are only ever appended.
+/// Request of the directory lease protocol. Requires feature level [`LEVEL_READ_LEASES`]. Variants
+/// are only ever appended.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum LeaseRequest {
-    /// To the leader: grant a lease. Answered by [`LeaseAnswer::Granted`].
+    /// Asks the leader to grant a lease. The response is [`LeaseAnswer::Granted`].
     Renew { holder: NodeId },
-    /// To the leader: answer after a read barrier, by [`LeaseAnswer::Read`].
+    /// Asks the leader to run a query after a read barrier. The response is [`LeaseAnswer::Read`].
     ReadLeader(MetaQuery),
-    /// To any replica: answer from its present state, by [`LeaseAnswer::Read`].
+    /// Asks any replica to run a query on its current state. The response is [`LeaseAnswer::Read`].
     ReadReplica(MetaQuery),
-    /// To the leader: answer by [`LeaseAnswer::Done`] once no lease allows a revision before the present one.
+    /// Asks the leader to respond with [`LeaseAnswer::Done`] once no lease allows reads of a
+    /// revision older than the current one.
     Publish,
-    /// To a holder: use no revision before this one. Answered by [`LeaseAnswer::Done`].
+    /// Tells a lease holder to stop serving revisions older than `revision`. The response is
+    /// [`LeaseAnswer::Done`].
     Advance { revision: u64 },
 }
 
-/// Answer to a [`LeaseRequest`]. Variants are only ever appended.
+/// Response to a [`LeaseRequest`]. Variants are only ever appended.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum LeaseAnswer {
     Done,
-    /// `None` for a node that the directory does not know.
+    /// The granted lease; `None` if the requesting node is not in the directory.
     Granted(Option<LeaseGrant>),
     Read {
         revision: u64,
@@ -61,11 +68,11 @@ pub(crate) enum LeaseAnswer {
     },
 }
 
-/// Lease as it is sent.
+/// Wire representation of a directory read lease.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct LeaseGrant {
     pub(crate) revision: u64,
-    /// Validity, counted from when the request was sent.
+    /// Duration of the lease, measured from the time at which the request was sent.
     pub(crate) valid_ms: u64,
     /// Nodes that answer [`LeaseRequest::ReadReplica`].
     pub(crate) replicas: Vec<NodeId>,
@@ -80,7 +87,7 @@ pub(crate) struct DirectoryLeases {
 
 #[derive(Default)]
 struct GrantedLeases {
-    /// Start of the last read barrier that was passed for a grant.
+    /// Start time of the last successful read barrier for a lease grant.
     confirmed: Option<Instant>,
     expiries: BTreeMap<NodeId, Instant>,
 }
@@ -127,13 +134,14 @@ impl DirectoryLeases {
                 begun
             }
         };
-        // Before the revision is read: a change is either in that revision, or published to this holder.
+        // Register the holder before reading the revision: every change is then either in that
+        // revision or published to this holder.
         {
             let mut granted = self.granted.lock();
             let expiry = granted.expiries.entry(holder).or_insert(confirmed);
             *expiry = (*expiry).max(confirmed + LEASE);
         }
-        // Followers, if there are any: the leader has the controller's work.
+        // Prefer followers, because the leader also runs the controller.
         let own = self.network.node_id();
         let mut replicas: Vec<NodeId> = status.voters.into_iter().map(NodeId).collect();
         if replicas.len() > 1 {
@@ -194,8 +202,8 @@ impl LeaseRequest {
 }
 
 impl StoreClient {
-    /// Answers a request with this node's replica of the meta group, which only [`LeaseRequest::Advance`] can do
-    /// without.
+    /// Serves a request from this node's replica of the meta group. Only [`LeaseRequest::Advance`]
+    /// works without a replica.
     pub(crate) async fn serve_lease_request(
         &self,
         group: Option<Arc<dyn ConsensusGroup>>,
@@ -236,12 +244,13 @@ impl StoreClient {
             .await
     }
 
-    /// Returns once the reads of all nodes show a command that is committed.
+    /// Waits until a committed command is visible to reads on all nodes.
     pub(crate) async fn publish_command(&self, command: &MetaCommand) {
         if !changes_leased_answers(command) {
             return;
         }
-        // All leases from before the command end by then, so a leader that does not answer makes nothing fail.
+        // All leases granted before the command have expired by then, so an unresponsive leader
+        // causes no failure.
         let expiry = Instant::now() + LEASE;
         let publish = async {
             if self.is_at_level(LEVEL_READ_LEASES).await? {
@@ -255,8 +264,9 @@ impl StoreClient {
     }
 }
 
-/// True for commands about domains, accounts and settings. Those about nodes, replicas and moves do not wait: they
-/// matter most while a node is silent, and their readers ask the leader.
+/// True for commands that change domains, accounts or settings, which must wait for lease holders.
+/// Commands about nodes, replicas and moves do not wait: they matter most while a node is
+/// unresponsive, and their readers query the leader.
 fn changes_leased_answers(command: &MetaCommand) -> bool {
     matches!(
         command,
@@ -273,11 +283,12 @@ fn changes_leased_answers(command: &MetaCommand) -> bool {
             | MetaCommand::AddAlias { .. }
             | MetaCommand::RemoveAlias { .. }
             | MetaCommand::PutSetting { .. }
+            | MetaCommand::PutSharedScript { .. }
             | MetaCommand::SetSecondFactor { .. }
             | MetaCommand::UseRecoveryCode { .. }
             | MetaCommand::RevokeSessions(_)
             | MetaCommand::RecheckSessions(_)
-    )
+    ) || command.is_about_backends()
 }
 
 fn answer_with_revision(

@@ -1,5 +1,5 @@
-//! Carrying over of accounts from before feature level 12 in the background, as soon as somebody reads
-//! their mail, so that nobody waits for it later.
+//! Background indexing of emails stored before feature level 12. It starts when an account's mail
+//! is first read, so that no client has to wait for it later.
 
 use std::{
     collections::{HashSet, VecDeque},
@@ -17,14 +17,15 @@ use parking_lot::Mutex;
 
 use crate::{StoreClient, client::Inner};
 
-/// Pause between two commands, each of which carries over 500 messages. An account of 100,000 messages is
-/// done after a minute, and the shard has time for others.
+/// Pause between commands, each of which indexes 500 messages. An account of 100,000 messages takes
+/// a minute, and the shard has time for other work.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Number of accounts that a process remembers. Looking at one again costs a query.
+/// Maximum number of accounts that a process caches as already seen. Checking one again costs a
+/// query.
 const REMEMBERED_MAX: usize = 100_000;
 
-/// Accounts to carry over.
+/// Accounts waiting to be indexed.
 #[derive(Default)]
 pub(crate) struct EmailIndexQueue {
     accounts: Mutex<QueuedAccounts>,
@@ -51,7 +52,7 @@ impl EmailIndexQueue {
         is_new
     }
 
-    /// Returns the next account, or ends the task.
+    /// Returns the next account to index. If there is none, marks the indexing task as finished.
     fn next(&self) -> Option<AccountId> {
         let mut accounts = self.accounts.lock();
         let next = accounts.waiting.pop_front();
@@ -68,8 +69,7 @@ impl EmailIndexQueue {
 }
 
 impl StoreClient {
-    /// Carries the account over in the background if it needs it, and if `query` shows that somebody reads
-    /// its mail.
+    /// Indexes the account in the background if needed, provided that `query` reads its mail.
     pub(crate) fn index_in_background(&self, account: AccountId, query: &ShardQuery) {
         let is_read = matches!(
             query,
@@ -92,7 +92,7 @@ async fn index_queued_accounts(client: Weak<Inner>) {
         };
         drop(inner);
         if let Err(error) = index_account(&client, account).await {
-            tracing::debug!(%account, %error, "cannot carry over the account's emails, will try again later");
+            tracing::debug!(%account, %error, "cannot index the account's existing emails, will retry later");
             if let Some(inner) = client.upgrade() {
                 inner.email_index.forget(account);
             }

@@ -10,29 +10,40 @@ use mailrook_types::{ShardId, Timestamp};
 
 use crate::{ShardClient, StoreClient, client::unexpected_reply, group_client::internal};
 
-/// Commands per shard and call; the next call continues.
+/// Maximum number of expiry commands per shard in one call. The next call continues the work.
 const TICKS_MAX: u32 = 100;
 
 impl StoreClient {
-    /// Removes expired data on the shards that this process leads, and returns the number of commands. Every command to
-    /// a shard removes some of it; this is for idle shards, and for mail removed by the thousand. Every process should
-    /// call it regularly.
+    /// Removes expired data on the shards that this process leads, and returns the number of
+    /// commands sent. Every command to a shard removes some expired data; this call covers idle
+    /// shards and bulk deletions. Every process should call it regularly.
     ///
     /// # Errors
-    /// A shard cannot be reached. All others have had their turn.
+    /// A shard is unreachable. All other shards have still been processed.
     pub async fn remove_expired(&self) -> Result<u32, StoreError> {
         self.for_each_shard(|shard| self.remove_expired_of(shard))
             .await
     }
 
-    /// Removes the bodies of removed mail before their time on all shards with a replica in this process, and returns
-    /// the number of commands. Call it regularly while the disk is short of space. It does not depend on the leader, as
-    /// a full node hands its leaderships over.
+    /// Removes the bodies of deleted mail ahead of their expiry on all shards with a local replica,
+    /// and returns the number of commands sent. This node need not be the leader, because a node
+    /// with a full disk transfers its leaderships.
     ///
     /// # Errors
-    /// A shard cannot be reached. All others have had their turn.
+    /// A shard is unreachable. All other shards have still been processed.
     pub async fn remove_unused_bodies(&self) -> Result<u32, StoreError> {
-        self.for_each_shard(|shard| self.remove_unused_bodies_of(shard))
+        self.for_each_shard(|shard| self.remove_unused_bodies_of(shard, true))
+            .await
+    }
+
+    /// Like [`StoreClient::remove_unused_bodies`], but to be called regularly while this node's
+    /// disk is full. Its follower replicas may then lag behind the deletions, so each shard gets a
+    /// command regardless of the local state.
+    ///
+    /// # Errors
+    /// A shard is unreachable. All other shards have still been processed.
+    pub async fn free_disk_space(&self) -> Result<u32, StoreError> {
+        self.for_each_shard(|shard| self.remove_unused_bodies_of(shard, false))
             .await
     }
 
@@ -63,14 +74,23 @@ impl StoreClient {
         }
     }
 
-    async fn remove_unused_bodies_of(&self, shard: ShardId) -> Result<u32, StoreError> {
+    async fn remove_unused_bodies_of(
+        &self,
+        shard: ShardId,
+        trusts_followers: bool,
+    ) -> Result<u32, StoreError> {
         let Some(copy) = self.inner.groups.local_replica(shard) else {
             return Ok(0);
         };
-        let beside = &self.inner.groups.slow_reads;
-        let found = beside.read(&copy, has_bodies_to_free).await;
-        let found = found.map_err(|error| internal(&error))?;
-        if !found.map_err(|error| internal(&error))? || !self.is_at_level(LEVEL_SHARING).await? {
+        if trusts_followers || copy.status().role == RaftRole::Leader {
+            let slow_reads = &self.inner.groups.slow_reads;
+            let found = slow_reads.read(&copy, has_bodies_to_free).await;
+            let found = found.map_err(|error| internal(&error))?;
+            if !found.map_err(|error| internal(&error))? {
+                return Ok(0);
+            }
+        }
+        if !self.is_at_level(LEVEL_SHARING).await? {
             return Ok(0);
         }
         let mut from: Option<Timestamp> = None;

@@ -13,51 +13,54 @@ use tokio::time::Instant;
 
 use crate::{StoreClient, client::unexpected_reply};
 
-/// Interval between queries on behalf of deliveries while nodes are upgraded. The level is raised ten minutes after the
-/// last upgrade anyway.
+/// Interval at which deliveries refresh the level during an upgrade. The level is raised only ten
+/// minutes after the last node is upgraded.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Last known feature level, which never falls.
+/// Last known feature level, which never decreases.
 #[derive(Default)]
 pub(crate) struct FeatureLevelCache {
     reached: AtomicU32,
-    /// Time of the last query on behalf of a delivery.
+    /// Time at which a delivery last refreshed the feature level.
     asked: Mutex<Option<Instant>>,
 }
 
 impl StoreClient {
     /// True if the cluster is known to have reached this feature level.
-    pub(crate) fn has_reached(&self, level: u32) -> bool {
+    pub fn has_reached(&self, level: u32) -> bool {
         self.inner.level.reached.load(Ordering::Relaxed) >= level
     }
 
-    /// Notes a level that the cluster has reached.
+    /// Records a feature level that the cluster has reached.
     pub(crate) fn record_level(&self, level: u32) {
         self.inner.level.reached.fetch_max(level, Ordering::Relaxed);
     }
 
     /// True if the cluster has reached this feature level.
     pub(crate) async fn is_at_level(&self, level: u32) -> Result<bool, StoreError> {
+        Ok(self.feature_level_for(level).await? >= level)
+    }
+
+    /// Returns the cluster's feature level, which never decreases. The cached value is refreshed
+    /// while it is below `needed`.
+    pub(crate) async fn feature_level_for(&self, needed: u32) -> Result<u32, StoreError> {
         let known = &self.inner.level.reached;
-        if known.load(Ordering::Relaxed) >= level {
-            return Ok(true);
+        let last = known.load(Ordering::Relaxed);
+        if last >= needed {
+            return Ok(last);
         }
-        match self
-            .inner
-            .groups
-            .meta_query(&MetaQuery::ClusterSettings)
-            .await?
-        {
+        let query = MetaQuery::ClusterSettings;
+        match self.inner.groups.meta_query(&query).await? {
             MetaAnswer::ClusterSettings(settings) => {
                 known.fetch_max(settings.feature_level, Ordering::Relaxed);
-                Ok(settings.feature_level >= level)
+                Ok(settings.feature_level)
             }
             other => Err(unexpected_reply(&other)),
         }
     }
 
-    /// Feature level that a message's details have to fit. It never delays a message or makes it fail: without an
-    /// answer it is the last known one.
+    /// Returns the feature level for which a message's details must be encoded. Never delays or
+    /// fails a delivery: without a response, it returns the last known level.
     pub(crate) async fn detail_level(&self) -> u32 {
         let known = &self.inner.level;
         let reached = known.reached.load(Ordering::Relaxed);
@@ -75,14 +78,15 @@ impl StoreClient {
             is_due
         };
         if is_due {
-            // The answer is in the cache, if there was one.
+            // A successful query updates the cache.
             let _ = self.is_at_level(LEVEL_EMAILS).await;
         }
         known.reached.load(Ordering::Relaxed)
     }
 }
 
-/// Message data for a command, in a form that all nodes can read at this feature level.
+/// Builds a message's data for a command, in a format that all nodes can read at this feature
+/// level.
 pub(crate) fn new_body(
     message: &PreparedMessage,
     source: BodySource,

@@ -1,5 +1,5 @@
-//! Calls to groups: each is sent to the group's leader on any node, and repeated until it is answered or its deadline
-//! has passed.
+//! Calls to Raft groups. Each is sent to the group's leader, on any node, and retried until it gets
+//! a reply or its deadline passes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,25 +30,26 @@ pub(crate) struct GroupClient {
 
 /// First pause before a retry; an election takes tens of milliseconds.
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
-/// Longest pause before a retry, and thus the latest notice of an election's end.
+/// Maximum backoff before a retry, which bounds the delay in noticing a new leader.
 const BACKOFF_MAX: Duration = Duration::from_millis(50);
-/// Redirections followed without a pause. Two nodes may name each other as leader.
+/// Maximum number of leader redirects followed without a backoff, because two nodes may each name
+/// the other as leader.
 const REDIRECTS_MAX: u32 = 4;
 /// Maximum time to find a leader whose disk is not full.
 const DISK_FULL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum duration of an attempt on another node. Repeating a proposal does no harm.
+/// Timeout of one attempt on another node. Retrying a proposal is safe.
 const TRY_MAX: Duration = Duration::from_secs(5);
 
-/// Interval between checks of the link to the node that was asked.
+/// Interval between checks of the link to the node being called.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Failure of one attempt.
 enum AttemptError {
-    /// The group refused or failed.
+    /// The Raft group refused the request or failed.
     Group(GroupFailure),
     /// The node could not be reached, or the connection was lost.
     Node(NodeCallError),
-    /// No node is known that has the group.
+    /// No known node has a replica of the group.
     NoTarget,
 }
 
@@ -78,7 +79,7 @@ impl GroupClient {
         (leader != self.routes.connectivity.network.node_id()).then_some(leader)
     }
 
-    /// Last known leader of a group, from answers or from this process's replica.
+    /// Last known leader of a group, learned from responses or from the local replica.
     pub(crate) fn known_leader(&self, shard: ShardId) -> Option<NodeId> {
         let by_copy = || Some(NodeId(self.local_replica(shard)?.status().leader?));
         self.routes.leader(shard).or_else(by_copy)
@@ -89,7 +90,7 @@ impl GroupClient {
         self.routes.leader_changes()
     }
 
-    /// Opens a stream of the group's changes from another node, which is returned, too.
+    /// Opens a stream of the group's changes from another node. Returns that node and the stream.
     pub(crate) fn open_change_stream(&self, shard: ShardId) -> Option<(NodeId, NodeChannel)> {
         let leader = self.routes.leader(shard);
         let Some(CallTarget::Remote(node)) = self.routes.target(shard, leader) else {
@@ -108,7 +109,7 @@ impl GroupClient {
         opened.ok().map(|stream| (node, stream))
     }
 
-    /// True if another node is known to lead the group, or this one cannot be reached.
+    /// True if `node` is unreachable, or another node is known to lead the group.
     pub(crate) fn is_replaced(&self, shard: ShardId, node: NodeId) -> bool {
         let leader = self.routes.leader(shard);
         leader.is_some_and(|leader| leader != node)
@@ -119,7 +120,7 @@ impl GroupClient {
         self.deadline
     }
 
-    /// Sends a command to a shard. It may be carried out several times with the effect of one.
+    /// Sends a command to a shard. The command may be applied several times, but takes effect once.
     pub(crate) async fn shard_command(
         &self,
         shard: ShardId,
@@ -144,7 +145,7 @@ impl GroupClient {
             .await
     }
 
-    /// Log time of a shard, by which its data expires.
+    /// Returns a shard's log time, which determines when its data expires.
     pub(crate) async fn log_time(&self, shard: ShardId) -> Result<Timestamp, StoreError> {
         let here = |group: Arc<dyn ConsensusGroup>| async move {
             group.read_barrier().await?;
@@ -166,7 +167,7 @@ impl GroupClient {
         MetaReply::decode(&reply).map_err(internal)
     }
 
-    /// Sends a command to the meta group that may be repeated without an operation id.
+    /// Sends an idempotent command, which needs no operation ID, to the meta group.
     pub(crate) async fn meta_command(
         &self,
         command: &MetaCommand,
@@ -197,8 +198,8 @@ impl GroupClient {
         self.retry_until_deadline(shard, attempt).await
     }
 
-    /// Sends a query to the group's leader: by `here` to this process's replica, or to another node with the request of
-    /// `there`.
+    /// Sends a query to the group's leader. Calls `here` if the local replica is the leader, and
+    /// otherwise sends the request built by `there`.
     pub(crate) async fn query_leader<A, E: std::fmt::Display, F>(
         &self,
         shard: ShardId,
@@ -239,13 +240,14 @@ impl GroupClient {
             if network.link_state(node) == LinkState::Silent {
                 return Err(AttemptError::Node(NodeCallError::OutcomeUnknown {
                     to: node,
-                    cause: "it does not respond".to_owned(),
+                    cause: "the node is not responding".to_owned(),
                 }));
             }
         }
     }
 
-    /// Repeats `attempt` on the group's presumed leader until it succeeds, fails for good, or the deadline has passed.
+    /// Retries `attempt` on the group's presumed leader until it succeeds, fails permanently, or
+    /// the deadline passes.
     async fn retry_until_deadline<T, F>(
         &self,
         shard: ShardId,
@@ -260,6 +262,7 @@ impl GroupClient {
         let mut redirects = 0;
         // Reports the delay to the session when the call ends.
         let mut stall = None;
+        let mut late_damage: Option<String> = None;
         loop {
             let leader = self.routes.leader(shard);
             let target = self.routes.target(shard, leader);
@@ -281,8 +284,21 @@ impl GroupClient {
             let here = node == Some(self.routes.connectivity.network.node_id());
             let redirected = self.learn_leader(shard, &failed, here);
             let may_pass = failed.is_transient(begun.elapsed(), self.is_only_voter(shard));
-            if !may_pass || Instant::now() + backoff >= deadline {
+            if !may_pass {
                 return Err(failed.into());
+            }
+            // Damage that persists after waiting for a repair is reported as damage, not as an
+            // outage. The last attempt may not show it, because it may be redirected or time out.
+            if let AttemptError::Group(failure) = &failed
+                && let Some(cause) = failure.unrepaired_damage()
+                && shard != ShardId::META
+                && Instant::now() + TRY_MAX >= deadline
+                && begun.elapsed() >= TRY_MAX
+            {
+                late_damage = Some(cause.to_owned());
+            }
+            if Instant::now() + backoff >= deadline {
+                return Err(late_damage.map_or_else(|| failed.into(), StoreError::Damaged));
             }
             if let Some(stall) = &mut stall {
                 stall.record_retry();
@@ -307,13 +323,13 @@ impl GroupClient {
         }
     }
 
-    /// Tracks the delay of a call that must be repeated. On the heap, as hardly any call needs it.
+    /// Tracks the delay of a call that must be retried. Boxed, because few calls need it.
     fn observe_stall(&self, shard: ShardId, begun: Instant) -> Option<Box<StallTracker>> {
         let leader_before = self.routes.last_known_leader(shard);
         StallTracker::new(StalledCallCause::FailOver, begun, shard, leader_before).map(Box::new)
     }
 
-    /// Notes the node that answered as leader.
+    /// Records the node that responded as the group's leader.
     fn record_answer(
         &self,
         shard: ShardId,
@@ -348,7 +364,8 @@ impl GroupClient {
         }
     }
 
-    /// True if no other node could answer in place of this process's replica.
+    /// True if the local replica is the group's only voter, so that no other node could serve the
+    /// request.
     fn is_only_voter(&self, shard: ShardId) -> bool {
         self.local_replica(shard)
             .is_some_and(|copy| copy.status().voters.len() <= 1)
@@ -376,7 +393,7 @@ impl From<AttemptError> for StoreError {
             AttemptError::Node(error) => return StoreError::Unavailable(error.to_string()),
             AttemptError::NoTarget => {
                 return StoreError::Unavailable(
-                    "no node with a copy of the shard is known".to_owned(),
+                    "no known node has a replica of the shard".to_owned(),
                 );
             }
             AttemptError::Group(failure) => failure,
@@ -398,7 +415,7 @@ pub(crate) async fn answer_shard_query(
     group: &Arc<dyn ConsensusGroup>,
     query: &ShardQuery,
 ) -> Result<Result<ShardAnswer, KvError>, GroupError> {
-    // A follower must refuse, or the caller would take it for the leader.
+    // A follower must refuse, or the caller would mistake it for the leader.
     if matches!(query, ShardQuery::Chunks { .. })
         && group.status().role == RaftRole::Leader
         && let Some(answer) = read_local_chunks(calls, group.shard(), query).await
@@ -431,8 +448,9 @@ pub(crate) async fn answer_meta_query(
     .await
 }
 
-/// Answers a query for chunks from this process's replica, without a read barrier: a hash names the same bytes on every
-/// replica and at all times. Returns `None` for other queries, and if the replica lacks the body, which proves nothing.
+/// Answers a chunk query from the local replica without a read barrier: a hash identifies the same
+/// bytes on every replica at all times. Returns `None` for other queries, and if the replica lacks
+/// the body, which may still exist on the leader.
 async fn read_local_chunks(
     calls: &GroupClient,
     shard: ShardId,
@@ -465,7 +483,8 @@ where
     read_replica(beside, group, query, is_long, answer).await
 }
 
-/// Answers a query from a replica's present state: on this thread if that is quick, else in the [`SlowReadPool`].
+/// Runs a query on a replica's current state: on this thread if the query is cheap, and otherwise
+/// in the [`SlowReadPool`].
 pub(crate) async fn read_replica<Q, A>(
     beside: &SlowReadPool,
     group: &Arc<dyn ConsensusGroup>,

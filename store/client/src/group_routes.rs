@@ -1,7 +1,8 @@
-//! Choice of the node to ask about a group.
+//! Selection of the node to which a group's requests are sent.
 //!
-//! Only the leader answers. Its node is remembered from the last answer; otherwise this process's replica may know it;
-//! otherwise the other nodes are asked in turn, and each names the leader that it knows.
+//! Only the leader serves requests. The leader is cached from the last response; failing that, the
+//! local replica may know it; failing that, the other nodes are tried round-robin, and each returns
+//! the leader that it knows.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -43,7 +44,7 @@ impl KnownPeers for Vec<NodeId> {
     }
 }
 
-/// Ways for a client to reach groups.
+/// Dependencies through which a client reaches the groups.
 #[derive(Clone)]
 pub struct StoreClientDependencies {
     /// Replicas in this process.
@@ -72,10 +73,10 @@ struct KnownLeader {
 pub(crate) struct GroupRoutes {
     pub(crate) connectivity: StoreClientDependencies,
     leaders: RwLock<HashMap<ShardId, KnownLeader>>,
-    /// Groups whose replica in this process knows no reachable leader. It may have been dropped from its group while
-    /// this node was away, so other nodes are asked in turn with it.
+    /// Groups whose local replica knows no reachable leader. The replica may have been removed from
+    /// its group while this node was down, so requests alternate between it and other nodes.
     doubtful_groups: RwLock<HashSet<ShardId>>,
-    /// Counter that distributes questions over the nodes.
+    /// Round-robin counter that distributes requests over the nodes.
     turn: Mutex<usize>,
 }
 
@@ -95,7 +96,8 @@ impl GroupRoutes {
         (!copy.is_stopped()).then_some(copy)
     }
 
-    /// Next node to ask about `shard`, given its last known leader; `None` without a local replica and other nodes.
+    /// Returns the next node to send a request for `shard` to, given its last known leader; `None`
+    /// if there is neither a local replica nor another node.
     pub(crate) fn target(&self, shard: ShardId, leader: Option<NodeId>) -> Option<CallTarget> {
         let own = self.connectivity.network.node_id();
         if let Some(leader) = leader
@@ -106,7 +108,7 @@ impl GroupRoutes {
         }
         match self.local_replica(shard) {
             Some(copy) if !self.take_doubt(shard) => Some(CallTarget::Local(copy)),
-            // Without another node a stopped replica is asked, as its error has the cause.
+            // If there is no other node, call the stopped replica: its error explains the cause.
             _ => self
                 .next_reachable_node()
                 .map(CallTarget::Remote)
@@ -139,7 +141,7 @@ impl GroupRoutes {
         changes
     }
 
-    /// Notes the leader that an answer names. Returns true if it is a new one.
+    /// Records the leader named in a response. Returns true if the leader has changed.
     pub(crate) fn record_leader(&self, shard: ShardId, leader: Option<NodeId>) -> bool {
         if self.leader(shard) == leader {
             return false;
@@ -154,7 +156,8 @@ impl GroupRoutes {
         leader.is_some()
     }
 
-    /// Notes that this process's replica does not lead and names `leader`. Returns true if that node can be reached.
+    /// Records that the local replica is not the leader and reports `leader`. Returns true if that
+    /// node is reachable.
     pub(crate) fn accept_leader_from_own_replica(
         &self,
         shard: ShardId,
@@ -171,12 +174,14 @@ impl GroupRoutes {
         false
     }
 
-    /// Returns true if another node should be asked this time, and this process's replica the next time.
+    /// Returns true if this request should go to another node because the local replica knows no
+    /// reachable leader. The next request goes to the local replica again.
     fn take_doubt(&self, shard: ShardId) -> bool {
         self.doubtful_groups.read().contains(&shard) && self.doubtful_groups.write().remove(&shard)
     }
 
-    /// Another node, in turn; an unreachable one only if all are.
+    /// Returns the next other node, round-robin. Unreachable nodes are skipped unless all are
+    /// unreachable.
     fn next_reachable_node(&self) -> Option<NodeId> {
         let own = self.connectivity.network.node_id();
         let mut nodes = self.connectivity.peers.peer_ids();

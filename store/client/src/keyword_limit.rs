@@ -1,4 +1,5 @@
-//! Recovery from a mailbox's limit of keywords, which also counts those that no message has any more.
+//! Recovery from a mailbox's keyword limit, which also counts keywords that no message uses any
+//! more.
 
 use mailrook_mailbox::{
     AccountOperation, AccountOperationReply, CommandRefusal, LEVEL_KEYWORD_RECLAIM,
@@ -9,8 +10,9 @@ use mailrook_types::AccountId;
 use crate::StoreClient;
 
 impl StoreClient {
-    /// Has the shard drop unused keywords if `outcome` met their limit. Returns true if the operation changed nothing
-    /// and is worth repeating. A failure here leaves the outcome as it is.
+    /// Makes the shard drop unused keywords if `outcome` hit the keyword limit. Returns true if the
+    /// operation changed nothing and should be retried. A failure here leaves the outcome
+    /// unchanged.
     pub(crate) async fn reclaim_keywords(
         &self,
         sequence: &mut OperationTracker,

@@ -1,6 +1,6 @@
-//! Client side of the store's traits. Each call goes to the leader of the group that holds its account or table slot,
-//! in this process or on another node. It is repeated under the same operation id while the group cannot answer, and
-//! ends with a deadline.
+//! Client side of the store's traits. Each call goes to the leader of the group that holds its
+//! account or table slot, in this process or on another node. While the group is unavailable, the
+//! call is retried under the same operation ID until its deadline.
 //!
 //! *Architecture Invariant:* this crate makes no decisions about mail. It reads and writes state only through a group,
 //! and never reports an unreachable group as something that does not exist.
@@ -32,12 +32,14 @@ mod removals;
 mod rewind_time;
 mod shard_client;
 mod shared_tables;
+mod sieve;
 mod slot_map;
 mod stalled_calls;
 mod store_service;
 mod transmission_time;
 mod unrecorded_moves;
 mod upload;
+mod upload_window;
 mod watches;
 mod wire;
 

@@ -1,10 +1,11 @@
 //! [`MailQueue`] of the client: the queue of outgoing mail, spread over the shards.
 //!
-//! A message goes to the shard that has the slot of its deduplication key, which thus recognises a repeated
-//! transmission. A shard without the slot, as it has moved, refuses the operation for good, and the message goes to the
-//! slot's new shard as another operation. An unanswered operation is repeated at the same shard.
+//! A message goes to the shard that owns the slot of its deduplication key, so that shard can
+//! detect a retransmission. If the slot has moved, the old shard refuses the operation permanently,
+//! and the message goes to the new shard as a new operation. An unanswered operation is retried on
+//! the same shard.
 
-use std::{collections::BTreeMap, sync::atomic::Ordering};
+use std::collections::BTreeMap;
 
 use futures::{FutureExt, future};
 use mailrook_cluster::{ConsensusGroup, simulation};
@@ -15,7 +16,6 @@ use mailrook_mailbox::{
     QueueCommand, QueueQuery, QueueReply, ShardAnswer, ShardCommand, ShardQuery, ShardReply,
     deduplication_slot,
 };
-use mailrook_meta::{MetaAnswer, MetaQuery};
 use mailrook_store_api::{
     EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, StoreError, StoreFuture,
     Transmission, TransmissionBegin,
@@ -24,10 +24,10 @@ use mailrook_types::{BlobHash, ShardId, Timestamp};
 
 use crate::{StoreClient, client::unexpected_reply, group_client::internal};
 
-/// Attempts per command; each time the cause of the last refusal was repaired.
+/// Maximum attempts per command. Before each retry, the client fixes the cause of the refusal.
 const REPAIR_ATTEMPTS_MAX: usize = 3;
 
-/// Size of the reports in one command. Large bodies of DSNs are uploaded before.
+/// Maximum size of the job reports in one command. Large DSN bodies are uploaded beforehand.
 const REPORT_BYTES_MAX: usize = 256 << 10;
 
 impl StoreClient {
@@ -37,10 +37,7 @@ impl StoreClient {
         command: QueueCommand,
     ) -> Result<Result<QueueReply, CommandRefusal>, StoreError> {
         match command {
-            QueueCommand::Recall(_) => {
-                self.require_level(LEVEL_EMAILS, "mail is taken back")
-                    .await?
-            }
+            QueueCommand::Recall(_) => self.require_level(LEVEL_EMAILS, "undo send").await?,
             _ => self.require_queue().await?,
         }
         let command = ShardCommand::Queue(command);
@@ -52,8 +49,7 @@ impl StoreClient {
 
     /// Fails unless the cluster's feature level includes the queue.
     async fn require_queue(&self) -> Result<(), StoreError> {
-        self.require_level(LEVEL_QUEUE, "outgoing mail is queued")
-            .await
+        self.require_level(LEVEL_QUEUE, "the outbound queue").await
     }
 
     /// Fails unless all nodes can read the message's addresses.
@@ -64,38 +60,22 @@ impl StoreClient {
         {
             return Ok(());
         }
-        let what = "mail with such addresses is queued";
+        let what = "queueing mail with non-standard addresses";
         self.require_level(LEVEL_IRREGULAR_ADDRESSES, what).await
     }
 
     async fn require_level(&self, needed: u32, what: &str) -> Result<(), StoreError> {
-        let level = self.queue_level(needed).await?;
+        let level = self.feature_level_for(needed).await?;
         if level >= needed {
             return Ok(());
         }
         Err(StoreError::Unavailable(format!(
-            "{what} from feature level {needed} on, and the cluster is at {level}: every node must run a version that supports it"
+            "{what} needs feature level {needed}, but the cluster is at level {level}: every node \
+             must run a version that supports it"
         )))
     }
 
-    /// The cluster's feature level, which never falls; it is read again until it has reached `needed`.
-    async fn queue_level(&self, needed: u32) -> Result<u32, StoreError> {
-        let known = &self.inner.queue_level;
-        let last = known.load(Ordering::Relaxed);
-        if last >= needed {
-            return Ok(last);
-        }
-        let query = MetaQuery::ClusterSettings;
-        match self.inner.groups.meta_query(&query).await? {
-            MetaAnswer::ClusterSettings(settings) => {
-                known.fetch_max(settings.feature_level, Ordering::Relaxed);
-                Ok(settings.feature_level)
-            }
-            other => Err(unexpected_reply(&other)),
-        }
-    }
-
-    /// Fails unless all nodes know this query.
+    /// Fails unless all nodes support this queue query.
     async fn require_query_level(&self, query: &QueueQuery) -> Result<(), StoreError> {
         if !matches!(
             query,
@@ -103,24 +83,8 @@ impl StoreClient {
         ) {
             return self.require_queue().await;
         }
-        match self
-            .inner
-            .groups
-            .meta_query(&MetaQuery::ClusterSettings)
-            .await?
-        {
-            MetaAnswer::ClusterSettings(settings)
-                if settings.feature_level >= LEVEL_QUEUE_LOG_IDS =>
-            {
-                Ok(())
-            }
-            MetaAnswer::ClusterSettings(settings) => Err(StoreError::Unavailable(format!(
-                "queued mail is found by its name in the log from feature level {LEVEL_QUEUE_LOG_IDS} on, and the cluster is at {}: every \
-                 node is to run a version that knows it",
-                settings.feature_level
-            ))),
-            other => Err(unexpected_reply(&other)),
-        }
+        let what = "looking up queued mail by its log ID";
+        self.require_level(LEVEL_QUEUE_LOG_IDS, what).await
     }
 
     async fn enqueue_now(
@@ -184,7 +148,7 @@ impl StoreClient {
                     return Ok(Ok(EnqueueReceipt::new(shard, key, enqueued)));
                 }
                 Ok(other) => return Err(unexpected_reply(&other)),
-                // These refusals are not kept: the same operation, repeated, completes it.
+                // These refusals are not cached, so the same operation can be retried.
                 Err(CommandRefusal::BodyMissing) => {}
                 Err(CommandRefusal::TransmissionTimeNeeded) => {
                     if let Some(transmission) = transmission {
@@ -198,7 +162,7 @@ impl StoreClient {
             }
         }
         Err(StoreError::Unavailable(
-            "the shard keeps refusing the message's body".to_owned(),
+            "the shard repeatedly reported the message body as missing".to_owned(),
         ))
     }
 
@@ -218,7 +182,7 @@ impl StoreClient {
             let told = by_shard.into_iter().map(|(shard, confirmations)| {
                 self.queue_command(shard, QueueCommand::Confirm(confirmations))
             });
-            // An unreachable shard does not keep the others from being told.
+            // An unreachable shard does not prevent the other shards from being notified.
             for reply in future::join_all(told).await {
                 match reply? {
                     QueueReply::Done => {}
@@ -233,7 +197,7 @@ impl StoreClient {
         }
     }
 
-    /// Sends reports in order, in as many commands as they need.
+    /// Sends delivery job reports in order, split into as many commands as necessary.
     async fn report_now(
         &self,
         shard: ShardId,
@@ -277,7 +241,7 @@ impl StoreClient {
         if let Some(command) = source
             .as_ref()
             .and_then(|source| report.to_joint_report(source))
-            && self.queue_level(LEVEL_JOINT_REPORTS).await? >= LEVEL_JOINT_REPORTS
+            && self.is_at_level(LEVEL_JOINT_REPORTS).await?
         {
             return match self.queue_command(shard, command).await? {
                 QueueReply::Reported(outcomes) => Ok(JobReportWithDsn::combined_outcome(&outcomes)),
@@ -288,8 +252,8 @@ impl StoreClient {
         let reports = own.chain(report.other_reports.iter().cloned()).collect();
         let outcomes = self.send_reports(shard, reports).await?;
         let outcome = JobReportWithDsn::combined_outcome(&outcomes);
-        // The job was deleted meanwhile, and its DSN with it. This is no repetition of a successful report: that one
-        // would have included the other jobs.
+        // The job was deleted meanwhile, together with its DSN. This cannot be a retry of a
+        // successful report, which would have included the other jobs.
         if let (
             Some(JobReportOutcome::JobNotFound | JobReportOutcome::ClaimLost),
             JobReportOutcome::Applied,
@@ -317,7 +281,7 @@ impl StoreClient {
     }
 }
 
-/// Answers a query from a replica that need not be up to date.
+/// Runs a queue query on a replica that may be stale.
 fn answer_from_replica(
     replica: &dyn ConsensusGroup,
     query: QueueQuery,
@@ -354,8 +318,9 @@ fn report_len(report: &JobReportWithDsn, source: Option<&BodySource>) -> usize {
 
 fn random_u128() -> Result<u128, StoreError> {
     let mut bytes = [0; 16];
-    simulation::fill_random(&mut bytes)
-        .map_err(|error| StoreError::Internal(format!("no random number: {error}")))?;
+    simulation::fill_random(&mut bytes).map_err(|error| {
+        StoreError::Internal(format!("cannot generate a random number: {error}"))
+    })?;
     Ok(u128::from_le_bytes(bytes))
 }
 
@@ -367,7 +332,7 @@ fn random_delivery_key(mark: u128) -> DeduplicationKey {
 
 impl MailQueue for StoreClient {
     fn is_ready(&self) -> StoreFuture<'_, bool> {
-        async move { Ok(self.queue_level(LEVEL_QUEUE).await? >= LEVEL_QUEUE) }.boxed()
+        self.is_at_level(LEVEL_QUEUE).boxed()
     }
 
     fn enqueue(
@@ -426,15 +391,19 @@ impl MailQueue for StoreClient {
         self.inner.groups.local_replica(shard).is_some()
     }
 
-    /// Read from this process's replica, if it has one: every front end asks twice a second, and the leader would have
-    /// to ask the other replicas each time.
+    /// Reads from the local replica, if there is one: every front end polls twice a second, and the
+    /// leader would need a read barrier each time.
     fn next_claim_time(&self, shard: ShardId) -> StoreFuture<'_, Option<Timestamp>> {
         async move {
             let query = QueueQuery::NextClaimTime;
             let answer = match self.inner.groups.local_replica(shard) {
                 Some(replica) => {
                     self.require_query_level(&query).await?;
-                    answer_from_replica(&*replica, query)?
+                    match answer_from_replica(&*replica, QueueQuery::NextClaimTime) {
+                        Ok(answer) => answer,
+                        // A damaged replica keeps running until its repair.
+                        Err(_) => self.queue_query(shard, query).await?,
+                    }
                 }
                 None => self.queue_query(shard, query).await?,
             };

@@ -1,12 +1,9 @@
-//! Lock of POP3 maildrops.
-
-use std::sync::atomic::Ordering;
+//! Locking of POP3 maildrops.
 
 use mailrook_mailbox::{
     CommandRefusal, LEVEL_POP3_LOCK, MaildropLockCommand, MaildropLockReply, ShardCommand,
     ShardReply,
 };
-use mailrook_meta::{MetaAnswer, MetaQuery};
 use mailrook_store_api::{MaildropLockOutcome, StoreError};
 
 use crate::{
@@ -21,7 +18,7 @@ impl StoreClient {
         &self,
         command: MaildropLockCommand,
     ) -> Result<Result<MaildropLockOutcome, CommandRefusal>, StoreError> {
-        if !self.locks_maildrops().await? {
+        if !self.is_at_level(LEVEL_POP3_LOCK).await? {
             return Ok(Ok(MaildropLockOutcome::NotSupportedYet));
         }
         let account = command.account;
@@ -53,22 +50,5 @@ impl StoreClient {
             }
         }
         Err(account_missing_on_shard())
-    }
-
-    /// True if all nodes support the lock.
-    async fn locks_maildrops(&self) -> Result<bool, StoreError> {
-        let known = &self.inner.locks_maildrops;
-        if known.load(Ordering::Relaxed) {
-            return Ok(true);
-        }
-        let calls = &self.inner.groups;
-        match calls.meta_query(&MetaQuery::ClusterSettings).await? {
-            MetaAnswer::ClusterSettings(settings) => {
-                let locks = settings.feature_level >= LEVEL_POP3_LOCK;
-                known.store(locks, Ordering::Relaxed);
-                Ok(locks)
-            }
-            other => Err(unexpected_reply(&other)),
-        }
     }
 }

@@ -4,14 +4,14 @@ use bytes::Bytes;
 use futures::FutureExt;
 use mailrook_mailbox::{
     AccountCommand, AccountOperation, AccountOperationReply, AppendResult, BodyChunk,
-    CommandRefusal, DeliveryAckConfirmation, DeliveryOutcome, LEVEL_EMAILS, LEVEL_RESTORE,
-    LEVEL_SHARING, LEVEL_SPECIAL_USE, LEVEL_TRASH_ROOM, MailboxRef, MaildropLockCommand,
-    ReplacementMessage, ShardAnswer, ShardCommand, ShardQuery, ShardReply,
+    CommandRefusal, DeliveryAckConfirmation, DeliveryOutcome, LEVEL_ADOPTION, LEVEL_EMAILS,
+    LEVEL_RESTORE, LEVEL_SHARING, LEVEL_SPECIAL_USE, LEVEL_TRASH_ROOM, MailboxRef,
+    MaildropLockCommand, ReplacementMessage, ShardAnswer, ShardCommand, ShardQuery, ShardReply,
 };
 use mailrook_store_api::{
-    AccountWatch, AppendRequest, BODY_READ_MAX, DeliveryRequest, MaildropLockOutcome, Mailstore,
-    MessageLocation, OperationFingerprint, OperationTracker, RestoreRequest, StoreError,
-    StoreFuture, copy_body_range,
+    AccountWatch, AdoptionRequest, AppendRequest, BODY_READ_MAX, DeliveryRequest,
+    MaildropLockOutcome, Mailstore, MessageLocation, OperationFingerprint, OperationTracker,
+    PreparedActions, RestoreRequest, StoreError, StoreFuture, copy_body_range,
 };
 use mailrook_types::{AccountId, BlobHash, OperationId, UidSet};
 
@@ -19,9 +19,11 @@ use crate::{
     StoreClient, account_load::answer_bytes, client::unexpected_reply, upload::StoredMessageParts,
 };
 
-/// Attempts per command. After each refusal for a missing body or account the cause is repaired; after three something
-/// else is wrong.
+/// Maximum attempts per command. After each refusal, the client supplies the missing body or
+/// account; three refusals indicate a different problem.
 pub(crate) const REPAIR_ATTEMPTS_MAX: usize = 3;
+
+const ADOPTION_NEEDS: &str = "import and migration need";
 
 impl StoreClient {
     /// Carries out an operation on the account's shard.
@@ -31,6 +33,9 @@ impl StoreClient {
         account: AccountId,
         change: AccountOperation,
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
+        if let AccountOperation::Sieve(operation) = change {
+            return self.change_sieve(sequence, account, operation).await;
+        }
         let change = match self.downgrade_change(change).await? {
             Ok(change) => change,
             Err(refusal) => return Ok(Err(refusal)),
@@ -42,7 +47,7 @@ impl StoreClient {
         Ok(outcome)
     }
 
-    /// Sends an operation, or resumes an equal one that was never answered.
+    /// Sends an operation, or resumes an identical one that never got a reply.
     async fn attempt_change(
         &self,
         sequence: &mut OperationTracker,
@@ -74,12 +79,14 @@ impl StoreClient {
         if matches!(change, AccountOperation::Annotate { .. })
             && !self.is_at_level(LEVEL_SHARING).await?
         {
-            return Ok(Err(annotations_need_level()));
+            let subject = "annotations need";
+            return Ok(Err(below_level(subject, LEVEL_SHARING)));
         }
         if matches!(change, AccountOperation::RestoreNumbers { .. })
             && !self.is_at_level(LEVEL_RESTORE).await?
         {
-            return Ok(Err(restored_numbers_need_level()));
+            let subject = "restoring UIDs from a backup needs";
+            return Ok(Err(below_level(subject, LEVEL_RESTORE)));
         }
         let needs_emails = matches!(
             change,
@@ -88,19 +95,26 @@ impl StoreClient {
                 | AccountOperation::DestroyMailbox { .. }
         );
         if needs_emails && !self.is_at_level(LEVEL_EMAILS).await? {
-            return Ok(Err(email_updates_need_level()));
+            let subject = "updating emails by ID needs";
+            return Ok(Err(below_level(subject, LEVEL_EMAILS)));
         }
         if matches!(change, AccountOperation::SetSpecialUse { .. })
             && !self.is_at_level(LEVEL_SPECIAL_USE).await?
         {
-            return Ok(Err(special_use_needs_level()));
+            let subject = "changing the special use of a mailbox needs";
+            return Ok(Err(below_level(subject, LEVEL_SPECIAL_USE)));
+        }
+        if matches!(change, AccountOperation::Adopt(_)) && !self.is_at_level(LEVEL_ADOPTION).await?
+        {
+            return Ok(Err(below_level(ADOPTION_NEEDS, LEVEL_ADOPTION)));
         }
         let is_copy = matches!(change, AccountOperation::CopyWithTrashRoom { .. });
         if !(is_copy || change.has_wildcard_names()) || self.is_at_level(LEVEL_TRASH_ROOM).await? {
             return Ok(Ok(change));
         }
         if change.has_wildcard_names() {
-            return Ok(Err(names_need_level()));
+            let subject = "names with '*' or '%' need";
+            return Ok(Err(below_level(subject, LEVEL_TRASH_ROOM)));
         }
         Ok(Ok(match change {
             AccountOperation::CopyWithTrashRoom { mailbox, uids, to } => AccountOperation::Copy {
@@ -132,7 +146,8 @@ impl StoreClient {
                 return Ok(Err(CommandRefusal::NoSuchAccount));
             };
             match self.inner.groups.shard_command(shard, &command).await? {
-                // The kept replies move with the account, so the operation is the same there.
+                // The reply cache moves with the account, so the same operation ID is valid on the
+                // new shard.
                 ShardReply::Account(Err(CommandRefusal::AccountNotHere)) => {
                     self.wait_for_moved_account(account, &mut move_wait).await?;
                 }
@@ -151,7 +166,7 @@ impl StoreClient {
                 other => return Err(unexpected_reply(&other)),
             }
         }
-        // Refusals of this kind are not kept.
+        // Refusals of this kind are not cached.
         sequence.mark_answered(op);
         Err(account_missing_on_shard())
     }
@@ -189,7 +204,7 @@ impl StoreClient {
             .await
     }
 
-    /// Sends messages to the account's shard, and has `operation` add them to the mailbox.
+    /// Sends messages to the account's shard, and adds them to the mailbox with `operation`.
     async fn add_messages(
         &self,
         sequence: &mut OperationTracker,
@@ -228,7 +243,7 @@ impl StoreClient {
             }
         }
         Err(StoreError::Unavailable(format!(
-            "the shard did not take the messages: {last}"
+            "the shard did not accept the messages: {last}"
         )))
     }
 
@@ -261,6 +276,40 @@ impl StoreClient {
             .await
     }
 
+    /// Adopts messages. The operation is idempotent, so each attempt is a new one.
+    async fn adopt_now(
+        &self,
+        sequence: &mut OperationTracker,
+        account: AccountId,
+        request: AdoptionRequest,
+    ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
+        if !self.is_at_level(LEVEL_ADOPTION).await? {
+            return Ok(Err(below_level(ADOPTION_NEEDS, LEVEL_ADOPTION)));
+        }
+        let parts: Vec<_> = (request.messages.iter())
+            .map(|(_, message, flags, internal_date)| StoredMessageParts {
+                message,
+                prefix: &[],
+                flags,
+                internal_date: *internal_date,
+            })
+            .collect();
+        // An upload is lost if the account moves before the operation is applied.
+        for _ in 0..REPAIR_ATTEMPTS_MAX {
+            let Some(shard) = self.shard_of(account).await? else {
+                return Ok(Err(CommandRefusal::NoSuchAccount));
+            };
+            let messages = self.send_messages(shard, &request.mailbox, &parts).await?;
+            let (op, operation) = (sequence.begin_operation(), request.to_operation(messages));
+            match self.send_change(sequence, op, account, operation).await? {
+                Err(CommandRefusal::BodyMissing) => {}
+                outcome => return Ok(outcome),
+            }
+        }
+        let text = "the upload of the messages was lost repeatedly";
+        Err(StoreError::Unavailable(text.to_owned()))
+    }
+
     async fn replace_now(
         &self,
         sequence: &mut OperationTracker,
@@ -273,7 +322,10 @@ impl StoreClient {
                 self.append_now(sequence, account, Some(replaced), append)
                     .await
             }
-            false => Ok(Err(replacements_need_level())),
+            false => Ok(Err(below_level(
+                "replacing a message in one step needs",
+                LEVEL_SHARING,
+            ))),
         }
     }
 
@@ -297,7 +349,8 @@ impl StoreClient {
                         return Ok(ShardAnswer::NoSuchAccount);
                     }
                 }
-                // The rebalance planner asks this of every account: it is not the account's load.
+                // The rebalance planner sends this query for every account, so it does not count as
+                // the account's load.
                 answer @ ShardAnswer::Quota(_) => return Ok(answer),
                 answer => {
                     let bytes = answer_bytes(&answer);
@@ -327,7 +380,7 @@ impl StoreClient {
         let query = ShardQuery::Chunks { hash, first, count };
         let mut answer = self.query_now(account, query.clone()).await?;
         if answer == ShardAnswer::NoSuchBody {
-            // Bodies belong to no account, so the shard does not say that the account has moved.
+            // Bodies belong to no account, so the shard cannot report that the account has moved.
             self.wait_for_moved_account(account, &mut self.begin_move_wait())
                 .await?;
             answer = self.query_now(account, query.clone()).await?;
@@ -342,15 +395,15 @@ impl StoreClient {
             ShardAnswer::Chunks(chunks) => {
                 copy_body_range(chunks, first, start, end).map(Bytes::from)
             }
-            ShardAnswer::NoSuchBody | ShardAnswer::NoSuchAccount => Err(StoreError::Internal(
-                format!("the body {hash} is not there"),
-            )),
+            ShardAnswer::NoSuchBody | ShardAnswer::NoSuchAccount => {
+                Err(StoreError::Internal(format!("body {hash} does not exist")))
+            }
             other => Err(unexpected_reply(&other)),
         }
     }
 }
 
-/// Operation that appends messages.
+/// Builds the operation that appends the messages.
 fn to_append(messages: ReplacementMessage) -> AccountOperation {
     match messages {
         ReplacementMessage::Carried(append) => AccountOperation::Append(append),
@@ -360,46 +413,20 @@ fn to_append(messages: ReplacementMessage) -> AccountOperation {
     }
 }
 
-fn names_need_level() -> CommandRefusal {
+/// Builds the error for a change that requires a higher feature level. `subject` starts the error
+/// message, and must end in "need" or "needs".
+fn below_level(subject: &str, level: impl std::fmt::Display) -> CommandRefusal {
     CommandRefusal::Limit(format!(
-        "names with '*' or '%' need feature level {LEVEL_TRASH_ROOM}, which the cluster has once all nodes run this version"
+        "{subject} feature level {level}, which the cluster has once all nodes run this version"
     ))
 }
 
-fn annotations_need_level() -> CommandRefusal {
-    CommandRefusal::Limit(format!(
-        "annotations need feature level {LEVEL_SHARING}, which the cluster has once all nodes run this version"
-    ))
-}
-
-fn restored_numbers_need_level() -> CommandRefusal {
-    CommandRefusal::Limit(format!(
-        "numbers from a backup need feature level {LEVEL_RESTORE}, which the cluster has once all nodes run this version"
-    ))
-}
-
-fn email_updates_need_level() -> CommandRefusal {
-    CommandRefusal::Limit(format!(
-        "changes of emails by their ids need feature level {LEVEL_EMAILS}, which the cluster has once all nodes run this version"
-    ))
-}
-
-fn special_use_needs_level() -> CommandRefusal {
-    CommandRefusal::Limit(format!(
-        "changing the special use of a mailbox needs feature level {LEVEL_SPECIAL_USE}, which the cluster has once all nodes run this version"
-    ))
-}
-
-fn replacements_need_level() -> CommandRefusal {
-    CommandRefusal::Limit(format!(
-        "replacing a message in one step needs feature level {LEVEL_SHARING}, which the cluster has once all nodes run this version"
-    ))
-}
-
-/// Error for an account that the directory has and its shard keeps missing. Nothing shows that the account does not
-/// exist.
+/// Error for an account that is in the directory but persistently missing on its shard. This must
+/// not be reported as a nonexistent account.
 pub(crate) fn account_missing_on_shard() -> StoreError {
-    StoreError::Unavailable("the shard does not know an account that the directory has".to_owned())
+    StoreError::Unavailable(
+        "the account is in the directory, but missing from its shard".to_owned(),
+    )
 }
 
 impl Mailstore for StoreClient {
@@ -445,12 +472,30 @@ impl Mailstore for StoreClient {
         self.restore_now(sequence, account, restore).boxed()
     }
 
+    fn adopt_messages<'a>(
+        &'a self,
+        sequence: &'a mut OperationTracker,
+        account: AccountId,
+        request: AdoptionRequest,
+    ) -> StoreFuture<'a, Result<AccountOperationReply, CommandRefusal>> {
+        self.adopt_now(sequence, account, request).boxed()
+    }
+
     fn deliver<'a>(
         &'a self,
         sequence: &'a mut OperationTracker,
         delivery: DeliveryRequest,
     ) -> StoreFuture<'a, Vec<Result<DeliveryOutcome, StoreError>>> {
-        self.deliver_now(sequence, delivery).boxed()
+        self.deliver_now(sequence, delivery, Vec::new()).boxed()
+    }
+
+    fn deliver_with_sieve<'a>(
+        &'a self,
+        sequence: &'a mut OperationTracker,
+        delivery: DeliveryRequest,
+        actions: Vec<Option<PreparedActions>>,
+    ) -> StoreFuture<'a, Vec<Result<DeliveryOutcome, StoreError>>> {
+        self.deliver_now(sequence, delivery, actions).boxed()
     }
 
     fn confirm_delivery_acks(

@@ -9,20 +9,20 @@ use tokio::time::Instant;
 
 use crate::{StoreClient, client::unexpected_reply, stalled_calls::MovedAccountStallTracker};
 
-/// First wait for the end of a move, which takes a few commands to two groups.
+/// Initial backoff while waiting for a move, whose last phase takes a few commands to two groups.
 const WAIT_MIN: Duration = Duration::from_millis(2);
-/// Longest wait, and thus the latest notice of a move's end.
+/// Maximum backoff, which bounds the delay in noticing that a move has finished.
 const WAIT_MAX: Duration = Duration::from_millis(20);
 
-/// Maximum duration of the search for an account whose move the directory does not know, at the end of a call that has
-/// waited in vain.
+/// Timeout of the search for an account whose move is not recorded in the directory. The search
+/// runs after a call has timed out waiting for the move.
 const UNRECORDED_MOVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Wait of one call for a move.
+/// Backoff state of one call that waits for a move.
 pub(crate) struct MoveWait {
     deadline: Instant,
     wait: Option<Duration>,
-    /// Reports the delay to the session. On the heap, as hardly any call needs it.
+    /// Reports the delay to the session. Boxed, because few calls need it.
     stall: Option<Box<MovedAccountStallTracker>>,
 }
 
@@ -35,12 +35,12 @@ impl MoveWait {
         }
     }
 
-    /// Waits before the next attempt; `what` names the moving thing for the error. The first attempt follows at once,
-    /// as the move may be over.
+    /// Waits before the next attempt; `what` describes the moving object for the error message. The
+    /// first retry is immediate, because the move may already have finished.
     pub(crate) async fn wait(&mut self, what: &str) -> Result<(), StoreError> {
         if let Some(wait) = self.wait {
             if Instant::now() + wait >= self.deadline {
-                let text = format!("{what} being moved, which takes too long");
+                let text = format!("timed out while {what} being moved");
                 return Err(StoreError::Unavailable(text));
             }
             tokio::time::sleep(wait).await;
@@ -55,8 +55,8 @@ impl MoveWait {
 }
 
 impl StoreClient {
-    /// Finds an account's new shard and waits until it is served there. Meanwhile the shard gets queries and no
-    /// commands, each of which would be an entry of its log with the whole body.
+    /// Finds an account's new shard and waits until the account is served there. Polls with queries
+    /// instead of commands, each of which would be a Raft log entry containing the whole body.
     pub(crate) async fn wait_for_moved_account(
         &self,
         account: AccountId,

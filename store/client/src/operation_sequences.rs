@@ -1,5 +1,5 @@
-//! Pool of operation sequences for calls outside a session's sequence: changes of the directory and of the cluster-wide
-//! tables.
+//! Pool of operation sequences for calls that belong to no session: changes to the directory and to
+//! the cluster-wide tables.
 
 use std::{
     mem,
@@ -12,16 +12,17 @@ use parking_lot::Mutex;
 
 use crate::StoreClient;
 
-/// Idle sequences. Each call needs one for itself: another call's operation on it could make the groups take the first
-/// for abandoned.
+/// Pool of idle sequences. Each call needs its own: on a shared sequence, a later operation could
+/// make a group treat an earlier one as abandoned.
 #[derive(Default)]
 pub(crate) struct OperationSequencePool(Mutex<Vec<OperationTracker>>);
 
-/// Maximum number of idle sequences. More calls at once are rare, and groups forget an unused sequence after a day.
+/// Maximum number of idle operation sequences in the pool. More concurrent calls are rare, and Raft
+/// groups discard an unused sequence after a day.
 const POOLED_SEQUENCES_MAX: usize = 64;
 
-/// Sequence that returns to the pool when dropped, even during a call: an operation without an answer is never
-/// repeated.
+/// Sequence that returns to the pool when dropped, even during a call. An unanswered operation is
+/// then never retried.
 pub(crate) struct PooledOperationSequence<'a> {
     sequence: OperationTracker,
     pool: &'a OperationSequencePool,

@@ -1,10 +1,11 @@
 //! Division of reads into short ones, done on the calling thread, and long ones, moved off the threads that serve
 //! sockets.
 //!
-//! Most reads concern one message or mailbox and take microseconds, less than a change of threads. Others scan a whole
-//! index, and would block everyone else on the thread for milliseconds. The cost often shows only during the read, as
-//! with changes since a MODSEQ. So a read starts at once, and starts again on another thread when it passes
-//! [`COST_MAX`]. The abandoned attempt has no effect, as each works on one snapshot.
+//! Most reads concern one message or mailbox and take microseconds, less than a thread switch.
+//! Others scan a whole index, and would block the thread's other tasks for milliseconds. The cost
+//! often becomes apparent only during the read, as with changes since a MODSEQ. A read therefore
+//! starts inline, and restarts on another thread once it exceeds [`COST_MAX`]. The abandoned
+//! attempt has no effect, as each attempt works on one snapshot.
 
 use std::{cell::Cell, ops::ControlFlow, sync::Arc};
 
@@ -13,25 +14,27 @@ use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection};
 use mailrook_mailbox::ShardQuery;
 use tokio::{sync::Semaphore, task};
 
-/// Maximum cost of a read on a thread that serves sockets, in scanned records. Measured by `examples/reads.rs`, not
-/// optimised and on two busy cores: a read of one message takes 17 µs, each further record 1.1 µs, and a change of
-/// threads and back 40 to 100 µs. 512 records block the thread for half a millisecond at most, and the change adds at
-/// most a fifth to longer reads; to the read of one message it would add four times its cost.
+/// Maximum cost of a read on a thread that serves sockets, in scanned records. `examples/reads.rs`
+/// measures, unoptimised and on two busy cores: 17 µs for a read of one message, 1.1 µs for each
+/// further record, and 40 to 100 µs for a thread switch and back. 512 records block the thread for
+/// at most half a millisecond, and the switch adds at most a fifth to longer reads; for a single
+/// message it would add four times the cost of the read.
 const COST_MAX: u32 = 512;
 
 /// Cost of looking up one record by its key.
 const LOOK_UP_COST: u32 = 4;
 
-/// Cost per message of a read beyond the index: its index record and its detail.
+/// Cost per message of a read that needs more than the index: the message's index record and its
+/// parsed details.
 const DETAIL_COST: u64 = 8;
 
-/// Cost per email of a read by ID: its record, and those of a copy.
+/// Cost per email of a read by ID: the email's record, and the records of one of its copies.
 const EMAIL_COST: u64 = 16;
 
 /// Minimum number of concurrent long reads, as some wait for the disk while others compute.
 const CONCURRENT_READS_MIN: usize = 4;
 
-/// Threads for long reads, of a limited number; further reads wait.
+/// Bounded pool of threads for long reads. Additional reads wait for a free thread.
 #[derive(Clone)]
 pub(crate) struct SlowReadPool(Arc<Semaphore>);
 
@@ -98,10 +101,10 @@ pub(crate) fn read_within_cost<T>(
     counting.left.get().is_some().then_some(result)
 }
 
-/// View of the state that fails once its reads have cost too much.
+/// Read view that fails once its reads exceed the cost budget.
 struct CostLimitedRead<'a> {
     state: &'a dyn ReadView,
-    /// Remaining cost; `None` once it is used up.
+    /// Remaining cost budget; `None` once it is exhausted.
     left: Cell<Option<u32>>,
 }
 
@@ -110,7 +113,7 @@ impl CostLimitedRead<'_> {
         let left = self.left.get().and_then(|left| left.checked_sub(cost));
         self.left.set(left);
         left.map(drop)
-            .ok_or_else(|| KvError::Engine("a read that is done elsewhere".to_owned()))
+            .ok_or_else(|| KvError::Engine("the read was offloaded".to_owned()))
     }
 }
 

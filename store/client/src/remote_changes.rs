@@ -1,5 +1,5 @@
-//! Front end's side of a [change stream](crate::change_stream): it names the accounts that are watched here, and wakes
-//! their watchers.
+//! Front end's side of a [change stream](crate::change_stream): subscribes to the locally watched
+//! accounts, and wakes their watchers.
 
 use std::{sync::Weak, time::Duration};
 
@@ -14,16 +14,18 @@ use crate::{
     watches::AccountWatches,
 };
 
-/// Silence after which a stream is given up: of all changes, or after a question.
+/// Idle timeout of a stream of all changes, and response timeout of a leadership check.
 const SILENCE_MAX: Duration = Duration::from_secs(3 * HEARTBEAT.as_secs());
 
-/// Interval between looks at the link to the other node and at the known leader, which cost no message.
+/// Interval between local checks of the link to the other node and of the known leader. They send
+/// no messages.
 const LINK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Questions per second to all leaders together. A dead or deposed one is mostly noticed without them.
+/// Leadership checks per second, across all leaders. A dead or deposed leader is usually detected
+/// without them.
 const CONFIRMATIONS_PER_SECOND: u32 = 4;
 
-/// Wakes watchers for as long as the stream lasts.
+/// Follows another node's change stream, and wakes the local watchers, until the stream ends.
 pub(crate) async fn follow_remote_changes(
     client: &Weak<Inner>,
     shard: ShardId,
@@ -43,10 +45,10 @@ pub(crate) async fn follow_remote_changes(
                 watches.end_remote(shard);
                 return;
             }
-            // An older program sends all changes.
+            // An older version sends all changes.
             Ok(event) => drop(apply_event(watches, shard, &event)),
             Err(error) => {
-                tracing::warn!(%error, "cannot read another node's notification of changes");
+                tracing::warn!(%error, "cannot decode a change notification from another node");
                 return;
             }
         }
@@ -64,7 +66,7 @@ fn apply_event(watches: &AccountWatches, shard: ShardId, event: &ChangeEvent) ->
     Vec::new()
 }
 
-/// Stream on which the other node reports watched accounts only.
+/// Consumer of a change stream on which another node reports only the watched accounts.
 struct RemoteFollower<'a> {
     shard: ShardId,
     watches: &'a AccountWatches,
@@ -76,7 +78,7 @@ impl RemoteFollower<'_> {
         let added = self.watches.begin_remote(self.shard);
         let mut checks = interval(LINK_CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // The first node that was asked may only know the leader.
+        // The first node contacted may not be the leader itself.
         let mut next_question = Instant::now();
         let mut asked_at: Option<Instant> = None;
         loop {
@@ -126,7 +128,8 @@ impl RemoteFollower<'_> {
         true
     }
 
-    /// Returns false if the stream has ended, or the other node reads nothing: it may be waiting for this one to read.
+    /// Returns false if the stream has ended or the other node is not reading, possibly because it
+    /// is waiting for this node to read.
     async fn send(&self, item: FrontEndItem) -> bool {
         let sending = self.stream.outgoing.send(encode(&item).into());
         timeout(SILENCE_MAX, sending)
@@ -135,7 +138,8 @@ impl RemoteFollower<'_> {
     }
 }
 
-/// Interval between the questions to one leader, so that they do not grow with the number of shards.
+/// Interval between leadership checks of one shard, scaled so that the total rate does not grow
+/// with the number of shards.
 fn confirmation_interval(followed_shards: usize) -> Duration {
     let shards = u32::try_from(followed_shards).unwrap_or(u32::MAX);
     (Duration::from_secs(shards.into()) / CONFIRMATIONS_PER_SECOND).max(HEARTBEAT)

@@ -1,7 +1,8 @@
 //! Completion of account removals.
 //!
-//! An account is removed in two steps, in the directory and on its shard. The first step leaves a note in the directory
-//! until the shard has confirmed the second, so that any process can complete it.
+//! An account is removed in two steps: from the directory, and then from its shard. The first step
+//! records a pending removal in the directory until the shard has confirmed the second, so that any
+//! process can complete the removal.
 
 use std::collections::BTreeSet;
 
@@ -14,12 +15,12 @@ use mailrook_types::{AccountId, ShardId};
 use crate::{StoreClient, client::unexpected_reply};
 
 impl StoreClient {
-    /// Removes the mail of all accounts that were removed from the directory only, and returns their number. Call it at
-    /// the start, regularly, and after [`StoreClient::wait_for_incomplete_removal`]. Several processes may do so at
-    /// once.
+    /// Removes the mail of all accounts that have been removed from the directory but not from
+    /// their shard, and returns their number. Call this at startup, periodically, and after
+    /// [`StoreClient::wait_for_incomplete_removal`]. Several processes may call it concurrently.
     ///
     /// # Errors
-    /// A shard cannot be reached. The accounts of all others are removed.
+    /// A shard is unreachable. The accounts on all other shards have been removed.
     pub async fn complete_removals(&self) -> Result<u64, StoreError> {
         let (mut completed, mut after) = (0, None);
         let mut unreachable = BTreeSet::new();
@@ -45,12 +46,13 @@ impl StoreClient {
         }
     }
 
-    /// Returns once this process has left a removal incomplete, at once if it did so before. Cancel-safe.
+    /// Waits until this process has left a removal incomplete; returns immediately if it already
+    /// has. Cancel-safe.
     pub async fn wait_for_incomplete_removal(&self) {
         self.inner.placement.removal_incomplete.notified().await;
     }
 
-    /// Removes the account from its shard, and then the directory's note.
+    /// Removes the account from its shard, and then clears the pending removal in the directory.
     pub(crate) async fn complete_removal(
         &self,
         account: AccountId,

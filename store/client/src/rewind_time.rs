@@ -9,17 +9,33 @@ use mailrook_types::{ShardId, Timestamp};
 use crate::{ShardClient, StoreClient};
 
 impl StoreClient {
-    /// Sets the time of each group that is more than [`CLOCK_JUMP_MIN`] ahead of this node's back to its leader's
-    /// clock, and returns the number of these groups. [`StoreClient::remove_expired`] finishes moving their deadlines.
+    /// For each group whose log time is more than [`CLOCK_JUMP_MIN`] ahead of this node's clock,
+    /// rewinds the log time to the leader's clock. Returns the number of such groups.
+    /// [`StoreClient::remove_expired`] finishes adjusting their deadlines.
     ///
     /// # Errors
-    /// A group cannot be reached, or stays ahead. All others have had their turn.
+    /// A group is unreachable or is still ahead. All other groups have been processed.
     pub async fn rewind_time(&self) -> Result<u32, StoreError> {
         let shards = self
             .for_each_shard(|shard| self.rewind_time_of(shard))
             .await;
         let directory = self.rewind_time_of(ShardId::META).await;
-        Ok(shards? + directory?)
+        // Announce after a failure too: a retry may no longer find any shard that is ahead.
+        let announced = if !matches!(shards, Ok(0)) && self.is_at_level(LEVEL_TIME_REWIND).await? {
+            self.for_each_shard(|shard| self.announce_rewind(shard))
+                .await
+        } else {
+            Ok(0)
+        };
+        let rewound = shards? + directory?;
+        announced.map(|_| rewound)
+    }
+
+    /// Makes a shard distrust future timestamps, which accounts and slots may bring from a rewound
+    /// shard. Adjusts no deadlines.
+    async fn announce_rewind(&self, shard: ShardId) -> Result<u32, StoreError> {
+        let rewind = ShardCommand::RewindTime { from: Timestamp(0) };
+        self.shard_command(shard, rewind).await.map(|_| 0)
     }
 
     async fn rewind_time_of(&self, group: ShardId) -> Result<u32, StoreError> {
@@ -30,7 +46,8 @@ impl StoreClient {
         }
         if !self.is_at_level(LEVEL_TIME_REWIND).await? {
             return Err(StoreError::Unacceptable(format!(
-                "rewinding the log's time needs feature level {LEVEL_TIME_REWIND}, which the cluster has once all nodes run this version"
+                "rewinding the Raft log's time needs feature level {LEVEL_TIME_REWIND}, which the \
+                 cluster has once all nodes run this version"
             )));
         }
         if group == ShardId::META {
@@ -44,7 +61,8 @@ impl StoreClient {
         }
         if is_ahead(self.log_time(group).await?) {
             return Err(StoreError::Unacceptable(format!(
-                "the leader of group {group} has a clock that is ahead of this node's: correct the clocks of all nodes first"
+                "the clock of the leader of group {group} is ahead of this node's: correct the \
+                 clocks of all nodes first"
             )));
         }
         Ok(1)

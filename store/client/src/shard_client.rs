@@ -9,7 +9,8 @@ use crate::StoreClient;
 
 /// Sends commands and queries to a shard, whichever node leads it.
 pub trait ShardClient: Send + Sync + 'static {
-    /// Sends a command. It may be carried out several times with the effect of one, by its operation id or its nature.
+    /// Sends a command. The command may be applied several times, but takes effect once: it has an
+    /// operation ID or is idempotent.
     fn shard_command(&self, shard: ShardId, command: ShardCommand) -> StoreFuture<'_, ShardReply>;
 
     /// Sends a query.

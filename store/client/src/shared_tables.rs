@@ -1,7 +1,7 @@
 //! [`SharedTables`] of the client: the cluster-wide tables, spread over the shards by slot.
 //!
-//! Slots may move during use. A shard without one of the slots refuses the whole command for good, and the changes go
-//! to the slots' new shards as another operation.
+//! Slots may move while in use. A shard that lacks one of the slots refuses the whole command
+//! permanently, and the changes are sent to the slots' new shards as a new operation.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,8 @@ impl StoreClient {
         }
     }
 
-    /// Sends changes to the shards that have their slots by this map. Returns those whose slots have moved.
+    /// Sends changes to the shards that own their slots according to this map. Returns the changes
+    /// whose slots have moved.
     async fn update_at_shards(
         &self,
         slots: &ShardSlotMap,
@@ -134,8 +135,8 @@ impl StoreClient {
         }
     }
 
-    /// Scans all shards without regard to slots, which is the only query that old nodes know. `None` if a slot has
-    /// moved.
+    /// Scans all shards regardless of slots, the only scan that older versions support. Returns
+    /// `None` if a slot has moved.
     async fn scan_whole_shards(
         &self,
         slots: &ShardSlotMap,
@@ -166,8 +167,9 @@ impl StoreClient {
         Ok(Some(found))
     }
 
-    /// Scans the slots `wanted` on their shards by this map, and returns those that have moved; none once there are
-    /// enough entries. One shard answers for each slot, so no entry comes twice.
+    /// Scans the `wanted` slots on the shards that own them according to this map. Returns the
+    /// slots that have moved, or none once there are enough entries. Each slot is read from one
+    /// shard, so no entry is returned twice.
     async fn scan_slots(
         &self,
         slots: &ShardSlotMap,
@@ -217,7 +219,7 @@ fn check_entry_size((_, key, op): &TableUpdate) -> Result<(), StoreError> {
     let bytes = key.len() + value;
     if bytes > TABLE_ENTRY_BYTES_MAX {
         return Err(StoreError::Unacceptable(format!(
-            "a table's entry of {bytes} bytes, which exceeds the limit of {TABLE_ENTRY_BYTES_MAX}"
+            "a shared table entry of {bytes} bytes exceeds the limit of {TABLE_ENTRY_BYTES_MAX}"
         )));
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! Cached map of table slots to shards.
 //!
-//! It may be outdated: then a shard refuses the slot, and the map is read again.
+//! The map may be stale. When a shard refuses a slot, the map is reloaded.
 
 use std::sync::{
     Arc,
@@ -18,10 +18,11 @@ use crate::{StoreClient, client::unexpected_reply, move_wait::MoveWait};
 const _: () = assert!(limits::TABLE_SLOTS as usize == mailrook_meta::TABLE_SLOTS);
 const _: () = assert!(limits::SLOTS_PER_MOVE_MAX == mailrook_meta::SLOTS_PER_MOVE_MAX);
 
-/// Upper bound of an entry's overhead in a move: table, two lengths, expiry.
+/// Upper bound on the overhead of one table entry in a slot move: its table ID, two lengths and its
+/// expiry time.
 const ENTRY_OVERHEAD_MAX: usize = 32;
-// A step with the maximum of small entries, or with the largest one, and with all slots named, fits an entry of the
-// log.
+// A move step that lists all slots and has either the maximum number of small entries or the
+// largest entry must fit in a Raft log entry.
 const _: () = assert!(
     limits::SLOT_BYTES_MAX + limits::SLOT_ENTRIES_MAX * ENTRY_OVERHEAD_MAX + 4096
         <= mailrook_cluster::COMMAND_BYTES_MAX
@@ -31,9 +32,9 @@ const _: () = assert!(limits::TABLE_ENTRY_BYTES_MAX + 4096 <= mailrook_cluster::
 #[derive(Default)]
 pub(crate) struct SlotMapCache {
     known: Mutex<Option<Arc<ShardSlotMap>>>,
-    /// Number of reads so far.
+    /// Number of times that the slot map has been loaded.
     reads: AtomicU64,
-    /// Serialises reads; waiting callers use the result of the one before them.
+    /// Serialises loads of the slot map. Waiting callers reuse the result of the preceding load.
     reading: tokio::sync::Mutex<()>,
 }
 
@@ -52,7 +53,7 @@ impl StoreClient {
         &self,
         move_wait: &mut MoveWait,
     ) -> Result<Arc<ShardSlotMap>, StoreError> {
-        move_wait.wait("slots of the tables are").await?;
+        move_wait.wait("shared table slots are").await?;
         self.read_slot_map().await
     }
 

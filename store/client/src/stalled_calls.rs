@@ -1,7 +1,7 @@
 //! Tracking of delayed calls, to report them to their sessions ([`mailrook_store_api::with_stall_observer`]).
 //!
-//! A tracker is created only when a call must be repeated. It reports when it is dropped, at the end of the call,
-//! however that comes about.
+//! A tracker is created only when a call must be retried. It reports the delay when dropped,
+//! however the call ends.
 
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ pub(crate) struct StallTracker {
     observer: StallObserver,
     begun: Instant,
     stall: StalledCall,
-    /// True if the delay is reported: a redirection by the first node is not.
+    /// True if the delay should be reported. A redirect from the first node contacted is not
+    /// reported.
     is_worth_reporting: bool,
 }
 
@@ -79,7 +80,7 @@ pub(crate) struct MovedAccountStallTracker {
 }
 
 impl MovedAccountStallTracker {
-    /// `None` if no session observes the call.
+    /// Starts tracking the delay; `None` if no session observes the call.
     pub(crate) fn new(
         client: &StoreClient,
         account: AccountId,
@@ -102,7 +103,7 @@ impl MovedAccountStallTracker {
 
 impl Drop for MovedAccountStallTracker {
     fn drop(&mut self) {
-        // The single calls report their own failures.
+        // The individual calls report their own failures.
         self.call.stall.is_answered = true;
         let now = self.client.inner.placement.get(self.account);
         self.call.is_worth_reporting |= now.is_some_and(|now| now != self.call.stall.shard);

@@ -32,7 +32,8 @@ impl StoreClient {
             if kind == StoreRequestKind::Lease {
                 return self.handle_lease_request(None, &body).await;
             }
-            // Names another node as leader, if one is known. It never names this node, which would only be asked again.
+            // Report another node as leader, if one is known. Never report this node, or the caller
+            // would just retry here.
             let leader = self.inner.groups.remote_leader(shard).map(|node| node.0);
             return Err(GroupFailure::NotLeader { leader });
         };

@@ -1,4 +1,5 @@
-//! Log time at which a transmission began. A shard asks for it to tell a late delivery from a new message.
+//! Log time at which a transmission began. A shard needs it to distinguish a delayed duplicate from
+//! a new message.
 
 use std::time::Duration;
 
@@ -8,11 +9,11 @@ use tokio::time::Instant;
 
 use crate::StoreClient;
 
-/// Times that a shard is asked for its clock, until it answers quickly.
+/// Maximum number of attempts to read a shard's clock with low latency.
 const READINGS_MAX: usize = 3;
 
-/// Time until an answer that still tells well enough when the clock was read: clients wait for longer before they send a
-/// message again.
+/// Maximum latency at which a clock reading is accurate enough: clients wait longer than this
+/// before they retransmit a message.
 const QUICK_ANSWER_MAX: Duration = Duration::from_millis(250);
 
 impl StoreClient {
@@ -26,7 +27,7 @@ impl StoreClient {
         for _ in 0..READINGS_MAX {
             let (asked, elapsed) = (Instant::now(), begun.elapsed());
             let now = self.inner.groups.log_time(shard).await?;
-            // Too late by at most the time until the answer, and never too early.
+            // The estimate is late by at most the request's latency, and never early.
             earliest = earliest.min(TransmissionBegin::log_time(elapsed, now));
             if asked.elapsed() < QUICK_ANSWER_MAX {
                 break;

@@ -1,8 +1,9 @@
-//! Recovery of accounts whose moves a recovered directory does not know.
+//! Recovery of accounts whose moves are missing from a recovered directory.
 //!
-//! The directory was recovered from a replica older than the move, and names the wrong shard. That shard refuses
-//! requests, and names a move that the directory does not know. A client that has waited in vain finds the shard that
-//! serves the account, and requests a move there. The mover finds the account in place, and corrects the directory.
+//! If the directory was recovered from a replica older than the move, it points to the wrong shard.
+//! That shard refuses requests and reports a move that the directory does not know. A client that
+//! times out waiting finds the shard that serves the account, and requests a move there. The mover
+//! finds the account already in place, and corrects the directory.
 
 use mailrook_mailbox::{AccountMoveProgress, AccountMoveStage, ShardAnswer, ShardQuery};
 use mailrook_meta::{
@@ -14,8 +15,8 @@ use mailrook_types::{AccountId, ShardId};
 use crate::{StoreClient, client::unexpected_reply};
 
 impl StoreClient {
-    /// Requests a move that corrects the directory, if it does not know the one that has taken the account from
-    /// `shard`.
+    /// Requests a move that corrects the directory, if the directory has no record of the move that
+    /// took the account from `shard`.
     pub(crate) async fn recover_unrecorded_move(&self, account: AccountId, shard: ShardId) {
         match self.request_recovery_move(account, shard).await {
             Ok(None) => {}
@@ -73,8 +74,8 @@ impl StoreClient {
         }
     }
 
-    /// Shard that serves the account. If none does, any other than `shard`, as the mover then puts the account back
-    /// into service on its old shard.
+    /// Returns the shard that serves the account. If none does, returns any shard other than
+    /// `shard`: the mover then puts the account back into service on its old shard.
     async fn likely_shard(
         &self,
         account: AccountId,

@@ -1,7 +1,8 @@
 //! Transfer of messages to a shard: in the command that makes them visible, or in chunks before it.
 //!
-//! Large bodies are uploaded first, each by itself. An APPEND of hundreds of messages (RFC 3502) must be one command to be
-//! atomic: if the rest does not fit an entry of the log, it is one more upload.
+//! Large bodies are uploaded first, one upload each. An APPEND of hundreds of messages (RFC 3502)
+//! must be a single command to be atomic: if the remaining data does not fit in a Raft log entry,
+//! it is sent as one more upload.
 
 use std::time::Duration;
 
@@ -9,26 +10,32 @@ use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_cluster::simulation;
 use mailrook_mailbox::{
     AppendBatch, BodyChunk, BodyChunkCodec, BodySource, MailboxRef, NewMessage, ReplacementMessage,
-    ShardCommand, ShardReply, UploadChunkCommand,
+    ShardCommand, ShardReply, SieveActions, UploadChunkCommand,
 };
-use mailrook_store_api::{PreparedMessage, StoreError};
+use mailrook_store_api::{PreparedActions, PreparedMessage, StoreError};
 use mailrook_types::{Flags, ShardId, Timestamp, UploadId};
+use tokio::{sync::Mutex, time::timeout};
 
 use crate::{StoreClient, client::unexpected_reply, feature_level::new_body};
 
-/// Maximum stored size of a body in its command: with the derived data of at most 256 KiB it stays below the log's
-/// limit of 512 KiB per entry.
+/// Maximum stored size of a body that is sent inline in a command. Together with at most 256 KiB of
+/// derived data, it stays below the Raft log's limit of 512 KiB per entry.
 const INLINE_MAX: usize = 128 << 10;
 
-/// Maximum size of an APPEND's messages in its command, which leaves a quarter of the log's limit.
+/// Maximum total size of the messages sent inline in an APPEND command. Leaves a quarter of the
+/// Raft log's entry limit free.
 const APPEND_INLINE_MAX: usize = 384 << 10;
 
-/// Maximum size of the bodies in the upload of an APPEND: with the derived data they stay below the shard's limit, and are
-/// stored in some ten milliseconds, for which others wait. Further bodies are uploaded each by itself.
+/// Maximum total size of the bodies in an APPEND's upload. With the derived data they stay below
+/// the shard's limit, and storing them blocks other commands for tens of milliseconds. Further
+/// bodies are uploaded separately.
 const UPLOADED_BODIES_MAX: usize = 1 << 20;
 
-/// Concurrent chunks per upload: 4 MiB for each round trip to the leader and its followers, and no more than that ahead
-/// of other commands.
+/// Maximum total size of a recipient's edited and generated messages in the command.
+const SIEVE_INLINE_MAX: usize = 32 << 10;
+
+/// Maximum chunks in flight per upload: 4 MiB per round trip to the leader and its followers. This
+/// also bounds the data queued ahead of other commands.
 const CHUNKS_UNDER_WAY: usize = 16;
 
 /// Lifetime of an unused upload: longer than any call with all retries.
@@ -38,10 +45,16 @@ const UPLOAD_LIFE: Duration = Duration::from_secs(3600);
 #[derive(Clone, Copy)]
 pub(crate) struct StoredMessageParts<'a> {
     pub(crate) message: &'a PreparedMessage,
-    /// Header fields that precede the message in this copy.
+    /// Header fields to prepend to this recipient's copy of the message.
     pub(crate) prefix: &'a [u8],
     pub(crate) flags: &'a Flags,
     pub(crate) internal_date: Timestamp,
+}
+
+/// Size of the bodies of `actions` in a command; `None` if they are uploaded.
+pub(crate) fn sieve_inline_len(actions: &PreparedActions) -> Option<usize> {
+    let len = actions.bodies.iter().map(|body| body.stored_len()).sum();
+    (len <= SIEVE_INLINE_MAX).then_some(len)
 }
 
 impl StoreClient {
@@ -58,8 +71,8 @@ impl StoreClient {
         sources.pop().ok_or_else(no_source)
     }
 
-    /// Uploads what does not fit the command of an APPEND, and returns the messages for the operation that makes them
-    /// visible.
+    /// Uploads the parts of an APPEND that do not fit in its command, and returns the messages for
+    /// the operation that commits them.
     pub(crate) async fn send_messages(
         &self,
         shard: ShardId,
@@ -84,14 +97,24 @@ impl StoreClient {
         if bytes.len() <= APPEND_INLINE_MAX {
             return Ok(ReplacementMessage::Carried(to));
         }
-        let chunks: Vec<BodyChunk> = bytes.chunks(BodyChunk::RAW_LEN).map(raw).collect();
-        let upload = new_upload_id()?;
-        self.upload(shard, &[(upload, &chunks)]).await?;
-        let digests = digests(&chunks);
+        let (upload, digests) = self.upload_raw(shard, &bytes).await?;
         Ok(ReplacementMessage::Uploaded { upload, digests })
     }
 
-    /// Uploads those bodies that do not travel with the other data of their messages, and returns the sources of all.
+    /// Uploads bytes without compression. Returns the upload's ID and the digests of its chunks.
+    pub(crate) async fn upload_raw(
+        &self,
+        shard: ShardId,
+        bytes: &[u8],
+    ) -> Result<(UploadId, Vec<[u8; 32]>), StoreError> {
+        let chunks: Vec<BodyChunk> = bytes.chunks(BodyChunk::RAW_LEN).map(raw).collect();
+        let upload = new_upload_id()?;
+        self.upload(shard, &[(upload, &chunks)]).await?;
+        Ok((upload, digests(&chunks)))
+    }
+
+    /// Uploads the bodies that are not sent inline with their messages, and returns the sources of
+    /// all bodies.
     async fn send_bodies(
         &self,
         shard: ShardId,
@@ -120,6 +143,23 @@ impl StoreClient {
             .collect()
     }
 
+    /// Uploads the messages that Sieve scripts edited or generated, unless they are small, and
+    /// returns the actions for the command.
+    pub(crate) async fn send_sieve_bodies(
+        &self,
+        shard: ShardId,
+        actions: &PreparedActions,
+    ) -> Result<SieveActions, StoreError> {
+        let messages: Vec<&PreparedMessage> = actions.bodies.iter().map(|body| &**body).collect();
+        let sources = match sieve_inline_len(actions) {
+            Some(_) => messages.iter().map(|message| inline(message)).collect(),
+            None => self.upload_bodies(shard, &messages).await?,
+        };
+        let bodies = messages.iter().zip(sources);
+        let bodies = bodies.map(|(message, source)| message.to_new_body(source));
+        Ok(actions.with_bodies(bodies.collect()))
+    }
+
     async fn upload_bodies(
         &self,
         shard: ShardId,
@@ -142,10 +182,22 @@ impl StoreClient {
         shard: ShardId,
         uploads: &[(UploadId, &[BodyChunk])],
     ) -> Result<(), StoreError> {
-        // Log time decides about the expiry: with a slow clock of this machine the upload would expire at once.
+        // Expiry is based on log time. If it were based on this machine's clock, a slow clock would
+        // make the upload expire immediately.
         let now = self.inner.groups.log_time(shard).await?;
         let expires = now.saturating_add(UPLOAD_LIFE);
+        let groups = &self.inner.groups;
+        // One chunk of each upload waits at a time, so that uploads take turns.
+        let turn = Mutex::new(());
         let send = async |(upload, index, chunk): (UploadId, u32, &BodyChunk)| {
+            let waiting = turn.lock().await;
+            let window = self
+                .inner
+                .upload_windows
+                .for_leader(groups.known_leader(shard));
+            let permit = timeout(groups.deadline(), window.acquire(chunk.bytes.len())).await;
+            let permit = permit.map_err(|_| congested())?;
+            drop(waiting);
             let chunk = chunk.clone();
             let command = ShardCommand::Upload(UploadChunkCommand {
                 upload,
@@ -153,8 +205,11 @@ impl StoreClient {
                 expires,
                 chunk,
             });
-            match self.inner.groups.shard_command(shard, &command).await? {
-                ShardReply::Uploaded(Ok(())) => Ok(()),
+            match groups.shard_command(shard, &command).await? {
+                ShardReply::Uploaded(Ok(())) => {
+                    permit.complete();
+                    Ok(())
+                }
                 other => Err(unexpected_reply(&other)),
             }
         };
@@ -174,6 +229,10 @@ impl StoreClient {
     }
 }
 
+fn congested() -> StoreError {
+    StoreError::Unavailable("too many uploads are waiting for the shard's leader".to_owned())
+}
+
 fn no_source() -> StoreError {
     StoreError::Internal("the upload has no source".to_owned())
 }
@@ -182,7 +241,7 @@ fn inline(message: &PreparedMessage) -> BodySource {
     BodySource::Inline(message.chunks().to_vec())
 }
 
-/// Chunk without compression.
+/// Wraps bytes in an uncompressed chunk.
 fn raw(bytes: &[u8]) -> BodyChunk {
     BodyChunk {
         codec: BodyChunkCodec::Raw,
@@ -198,10 +257,11 @@ fn digests(chunks: &[BodyChunk]) -> Vec<[u8; 32]> {
 /// Random id for an upload.
 ///
 /// # Errors
-/// The system has no random numbers.
+/// The system's random number generator failed.
 pub fn new_upload_id() -> Result<UploadId, StoreError> {
     let mut id = [0; 16];
-    simulation::fill_random(&mut id)
-        .map_err(|error| StoreError::Internal(format!("no random number: {error}")))?;
+    simulation::fill_random(&mut id).map_err(|error| {
+        StoreError::Internal(format!("cannot generate a random number: {error}"))
+    })?;
     Ok(UploadId(u128::from_le_bytes(id)))
 }

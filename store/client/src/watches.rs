@@ -19,7 +19,7 @@ use crate::{StoreClient, client::Inner, remote_changes::follow_remote_changes};
 #[derive(Clone, Default)]
 pub(crate) struct AccountWatches {
     state: Arc<Mutex<WatchState>>,
-    /// Shards whose changes a task follows.
+    /// Shards for which a task is following the changes.
     followed: Arc<Mutex<BTreeSet<ShardId>>>,
 }
 
@@ -27,18 +27,19 @@ pub(crate) struct AccountWatches {
 struct WatchState {
     accounts: HashMap<AccountId, WatchedAccount>,
     sweep_at: usize,
-    /// Shards whose changes another node reports for the accounts that it knows to be watched.
+    /// Shards whose changes another node reports, for the accounts to which this node has
+    /// subscribed.
     remote_shards: HashMap<ShardId, UnsentAccounts>,
 }
 
-/// Watched accounts that the other node does not know yet.
+/// Watched accounts that have not yet been sent to the other node.
 struct UnsentAccounts {
     accounts: Vec<AccountId>,
     added: Arc<Notify>,
 }
 
 impl WatchState {
-    /// Has the node that reports the shard's changes learn of a watched account.
+    /// Queues a watched account to be sent to the node that reports the shard's changes.
     fn send_account(&mut self, account: AccountId, shard: Option<ShardId>) {
         let remote = shard.and_then(|shard| self.remote_shards.get_mut(&shard));
         if let Some(unsent) = remote {
@@ -54,13 +55,13 @@ struct WatchedAccount {
     changes: watch::Sender<Option<ModSeq>>,
 }
 
-/// Number of channels below which unused ones are not searched for.
+/// Minimum number of watch channels at which unused ones are removed.
 const SWEEP_AT_MIN: usize = 1024;
 
 /// Pause between attempts to reach a shard.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// Silence after which a local replica is checked.
+/// Idle time after which the watcher checks that the local replica is still running.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 impl StoreClient {
@@ -76,8 +77,8 @@ impl StoreClient {
 
     fn ensure_shard_followed(&self, shard: ShardId) {
         if self.inner.watches.followed.lock().insert(shard) {
-            // The subscription to a local replica starts here and misses nothing; another node's stream starts later,
-            // and says so.
+            // A subscription to a local replica starts here and misses nothing. A stream from
+            // another node starts later, and reports the gap.
             let first = self
                 .inner
                 .groups
@@ -137,8 +138,8 @@ async fn follow_shard_changes(
     }
 }
 
-/// Follows the local replica until it is stopped or removed. A damaged one does not end the subscription, so it is
-/// checked after a silence.
+/// Follows the local replica until it is stopped or removed. Damage does not end the subscription,
+/// so an idle replica is checked periodically.
 async fn follow_local_replica(
     client: &Weak<Inner>,
     shard: ShardId,
@@ -192,7 +193,8 @@ impl AccountWatches {
         AccountWatch::new(watched.changes.subscribe())
     }
 
-    /// Returns true if the account is watched and was on another shard.
+    /// Updates a watched account's shard. Returns true if the account is watched and its shard has
+    /// changed.
     fn update_shard(&self, account: AccountId, shard: ShardId) -> bool {
         let mut state = self.state.lock();
         let watched = state.accounts.get_mut(&account);
@@ -203,8 +205,8 @@ impl AccountWatches {
         has_moved
     }
 
-    /// Begins to collect the watched accounts of a shard for the node that reports its changes: all of them at first.
-    /// The returned object is notified of each further one.
+    /// Starts collecting a shard's watched accounts for the node that reports its changes,
+    /// beginning with all current ones. The returned `Notify` fires for each new one.
     pub(crate) fn begin_remote(&self, shard: ShardId) -> Arc<Notify> {
         let mut state = self.state.lock();
         let watched = state.accounts.iter();
@@ -220,12 +222,12 @@ impl AccountWatches {
         added
     }
 
-    /// Ends what [`AccountWatches::begin_remote`] began.
+    /// Stops the collection started by [`AccountWatches::begin_remote`].
     pub(crate) fn end_remote(&self, shard: ShardId) {
         self.state.lock().remote_shards.remove(&shard);
     }
 
-    /// Takes the watched accounts that the node does not know yet.
+    /// Takes the watched accounts that have not yet been sent to the node.
     pub(crate) fn take_unsent(&self, shard: ShardId) -> Vec<u64> {
         let mut state = self.state.lock();
         let unsent = state.remote_shards.get_mut(&shard);

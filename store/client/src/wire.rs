@@ -31,9 +31,9 @@ pub(crate) enum StoreRequestKind {
     Propose,
     /// Query to answer after a read barrier.
     Query,
-    /// Log time.
+    /// Request for the group's log time.
     Time,
-    /// Stream of changes.
+    /// Request for a stream of the group's changes.
     Watch,
     /// Request about leases on the directory. Since feature level 13.
     Lease,
@@ -49,7 +49,7 @@ impl StoreRequestKind {
     ];
 }
 
-/// Failure of a group, as it is sent. Variants are only ever appended.
+/// Wire representation of an error from a Raft group. Variants are only ever appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum GroupFailure {
     TooLarge {
@@ -73,7 +73,8 @@ pub(crate) enum GroupFailure {
     },
     /// The request cannot be read, or the group has an internal error.
     Internal(String),
-    /// Older nodes cannot read this variant, and take it for [`GroupFailure::Internal`].
+    /// The request depends on damaged data. Older versions cannot decode this variant, and treat it
+    /// as [`GroupFailure::Internal`].
     Damaged {
         cause: String,
     },
@@ -89,12 +90,12 @@ pub(crate) fn encode_request(shard: ShardId, request_kind: StoreRequestKind, bod
     bytes.freeze()
 }
 
-/// Refuses messages too large for the transport, which a retry would not help.
+/// Refuses a message that is too large for the transport, since a retry would not help.
 pub(crate) fn check_message_size(what: &str, bytes: &Bytes) -> Result<(), GroupFailure> {
     let len = bytes.len();
     if len > ITEM_BYTES_MAX {
         return Err(GroupFailure::Internal(format!(
-            "a {what} of {len} bytes, which exceeds the {ITEM_BYTES_MAX} allowed between nodes"
+            "a {what} of {len} bytes exceeds the {ITEM_BYTES_MAX} allowed between nodes"
         )));
     }
     Ok(())
@@ -151,7 +152,20 @@ pub(crate) fn decode_reply(mut bytes: Bytes) -> Result<Bytes, GroupFailure> {
         FAILED => {
             Err(decode(&bytes).unwrap_or_else(|error| GroupFailure::Internal(error.to_string())))
         }
-        kind => Err(GroupFailure::Internal(format!("a reply of kind {kind}"))),
+        kind => Err(GroupFailure::Internal(format!("unknown reply kind {kind}"))),
+    }
+}
+
+impl GroupFailure {
+    /// Cause of a [`GroupError::AwaitsRepair`], which is sent as the text of [`GroupFailure::Stopped`].
+    pub(crate) fn unrepaired_damage(&self) -> Option<&str> {
+        let GroupFailure::Stopped { cause } = self else {
+            return None;
+        };
+        let without_cause = GroupError::AwaitsRepair {
+            cause: String::new(),
+        };
+        cause.strip_prefix(without_cause.to_string().as_str())
     }
 }
 
@@ -216,6 +230,10 @@ impl From<GroupError> for GroupFailure {
             GroupError::Timeout => GroupFailure::Timeout,
             GroupError::OutcomeUnknown => GroupFailure::OutcomeUnknown,
             GroupError::Stopped { cause } => GroupFailure::Stopped { cause },
+            // All versions retry a call that fails with this variant.
+            error @ GroupError::AwaitsRepair { .. } => GroupFailure::Stopped {
+                cause: error.to_string(),
+            },
             GroupError::Refused { cause } => GroupFailure::Refused { cause },
             GroupError::Damaged { cause } => GroupFailure::Damaged { cause },
         }

@@ -1,4 +1,4 @@
-//! Free disk space, and the reserve below which new data is refused.
+//! Free disk space monitoring, and the reserve below which new data is refused.
 
 use std::{
     io,
@@ -43,49 +43,53 @@ pub(crate) fn is_disk_full(kind: io::ErrorKind) -> bool {
     )
 }
 
-/// Delay before a write that found no space is repeated. It grows up to the maximum.
+/// Initial delay before retrying a write that failed on a full disk. It backs off up to the
+/// maximum.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 
-/// Free space that is needed to repeat a write. With less, half of the largest write would fit, and each
-/// attempt costs the log a file.
+/// Minimum free space for retrying a write. With less, the largest write would only partly fit, and
+/// each failed attempt wastes a log file.
 const RETRY_FREE_BYTES_MIN: u64 = 16 << 20;
 
-/// Length up to which a command counts as small. Removing mail takes no more, nor does what a server needs of
-/// the directory to start. Small commands are accepted down to an eighth of the reserve.
+/// Maximum size of a "small" command. This covers deleting mail and the directory commands that a
+/// server needs at startup. Small commands are accepted until only an eighth of the reserve is
+/// free.
 const SMALL_COMMAND_BYTES: usize = 4 << 10;
 
-/// Part of the reserve from which the limits for small commands are computed. They need no more space for a larger
-/// reserve, which would otherwise keep a node with plenty of space from starting and from removing mail.
+/// Cap on the reserve when computing the limits for small commands. Without it, a large reserve
+/// would stop a node with plenty of free space from starting or deleting mail.
 const SMALL_COMMAND_RESERVE_BYTES_MAX: u64 = 512 << 20;
 
-/// Free space down to which a single node's directory accepts small commands: what a log file preallocates,
-/// twice. A server needs one to start, and only a running server frees space.
+/// Minimum free space at which a standalone node still accepts small directory commands: twice the
+/// preallocation of a log file. The server needs such a command to start, and only a running server
+/// can free space.
 const STARTUP_FREE_BYTES_MIN: u64 = 4 << 20;
 
-/// Other nodes' log entries that are held in memory until they are on the disk, for all groups together. A
-/// returning node receives entries as fast as the others can read them; two full writes of the log keep its
-/// disk busy.
+/// Memory limit, across all groups, for replicated entries that are not yet on disk. A rejoining
+/// node receives entries as fast as its peers can read them; two full log writes are enough to keep
+/// its disk busy.
 const INCOMING_ENTRIES_KIB_MAX: u32 = 32 << 10;
 
-/// Free disk space by the last sample, and the writes that wait for space.
+/// Tracks the most recently sampled free disk space, and the writes that are blocked on a full
+/// disk.
 ///
-/// Samples do not show everything, such as a quota or what others write meanwhile. Writes that find no space
-/// therefore report it with [`DiskReserve::wait_for_space`].
+/// Sampling misses quotas and concurrent writes by other processes, so a write that runs out of
+/// space also reports that through [`DiskReserve::wait_for_space`].
 pub(crate) struct DiskReserve {
     space: Box<dyn FreeSpaceSource>,
     reserve_bytes: u64,
     free_bytes: AtomicU64,
     is_below_reserve: AtomicBool,
-    /// Number of writes that wait for space.
+    /// Number of writes that are blocked on disk space.
     waiting_writes: AtomicUsize,
     stopped: Mutex<bool>,
     stopping: Condvar,
-    /// Permits in KiB.
+    /// Memory budget for replicated entries, with one permit per KiB.
     incoming_entries: Arc<Semaphore>,
 }
 
-/// Write that waits for disk space, until this is dropped.
+/// Marks a write as blocked on disk space until it is dropped.
 pub(crate) struct DiskSpaceWait {
     reserve: Arc<DiskReserve>,
     blocked_write: String,
@@ -93,7 +97,7 @@ pub(crate) struct DiskSpaceWait {
 }
 
 impl DiskSpaceWait {
-    /// Returns the delay before the next attempt, which grows each time.
+    /// Returns the next backoff delay.
     pub(crate) fn next_retry_delay(&mut self) -> Duration {
         let delay = self.retry_delay;
         self.retry_delay = (delay * 2).min(RETRY_DELAY_MAX);
@@ -106,7 +110,7 @@ impl Drop for DiskSpaceWait {
         self.reserve.waiting_writes.fetch_sub(1, Ordering::Relaxed);
         tracing::info!(
             what = self.blocked_write,
-            "the write no longer waits for disk space"
+            "the write is no longer waiting for disk space"
         );
     }
 }
@@ -135,7 +139,8 @@ impl DiskReserve {
     pub(crate) fn sample_free_space(&self) -> io::Result<()> {
         let free = self.space.free_bytes()?;
         self.free_bytes.store(free, Ordering::Relaxed);
-        // Full below the reserve, and free again only an eighth above it, so that the state does not flap.
+        // Hysteresis: the disk becomes full below the reserve, and recovers only an eighth above
+        // it.
         let limit = if self.is_below_reserve.load(Ordering::Relaxed) {
             self.reserve_bytes.saturating_add(self.reserve_bytes / 8)
         } else {
@@ -148,7 +153,7 @@ impl DiskReserve {
                     target: CHECKED_ELSEWHERE,
                     free,
                     reserve = self.reserve_bytes,
-                    "the disk is nearly full: nothing new is accepted"
+                    "the disk is nearly full: refusing new data"
                 );
             } else {
                 tracing::info!(free, "the disk has enough free space again");
@@ -157,8 +162,8 @@ impl DiskReserve {
         Ok(())
     }
 
-    /// Refuses a command if the disk is nearly full. Commands that free space may use half of the reserve,
-    /// small ones even more.
+    /// Refuses a command if the disk is nearly full. Commands that free space may use half of the
+    /// reserve, and small commands may use more.
     pub(crate) fn check_command(
         &self,
         bytes: usize,
@@ -175,14 +180,15 @@ impl DiskReserve {
         Err(self.disk_full_error(free_bytes))
     }
 
-    /// True if there is space for a command of this length that a single node may need to start.
+    /// True if there is space for a command of this size that a standalone node may need at
+    /// startup.
     pub(crate) fn allows_startup_command(&self, bytes: usize) -> bool {
         bytes <= SMALL_COMMAND_BYTES
             && self.free_bytes() >= STARTUP_FREE_BYTES_MIN
             && self.waiting_writes.load(Ordering::Relaxed) == 0
     }
 
-    /// Free space that a leader needs for a command of this length that frees space.
+    /// Minimum free space at which a leader accepts a space-freeing command of this size.
     fn free_bytes_min(&self, bytes: usize) -> u64 {
         match bytes <= SMALL_COMMAND_BYTES {
             true => self.reserve_bytes.min(SMALL_COMMAND_RESERVE_BYTES_MAX) / 8,
@@ -190,11 +196,12 @@ impl DiskReserve {
         }
     }
 
-    /// Refuses entries from the leader when the last quarter of the reserve is reached, which is kept for
-    /// freeing space: a log without any space cannot even be compacted.
+    /// Refuses replicated entries once only a quarter of the reserve is free. The remainder is
+    /// needed to reclaim space: on a completely full disk, the log cannot even be compacted.
     ///
-    /// `longest` is the length of the longest command. Small commands may use half of what a leader leaves
-    /// them, so that nodes that fill up together still agree on commands that free space.
+    /// `longest` is the size of the largest command. For small commands, a follower's threshold is
+    /// half of the leader's, so that nodes that fill up together can still commit commands that
+    /// free space.
     pub(crate) fn check_replicated_entries(&self, longest: usize) -> Result<(), GroupError> {
         let free_bytes = self.free_bytes();
         if free_bytes < self.free_bytes_min(longest) / 2 {
@@ -205,8 +212,8 @@ impl DiskReserve {
 
     /// Refuses a snapshot if the disk has no space for the `missing_bytes` still to be received.
     ///
-    /// A snapshot smaller than the replaced state of `replaced_bytes` frees space, possibly as the only way, and
-    /// may use half of the free space.
+    /// A snapshot that is smaller than the state it replaces (`replaced_bytes`) may use half of the
+    /// free space, because installing it may be the only way to free space.
     pub(crate) fn check_snapshot(
         &self,
         replaced_bytes: u64,
@@ -220,7 +227,8 @@ impl DiskReserve {
         Ok(())
     }
 
-    /// Waits until this many bytes of entries may be held in memory. The permit must live as long as they do.
+    /// Waits for a memory permit for `bytes` of log entries. The permit must be held for as long as
+    /// the entries are in memory.
     pub(crate) async fn reserve_entry_memory(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX);
         let permit = Arc::clone(&self.incoming_entries)
@@ -241,12 +249,12 @@ impl DiskReserve {
             || self.waiting_writes.load(Ordering::Relaxed) > 0
     }
 
-    /// Reports that there is no space for `what`, which then waits.
+    /// Registers the write named `what` as blocked on disk space.
     pub(crate) fn wait_for_space(self: &Arc<Self>, what: String, cause: &str) -> DiskSpaceWait {
         tracing::error!(
             what,
             cause,
-            "the disk is full: nothing new is accepted, and this write waits for free space"
+            "the disk is full: refusing new data, and a write is blocked until space is freed"
         );
         self.waiting_writes.fetch_add(1, Ordering::Relaxed);
         DiskSpaceWait {
@@ -256,16 +264,17 @@ impl DiskReserve {
         }
     }
 
-    /// Sleeps for the delay, and then until there may be space. Returns false if the node stops.
+    /// Sleeps for `delay`, and then until there may be enough space. Returns false if the node is
+    /// stopping.
     pub(crate) fn sleep_until_retry(&self, delay: Duration) -> bool {
         let mut stopped = self.stopped.lock();
         loop {
             if !*stopped {
                 self.stopping.wait_for(&mut stopped, delay);
             }
-            // While a node starts, no other task takes samples.
+            // No other task samples the free space during startup.
             if let Err(error) = self.sample_free_space() {
-                tracing::warn!(%error, "the free disk space cannot be determined");
+                tracing::warn!(%error, "cannot determine the free disk space");
             }
             if *stopped || self.free_bytes() >= RETRY_FREE_BYTES_MIN {
                 return !*stopped;
@@ -273,12 +282,12 @@ impl DiskReserve {
         }
     }
 
-    /// True if writes no longer wait for space.
+    /// True once the node is stopping, so that writes no longer wait for space.
     pub(crate) fn is_stopped(&self) -> bool {
         *self.stopped.lock()
     }
 
-    /// Ends all waiting, because the node stops.
+    /// Wakes all blocked writes because the node is stopping.
     pub(crate) fn stop_waiting(&self) {
         *self.stopped.lock() = true;
         self.stopping.notify_all();

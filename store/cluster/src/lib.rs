@@ -1,15 +1,16 @@
-//! Raft groups on a shared log and RocksDB.
+//! Multi-Raft storage engine: Raft groups on a shared log, with their state in RocksDB.
 //!
-//! A [`Node`] opens a data directory and provides a [`ConsensusGroup`] for each shard of which it has a
-//! replica. A proposal goes through the group's consensus engine into the node's shared log, where one writer
-//! syncs all waiting entries together. Once the entry is on a majority of the disks, it is applied to the
-//! group's state and answered.
+//! A [`Node`] opens a data directory and provides a [`ConsensusGroup`] for each shard of which it
+//! has a replica. A proposal passes through the group's Raft instance into the node's shared log,
+//! where a single writer fsyncs all pending entries together (group commit). Once the entry is
+//! durable on a quorum, it is applied to the group's state and the reply is returned.
 //!
-//! *Architecture Invariant:* this crate knows no mail. A command is bytes, and its meaning is the business of
-//! the group's [`StateMachine`](mailrook_kv::StateMachine).
+//! *Architecture Invariant:* this crate knows nothing about mail. Commands are opaque bytes,
+//! interpreted only by the group's [`StateMachine`](mailrook_kv::StateMachine).
 
 mod data_dir;
 mod disk_reserve;
+mod duty_cycle;
 mod group;
 mod log;
 mod node;
@@ -18,7 +19,7 @@ mod startup_check;
 mod state;
 mod warning_rate_limit;
 
-pub use data_dir::replace_file;
+pub use data_dir::{quarantine_path, replace_file};
 pub use disk_reserve::{FileSystemFreeSpace, FreeSpaceSource};
 pub use group::raft::catch_up::CatchUpStatus;
 pub use group::{
@@ -31,7 +32,7 @@ pub use node::{
     CommitPosition, CommittedEntries, CommittedEntry, DamagedNode, DataDirImport, ErasureFailures,
     ExportPosition, FaultInjection, GarbageStatus, GroupImport, ImportError, ImportPosition,
     ImportStage, ImportedEntry, Node, NodeEnvironment, NodeOpenError, NodeOptions, NodeStatus,
-    QuorumRecovery, ReplicaGarbage, ReplicaReport, SHARDS_MAX, StateMachineFactory, import_folder,
+    QuorumRecovery, ReplicaGarbage, ReplicaReport, StateMachineFactory, import_folder,
 };
 pub use node::{
     ReplicaScrubReport, ScrubDamage, ScrubOptions, ScrubPeers, ScrubReport, ScrubRequest,
@@ -40,14 +41,14 @@ pub use node::{
 pub use state::{SnapshotVisitor, StateStore, StateStoreEngine};
 pub use warning_rate_limit::WarningRateLimit;
 
-/// Log target for errors that a health check reports by itself, and clears as soon as they are fixed.
+/// Log target for errors that a health check already reports, and clears as soon as they are fixed.
 pub const CHECKED_ELSEWHERE: &str = "mailrook::health";
 
-/// Message of a panic.
+/// Extracts the message from a panic payload.
 fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic
         .downcast_ref::<&str>()
         .copied()
         .or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-    text.unwrap_or("a panic without words").to_owned()
+    text.unwrap_or("panic without a message").to_owned()
 }

@@ -1,8 +1,9 @@
-//! Differences on a thread that simulates a cluster: random numbers follow from a seed, and nothing runs on
-//! other threads, so that the seed determines everything.
+//! Support for deterministic simulation: on a simulating thread, random numbers come from a seed
+//! and no work is offloaded to other threads, so the seed determines the entire run.
 //!
-//! A thread simulates from [`start`] until the returned guard is dropped. On other threads these functions
-//! use the operating system's random bytes and the runtime's blocking threads.
+//! A thread is in simulation mode from [`start`] until the returned guard is dropped. On other
+//! threads, these functions use the operating system's random source and the runtime's blocking
+//! pool.
 
 use std::{cell::Cell, convert::Infallible, io, marker::PhantomData};
 
@@ -12,11 +13,11 @@ thread_local! {
     static RANDOM_STATE: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Guard of a simulation, which ends when it is dropped.
+/// Guard that ends the simulation when it is dropped.
 #[derive(Debug)]
 #[must_use = "the simulation ends when this is dropped"]
 pub struct SimulationGuard {
-    /// Makes the guard stay on its thread.
+    /// Makes the guard `!Send`.
     _here: PhantomData<*const ()>,
 }
 
@@ -26,13 +27,13 @@ impl Drop for SimulationGuard {
     }
 }
 
-/// Starts a simulation on this thread, whose random numbers follow from `seed`.
+/// Starts a simulation on this thread, with random numbers derived from `seed`.
 pub fn start(seed: u64) -> SimulationGuard {
     RANDOM_STATE.set(Some(seed));
     SimulationGuard { _here: PhantomData }
 }
 
-/// True if this thread simulates.
+/// True if this thread is running a simulation.
 pub fn is_active() -> bool {
     RANDOM_STATE.get().is_some()
 }
@@ -49,7 +50,7 @@ fn next_random() -> Option<u64> {
 /// Fills `bytes` with random bytes.
 ///
 /// # Errors
-/// Fails if the operating system provides none.
+/// Fails if the operating system's random source fails.
 pub fn fill_random(bytes: &mut [u8]) -> io::Result<()> {
     if !is_active() {
         return getrandom::fill(bytes).map_err(|error| io::Error::other(error.to_string()));
@@ -64,7 +65,7 @@ pub fn fill_random(bytes: &mut [u8]) -> io::Result<()> {
 /// Runs blocking code without blocking other tasks.
 ///
 /// # Errors
-/// Fails if it panics or the runtime ends.
+/// Fails if the closure panics or the runtime shuts down.
 pub async fn run_blocking<T: Send + 'static>(
     run: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
@@ -74,7 +75,8 @@ pub async fn run_blocking<T: Send + 'static>(
     Ok(tokio::task::spawn_blocking(run).await?)
 }
 
-/// Random number generator of the consensus engine: `inner`, or the simulation's.
+/// Random number generator for openraft. Uses the simulation's generator if one is active, and
+/// `inner` otherwise.
 pub(crate) struct SimulatedRng<R> {
     pub(crate) inner: R,
 }

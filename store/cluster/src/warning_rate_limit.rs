@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Interval between equal warnings, which makes 144 lines a day.
+/// Minimum interval between identical warnings, which allows 144 lines per day.
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Rate limit that allows the first of many equal warnings, and then one in ten minutes. Each warning has a
-/// `static` of its own.
+/// Rate limiter that allows the first occurrence of a warning, and then one every ten minutes. Each
+/// warning has its own `static`.
 #[derive(Debug, Default)]
 pub struct WarningRateLimit {
     last: Mutex<Option<Instant>>,

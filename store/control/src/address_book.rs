@@ -1,11 +1,13 @@
-//! Addresses that other nodes have advertised, which count before those in the directory: the directory cannot be
-//! changed until a quorum has found each other.
+//! Addresses that peers have advertised. They take precedence over those in the directory, which
+//! cannot be updated until a quorum of nodes have found each other.
 //!
-//! A claim says that a node was at an address at one of its generations, and the higher generation wins. Generations
-//! grow with each start, so a node's new address replaces its old one, and an old copy of the node cannot bring that
-//! back. A wrong claim only costs time, as TLS verifies which node answers.
+//! A claim states that a node had a given address at a given generation, and the highest generation
+//! wins. The generation increases at every startup, so a node's new address replaces its old one,
+//! and an old copy of the node cannot revert it. A wrong claim only wastes time, because TLS
+//! authenticates the node that responds.
 //!
-//! The file `addresses` in the cluster's folder is a versioned record. Older programs ignore it.
+//! Stored as a versioned record in the file `addresses` in the cluster directory. Older versions
+//! ignore it.
 
 use std::{
     collections::BTreeMap,
@@ -28,18 +30,18 @@ use crate::{
     peer_generations::PeerGenerations,
 };
 
-/// File of the [`AddressBook`], beside the member list.
+/// File name of the [`AddressBook`], next to the member list.
 pub(crate) const ADDRESS_BOOK_FILE: &str = "addresses";
 
-/// Address that a node advertised at one of its generations.
+/// Address that a node advertised, with the generation of its data directory at that time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AddressClaim {
-    /// `host:port`
+    /// Advertised address, as `host:port`.
     pub(crate) address: String,
     pub(crate) generation: u64,
 }
 
-/// Claims by node.
+/// Advertised addresses, by node.
 pub(crate) type AddressClaims = BTreeMap<NodeId, AddressClaim>;
 
 #[derive(Serialize, Deserialize)]
@@ -47,11 +49,11 @@ enum StoredAddressBook {
     V1(AddressClaims),
 }
 
-/// Newest claim of each other node.
+/// The latest address claim of each peer.
 #[derive(Debug)]
 pub(crate) struct AddressBook {
     path: PathBuf,
-    /// Never locked during disk writes.
+    /// Latest address claim of each peer. The lock is never held during disk writes.
     claims: Mutex<AddressClaims>,
     generations: Arc<PeerGenerations>,
     is_unsaved: AtomicBool,
@@ -61,7 +63,8 @@ pub(crate) struct AddressBook {
 }
 
 impl AddressBook {
-    /// Reads the file at `path`. One that is absent or damaged is an empty book, which the next hellos fill.
+    /// Loads the file at `path`. A missing or damaged file yields an empty address book, which
+    /// subsequent hellos repopulate.
     pub(crate) fn open(path: PathBuf, generations: Arc<PeerGenerations>) -> AddressBook {
         let stored = files::read(&path).and_then(|bytes| {
             let decoded = bytes.map(|bytes| decode::<StoredAddressBook>(&bytes));
@@ -71,7 +74,11 @@ impl AddressBook {
             Ok(Some(StoredAddressBook::V1(claims))) => claims,
             Ok(None) => AddressClaims::new(),
             Err(error) => {
-                tracing::warn!(%error, "using the directory's addresses until nodes advertise theirs");
+                tracing::warn!(
+                    %error,
+                    "cannot read the saved node addresses; using the registered addresses until \
+                     the nodes advertise theirs"
+                );
                 AddressClaims::new()
             }
         };
@@ -85,14 +92,14 @@ impl AddressBook {
         }
     }
 
-    /// Address that a node has advertised last.
+    /// Returns the address that a node most recently advertised.
     pub(crate) fn address(&self, node: NodeId) -> Option<String> {
         let claims = self.claims.lock();
         claims.get(&node).map(|claim| claim.address.clone())
     }
 
-    /// Notes the address in the hello of a node that was admitted. It wins a tie: on a full disk a start cannot advance
-    /// the generation.
+    /// Records the address from an admitted node's hello. It wins ties, because a node that starts
+    /// on a full disk cannot advance its generation.
     pub(crate) fn record_hello(&self, node: NodeId, claim: AddressClaim) {
         let mut claims = self.claims.lock();
         let known = claims.get(&node).map_or(0, |known| known.generation);
@@ -101,7 +108,8 @@ impl AddressBook {
         }
     }
 
-    /// Notes a claim that a third node passes on, if it is newer than all that this one has heard of its node.
+    /// Records a claim forwarded by a third node, if it is newer than anything known about that
+    /// node.
     pub(crate) fn record_report(&self, node: NodeId, claim: AddressClaim) {
         let heard = self.generations.generation(node);
         let mut claims = self.claims.lock();
@@ -120,14 +128,15 @@ impl AddressBook {
             Some(before) if before.address == claim.address => return,
             Some(before) => {
                 let (from, to) = (&before.address, &claim.address);
-                tracing::info!(peer = %NodeName(node), %from, %to, "a node has a new address");
+                tracing::info!(peer = %NodeName(node), %from, %to, "a node changed its address");
             }
             None => {}
         }
         self.moved.notify_one();
     }
 
-    /// Claims to pass on. Each has the generation at which its node was last heard, as pings carry no address.
+    /// Returns claims to forward to a peer. Each carries the generation at which its node was last
+    /// seen, because pings contain no address.
     pub(crate) fn claims(&self, nodes: &[NodeId]) -> AddressClaims {
         let claim = |node: &NodeId| {
             let mut claim = self.claims.lock().get(node)?.clone();
@@ -137,24 +146,24 @@ impl AddressBook {
         nodes.iter().filter_map(claim).collect()
     }
 
-    /// Drops the claim of a node that was removed.
+    /// Drops the advertised address of a node that was removed.
     pub(crate) fn forget(&self, node: NodeId) {
         if self.claims.lock().remove(&node).is_some() {
             self.is_unsaved.store(true, Ordering::Release);
         }
     }
 
-    /// Returns once an address has changed since the last call.
+    /// Waits until an address has changed since the last call.
     pub(crate) async fn wait_for_move(&self) {
         self.moved.notified().await;
     }
 
-    /// True while the file lacks a change.
+    /// True if there are unsaved changes.
     pub(crate) fn is_unsaved(&self) -> bool {
         self.is_unsaved.load(Ordering::Acquire)
     }
 
-    /// Writes changes, and waits for the disk.
+    /// Writes any changes to disk, blocking until they are durable.
     pub(crate) fn save(&self) -> Result<(), FileError> {
         let _one = self.saving.lock();
         if !self.is_unsaved.swap(false, Ordering::AcqRel) {

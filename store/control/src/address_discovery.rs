@@ -1,8 +1,8 @@
-//! Task that finds nodes at their new addresses, without a quorum.
+//! Background task that finds nodes whose addresses have changed, without needing a quorum.
 //!
-//! The network dials the addresses in the [`AddressBook`](crate::address_book::AddressBook). While a member cannot be
-//! reached, this node asks one that can, and probes the addresses at which a member may be. A cluster in which all
-//! reach each other sends nothing for it.
+//! The network dials the addresses in the [`AddressBook`](crate::address_book::AddressBook). While
+//! a member is unreachable, this node queries a reachable one, and probes the addresses where the
+//! missing member might be. A fully connected cluster generates no discovery traffic.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -19,24 +19,25 @@ use crate::{
     wire::{self, ControlRequest},
 };
 
-/// Pause between searches, as between the network's own attempts to connect.
+/// Interval between discovery rounds; the same as the network's reconnect interval.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Timeout of a question to another node, which answers from memory.
+/// Timeout for querying a peer, which responds from memory.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Probes in one round, so that a node which is cut off from a thousand others stays quiet.
+/// Maximum probes per round, so that a node that is cut off from a thousand peers does not flood
+/// the network.
 const PROBES_PER_ROUND: usize = 16;
 
-/// Dependencies of the search for nodes that have moved.
+/// Dependencies of the address discovery task.
 pub struct AddressDiscovery {
-    /// Network whose addresses are kept current.
+    /// Network whose peer addresses are kept up to date.
     pub network: Arc<TlsNetwork>,
     /// The cluster's nodes.
     pub member_list: Arc<MemberList>,
     /// Address that this node advertises.
     pub own_address: String,
-    /// Further addresses to probe, from the configuration.
+    /// Additional addresses to probe, from the configuration.
     pub seeds: Vec<String>,
 }
 
@@ -53,7 +54,8 @@ impl AddressDiscovery {
         });
     }
 
-    /// Passes new addresses to the network. Also once a round, as the controller sets addresses concurrently.
+    /// Passes new addresses to the network, on each change and also once per round, because the
+    /// controller sets addresses concurrently.
     async fn follow_address_book(&self) {
         let book = self.member_list.address_book();
         loop {
@@ -75,7 +77,7 @@ impl AddressDiscovery {
                 continue;
             }
             let member_list = Arc::clone(&self.member_list);
-            // Limited: a full disk would cause one every second.
+            // Rate-limit the warning, which a full disk would trigger every second.
             static UNSAVED: WarningRateLimit = WarningRateLimit::new();
             if let Ok(Err(error)) = run_blocking(move || member_list.address_book().save()).await
                 && UNSAVED.is_due()
@@ -102,7 +104,8 @@ impl AddressDiscovery {
         }
     }
 
-    /// The seeds, and all addresses that lost nodes or this one had: nodes may have swapped them.
+    /// Returns the addresses to probe: the seeds, the known addresses of unreachable nodes, and
+    /// this node's former address, because nodes may have swapped addresses.
     fn candidates(&self, reached: &[PeerStatus], lost: &[PeerStatus]) -> Vec<String> {
         let nodes = lost.iter().map(|peer| peer.node);
         let nodes = nodes.chain([self.network.node_id()]);
@@ -147,12 +150,12 @@ impl AddressDiscovery {
                     self.member_list.address_book().record_report(node, claim);
                 }
             }
-            Err(error) => tracing::debug!(%error, "cannot ask for the addresses of other nodes"),
+            Err(error) => tracing::debug!(%error, "cannot query the addresses of other nodes"),
         }
     }
 }
 
-/// Up to `count` items, beginning where the last round ended.
+/// Returns up to `count` items in round-robin order, continuing from the previous round.
 fn take_turns<T>(items: &[T], round: usize, count: usize) -> Vec<&T> {
     let first = round.wrapping_mul(count) % items.len().max(1);
     let (before, from) = items.split_at(first);

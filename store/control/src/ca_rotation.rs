@@ -1,10 +1,13 @@
-//! Rotation of the cluster's CA. Its state is in the meta group, so that it continues with any controller and after any
-//! crash.
+//! Rotation of the cluster CA. Its state is stored in the meta group, so any controller can resume
+//! it after a crash.
 //!
-//! 1. Nodes trust the old CA and its successor. Once all of them do, the successor signs.
-//! 2. Nodes renew their certificates with it. Once all of them have, the old CA is no longer trusted.
+//! 1. Nodes trust both the old CA and its successor. Once all of them do, the successor starts
+//!    signing.
+//! 2. Nodes renew their certificates with the successor. Once all of them have, the old CA is no
+//!    longer trusted.
 //!
-//! Each step waits for every member, also for one that is switched off: it could not return otherwise.
+//! Each step waits for every member, even one that is powered off, which could otherwise never
+//! rejoin.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -23,16 +26,16 @@ use crate::{
     wire::{self, ControlRequest},
 };
 
-/// Maximum wait for a node's answer; a working node answers sooner.
+/// Timeout for a node's credential status. A healthy node responds much sooner.
 const CREDENTIAL_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Credentials of all members; `None` for a member that cannot be reached.
+/// Credential status of each member; `None` for a member that is unreachable.
 pub type MemberCredentialStatuses = BTreeMap<NodeId, Option<NodeCredentialStatus>>;
 
-/// CAs that the cluster's nodes trust; `None` in a cluster's first seconds.
+/// Returns the CAs that the cluster trusts; `None` during the first seconds of a new cluster.
 ///
 /// # Errors
-/// The meta group cannot be reached.
+/// Fails if the meta group is unreachable.
 pub async fn cluster_trust(
     directory: &dyn AccountDirectory,
 ) -> Result<Option<ClusterTrust>, StoreError> {
@@ -42,7 +45,7 @@ pub async fn cluster_trust(
     }
 }
 
-/// Asks all members for the status of their credentials.
+/// Queries all members for their credential status.
 pub async fn fetch_credential_statuses(
     view: &ClusterState,
     own: NodeId,
@@ -67,11 +70,11 @@ pub async fn fetch_credential_statuses(
     join_all(asked).await.into_iter().collect()
 }
 
-/// Members that have not followed the rotation's present step.
+/// Returns the members that have not completed the current step of the rotation.
 pub fn members_awaited(trust: &ClusterTrust, statuses: &MemberCredentialStatuses) -> Vec<NodeId> {
     let (Ok(trusted), Ok(signer)) = (fingerprints(&trust.trusted), fingerprint(&trust.signer))
     else {
-        // Nobody can follow certificates that cannot be read.
+        // If the CA certificates cannot be parsed, no member can complete the step.
         return statuses.keys().copied().collect();
     };
     let waits = trust.successor.is_some();
@@ -96,10 +99,11 @@ pub(crate) fn to_ca_key_pair(ca: &ClusterCa) -> CaKeyPair {
     }
 }
 
-/// Begins a rotation to a new CA.
+/// Starts a rotation to a new CA.
 ///
 /// # Errors
-/// The meta group cannot be reached, or refuses, as when a rotation is under way.
+/// Fails if the meta group is unreachable or refuses, for example because a rotation is already in
+/// progress.
 pub async fn begin_ca_rotation(
     directory: &dyn AccountDirectory,
     cluster: u128,

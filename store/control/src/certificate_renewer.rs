@@ -1,5 +1,5 @@
-//! Task on every node that follows the cluster's trusted CAs, and renews the node's certificate before it expires, when
-//! its dates are wrong, or when another CA signs.
+//! Per-node task that tracks the cluster's trusted CAs and renews the node's certificate: before it
+//! expires, if its validity dates are wrong, or when the signing CA changes.
 
 use std::{
     sync::{Arc, Weak},
@@ -22,29 +22,29 @@ use crate::{
     wire::{self, ControlRequest},
 };
 
-/// Interval between reads of the trusted CAs. A CA rotation takes two of them.
+/// Polling interval for the trusted CAs. A CA rotation takes two intervals.
 const LOOK_EVERY: Duration = Duration::from_secs(3);
 
-/// Maximum wait for another node to sign.
+/// Timeout for a signing request to another node.
 const SIGN_MAX: Duration = Duration::from_secs(10);
 
-/// Pause after a new certificate whose dates are wrong by this node's clock: the signer's clock differs, and the next
-/// certificate would be no better.
+/// Backoff after receiving a certificate whose validity dates are wrong by the local clock. The
+/// signer's clock differs, so an immediate retry would be no better.
 const CLOCK_MISMATCH_PAUSE: Duration = Duration::from_secs(3600);
 
 /// Dependencies of the renewal task.
 pub struct CertificateRenewer {
-    /// The node, while it is open.
+    /// Weak reference to the node, valid while the node is open.
     pub node: Weak<Node>,
     /// The cluster's directory.
     pub directory: Arc<dyn AccountDirectory>,
     /// Connections to other nodes.
     pub network: Arc<dyn ClusterNetwork>,
-    /// Nodes that can be asked to sign.
+    /// Members that can be asked to sign a certificate.
     pub member_list: Arc<MemberList>,
-    /// This node's service, which signs while the node is alone.
+    /// This node's control service, which signs the certificate if there are no other nodes.
     pub control_service: Arc<ControlService>,
-    /// Credentials to keep current.
+    /// Credentials to keep up to date.
     pub credentials: Arc<NodeCredentialStore>,
 }
 
@@ -58,7 +58,7 @@ impl CertificateRenewer {
                     Ok(Some(trust)) => self.apply_trust(&trust, &mut paused_until).await,
                     Ok(None) => {}
                     Err(error) => {
-                        tracing::debug!(%error, "cannot read the cluster's CA certificates; trying again");
+                        tracing::debug!(%error, "cannot read the cluster's CA certificates; will retry");
                     }
                 }
                 tokio::time::sleep(LOOK_EVERY).await;
@@ -91,18 +91,18 @@ impl CertificateRenewer {
         }
         match self.renew_certificate().await {
             Ok(()) => {
-                tracing::info!("this node has a new certificate");
+                tracing::info!("installed a new certificate for this node");
                 if needs_renewal() {
                     *paused_until = Instant::now() + CLOCK_MISMATCH_PAUSE;
                 }
             }
             Err(cause) => {
-                tracing::warn!(cause, "cannot renew this node's certificate; trying again")
+                tracing::warn!(cause, "cannot renew this node's certificate; will retry")
             }
         }
     }
 
-    /// Gets a certificate for a new key, and puts both to use.
+    /// Obtains a certificate for a new key, and installs both.
     async fn renew_certificate(&self) -> Result<(), String> {
         let text = |error: &dyn std::fmt::Display| error.to_string();
         let key = NodePrivateKey::generate().map_err(|error| text(&error))?;
@@ -112,7 +112,8 @@ impl CertificateRenewer {
         renewed.map_err(|error| text(&error))
     }
 
-    /// Has the new key signed by any member. The present certificate identifies this node.
+    /// Requests a certificate for the new key from any member. The current certificate
+    /// authenticates the request.
     async fn request_certificate(&self, public_key: Vec<u8>) -> Result<String, String> {
         let others = self.member_list.peer_ids();
         if others.is_empty() {

@@ -1,4 +1,4 @@
-//! State of the whole cluster: the directory's records, and a report from each node.
+//! Cluster-wide state, assembled from the directory's records and a report from each node.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,18 +8,18 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::join_all;
-use mailrook_cluster::{GroupStatus, Node, RaftRole, SHARDS_MAX};
+use mailrook_cluster::{GroupStatus, Node, RaftRole};
 use mailrook_meta::{
     ClusterSettings, MetaAnswer, MetaQuery, NodeRecord, NodeState, ShardPlacement,
 };
 use mailrook_placement::{
-    LeaderPreference, NodePlacementState as PlanState, PlacementGroup, PlacementInput,
-    PlacementLearner, PlacementNode,
+    LeaderPreference, MaskedFaults, NodePlacementState as PlanState, PlacementGroup,
+    PlacementInput, PlacementLearner, PlacementNode,
 };
 pub(crate) use mailrook_store_api::unexpected_reply;
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_transport::{ClusterNetwork, NodeCallError, TrafficClass};
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{NodeId, SHARDS_MAX, ShardId};
 use tokio::time::Instant;
 
 use crate::{
@@ -28,33 +28,34 @@ use crate::{
     wire::{self, ControlRequest},
 };
 
-/// Maximum wait for a node's report; a working node answers sooner.
+/// Timeout for a node's report. A healthy node responds much sooner.
 const REPORT_MAX: Duration = Duration::from_secs(2);
 
-/// Nodes read from the directory at once.
+/// Page size for reading nodes from the directory.
 const PAGE: u32 = 1000;
 
-/// Lag behind the leader's log up to which a learner counts as caught up: entries that are being written.
+/// Maximum lag behind the leader's log for a learner to count as caught up, allowing for writes in
+/// flight.
 const CAUGHT_UP_ENTRIES: u64 = 1000;
 
-/// The cluster at one moment.
+/// Point-in-time view of the cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterState {
     /// Replication factor, repair delay and feature level.
     pub settings: ClusterSettings,
     /// All nodes, removed ones included.
     pub nodes: Vec<NodeRecord>,
-    /// Reports of the nodes that could be reached.
+    /// Reports from the reachable nodes.
     pub reports: BTreeMap<NodeId, NodeReport>,
-    /// Nodes assigned to each group.
+    /// Placement records: the nodes assigned to each Raft group.
     pub records: Vec<ShardPlacement>,
-    /// Shards that get new accounts.
+    /// Shards that accept new accounts.
     pub shards_with_accounts: BTreeSet<ShardId>,
     /// Raft groups, as reported by their leaders, or else by the replica with the highest term.
     pub groups: Vec<ReportedGroup>,
 }
 
-/// A Raft group, from the reports of its replicas.
+/// State of a Raft group, derived from the reports of its replicas.
 #[derive(Clone, Debug)]
 pub struct ReportedGroup {
     /// Shard of the group; [`ShardId::META`] is the meta group.
@@ -63,7 +64,7 @@ pub struct ReportedGroup {
     pub leader: Option<NodeId>,
     /// Report of the leader, or else of the replica with the highest term.
     pub status: Option<GroupStatus>,
-    /// Nodes assigned by the meta group.
+    /// Placement record: the nodes that the meta group has assigned to this group.
     pub record: Option<ShardPlacement>,
 }
 
@@ -83,7 +84,7 @@ impl ReportedGroup {
 }
 
 impl ClusterState {
-    /// State from the directory's records and the nodes' reports.
+    /// Builds the state from the directory's records and the nodes' reports.
     pub fn new(
         settings: ClusterSettings,
         nodes: Vec<NodeRecord>,
@@ -119,8 +120,8 @@ impl ClusterState {
         })
     }
 
-    /// Input for the planner. `absent` returns for how long a node has not reported. Nodes without a store are left
-    /// out, as they hold no replicas.
+    /// Builds the planner's input. `absent` returns the time since a node last reported. Nodes
+    /// without a store are omitted, because they hold no replicas.
     pub fn to_planner_view(&self, absent: impl Fn(NodeId) -> Duration) -> PlacementInput {
         let node = |record: &NodeRecord| {
             let state = match record.state {
@@ -144,6 +145,7 @@ impl ClusterState {
             replicas_wanted: self.settings.copies,
             heal_after_ms: self.settings.heal_after_ms,
             groups_per_node_max: SHARDS_MAX + 1,
+            masked_faults: MaskedFaults::default(),
             leader_preference: LeaderPreference::default(),
             nodes: self.nodes.iter().filter_map(node).collect(),
             groups: self
@@ -154,8 +156,8 @@ impl ClusterState {
         }
     }
 
-    /// Returns `None` for a group that is older than the placement records and that no node reports: it is not new, and
-    /// must not be created.
+    /// Converts a group's state for the planner. Returns `None` for a group that predates placement
+    /// records and that no node reports. Such a group is not new, and must not be created.
     fn planner_group(&self, group: &ReportedGroup) -> Option<PlacementGroup> {
         let recorded = group
             .record
@@ -196,10 +198,10 @@ impl ClusterState {
     }
 }
 
-/// Collects the records and reports.
+/// Fetches the directory's records and the nodes' reports.
 ///
 /// # Errors
-/// The meta group cannot be reached.
+/// Fails if the meta group is unreachable.
 pub async fn fetch_cluster_state(
     directory: &dyn AccountDirectory,
     node: &Arc<Node>,
@@ -209,7 +211,8 @@ pub async fn fetch_cluster_state(
     collect_cluster_state(directory, node, network, report).await
 }
 
-/// Like [`fetch_cluster_state`], for the controller: it also announces the member list to all nodes.
+/// Like [`fetch_cluster_state`], but also announces the member list to all nodes. Used by the
+/// controller.
 pub(crate) async fn fetch_as_controller(
     directory: &dyn AccountDirectory,
     node: &Arc<Node>,
@@ -257,12 +260,12 @@ pub(crate) async fn cluster_settings(
     }
 }
 
-/// True if the group is assigned to the node, or to nobody yet.
+/// True if the group is assigned to the node, or is not assigned to any node yet.
 fn allows_replica(record: &ShardPlacement, node: NodeId) -> bool {
     record.epoch == 0 || record.replicas.contains(&node)
 }
 
-/// Records of all nodes, removed ones included, in the order of their ids.
+/// Returns the records of all nodes, including removed ones, ordered by ID.
 pub(crate) async fn node_records(
     directory: &dyn AccountDirectory,
 ) -> Result<Vec<NodeRecord>, StoreError> {
@@ -296,7 +299,7 @@ async fn report(
     let deadline = Instant::now() + REPORT_MAX;
     let ask = |request| network.call(id, TrafficClass::Control, request, deadline);
     let reply = match ask(request.clone()).await {
-        // A program that does not know announcements of the member list.
+        // The node runs an older version that does not support member list announcements.
         Err(NodeCallError::Refused { cause, .. }) if wire::is_unsupported_request_error(&cause) => {
             ask(wire::encode_message(&ControlRequest::Report)).await
         }
@@ -322,8 +325,8 @@ fn groups(
             record.is_none_or(|record| allows_replica(record, *node))
         };
         for status in report.groups.iter().filter(named) {
-            // A deposed leader may not know it yet: the highest term wins, and within a term the highest node id, as in
-            // votes.
+            // A deposed leader may still claim leadership. The highest term wins, and within a term
+            // the highest node ID, as with votes.
             let leads = status.role == RaftRole::Leader;
             let rank = (leads, status.term, *node, status);
             let known = best.entry(status.shard).or_insert(rank);

@@ -1,4 +1,4 @@
-//! Service for the controllers and programs of other nodes. Machines that join are in [`node_admission`].
+//! Serves control requests from other nodes. Join requests are handled in [`node_admission`].
 
 mod node_admission;
 
@@ -23,14 +23,14 @@ use crate::{
     member_list::MemberList,
     member_list_digest::AnnouncedMemberList,
     node_report::NodeReport,
-    peer_service::PeerService,
+    peer_service::PeerServices,
     recovered_groups::QuorumRecoveredGroups,
     wire::{self, ControlRequest},
 };
 
 /// Dependencies of the control service.
 pub struct ControlServiceContext {
-    /// The node, while it is open.
+    /// Weak reference to the node, valid while the node is open.
     pub node: Weak<Node>,
     /// The cluster's directory.
     pub directory: Arc<dyn AccountDirectory>,
@@ -38,48 +38,42 @@ pub struct ControlServiceContext {
     pub member_list: Arc<MemberList>,
     /// This node's credentials.
     pub credentials: Arc<NodeCredentialStore>,
-    /// Groups that were recovered from this node's replicas alone.
+    /// Raft groups whose quorum was recovered from this node's replicas alone.
     pub recovered_groups: Arc<QuorumRecoveredGroups>,
     /// True if this node may hold replicas.
     pub has_store: bool,
 }
 
-/// Answers requests about this node's replicas, credentials and reports, once it is [started](ControlService::start).
+/// Serves requests about this node's replicas, credentials and status, once it has been
+/// [started](ControlService::start).
 #[derive(Default)]
 pub struct ControlService {
     context: OnceLock<ControlServiceContext>,
-    /// Held from the check of a placement record until the replica is changed accordingly, so that an older record
-    /// cannot win.
+    /// Held from checking a placement record until the replica has been changed to match, so that
+    /// an older record cannot override a newer one.
     copies: tokio::sync::Mutex<()>,
     join_attempts: JoinAttemptLimiter,
-    peer_service: OnceLock<Arc<dyn PeerService>>,
+    peer_services: OnceLock<PeerServices>,
     announced_members: AnnouncedMemberList,
 }
 
-const STARTING_MESSAGE: &str = "this node is just starting; try again";
+const STARTING_MESSAGE: &str = "this node is still starting; try again";
 
 impl ControlService {
-    /// Answers requests from now on. Only the first call counts.
+    /// Starts serving requests. Only the first call has an effect.
     pub fn start(&self, context: ControlServiceContext) {
         let _ = self.context.set(context);
     }
 
-    /// Passes requests of [`call_peer`](crate::call_peer) on to this service from now on. Only the first call counts.
-    pub fn set_peer_service(&self, peer_service: Arc<dyn PeerService>) {
-        let _ = self.peer_service.set(peer_service);
+    /// Registers the services that handle [`call_peer`](crate::call_peer) requests. Only the first
+    /// call has an effect.
+    pub fn set_peer_services(&self, services: PeerServices) {
+        let _ = self.peer_services.set(services);
     }
 
-    /// Member list as the controller last announced it.
+    /// Returns the controller's latest member list announcement.
     pub(crate) fn announced_members(&self) -> &AnnouncedMemberList {
         &self.announced_members
-    }
-
-    async fn call_peer_service(&self, request: Vec<u8>) -> Result<Vec<u8>, String> {
-        let peer_service = self
-            .peer_service
-            .get()
-            .ok_or_else(|| STARTING_MESSAGE.to_owned())?;
-        peer_service.handle_request(request.into()).await
     }
 
     fn context(&self) -> Result<&ControlServiceContext, String> {
@@ -112,7 +106,11 @@ impl ControlService {
                 Ok(wire::encode_message(&book.claims(&nodes)))
             }
             ControlRequest::PeerService(request) => {
-                Ok(wire::encode_message(&self.call_peer_service(request).await))
+                let response = match self.peer_services.get() {
+                    Some(services) => services.dispatch(request).await?,
+                    None => Err(STARTING_MESSAGE.to_owned()),
+                };
+                Ok(wire::encode_message(&response))
             }
             ControlRequest::Digest(..) => Err("a digest must be requested on a stream".to_owned()),
             change => self
@@ -122,7 +120,7 @@ impl ControlService {
         }
     }
 
-    /// Changes this node's replica of a group, for the controller of this node or of another one.
+    /// Changes this node's replica of a group on behalf of a local or remote controller.
     pub(crate) async fn change_group(&self, request: ControlRequest) -> Result<(), String> {
         let node = self.node()?;
         self.context()?
@@ -185,8 +183,8 @@ impl ControlService {
     }
 }
 
-/// Checks the meta group's record before a replica is made (`named`) or dropped: the request may come from a deposed
-/// controller.
+/// Checks the meta group's placement record before a replica is created (`named`) or dropped,
+/// because the request may come from a deposed controller.
 pub(crate) async fn check_placement(
     directory: &dyn AccountDirectory,
     own: NodeId,
@@ -234,7 +232,7 @@ impl NodeRequestHandler for ControlHandler {
     ) -> BoxFuture<'static, ()> {
         let service = Arc::clone(&self.0);
         async move {
-            // Any other stream ends at once.
+            // Any other stream is closed immediately.
             if let (Ok(node), Ok(ControlRequest::Digest(shard, index))) =
                 (service.node(), wire::decode_message(&request))
             {

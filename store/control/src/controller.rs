@@ -1,8 +1,10 @@
-//! Controller task of every node. It keeps the member list up to date and registers this node; on the leader of the
-//! meta group it also collects the cluster's state, has `mailrook-placement` plan, and carries the plan out.
+//! Controller task, which runs on every node. It registers the node and keeps the member list up to
+//! date. On the meta group's leader, it also collects the cluster's state, gets a plan from
+//! `mailrook-placement`, and executes it.
 //!
-//! A deposed controller that does not know it yet does no harm: records change by compare-and-set, replicas are made
-//! and dropped only as the current record says, and a group's members change through its leader's log.
+//! A deposed controller that has not noticed yet is harmless: records are changed by
+//! compare-and-set, replicas are created and dropped only in accordance with the current record,
+//! and membership changes go through the group's Raft log.
 
 mod movers;
 mod registration;
@@ -38,26 +40,28 @@ use crate::{
     site_settings::LeaderPreferenceTracker,
 };
 
-/// Interval between looks at the cluster.
+/// Interval between reconciliation passes.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Interval between looks at the directory: at its nodes, unless the controller has announced that they are known.
+/// Interval for refreshing the member list from the directory. The read is skipped if the
+/// controller has announced that the list is unchanged.
 const MEMBER_LIST_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval between checks of a CA rotation.
 const ROTATION_EVERY: Duration = Duration::from_secs(2);
 
-/// Interval at which a controller checks that it still leads the meta group, which costs a read in memory.
+/// Interval at which a controller checks that it still leads the meta group. The check is an
+/// in-memory read.
 const DEPOSED_EVERY: Duration = Duration::from_millis(50);
 
-/// Maximum duration of a step; then it is planned anew.
+/// Timeout for a placement step, after which it is replanned.
 pub(crate) const STEP_MAX: Duration = Duration::from_secs(30);
 
-/// Receiver of the other nodes' addresses: the cluster's network.
+/// Sink for peer addresses, implemented by the cluster network.
 pub trait PeerAddressRegistry: Send + Sync + 'static {
-    /// Sets the address, `host:port`, at which a node is reached.
+    /// Sets a node's address, as `host:port`.
     fn set(&self, node: NodeId, address: &str);
-    /// Stops connections to a node.
+    /// Stops connecting to a node.
     fn forget(&self, node: NodeId);
 }
 
@@ -73,31 +77,33 @@ impl PeerAddressRegistry for TlsNetwork {
 
 /// Dependencies of the controller.
 pub struct ClusterController {
-    /// The node, while it is open.
+    /// Weak reference to the node, valid while the node is open.
     pub node: Weak<Node>,
     /// The cluster's directory.
     pub directory: Arc<dyn AccountDirectory>,
+    /// Lease-backed view of the directory, for settings that are polled.
+    pub settings: Arc<dyn AccountDirectory>,
     /// Access to the shards, between which table slots and accounts move.
     pub shards: Arc<dyn ShardClient>,
     /// Connections to other nodes.
     pub network: Arc<dyn ClusterNetwork>,
-    /// Receiver of their addresses.
+    /// Sink for peer addresses.
     pub addresses: Arc<dyn PeerAddressRegistry>,
-    /// The cluster's nodes, kept on the disk.
+    /// The persistent member list.
     pub member_list: Arc<MemberList>,
     /// This node's credentials.
     pub credentials: Arc<NodeCredentialStore>,
-    /// Groups that were recovered from this node's replicas alone.
+    /// Raft groups whose quorum was recovered from this node's replicas alone.
     pub recovered_groups: Arc<QuorumRecoveredGroups>,
     /// Service that changes this node's replicas.
     pub control_service: Arc<ControlService>,
-    /// Description of this node.
+    /// This node's configuration.
     pub node_config: NodeConfig,
     /// Counters of the accounts that this node moves.
     pub move_metrics: Arc<AccountMoveMetrics>,
 }
 
-/// State of a running controller. Another node's controller can do without it.
+/// Soft state of a running controller. A controller on another node does not need it to take over.
 struct RunningController {
     context: ClusterController,
     is_registered: bool,
@@ -105,7 +111,7 @@ struct RunningController {
     /// Digest of the member list as it was last read and saved.
     known_members: Option<MemberListDigest>,
     rotation_checked: Option<Instant>,
-    /// Start of each unreachable node's silence.
+    /// Time at which each unreachable node stopped responding.
     unreachable_since: BTreeMap<NodeId, Instant>,
     replica_steps: ReplicaSteps,
     leader_preference: LeaderPreferenceTracker,
@@ -114,7 +120,7 @@ struct RunningController {
 }
 
 impl ClusterController {
-    /// Sets the known addresses of all members, and starts the task.
+    /// Registers the known addresses of all members with the network, and starts the task.
     pub fn start(self) -> JoinHandle<()> {
         for (id, known) in self.member_list.others() {
             if !known.removed {
@@ -155,12 +161,13 @@ impl RunningController {
                     reconciled = self.reconcile(&node) => reconciled,
                     () = wait_until_deposed(&own) => Ok(()),
                 };
-                log_failure("control the cluster", reconciled);
+                log_failure("reconcile the cluster", reconciled);
             }
             let leads = leads_meta_group(&node);
             drop(node);
             if leads {
-                // Noticed at once: its movers and those of the next controller would be in each other's way.
+                // Detect loss of leadership promptly, or this controller's movers would conflict
+                // with its successor's.
                 let deposed = wait_until_deposed(&self.context.node);
                 if tokio::time::timeout(TICK, deposed).await.is_ok() {
                     self.step_down();
@@ -178,7 +185,7 @@ impl RunningController {
         }
     }
 
-    /// Registers this node if necessary, and refreshes its list of nodes.
+    /// Registers this node if necessary, and refreshes the member list.
     async fn keep_registered(&mut self, node: &Node) {
         if !self.is_registered {
             let registered = self.context.register_node(node).await;
@@ -188,7 +195,7 @@ impl RunningController {
         if checked.is_none_or(|checked| checked.elapsed() >= MEMBER_LIST_INTERVAL) {
             self.member_list_checked = Some(Instant::now());
             let refreshed = self.refresh_member_list().await;
-            log_failure("read the cluster's nodes", refreshed);
+            log_failure("read the member list", refreshed);
         }
     }
 
@@ -207,7 +214,7 @@ impl RunningController {
         Ok(())
     }
 
-    /// Stops the movers and forgets everything, as another node's controller decides from here on.
+    /// Stops the movers and resets all state, because another node's controller has taken over.
     fn step_down(&mut self) {
         self.unreachable_since.clear();
         self.replica_steps.forget_logged_reasons();
@@ -221,7 +228,7 @@ impl RunningController {
         let context = &self.context;
         let cluster =
             cluster_state::fetch_as_controller(&*context.directory, node, &context.network).await?;
-        // A node that others reach is not lost: the link needs repair, not its replicas.
+        // A node that other nodes can reach is not lost: the link needs repair, not its replicas.
         let is_running = |node: NodeId| {
             cluster.reports.contains_key(&node)
                 || matches!(context.network.route(node), LinkRoute::OutOfRange(_))
@@ -234,9 +241,10 @@ impl RunningController {
             }
         }
         self.leader_preference
-            .refresh(&*context.directory, &cluster.nodes)
+            .refresh(&*context.settings, &cluster.nodes)
             .await?;
-        // Damaged replicas first: the plan counts on the others.
+        // Remove damaged replicas first, because the plan assumes that the remaining ones are
+        // healthy.
         self.replica_steps
             .remove_damaged_replicas(context, &cluster);
         let absent = |node| {
@@ -266,7 +274,7 @@ impl RunningController {
         };
         tracing::info!(
             level = to,
-            "all nodes support this feature level: raising the cluster to it"
+            "raising the cluster's feature level, which all nodes now support"
         );
         let raised = self
             .context
@@ -275,7 +283,7 @@ impl RunningController {
         raised.map(drop)
     }
 
-    /// Continues a CA rotation once all members have followed its last step.
+    /// Advances a CA rotation once all members have completed its current step.
     async fn advance_ca_rotation(
         &mut self,
         cluster: &ClusterState,
@@ -304,7 +312,7 @@ impl RunningController {
         tracing::info!(
             epoch = trust.epoch,
             signs = trust.successor.is_some(),
-            "the next step of the CA rotation"
+            "advancing the CA rotation"
         );
         let epoch_before = trust.epoch;
         let advanced = self
@@ -344,11 +352,11 @@ impl RunningController {
 /// Logs an error, and returns the value if there is none.
 fn log_failure<T>(attempted: &str, result: Result<T, StoreError>) -> Option<T> {
     result
-        .inspect_err(|error| tracing::debug!(%error, "cannot {attempted}; trying again"))
+        .inspect_err(|error| tracing::debug!(%error, "cannot {attempted}; will retry"))
         .ok()
 }
 
-/// Returns once this node no longer leads the meta group.
+/// Waits until this node is no longer the meta group's leader.
 async fn wait_until_deposed(node: &Weak<Node>) {
     while node.upgrade().is_some_and(|node| leads_meta_group(&node)) {
         tokio::time::sleep(DEPOSED_EVERY).await;

@@ -1,4 +1,4 @@
-//! Files with a node's key, certificate and trusted CAs.
+//! On-disk storage for a node's key, certificate and trusted CAs.
 //!
 //! ```text
 //! node.key       the node's private key, PEM
@@ -29,14 +29,14 @@ const CERTIFICATE: &str = "node.pem";
 const TRUST: &str = "trust.pem";
 const CA: &str = "ca.pem";
 
-/// Folder with a node's key, certificate and trusted CAs.
+/// Directory that contains a node's key, certificate and trusted CAs.
 #[derive(Clone)]
 pub struct NodeCredentialFiles {
     folder: PathBuf,
 }
 
 impl NodeCredentialFiles {
-    /// Refers to the files in `folder`, which need not exist yet.
+    /// Creates a handle for the files in `folder`, which need not exist yet.
     pub fn in_folder(folder: impl Into<PathBuf>) -> NodeCredentialFiles {
         NodeCredentialFiles {
             folder: folder.into(),
@@ -48,11 +48,12 @@ impl NodeCredentialFiles {
         self.path(CERTIFICATE).exists()
     }
 
-    /// True if there are credentials for this node of this cluster. Those of an unfinished join do not count, as the
-    /// data directory has become another node's since. All others do, so that a wrong data directory is noticed.
+    /// True if credentials exist for this node in this cluster. Credentials from an unfinished join
+    /// are ignored if the data directory has since been initialized for another node. Any others
+    /// count as existing, so that a mismatched data directory is detected.
     ///
     /// # Errors
-    /// The certificate cannot be read.
+    /// Fails if the certificate cannot be read.
     pub fn exists_for_node(&self, cluster: u128, node: NodeId) -> Result<bool, FileError> {
         if !self.exists() || !self.path(JOINING_KEY_FILE).exists() {
             return Ok(self.exists());
@@ -64,11 +65,12 @@ impl NodeCredentialFiles {
         self.folder.join(name)
     }
 
-    /// Makes a CA for a new cluster, and the credentials of its first node. Files of an unfinished join are removed,
-    /// with its member list.
+    /// Creates the CA for a new cluster, and the credentials of its first node. Files from an
+    /// unfinished join are removed, including its member list.
     ///
     /// # Errors
-    /// A file cannot be written, or, as [`FileError::Damaged`], a key cannot be made.
+    /// Fails if a file cannot be written, or with [`FileError::Damaged`] if a key cannot be
+    /// generated.
     pub fn create_with_new_ca(&self, cluster: u128, node: NodeId) -> Result<(), FileError> {
         let path = self.path(CA);
         let at_fault = |error: ClusterCertificateError| damaged(&path, error);
@@ -84,11 +86,13 @@ impl NodeCredentialFiles {
         }
         files::replace(&path, ca.to_pem().as_bytes())?;
         self.write(&key, &certificate, &[ca.certificate().pem()])?;
-        // Removed last: an interruption before it starts all of this again.
+        // Remove the joining key last, so that an interruption before this point restarts the whole
+        // procedure.
         files::remove(&self.path(JOINING_KEY_FILE))
     }
 
-    /// Writes the credentials. The certificate comes last, as its presence marks them complete.
+    /// Writes the credentials. The certificate is written last, because its presence marks them as
+    /// complete.
     pub(crate) fn write(
         &self,
         key: &NodePrivateKey,
@@ -101,10 +105,10 @@ impl NodeCredentialFiles {
         files::replace(&self.path(CERTIFICATE), certificate.pem().as_bytes())
     }
 
-    /// Reads the credentials, and checks that they fit together.
+    /// Reads the credentials, and checks that they match each other.
     ///
     /// # Errors
-    /// A file is missing, damaged, or does not fit the others.
+    /// Fails if a file is missing or damaged, or does not match the others.
     pub fn load(&self) -> Result<TlsCredentials, FileError> {
         let path = self.path(CERTIFICATE);
         let certificate = self.certificate()?;
@@ -112,7 +116,7 @@ impl NodeCredentialFiles {
         let with = |key: &NodePrivateKey| TlsCredentials::new(certificate.clone(), key, &trusted);
         match with(&read_pem(&self.path(KEY), NodePrivateKey::from_pem)?) {
             Err(ClusterCertificateError::KeyMismatch) if self.path(NEXT_KEY).exists() => {
-                // The process ended between the replacement of the certificate and of its key.
+                // The process exited after replacing the certificate but before replacing the key.
                 let credentials = with(&read_pem(&self.path(NEXT_KEY), NodePrivateKey::from_pem)?)
                     .map_err(|error| damaged(&path, error))?;
                 self.take_next_key()?;
@@ -134,7 +138,8 @@ impl NodeCredentialFiles {
         files::replace(&self.path(TRUST), trusted.concat().as_bytes())
     }
 
-    /// Replaces certificate and key. At every moment one of the two key files fits the certificate.
+    /// Replaces the certificate and key. At all times, one of the two key files matches the
+    /// certificate.
     pub(crate) fn replace_certificate(
         &self,
         key: &NodePrivateKey,
@@ -151,7 +156,7 @@ impl NodeCredentialFiles {
         files::remove(&self.path(NEXT_KEY))
     }
 
-    /// CA that this node made, until the meta group has it.
+    /// Returns the CA that this node created, until it has been stored in the meta group.
     pub(crate) fn first_ca(&self) -> Result<Option<ClusterCa>, FileError> {
         let path = self.path(CA);
         match files::read_text(&path)? {
@@ -162,7 +167,7 @@ impl NodeCredentialFiles {
         }
     }
 
-    /// Removes the CA's key from this node, as the meta group has it.
+    /// Deletes the CA's key from this node once the meta group has stored it.
     pub(crate) fn forget_first_ca(&self) -> Result<(), FileError> {
         files::remove(&self.path(CA))
     }
@@ -172,7 +177,7 @@ fn read_pem<T>(
     path: &Path,
     parse: impl FnOnce(&str) -> Result<T, ClusterCertificateError>,
 ) -> Result<T, FileError> {
-    let text = files::read_text(path)?.ok_or_else(|| damaged(path, "it is missing"))?;
+    let text = files::read_text(path)?.ok_or_else(|| damaged(path, "the file is missing"))?;
     parse(&text).map_err(|error| damaged(path, error))
 }
 

@@ -1,4 +1,4 @@
-//! Credentials in use by this node, kept equal to its files.
+//! The node's active credentials, kept in sync with their files.
 
 use std::{
     sync::Arc,
@@ -14,22 +14,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::{credential_files::NodeCredentialFiles, files::FileError};
 
-/// Remaining validity at which a certificate is renewed: a third, which leaves four months to notice that nothing
-/// signs.
+/// Remaining validity at which a certificate is renewed: a third of its lifetime, which leaves four
+/// months to notice that renewal is failing.
 const RENEW_BEFORE: Duration = Duration::from_secs(NODE_VALIDITY.as_secs() / 3);
 
-/// Remaining validity beyond which a certificate was signed by a clock that was ahead. It is not valid yet then, so
-/// nodes of older versions refuse it.
+/// Remaining validity above which a certificate must have been signed by a node whose clock was
+/// ahead. Such a certificate is not valid yet, so nodes running older versions reject it.
 const FUTURE_DATED_BEYOND: Duration = Duration::from_secs(NODE_VALIDITY.as_secs() + 24 * 3600);
 
-/// Public facts about a node's credentials.
+/// Public information about a node's credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeCredentialStatus {
     /// Fingerprints of the CAs that the node trusts.
     pub trusted: Vec<[u8; 32]>,
     /// Fingerprint of the CA that signed the node's certificate; `None` if it is not among the trusted ones.
     pub issuer: Option<[u8; 32]>,
-    /// End of the certificate's validity, in seconds since 1970.
+    /// Expiry of the certificate, in Unix seconds.
     pub expires_s: u64,
 }
 
@@ -59,12 +59,13 @@ impl NodeCredentialStatus {
     }
 }
 
-/// Receiver of new credentials: the cluster's network.
+/// Consumer of new credentials, implemented by the cluster network.
 pub trait CredentialPresenter: Send + Sync + 'static {
-    /// Uses these credentials for new connections, and closes connections whose peer they do not trust.
+    /// Uses these credentials for new connections, and closes connections to peers that are no
+    /// longer trusted.
     ///
     /// # Errors
-    /// The credentials belong to another node.
+    /// Fails if the credentials belong to another node.
     fn present(&self, credentials: &TlsCredentials) -> Result<(), ClusterCertificateError>;
 }
 
@@ -74,7 +75,7 @@ impl CredentialPresenter for TlsNetwork {
     }
 }
 
-/// The node's credentials: each change goes to the files and then into use.
+/// Manages the node's credentials. Each change is written to disk first, and then activated.
 pub struct NodeCredentialStore {
     files: NodeCredentialFiles,
     presenter: Arc<dyn CredentialPresenter>,
@@ -82,10 +83,10 @@ pub struct NodeCredentialStore {
 }
 
 impl NodeCredentialStore {
-    /// Store for the credentials that `presenter` was started with.
+    /// Creates the store for the credentials that `presenter` was started with.
     ///
     /// # Errors
-    /// The files cannot be read.
+    /// Fails if the files cannot be read.
     pub fn new(
         files: NodeCredentialFiles,
         presenter: Arc<dyn CredentialPresenter>,
@@ -99,17 +100,17 @@ impl NodeCredentialStore {
         })
     }
 
-    /// The files behind this store.
+    /// Returns the underlying credential files.
     pub fn files(&self) -> &NodeCredentialFiles {
         &self.files
     }
 
-    /// Facts about the credentials in use.
+    /// Returns the status of the active credentials.
     pub fn status(&self) -> NodeCredentialStatus {
         self.status.lock().clone()
     }
 
-    /// Replaces the trusted CAs, given in PEM. Returns false if they are in use already.
+    /// Replaces the trusted CAs, given in PEM format. Returns false if they are unchanged.
     pub(crate) fn replace_trusted_cas(
         &self,
         trusted: &[String],
@@ -130,7 +131,8 @@ impl NodeCredentialStore {
         certificate: &ClusterCertificate,
     ) -> Result<(), CredentialUpdateError> {
         let trusted = self.files.trusted_cas()?;
-        // Credentials that others would reject must not replace those that they accept.
+        // Validate first, so that working credentials are never replaced by ones that peers would
+        // reject.
         TlsCredentials::new(certificate.clone(), key, &trusted)?;
         if NodeCredentialStatus::from_certificates(certificate, &trusted)
             .issuer
@@ -142,7 +144,7 @@ impl NodeCredentialStore {
         self.reload()
     }
 
-    /// Puts the files' content to use.
+    /// Reloads the files and activates their credentials.
     fn reload(&self) -> Result<(), CredentialUpdateError> {
         self.presenter.present(&self.files.load()?)?;
         *self.status.lock() = NodeCredentialStatus::from_certificates(
@@ -162,7 +164,7 @@ pub(crate) fn fingerprint(pem: &str) -> Result<[u8; 32], ClusterCertificateError
     Ok(ClusterCertificate::from_pem(pem)?.fingerprint())
 }
 
-/// Failure to replace credentials.
+/// Error from replacing credentials.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CredentialUpdateError {
     #[error(transparent)]

@@ -1,7 +1,9 @@
-//! Digest of a replica's content at one log entry, to compare it with the group's other replicas.
+//! Computes a digest of a replica's contents at a given log index, for comparison with the group's
+//! other replicas.
 //!
-//! A stream transfers it in two items: first the index of the entry, at once, and then the digest, which takes as long
-//! as reading the replica. A requester whose replicas are at different entries closes the stream, and the reading ends.
+//! The response is a stream of two items: the log index, sent immediately, and the digest, sent
+//! once the entire replica has been read. If the replicas turn out to be at different indexes, the
+//! requester closes the stream, which cancels the read.
 
 use std::{
     ops::ControlFlow,
@@ -25,15 +27,15 @@ use crate::wire::{self, ControlRequest};
 /// BLAKE3 of a replica's keys and values, each preceded by its length.
 pub type ReplicaDigest = [u8; 32];
 
-/// Replica that is being read; dropping this stops it.
+/// A digest computation in progress. Dropping it cancels the computation.
 pub(crate) struct PendingDigest {
-    /// Last log entry applied to the state that is read.
+    /// Applied index of the state that is being read.
     pub(crate) applied_index: u64,
-    /// Resolves at the end of the reading.
+    /// Resolves when the entire replica has been read.
     pub(crate) digest: BoxFuture<'static, Result<ReplicaDigest, String>>,
 }
 
-/// Stops the reading thread when nobody waits for the digest any more.
+/// Cancels the reader thread when the digest is no longer wanted.
 struct CancelOnDrop(Arc<AtomicBool>);
 
 impl Drop for CancelOnDrop {
@@ -42,7 +44,8 @@ impl Drop for CancelOnDrop {
     }
 }
 
-/// Starts reading this node's replica, at entry `index` if it reaches that soon.
+/// Starts computing the digest of the local replica, at entry `index` if the replica reaches it
+/// soon.
 pub(crate) async fn digest_local_replica(
     node: Arc<Node>,
     shard: ShardId,
@@ -54,15 +57,16 @@ pub(crate) async fn digest_local_replica(
     let reading = tokio::task::spawn_blocking(move || {
         let group = node
             .group(shard)
-            .ok_or_else(|| format!("there is no copy of group {shard} here"))?;
+            .ok_or_else(|| format!("this node has no replica of group {shard}"))?;
         let (mut start, mut digest) = (Some(start), None);
         let read = group.visit_state_at_index(index, &mut |state, at| {
-            // A closed channel means that nobody waits any more, which `cancelled` says, too.
+            // A closed channel means that the requester has given up, which `cancelled` also
+            // signals.
             let _ = start.take().map(|start| start.send(at));
             digest = Some(compute_digest(state, &cancelled));
         });
         read.map_err(|error| error.to_string())?;
-        let digest = digest.ok_or("the copy was not shown")?;
+        let digest = digest.ok_or("the store provided no view of the replica")?;
         digest.map_err(|error| error.to_string())
     });
     let digest = async move {
@@ -76,15 +80,15 @@ pub(crate) async fn digest_local_replica(
             applied_index,
             digest,
         }),
-        // The reading failed before it began; its result has the cause.
+        // The read failed before it started; its result contains the cause.
         Err(_) => match digest.await {
             Err(cause) => Err(cause),
-            Ok(_) => Err("the copy could not be read".to_owned()),
+            Ok(_) => Err("cannot read the replica".to_owned()),
         },
     }
 }
 
-/// Has another node read its replica.
+/// Requests the digest of another node's replica.
 pub(crate) async fn digest_remote_replica(
     member: NodeId,
     shard: ShardId,
@@ -99,7 +103,7 @@ pub(crate) async fn digest_remote_replica(
     let digest = async move {
         tokio::select! {
             received = receive_item(&mut stream) => received,
-            () = wait_until_unreachable(&*network, member) => Err("the node cannot be reached any more".to_owned()),
+            () = wait_until_unreachable(&*network, member) => Err("the node became unreachable".to_owned()),
         }
     };
     Ok(PendingDigest {
@@ -108,7 +112,8 @@ pub(crate) async fn digest_remote_replica(
     })
 }
 
-/// Maximum time without a connection to the node. A stream survives silence, as the node may only be paused.
+/// Maximum time for which the node may be unreachable. A stream survives an unresponsive peer,
+/// which may only be paused.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn wait_until_unreachable(network: &dyn ClusterNetwork, member: NodeId) {
@@ -125,11 +130,11 @@ async fn receive_item<T: serde::de::DeserializeOwned>(
     stream: &mut NodeChannel,
 ) -> Result<T, String> {
     let item = stream.incoming.recv().await;
-    let item = item.ok_or("the node did not answer to the end")?;
+    let item = item.ok_or("the node's response ended prematurely")?;
     wire::decode_message::<Result<T, String>>(&item)?
 }
 
-/// Answers a request for a digest on its stream.
+/// Serves a digest request on its stream.
 pub(crate) async fn serve_digest(
     node: Arc<Node>,
     shard: ShardId,
@@ -139,7 +144,7 @@ pub(crate) async fn serve_digest(
     let reading = match digest_local_replica(node, shard, index).await {
         Ok(reading) => reading,
         Err(cause) => {
-            // A closed stream, here and below, means that nobody waits any more.
+            // Here and below, a closed stream means that the requester has given up.
             let _ = stream
                 .outgoing
                 .send(encode_item(Err::<u64, _>(cause)))
@@ -153,7 +158,7 @@ pub(crate) async fn serve_digest(
     }
     tokio::select! {
         digest = reading.digest => drop(stream.outgoing.send(encode_item(digest)).await),
-        // The requester sends nothing: the stream has ended.
+        // The requester never sends items, so this means that the stream was closed.
         _ = stream.incoming.recv() => {}
     }
 }
@@ -163,7 +168,7 @@ fn encode_item<T: serde::Serialize>(received: Result<T, String>) -> Bytes {
 }
 
 fn compute_digest(state: &dyn ReadView, cancelled: &AtomicBool) -> Result<ReplicaDigest, KvError> {
-    // Above all keys, which begin with a table's tag.
+    // Upper bound for all keys, which begin with a table tag.
     const END: [u8; 1] = [0xff];
     let mut hasher = blake3::Hasher::new();
     for space in KeySpace::ALL {

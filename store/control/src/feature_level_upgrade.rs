@@ -1,6 +1,7 @@
-//! Automatic raise of the cluster's feature level.
+//! Raises the cluster's feature level automatically.
 //!
-//! It waits for a while, as the previous program cannot be reinstalled afterwards, and a faulty version shows soon.
+//! The upgrade is delayed, because it rules out a downgrade to the previous version, and a faulty
+//! version usually shows problems early.
 
 use std::time::Duration;
 
@@ -9,17 +10,17 @@ use tokio::time::Instant;
 
 use crate::cluster_state::ClusterState;
 
-/// Time for which all nodes must have been able to write, and have supported the higher level.
+/// Time for which all nodes must have been writable and have supported the higher level.
 pub const FEATURE_LEVEL_DELAY: Duration = Duration::from_secs(10 * 60);
 
-/// Next level, and the time since which it has been possible.
+/// Tracks the next feature level, and the time since which it has been available.
 #[derive(Debug, Default)]
 pub(crate) struct FeatureLevelUpgrade {
     possible: Option<(u32, Instant)>,
 }
 
 impl FeatureLevelUpgrade {
-    /// Returns the level to raise the cluster to, if the time has come.
+    /// Returns the level to raise the cluster to, once the delay has elapsed.
     pub(crate) fn due_level(&mut self, view: &ClusterState) -> Option<u32> {
         let Some(to) = highest_common_level(view).filter(|_| can_all_members_write(view)) else {
             self.possible = None;

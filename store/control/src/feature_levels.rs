@@ -1,8 +1,8 @@
-//! Feature levels of this program, which tell nodes of different versions what they may send and write.
+//! Feature levels, which determine what nodes running different versions may send and write.
 
 use mailrook_meta::{FeatureLevels, LEVEL_REVOCATIONS};
 
-/// Feature levels that this program supports, from the lowest cluster level to the highest.
+/// Range of cluster feature levels that this version supports.
 ///
 /// | level | new in it |
 /// |---|---|
@@ -18,34 +18,35 @@ use mailrook_meta::{FeatureLevels, LEVEL_REVOCATIONS};
 /// | 10 | mailboxes have access lists and annotations; message details have previews and refer to the message that is answered; bodies of removed mail go sooner on a full disk |
 /// | 11 | messages from a backup keep their UIDs; searches for flags read no message, and a list of some mailboxes no others |
 /// | 12 | emails and threads are found by their ids, as JMAP needs it; a message is recognised that a front end delivers after its client has sent it again and confirmed it; accounts have app passwords and a second factor |
-/// | 13 | the directory keeps a revocation log, and is read under leases; the log time can be rewound; the special use of an existing mailbox can be changed; JMAP reports undeleted messages as created; nodes pass on addresses; unused keywords are reclaimed; leaders have a preferred zone; accounts are rebalanced automatically |
+/// | 13 | the directory keeps a revocation log, and is read under leases; the log time can be rewound; the special use of an existing mailbox can be changed; JMAP reports undeleted messages as created; nodes pass on addresses; unused keywords are reclaimed; leaders have a preferred zone; accounts are rebalanced automatically; accounts, domains and the site have Sieve scripts; imported and migrated mail keeps its UIDs and POP3 UIDLs; accounts and domains can live at external back ends |
 pub const FEATURE_LEVELS: FeatureLevels = FeatureLevels {
     lowest: 1,
     highest: LEVEL_REVOCATIONS,
 };
 
-/// Level from which a lost node can be removed while placement records still name it.
+/// Minimum level for removing a lost node that placement records still list.
 pub const LEVEL_LOST_NODES: u32 = 2;
 
-/// Level from which the CA can be rotated.
+/// Minimum level for rotating the CA.
 pub const LEVEL_CA_ROTATION: u32 = 2;
 
-/// Level from which slots of the cluster-wide tables move.
+/// Minimum level for moving slots of the cluster-wide tables.
 pub const LEVEL_SLOT_MOVES: u32 = 3;
 
-/// Level from which nodes remove replicas on request.
+/// Minimum level at which nodes delete replicas on request.
 pub(crate) const LEVEL_REPLICA_REMOVAL: u32 = 4;
 
-/// Level from which nodes ask each other for the addresses of those that they cannot reach.
+/// Minimum level at which nodes query each other for the addresses of unreachable peers.
 pub(crate) const LEVEL_ADDRESS_EXCHANGE: u32 = 13;
 
-/// Level from which a program relays connections between other nodes. Its own level counts, not the cluster's.
+/// Minimum level at which a node relays connections between its peers. This depends on the node's
+/// own level, not the cluster's.
 pub const LEVEL_RELAYING: u32 = 13;
 
-/// [`FEATURE_LEVELS`] of a program without support for levels above `max`, for tests of mixed clusters.
+/// Returns [`FEATURE_LEVELS`] capped at `max`, for testing mixed-version clusters.
 ///
 /// # Errors
-/// The program does not support `max`.
+/// Fails if this version does not support `max`.
 pub fn feature_levels_up_to(max: u32) -> Result<FeatureLevels, String> {
     let FeatureLevels { lowest, highest } = FEATURE_LEVELS;
     if (lowest..=highest).contains(&max) {
@@ -55,7 +56,7 @@ pub fn feature_levels_up_to(max: u32) -> Result<FeatureLevels, String> {
         })
     } else {
         Err(format!(
-            "this program knows the feature levels {lowest} to {highest}, and not {max}"
+            "this version supports feature levels {lowest} to {highest}, not {max}"
         ))
     }
 }

@@ -1,4 +1,5 @@
-//! Small files that are replaced as a whole: a crash leaves the old or the new content.
+//! Helpers for small files that are replaced atomically: a crash leaves either the old or the new
+//! contents.
 
 use std::{
     fs, io,
@@ -8,25 +9,25 @@ use std::{
 
 use thiserror::Error;
 
-/// Failure to use one of the node's files.
+/// Error from accessing one of the node's files.
 #[derive(Debug, Error)]
 pub enum FileError {
     /// The operating system reported an error.
     #[error("{doing} {path}: {source}")]
     Io {
-        /// Attempted operation, as in "reading".
+        /// The operation that failed, such as "reading".
         doing: &'static str,
         /// The file.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The content is missing, damaged, or not what it should be.
+    /// The file is missing, damaged or invalid.
     #[error("{path} is damaged: {what}")]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Description of the fault.
+        /// Description of the problem.
         what: String,
     },
 }
@@ -46,14 +47,14 @@ fn io_error(doing: &'static str, path: &Path) -> impl Fn(io::Error) -> FileError
     }
 }
 
-/// Makes a folder that only its owner can read, with its parents.
+/// Creates a directory that only its owner can read, including any parents.
 pub(crate) fn make_folder(path: &Path) -> Result<(), FileError> {
     let mut builder = fs::DirBuilder::new();
     builder.recursive(true).mode(0o700);
     builder.create(path).map_err(io_error("making", path))
 }
 
-/// Content of a file; `None` if it does not exist.
+/// Reads a file; `None` if it does not exist.
 pub(crate) fn read(path: &Path) -> Result<Option<Vec<u8>>, FileError> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(bytes)),
@@ -62,13 +63,14 @@ pub(crate) fn read(path: &Path) -> Result<Option<Vec<u8>>, FileError> {
     }
 }
 
-/// Content of a text file; `None` if it does not exist.
+/// Reads a text file; `None` if it does not exist.
 pub(crate) fn read_text(path: &Path) -> Result<Option<String>, FileError> {
-    let text = |bytes| String::from_utf8(bytes).map_err(|_| damaged(path, "it is no text"));
+    let text =
+        |bytes| String::from_utf8(bytes).map_err(|_| damaged(path, "the file is not valid UTF-8"));
     read(path)?.map(text).transpose()
 }
 
-/// Replaces a file, readable by its owner alone, and returns once the new content survives a power cut.
+/// Atomically and durably replaces a file, which is readable only by its owner.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     mailrook_cluster::replace_file(path, bytes).map_err(io_error("writing", path))
 }

@@ -1,8 +1,8 @@
-//! Joining a cluster: the machine makes a key, shows the token's secret to a member that proves to be of the token's
-//! cluster, and receives a certificate.
+//! Joining a cluster: the new node generates a key, authenticates a member against the token's CA
+//! fingerprint, presents the token's secret, and receives a certificate.
 //!
-//! The node's id is derived from its key, which is saved first. So after a lost answer the same node asks again, and
-//! the cluster recognises it.
+//! The node ID is derived from the key, which is saved first. If the response is lost, the retry
+//! therefore comes from the same node, and the cluster recognizes it.
 
 use std::path::Path;
 
@@ -36,13 +36,13 @@ pub(crate) struct JoinRequest {
     pub(crate) front: Option<StorelessNodeRoles>,
 }
 
-/// Request as it is sent. Variants are only ever appended.
+/// Wire format of a join request. Variants are append-only.
 #[derive(Serialize, Deserialize)]
 enum VersionedJoinRequest<T> {
     /// Request of a node with a store.
     V1(T),
-    /// Request of a node without a store. Older programs cannot read this variant, and say so, instead of taking it for
-    /// the other one.
+    /// Request from a node without a store. Older versions fail to decode this variant, instead of
+    /// mistaking it for `V1`.
     V2(T, StorelessNodeRoles),
 }
 
@@ -67,7 +67,7 @@ impl JoinRequest {
     }
 }
 
-/// Answer to a machine that was admitted.
+/// Response to a node that has been admitted.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct JoinResponse {
     /// Id of the cluster.
@@ -76,15 +76,16 @@ pub struct JoinResponse {
     pub certificate: String,
     /// Certificates of the cluster's CAs, PEM.
     pub trusted: Vec<String>,
-    /// The cluster's nodes, including the new one, as far as they fit.
+    /// The cluster's nodes, including the new one, truncated to fit the response.
     pub nodes: Vec<NodeRecord>,
 }
 
-/// Room for nodes in a [`JoinResponse`]; the rest is for its certificates.
+/// Space for node records in a [`JoinResponse`]. The remainder is for the certificates.
 const NODE_LIST_BYTES_MAX: usize = JOIN_BYTES_MAX * 3 / 4;
 
-/// Selects the records for a [`JoinResponse`], as those of removed nodes accumulate without end. The new node comes
-/// first, then those that lead to the directory, where it reads the rest.
+/// Selects the records that fit in a [`JoinResponse`], because records of removed nodes accumulate
+/// indefinitely. The new node comes first, followed by the nodes through which it can reach the
+/// directory and read the rest.
 pub(crate) fn nodes_that_fit(mut nodes: Vec<NodeRecord>, new: NodeId) -> Vec<NodeRecord> {
     nodes.sort_by_key(|node| (node.id != new, !node.has_store(), !node.is_member()));
     let mut bytes = 0;
@@ -95,10 +96,10 @@ pub(crate) fn nodes_that_fit(mut nodes: Vec<NodeRecord>, new: NodeId) -> Vec<Nod
     nodes
 }
 
-/// Failure to join a cluster.
+/// Error from joining a cluster.
 #[derive(Debug, Error)]
 pub enum JoinClusterError {
-    /// A file of the node's credentials cannot be used.
+    /// A credential file cannot be read or written.
     #[error(transparent)]
     File(#[from] FileError),
     /// The data directory cannot be used.
@@ -122,21 +123,23 @@ pub(crate) fn node_id_from_key(public_key: &[u8]) -> NodeId {
     NodeId((number >> 1).max(1))
 }
 
-/// Checks that the id belongs to the key: otherwise a member that was taken over could get a certificate in another
-/// node's name.
+/// Checks that the node ID is derived from the key. Otherwise a compromised member could obtain a
+/// certificate for another node's identity.
 pub(crate) fn check_node_id(request: &JoinRequest) -> Result<(), String> {
     if request.node.id == node_id_from_key(&request.public_key) {
         Ok(())
     } else {
-        Err("the node's id does not belong to its key".to_owned())
+        Err("the node ID does not match the node's key".to_owned())
     }
 }
 
-/// Joins the cluster of `token`. `store` becomes the data directory, and `folder` gets the credentials. The `seeds`
-/// are tried after the token's addresses, which the members may have left.
+/// Joins the cluster that issued `token`. `store` becomes the data directory, and the credentials
+/// are written to `folder`. The `seeds` are tried after the token's addresses, which may be out of
+/// date.
 ///
 /// # Errors
-/// Nothing has changed except for the saved key; it may be tried again with the same token.
+/// On error, nothing has changed except that the key is saved. The join can be retried with the
+/// same token.
 pub async fn join_cluster(
     token: &JoinToken,
     seeds: &[String],
@@ -146,7 +149,8 @@ pub async fn join_cluster(
 ) -> Result<(NodeId, JoinResponse), JoinClusterError> {
     if let Some((_, node)) = Node::read_identity(store)? {
         let text = format!(
-            "{} belongs to node {node} already; give a new data directory, or start that node with `mailrook serve`",
+            "{} already belongs to node {node}; use a new data directory, or start that node with \
+             `mailrook serve`",
             store.display()
         );
         return Err(JoinClusterError::Rejected(text));
@@ -163,22 +167,22 @@ pub async fn join_cluster(
     };
     let joined = request_admission(token, seeds, &request).await?;
     let damaged = |error: mailrook_transport::ClusterCertificateError| {
-        JoinClusterError::Rejected(format!("the member's answer cannot be used: {error}"))
+        JoinClusterError::Rejected(format!("invalid response from the cluster member: {error}"))
     };
     let certificate = ClusterCertificate::from_pem(&joined.certificate).map_err(damaged)?;
     MemberList::open(folder.join(MEMBER_LIST_FILE), id)?.update_from_records(&joined.nodes)?;
     files.write(&key, &certificate, &joined.trusted)?;
     files.load()?;
-    // The data directory comes after the certificate: without one, the node would take itself for the first of its
-    // cluster and make a CA.
+    // Create the data directory only after saving the certificate. A node without a certificate
+    // would assume that it is the first in its cluster, and create a CA.
     Node::create_joining_node(store, joined.cluster, id)?;
     files::remove(&folder.join(JOINING_KEY_FILE))?;
     Ok((id, joined))
 }
 
-/// File of the [`MemberList`].
+/// File name of the [`MemberList`].
 pub(crate) const MEMBER_LIST_FILE: &str = "nodes";
-/// File of a joining node's key; removed at the end of the join.
+/// File name of a joining node's key, which is removed once the join is complete.
 pub(crate) const JOINING_KEY_FILE: &str = "joining.key";
 
 /// Returns the key of an earlier attempt, or a new one.
@@ -195,7 +199,8 @@ fn load_or_create_joining_key(folder: &Path) -> Result<NodePrivateKey, FileError
     Ok(key)
 }
 
-/// Asks the token's members in turn. The first refusal is final, as the others would refuse, too.
+/// Requests admission from each member listed in the join token, in turn. The first refusal is
+/// final, because the other members would refuse too.
 async fn request_admission(
     token: &JoinToken,
     seeds: &[String],
@@ -209,7 +214,7 @@ async fn request_admission(
                 let joined: JoinResponse =
                     wire::decode_message(&reply).map_err(JoinClusterError::Rejected)?;
                 if joined.cluster != token.cluster() {
-                    let text = format!("{address} belongs to another cluster than the token");
+                    let text = format!("{address} is not in the cluster that issued the token");
                     return Err(JoinClusterError::Rejected(text));
                 }
                 return Ok(joined);
@@ -218,7 +223,7 @@ async fn request_admission(
             Err(error) => return Err(JoinClusterError::Rejected(error.to_string())),
         }
     }
-    failures.push("if the members have new addresses, make a new token".to_owned());
+    failures.push("if the members' addresses have changed, create a new token".to_owned());
     Err(JoinClusterError::Unreachable(failures.join("; ")))
 }
 

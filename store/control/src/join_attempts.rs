@@ -1,6 +1,7 @@
-//! Limit on attempts with invalid join tokens.
+//! Rate limit for join attempts with invalid tokens.
 //!
-//! Nobody guesses a secret of 128 bits; the limit bounds the work, as each attempt reads from the meta group.
+//! A 128-bit secret cannot be guessed. The limit only bounds the load, because each attempt reads
+//! from the meta group.
 
 use std::{collections::HashMap, net::IpAddr, time::Duration};
 
@@ -8,22 +9,24 @@ use mailrook_net::client_prefix_of;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Failed attempts allowed per address (per network in IPv6) within [`WITHIN`]: more than a person mistypes.
+/// Failed attempts allowed per address (per prefix for IPv6) within [`WITHIN`]. This is more than a
+/// person would mistype.
 const FAILED_MAX: u32 = 10;
 
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// Addresses that are remembered. With more, which are an attack from many places, all counts start again.
+/// Maximum number of tracked addresses. Exceeding it indicates a distributed attack, and resets all
+/// counts.
 const ADDRESSES_MAX: usize = 4096;
 
-/// Failed attempts per address.
+/// Counts failed join attempts per address.
 #[derive(Default)]
 pub(crate) struct JoinAttemptLimiter {
     failed: Mutex<HashMap<IpAddr, (u32, Instant)>>,
 }
 
 impl JoinAttemptLimiter {
-    /// Fails, with a text for the requester, after too many failures from this address.
+    /// Returns an error message for the requester if this address has failed too often.
     pub(crate) fn check(&self, from: IpAddr) -> Result<(), String> {
         let failed = self.failed.lock();
         let too_many = failed

@@ -1,17 +1,17 @@
-//! Membership, joining and placement of a cluster's nodes.
+//! Cluster control plane: membership, joining and replica placement.
 //!
-//! - [`NodeCredentialFiles`] holds a node's key and certificate, [`MemberList`] its knowledge of the other nodes: files
-//!   in a folder beside the store.
-//! - [`join_cluster`] asks a member to admit a new machine; [`ControlService`] answers that request, and those of other
-//!   nodes' controllers.
-//! - [`AddressDiscovery`] runs on every node and finds the others after they have changed their addresses.
-//! - [`CertificateRenewer`] runs on every node and keeps its certificate and its trusted CAs current;
-//!   [`NodeCredentialStore`] puts both to use.
-//! - [`ClusterController`] runs on every node and acts on the leader of the meta group: it collects the state of all
-//!   nodes, has `mailrook-placement` plan, and carries the plan out.
+//! - [`NodeCredentialFiles`] stores a node's key and certificate, and [`MemberList`] its view of
+//!   the other nodes. Both use files in a directory next to the store.
+//! - [`join_cluster`] asks a member to admit a new node. [`ControlService`] serves that request,
+//!   and requests from other nodes' controllers.
+//! - [`AddressDiscovery`] runs on every node, and finds peers whose addresses have changed.
+//! - [`CertificateRenewer`] runs on every node, and keeps its certificate and trusted CAs up to
+//!   date. [`NodeCredentialStore`] activates them.
+//! - [`ClusterController`] runs on every node, and is active on the meta group's leader: it
+//!   collects the state of all nodes, gets a plan from `mailrook-placement`, and executes it.
 //!
-//! *Architecture Invariant:* this crate makes no placement decisions and knows no mail: it collects, executes and
-//! remembers.
+//! *Architecture Invariant:* this crate makes no placement decisions and knows nothing about mail.
+//! It only collects state, executes plans and persists membership.
 
 mod account_mover;
 mod address_book;
@@ -66,12 +66,13 @@ pub use feature_levels::{
 };
 pub use files::FileError;
 pub use join::{JoinClusterError, JoinResponse, join_cluster};
+pub use mailrook_transport::PeerCallError;
 pub use member_list::{MemberInfo, MemberList};
 pub use move_metrics::{AccountMoveMetrics, PAUSE_BUCKETS_MS};
 pub use node_config::NodeConfig;
 pub use node_report::NodeReport;
 pub use peer_admission::PeerAdmission;
-pub use peer_service::{PeerCallError, PeerService, call_peer};
+pub use peer_service::{PeerService, PeerServices, call_peer};
 pub use recovered_groups::QuorumRecoveredGroups;
 pub use repair_service::RepairService;
 pub use replica_comparison::{ReplicaCheck, ReplicaChecks, ReplicaComparison, compare_replicas};

@@ -1,12 +1,13 @@
-//! List of the cluster's nodes as this node last heard it, with addresses and the feature level. It also serves while
-//! the directory cannot be reached.
+//! This node's local copy of the cluster's member list, with addresses and the feature level. It
+//! remains available while the directory is unreachable.
 //!
-//! A program that is too old for the feature level is refused here, before it can read data in a format that it does
-//! not know.
+//! A version that is too old for the cluster's feature level is refused here, before it can read
+//! data in a format that it does not support.
 //!
-//! The file `nodes` in the cluster's folder is a versioned record. Nodes and level from the directory count only once
-//! they are on the disk: a node that is rejected must be rejected after a restart, too. The generations of the other
-//! nodes are in a file of their own ([`PeerGenerations`]).
+//! Stored as a versioned record in the file `nodes` in the cluster directory. Nodes and the feature
+//! level from the directory take effect only once they are on disk, so that a rejected node is
+//! still rejected after a restart. Peer generations are stored in a separate file
+//! ([`PeerGenerations`]).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,19 +29,20 @@ use crate::{
     peer_generations::{NodeStart, PeerGenerations},
 };
 
-/// Another node, as the directory last described it.
+/// A peer, as last read from the directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberInfo {
-    /// Name for people, unique among members.
+    /// Human-readable name, unique among members.
     pub name: String,
-    /// `host:port`
+    /// Advertised address, as `host:port`.
     pub address: String,
-    /// True once the node was removed from the cluster, which is final.
+    /// True if the node has been removed from the cluster. Removal is permanent.
     pub removed: bool,
-    /// Highest generation received before this record was written, for programs that know no other place for it.
+    /// Highest generation seen when this record was written. Kept for older versions, which store
+    /// it nowhere else.
     pub generation: u64,
-    /// True for a node without a store, which knows nothing about groups by itself. Encoded separately, as earlier
-    /// records have no room for it.
+    /// True for a node without a store, which has no local knowledge of groups. Encoded separately,
+    /// because older record formats have no field for it.
     #[serde(skip)]
     pub storeless: bool,
 }
@@ -52,7 +54,8 @@ enum StoredMemberList {
         nodes: BTreeMap<NodeId, MemberInfo>,
         feature_level: u32,
     },
-    /// Written only with nodes without a store in the list, as older programs do not know these.
+    /// Format for a member list that contains nodes without a store. It is written only in that
+    /// case, because older versions do not support it.
     V3 {
         nodes: BTreeMap<NodeId, MemberInfo>,
         feature_level: u32,
@@ -99,18 +102,18 @@ impl StoredMemberList {
     }
 }
 
-/// File of the [`PeerGenerations`], beside the member list.
+/// File name of the [`PeerGenerations`], next to the member list.
 pub(crate) const PEER_GENERATIONS_FILE: &str = "heard";
 
-/// Feature level of a cluster about which nothing else is known.
+/// Feature level that is assumed until the cluster's level is known.
 const FIRST_LEVEL: u32 = 1;
 
-/// The cluster's nodes, kept on the disk.
+/// The persistent member list.
 #[derive(Debug)]
 pub struct MemberList {
     path: PathBuf,
     own: NodeId,
-    /// Never locked during disk writes.
+    /// Latest address claim of each peer. The lock is never held during disk writes.
     nodes: Mutex<MemberState>,
     /// Serialises writes of the file.
     saving: Mutex<()>,
@@ -125,7 +128,7 @@ struct MemberState {
     members: BTreeMap<NodeId, MemberInfo>,
     /// The cluster's feature level.
     feature_level: u32,
-    /// True while the file lacks some of this.
+    /// True if there are unsaved changes.
     is_unsaved: bool,
 }
 
@@ -150,10 +153,10 @@ impl MemberState {
 }
 
 impl MemberList {
-    /// Reads the list at `path`; an absent file is an empty list.
+    /// Loads the list from `path`. A missing file yields an empty list.
     ///
     /// # Errors
-    /// The file cannot be read.
+    /// Fails if the file cannot be read.
     pub fn open(path: PathBuf, own: NodeId) -> Result<MemberList, FileError> {
         let (known, feature_level) = match files::read(&path)? {
             Some(bytes) => {
@@ -185,7 +188,8 @@ impl MemberList {
         })
     }
 
-    /// Registers a function that gets the names of all nodes, at once and after each change.
+    /// Registers a callback that receives the names of all nodes, immediately and after each
+    /// change.
     #[must_use]
     pub fn with_name_observer(self, name_observer: fn(BTreeMap<NodeId, String>)) -> MemberList {
         let list = MemberList {
@@ -199,7 +203,7 @@ impl MemberList {
     fn notify_names(&self, nodes: &MemberState) {
         let name = |(id, known): (&NodeId, &MemberInfo)| {
             let name = known.name.clone();
-            // Another node may have taken the name since.
+            // Another node may since have reused the name.
             (
                 *id,
                 if known.removed {
@@ -217,7 +221,7 @@ impl MemberList {
         self.nodes.lock().feature_level
     }
 
-    /// True if this level and these records are known already, and on the disk.
+    /// True if this level and these records are already known and saved to disk.
     pub(crate) fn is_up_to_date(&self, level: u32, records: &[NodeRecord]) -> bool {
         let nodes = self.nodes.lock();
         !nodes.is_unsaved
@@ -225,10 +229,10 @@ impl MemberList {
             && nodes.members_from_records(records) == nodes.members
     }
 
-    /// Saves the cluster's feature level, which never falls. Waits for the disk.
+    /// Saves the cluster's feature level, which never decreases. Blocks until it is durable.
     ///
     /// # Errors
-    /// The file cannot be written; the level counts nevertheless.
+    /// Fails if the file cannot be written. The level still takes effect.
     pub fn save_feature_level(&self, level: u32) -> Result<(), FileError> {
         let mut nodes = self.nodes.lock();
         if level > nodes.feature_level {
@@ -240,17 +244,18 @@ impl MemberList {
         if is_unsaved { self.save() } else { Ok(()) }
     }
 
-    /// Checks that a program with support for levels up to `highest` can take part in the cluster.
+    /// Checks that a version that supports levels up to `highest` can participate in the cluster.
     ///
     /// # Errors
-    /// The program is too old; the text tells the operator.
+    /// Fails with a message for the operator if the version is too old.
     pub fn check_level(&self, highest: u32) -> Result<(), String> {
         let level = self.feature_level();
         if highest >= level {
             return Ok(());
         }
         Err(format!(
-            "the cluster is at feature level {level}, and this node's program knows only levels up to {highest}: install a newer version"
+            "the cluster is at feature level {level}, but this node only supports levels up to \
+             {highest}: install a newer version"
         ))
     }
 
@@ -265,13 +270,14 @@ impl MemberList {
         &self.address_book
     }
 
-    /// Address in the directory's record of a node, which may have moved since.
+    /// Returns the node's address according to the directory, which may be out of date.
     pub(crate) fn registered_address(&self, node: NodeId) -> Option<String> {
         let nodes = self.nodes.lock();
         nodes.members.get(&node).map(|known| known.address.clone())
     }
 
-    /// All known nodes except this one, removed ones included, with the addresses that they have advertised last.
+    /// Returns all other known nodes, including removed ones, with their most recently advertised
+    /// addresses.
     pub fn others(&self) -> BTreeMap<NodeId, MemberInfo> {
         let mut known = self.nodes.lock().members.clone();
         known.remove(&self.own);
@@ -283,14 +289,14 @@ impl MemberList {
         known
     }
 
-    /// Members except this node, with or without a store.
+    /// Returns all other members, whether or not they have the store role.
     pub fn other_members(&self) -> Vec<NodeId> {
         let others = self.others().into_iter();
         let present = others.filter(|(_, known)| !known.removed);
         present.map(|(id, _)| id).collect()
     }
 
-    /// True if this node is known to have no store.
+    /// True if this node is known not to have the store role.
     pub(crate) fn is_storeless(&self) -> bool {
         let nodes = self.nodes.lock();
         nodes
@@ -306,10 +312,11 @@ impl MemberList {
         known.is_some_and(|known| !known.storeless && !known.removed)
     }
 
-    /// Replaces the list by the directory's records, and returns true if that changed anything. Waits for the disk.
+    /// Replaces the list with the directory's records, and returns true if anything changed. Blocks
+    /// until it is durable.
     ///
     /// # Errors
-    /// The file cannot be written; the new list counts nevertheless.
+    /// Fails if the file cannot be written. The new list still takes effect.
     pub fn update_from_records(&self, records: &[NodeRecord]) -> Result<bool, FileError> {
         let mut nodes = self.nodes.lock();
         let next = nodes.members_from_records(records);
@@ -327,8 +334,8 @@ impl MemberList {
         Ok(is_news)
     }
 
-    /// Notes the generation that a node reports, or rejects the node as removed or as an old copy. Does not wait for
-    /// the disk.
+    /// Records the generation that a node reports, or rejects the node if it was removed or runs
+    /// from an old copy of its data directory. Does not block on disk I/O.
     pub(crate) fn record_generation(
         &self,
         node: NodeId,
@@ -342,7 +349,8 @@ impl MemberList {
         })
     }
 
-    /// Notes a node's start when a connection begins, or rejects the node as [`MemberList::record_generation`] does.
+    /// Records a node's startup information during the handshake, or rejects the node like
+    /// [`MemberList::record_generation`].
     pub(crate) fn record_start(&self, node: NodeId, start: NodeStart) -> Result<(), PeerRejection> {
         self.check_not_removed(node)?;
         let code = |known_generation| PeerRejectionCode::OpenedStaleData { known_generation };
@@ -357,29 +365,31 @@ impl MemberList {
         })
     }
 
-    /// Returns once the start that a node reported is on the disk, or the disk has taken too long.
+    /// Waits until a node's startup information is on disk, or until a timeout.
     pub(crate) fn wait_until_start_saved(&self, node: NodeId) -> impl Future<Output = ()> + use<> {
         Arc::clone(&self.generations).wait_until_run_saved(node)
     }
 
-    /// Writes the generations and addresses of other nodes that are not on the disk yet, and waits for the disk.
+    /// Writes unsaved peer generations and addresses to disk, blocking until they are durable.
     ///
     /// # Errors
-    /// A file cannot be written.
+    /// Fails if a file cannot be written.
     pub fn save_generations(&self) -> Result<(), FileError> {
         self.generations.save()?;
         self.address_book.save()
     }
 
-    /// Rejects removed nodes. An unknown node has joined a moment ago: its certificate is proof enough.
+    /// Rejects removed nodes. An unknown node is assumed to have just joined, and its certificate
+    /// is sufficient proof.
     fn check_not_removed(&self, node: NodeId) -> Result<(), PeerRejection> {
         let nodes = self.nodes.lock();
         let Some(known) = nodes.members.get(&node).filter(|known| known.removed) else {
             return Ok(());
         };
         let words = format!(
-            "{} was removed from the cluster, and cannot come back: what it holds may be older than what was acknowledged \
-             since. Its data directory is left as it is; with an empty one it can join as a new node",
+            "{} was removed from the cluster and cannot rejoin: its data may be missing writes \
+             that were acknowledged since. Its data directory is left unchanged; with an empty \
+             data directory, it can join as a new node",
             known.name
         );
         let code = PeerRejectionCode::Removed;
@@ -398,9 +408,11 @@ impl MemberList {
     ) -> PeerRejection {
         let name = self.name(node).unwrap_or_else(|| node.to_string());
         let words = format!(
-            "the data directory of {name} is an old copy: it was at generation {known_generation} before, and is at {generation} now. A node that was \
-             put back from a backup could vote twice or show old mail. To have it back, say `mailrook node replace {name}` on \
-             another node, and join this one with the token and an empty data directory"
+            "the data directory of {name} is an old copy: it is at generation {generation}, but \
+             had already reached generation {known_generation}. A node that was restored from a \
+             backup could vote twice or serve stale mail. To return it to service, run `mailrook \
+             node replace {name}` on another node, then join this node with the resulting token \
+             and an empty data directory"
         );
         PeerRejection {
             code,
@@ -413,14 +425,14 @@ impl MemberList {
         self.save_locked()
     }
 
-    /// Writes the current list. The caller holds `saving`.
+    /// Writes the current list. The caller must hold `saving`.
     fn save_locked(&self) -> Result<(), FileError> {
-        // The generations go first: higher ones in the list than in their own file are taken for those of a program
-        // that does not know that file.
+        // Save the generations first. If the list has higher ones than their own file, they are
+        // assumed to come from an older version that does not use that file.
         let generations = self.generations.save()?;
         let mut nodes = self.nodes.lock();
         let (mut known, feature_level) = (nodes.members.clone(), nodes.feature_level);
-        // Changes from here on set it again.
+        // Any later change sets the flag again.
         nodes.is_unsaved = false;
         drop(nodes);
         for (id, known) in &mut known {
@@ -435,7 +447,7 @@ impl MemberList {
     }
 }
 
-/// Nodes without a store are left out: asked for a leader, they would only ask others.
+/// Lists only nodes with the store role, because other nodes would merely forward a leader lookup.
 impl KnownPeers for MemberList {
     fn peer_ids(&self) -> Vec<NodeId> {
         let others = self.others();

@@ -1,7 +1,8 @@
-//! Digest of the member list, which the controller tells every node once a second with its question for a report.
+//! Digest of the member list, which the controller sends to every node once a second with its
+//! report request.
 //!
-//! A node reads the list from the directory only if its own differs. Otherwise all nodes would read all nodes every
-//! second.
+//! A node rereads the list from the directory only if its own digest differs. Otherwise every node
+//! would read every node's record each second.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Notify, time::Instant};
 
-/// Time for which an announcement counts. After that, the controller or this node may be cut off.
+/// Lifetime of the controller's announcement of the member list digest. If it expires, the
+/// controller or this node may be partitioned.
 const ANNOUNCEMENT_VALIDITY: Duration = Duration::from_secs(3);
 
 /// Digest of the directory's nodes and the feature level.
@@ -19,8 +21,8 @@ const ANNOUNCEMENT_VALIDITY: Duration = Duration::from_secs(3);
 pub(crate) struct MemberListDigest([u8; 16]);
 
 impl MemberListDigest {
-    /// Digest of all records, in the order of their ids. Programs that encode records differently get different
-    /// digests, and read the list every second.
+    /// Computes the digest of all records, ordered by ID. Versions that encode records differently
+    /// compute different digests, and fall back to reading the list every second.
     pub(crate) fn new(feature_level: u32, records: &[NodeRecord]) -> MemberListDigest {
         let hash = blake3::hash(&encode(&(feature_level, records)));
         let mut digest = [0; 16];
@@ -29,7 +31,7 @@ impl MemberListDigest {
     }
 }
 
-/// Last announcement of the controller.
+/// The controller's latest announcement of the member list digest.
 #[derive(Default)]
 pub(crate) struct AnnouncedMemberList {
     last: Mutex<Option<(Instant, MemberListDigest)>>,
@@ -37,7 +39,7 @@ pub(crate) struct AnnouncedMemberList {
 }
 
 impl AnnouncedMemberList {
-    /// Notes an announcement.
+    /// Records the member list digest that the controller has announced.
     pub(crate) fn announce(&self, digest: MemberListDigest) {
         let before = self.last.lock().replace((Instant::now(), digest));
         if before.is_some_and(|(_, before)| before != digest) {
@@ -45,13 +47,13 @@ impl AnnouncedMemberList {
         }
     }
 
-    /// True if the controller has announced this digest a moment ago.
+    /// True if the controller has recently announced this digest.
     pub(crate) fn confirms(&self, digest: MemberListDigest) -> bool {
         let last = *self.last.lock();
         last.is_some_and(|(at, last)| last == digest && at.elapsed() < ANNOUNCEMENT_VALIDITY)
     }
 
-    /// Returns once another digest was announced than before.
+    /// Waits until a different digest is announced.
     pub(crate) async fn wait_for_change(&self) {
         self.changed.notified().await;
     }

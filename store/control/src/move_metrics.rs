@@ -1,49 +1,51 @@
-//! Counters of the account moves that this node carried out.
+//! Metrics for the account moves that this node has executed.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mailrook_meta::{AccountMove, AccountMoveState};
 
-/// Upper bounds of the pause histogram, in milliseconds. An account is fenced for at most five seconds.
+/// Bucket bounds of the histogram of account downtime during moves, in milliseconds. An account is
+/// fenced for at most five seconds.
 pub const PAUSE_BUCKETS_MS: [u32; 9] = [5, 10, 25, 50, 100, 250, 500, 1_000, 5_000];
 
-/// Counters since the start of the process.
+/// Account move counters since the process started.
 #[derive(Debug, Default)]
 pub struct AccountMoveMetrics {
     under_way: AtomicU64,
     moved: AtomicU64,
     abandoned: AtomicU64,
     pause_sum_ms: AtomicU64,
-    /// Pauses per bucket; the last one is for those above all bounds.
+    /// Histogram of account downtime during moves. The last bucket counts pauses above the highest
+    /// bound.
     pauses: [AtomicU64; PAUSE_BUCKETS_MS.len() + 1],
 }
 
-/// Counts a move as active until it is dropped.
+/// Guard that counts an account move as active until the guard is dropped.
 pub(crate) struct ActiveMoveGuard<'f>(&'f AccountMoveMetrics);
 
 impl AccountMoveMetrics {
-    /// Moves under way.
+    /// Number of moves in flight.
     pub fn active_moves(&self) -> u64 {
         self.under_way.load(Ordering::Relaxed)
     }
 
-    /// Accounts that have moved.
+    /// Number of completed moves.
     pub fn completed_moves(&self) -> u64 {
         self.moved.load(Ordering::Relaxed)
     }
 
-    /// Accounts that stayed on their shard after a move had begun.
+    /// Number of moves that were abandoned after they had started.
     pub fn abandoned_moves(&self) -> u64 {
         self.abandoned.load(Ordering::Relaxed)
     }
 
-    /// Total time for which moving accounts were not served.
+    /// Total time for which accounts were unavailable during moves.
     pub fn pause_sum_ms(&self) -> u64 {
         self.pause_sum_ms.load(Ordering::Relaxed)
     }
 
-    /// Pauses per bucket of [`PAUSE_BUCKETS_MS`], each with those above the previous bound; a last number has the
-    /// longer ones.
+    /// Returns the non-cumulative pause counts for each bucket of [`PAUSE_BUCKETS_MS`], followed by
+    /// the count of longer pauses.
     pub fn pause_buckets(&self) -> Vec<u64> {
         let counts = self.pauses.iter();
         counts.map(|count| count.load(Ordering::Relaxed)).collect()
@@ -59,7 +61,8 @@ impl AccountMoveMetrics {
         if now.copy_progress.is_open_at_target && !before.copy_progress.is_open_at_target {
             self.moved.fetch_add(1, Ordering::Relaxed);
             let pause_ms = now.copy_progress.pause_ms;
-            // Zero if the mover was lost in between, as only it knew the pause.
+            // The pause is zero if the mover failed midway, because only that mover knew its
+            // duration.
             if pause_ms > 0 {
                 let at = PAUSE_BUCKETS_MS.partition_point(|bound| *bound < pause_ms);
                 self.pauses[at].fetch_add(1, Ordering::Relaxed);

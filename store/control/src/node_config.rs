@@ -1,20 +1,20 @@
-//! Description of this node from its configuration.
+//! This node's cluster-related configuration.
 
 use mailrook_meta::{FeatureLevels, NodeDescription, StorelessNodeRoles};
 use mailrook_types::NodeId;
 
-/// Description of this node from its configuration.
+/// This node's cluster-related configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeConfig {
-    /// Name, unique among members.
+    /// Node name, unique among the cluster's members.
     pub name: String,
-    /// `host:port` for other nodes.
+    /// Address advertised to other nodes, as `host:port`.
     pub address: String,
-    /// Failure domain, as a rack or site; may be empty.
+    /// Failure domain, such as a rack or site. May be empty.
     pub zone: String,
-    /// True if the node votes and keeps no leadership.
+    /// True if the node is a witness, which votes but does not remain leader.
     pub is_witness: bool,
-    /// Feature levels that the program supports.
+    /// Feature levels that this version supports.
     pub levels: FeatureLevels,
     /// Roles of a node without a store; `None` for one with a store.
     pub front: Option<StorelessNodeRoles>,

@@ -1,4 +1,4 @@
-//! Report of a node to the cluster's controller.
+//! Status report that a node sends to the cluster controller.
 
 use mailrook_cluster::{GroupStatus, Node};
 use serde::{Deserialize, Serialize};

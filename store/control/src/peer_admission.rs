@@ -1,4 +1,5 @@
-//! Handshake data of this node, and the checks of other nodes: generations, clocks, feature levels.
+//! Handshake policy: the data that this node sends, and its checks on each peer's generation, clock
+//! and feature level.
 
 mod clocks;
 
@@ -13,7 +14,7 @@ use mailrook_cluster::{DamagedNode, Node, simulation};
 use mailrook_kv::{decode, encode};
 use mailrook_mailbox::LEVEL_TIME_REWIND;
 use mailrook_transport::{HandshakePolicy, PeerRejection, PeerRejectionCode};
-use mailrook_types::{NodeId, Timestamp};
+use mailrook_types::{NodeId, Timestamp, millis};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -23,30 +24,32 @@ use crate::{address_book::AddressClaim, member_list::MemberList, peer_generation
 #[derive(Serialize, Deserialize)]
 enum Introduction {
     V1 {
-        /// The node's generation: it grows with each promise that the node has written down.
+        /// The node's generation, which increases with each write of its hard state.
         generation: u64,
-        /// The machine's clock, in milliseconds since 1970.
+        /// The node's wall-clock time, in Unix milliseconds.
         wall_ms: i64,
     },
-    /// Sent only while the node ignores a jump of its clock. Since [`LEVEL_TIME_REWIND`].
+    /// Extended format, sent only while the node is ignoring a clock jump or has an unconfirmed
+    /// one. Requires [`LEVEL_TIME_REWIND`].
     V2 {
         generation: u64,
-        /// The machine's clock without the jump.
+        /// The node's wall-clock time, excluding the ignored jump.
         wall_ms: i64,
         ignored_jump_ms: i64,
+        has_unconfirmed_jump: bool,
     },
 }
 
-/// Data in hellos alone, not in pings.
+/// Data that is sent only in hellos, not in pings.
 #[derive(Serialize, Deserialize)]
 enum StartInfo {
     V1(NodeStart),
 }
 
-/// Smallest change of the correction that is applied, as messages take some milliseconds more or less.
+/// Minimum change in the clock correction that is applied, to ignore network jitter.
 const CORRECTED_BY_MS: u64 = 1_000;
 
-/// This node, open or waiting for repair.
+/// The local node, either open or awaiting repair.
 enum LocalNode {
     Open(Arc<Node>),
     Damaged(Arc<DamagedNode>),
@@ -76,13 +79,13 @@ impl LocalNode {
 
     fn ignored_jump_ms(&self) -> i64 {
         match self {
-            LocalNode::Open(node) => {
-                Timestamp(0)
-                    .saturating_add(node.clock_status().ignored_jump)
-                    .0
-            }
+            LocalNode::Open(node) => millis(node.clock_status().ignored_jump),
             LocalNode::Damaged(_) => 0,
         }
+    }
+
+    fn has_unconfirmed_jump(&self) -> bool {
+        matches!(self, LocalNode::Open(node) if !node.clock_status().unconfirmed_jump.is_zero())
     }
 }
 
@@ -90,21 +93,23 @@ impl LocalNode {
 pub struct PeerAdmission {
     member_list: Arc<MemberList>,
     local_node: OnceLock<LocalNode>,
-    /// Random id that all hellos of this process carry.
+    /// Random ID of this process, sent in every hello.
     run_id: u64,
     highest_generation_sent: AtomicU64,
     clocks: Mutex<ClusterClocks>,
-    /// Gets the corrected time after each report of another node's clock.
+    /// Called with the corrected time whenever a peer reports its clock.
     time_observer: fn(Option<Timestamp>),
 }
 
 impl PeerAdmission {
-    /// Policy of a node before its store is open. No connection may be made before [`PeerAdmission::set_open_node`].
+    /// Creates the policy before the store is open. No connection may be made until
+    /// [`PeerAdmission::set_open_node`] has been called.
     pub fn new(member_list: Arc<MemberList>) -> PeerAdmission {
         let mut run = [0; 8];
         if let Err(error) = simulation::fill_random(&mut run) {
-            // Without it all starts look like one, and others go by the generation alone.
-            tracing::warn!(%error, "the operating system has no random numbers");
+            // Without a random run ID, all startups look the same, and peers rely on the generation
+            // alone.
+            tracing::warn!(%error, "cannot get random numbers from the operating system");
         }
         PeerAdmission {
             member_list,
@@ -116,8 +121,8 @@ impl PeerAdmission {
         }
     }
 
-    /// Registers a function that gets the time by the majority's clock after each report of another node's clock, and
-    /// `None` once there is no other node.
+    /// Registers a callback that receives the majority's time whenever a peer reports its clock,
+    /// and `None` once there are no peers.
     #[must_use]
     pub fn with_time_observer(self, time_observer: fn(Option<Timestamp>)) -> PeerAdmission {
         PeerAdmission {
@@ -126,23 +131,23 @@ impl PeerAdmission {
         }
     }
 
-    /// Sends the generation and clock of this node from now on.
+    /// Sets the open node whose generation and clock are sent to peers.
     pub fn set_open_node(&self, node: &Arc<Node>) {
         self.set_local_node(LocalNode::Open(Arc::clone(node)));
     }
 
-    /// Sends the generation and clock of a node that waits for repair from now on.
+    /// Sets the damaged node, awaiting repair, whose generation and clock are sent to peers.
     pub fn set_damaged_node(&self, node: &Arc<DamagedNode>) {
         self.set_local_node(LocalNode::Damaged(Arc::clone(node)));
     }
 
     fn set_local_node(&self, local_node: LocalNode) {
-        // Only the first call counts.
+        // Only the first call has an effect.
         let _ = self.local_node.set(local_node);
     }
 
-    /// Difference between a node's clock and the majority's, positive if it is ahead; `None` before any other clock is
-    /// known.
+    /// Returns the offset of a node's clock from the majority's, positive if it is ahead. `None`
+    /// until a peer's clock is known.
     pub fn clock_offset_ms(&self, node: NodeId) -> Option<i64> {
         let LocalNode::Open(local_node) = self.local_node.get()? else {
             return None;
@@ -161,8 +166,8 @@ impl PeerAdmission {
         there.map(|there| there.saturating_sub(majority).saturating_add(ignored_ms))
     }
 
-    /// True if more than half of the known clocks of nodes with a store are within `tolerance` of the majority's time;
-    /// `None` before any other clock is known.
+    /// True if, among nodes with a store, more than half of the known clocks are within `tolerance`
+    /// of the majority's time. `None` until a peer's clock is known.
     pub fn most_clocks_agree(&self, tolerance: std::time::Duration) -> Option<bool> {
         let LocalNode::Open(local_node) = self.local_node.get()? else {
             return None;
@@ -178,7 +183,22 @@ impl PeerAdmission {
         Some(2 * agreeing.count() > nodes.len())
     }
 
-    /// Notes another node's clock, and corrects the log's time by the majority.
+    /// True if most peers with a store agree with this node's time within `tolerance`, and reached
+    /// that time without a jump. Agreement alone proves nothing, because one bad time source can
+    /// mislead all nodes.
+    pub fn is_time_confirmed(&self, tolerance: std::time::Duration) -> bool {
+        let mut others = self.clocks.lock().is_steady.clone();
+        others.retain(|node, _| self.member_list.has_store(*node));
+        let agrees = |node| {
+            (self.clock_offset_ms(node)).is_some_and(|ms| ms.saturating_abs() <= millis(tolerance))
+        };
+        let confirming = (others.iter()).filter(|(node, is_steady)| **is_steady && agrees(**node));
+        // Below this level, nodes do not report clock jumps.
+        self.member_list.feature_level() >= LEVEL_TIME_REWIND
+            && 2 * confirming.count() > others.len()
+    }
+
+    /// Records a peer's clock, and updates the majority correction for log time.
     fn record_clock(&self, from: NodeId, wall_ms: i64) {
         let Some(LocalNode::Open(node)) = self.local_node.get() else {
             return;
@@ -190,7 +210,8 @@ impl PeerAdmission {
         }
     }
 
-    /// Checks the start of a node's process. Older programs send none, and later ones may use another format.
+    /// Checks a peer's startup information. Older versions send none, and newer ones may use a
+    /// different format.
     fn record_start(&self, from: NodeId, start: &[u8]) -> Result<(), PeerRejection> {
         match decode(start) {
             Ok(StartInfo::V1(start)) => self.member_list.record_start(from, start),
@@ -201,7 +222,7 @@ impl PeerAdmission {
     fn correct_clock(&self, node: &Node, clocks: &mut ClusterClocks) {
         let wall_ms = node.wall_clock_ms();
         let correction = clocks.correction_ms(clocks.clock_at_start(wall_ms), &self.member_list);
-        // Smaller changes are network delay.
+        // Ignore smaller changes, which are network jitter.
         if correction == 0 || correction.abs_diff(clocks.correction) >= CORRECTED_BY_MS {
             clocks.correction = correction;
             node.set_clock_correction(correction);
@@ -213,7 +234,7 @@ impl PeerAdmission {
 
 impl HandshakePolicy for PeerAdmission {
     fn introduction(&self) -> Bytes {
-        // Not sent before the store is open.
+        // Nothing is sent before the store is open.
         let local_node = self
             .local_node
             .get()
@@ -222,8 +243,10 @@ impl HandshakePolicy for PeerAdmission {
         self.highest_generation_sent
             .fetch_max(generation, Ordering::AcqRel);
         let ignored_jump_ms = self.local_node.get().map_or(0, LocalNode::ignored_jump_ms);
-        let has_jumped =
-            ignored_jump_ms != 0 && self.member_list.feature_level() >= LEVEL_TIME_REWIND;
+        let has_unconfirmed_jump =
+            (self.local_node.get()).is_some_and(LocalNode::has_unconfirmed_jump);
+        let has_jumped = (ignored_jump_ms != 0 || has_unconfirmed_jump)
+            && self.member_list.feature_level() >= LEVEL_TIME_REWIND;
         encode(&match has_jumped {
             false => Introduction::V1 {
                 generation,
@@ -233,6 +256,7 @@ impl HandshakePolicy for PeerAdmission {
                 generation,
                 wall_ms,
                 ignored_jump_ms,
+                has_unconfirmed_jump,
             },
         })
         .into()
@@ -269,25 +293,26 @@ impl HandshakePolicy for PeerAdmission {
     }
 
     fn check_introduction(&self, from: NodeId, introduction: Bytes) -> Result<(), PeerRejection> {
-        let introduction = decode(&introduction)
-            .map_err(|error| format!("your introduction cannot be read: {error}"))?;
-        let (generation, wall_ms, ignored_jump_ms) = match introduction {
+        let introduction = decode(&introduction).map_err(|error| {
+            format!("malformed node information in the peer's handshake: {error}")
+        })?;
+        let (generation, wall_ms, ignored_jump_ms, has_unconfirmed_jump) = match introduction {
             Introduction::V1 {
                 generation,
                 wall_ms,
-            } => (generation, wall_ms, 0),
+            } => (generation, wall_ms, 0, false),
             Introduction::V2 {
                 generation,
                 wall_ms,
                 ignored_jump_ms,
-            } => (generation, wall_ms, ignored_jump_ms),
+                has_unconfirmed_jump,
+            } => (generation, wall_ms, ignored_jump_ms, has_unconfirmed_jump),
         };
         self.member_list.record_generation(from, generation)?;
         self.record_clock(from, wall_ms);
-        self.clocks
-            .lock()
-            .ignored_jumps
-            .insert(from, ignored_jump_ms);
+        let mut clocks = self.clocks.lock();
+        clocks.ignored_jumps.insert(from, ignored_jump_ms);
+        clocks.is_steady.insert(from, !has_unconfirmed_jump);
         Ok(())
     }
 
@@ -305,14 +330,14 @@ impl HandshakePolicy for PeerAdmission {
         self.member_list.address_book().record_hello(from, claim);
     }
 
-    /// Stops serving if the rejection is final. Another node may know more about this one than it does itself: a
-    /// removal is never revoked, and a higher generation means that the directory went on elsewhere. The data stays as
-    /// it is.
+    /// Fences this node if the rejection is permanent. A peer may know more about this node than it
+    /// does itself: a removal is never revoked, and a higher generation means that a newer copy of
+    /// the data directory has been in use. The data is left unchanged.
     fn on_rejected(&self, by: NodeId, rejection: &PeerRejection) {
         let for_good = match rejection.code {
             PeerRejectionCode::Unspecified => false,
             PeerRejectionCode::Removed => true,
-            // An older report of this process may arrive late, after a newer one.
+            // An older report from this process may have arrived after a newer one.
             PeerRejectionCode::StaleData { known_generation } => {
                 self.highest_generation_sent.load(Ordering::Acquire) < known_generation
             }
@@ -327,8 +352,8 @@ impl HandshakePolicy for PeerAdmission {
         }
         let name = self.member_list.name(by).unwrap_or_else(|| by.to_string());
         match self.local_node.get() {
-            Some(LocalNode::Open(node)) => node.fence(&format!("{name} says: {rejection}")),
-            // Such a node serves nothing.
+            Some(LocalNode::Open(node)) => node.fence(&format!("rejected by {name}: {rejection}")),
+            // A damaged or unopened node serves nothing, so there is nothing to fence.
             Some(LocalNode::Damaged(_)) | None => {
                 tracing::error!(by = name, %rejection, "rejected")
             }
@@ -339,10 +364,11 @@ impl HandshakePolicy for PeerAdmission {
         self.member_list.check_level(level)
     }
 
-    /// Forgets the clock of a node that has left, which is no part of the majority.
+    /// Drops the clock of a removed node, which no longer counts towards the majority.
     fn on_node_removed(&self, node: NodeId) {
         let mut clocks = self.clocks.lock();
         clocks.ignored_jumps.remove(&node);
+        clocks.is_steady.remove(&node);
         if clocks.others.remove(&node).is_some()
             && let Some(LocalNode::Open(local_node)) = self.local_node.get()
         {
@@ -390,6 +416,7 @@ mod tests {
             generation: 7,
             wall_ms: 0,
             ignored_jump_ms: 86_400_000,
+            has_unconfirmed_jump: false,
         });
         admission.on_address(NodeId(2), "10.1.0.2:7424", &introduction);
         let address = member_list.address_book().address(NodeId(2));

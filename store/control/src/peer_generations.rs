@@ -1,16 +1,19 @@
-//! Last known generation of every other node, by which an old copy of a data directory is recognised.
+//! Last known generation of every peer, used to detect a node that runs from an old copy of its
+//! data directory.
 //!
-//! Each node counts the writes of its hard-state file and sends the count, its *generation*, in each hello and ping.
-//! The count alone does not expose a copy that was made while the node was stopped, as the node itself went on from
-//! there. So each start increments it, and hellos carry the generation at which the directory was opened, with a random
-//! id of the process, its *run id*. A node that was heard since under another run id and at a higher generation runs on
-//! an old copy.
+//! Each node counts the writes to its hard state file, and sends that count, its *generation*, in
+//! every hello and ping. The count alone cannot expose a copy made while the node was stopped,
+//! because the node itself resumed from the same count. So every startup increments it, and hellos
+//! carry the generation at which the directory was opened, plus a random process ID, the *run ID*.
+//! If the node has already been seen with a different run ID and a higher generation, it is running
+//! from an old copy.
 //!
-//! The run id is on the disk here before its node counts as connected. So whichever nodes are stopped, killed or
-//! started afterwards, each one that has spoken with a node since its last start rejects every copy made before that
-//! start. The generation of a node that keeps running is on the disk within [`SAVED_EVERY`].
+//! A peer's run ID is saved to disk before the peer counts as connected. So regardless of later
+//! restarts and crashes, every node that has been in contact with a peer since its last startup
+//! rejects any copy made before that startup. The generation of a running peer is saved within
+//! [`SAVED_EVERY`].
 //!
-//! The file `heard` in the cluster's folder is a versioned record.
+//! Stored as a versioned record in the file `heard` in the cluster directory.
 
 use std::{
     collections::BTreeMap,
@@ -31,15 +34,16 @@ use tokio::{sync::watch, time::timeout};
 
 use crate::files::{self, FileError, damaged};
 
-/// Minimum interval between writes for nodes that keep running: each of them reports a new generation every second
-/// while it works.
+/// Minimum interval between saves of running peers' generations. Under load, each peer reports a
+/// new generation every second.
 const SAVED_EVERY: Duration = Duration::from_secs(1);
 
-/// Maximum wait for the disk before a node is admitted. A slow or full disk does not keep other nodes away: this node
-/// cannot vote for them before it has written its own log, either.
+/// Maximum time to wait for a peer's run ID to be saved before admitting the peer anyway. A slow or
+/// full disk must not lock peers out; this node cannot vote for them until it has written its own
+/// log either.
 const SAVED_WITHIN: Duration = Duration::from_millis(500);
 
-/// Process information in the first message of a connection.
+/// Startup information that a process sends in its hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NodeStart {
     /// Random id of the process.
@@ -48,12 +52,12 @@ pub(crate) struct NodeStart {
     pub(crate) generation: u64,
 }
 
-/// Last report of one node.
+/// The latest generation reported by one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct PeerGeneration {
     /// Highest generation received.
     generation: u64,
-    /// Run id of the process that reported it; older programs send none.
+    /// Run ID of the process that reported the generation. Older versions send none.
     run_id: Option<u64>,
 }
 
@@ -64,27 +68,28 @@ enum StoredGenerations {
     V1(GenerationsByNode),
 }
 
-/// Generations of all other nodes, in memory and on the disk.
+/// Generations of all peers, in memory and on disk.
 #[derive(Debug)]
 pub(crate) struct PeerGenerations {
     path: PathBuf,
-    /// Never locked during disk writes, as the code that reads frames needs it.
+    /// Current generation of each peer. The lock is never held during disk writes, because the
+    /// connection reader tasks need it.
     current: Mutex<GenerationsByNode>,
-    /// Content of the file.
+    /// The generations as last saved to disk.
     saved: Mutex<GenerationsByNode>,
     /// Serialises writes of the file.
     writing: Mutex<()>,
     /// True while a write is scheduled.
     is_save_scheduled: AtomicBool,
-    /// True from the request of an immediate write until it begins.
+    /// True from when an immediate save is requested until it starts.
     is_save_starting: AtomicBool,
-    /// Result of the last write; notifies after each.
+    /// Result of the last save. Receivers are notified after each save.
     save_results: watch::Sender<bool>,
 }
 
 impl PeerGenerations {
-    /// Reads the file at `path`, if there is one. `known` are generations from the member list, where older programs
-    /// may have written newer ones.
+    /// Loads the file at `path`, if it exists. `known` are the generations from the member list,
+    /// where an older version may have written newer ones.
     pub(crate) fn open(
         path: PathBuf,
         known: impl Iterator<Item = (NodeId, u64)>,
@@ -101,7 +106,7 @@ impl PeerGenerations {
         for (node, generation) in known {
             let last = current.entry(node).or_default();
             if generation > last.generation {
-                // The run id of that time is not known.
+                // The run ID for that generation is unknown.
                 *last = PeerGeneration {
                     generation,
                     run_id: None,
@@ -119,8 +124,8 @@ impl PeerGenerations {
         })
     }
 
-    /// Notes the start of a process. Fails with the last known generation of its node if the directory was opened from
-    /// an old copy.
+    /// Records the startup of a peer process. Fails with the peer's last known generation if it
+    /// started from an old copy of its data directory.
     pub(crate) fn record_start(&self, node: NodeId, start: NodeStart) -> Result<(), u64> {
         let mut current = self.current.lock();
         let last = current.entry(node).or_default();
@@ -134,7 +139,7 @@ impl PeerGenerations {
         Ok(())
     }
 
-    /// Notes a node's current generation. Fails with the last known one if that is higher.
+    /// Records a peer's current generation. Fails with the last known generation if that is higher.
     pub(crate) fn record_generation(
         self: &Arc<Self>,
         node: NodeId,
@@ -154,7 +159,7 @@ impl PeerGenerations {
         Ok(())
     }
 
-    /// Highest generation received from a node; 0 if it was never heard.
+    /// Returns the highest generation seen from a node; 0 if it has never been seen.
     pub(crate) fn generation(&self, node: NodeId) -> u64 {
         let current = self.current.lock();
         current.get(&node).map_or(0, |last| last.generation)
@@ -186,20 +191,21 @@ impl PeerGenerations {
         }
         let generations = Arc::clone(self);
         tokio::task::spawn_blocking(move || {
-            // Limited: a full disk would cause one every second.
+            // Rate-limit the warning, which a full disk would trigger every second.
             static UNSAVED: WarningRateLimit = WarningRateLimit::new();
             if let Err(error) = generations.save()
                 && UNSAVED.is_due()
             {
-                tracing::warn!(%error, "cannot save the generations of other nodes");
+                tracing::warn!(%error, "cannot save the data directory generations of other nodes");
             }
         });
     }
 
-    /// Writes changes to the disk, waits for it, and returns the generations that are there.
+    /// Writes any changes to disk, blocking until they are durable, and returns the saved
+    /// generations.
     pub(crate) fn save(&self) -> Result<BTreeMap<NodeId, u64>, FileError> {
         let _one = self.writing.lock();
-        // Reports from here on need another write.
+        // Any later report needs another save.
         self.is_save_starting.store(false, Ordering::Release);
         let current = self.current.lock().clone();
         let is_saved = current == *self.saved.lock();
@@ -218,7 +224,7 @@ impl PeerGenerations {
             .collect())
     }
 
-    /// Returns once the node's run id is on the disk, or after [`SAVED_WITHIN`].
+    /// Waits until the node's run ID is on disk, for at most [`SAVED_WITHIN`].
     pub(crate) async fn wait_until_run_saved(self: Arc<Self>, node: NodeId) {
         let saving = async {
             let mut save_results = self.save_results.subscribe();
@@ -230,7 +236,9 @@ impl PeerGenerations {
             }
         };
         if timeout(SAVED_WITHIN, saving).await.is_err() {
-            tracing::warn!("the disk is slow: saving the generations of other nodes takes long");
+            tracing::warn!(
+                "the disk is slow: saving the data directory generations of other nodes is taking a long time"
+            );
         }
     }
 

@@ -1,47 +1,141 @@
-//! Requests between the programs of two nodes about things outside this crate, as the sessions of a node. They travel
-//! like requests of controllers, and are opaque bytes here.
+//! Requests between nodes for services outside this crate, routed by service name.
+//!
+//! A request is a JSON object with the service name in its `service` field. Fields may only be
+//! added. Nodes up to feature level 12 neither send nor read that field, and distinguish backup
+//! from session requests by the `ask` field. Other services must therefore not reuse an `ask` value
+//! of those two.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use bytes::Bytes;
-use futures::future::BoxFuture;
-use mailrook_transport::{ClusterNetwork, NodeCallError, TrafficClass};
+use futures::future::{BoxFuture, FutureExt};
+use mailrook_transport::{ClusterNetwork, NodeCallError, PeerCallError, TrafficClass};
 use mailrook_types::NodeId;
-use thiserror::Error;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
 
 use crate::wire::{self, ControlRequest};
 
-/// Handler for requests of other nodes' programs.
-pub trait PeerService: Send + Sync + 'static {
-    /// Answers a request; an error's text is sent to the requester.
-    fn handle_request(&self, request: Bytes) -> BoxFuture<'static, Result<Vec<u8>, String>>;
+/// Name of a service that nodes offer each other. A new service adds its name here, and registers a handler in
+/// [`PeerServices`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum PeerService {
+    /// Snapshots and the log archive.
+    Backup,
+    /// Forced erasure of deleted mail.
+    Erasure,
+    /// Reports of broken links and damaged replicas, used to predict the impact of losing a node.
+    Faults,
+    /// Health reports.
+    Health,
+    /// The background scrub.
+    Scrub,
+    /// Client sessions, and the keys of TLS session tickets.
+    Sessions,
 }
 
-/// Failure to get an answer from another node's program.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum PeerCallError {
-    /// The node runs an older program without this request.
-    #[error("its program is older and does not know this question")]
-    UnsupportedRequest,
-    /// The program refused the request.
-    #[error("{0}")]
-    Refused(String),
-    /// The node could not be reached, or did not answer in time.
-    #[error("{0}")]
-    Unreachable(String),
+type Handler =
+    Box<dyn Fn(Vec<u8>) -> BoxFuture<'static, Result<Vec<u8>, PeerCallError>> + Send + Sync>;
+
+/// Registry of this node's services.
+#[derive(Default)]
+pub struct PeerServices {
+    handlers: BTreeMap<PeerService, Handler>,
 }
 
-/// Sends a request to the program of another node.
+impl PeerServices {
+    /// Registers the handler for a service. Its result is returned by [`call_peer`] on the calling
+    /// node.
+    pub fn register<Q, R, F>(
+        &mut self,
+        service: PeerService,
+        handler: impl Fn(Q) -> F + Send + Sync + 'static,
+    ) where
+        Q: DeserializeOwned + 'static,
+        R: Serialize + 'static,
+        F: Future<Output = Result<R, PeerCallError>> + Send + 'static,
+    {
+        let handler: Handler = Box::new(move |request: Vec<u8>| {
+            let response = serde_json::from_slice(&request).map(&handler);
+            async move {
+                let response = response.map_err(malformed)?.await?;
+                serde_json::to_vec(&response).map_err(malformed)
+            }
+            .boxed()
+        });
+        self.handlers.insert(service, handler);
+    }
+
+    /// Dispatches a request. The inner error is a refusal. The outer error fails the call itself,
+    /// which callers of every version treat as temporary.
+    pub(crate) async fn dispatch(
+        &self,
+        request: Vec<u8>,
+    ) -> Result<Result<Vec<u8>, String>, String> {
+        let response = match self.route(&request) {
+            Ok(handler) => handler(request).await,
+            Err(error) => Err(error),
+        };
+        match response {
+            Ok(response) => Ok(Ok(response)),
+            Err(PeerCallError::UnsupportedRequest) => Ok(Err(UNKNOWN_VARIANT.to_owned())),
+            Err(PeerCallError::Refused(cause)) => Ok(Err(cause)),
+            Err(PeerCallError::Unreachable(cause)) => Err(cause),
+        }
+    }
+
+    fn route(&self, request: &[u8]) -> Result<&Handler, PeerCallError> {
+        let header: Header = serde_json::from_slice(request).map_err(malformed)?;
+        let service = match (header.service, header.ask) {
+            (Some(service), _) => service,
+            (None, Some(ask)) if ask.starts_with("backup-") => PeerService::Backup,
+            (None, _) => PeerService::Sessions,
+        };
+        self.handlers
+            .get(&service)
+            .ok_or(PeerCallError::UnsupportedRequest)
+    }
+}
+
+/// Wire format of a request.
+#[derive(Serialize)]
+struct Envelope<'a, Q> {
+    service: PeerService,
+    #[serde(flatten)]
+    request: &'a Q,
+}
+
+/// The fields that are used to route a request.
+#[derive(Deserialize)]
+struct Header {
+    service: Option<PeerService>,
+    ask: Option<String>,
+}
+
+/// Prefix of serde's error for an unknown service or request. Nodes of every version match on this
+/// text.
+const UNKNOWN_VARIANT: &str = "unknown variant";
+
+/// Prefix of the error that a node up to feature level 12 returns for a request without an `ask`
+/// field.
+const MISSING_ASK: &str = "missing field `ask`";
+
+fn malformed(error: serde_json::Error) -> PeerCallError {
+    PeerCallError::Refused(error.to_string())
+}
+
+/// Sends a request to a service of another node. The request must serialize as a JSON object.
 ///
 /// # Errors
-/// The node did not answer in time, or refused.
-pub async fn call_peer(
+/// Fails if the node times out, refuses the request, or does not support it.
+pub async fn call_peer<R: DeserializeOwned>(
     network: &Arc<dyn ClusterNetwork>,
     node: NodeId,
-    request: Vec<u8>,
+    service: PeerService,
+    request: &impl Serialize,
     within: Duration,
-) -> Result<Vec<u8>, PeerCallError> {
+) -> Result<R, PeerCallError> {
+    let request = serde_json::to_vec(&Envelope { service, request }).map_err(malformed)?;
     let request = wire::encode_message(&ControlRequest::PeerService(request));
     let deadline = Instant::now() + within;
     let reply = match network
@@ -56,18 +150,28 @@ pub async fn call_peer(
             return Err(PeerCallError::Unreachable(cause));
         }
         Err(NodeCallError::OutcomeUnknown { cause, .. }) => {
-            return Err(PeerCallError::Unreachable(format!("no answer: {cause}")));
+            return Err(PeerCallError::Unreachable(format!("no response: {cause}")));
         }
     };
     let answer: Result<Vec<u8>, String> =
         wire::decode_message(&reply).map_err(PeerCallError::Refused)?;
-    answer.map_err(PeerCallError::Refused)
+    match answer {
+        Ok(response) => serde_json::from_slice(&response).map_err(malformed),
+        Err(cause) if cause.starts_with(UNKNOWN_VARIANT) || cause.starts_with(MISSING_ASK) => {
+            Err(PeerCallError::UnsupportedRequest)
+        }
+        Err(cause) => Err(PeerCallError::Refused(cause)),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
+    use std::future::ready;
+
+    use bytes::Bytes;
     use mailrook_transport::{MemoryNetworkHub, NodeChannel, NodeRequestHandler, RequestHandlers};
+
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -114,41 +218,132 @@ mod tests {
         Report,
     }
 
-    #[tokio::test]
-    async fn an_older_program_is_reported_as_unsupported() {
+    /// Session requests as nodes of feature level 12 parse them.
+    #[derive(Debug, Serialize, Deserialize)]
+    #[serde(tag = "ask", rename_all = "kebab-case")]
+    enum SessionRequest {
+        Load,
+        Show { id: String },
+    }
+
+    fn payload(request: &[u8]) -> Vec<u8> {
+        match wire::decode_message(request).unwrap() {
+            ControlRequest::PeerService(payload) => payload,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn level_12_node(request: &[u8]) -> Result<Bytes, String> {
+        let reply = serde_json::from_slice::<SessionRequest>(&payload(request))
+            .and_then(|request| serde_json::to_vec(&format!("{request:?}")));
+        Ok(wire::encode_message(
+            &reply.map_err(|error| error.to_string()),
+        ))
+    }
+
+    fn services() -> PeerServices {
+        let mut services = PeerServices::default();
+        services.register(PeerService::Sessions, |request: SessionRequest| {
+            ready(Ok(format!("{request:?}")))
+        });
+        services.register(PeerService::Backup, |request: Value| {
+            ready(match request["ask"].as_str() {
+                Some("backup-start") => Err(PeerCallError::Unreachable("later".to_owned())),
+                Some("backup-end") => Err(PeerCallError::Refused("no".to_owned())),
+                _ => Ok("backup"),
+            })
+        });
+        services
+    }
+
+    fn current_node(request: &[u8]) -> Result<Bytes, String> {
+        let reply = services()
+            .dispatch(payload(request))
+            .now_or_never()
+            .unwrap()?;
+        Ok(wire::encode_message(&reply))
+    }
+
+    async fn call(
+        peer: fn(&[u8]) -> Result<Bytes, String>,
+        service: PeerService,
+        request: impl Serialize,
+    ) -> Result<String, PeerCallError> {
         let hub = MemoryNetworkHub::default();
         start(&hub, 1, |_| Ok(Bytes::new()));
-        start(&hub, 2, |request| {
-            wire::decode_message::<Before>(request).map(|_| Bytes::new())
-        });
-        start(&hub, 3, |request| match wire::decode_message(request)? {
-            ControlRequest::PeerService(answer) => {
-                Ok(wire::encode_message(&Ok::<Vec<u8>, String>(answer)))
-            }
-            other => Err(format!("{other:?}")),
-        });
-        start(&hub, 4, |_| Err("it is just starting".to_owned()));
-        start(&hub, 5, |_| {
-            Ok(wire::encode_message(&Err::<Vec<u8>, String>(
-                "no".to_owned(),
-            )))
-        });
+        start(&hub, 2, peer);
         let network: Arc<dyn ClusterNetwork> = Arc::new(hub.network_of(NodeId(1)));
-        let request = async |node| {
-            let answer = call_peer(&network, NodeId(node), vec![7], Duration::from_secs(5));
-            answer.await
-        };
-        assert_eq!(request(2).await, Err(PeerCallError::UnsupportedRequest));
-        assert_eq!(request(3).await, Ok(vec![7]));
-        let starting = PeerCallError::Unreachable("it is just starting".to_owned());
-        assert_eq!(request(4).await, Err(starting));
+        call_peer(
+            &network,
+            NodeId(2),
+            service,
+            &request,
+            Duration::from_secs(5),
+        )
+        .await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_service_name_selects_the_handler() {
+        let load = |service| call(current_node, service, SessionRequest::Load);
+        assert_eq!(load(PeerService::Sessions).await.unwrap(), "Load");
+        assert_eq!(load(PeerService::Backup).await.unwrap(), "backup");
         assert_eq!(
-            request(5).await,
+            load(PeerService::Scrub).await,
+            Err(PeerCallError::UnsupportedRequest)
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_caller_can_tell_a_refusal_from_a_temporary_failure() {
+        let backup = |ask: &str| call(current_node, PeerService::Backup, json!({ "ask": ask }));
+        assert_eq!(
+            backup("backup-start").await,
+            Err(PeerCallError::Unreachable("later".to_owned()))
+        );
+        assert_eq!(
+            backup("backup-end").await,
             Err(PeerCallError::Refused("no".to_owned()))
         );
-        assert!(matches!(
-            request(6).await,
-            Err(PeerCallError::Unreachable(_))
-        ));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn older_nodes_understand_known_requests_and_report_others_as_unsupported() {
+        let session = |request| call(level_12_node, PeerService::Sessions, request);
+        assert_eq!(session(SessionRequest::Load).await.unwrap(), "Load");
+        let show = SessionRequest::Show { id: "7".to_owned() };
+        assert_eq!(session(show).await.unwrap(), r#"Show { id: "7" }"#);
+        let unsupported = Err(PeerCallError::UnsupportedRequest);
+        let health = call(
+            level_12_node,
+            PeerService::Health,
+            json!({ "ask": "health" }),
+        );
+        assert_eq!(health.await, unsupported);
+        let scrub = call(
+            level_12_node,
+            PeerService::Scrub,
+            json!({ "scrub": "start" }),
+        );
+        assert_eq!(scrub.await, unsupported);
+        let oldest = call(
+            |request| wire::decode_message::<Before>(request).map(|_| Bytes::new()),
+            PeerService::Sessions,
+            SessionRequest::Load,
+        );
+        assert_eq!(oldest.await, unsupported);
+    }
+
+    #[tokio::test]
+    async fn requests_of_older_and_newer_nodes_are_routed_or_refused() {
+        let services = services();
+        let dispatch = async |request: &str| services.dispatch(request.into()).await.unwrap();
+        assert_eq!(dispatch(r#"{"ask":"load"}"#).await.unwrap(), br#""Load""#);
+        let run = dispatch(r#"{"ask":"backup-run","id":"1"}"#).await;
+        assert_eq!(run.unwrap(), br#""backup""#);
+        for unknown in [r#"{"ask":"new"}"#, r#"{"service":"new","ask":"load"}"#] {
+            let refusal = dispatch(unknown).await.unwrap_err();
+            assert!(refusal.starts_with("unknown variant"), "{refusal}");
+        }
     }
 }

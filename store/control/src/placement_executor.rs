@@ -1,4 +1,4 @@
-//! Execution of planned steps: placement records are changed, and nodes are asked to act.
+//! Executes planned steps by updating placement records and sending requests to nodes.
 
 use std::sync::Arc;
 
@@ -17,13 +17,13 @@ use crate::{
     wire::{self, ControlRequest},
 };
 
-/// Executor of one step.
+/// Executes one placement step.
 pub(crate) struct PlacementExecutor {
     pub(crate) own: NodeId,
     pub(crate) directory: Arc<dyn AccountDirectory>,
     pub(crate) network: Arc<dyn ClusterNetwork>,
     pub(crate) control_service: Arc<ControlService>,
-    /// The group to change, in its state at the time of the plan.
+    /// State of the group at the time of planning.
     pub(crate) group: Option<ReportedGroup>,
     /// True if all nodes support [`ControlRequest::RemoveReplica`].
     pub(crate) can_remove_replicas: bool,
@@ -44,7 +44,8 @@ impl PlacementExecutor {
                 };
                 let status = self.group.as_ref().and_then(|group| group.status.as_ref());
                 let reached = status.map(CommitPosition::from);
-                let reached = reached.ok_or("nobody tells how far the group is")?;
+                let reached =
+                    reached.ok_or("no replica has reported the group's commit position")?;
                 self.update_placement(shard, with).await?;
                 self.call_node(node, ControlRequest::AddReplica(shard, reached))
                     .await?;
@@ -67,7 +68,7 @@ impl PlacementExecutor {
                 self.update_placement(shard, without).await?;
                 // An unreachable node drops its replica when it returns.
                 if let Err(cause) = self.drop_replica(shard, node).await {
-                    tracing::info!(%shard, node = %NodeName(node), cause, "the node cannot be told to drop its copy; it will drop it when it returns");
+                    tracing::info!(%shard, node = %NodeName(node), cause, "cannot ask the node to drop its replica; it will drop the replica when it is back online");
                 }
                 Ok(())
             }
@@ -78,8 +79,8 @@ impl PlacementExecutor {
         }
     }
 
-    /// Changes the nodes assigned to the group, if its record is still the one of the plan. The record's epoch grows
-    /// even if the nodes stay the same, so that older plans fail.
+    /// Updates the group's assigned nodes, provided that its record is unchanged since planning.
+    /// The record's epoch is incremented even if the nodes stay the same, so that older plans fail.
     async fn update_placement(
         &self,
         shard: ShardId,
@@ -112,13 +113,13 @@ impl PlacementExecutor {
 }
 
 impl PlacementExecutor {
-    /// Has a node drop a replica that its group no longer needs. Without a leader's report the replica goes into
-    /// quarantine instead.
+    /// Tells a node to drop a replica that its group no longer needs. Without a report from the
+    /// leader, the replica is quarantined instead of deleted.
     pub(crate) async fn drop_replica(&self, shard: ShardId, node: NodeId) -> Result<(), String> {
         let led = self.group.as_ref().filter(|group| group.leader.is_some());
         let status = led.and_then(|group| group.status.as_ref());
-        // A node that the group counts as a member keeps its replica whatever the record says, which may come from a
-        // recovered directory.
+        // A node that is still a member of the group never has its data deleted, only
+        // quarantined: the record may come from a recovered directory.
         let status = status.filter(|status| {
             let mut members = status.voters.iter().chain(&status.learners);
             !status.changing && members.all(|member| *member != node.0)
@@ -131,7 +132,7 @@ impl PlacementExecutor {
         self.call_node(node, request).await
     }
 
-    /// Sends a request to a node, or carries it out if that is this one.
+    /// Sends a request to a node, or executes it locally if the target is this node.
     pub(crate) async fn call_node(
         &self,
         node: NodeId,

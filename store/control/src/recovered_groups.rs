@@ -1,8 +1,11 @@
-//! Groups recovered from this node's replicas alone (`mailrook cluster recover`), until their placement records say so.
+//! Tracks groups that were recovered from this node's replicas (`mailrook cluster recover`), until
+//! their placement records have been updated.
 //!
-//! No members are added to them before, as the records still name nodes with outdated replicas.
+//! No members may be added to these groups until then, because the records still list nodes with
+//! stale replicas.
 //!
-//! The file `recovered` in the cluster's folder is a versioned record; it is absent when there are none.
+//! Stored as a versioned record in the file `recovered` in the cluster directory. The file is
+//! absent if there are no such groups.
 
 use std::{
     collections::BTreeSet,
@@ -27,7 +30,7 @@ enum Stored {
     V1(BTreeSet<ShardId>),
 }
 
-/// List of recovered groups, kept on the disk.
+/// Persistent list of recovered groups.
 #[derive(Debug)]
 pub struct QuorumRecoveredGroups {
     path: PathBuf,
@@ -35,10 +38,10 @@ pub struct QuorumRecoveredGroups {
 }
 
 impl QuorumRecoveredGroups {
-    /// Reads the list in the cluster's folder.
+    /// Loads the list from the cluster directory.
     ///
     /// # Errors
-    /// The file cannot be read.
+    /// Fails if the file cannot be read.
     pub fn open(folder: &Path) -> Result<QuorumRecoveredGroups, FileError> {
         let path = folder.join(FILE);
         let shards = match files::read(&path)? {
@@ -52,10 +55,10 @@ impl QuorumRecoveredGroups {
         Ok(QuorumRecoveredGroups { path, shards })
     }
 
-    /// Adds groups, before they are recovered.
+    /// Adds groups to the list. Must be called before they are recovered.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn add(&self, shards: &[ShardId]) -> Result<(), FileError> {
         self.change(|all| all.extend(shards))
     }
@@ -81,7 +84,7 @@ impl QuorumRecoveredGroups {
             return Ok(());
         };
         if self.shards.lock().contains(shard) {
-            let cause = "it was brought back from this copy, and its record does not say so yet";
+            let cause = "the group was recovered from this replica, and the directory has not recorded the recovery yet";
             return Err(GroupError::Refused {
                 cause: cause.to_owned(),
             });

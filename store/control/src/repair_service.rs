@@ -1,4 +1,4 @@
-//! Service of a node with a damaged log, until the other nodes no longer need its replicas.
+//! Minimal service that a node with a damaged Raft log runs until no group depends on its replicas.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,10 +16,11 @@ use crate::{
     wire::{self, ControlRequest},
 };
 
-/// Interval between warnings about the wait.
+/// Interval between warnings while the node is waiting.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Takes the place of [`ControlService`](crate::ControlService) and of the groups' own handlers, as no replica is open.
+/// Stands in for [`ControlService`](crate::ControlService) and the Raft handlers while no replica
+/// is open.
 pub struct RepairService {
     node: Arc<DamagedNode>,
     directory: Arc<dyn AccountDirectory>,
@@ -27,7 +28,7 @@ pub struct RepairService {
 }
 
 impl RepairService {
-    /// Service for a damaged node. `directory` is reached on other nodes.
+    /// Creates the service for a damaged node. `directory` must be served by other nodes.
     pub fn new(node: Arc<DamagedNode>, directory: Arc<dyn AccountDirectory>) -> Arc<RepairService> {
         Arc::new(RepairService {
             node,
@@ -48,11 +49,12 @@ impl RepairService {
         }
     }
 
-    /// Returns once no group counts on this node's replicas.
+    /// Waits until no group depends on this node's replicas.
     pub async fn wait_until_released(&self) {
         tracing::error!(
             cause = self.node.cause(),
-            "this node's log is damaged: it waits until the other nodes no longer need its copies, and is then filled from them; until then its data is left as it is"
+            "this node's Raft log is damaged: waiting until no group depends on its replicas, \
+             then rebuilding them from the other nodes; its data is left unchanged until then"
         );
         loop {
             let dropped = self.dropped.notified();
@@ -67,7 +69,8 @@ impl RepairService {
                 tracing::warn!(
                     ?left,
                     cause = self.node.cause(),
-                    "groups still count with this node's copies: too few other nodes have them and can be reached"
+                    "some groups still depend on this node's replicas: too few of their other \
+                     replicas are reachable"
                 );
             }
         }
@@ -85,7 +88,7 @@ impl RepairService {
                 let dropped = run_blocking(move || node.drop_replica(shard)).await;
                 let dropped = dropped.map_err(|error| error.to_string())?;
                 dropped.map_err(|error| error.to_string())?;
-                tracing::info!(%shard, "the group no longer needs this node's copy");
+                tracing::info!(%shard, "the group no longer needs this node's replica");
                 self.dropped.notify_one();
                 Ok(wire::encode_message(&()))
             }
@@ -120,7 +123,7 @@ impl NodeRequestHandler for RepairHandler {
         _request: Bytes,
         _stream: NodeChannel,
     ) -> BoxFuture<'static, ()> {
-        // No request of this class opens a stream: it ends at once.
+        // This traffic class has no valid streams here, so close the stream immediately.
         async {}.boxed()
     }
 }

@@ -1,4 +1,5 @@
-//! Comparison of a group's replicas, which must be equal at the same log entry as they apply the same commands.
+//! Compares a group's replicas. They apply the same commands, so they must be identical at the same
+//! log index.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -13,19 +14,22 @@ use crate::{
     digest::{PendingDigest, ReplicaDigest, digest_local_replica, digest_remote_replica},
 };
 
-/// Offsets from the last log entry at which the replicas are to be read, one per attempt. Idle replicas are all at the
-/// last entry. Busy ones must learn the entry before they reach it, at ten commands a second or at ten thousand.
+/// Offsets from the last log index at which the replicas are compared, one per attempt. Idle
+/// replicas are all at the last entry. Busy replicas must receive the target index before they
+/// reach it, whether they apply ten or ten thousand commands per second.
 const AHEAD: [u64; 6] = [0, 8, 64, 512, 4096, 16_384];
 
-/// Maximum wait for a replica's position: longer than it waits for an entry itself.
+/// Timeout for a replica to report its position. It exceeds the replica's own timeout for reaching
+/// an entry.
 const BEGIN_MAX: Duration = Duration::from_secs(10);
 
-/// Position and content of one replica.
+/// Applied index and digest of one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaCheck {
-    /// Last log entry applied to the state that was read.
+    /// Applied index of the state that was read.
     pub applied_index: u64,
-    /// `None` if the replicas were at different entries, and were not read for that reason.
+    /// Digest of the replica; `None` if the replicas were not read because they were at different
+    /// indexes.
     pub digest: Option<ReplicaDigest>,
 }
 
@@ -38,18 +42,19 @@ pub enum ReplicaComparison {
     Differ,
     /// At least one replica could not be read; the others are equal.
     Unreadable,
-    /// The replicas were at different entries in every attempt, as they are being written or filled.
+    /// The replicas were at different indexes in every attempt, because they are under write load
+    /// or catching up.
     NotComparable,
 }
 
-/// Replicas of one group by node, or the error that kept one from being read.
+/// Result for each replica of a group, by node.
 pub type ReplicaChecks = BTreeMap<NodeId, Result<ReplicaCheck, String>>;
 
-/// Reads and compares all replicas of a group. That takes as long as the stored data needs; dropping the future stops
-/// it on all nodes.
+/// Reads and compares all replicas of a group, which takes time proportional to the stored data.
+/// Cancelling the call cancels the reads on all nodes.
 ///
 /// # Errors
-/// The meta group cannot be reached.
+/// Fails if the meta group is unreachable.
 pub async fn compare_replicas(
     directory: &dyn AccountDirectory,
     shard: ShardId,
@@ -58,7 +63,7 @@ pub async fn compare_replicas(
 ) -> Result<(ReplicaComparison, ReplicaChecks), StoreError> {
     let mut copies = ReplicaChecks::new();
     for ahead in AHEAD {
-        // Fetched anew, as reading earlier groups may have taken hours.
+        // Refetch the state, because reading the previous groups may have taken hours.
         let view = fetch_cluster_state(directory, node, network).await?;
         let readings = begin_digests(&view, shard, ahead, node, network).await;
         if are_at_same_index(&readings) {
@@ -98,7 +103,7 @@ async fn begin_digests(
         let begun = tokio::time::timeout(BEGIN_MAX, reading).await;
         (
             member,
-            begun.unwrap_or_else(|_| Err("no answer".to_owned())),
+            begun.unwrap_or_else(|_| Err("no response".to_owned())),
         )
     });
     join_all(begun).await

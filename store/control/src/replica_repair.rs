@@ -20,7 +20,8 @@ pub(crate) fn stopped_replicas(
     })
 }
 
-/// Replicas that are absent on nodes which are members of the group: they were lost while they were made or dropped.
+/// Returns the group members that have no replica, because it was lost while being created or
+/// dropped.
 pub(crate) fn missing_replicas(view: &ClusterState) -> BTreeSet<(ShardId, NodeId)> {
     let led = view.groups.iter().filter(|group| group.leader.is_some());
     let members = led.filter_map(|group| Some((group.shard, group.status.as_ref()?)));
@@ -33,8 +34,8 @@ pub(crate) fn missing_replicas(view: &ClusterState) -> BTreeSet<(ShardId, NodeId
         .collect()
 }
 
-/// Groups with a first placement record and no replica: the controller that wrote it ended before the group was
-/// created.
+/// Returns the groups that have an initial placement record but no replica, because the controller
+/// stopped before creating them.
 pub(crate) fn uncreated_groups(view: &ClusterState) -> Vec<(ShardId, NodeId)> {
     let unknown = view.groups.iter().filter(|group| group.status.is_none());
     let placed = unknown.filter_map(|group| {
@@ -49,14 +50,14 @@ pub(crate) fn uncreated_groups(view: &ClusterState) -> Vec<(ShardId, NodeId)> {
         .collect()
 }
 
-/// True if the node reports its replicas, without one of this group.
+/// True if the node's report does not include a replica of this group.
 fn lacks_replica(view: &ClusterState, shard: ShardId, node: NodeId) -> bool {
     let report = view.reports.get(&node);
     report.is_some_and(|report| report.groups.iter().all(|copy| copy.shard != shard))
 }
 
-/// Next step to remove a replica from its group, if the group can do without it. The last step drops the replica from
-/// its node; then the planner adds a new one.
+/// Returns the next step for removing a replica, if the group does not depend on it. The last step
+/// drops the replica from its node, after which the planner adds a new one.
 pub(crate) fn next_removal_step(group: &ReportedGroup, node: NodeId) -> Option<PlacementAction> {
     let shard = group.shard;
     let leader = group.leader.filter(|leader| *leader != node)?;
@@ -69,8 +70,8 @@ pub(crate) fn next_removal_step(group: &ReportedGroup, node: NodeId) -> Option<P
     if !voters.contains(&leader) {
         return None;
     }
-    // The damaged replica counts towards the quorum of this change: a leader that commits it has a quorum without the
-    // replica.
+    // The damaged replica counts towards the quorum size for this change, so committing it proves
+    // that the group has a quorum without that replica.
     Some(match voters.len() < status.voters.len() {
         true => PlacementAction::ChangeVoters { shard, voters },
         false => PlacementAction::DropReplica { shard, node },

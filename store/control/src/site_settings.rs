@@ -1,26 +1,26 @@
-//! Preferred zone and witnesses: their settings in the directory, and the controller's view of them.
+//! The preferred leader zone and witness nodes: their settings in the directory, and the
+//! controller's view of them.
 //!
-//! Both are plain settings, which programs of every version store. Each witness has its own, so that nodes
-//! that register at the same time do not overwrite each other.
+//! Both are generic settings, which every version can store. Each witness has its own setting, so
+//! that nodes that register concurrently do not overwrite each other.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::try_join_all;
-use mailrook_meta::{
-    MetaAnswer, MetaCommand, MetaQuery, MetaReply, NodeRecord, SETTING_PREFERRED_ZONE,
-};
+use mailrook_meta::{MetaCommand, MetaReply, NodeRecord, SETTING_PREFERRED_ZONE};
 use mailrook_placement::{LeaderPreference, PlacementInput, fail_back_delay_ms};
 use mailrook_store_api::{AccountDirectory, StoreError, unexpected_reply};
 use mailrook_types::NodeId;
 use tokio::time::Instant;
 
-/// Interval at which the controller reads the settings again, at one read for each node.
+/// Interval at which the controller reloads the settings, at a cost of one read per node.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Reads the preferred zone, and the witnesses among `nodes`.
+/// Reads the preferred zone, and determines which of `nodes` are witnesses. This takes one read per
+/// node, so `directory` should be [cached](mailrook_store_client::CachedDirectory).
 ///
 /// # Errors
-/// The meta group cannot be reached.
+/// Fails if the meta group is unreachable.
 pub async fn fetch_leader_preference(
     directory: &dyn AccountDirectory,
     nodes: &[NodeRecord],
@@ -31,12 +31,12 @@ pub async fn fetch_leader_preference(
     let marks = try_join_all(
         stores
             .iter()
-            .map(|id| setting(directory, witness_setting(*id))),
+            .map(|id| directory.setting(&witness_setting(*id))),
     );
-    let zone = setting(directory, SETTING_PREFERRED_ZONE.to_owned());
+    let zone = directory.text_setting(SETTING_PREFERRED_ZONE);
     let (marks, zone) = futures::future::try_join(marks, zone).await?;
     Ok(LeaderPreference {
-        zone: zone.and_then(|zone| String::from_utf8(zone).ok()),
+        zone,
         witnesses: (stores.into_iter().zip(marks))
             .filter_map(|(id, mark)| mark.map(|_| id))
             .collect(),
@@ -51,7 +51,7 @@ pub(crate) async fn register_witness(
     is_witness: bool,
 ) -> Result<(), StoreError> {
     let name = witness_setting(node);
-    if setting(directory, name.clone()).await?.is_some() == is_witness {
+    if directory.setting(&name).await?.is_some() == is_witness {
         return Ok(());
     }
     let value = is_witness.then(|| b"1".to_vec());
@@ -64,32 +64,23 @@ pub(crate) async fn register_witness(
     }
 }
 
-/// Name of the setting that marks a witness. Stored: never changed.
+/// Returns the name of the setting that marks a witness. The name is persisted, and must never
+/// change.
 fn witness_setting(node: NodeId) -> String {
     format!("witness-node-{}", node.0)
 }
 
-async fn setting(
-    directory: &dyn AccountDirectory,
-    name: String,
-) -> Result<Option<Vec<u8>>, StoreError> {
-    match directory.query(MetaQuery::Setting(name)).await? {
-        MetaAnswer::Setting(value) => Ok(value),
-        other => Err(unexpected_reply(&other)),
-    }
-}
-
-/// The controller's copy of the settings, and its record of the nodes' health.
+/// The controller's cached leader preference settings, and its record of node health.
 #[derive(Default)]
 pub(crate) struct LeaderPreferenceTracker {
     preference: LeaderPreference,
     fetched_at: Option<Instant>,
-    /// Start of each node's present run of good reports. A new controller knows of none.
+    /// Time since which each node has been continuously healthy. Empty for a new controller.
     healthy_since: BTreeMap<NodeId, Instant>,
 }
 
 impl LeaderPreferenceTracker {
-    /// Reads the settings if they are due.
+    /// Reloads the settings if the refresh interval has elapsed.
     pub(crate) async fn refresh(
         &mut self,
         directory: &dyn AccountDirectory,
@@ -105,7 +96,7 @@ impl LeaderPreferenceTracker {
         Ok(())
     }
 
-    /// Records the nodes' health in the planner's input, and adds the preference to it.
+    /// Updates node health from the planner's input, and adds the leader preference to that input.
     pub(crate) fn apply(&mut self, mut input: PlacementInput) -> PlacementInput {
         let delay = Duration::from_millis(fail_back_delay_ms(input.heal_after_ms));
         input.leader_preference = self.preference.clone();

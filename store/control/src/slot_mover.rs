@@ -1,8 +1,9 @@
 //! Moves slots of the cluster-wide tables to shards that have too few of them.
 //!
-//! `ShardSlotMap` in `mailrook-meta` describes the steps. The state of a move is in the meta group alone, and every
-//! step can be repeated: a mover that finds a recorded move takes all steps from the first, and those that are done
-//! cost a command each. Two movers at the same time do the same, as the entries that they copy are fenced.
+//! The steps are described by `ShardSlotMap` in `mailrook-meta`. A move's state is stored only in
+//! the meta group, and every step is idempotent: a mover that finds a recorded move reruns all
+//! steps from the start, at a cost of one command per completed step. Two concurrent movers do the
+//! same work, because the entries that they copy are fenced.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,13 +26,14 @@ use tokio::time::Instant;
 
 use crate::cluster_state::unexpected_reply;
 
-/// Slots per move. With a few entries each, they are fenced for about as long as a single one.
+/// Number of table slots per move. Each slot has only a few entries, so the batch is fenced for
+/// about as long as a single slot would be.
 pub const SLOTS_PER_MOVE: usize = 16;
 
-/// Pause between two moves, in which front ends that waited for a slot continue.
+/// Pause between moves, which lets front ends that were waiting for a slot proceed.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Duration of a run, after which the cluster's state is collected again.
+/// Maximum duration of one slot mover run, after which the cluster's state is collected again.
 const RUN_MAX: Duration = Duration::from_secs(10);
 
 /// Moves table slots, one move at a time.
@@ -44,9 +46,9 @@ pub struct SlotMover {
     pub slots_per_move: usize,
 }
 
-/// Reason for a move to stop before its end.
+/// Reason why a slot move was interrupted.
 enum SlotMoveInterruption {
-    /// Another mover has taken it further.
+    /// Another mover has already advanced the move.
     TakenOver(CommandRefusal),
     Failed(StoreError),
 }
@@ -58,7 +60,7 @@ impl From<StoreError> for SlotMoveInterruption {
 }
 
 impl SlotMover {
-    /// Moves slots for [`RUN_MAX`], or until `goes_on` returns false or all shards have their share.
+    /// Moves slots until [`RUN_MAX`] elapses, `goes_on` returns false, or the slots are balanced.
     pub(crate) async fn run(
         &self,
         all: &BTreeSet<ShardId>,
@@ -75,21 +77,22 @@ impl SlotMover {
                 }
                 Ok(false) => break,
                 Err(error) => {
-                    tracing::warn!(%error, "cannot move slots of the cluster-wide tables; trying again");
+                    tracing::warn!(%error, "cannot move slots of the shared tables; will retry");
                     break;
                 }
             }
         }
         if moves > 0 {
-            tracing::info!(moves, "slots of the shared tables have moved");
+            tracing::info!(moves, "moved slots of the shared tables");
         }
     }
 
-    /// Completes the recorded move or, if there is none, begins and completes the next one. `all` shards are to have
-    /// equal shares; only the `able` ones give or take slots now. Returns false if nothing is to be moved.
+    /// Completes the recorded move or, if there is none, starts and completes the next one. The
+    /// goal is an equal share for `all` shards, but only the `able` ones can give or take slots
+    /// now. Returns false if there is nothing to move.
     ///
     /// # Errors
-    /// A group cannot be reached, or refuses: the move stays recorded and is continued later.
+    /// Fails if a group is unreachable or refuses. The move stays recorded, and is resumed later.
     pub async fn run_next_move(
         &self,
         all: &BTreeSet<ShardId>,
@@ -137,7 +140,7 @@ impl SlotMover {
         };
         match self.directory.command(command).await? {
             MetaReply::SlotMove(begun) => Ok(Some(*begun)),
-            // Another mover was faster.
+            // Another mover won the race.
             MetaReply::Refused(MetaRefusal::EpochChanged { .. } | MetaRefusal::SlotsMoving(_)) => {
                 slot_move(&*self.directory).await
             }
@@ -146,8 +149,8 @@ impl SlotMover {
         }
     }
 
-    /// Returns the first of `slots` whose entries fit one answer together, as clients wait until all of them are
-    /// copied.
+    /// Returns the prefix of `slots` whose entries fit in one response, because clients are blocked
+    /// until all of them have been copied.
     async fn slots_fitting_one_answer(
         &self,
         from: ShardId,
@@ -186,7 +189,7 @@ impl SlotMover {
                 to = %moved.to,
                 slots = moved.slots.len(),
                 fenced_ms = fenced.elapsed().as_millis(),
-                "the slots have moved"
+                "moved slots to another shard"
             );
         }
         self.shard_step(moved.from, moved, SlotMoveStep::Drop)
@@ -223,7 +226,7 @@ impl SlotMover {
                 return Ok(());
             }
             if after.is_none() {
-                let text = "a part of slots without entries";
+                let text = "an incomplete slot transfer returned no entries";
                 return Err(StoreError::Internal(text.to_owned()).into());
             }
         }
@@ -243,7 +246,7 @@ impl SlotMover {
         self.shard_command(moved.to, command).await.map(drop)
     }
 
-    /// Has a shard carry out a step for all slots of the move, part by part.
+    /// Runs a step on a shard for all of the move's slots, one batch at a time.
     async fn shard_step(
         &self,
         shard: ShardId,
@@ -255,7 +258,7 @@ impl SlotMover {
             slots: moved.slots.clone(),
             step,
         };
-        // Terminates, as each part removes entries and none are added meanwhile.
+        // The loop terminates because each batch deletes entries and none are being added.
         while self.shard_command(shard, command.clone()).await? == SlotMoveReply::More {}
         Ok(())
     }
@@ -304,11 +307,11 @@ async fn slot_move(directory: &dyn AccountDirectory) -> Result<Option<SlotMove>,
     }
 }
 
-/// Describes the slot moves that are left, for the operator; `None` if the slots are balanced over `all` shards. Needs
-/// feature level 3, as older nodes do not know the query.
+/// Describes the remaining slot moves for the operator; `None` if the slots are balanced across
+/// `all` shards. Requires feature level 3, because older nodes do not support the query.
 ///
 /// # Errors
-/// The meta group cannot be reached.
+/// Fails if the meta group is unreachable.
 pub async fn describe_slot_moves(
     directory: &dyn AccountDirectory,
     all: &BTreeSet<ShardId>,
@@ -321,10 +324,11 @@ pub async fn describe_slot_moves(
     Ok(match under_way {
         None if left == 0 => None,
         None => Some(format!(
-            "{left} slots of the shared tables move to other shards"
+            "{left} slots of the shared tables are being moved to other shards"
         )),
         Some(moved) => Some(format!(
-            "{left} slots of the shared tables move to other shards, now {} from shard {} to shard {}",
+            "{left} slots of the shared tables are being moved to other shards, currently {} from \
+             shard {} to shard {}",
             moved.slots.len(),
             moved.from,
             moved.to

@@ -1,4 +1,5 @@
-//! Requests between nodes about the cluster itself. Variants are only ever appended, as their positions are encoded.
+//! Control plane requests between nodes. Variants are append-only, because they are encoded by
+//! position.
 
 use bytes::Bytes;
 use mailrook_cluster::CommitPosition;
@@ -10,39 +11,43 @@ use crate::member_list_digest::MemberListDigest;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ControlRequest {
-    /// Report of the node; answered by a [`NodeReport`](crate::NodeReport).
+    /// Requests a [`NodeReport`](crate::NodeReport).
     Report,
     /// Create a new group.
     CreateGroup(ShardId),
-    /// Create a replica that waits for the group's leader, whose position is given.
+    /// Create a replica that waits for the group's leader. Carries the leader's commit position.
     AddReplica(ShardId, CommitPosition),
     /// Drop a replica, if the meta group's record agrees.
     DropReplica(ShardId),
-    /// Sent to the group's leader.
+    /// Add a learner. Sent to the group's leader.
     AddLearner(ShardId, NodeId),
-    /// Sent to the group's leader.
+    /// Replace the set of voters. Sent to the group's leader.
     ChangeVoters(ShardId, Vec<NodeId>),
-    /// Sent to the group's leader.
+    /// Remove a learner. Sent to the group's leader.
     RemoveLearner(ShardId, NodeId),
-    /// Sent to the group's leader.
+    /// Transfer leadership to the node. Sent to the group's leader.
     TransferLeader(ShardId, NodeId),
-    /// Digest of a replica at this entry. Sent on a stream, which answers with the
+    /// Requests the digest of a replica at the given index. Sent on a stream, which returns the
     /// [`ReplicaDigest`](crate::digest::ReplicaDigest).
     Digest(ShardId, u64),
-    /// Answered by a [`NodeCredentialStatus`](crate::NodeCredentialStatus).
+    /// Requests a [`NodeCredentialStatus`](crate::NodeCredentialStatus).
     CredentialStatus,
-    /// New certificate for the requester and this key (SubjectPublicKeyInfo, DER). Answered by the certificate in PEM.
+    /// Requests a new certificate for the sender and the given key (SubjectPublicKeyInfo, DER). The
+    /// response is the certificate in PEM format.
     RenewCertificate(Vec<u8>),
-    /// Drop a replica as [`ControlRequest::DropReplica`] does, without a quarantine if it was healthy, as the group's
-    /// leader was at this position. Used from [`LEVEL_REPLICA_REMOVAL`](crate::feature_levels::LEVEL_REPLICA_REMOVAL) on.
+    /// Like [`ControlRequest::DropReplica`], but a healthy replica is deleted instead of
+    /// quarantined. Carries the leader's commit position. Requires
+    /// [`LEVEL_REPLICA_REMOVAL`](crate::feature_levels::LEVEL_REPLICA_REMOVAL).
     RemoveReplica(ShardId, CommitPosition),
-    /// Opaque request to the node's program: see [`PeerService`](crate::PeerService). Answered by a `Result<Vec<u8>,
-    /// String>`, so that a refusal by the transport can only come from a program without this variant.
+    /// Opaque request for a [`PeerService`](crate::PeerService). The response is a
+    /// `Result<Vec<u8>, String>`, so a transport-level refusal can only come from a version that
+    /// lacks this variant.
     PeerService(Vec<u8>),
-    /// Like [`ControlRequest::Report`], from the controller, with the digest of the present member list.
+    /// Like [`ControlRequest::Report`], but sent by the controller with the digest of the current
+    /// member list.
     ReportToController(MemberListDigest),
-    /// Addresses of these nodes; answered by [`AddressClaims`](crate::address_book::AddressClaims). Used from
-    /// [`LEVEL_ADDRESS_EXCHANGE`](crate::feature_levels::LEVEL_ADDRESS_EXCHANGE) on.
+    /// Requests the [`AddressClaims`](crate::address_book::AddressClaims) for the given nodes.
+    /// Requires [`LEVEL_ADDRESS_EXCHANGE`](crate::feature_levels::LEVEL_ADDRESS_EXCHANGE).
     Addresses(Vec<NodeId>),
 }
 
@@ -55,11 +60,11 @@ pub(crate) fn encode_message<T: Serialize>(value: &T) -> Bytes {
     encode(&Versioned::V1(value)).into()
 }
 
-/// Beginning of the error text with which a program of any version refuses a request that it does not know. It contains
-/// the path of [`Versioned`], which therefore must not be renamed or moved.
+/// Prefix of the error that every version returns for an unsupported request. It contains the path
+/// of [`Versioned`], which therefore must not be renamed or moved.
 const UNREADABLE_MESSAGE: &str = "a record of type mailrook_control::wire::Versioned<";
 
-/// True if `cause` is the refusal of a program that does not know the request.
+/// True if `cause` means that the peer's version does not support the request.
 pub(crate) fn is_unsupported_request_error(cause: &str) -> bool {
     cause.starts_with(UNREADABLE_MESSAGE) && cause.contains("cannot be read")
 }

@@ -1,16 +1,17 @@
-//! Size limit of one answer of a state machine.
+//! Size limit for a state machine's response to a query.
 //!
-//! An answer is sent to other nodes as one item of bounded size. A query that lists records counts
-//! their bytes and ends its page early; the caller asks for the next page until one is empty.
+//! A response is sent to other nodes as one message of bounded size. A query that lists records
+//! counts their bytes and ends its page early; the caller requests further pages until one is
+//! empty.
 
-/// 4 MiB: half of what one item between nodes may hold (`mailrook_transport::ITEM_BYTES_MAX`). The
-/// other half is for the parts of records that are not counted.
+/// Maximum size of one query response: 4 MiB, half the size limit of a message between nodes
+/// (`mailrook_transport::ITEM_BYTES_MAX`). The other half is for the uncounted parts of records.
 pub const ANSWER_BYTES_MAX: usize = 4 << 20;
 
 /// Upper bound for the fixed-size fields of one record.
 const RECORD_OVERHEAD_BYTES: usize = 128;
 
-/// Number of bytes that an answer may still grow by, at first [`ANSWER_BYTES_MAX`].
+/// Remaining byte budget of a query response, initially [`ANSWER_BYTES_MAX`].
 #[derive(Debug)]
 pub struct AnswerBudget {
     bytes_left: usize,
@@ -27,7 +28,7 @@ impl Default for AnswerBudget {
 }
 
 impl AnswerBudget {
-    /// Creates a budget without a limit, for answers that cannot be split.
+    /// Creates an unlimited budget, for responses that cannot be paginated.
     pub fn unbounded() -> AnswerBudget {
         AnswerBudget {
             bytes_left: usize::MAX,
@@ -35,8 +36,9 @@ impl AnswerBudget {
         }
     }
 
-    /// Reserves space for a record with `bytes` of variable-length data. Returns false when the
-    /// answer must end before it. The first record always fits, so that every page makes progress.
+    /// Reserves space for a record with `bytes` of variable-length data. Returns false if the
+    /// record does not fit in the response. The first record always fits, so that every page makes
+    /// progress.
     pub fn try_reserve(&mut self, bytes: usize) -> bool {
         let left = self.bytes_left.checked_sub(bytes + RECORD_OVERHEAD_BYTES);
         let fits = left.is_some() || self.is_unused;

@@ -33,18 +33,19 @@ pub use wire::Versioned;
 pub enum KeySpace {
     /// Small records that are listed and looked up: indexes, mailboxes, counters, tables.
     Index,
-    /// A few hundred bytes to a few KiB for each message: envelopes, structures, signatures.
+    /// Per-message metadata of a few hundred bytes to a few KiB: envelopes, body structures, search
+    /// signatures.
     Detail,
     /// Chunks of message bodies, already compressed.
     Body,
 }
 
 impl KeySpace {
-    /// Every space.
+    /// All key spaces.
     pub const ALL: [KeySpace; 3] = [KeySpace::Index, KeySpace::Detail, KeySpace::Body];
 }
 
-/// End of the range at which a scan starts.
+/// Direction of a range scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScanDirection {
     /// Ascending keys.
@@ -53,12 +54,12 @@ pub enum ScanDirection {
     Backward,
 }
 
-/// Failure of the storage engine: the fault of this program or of the disk, never of the caller.
-/// The node cannot go on with this shard.
+/// Failure of the storage engine, caused by a bug or by the disk, never by the caller. The node
+/// cannot continue to serve this shard.
 #[derive(Clone, Debug, Error)]
 pub enum KvError {
     /// Reading or writing failed.
-    #[error("the store's engine failed: {0}")]
+    #[error("storage engine error: {0}")]
     Engine(String),
     /// A checksum does not match, or a record cannot be decoded.
     #[error("the store is damaged: {0}")]
@@ -112,7 +113,8 @@ pub trait KvStore: Send + Sync + 'static {
 
 /// Returns the first key after all keys that start with `prefix`: the exclusive end of a scan.
 ///
-/// A prefix of nothing but `0xff` has no such key; ours start with a table tag below that.
+/// A prefix consisting only of `0xff` bytes has no such key. All prefixes in use start with a
+/// smaller table tag.
 pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {

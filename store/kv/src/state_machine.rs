@@ -7,7 +7,8 @@ use crate::{KvError, ReadView, RecordError, WriteOverlay};
 /// State of a group, including the uncommitted changes of the commands being applied.
 pub type StateView<'a> = WriteOverlay<'a, dyn ReadView + 'a>;
 
-/// Returns the keys of the bodies that an index record names, given its key and value.
+/// Function that returns the keys of the bodies that an index record references, given the record's
+/// key and value.
 pub type BodyKeyDecoder = fn(&[u8], &[u8]) -> Result<Vec<Vec<u8>>, KvError>;
 
 /// Deterministic state machine: the same commands at the same log times give the same state and the
@@ -27,26 +28,27 @@ pub trait StateMachine: Send + Sync + 'static {
         command: &[u8],
     ) -> Result<ApplyResult, ApplyError>;
 
-    /// True if a command frees disk space, or is a step towards that, and needs little itself. Only
-    /// such commands are accepted while the disk is nearly full; without them it would stay full.
-    /// The answer is not replicated, so it may differ between versions.
+    /// True if a command frees disk space, or is a step towards that, and needs little space
+    /// itself. Only such commands are accepted while the disk is nearly full; otherwise it would
+    /// stay full. The result is not replicated, so it may differ between versions.
     fn frees_space(&self, command: &[u8]) -> bool;
 
-    /// Function that finds all keys of [`KeySpace::Body`](crate::KeySpace::Body) in the index, so
-    /// that replicas can be compared without reading their bodies. It may be provided if every body
-    /// is named by an index record, and never changes its meaning unless such a record changes too.
+    /// Returns a function that derives all keys of [`KeySpace::Body`](crate::KeySpace::Body) from
+    /// the index, so that replicas can be compared without reading bodies. Provide it only if every
+    /// body is referenced by an index record, and never changes unless such a record changes too.
     fn body_key_decoder(&self) -> Option<BodyKeyDecoder> {
         None
     }
 
-    /// True if a command sets the log time to its own stamp even if that is earlier, which undoes
-    /// the effect of a clock that ran ahead. The answer must be the same in every version.
+    /// True if the command resets the log time to the command's own timestamp, even if that is
+    /// earlier. This undoes the effect of a clock that ran ahead. The result must be the same in
+    /// every version.
     fn rewinds_time(&self, _command: &[u8]) -> bool {
         false
     }
 
-    /// Log time of a command that was stamped at `stamp_ms`, in a log whose time was `log_ms`.
-    /// Everything that replays a log must use it.
+    /// Returns the log time of a command with the timestamp `stamp_ms`, given the previous log time
+    /// `log_ms`. All code that replays a log must use this function.
     fn log_time_at(&self, log_ms: i64, stamp_ms: i64, command: &[u8]) -> i64 {
         match stamp_ms >= log_ms || self.rewinds_time(command) {
             true => stamp_ms,
@@ -60,8 +62,8 @@ pub trait StateMachine: Send + Sync + 'static {
 pub struct ApplyResult {
     /// Encoded reply for the proposer.
     pub reply: Vec<u8>,
-    /// Highest number (its MODSEQ, for example) that each changed key (an account) has reached.
-    /// Sent to watchers; not part of the state.
+    /// Change notifications: each changed key (such as an account ID) with the highest version that
+    /// it has reached (such as its MODSEQ). Sent to watchers; not part of the state.
     pub change_notifications: Vec<(u64, u64)>,
 }
 
@@ -73,6 +75,6 @@ pub enum ApplyError {
     #[error(transparent)]
     Kv(#[from] KvError),
     /// The command is damaged, or of a version that this build does not know.
-    #[error("a command of the log cannot be read, it may be from a newer version: {0}")]
+    #[error("cannot decode a command in the Raft log, it may be from a newer version: {0}")]
     UnknownCommand(#[from] RecordError),
 }

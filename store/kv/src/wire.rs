@@ -1,15 +1,15 @@
 //! Encoding of messages between nodes and of log entries.
 //!
-//! The first byte is the version of the whole message. Within a version, enums only grow at their
-//! end.
+//! The first byte is the version of the whole message. Within a version, enum variants are only
+//! ever appended.
 
 use serde::{Deserialize, Serialize};
 
-/// Versions of a message. Postcard writes the variant as the first byte.
+/// Version envelope of a message. Postcard writes the variant as the first byte.
 #[derive(Serialize, Deserialize)]
 #[doc(hidden)]
 pub enum Versioned<T> {
-    /// In use since the first release.
+    /// Version 1, in use since the first release.
     V1(T),
 }
 
@@ -18,12 +18,12 @@ pub enum Versioned<T> {
 macro_rules! wire_format {
     ($name:ident, $description:literal) => {
         impl $name {
-            #[doc = concat!("The bytes of this ", $description, ".")]
+            #[doc = concat!("Encodes this ", $description, ".")]
             pub fn encode(&self) -> Vec<u8> {
                 $crate::encode(&$crate::Versioned::V1(self))
             }
 
-            #[doc = concat!("Reads a ", $description, " of any version that this build knows.")]
+            #[doc = concat!("Decodes a ", $description, " of any version that this build knows.")]
             pub fn decode(bytes: &[u8]) -> Result<$name, $crate::RecordError> {
                 let $crate::Versioned::V1(value) = $crate::decode(bytes)?;
                 Ok(value)

@@ -1,8 +1,8 @@
 //! Access control lists of mailboxes (RFC 4314).
 //!
-//! A list is stored under the mailbox's ID, so that RENAME leaves it alone, and is deleted in the
-//! same step as the mailbox. Accounts appear by ID, which is never reused: whoever gets the address
-//! of a removed user gets none of that user's rights.
+//! A list is stored under the mailbox's ID, so RENAME does not affect it, and is deleted atomically
+//! with the mailbox. Accounts are listed by ID, which is never reused: a new user with a removed
+//! user's address inherits none of that user's rights.
 
 use mailrook_kv::{KeySpace, KvError, ReadView};
 use mailrook_types::{AccountId, MailboxId, MailboxName, Rights};
@@ -22,7 +22,7 @@ use crate::{
 pub enum AclGrantee {
     /// One user.
     Account(AccountId),
-    /// All users of the owner's domain. The caller knows which users these are.
+    /// All users of the owner's domain. The caller determines who belongs to the domain.
     Anyone,
 }
 
@@ -43,7 +43,7 @@ pub fn effective_rights(entries: &[AclEntry], subjects: &[AclGrantee]) -> Rights
     own.fold(Rights::NONE, |rights, entry| rights | entry.rights)
 }
 
-/// Returns the list of a mailbox, ascending by grantee; empty if it is not shared.
+/// Returns a mailbox's ACL, sorted by grantee; empty if the mailbox is not shared.
 pub(crate) fn list(
     view: &dyn ReadView,
     account: AccountId,
@@ -56,7 +56,7 @@ pub(crate) fn list(
     }
 }
 
-/// Counts the entries in all lists of the account.
+/// Counts the entries in all of the account's ACLs.
 pub(crate) fn usage(view: &dyn ReadView, account: AccountId) -> Result<AclUsage, KvError> {
     match view.get(KeySpace::Index, &key::access_usage(account))? {
         Some(stored) => Ok(AclUsage::decode(&stored)?),
@@ -64,7 +64,7 @@ pub(crate) fn usage(view: &dyn ReadView, account: AccountId) -> Result<AclUsage,
     }
 }
 
-/// Refuses if the account's lists would have too many entries with `count` more.
+/// Refuses if `count` more entries would exceed the account's limit on access list entries.
 pub(crate) fn require_room(account: &AccountEdit<'_>, count: usize) -> HandlerResult<()> {
     let used = usage(account.view.as_read_view(), account.id)?.0 as usize;
     if count > 0 && used + count > ACCOUNT_ACCESS_ENTRIES_MAX as usize {
@@ -76,7 +76,7 @@ pub(crate) fn require_room(account: &AccountEdit<'_>, count: usize) -> HandlerRe
     Ok(())
 }
 
-/// Writes the list of a mailbox, or removes it if it is empty.
+/// Writes a mailbox's ACL, or removes it if it is empty.
 pub(crate) fn write_list(
     account: &mut AccountEdit<'_>,
     mailbox: MailboxId,
@@ -97,7 +97,7 @@ pub(crate) fn write_list(
     Ok(())
 }
 
-/// Updates the number of entries after a list has changed.
+/// Updates the account's count of ACL entries after an ACL has changed.
 fn update_usage(account: &mut AccountEdit<'_>, before: usize, after: usize) -> Result<(), KvError> {
     if before == after {
         return Ok(());
@@ -118,7 +118,8 @@ fn update_usage(account: &mut AccountEdit<'_>, before: usize, after: usize) -> R
     Ok(())
 }
 
-/// Refuses if there is no room for the lists that new mailboxes inherit from their parents.
+/// Refuses if the ACLs that new mailboxes inherit from their parents would exceed the account's
+/// limit.
 pub(crate) fn require_room_for<'n>(
     account: &AccountEdit<'_>,
     names: impl Iterator<Item = &'n MailboxName>,
@@ -134,7 +135,7 @@ pub(crate) fn require_room_for<'n>(
     require_room(account, all)
 }
 
-/// Copies the parent's list to a new mailbox, as Dovecot and Cyrus do, so that everything in a
+/// Copies the parent's ACL to a new mailbox, as Dovecot and Cyrus do, so that everything in a
 /// shared folder is shared.
 pub(crate) fn inherit_from_parent(
     account: &mut AccountEdit<'_>,
@@ -147,7 +148,7 @@ pub(crate) fn inherit_from_parent(
     }
 }
 
-/// Returns the list of the parent mailbox, if there is one.
+/// Returns the ACL of the parent mailbox, if there is one.
 fn parent_list(
     account: &AccountEdit<'_>,
     name: &MailboxName,

@@ -1,8 +1,8 @@
 //! Commands and replies for moving an account to another shard.
 //!
-//! The account is copied while it is in use. Changes made meanwhile are noted and copied again, in
+//! The account is copied while in use. Changes made meanwhile are recorded and copied in further
 //! rounds. Then the source fences the account, the last changes are copied, and both sides are
-//! compared. The meta group decides which shard has the account, and that shard opens it.
+//! compared. The meta group decides which shard owns the account, and that shard opens it.
 //! `apply/account_move.rs` executes the steps, `account_move_record.rs` checks their order.
 
 use mailrook_types::{AccountId, BlobHash, UploadId};
@@ -10,14 +10,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::BodySource;
 
-/// Step of an account move, sent to the source or the target shard. Every step can be repeated: one
-/// that was executed before succeeds again. Steps of an older move, or of a mover that another has
-/// replaced, are refused.
+/// Step of an account move, sent to the source or the target shard. Every step is idempotent. Steps
+/// of an older move, or from a mover that has been replaced, are refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountMoveCommand {
     /// Account that moves.
     pub account: AccountId,
-    /// Move and mover that send the step.
+    /// Fencing token that identifies the move, and the mover that sends this step.
     pub token: MoveFencingToken,
     /// The step.
     pub step: AccountMoveStep,
@@ -38,17 +37,18 @@ pub struct MoveFencingToken {
 /// Steps of an account move.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccountMoveStep {
-    /// Target: deletes the remains of earlier moves, and accepts data from then on.
+    /// On the target shard: deletes leftovers of earlier moves, and starts to accept the account's
+    /// data.
     Begin,
-    /// Source: notes changes under this copy round from then on, starting with round 1. Notes of
-    /// rounds before `noted_from` are deleted, as they have been copied.
+    /// On the source shard: from now on, tracks changed keys under this copy round, starting with
+    /// round 1. The change records of rounds before `noted_from` have been copied, and are deleted.
     StartCopyRound {
         /// Number of the copy round.
         round: u32,
-        /// First round whose notes are still needed.
+        /// First copy round whose change records are still needed.
         noted_from: u32,
     },
-    /// Target: stores some key-value pairs, at most
+    /// On the target shard: stores a batch of key-value pairs, at most
     /// [`MOVED_BYTES_MAX`](crate::limits::MOVED_BYTES_MAX).
     Install(Vec<MovedKeyValue>),
     /// Target: stores pairs that are too large for a log entry, such as a cache of long replies.
@@ -60,24 +60,25 @@ pub enum AccountMoveStep {
         /// BLAKE3 hash of each chunk.
         digests: Vec<[u8; 32]>,
     },
-    /// Source: refuses to read or change the account from then on. The reply is
+    /// On the source shard: refuses all further reads and writes of the account. The reply is
     /// [`AccountMoveReply::Fenced`].
     Fence,
-    /// Target: all data has arrived. Stores the account's own record, which has the digest of all
-    /// pairs.
+    /// On the target shard, once all data has arrived: stores the account record, which contains
+    /// the digest of all key-value pairs.
     Complete {
         /// Record from [`AccountMoveReply::Fenced`].
         #[serde(with = "serde_bytes")]
         record: Vec<u8>,
     },
-    /// Target, after the meta group has assigned the account to it: serves the account.
+    /// On the target shard, after the meta group has assigned the account to it: starts serving the
+    /// account.
     Open,
-    /// Source, after the meta group has assigned the account to the target: deletes some of its
-    /// data.
+    /// Source, after the meta group has assigned the account to the target: deletes a batch of the
+    /// account's data.
     Drop,
     /// Source, after the meta group has abandoned the move: serves the account again.
     Return,
-    /// Target, after the meta group has abandoned the move: deletes some of its data.
+    /// Target, after the meta group has abandoned the move: deletes a batch of the account's data.
     Discard,
 }
 
@@ -89,12 +90,12 @@ pub struct MovedKeyValue {
     pub key: Vec<u8>,
     /// Value; `None` if the key was deleted.
     pub value: Option<serde_bytes::ByteBuf>,
-    /// Data that belongs to a message record.
+    /// Associated message data, if this pair is a message record.
     pub message: Option<MovedMessageDetail>,
 }
 
 impl MovedKeyValue {
-    /// Size that counts towards the limit of a step.
+    /// Size that counts towards the byte limit of a move step.
     pub fn bytes(&self) -> usize {
         let value = self.value.as_ref().map_or(0, |value| value.len());
         self.key.len() + value + self.message.as_ref().map_or(0, MovedMessageDetail::bytes)
@@ -105,14 +106,14 @@ impl MovedKeyValue {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovedKeyValues(pub Vec<MovedKeyValue>);
 
-/// Data that belongs to a message record but is stored elsewhere.
+/// Message data that is stored under other keys than the message record, and moves with it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovedMessageDetail {
     /// Hash of the body.
     pub hash: BlobHash,
     /// Size of the body in bytes.
     pub body_size: u32,
-    /// Envelope, structure, prefix.
+    /// The message's envelope, body structure and header prefix.
     #[serde(with = "serde_bytes")]
     pub detail: Vec<u8>,
     /// Search signature.
@@ -150,13 +151,14 @@ pub enum AccountMoveReply {
         #[serde(with = "serde_bytes")]
         record: Vec<u8>,
     },
-    /// Nothing was stored, as these bodies are missing.
+    /// Nothing was stored, because these message bodies are missing on the target shard.
     BodiesMissing(Vec<BlobHash>),
-    /// The data differs from what the source shard has.
+    /// The copied data does not match the source shard's data.
     Mismatch,
 }
 
-/// Progress of an account's last move at one of its shards, for a mover that continues it.
+/// Progress of an account's latest move on the source or target shard, from which a mover can
+/// resume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountMoveProgress {
     /// Token of the mover that sent the last step.
@@ -168,13 +170,13 @@ pub struct AccountMoveProgress {
 /// Stage of an account move at one of its shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccountMoveStage {
-    /// The account is served here, and changes are noted under this copy round.
+    /// The account is served by this shard, and its changes are tracked under this copy round.
     Copying(u32),
     /// The account was fenced in this copy round.
     Fenced(u32),
-    /// Remains of an earlier move are being deleted before data arrives.
+    /// Leftovers of an earlier move are being deleted before the account's data arrives.
     Clearing,
-    /// Data is arriving.
+    /// The account's data is being received.
     Incoming,
     /// All data is here, but the account is not served yet.
     Complete,

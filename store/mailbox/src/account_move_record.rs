@@ -1,7 +1,7 @@
 //! Record of an account's last move on this shard, and the order of its steps.
 //!
-//! The record stays in the account for good. A client with an outdated placement must be refused,
-//! and so must a delayed step of a finished move. It takes less than 20 bytes.
+//! The record stays in the account permanently, because a client with a stale placement must be
+//! refused, and so must a delayed step of a finished move. It takes less than 20 bytes.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,15 +11,15 @@ use crate::{AccountMoveProgress, AccountMoveStage, AccountMoveStep, MoveFencingT
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AccountMoveRecord(pub AccountMoveProgress);
 
-/// Status of a step with regard to the last one.
+/// Status of a step relative to the last executed step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MoveStepStatus {
-    /// The step is to be executed.
+    /// The step has not been executed yet.
     ToDo,
     /// The step was executed before.
     Done,
-    /// The step belongs to a move that is over or did not begin here, or to a mover that another
-    /// has replaced.
+    /// The step belongs to a move that has finished or did not start here, or to a mover that has
+    /// been replaced.
     Stale,
 }
 
@@ -60,7 +60,7 @@ impl AccountMoveRecord {
         self.stage() == AccountMoveStage::Incoming
     }
 
-    /// Copy round under which changes are noted.
+    /// Returns the copy round under which the account's changes are tracked.
     pub(crate) fn copy_round(self) -> Option<u32> {
         match self.stage() {
             AccountMoveStage::Copying(round) => Some(round),
@@ -111,16 +111,16 @@ pub(crate) fn check_step(
             Complete | Served,
         )
         | (AccountMoveStep::Open | AccountMoveStep::Return, Served)
-        // The reply has the record again.
+        // Execute again, so that the reply includes the record.
         | (AccountMoveStep::Fence, Fenced(_))
         | (AccountMoveStep::Drop | AccountMoveStep::Discard, Gone) => MoveStepStatus::Done,
         _ => MoveStepStatus::Stale,
     }
 }
 
-/// Checks the first step of a later move. The earlier move is over. If it seems unfinished here,
-/// the directory was restored from a replica that lacked it, and the mover has looked up where the
-/// account is.
+/// Checks the first step of a later move, which implies that the earlier move is over. If the
+/// earlier move appears unfinished here, the directory was restored from a replica that lacked it,
+/// and the mover has located the account.
 fn check_step_of_later_move(step: &AccountMoveStep, stage: AccountMoveStage) -> MoveStepStatus {
     use AccountMoveStage::{Clearing, Complete, Copying, Dropping, Fenced, Gone, Incoming, Served};
     match (step, stage) {
@@ -133,7 +133,7 @@ fn check_step_of_later_move(step: &AccountMoveStep, stage: AccountMoveStage) -> 
         | (AccountMoveStep::Drop, Fenced(_) | Gone | Dropping | Clearing | Incoming) => {
             MoveStepStatus::ToDo
         }
-        // The directory has the account here, where the earlier move has brought it.
+        // The directory places the account on this shard, where the earlier move brought it.
         (AccountMoveStep::Open, Served | Copying(_)) => MoveStepStatus::Done,
         _ => MoveStepStatus::Stale,
     }

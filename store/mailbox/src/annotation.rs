@@ -5,7 +5,7 @@
 
 use std::ops::ControlFlow;
 
-use mailrook_kv::{KeySpace, KvError, ReadView, prefix_end};
+use mailrook_kv::{KeySpace, KvError, ReadView};
 use mailrook_types::{AccountId, MailboxId, ModSeq};
 
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
     key::{self, account_table},
     limits::{ANNOTATION_BYTES_MAX, ANNOTATIONS_MAX},
     record::{AnnotationRecord, AnnotationUsage, PRESENT},
-    scan::scan,
+    scan::scan_prefix,
     transaction::{AccountEdit, HandlerResult},
 };
 
@@ -37,23 +37,17 @@ pub(crate) fn list(
         None => key::account_table_prefix(account, account_table::ANNOTATION),
     };
     let mut found = Vec::new();
-    scan(
-        view,
-        KeySpace::Index,
-        &start,
-        &prefix_end(&start),
-        |key, stored| {
-            let (mailbox, entry) = parse_key(account, key)?;
-            let AnnotationRecord { modseq, value } = AnnotationRecord::decode(stored)?;
-            found.push(Annotation {
-                mailbox,
-                entry: entry.to_owned(),
-                modseq,
-                value,
-            });
-            Ok(ControlFlow::Continue(()))
-        },
-    )?;
+    scan_prefix(view, KeySpace::Index, &start, |key, stored| {
+        let (mailbox, entry) = parse_key(account, key)?;
+        let AnnotationRecord { modseq, value } = AnnotationRecord::decode(stored)?;
+        found.push(Annotation {
+            mailbox,
+            entry: entry.to_owned(),
+            modseq,
+            value,
+        });
+        Ok(ControlFlow::Continue(()))
+    })?;
     Ok(found)
 }
 
@@ -62,13 +56,13 @@ pub(crate) fn parse_key(account: AccountId, key: &[u8]) -> Result<(MailboxId, &s
     let own = key.get(key::account_table_prefix(account, account_table::ANNOTATION).len()..);
     let (mailbox, entry) = own
         .and_then(<[u8]>::split_first_chunk)
-        .ok_or(Damage("a key is cut short"))?;
+        .ok_or(Damage("a key is truncated"))?;
     let entry =
         std::str::from_utf8(entry).map_err(|_| Damage("an annotation's name is not UTF-8"))?;
     Ok((MailboxId(u64::from_be_bytes(*mailbox)), entry))
 }
 
-/// Size that an annotation counts for.
+/// Size that an annotation contributes to the account's usage.
 pub(crate) fn size(entry: &str, value: &[u8]) -> u64 {
     (entry.len() + value.len()) as u64
 }

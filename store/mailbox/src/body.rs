@@ -43,8 +43,8 @@ pub(crate) fn find(view: &dyn ReadView, hash: &BlobHash) -> Result<Option<BodyRe
     }
 }
 
-/// Returns `count` chunks of a body starting with `first`, or fewer at its end. `None` if the body
-/// does not exist.
+/// Returns `count` chunks of a body starting with chunk `first`, or fewer at the end of the body.
+/// Returns `None` if the body does not exist.
 pub(crate) fn chunks(
     view: &dyn ReadView,
     hash: &BlobHash,
@@ -65,7 +65,7 @@ pub(crate) fn chunks(
     for number in first..first.saturating_add(count).min(record.chunks) {
         let stored = view.get(KeySpace::Body, &key::chunk(hash, record.place, number))?;
         chunks.push(decode_chunk(
-            stored.ok_or(Damage("a body has lost a chunk"))?,
+            stored.ok_or(Damage("a chunk of a body is missing"))?,
         )?);
     }
     Ok(Some(chunks))
@@ -78,7 +78,7 @@ fn find_upload(view: &dyn WriteView, id: UploadId) -> Result<Option<UploadRecord
     }
 }
 
-/// Refuses unless `body` is stored already or comes completely with the command. Writes nothing.
+/// Refuses unless `body` is already stored or is fully supplied by the command. Writes nothing.
 pub(crate) fn require_body(
     view: &dyn WriteView,
     now: i64,
@@ -128,7 +128,7 @@ fn has_digests(
     Ok(true)
 }
 
-/// Returns the bytes of an upload that is not to become a body.
+/// Returns the contents of an upload that holds data other than a message body.
 pub(crate) fn read_upload(
     view: &dyn WriteView,
     now: i64,
@@ -142,7 +142,7 @@ pub(crate) fn read_upload(
     for number in 0..digests.len() as u32 {
         let key = key::chunk(&BlobHash([0; 32]), Some(id), number);
         let stored = view.get(KeySpace::Body, &key)?;
-        let chunk = decode_chunk(stored.ok_or(Damage("an upload has lost a chunk"))?)?;
+        let chunk = decode_chunk(stored.ok_or(Damage("a chunk of an upload is missing"))?)?;
         if chunk.codec != BodyChunkCodec::Raw {
             return Err(CommandRefusal::BodyMissing.into());
         }
@@ -186,7 +186,7 @@ pub(crate) fn add_reference(
     Ok(())
 }
 
-/// Moves the chunks of a new body to where they are kept.
+/// Stores the inline chunks of a new body, or assigns its uploaded chunks to it.
 fn store(view: &mut dyn WriteView, body: &NewMessageBody) -> Result<Option<UploadId>, KvError> {
     match &body.source {
         BodySource::Inline(chunks) => {
@@ -256,7 +256,7 @@ pub(crate) fn store_upload_chunk(
     }
     let id = sent.upload;
     let (known, old_expires_ms) = match find_upload(view, id)? {
-        // It has become a body already, so this is a late repetition.
+        // The upload has already become a body, so this is a delayed retry.
         Some(UploadRecord::Used(_)) => return Ok(()),
         Some(UploadRecord::Open { expires_ms, chunks }) if expires_ms > now => {
             (chunks, Some(expires_ms))

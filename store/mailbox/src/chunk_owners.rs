@@ -12,22 +12,22 @@ use crate::{
     field_reader::Damage,
     key::{self, account_table},
     record::{IndexRecord, MessageRecord, NameRecord, UploadRecord},
-    scan::{all_key_values, continue_if, first_keys, scan},
+    scan::{all_key_values, continue_if, first_keys, scan_prefix},
 };
 
-/// Message whose body contains one of the chunks.
+/// Message whose body contains one of the chunks that were looked up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChunkOwner {
     /// Account of the message.
     pub account: AccountId,
-    /// Name of its mailbox.
+    /// Name of the mailbox that contains the message.
     pub mailbox: String,
-    /// Its UID there.
+    /// UID of the message in that mailbox.
     pub uid: u32,
 }
 
-/// Finds up to `limit` messages in mailboxes that need any of the chunks. Reads the record of every
-/// message in the shard, and no chunk.
+/// Finds up to `limit` messages in mailboxes whose bodies contain any of the chunks. Reads the
+/// record of every message in the shard, but no chunks.
 ///
 /// # Errors
 /// Reading fails, or a record is damaged.
@@ -47,7 +47,7 @@ pub fn find_chunk_owners(
         && let Some(first) = first_keys(view, &start, &[key::ACCOUNT + 1], 1)?.pop()
     {
         let id = first[1..].first_chunk();
-        let id = id.ok_or(Damage("an account's key is cut short"))?;
+        let id = id.ok_or(Damage("an account key is truncated"))?;
         let account = AccountId(u64::from_be_bytes(*id));
         let messages = messages_with_bodies(view, account, &hashes)?;
         if !messages.is_empty() {
@@ -58,7 +58,7 @@ pub fn find_chunk_owners(
     Ok(owners)
 }
 
-/// Returns `None` for a chunk of an unfinished upload.
+/// Returns the body that a chunk belongs to; `None` for a chunk of an unfinished upload.
 fn body_of_chunk(view: &dyn ReadView, chunk_key: &[u8]) -> Result<Option<BlobHash>, KvError> {
     let upload = match chunk_key {
         [key::CHUNK_BY_HASH, rest @ ..] => return Ok(rest.first_chunk().copied().map(BlobHash)),
@@ -84,18 +84,12 @@ fn messages_with_bodies(
 ) -> Result<BTreeSet<u64>, KvError> {
     let prefix = key::account_table_prefix(account, account_table::MESSAGE);
     let mut messages = BTreeSet::new();
-    scan(
-        view,
-        KeySpace::Index,
-        &prefix,
-        &prefix_end(&prefix),
-        |key, value| {
-            if hashes.contains(&MessageRecord::decode(value)?.hash) {
-                messages.extend(key.last_chunk().copied().map(u64::from_be_bytes));
-            }
-            Ok(ControlFlow::Continue(()))
-        },
-    )?;
+    scan_prefix(view, KeySpace::Index, &prefix, |key, value| {
+        if hashes.contains(&MessageRecord::decode(value)?.hash) {
+            messages.extend(key.last_chunk().copied().map(u64::from_be_bytes));
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
     Ok(messages)
 }
 
@@ -114,23 +108,17 @@ fn locate(
     }
     let prefix = key::account_table_prefix(account, account_table::INDEX);
     let mut owners = Vec::new();
-    scan(
-        view,
-        KeySpace::Index,
-        &prefix,
-        &prefix_end(&prefix),
-        |key, value| {
-            if messages.contains(&IndexRecord::decode(value)?.message) {
-                let (mailbox, uid) = key::mailbox_and_uid(account, key)?;
-                owners.extend(names.get(&mailbox).map(|name| ChunkOwner {
-                    account,
-                    mailbox: name.clone(),
-                    uid,
-                }));
-            }
-            Ok(continue_if(owners.len() < limit))
-        },
-    )?;
+    scan_prefix(view, KeySpace::Index, &prefix, |key, value| {
+        if messages.contains(&IndexRecord::decode(value)?.message) {
+            let (mailbox, uid) = key::mailbox_and_uid(account, key)?;
+            owners.extend(names.get(&mailbox).map(|name| ChunkOwner {
+                account,
+                mailbox: name.clone(),
+                uid,
+            }));
+        }
+        Ok(continue_if(owners.len() < limit))
+    })?;
     Ok(owners)
 }
 

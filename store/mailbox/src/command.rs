@@ -1,7 +1,7 @@
 //! Commands in the log of a shard.
 //!
-//! Postcard encodes an enum variant as a number, so the variants are the version: new ones are
-//! appended at the end, and existing ones never change.
+//! Postcard encodes an enum variant as its index, so new variants must be appended at the end, and
+//! existing ones must never change.
 
 use mailrook_types::{
     AccountId, BlobHash, FlagUpdate, Flags, MailboxId, MailboxName, MessageId, ModSeq, OperationId,
@@ -10,9 +10,10 @@ use mailrook_types::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AccountMoveCommand, AccountMoveStep, AclGrantee, DeliverCommand, DeliveryAckConfirmation,
-    DeliveryJobAction, EmailUpdate, MailboxesUpdate, MaildropLockCommand, MaildropLockHolder,
-    QueueCommand, SharedTableCommand, SlotMoveCommand,
+    AccountMoveCommand, AccountMoveStep, AclGrantee, AdoptionChange, AdoptionOperation,
+    DeliverCommand, DeliveryAckConfirmation, DeliveryJobAction, EmailUpdate, MailboxesUpdate,
+    MaildropLockCommand, MaildropLockHolder, QueueCommand, SharedTableCommand, SieveActions,
+    SieveOperation, SlotMoveCommand,
 };
 
 /// Command in the log of a shard.
@@ -22,7 +23,7 @@ pub enum ShardCommand {
     Account(AccountCommand),
     /// Delivery of one message to accounts of the shard.
     Deliver(DeliverCommand),
-    /// Chunk of a body that is too large to travel with the command that uses it.
+    /// Chunk of a body that is too large to be sent inline with the command that uses it.
     Upload(UploadChunkCommand),
     /// Confirmations that senders have seen the acknowledgements of their deliveries.
     Confirm(Vec<DeliveryAckConfirmation>),
@@ -32,21 +33,21 @@ pub enum ShardCommand {
     Tick,
     /// Step of a move of table slots between shards. Since feature level 3.
     MoveSlots(SlotMoveCommand),
-    /// Sent after the shard was restored from a replica that may lack acknowledged changes. UIDs,
-    /// MODSEQs and IDs that these may have used are skipped.
+    /// Skips the UIDs, MODSEQs and IDs that lost changes may have used. Sent after the shard was
+    /// restored from a replica that may lack acknowledged changes.
     SkipNumbers,
     /// Step of a move of an account between shards. Since feature level 5.
     MoveAccount(AccountMoveCommand),
-    /// Step with the lock of an account's maildrop. Since feature level 6.
+    /// Operation on an account's maildrop lock. Since feature level 6.
     MaildropLock(MaildropLockCommand),
     /// Command to the queue of outgoing mail. Since feature level 8.
     Queue(QueueCommand),
-    /// Removes bodies of deleted mail early, because the disk is nearly full: those that would
-    /// expire from this time on, or all of them, some with each command. Since feature level 10.
+    /// Removes the bodies of deleted mail early because the disk is nearly full, one batch per
+    /// command: those that would expire from this time on, or all. Since feature level 10.
     FreeBodies(Option<Timestamp>),
-    /// Delivery of a message that a client transmits. Unlike [`ShardCommand::Deliver`], it is
-    /// recognised if it arrives after the client has sent the message again and seen the
-    /// acknowledgement. Since [`LEVEL_LATE_TRANSMISSIONS`].
+    /// Delivery of a message that a client transmits. Unlike with [`ShardCommand::Deliver`], a
+    /// duplicate is detected even if it arrives after the client has retransmitted the message and
+    /// seen the acknowledgement. Since [`LEVEL_LATE_TRANSMISSIONS`].
     DeliverTransmission {
         /// The delivery.
         delivery: DeliverCommand,
@@ -54,18 +55,71 @@ pub enum ShardCommand {
         /// [`CommandRefusal::TransmissionTimeNeeded`](crate::CommandRefusal::TransmissionTimeNeeded).
         begun: Option<Timestamp>,
     },
-    /// Sets the log time back to the stamp of this entry, after a clock ran ahead, and begins to move
-    /// pending deadlines back with it. [`ShardCommand::Tick`] continues that. Since
-    /// [`LEVEL_TIME_REWIND`].
+    /// Rewinds the log time to this entry's timestamp after a clock ran ahead, and starts moving
+    /// pending deadlines back by the same amount. [`ShardCommand::Tick`] continues the adjustment.
+    /// Since [`LEVEL_TIME_REWIND`].
     RewindTime {
         /// Log time before the command.
         from: Timestamp,
     },
+    /// Like [`ShardCommand::DeliverTransmission`], after Sieve scripts have run. Both refuse a
+    /// recipient whose scripts did not run in their current state. Since
+    /// [`LEVEL_SIEVE`](crate::LEVEL_SIEVE).
+    DeliverWithSieve {
+        /// The delivery.
+        delivery: DeliverCommand,
+        /// Log time at which the transmission began.
+        begun: Option<Timestamp>,
+        /// Actions for each recipient, in order; `None` for one without scripts.
+        actions: Vec<Option<SieveActions>>,
+        /// Set only by [`ShardCommand::into_salvage`].
+        is_salvage: bool,
+    },
 }
 
 impl ShardCommand {
-    /// True if the command frees disk space, or is a step by which clients do so: they mark
-    /// messages as deleted, or move them to the trash first.
+    /// Creates the command for incoming mail. Without any actions, it is one that releases before
+    /// [`LEVEL_SIEVE`](crate::LEVEL_SIEVE) know.
+    pub fn transmission(
+        delivery: DeliverCommand,
+        begun: Option<Timestamp>,
+        actions: Vec<Option<SieveActions>>,
+    ) -> ShardCommand {
+        match actions.iter().all(Option::is_none) {
+            true => ShardCommand::DeliverTransmission { delivery, begun },
+            false => ShardCommand::DeliverWithSieve {
+                delivery,
+                begun,
+                actions,
+                is_salvage: false,
+            },
+        }
+    }
+
+    /// Adapts a delivery for a replay across a gap in the log. Changes of scripts and mailboxes may
+    /// be lost in the gap, so it checks no assumptions; and it sends no mail again.
+    #[must_use]
+    pub fn into_salvage(self) -> ShardCommand {
+        let (delivery, begun, actions) = match self {
+            ShardCommand::DeliverTransmission { delivery, begun } => (delivery, begun, Vec::new()),
+            ShardCommand::DeliverWithSieve {
+                delivery,
+                begun,
+                actions,
+                ..
+            } => (delivery, begun, actions),
+            other => return other,
+        };
+        ShardCommand::DeliverWithSieve {
+            delivery,
+            begun,
+            actions,
+            is_salvage: true,
+        }
+    }
+
+    /// True if the command frees disk space, or is a step that clients take towards that: marking
+    /// messages as deleted, or moving them to the trash.
     pub(crate) fn frees_space(&self) -> bool {
         match self {
             ShardCommand::Account(command) => match &command.operation {
@@ -89,6 +143,14 @@ impl ShardCommand {
                 AccountOperation::Annotate { annotations, .. } => {
                     annotations.iter().all(|new| new.value.is_none())
                 }
+                AccountOperation::Sieve(operation) => operation.change.frees_space(),
+                // A fence is small, and an account that cannot lose it receives no mail.
+                AccountOperation::Adopt(operation) => matches!(
+                    operation.change,
+                    AdoptionChange::Claim { .. }
+                        | AdoptionChange::DeleteMailbox(..)
+                        | AdoptionChange::Expunge(..)
+                ),
                 AccountOperation::UpdateEmails(updates) => updates.iter().all(|update| {
                     let mailboxes = update.mailboxes.as_ref();
                     mailboxes.is_none_or(MailboxesUpdate::adds_no_copy)
@@ -109,6 +171,7 @@ impl ShardCommand {
             ShardCommand::Confirm(_) | ShardCommand::Tick | ShardCommand::FreeBodies(_) => true,
             ShardCommand::Deliver(_)
             | ShardCommand::DeliverTransmission { .. }
+            | ShardCommand::DeliverWithSieve { .. }
             | ShardCommand::Upload(_)
             | ShardCommand::MoveSlots(_)
             | ShardCommand::SkipNumbers => false,
@@ -138,7 +201,7 @@ impl ShardCommand {
     }
 }
 
-/// Operation on one account. Repeated under the same ID, it returns the first reply.
+/// Operation on one account. A retry under the same ID returns the first reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountCommand {
     /// Account to change.
@@ -206,7 +269,7 @@ pub enum AccountOperation {
         /// Restricts the command to these messages; `None` for all.
         uids: Option<UidSet>,
     },
-    /// QUIT of POP3: removes messages whatever their flags.
+    /// POP3 QUIT: expunges messages regardless of their flags.
     Remove {
         /// Mailbox of the messages.
         mailbox: MailboxId,
@@ -274,39 +337,40 @@ pub enum AccountOperation {
         /// Annotations to set or remove.
         annotations: Vec<AnnotationUpdate>,
     },
-    /// Messages from a backup. Like APPEND, except that they keep the UIDs that they had if all of
-    /// these are still ahead of the mailbox (UIDNEXT). Since [`LEVEL_RESTORE`], as is the next one.
+    /// Adds messages from a backup. Like APPEND, except that the messages keep their original UIDs
+    /// if none is below the mailbox's UIDNEXT. Since [`LEVEL_RESTORE`].
     RestoreMessages {
         /// Messages to append, by ascending UID.
         messages: ReplacementMessage,
-        /// UIDs that they had.
+        /// Original UIDs of the messages.
         uids: UidSet,
     },
-    /// Numbers of a mailbox in a backup, so that clients recognise it.
+    /// Restores a mailbox's UIDVALIDITY, UIDNEXT and HIGHESTMODSEQ from a backup, so that clients
+    /// recognise the mailbox. Since [`LEVEL_RESTORE`].
     RestoreNumbers {
         /// Mailbox that is being restored.
         mailbox: MailboxRef,
-        /// Numbers to take over.
+        /// Values from the backup.
         numbers: RestoredNumbers,
     },
     /// Changes emails by their IDs, each all or nothing (RFC 8621 §4.6). Answered by
     /// [`AccountOperationReply::EmailsUpdated`](crate::AccountOperationReply::EmailsUpdated). Since
     /// [`LEVEL_EMAILS`](crate::LEVEL_EMAILS).
     UpdateEmails(Vec<EmailUpdate>),
-    /// Carries over some emails from before [`LEVEL_EMAILS`](crate::LEVEL_EMAILS), so that they are
-    /// found by ID and belong to threads. Each comes with its thread keys, in the order of
+    /// Indexes a batch of emails stored before [`LEVEL_EMAILS`](crate::LEVEL_EMAILS), so that they
+    /// can be found by ID and belong to threads. Each comes with its thread keys, in the order of
     /// [`ShardAnswer::UnindexedEmails`](crate::ShardAnswer::UnindexedEmails). Answered by
     /// [`AccountOperationReply::EmailsIndexed`](crate::AccountOperationReply::EmailsIndexed).
     IndexEmails(Vec<(MessageId, Vec<u64>)>),
-    /// Removal of a mailbox that is known by its ID (RFC 8621 §2.5). If it has got another name since,
-    /// the reply is [`CommandRefusal::NoSuchMailbox`](crate::CommandRefusal::NoSuchMailbox). Since
+    /// Removes a mailbox by ID (RFC 8621 §2.5). If it has been renamed meanwhile, the reply is
+    /// [`CommandRefusal::NoSuchMailbox`](crate::CommandRefusal::NoSuchMailbox). Since
     /// [`LEVEL_EMAILS`](crate::LEVEL_EMAILS).
     DestroyMailbox {
-        /// Its name.
+        /// Name of the mailbox.
         name: MailboxName,
-        /// Its ID.
+        /// ID of the mailbox to remove.
         mailbox: MailboxId,
-        /// False if a mailbox with messages is to stay. Those that are marked as deleted do not count.
+        /// False to refuse if the mailbox has messages. Messages marked as deleted do not count.
         removes_messages: bool,
     },
     /// Assigns or removes the special use of a mailbox (RFC 6154 §4). A mailbox that had this use
@@ -335,27 +399,33 @@ pub enum AccountOperation {
     /// Drops the keywords that no message has any more from mailboxes that are near their limit. Since
     /// [`LEVEL_KEYWORD_RECLAIM`].
     ReclaimKeywords,
+    /// Changes the Sieve scripts, the vacation or the forwarding. Answered by
+    /// [`AccountOperationReply::Sieve`](crate::AccountOperationReply::Sieve). Since
+    /// [`LEVEL_SIEVE`](crate::LEVEL_SIEVE).
+    Sieve(SieveOperation),
+    /// Operation of an import or a migration. Since [`LEVEL_ADOPTION`](crate::LEVEL_ADOPTION).
+    Adopt(AdoptionOperation),
 }
 
-/// Numbers of a mailbox that is restored.
+/// UIDVALIDITY, HIGHESTMODSEQ or UIDNEXT of a mailbox that is being restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoredNumbers {
-    /// Before its messages. If the mailbox has ever had one, it keeps the numbers that it has.
+    /// Sent before the messages. A mailbox that has ever had a message keeps its current values.
     Begin {
         /// UIDVALIDITY.
         uid_validity: UidValidity,
-        /// HIGHESTMODSEQ. The mailbox continues far above it.
+        /// HIGHESTMODSEQ from the backup. The mailbox's new MODSEQs start far above it.
         highest_modseq: ModSeq,
     },
-    /// After its messages: the mailbox continues far above this UIDNEXT, as clients may know later
-    /// messages that the backup lacks.
+    /// Sent after the messages. The mailbox continues far above this UIDNEXT, because clients may
+    /// know later messages that the backup lacks.
     End {
         /// UIDNEXT.
         uid_next: Uid,
     },
 }
 
-/// Messages of an operation that is like APPEND.
+/// Messages to add in an APPEND-like operation, either inline or uploaded beforehand.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplacementMessage {
     /// Sent with the command, as for [`AccountOperation::Append`].
@@ -369,7 +439,7 @@ pub enum ReplacementMessage {
     },
 }
 
-/// Stands for the server in annotations that a user sets on it (RFC 5464 §3.2.1.1). No mailbox has
+/// Pseudo mailbox ID for a user's server-level annotations (RFC 5464 §3.2.1.1). No real mailbox has
 /// this ID.
 pub const SERVER_MAILBOX_ID: MailboxId = MailboxId(0);
 
@@ -398,8 +468,8 @@ pub const LEVEL_RESTORE: u32 = 11;
 /// [`ShardQuery::MailboxesByPrefix`](crate::ShardQuery::MailboxesByPrefix) exist.
 pub const LEVEL_SHORT_READS: u32 = 11;
 
-/// Feature level since which a transmission is recognised that arrives after its client has sent the
-/// message again and seen the acknowledgement.
+/// Feature level since which a duplicate transmission is detected even if it arrives after its
+/// client has retransmitted the message and seen the acknowledgement.
 pub const LEVEL_LATE_TRANSMISSIONS: u32 = 12;
 
 /// Feature level since which [`ShardCommand::RewindTime`] exists.
@@ -415,7 +485,8 @@ pub const LEVEL_UNDELETE: u32 = 13;
 pub const LEVEL_KEYWORD_RECLAIM: u32 = 13;
 
 impl AccountOperation {
-    /// True if it contains a mailbox name that programs below [`LEVEL_TRASH_ROOM`] reject.
+    /// True if the operation contains a mailbox name that versions below [`LEVEL_TRASH_ROOM`]
+    /// reject.
     pub fn has_wildcard_names(&self) -> bool {
         let is_wild =
             |to: &MailboxRef| matches!(to, MailboxRef::Name(name) if name.has_wildcards());
@@ -453,6 +524,8 @@ impl AccountOperation {
             | AccountOperation::SetSpecialUse { .. }
             | AccountOperation::StoreFlagsWithUndelete { .. }
             | AccountOperation::ReclaimKeywords
+            | AccountOperation::Sieve(_)
+            | AccountOperation::Adopt(_)
             | AccountOperation::UpdateEmails(_)
             | AccountOperation::IndexEmails(_) => false,
         }
@@ -471,8 +544,8 @@ pub enum AccountAdminOperation {
         /// Storage limits.
         quota: QuotaLimit,
     },
-    /// Removes the account with all its mail, for good. For an unknown account a tombstone is
-    /// stored, as the command that creates it may arrive later.
+    /// Permanently removes the account with all its mail. For an unknown account a tombstone is
+    /// stored, because the command that creates it may arrive later.
     Delete,
     /// Sets the storage limits. Existing mail stays.
     SetQuota(QuotaLimit),
@@ -481,9 +554,9 @@ pub enum AccountAdminOperation {
 /// Storage limits of an account (RFC 9208). `None` means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaLimit {
-    /// STORAGE in bytes; the protocol has units of 1,024 bytes.
+    /// Limit of the STORAGE resource, in bytes. The protocol uses units of 1,024 bytes.
     pub storage_bytes: Option<u64>,
-    /// MESSAGE.
+    /// Limit of the MESSAGE resource: the number of messages.
     pub messages: Option<u64>,
 }
 
@@ -510,12 +583,12 @@ pub struct NewMailbox {
     pub subscribed: bool,
 }
 
-/// Mailbox by ID, or by the name it has when the command is applied.
+/// Reference to a mailbox, by ID or by its name at the time that the command is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MailboxRef {
-    /// By id.
+    /// Mailbox identified by its ID.
     Id(MailboxId),
-    /// By name.
+    /// Mailbox identified by its name.
     Name(MailboxName),
 }
 
@@ -589,7 +662,7 @@ pub struct BodyChunk {
 }
 
 impl BodyChunk {
-    /// 256 KiB, so that no log entry is large enough to delay others.
+    /// Uncompressed size of a chunk: 256 KiB, so that no log entry is large enough to delay others.
     pub const RAW_LEN: usize = 256 * 1024;
 }
 
@@ -607,7 +680,7 @@ pub enum BodyChunkCodec {
 pub struct UploadChunkCommand {
     /// ID of the upload.
     pub upload: UploadId,
-    /// Number of the chunk, from zero. If it is sent twice, the second counts.
+    /// Zero-based number of the chunk. If a chunk is sent twice, the second replaces the first.
     pub index: u32,
     /// Log time at which an unused upload expires.
     pub expires: Timestamp,

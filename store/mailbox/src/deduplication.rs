@@ -10,7 +10,7 @@ use crate::{
     transaction::AccountEdit,
 };
 
-/// Stored key of a delivery, which may have expired.
+/// Stored deduplication key of a delivery, which may have expired.
 pub(crate) struct StoredDelivery {
     pub mailbox: MailboxId,
     pub record: DeduplicationRecord,
@@ -19,7 +19,7 @@ pub(crate) struct StoredDelivery {
 }
 
 impl StoredDelivery {
-    /// Reads the key of a delivery to a mailbox.
+    /// Reads the deduplication key of a delivery to a mailbox.
     pub(crate) fn read(
         account: &AccountEdit<'_>,
         mailbox: MailboxId,
@@ -64,7 +64,7 @@ impl StoredDelivery {
     }
 }
 
-/// Stores the key of a new delivery, in place of an earlier one.
+/// Stores the deduplication key of a new delivery, replacing any earlier one.
 pub(crate) fn store(
     account: &mut AccountEdit<'_>,
     mailbox: MailboxId,

@@ -17,7 +17,7 @@ pub struct DeliverCommand {
     pub body: NewMessageBody,
     /// Time of receipt.
     pub received: Timestamp,
-    /// Key by which a repeated transmission is recognised; `None` for locally generated mail.
+    /// Key by which a retransmission is recognised; `None` for locally generated mail.
     pub key: Option<DeduplicationKey>,
     /// Recipients on this shard.
     pub recipients: Vec<DeliverCommandRecipient>,
@@ -30,12 +30,13 @@ pub struct DeliverCommand {
 pub struct DeliverCommandRecipient {
     /// Account that gets the message.
     pub account: AccountId,
-    /// Mailbox requested by a subaddress or a filter. INBOX if it does not exist.
+    /// Mailbox requested by a subaddress or a filter. The message is delivered to INBOX if this
+    /// mailbox does not exist.
     pub mailbox: Option<MailboxName>,
-    /// Mailbox that the message would have had without the filter. The same transmission may be
-    /// there already.
+    /// Original target mailbox, before a filter chose another one. An earlier attempt of the same
+    /// transmission may have been delivered there.
     pub instead_of: Option<MailboxName>,
-    /// Header fields, as in [`NewMessage`].
+    /// Header fields to prepend to this recipient's copy, as in [`NewMessage`](crate::NewMessage).
     #[serde(with = "serde_bytes")]
     pub prefix: Vec<u8>,
     /// Initial flags.
@@ -58,11 +59,11 @@ impl DeduplicationKey {
     }
 }
 
-/// Confirmation that the sender has seen the acknowledgement of a delivery: the same bytes sent
-/// again are a new message from then on.
+/// Confirmation that the sender has seen the acknowledgement of a delivery: from then on, the same
+/// bytes count as a new message.
 ///
-/// It names the delivered message, which makes it idempotent: repeated, it finds nothing, or a
-/// later delivery of the same bytes, which it ignores.
+/// The confirmation identifies the delivered message, which makes it idempotent: a duplicate finds
+/// either nothing or a later delivery of the same bytes, which it ignores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliveryAckConfirmation {
     /// Account that got the message.
@@ -71,7 +72,7 @@ pub struct DeliveryAckConfirmation {
     pub mailbox: MailboxId,
     /// UID of the message.
     pub uid: Uid,
-    /// Key of the transmission.
+    /// Deduplication key of the transmission.
     pub key: DeduplicationKey,
 }
 
@@ -86,7 +87,9 @@ pub enum DeliveryOutcome {
     Refused(CommandRefusal),
 }
 
-/// Location of a delivered message.
+/// Location of a delivered message. If Sieve scripts ran, it is only valid for the confirmation:
+/// the mailbox is the one under which the deduplication key is stored, and the UID does not
+/// identify a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliveredMessageLocation {
     /// Mailbox of the message.

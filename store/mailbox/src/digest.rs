@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::key;
 
-/// Most pairs are shorter than this, and are hashed from the stack in one call.
+/// Size of the stack buffer for hashing. Most key-value pairs are shorter, and are hashed in one
+/// call.
 const SHORT_LEN: usize = 256;
 
 /// Sum of the BLAKE3 hashes of key-value pairs, independent of their order.

@@ -1,5 +1,5 @@
-//! Emails as JMAP sees them (RFC 8621 §4): messages of an account by their IDs, whatever the
-//! mailboxes that contain them. The rules of [`crate::command`] for new variants apply.
+//! The JMAP view of emails (RFC 8621 §4): an account's messages by ID, regardless of which
+//! mailboxes contain them. The rules of [`crate::command`] for new variants apply.
 
 use mailrook_types::{
     BlobHash, FlagUpdate, Flags, MailboxId, MessageId, ModSeq, ThreadId, Timestamp, Uid,
@@ -23,7 +23,8 @@ pub struct EmailRecord {
     pub received: Timestamp,
     /// Size of prefix and body in bytes.
     pub size: u32,
-    /// Growth with CRLF line ends, see [`NewMessageBody`](crate::NewMessageBody).
+    /// Number of bytes added by converting line ends to CRLF; see
+    /// [`NewMessageBody`](crate::NewMessageBody).
     pub crlf_growth: u32,
     /// Copies, ascending by mailbox and UID.
     pub locations: Vec<EmailLocation>,
@@ -57,32 +58,32 @@ pub struct EmailDetail {
     pub detail: Vec<u8>,
 }
 
-/// Changes of an account's emails and threads after a MODSEQ (RFC 8620 §5.2). Each ID is in one list
-/// at most. `destroyed` may name emails that the reader has never heard of.
+/// Changes of an account's emails and threads after a MODSEQ (RFC 8620 §5.2). Each ID is in at most
+/// one list. `destroyed` may include emails that the client has never seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EmailChanges {
-    /// MODSEQ up to which all changes are included: `since` of the next query.
+    /// MODSEQ up to which all changes are included. Pass it as `since` in the next query.
     pub modseq: ModSeq,
     /// False if there are later changes.
     pub is_complete: bool,
     /// New emails.
     pub created: Vec<MessageId>,
-    /// Emails with other flags or in other mailboxes.
+    /// Emails whose flags or mailboxes have changed.
     pub updated: Vec<MessageId>,
     /// Emails that are in no mailbox any more.
     pub destroyed: Vec<MessageId>,
     /// New threads.
     pub threads_created: Vec<ThreadId>,
-    /// Threads with other emails.
+    /// Threads whose set of emails has changed.
     pub threads_updated: Vec<ThreadId>,
-    /// Threads without emails.
+    /// Threads that no longer have any emails.
     pub threads_destroyed: Vec<ThreadId>,
 }
 
 /// Changes of an account's mailboxes after a MODSEQ (RFC 8621 §2.2). Each ID is in one list at most.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MailboxListChanges {
-    /// Current MODSEQ: `since` of the next query.
+    /// Current MODSEQ. Pass it as `since` in the next query.
     pub modseq: ModSeq,
     /// New mailboxes.
     pub created: Vec<MailboxId>,
@@ -94,19 +95,19 @@ pub struct MailboxListChanges {
     pub destroyed: Vec<MailboxId>,
 }
 
-/// Changes of one email: all or nothing.
+/// Atomic update of one email.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EmailUpdate {
     /// Email to change.
     pub message: MessageId,
     /// Operations on the flags of every copy, in order; `None` leaves them alone.
     pub flags: Option<Vec<(FlagUpdate, Flags)>>,
-    /// Change of its mailboxes; `None` leaves it where it is.
+    /// Change to the set of mailboxes that contain the email; `None` for no change.
     pub mailboxes: Option<MailboxesUpdate>,
 }
 
 impl EmailUpdate {
-    /// Number of operations on flags, and of mailboxes that are named.
+    /// Returns the number of flag operations plus the number of mailboxes that the update lists.
     pub(crate) fn steps(&self) -> usize {
         let flags = self.flags.as_ref().map_or(0, Vec::len);
         flags
@@ -133,7 +134,7 @@ pub enum MailboxesUpdate {
 }
 
 impl MailboxesUpdate {
-    /// True if the email is in no more mailboxes afterwards, wherever it was.
+    /// True if the update cannot increase the number of mailboxes that contain the email.
     pub(crate) fn adds_no_copy(&self) -> bool {
         match self {
             MailboxesUpdate::Set(mailboxes) => mailboxes.len() <= 1,

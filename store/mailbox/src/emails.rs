@@ -1,8 +1,8 @@
 //! Index of an account's emails: their copies by message, and a history of those that were removed.
 //!
-//! The copies stand in the message's own record, which is written with each of them anyway. They
-//! include expunged ones until these are purged, so that an expunge of many messages touches none of
-//! their records.
+//! The copies are listed in the message's own record, which is rewritten for each new copy anyway.
+//! Expunged copies stay listed until they are purged, so that expunging many messages touches none
+//! of their records.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,12 +20,12 @@ use crate::{
         BlockRecord, DeletedMailboxes, EmailFields, EmailIndex, IndexRecord, MessageRecord,
         PRESENT, RemovedEmail, RemovedEmails,
     },
-    scan::{all_key_values, first_keys, scan},
+    scan::{all_key_values, first_keys, scan, scan_prefix},
     transaction::AccountEdit,
     uid_bitmap::{UidBitmap, block_of},
 };
 
-/// Unit tests use a small limit.
+/// Maximum number of history records of removed emails. Unit tests use a smaller limit.
 const HISTORY_MAX: u32 = if cfg!(test) {
     16
 } else {
@@ -40,7 +40,7 @@ pub(crate) struct EmailCopy {
     pub entry: IndexRecord,
 }
 
-/// Reader of emails by ID. It keeps what it has read of the mailboxes.
+/// Reads emails by ID, and caches the mailbox records that it reads.
 pub(crate) struct EmailReader<'a> {
     view: &'a dyn ReadView,
     account: AccountId,
@@ -58,7 +58,7 @@ impl<'a> EmailReader<'a> {
         }
     }
 
-    /// Returns the fields of an email, which may be expunged already.
+    /// Returns the fields of an email, even if it has already been expunged.
     pub(crate) fn fields(&self, message: u64) -> Result<Option<EmailFields>, KvError> {
         let key = key::message(self.account, message);
         Ok(match self.view.get(KeySpace::Index, &key)? {
@@ -86,7 +86,7 @@ impl<'a> EmailReader<'a> {
         Ok(found)
     }
 
-    /// True if a mailbox has the email.
+    /// True if at least one mailbox contains the email.
     pub(crate) fn exists(&mut self, email: &EmailFields) -> Result<bool, KvError> {
         for (mailbox, uid) in &email.copies {
             if self.is_there(*mailbox, *uid)? {
@@ -125,8 +125,8 @@ impl<'a> EmailReader<'a> {
     }
 }
 
-/// Returns the copies of each of these emails, ascending by mailbox and UID, from the index of every
-/// mailbox: for accounts whose emails do not know their copies yet.
+/// Returns the copies of each of these emails, ascending by mailbox and UID, by scanning every
+/// mailbox's index. Used for accounts whose email index is incomplete.
 pub(crate) fn find_copies(
     view: &dyn ReadView,
     account: AccountId,
@@ -135,25 +135,19 @@ pub(crate) fn find_copies(
     let mut found: BTreeMap<u64, Vec<EmailCopy>> = BTreeMap::new();
     let mut reader = EmailReader::new(view, account);
     let prefix = key::account_table_prefix(account, account_table::INDEX);
-    scan(
-        view,
-        KeySpace::Index,
-        &prefix,
-        &prefix_end(&prefix),
-        |key, stored| {
-            let entry = IndexRecord::decode(stored)?;
-            let (mailbox, uid) = key::mailbox_and_uid(account, key)?;
-            if wanted.contains(&entry.message) && reader.is_there(mailbox, uid)? {
-                let copies = found.entry(entry.message).or_default();
-                copies.push(EmailCopy {
-                    mailbox,
-                    uid,
-                    entry,
-                });
-            }
-            Ok(ControlFlow::Continue(()))
-        },
-    )?;
+    scan_prefix(view, KeySpace::Index, &prefix, |key, stored| {
+        let entry = IndexRecord::decode(stored)?;
+        let (mailbox, uid) = key::mailbox_and_uid(account, key)?;
+        if wanted.contains(&entry.message) && reader.is_there(mailbox, uid)? {
+            let copies = found.entry(entry.message).or_default();
+            copies.push(EmailCopy {
+                mailbox,
+                uid,
+                entry,
+            });
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
     Ok(found)
 }
 
@@ -163,7 +157,8 @@ pub(crate) fn uids_in(copies: &[EmailCopy], mailbox: MailboxId) -> UidSet {
     of_mailbox.filter_map(|copy| Uid::new(copy.uid)).collect()
 }
 
-/// Begins the index of an account that has never had a message, so that it has all of them.
+/// Starts the email index of an account that has never had a message, so that the index is complete
+/// from the outset.
 pub(crate) fn begin_if_new(account: &mut AccountEdit<'_>) {
     let record = &mut account.record;
     if record.emails.is_none() && record.next_message == 1 {
@@ -174,8 +169,8 @@ pub(crate) fn begin_if_new(account: &mut AccountEdit<'_>) {
     }
 }
 
-/// Marks those of `messages` as created now whose copies all have `\Deleted`. The caller then removes
-/// that flag from a copy of each.
+/// Marks each of `messages` as newly created if all its copies have `\Deleted`. The caller then
+/// removes that flag from one copy of each.
 pub(crate) fn mark_undeleted(
     account: &mut AccountEdit<'_>,
     messages: &[u64],
@@ -199,8 +194,8 @@ pub(crate) fn mark_undeleted(
     Ok(())
 }
 
-/// Adds emails to the history that were removed from a mailbox at `modseq`, and are purged from it. The
-/// first of them had this UID.
+/// Records in the history that emails which were removed from a mailbox at `modseq` are being
+/// purged. The given UID belongs to the first of these emails.
 pub(crate) fn note_removed(
     account: &mut AccountEdit<'_>,
     modseq: u64,
@@ -271,7 +266,8 @@ pub(crate) fn deleted_mailboxes(
     )
 }
 
-/// Encodes the mark of a mailbox that was deleted at `modseq`. Only accounts with an index have it there.
+/// Encodes the tombstone of a mailbox that was deleted at `modseq`. The MODSEQ is included only for
+/// accounts with an email index.
 pub(crate) fn deletion_mark(account: &AccountEdit<'_>, modseq: ModSeq) -> Vec<u8> {
     if account.record.emails.is_none() {
         return PRESENT.to_vec();
@@ -281,7 +277,7 @@ pub(crate) fn deletion_mark(account: &AccountEdit<'_>, modseq: ModSeq) -> Vec<u8
     mark
 }
 
-/// Returns the MODSEQ of a deletion mark; zero if it has none.
+/// Returns the MODSEQ in a mailbox's tombstone; zero if it has none.
 pub(crate) fn modseq_of_deletion(mark: &[u8]) -> Result<u64, Damage> {
     if mark == PRESENT {
         return Ok(0);
@@ -293,7 +289,8 @@ pub(crate) fn modseq_of_deletion(mark: &[u8]) -> Result<u64, Damage> {
     Ok(modseq)
 }
 
-/// Deletes the history of an account that is removed. Its threads go with its messages.
+/// Deletes the email history of a removed account. Its threads are deleted together with its
+/// messages.
 pub(crate) fn delete_history(account: &mut AccountEdit<'_>) -> Result<(), KvError> {
     account.record.emails = None;
     for table in [

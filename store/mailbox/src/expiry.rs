@@ -22,7 +22,7 @@ use crate::{
     transaction::{AccountEdit, ShardTransaction},
 };
 
-/// Removes about `units` expired records or chunks at most.
+/// Removes up to approximately `units` expired records or chunks.
 pub(crate) fn expire_some(tx: &mut ShardTransaction<'_>, units: u32) -> Result<(), KvError> {
     if !tx.shard.has_expiry_backlog
         && tx.now
@@ -87,8 +87,8 @@ pub fn has_overdue_cleanup(view: &dyn ReadView, now_ms: i64) -> Result<bool, KvE
     Ok(overdue)
 }
 
-/// Key range of the expiry queue in which bodies without references have been kept for the minimum
-/// time.
+/// Returns the key range of the expiry queue whose unreferenced bodies have already been kept for
+/// the minimum time.
 fn freeable_range(shard: &ShardRecord, from_ms: i64, now: i64) -> Option<(Vec<u8>, Vec<u8>)> {
     let start = key::expiry_from(from_ms.max(shard.expired_until_ms));
     let sooner_ms =
@@ -114,8 +114,8 @@ pub fn has_bodies_to_free(view: &dyn ReadView, now_ms: i64) -> Result<bool, KvEr
     Ok(found)
 }
 
-/// Removes bodies early, of those that expire from `from_ms` on. Returns the time from which there
-/// may be more.
+/// Removes unreferenced bodies ahead of their expiry, starting with those that expire at `from_ms`.
+/// Returns the expiry time at which to continue.
 pub(crate) fn free_bodies(
     tx: &mut ShardTransaction<'_>,
     from_ms: i64,
@@ -234,8 +234,8 @@ fn expire_of_account(
     Ok(())
 }
 
-/// Time after which an entry of an account that is being moved is looked at again: several times as
-/// long as a move blocks an account.
+/// Delay before an entry of a moving account is examined again: several times as long as a move
+/// blocks an account.
 const RETRY_WHILE_MOVING_AFTER: Duration = Duration::from_secs(60);
 
 /// Removes an entry of an account if it has really expired.
@@ -276,7 +276,7 @@ fn expire_in_account(
     Ok(())
 }
 
-/// Deletes a record that has expired, or writes the one that is `kept` with its new time.
+/// Deletes an expired record or, if `kept` is set, writes that record with its new expiry time.
 fn delete_or_requeue(
     account: &mut AccountEdit<'_>,
     expiring: &ExpiringEntry,

@@ -1,4 +1,5 @@
-//! Keys of all stored chunks, from the records that name them: a scan of the body space would read every body.
+//! Listing of the keys of all stored chunks from the records that refer to them. A scan of the body
+//! space would read every body.
 
 use std::ops::ControlFlow;
 
@@ -14,8 +15,8 @@ use crate::{
 
 /// Calls `visit` with the key in [`KeySpace::Body`] of each chunk of a body or an unfinished upload, until it breaks.
 ///
-/// Under a key there is never another content: bodies are named by their hash, and uploads by a random id. Chunks of one
-/// body come in their order.
+/// The content under a key never changes: bodies are keyed by their hash, and uploads by a random
+/// ID. The chunks of one body are visited in order.
 ///
 /// # Errors
 /// Reading fails, or a record is damaged.
@@ -50,7 +51,7 @@ pub fn message_chunk_key(key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
     if rest.get(size_of::<u64>()) != Some(&detail_table::DETAIL) {
         return None;
     }
-    // What is damaged is told by those who read it.
+    // Damage is reported by the code that actually reads the record.
     let record = DetailRecord::decode(value).ok()?;
     let has_one = (1..=BodyChunk::RAW_LEN).contains(&(record.body_size as usize));
     has_one.then(|| key::chunk(&record.hash, None, 0))
@@ -68,7 +69,7 @@ pub fn body_chunk_keys(view: &dyn ReadView, hash: &BlobHash) -> Result<Vec<Vec<u
     }
 }
 
-/// Keys of the chunks that a record of a body or an upload stands for.
+/// Returns the keys of the chunks that a body record or an upload record references.
 pub(crate) fn chunk_keys(key: &[u8], value: &[u8]) -> Result<Vec<Vec<u8>>, KvError> {
     const ID_LEN: usize = size_of::<u128>();
     match key {
@@ -87,7 +88,7 @@ pub(crate) fn chunk_keys(key: &[u8], value: &[u8]) -> Result<Vec<Vec<u8>>, KvErr
         [UPLOAD, rest @ ..] if rest.len() > ID_LEN => {
             let id = rest
                 .first_chunk()
-                .ok_or(Damage("an upload's key is cut short"))?;
+                .ok_or(Damage("an upload key is truncated"))?;
             let upload = UploadId(u128::from_be_bytes(*id));
             let chunk = key::last_u32(key)?;
             Ok(vec![key::chunk(&BlobHash([0; 32]), Some(upload), chunk)])

@@ -34,7 +34,7 @@ impl<'a> FieldReader<'a> {
         let (head, rest) = self
             .0
             .split_first_chunk::<N>()
-            .ok_or(Damage("a value is cut short"))?;
+            .ok_or(Damage("a value is truncated"))?;
         self.0 = rest;
         Ok(*head)
     }
@@ -43,7 +43,7 @@ impl<'a> FieldReader<'a> {
         let (head, rest) = self
             .0
             .split_at_checked(len)
-            .ok_or(Damage("a value is cut short"))?;
+            .ok_or(Damage("a value is truncated"))?;
         self.0 = rest;
         Ok(head)
     }
@@ -73,9 +73,7 @@ impl<'a> FieldReader<'a> {
         if (1..=last).contains(&version) {
             Ok(version)
         } else {
-            Err(Damage(
-                "a value is of a version that this build does not know",
-            ))
+            Err(Damage("a value has an unsupported format version"))
         }
     }
 }

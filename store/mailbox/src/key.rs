@@ -17,7 +17,7 @@
 //! | Index | `10` account `0a` mailbox modseq block | UIDs of expunged messages that are still to be purged |
 //! | Index | `10` account `0b` mailbox | deleted mailbox that is still to be purged |
 //! | Index | `10` account `0c` message | message: its body, and how many mailboxes have it |
-//! | Index | `10` account `0d` mailbox key | deduplication key of an unconfirmed delivery |
+//! | Index | `10` account `0d` mailbox key | deduplication key of an unconfirmed delivery; for mailbox 0, a tracking ID |
 //! | Index | `10` account `0e` client sequence | cached replies |
 //! | Index | `10` account `0f` | lock of the maildrop |
 //! | Index | `10` account `10` mailbox entry | annotation; mailbox 0 stands for the server |
@@ -28,6 +28,11 @@
 //! | Index | `10` account `15` thread | emails of the thread; missing if there is only its first one |
 //! | Index | `10` account `16` modseq mailbox uid | emails that were removed from the mailbox at this MODSEQ |
 //! | Index | `10` account `17` | deleted mailboxes, by MODSEQ |
+//! | Index | `10` account `18` | Sieve state number for deliveries; missing if nothing runs at delivery |
+//! | Index | `10` account `19` | list of Sieve scripts, vacation and forwarding |
+//! | Index | `10` account `1a` script | text of a Sieve script |
+//! | Index | `10` account `1b` mailbox uid | POP3 UIDL that the message had on another server |
+//! | Index | `10` account `1c` mailbox origin | new UID that an adopted message was given |
 //! | Detail | `10` account `01` message | envelope, structure, prefix |
 //! | Detail | `10` account `02` message | search signature |
 //!
@@ -58,7 +63,10 @@
 
 use mailrook_types::{AccountId, BlobHash, MailboxId, MailboxName, StoreClientId, UploadId};
 
-use crate::{DeduplicationKey, SharedTableId, field_reader::Damage, limits::TABLE_SLOTS};
+use crate::{
+    DeduplicationKey, MessageOrigin, ScriptId, SharedTableId, field_reader::Damage,
+    limits::TABLE_SLOTS,
+};
 
 const SHARD: u8 = 0x01;
 pub(crate) const ACCOUNT: u8 = 0x10;
@@ -100,6 +108,11 @@ pub(crate) mod account_table {
     pub(crate) const THREAD: u8 = 0x15;
     pub(crate) const REMOVED_EMAILS: u8 = 0x16;
     pub(crate) const DELETED_MAILBOXES: u8 = 0x17;
+    pub(crate) const SIEVE_STATE: u8 = 0x18;
+    pub(crate) const SIEVE: u8 = 0x19;
+    pub(crate) const SIEVE_SCRIPT: u8 = 0x1a;
+    pub(crate) const UIDL: u8 = 0x1b;
+    pub(crate) const ORIGIN: u8 = 0x1c;
 }
 
 /// Tables of an account in the detail space.
@@ -108,7 +121,7 @@ pub(crate) mod detail_table {
     pub(crate) const SIGNATURE: u8 = 0x02;
 }
 
-/// Key under construction.
+/// Builder for a storage key.
 #[derive(Clone)]
 struct KeyBuilder(Vec<u8>);
 
@@ -166,7 +179,7 @@ pub(crate) fn name(account: AccountId, name: &MailboxName) -> Vec<u8> {
         .0
 }
 
-/// Prefix of the names below `ancestor`.
+/// Key prefix of the names of all mailboxes below `ancestor`.
 pub(crate) fn names_below(account: AccountId, ancestor: &MailboxName) -> Vec<u8> {
     let mut key = name(account, ancestor);
     key.push(MailboxName::SEPARATOR as u8);
@@ -179,8 +192,8 @@ pub(crate) fn subscription(account: AccountId, name: &MailboxName) -> Vec<u8> {
         .0
 }
 
-/// Key of a mailbox in a table with one record for each, or the prefix of its keys in a table with
-/// several.
+/// Returns a mailbox's key in a table with one record per mailbox, or its key prefix in a table
+/// with several.
 pub(crate) fn mailbox_entry(account: AccountId, part: u8, mailbox: MailboxId) -> Vec<u8> {
     KeyBuilder::of_account(account, part).u64(mailbox.0).0
 }
@@ -199,7 +212,7 @@ pub(crate) fn index(account: AccountId, mailbox: MailboxId, uid: u32) -> Vec<u8>
         .0
 }
 
-/// Key of a block's set in one of the tables by MODSEQ: `CHANGED`, `EXPUNGED`, `PURGE`.
+/// Key of a block's UID set in one of the tables ordered by MODSEQ: `CHANGED`, `EXPUNGED`, `PURGE`.
 pub(crate) fn by_modseq(
     account: AccountId,
     part: u8,
@@ -214,7 +227,7 @@ pub(crate) fn by_modseq(
         .0
 }
 
-/// Start of the sets of `modseq` in a table by MODSEQ.
+/// First key for `modseq` in a table ordered by MODSEQ.
 pub(crate) fn from_modseq(
     account: AccountId,
     part: u8,
@@ -265,6 +278,29 @@ pub(crate) fn annotation_usage(account: AccountId) -> Vec<u8> {
     KeyBuilder::of_account(account, account_table::ANNOTATION_USAGE).0
 }
 
+/// Key of a Sieve script's text.
+pub(crate) fn sieve_script(account: AccountId, script: ScriptId) -> Vec<u8> {
+    KeyBuilder::of_account(account, account_table::SIEVE_SCRIPT)
+        .u64(script.0)
+        .0
+}
+
+/// Key of a message's stored UIDL.
+pub(crate) fn uidl(account: AccountId, mailbox: MailboxId, uid: u32) -> Vec<u8> {
+    KeyBuilder::of_account(account, account_table::UIDL)
+        .u64(mailbox.0)
+        .u32(uid)
+        .0
+}
+
+/// Key of the new UID that an adopted message was given.
+pub(crate) fn origin(account: AccountId, mailbox: MailboxId, origin: MessageOrigin) -> Vec<u8> {
+    KeyBuilder::of_account(account, account_table::ORIGIN)
+        .u64(mailbox.0)
+        .with(&origin.0)
+        .0
+}
+
 /// Key of the number of access control entries.
 pub(crate) fn access_usage(account: AccountId) -> Vec<u8> {
     KeyBuilder::of_account(account, account_table::ACCESS_USAGE).0
@@ -274,11 +310,11 @@ pub(crate) fn access_usage(account: AccountId) -> Vec<u8> {
 pub(crate) fn mailbox_and_uid(account: AccountId, key: &[u8]) -> Result<(MailboxId, u32), Damage> {
     let start = account_table_prefix(account, account_table::INDEX).len();
     let mailbox = key.get(start..).and_then(<[u8]>::first_chunk);
-    let mailbox = u64::from_be_bytes(*mailbox.ok_or(Damage("a key is cut short"))?);
+    let mailbox = u64::from_be_bytes(*mailbox.ok_or(Damage("a key is truncated"))?);
     Ok((MailboxId(mailbox), last_u32(key)?))
 }
 
-/// Key of a thread key.
+/// Storage key of the record that maps a thread key to its thread.
 pub(crate) fn thread_key(account: AccountId, thread_key: u64) -> Vec<u8> {
     KeyBuilder::of_account(account, account_table::THREAD_KEY)
         .u64(thread_key)
@@ -292,7 +328,8 @@ pub(crate) fn thread(account: AccountId, thread: u64) -> Vec<u8> {
         .0
 }
 
-/// Key of emails that were removed at a MODSEQ; the first of them had this UID.
+/// Key of the history record for emails that were removed at a MODSEQ. The UID belongs to the first
+/// of these emails.
 pub(crate) fn removed_emails(
     account: AccountId,
     modseq: u64,
@@ -305,7 +342,7 @@ pub(crate) fn removed_emails(
         .0
 }
 
-/// Start of the emails that were removed at a MODSEQ and those after it.
+/// First key of the history records for emails that were removed at or after a MODSEQ.
 pub(crate) fn removed_emails_from(account: AccountId, modseq: u64) -> Vec<u8> {
     KeyBuilder::of_account(account, account_table::REMOVED_EMAILS)
         .u64(modseq)
@@ -317,7 +354,7 @@ pub(crate) fn modseq_of_removed(account: AccountId, key: &[u8]) -> Result<u64, D
     let start = account_table_prefix(account, account_table::REMOVED_EMAILS).len();
     let modseq = key.get(start..).and_then(<[u8]>::first_chunk);
     Ok(u64::from_be_bytes(
-        *modseq.ok_or(Damage("a key is cut short"))?,
+        *modseq.ok_or(Damage("a key is truncated"))?,
     ))
 }
 
@@ -395,7 +432,7 @@ pub(crate) fn parse_slot(key: &[u8]) -> Result<u16, Damage> {
     }
 }
 
-/// Key of the record that guards the slot records.
+/// Key of the checksum over the slot records.
 pub(crate) fn slot_records_guard() -> Vec<u8> {
     KeyBuilder::new(SLOTS).0
 }
@@ -418,7 +455,7 @@ pub(crate) enum ExpiringEntry {
     Delivery(AccountId, MailboxId, DeduplicationKey),
     Body(BlobHash),
     Upload(UploadId),
-    /// Slot, table, key.
+    /// Entry of a cluster-wide table: slot, table and key.
     Entry(u16, SharedTableId, Vec<u8>),
     TableCachedReplies(StoreClientId, u64),
     Maildrop(AccountId),
@@ -497,23 +534,23 @@ pub(crate) fn parse_purge_queue(key: &[u8]) -> Result<(AccountId, MailboxId), Da
     Ok((AccountId(account), MailboxId(mailbox)))
 }
 
-/// Prefix of all change notes of an account that is being moved.
+/// Key prefix of all change records of an account that is being moved.
 pub(crate) fn move_changes(account: AccountId) -> Vec<u8> {
     KeyBuilder::new(MOVE_CHANGES).u64(account.0).0
 }
 
-/// Start of the change notes of a copy round and those after it.
+/// First key of the change records for a given copy round and later rounds.
 pub(crate) fn move_changes_from(account: AccountId, round: u32) -> Vec<u8> {
     KeyBuilder::new(MOVE_CHANGES).u64(account.0).u32(round).0
 }
 
-/// Key of the note that `key` has changed.
+/// Key of the change record which states that `key` was modified during an account move.
 pub(crate) fn move_change(account: AccountId, round: u32, key: &[u8]) -> Vec<u8> {
     let own = key.get(account_prefix(account).len()..).unwrap_or_default();
     KeyBuilder(move_changes_from(account, round)).with(own).0
 }
 
-/// Returns the account, the copy round and the changed key from a note.
+/// Parses the key of a change record into the account, the copy round and the changed key.
 pub(crate) fn parse_move_change(note: &[u8]) -> Result<(AccountId, u32, Vec<u8>), Damage> {
     fn parts(note: &[u8]) -> Option<(AccountId, u32, Vec<u8>)> {
         let mut parts = KeyReader(note.strip_prefix(&[MOVE_CHANGES])?);
@@ -525,7 +562,7 @@ pub(crate) fn parse_move_change(note: &[u8]) -> Result<(AccountId, u32, Vec<u8>)
             KeyBuilder(account_prefix(account)).with(parts.0).0,
         ))
     }
-    parts(note).ok_or(Damage("a change note of an account move is cut short"))
+    parts(note).ok_or(Damage("a change note of an account move is truncated"))
 }
 
 /// Returns the table that a key of an account belongs to.
@@ -571,7 +608,7 @@ pub(crate) fn two_u64(bytes: &[u8]) -> Result<(u64, u64), Damage> {
 
 /// Returns the last four bytes as a number: a UID, a block or a chunk.
 pub(crate) fn last_u32(key: &[u8]) -> Result<u32, Damage> {
-    let last = key.last_chunk().ok_or(Damage("a key is cut short"))?;
+    let last = key.last_chunk().ok_or(Damage("a key is truncated"))?;
     Ok(u32::from_be_bytes(*last))
 }
 
@@ -581,7 +618,7 @@ pub(crate) fn modseq_and_block(key: &[u8]) -> Result<(u64, u32), Damage> {
     let modseq = key
         .get(..key.len() - 4)
         .and_then(<[u8]>::last_chunk)
-        .ok_or(Damage("a key is cut short"))?;
+        .ok_or(Damage("a key is truncated"))?;
     Ok((u64::from_be_bytes(*modseq), block))
 }
 

@@ -11,15 +11,18 @@
 mod access;
 mod account_move;
 mod account_move_record;
+mod adoption;
 mod annotation;
 mod apply;
 mod body;
+#[cfg(any(test, feature = "test-invariants"))]
 mod check;
 mod chunk_owners;
 mod command;
 mod deduplication;
 mod delivery;
 mod digest;
+mod digest_check;
 mod email;
 mod emails;
 mod expiry;
@@ -42,12 +45,16 @@ mod reply;
 mod reply_cache;
 mod scan;
 mod shared_table;
+mod sieve;
+mod sieve_actions;
+mod sieve_records;
 mod state_machine;
 mod table_slots;
 #[cfg(test)]
 mod testing;
 mod thread_keys;
 mod threads;
+mod tracking;
 mod transaction;
 mod transmission;
 mod uid_bitmap;
@@ -58,7 +65,13 @@ pub use account_move::{
     AccountMoveCommand, AccountMoveProgress, AccountMoveReply, AccountMoveStage, AccountMoveStep,
     MoveFencingToken, MovedKeyValue, MovedKeyValues, MovedMessageDetail,
 };
-pub use check::{check_account_digests, check_invariants};
+pub use adoption::{
+    AdoptedMessages, AdoptionAnswer, AdoptionChange, AdoptionOperation, AdoptionOutcome,
+    AdoptionQuery, AdoptionReply, ForeignNumbers, LEVEL_ADOPTION, MessageOrigin, MigrationFence,
+    StoredUidl, UidChoice, Uidl,
+};
+#[cfg(any(test, feature = "test-invariants"))]
+pub use check::check_invariants;
 pub use chunk_owners::{ChunkOwner, find_chunk_owners};
 pub use command::{
     AccountAdminOperation, AccountCommand, AccountOperation, AnnotationUpdate, AppendBatch,
@@ -73,6 +86,7 @@ pub use delivery::{
     DeliveryAckConfirmation, DeliveryOutcome,
 };
 pub use digest::{account_digest, shard_digest};
+pub use digest_check::check_account_digests;
 pub use email::{
     EmailChanges, EmailDetail, EmailLocation, EmailRecord, EmailUpdate, EmailsUpdated,
     LEVEL_EMAILS, MailboxListChanges, MailboxesUpdate,
@@ -108,6 +122,14 @@ pub use reply::{
 pub use shared_table::{
     MovedTableEntry, SharedTableCommand, SharedTableId, SharedTableOp, SharedTableReply,
     SlotMoveCommand, SlotMoveReply, SlotMoveStep,
+};
+pub use sieve::{
+    AccountSieve, Forwarding, LEVEL_SIEVE, ScriptId, ScriptInfo, ScriptRef, ScriptSelection,
+    ScriptText, SieveChange, SieveChanged, SieveOperation, SieveRefusal, SieveSnapshot, Vacation,
+};
+pub use sieve_actions::{
+    Filing, MessageProvenance, SenderStatus, SieveActions, SieveDeliveryRefusal, SieveMail,
+    TrackingId,
 };
 pub use state_machine::ShardStateMachine;
 pub use thread_keys::read_thread_keys;

@@ -1,8 +1,8 @@
 //! Changes of a mailbox: its counters, keywords and blocks, and messages that are added or removed.
 //!
-//! A message exists as long as it is in its block. Expunging removes it from there at once; the
-//! rest is purged later, a bounded amount with each command ([`crate::purge`]). An expunge of
-//! 1,000,000 messages thus writes about a thousand records.
+//! A message exists as long as its UID is in its block record. Expunging removes the UID from the
+//! block immediately; the message's other records are purged later, a bounded amount per command
+//! ([`crate::purge`]). Expunging 1,000,000 messages thus writes about a thousand records.
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
@@ -16,15 +16,15 @@ use crate::{
     limits::{HISTORY_RECORDS_MAX, KEYWORDS_MAX, MESSAGES_MAX},
     mailbox_reader::{MailboxReader, UidSelection, uid_set},
     record::{BlockRecord, IndexRecord, KeywordTable, MailboxRecord},
-    scan::scan,
+    scan::{all_key_values, scan},
     transaction::{AccountEdit, HandlerResult},
     uid_bitmap::{UidBitmap, block_of},
 };
 
-/// Unit tests use a small limit.
+/// Maximum number of history records of removed emails. Unit tests use a smaller limit.
 const HISTORY_MAX: u32 = if cfg!(test) { 16 } else { HISTORY_RECORDS_MAX };
 
-/// Mailbox while a command changes it. The changes of its record take effect on commit.
+/// Mailbox that a command is modifying. Changes to its record take effect on commit.
 pub(crate) struct MailboxEdit {
     pub id: MailboxId,
     pub record: MailboxRecord,
@@ -105,7 +105,8 @@ impl MailboxEdit {
         Ok(table)
     }
 
-    /// Returns the numbers of `keywords`, ascending. New ones get a number.
+    /// Returns the mailbox's numbers for `keywords`, in ascending order. Assigns numbers to new
+    /// keywords.
     pub(crate) fn keyword_numbers(
         &mut self,
         account: &AccountEdit<'_>,
@@ -135,10 +136,23 @@ impl MailboxEdit {
     }
 
     /// Refuses if the mailbox cannot hold `count` more messages.
-    pub(crate) fn require_room(&self, count: u64) -> HandlerResult<()> {
+    pub(crate) fn require_message_room(&self, count: u64) -> HandlerResult<()> {
         if self.record.messages.saturating_add(count) > MESSAGES_MAX {
             let text = format!("{MESSAGES_MAX} messages in a mailbox");
             return Err(CommandRefusal::Limit(text).into());
+        }
+        Ok(())
+    }
+
+    /// Prepares the mailbox to assign UIDs to `count` more messages, or refuses. UIDs that an
+    /// unfinished import has reserved are skipped: clients know them as other messages.
+    pub(crate) fn make_room(&mut self, count: u64) -> HandlerResult<()> {
+        self.require_message_room(count)?;
+        if count > 0 {
+            self.record.uid_next = self.record.first_own_uid();
+            if let Some(adoption) = &mut self.record.adoption {
+                adoption.is_mirror = false;
+            }
         }
         // UIDNEXT must be a valid UID too, so the largest one is never assigned.
         if u64::from(self.record.uid_next).saturating_add(count) > u64::from(u32::MAX) {
@@ -154,13 +168,13 @@ impl MailboxEdit {
         if self.can_give(wanted, count) {
             return wanted.clone();
         }
-        // There is room for them, see `require_room`.
+        // There is room for them, see `make_room`.
         let first = self.record.uid_next;
         let last = first.saturating_add(u32::try_from(count).unwrap_or(u32::MAX));
         (first..last).filter_map(Uid::new).collect()
     }
 
-    /// True if there are `count` UIDs, none of which the mailbox has given already.
+    /// True if `wanted` has `count` UIDs, none of which the mailbox has already assigned.
     fn can_give(&self, wanted: &UidSet, count: usize) -> bool {
         let is_free = wanted
             .first()
@@ -169,9 +183,9 @@ impl MailboxEdit {
         is_free && below_last && wanted.len() == count as u64
     }
 
-    /// Adds messages with these UIDs. If there are not as many, or the mailbox has given one of
-    /// them already, the messages get the next ones: clients that have seen a UID go do not look for
-    /// it again (RFC 9051 §2.3.1.1).
+    /// Adds messages with the given UIDs. If the number of UIDs differs, or the mailbox has already
+    /// assigned one of them, the messages get the next free UIDs instead: clients that have seen a
+    /// UID expunged never look for it again (RFC 9051 §2.3.1.1).
     pub(crate) fn add_with_uids(
         &mut self,
         account: &mut AccountEdit<'_>,
@@ -191,8 +205,8 @@ impl MailboxEdit {
         Ok(wanted.clone())
     }
 
-    /// Adds messages in order, after [`MailboxEdit::require_room`]. Their MODSEQ is that of the
-    /// command.
+    /// Adds messages in order, with the command's MODSEQ. [`MailboxEdit::make_room`] must be
+    /// called first.
     pub(crate) fn add(
         &mut self,
         account: &mut AccountEdit<'_>,
@@ -291,7 +305,8 @@ impl MailboxEdit {
         Ok(uid_set(gone))
     }
 
-    /// Returns the total size of some messages of a block. The block record has that of all.
+    /// Returns the total size of some messages of a block. The block record stores the total for
+    /// all of them.
     fn size_of_messages(
         &self,
         account: &AccountEdit<'_>,
@@ -310,7 +325,23 @@ impl MailboxEdit {
         Ok(size_bytes)
     }
 
-    /// Removes the oldest history records, whole commands at a time and never the last one.
+    /// Removes the expunge history, so that a client with an older state is told of every UID that
+    /// does not exist (RFC 7162 §3.2.6).
+    pub(crate) fn forget_history(&mut self, account: &mut AccountEdit<'_>) -> Result<(), KvError> {
+        if self.record.history_records > 0 {
+            let prefix = key::mailbox_entry(account.id, account_table::EXPUNGED, self.id);
+            let view = account.view.as_read_view();
+            for (key, value) in all_key_values(view, KeySpace::Index, &prefix)? {
+                account.delete(key, &value);
+            }
+        }
+        self.record.history_records = 0;
+        self.record.history_floor = self.record.highest_modseq;
+        Ok(())
+    }
+
+    /// Removes the oldest records of the expunge history. The records of one command are removed
+    /// together, and those of the latest command are always kept.
     fn prune_history(&mut self, account: &mut AccountEdit<'_>, newest: u64) -> Result<(), KvError> {
         let Some(surplus) = self.record.history_records.checked_sub(HISTORY_MAX) else {
             return Ok(());
@@ -342,7 +373,7 @@ impl MailboxEdit {
     }
 }
 
-/// Block while a command changes it.
+/// UID block that a command is modifying.
 pub(crate) struct BlockEdit {
     pub record: BlockRecord,
     block: u32,

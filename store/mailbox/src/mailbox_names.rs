@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use mailrook_kv::{KeySpace, KvError, ReadView, prefix_end};
+use mailrook_kv::{KeySpace, KvError, ReadView};
 use mailrook_types::{AccountId, MailboxId, MailboxName, ModSeq, SpecialUse, UidValidity};
 
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
     limits::{DELETED_MAILBOXES_MAX, MAILBOXES_MAX, SUBSCRIPTIONS_MAX},
     mailbox_edit::MailboxEdit,
     record::{MailboxRecord, NameHistory, NameRecord, PRESENT},
-    scan::scan,
+    scan::scan_prefix,
     transaction::{AccountEdit, HandlerResult},
 };
 
@@ -36,7 +36,7 @@ pub(crate) fn require_mailbox(
     Ok(found.ok_or(CommandRefusal::NoSuchMailbox)?)
 }
 
-/// Refuses if a mailbox has this name.
+/// Refuses if a mailbox with this name already exists.
 pub(crate) fn require_free(account: &AccountEdit<'_>, name: &MailboxName) -> HandlerResult<()> {
     match find(account.view.as_read_view(), account.id, name)? {
         None => Ok(()),
@@ -94,16 +94,10 @@ fn list(
 ) -> Result<Vec<(MailboxName, MailboxId)>, KvError> {
     let name_at = key::account_table_prefix(account, account_table::NAME).len();
     let mut found = Vec::new();
-    scan(
-        view,
-        KeySpace::Index,
-        prefix,
-        &prefix_end(prefix),
-        |key, value| {
-            found.push((parse(&key[name_at..])?, NameRecord::decode(value)?.mailbox));
-            Ok(ControlFlow::Continue(()))
-        },
-    )?;
+    scan_prefix(view, KeySpace::Index, prefix, |key, value| {
+        found.push((parse(&key[name_at..])?, NameRecord::decode(value)?.mailbox));
+        Ok(ControlFlow::Continue(()))
+    })?;
     Ok(found)
 }
 
@@ -117,16 +111,10 @@ pub(crate) fn subscriptions(
     let name_at = key_prefix.len();
     key_prefix.extend_from_slice(prefix.as_bytes());
     let mut found = Vec::new();
-    scan(
-        view,
-        KeySpace::Index,
-        &key_prefix,
-        &prefix_end(&key_prefix),
-        |key, _| {
-            found.push(parse(&key[name_at..])?);
-            Ok(ControlFlow::Continue(()))
-        },
-    )?;
+    scan_prefix(view, KeySpace::Index, &key_prefix, |key, _| {
+        found.push(parse(&key[name_at..])?);
+        Ok(ControlFlow::Continue(()))
+    })?;
     Ok(found)
 }
 
@@ -191,8 +179,8 @@ pub(crate) fn require_special_use_free(
 
 /// Creates an empty mailbox. The caller has checked its name and the limits.
 ///
-/// UIDVALIDITY is the log time in seconds, or one more than the last in the account. It is thus
-/// never reused in an account, let alone for a name.
+/// UIDVALIDITY is the log time in seconds, or one more than the account's previous UIDVALIDITY. It
+/// is thus never reused within an account, and so never for the same mailbox name.
 pub(crate) fn create(
     account: &mut AccountEdit<'_>,
     name: &MailboxName,
@@ -220,6 +208,7 @@ pub(crate) fn create(
         special_use,
         keywords: 0,
         skips: account.record.skips,
+        adoption: None,
     };
     account
         .record
@@ -272,7 +261,8 @@ pub(crate) fn delete(
     account.queue_purge(id)
 }
 
-/// Adds a mailbox to the list of deleted ones, of which the oldest are forgotten.
+/// Adds a mailbox to the list of deleted mailboxes, and drops the oldest entries if the list is
+/// full.
 fn note_deletion(
     account: &mut AccountEdit<'_>,
     id: MailboxId,
@@ -289,7 +279,8 @@ fn note_deletion(
     Ok(())
 }
 
-/// Notes a change of a mailbox that is none of its messages, if there is a mailbox with this name.
+/// Records a change to a mailbox itself, as opposed to its messages, if a mailbox with this name
+/// exists.
 pub(crate) fn note_name_change(
     account: &mut AccountEdit<'_>,
     name: &MailboxName,
@@ -304,7 +295,7 @@ pub(crate) fn note_name_change(
     Ok(())
 }
 
-/// Returns the record of a name that this command changes.
+/// Returns the updated record for a mailbox name that this command changes.
 pub(crate) fn changed_name(account: &mut AccountEdit<'_>, record: NameRecord) -> NameRecord {
     let changed = account.modseq().0;
     let created = record.history.map_or(0, |history| history.created);

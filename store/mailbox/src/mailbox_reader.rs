@@ -16,11 +16,11 @@ use crate::{
     uid_bitmap::{UidBitmap, UidSetBlocks, block_of},
 };
 
-/// Number of messages in a block up to which single reads are cheaper than a scan.
+/// Number of messages per block up to which point lookups are cheaper than a scan.
 const SINGLE_READS_MAX: u32 = 4;
 
-/// Number of blocks that a search from both ends reads at each end before it turns to the other one:
-/// as much as opening a scan costs.
+/// Number of blocks that a bidirectional search reads at one end of the mailbox before it switches
+/// to the other. Reading them costs as much as opening a scan.
 const BLOCKS_PER_TURN: u32 = 16;
 
 /// Read access to a mailbox.
@@ -113,13 +113,13 @@ impl MailboxReader<'_> {
         )
     }
 
-    /// Returns the existing messages among `uids`, or all.
+    /// Returns the existing messages among `uids`, or all messages if `uids` is `None`.
     pub(crate) fn existing(&self, uids: Option<&UidSet>) -> Result<UidSelection, KvError> {
         self.select(uids, |block| block.uids)
     }
 
-    /// Returns the messages among `uids`, or all, that are in the set that `of` takes from each
-    /// block.
+    /// Returns the messages among `uids` (or all messages) that are in the UID set which `of`
+    /// selects from each block.
     pub(crate) fn select(
         &self,
         uids: Option<&UidSet>,
@@ -161,8 +161,8 @@ impl MailboxReader<'_> {
         Ok(both.collect())
     }
 
-    /// Returns the next changed messages among `uids`, or all: about `limit` of them, and where to
-    /// continue.
+    /// Returns the next page of about `limit` changed messages, optionally restricted to `uids`,
+    /// and a cursor for the following page.
     pub(crate) fn changes(
         &self,
         uids: Option<&UidSet>,
@@ -202,7 +202,7 @@ impl MailboxReader<'_> {
         Ok((self.existing_of(uids, sets)?, next))
     }
 
-    /// Returns the existing messages of `sets` among `uids`, or all.
+    /// Returns the messages in `sets` that still exist, optionally restricted to `uids`.
     fn existing_of(
         &self,
         uids: Option<&UidSet>,
@@ -226,7 +226,7 @@ impl MailboxReader<'_> {
         Ok(selection)
     }
 
-    /// Returns the sets that a table by MODSEQ has after `since`.
+    /// Returns the UID sets after `since` from a table ordered by MODSEQ.
     pub(crate) fn sets_after(
         &self,
         table: u8,
@@ -290,12 +290,12 @@ impl MailboxReader<'_> {
 
     /// Returns the smallest UID of a message without `\Seen`, of which the mailbox has `unseen`.
     ///
-    /// Whoever reads all mail has unseen messages at the end only, and whoever does not has some near
-    /// the beginning. So both ends are searched in turns, each twice as long as the one before, and
-    /// few blocks are read of a large mailbox.
+    /// Users who read all their mail have unseen messages only at the end, and other users have
+    /// some near the beginning. Both ends are therefore searched alternately, doubling the span
+    /// each time, so that few blocks of a large mailbox are read.
     pub(crate) fn first_unseen(&self, unseen: u64) -> Result<Option<Uid>, KvError> {
         let (mut first, mut last, mut turn) = (0, u32::MAX, BLOCKS_PER_TURN);
-        // The smallest one found from the end, and the number of those that are still smaller.
+        // The smallest unseen UID found from the end, and the number of unseen messages below it.
         let (mut found, mut smaller) = (None, unseen);
         while smaller > 0 {
             let (mut read, mut lowest) = (0, None);

@@ -1,19 +1,18 @@
-//! Lock of an account's maildrop: one POP3 session in the whole cluster has it at a time (RFC 1939
-//! §4).
+//! Cluster-wide lock on an account's maildrop, held by one POP3 session at a time (RFC 1939 §4).
 //!
 //! The lock has a holder and a lease in log time. A session that finds the lease expired cannot
-//! take the lock at once: it requests a takeover and waits, because log time also advances while
-//! there is no leader, when the holder cannot renew. Until another session has taken the lock, its
-//! holder may renew it, and its QUIT counts. One command checks the lock and removes the messages
-//! ([`AccountOperation::CloseMaildrop`](crate::AccountOperation::CloseMaildrop)).
+//! take the lock immediately: it requests a takeover and waits, because log time also advances
+//! while there is no leader and the holder cannot renew. Until another session has taken the lock,
+//! the holder may renew it, and its QUIT takes effect. One command checks the lock and removes the
+//! messages ([`AccountOperation::CloseMaildrop`](crate::AccountOperation::CloseMaildrop)).
 //!
 //! The takeover delay is longer than a live holder takes to renew
 //! (`limits::MAILDROP_TAKEOVER_DELAY`), so that it keeps its lock even if log time jumps over the
 //! lease. If log time was ahead when a lease was written, a waiting session shortens it to the
 //! length of its own.
 //!
-//! Each request names its session, so it can be repeated without an operation ID. One that arrives
-//! after the end of its session locks the maildrop for one lease.
+//! Each request identifies its session, so it can be retried without an operation ID. A request
+//! that arrives after its session has ended locks the maildrop for one lease.
 
 use mailrook_types::{AccountId, StoreClientId};
 use serde::{Deserialize, Serialize};
@@ -30,7 +29,7 @@ use crate::{
 /// continue with the lock of their process.
 pub const LEVEL_POP3_LOCK: u32 = 6;
 
-/// Step with the lock of an account's maildrop.
+/// Operation on an account's maildrop lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MaildropLockCommand {
     /// Account to lock.
@@ -44,8 +43,8 @@ pub struct MaildropLockCommand {
 /// Session that holds a maildrop lock, or requests it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MaildropLockHolder {
-    /// Process of the session. It has at most one session of an account at a time, so a session
-    /// with a higher number replaces an earlier one at once.
+    /// Process that runs the session. A process has at most one POP3 session per account at a time,
+    /// so a session with a higher number replaces an earlier one immediately.
     pub client: StoreClientId,
     /// Number of the session in its process.
     pub session: u64,
@@ -69,7 +68,7 @@ pub enum MaildropLockAction {
     Release,
 }
 
-/// Reply to a step with the lock.
+/// Reply to an operation on the maildrop lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MaildropLockReply {
     /// The action was carried out.
@@ -78,7 +77,7 @@ pub enum MaildropLockReply {
     InUse,
 }
 
-/// Decision on a request for the lock.
+/// Result of a request to acquire the maildrop lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MaildropClaim {
     /// The session gets the lock.
@@ -108,9 +107,9 @@ impl MaildropLockRecord {
         self.takeover_requested_ms = None;
     }
 
-    /// Shortens the lease to `lease_ms` from now on, and drops a takeover request from the future.
-    /// Log time may have been ahead when they were written, or was that of another shard. Returns
-    /// whether anything changed.
+    /// Shortens the lease to `lease_ms` from now, and drops a takeover request dated in the future.
+    /// They may have been written while log time was ahead, or on another shard. Returns whether
+    /// anything changed.
     pub(crate) fn limit_lease(&mut self, now: i64, lease_ms: u32) -> bool {
         let believed = self.expires_ms.min(lease_end(now, lease_ms));
         let takeover = self.takeover_requested_ms.filter(|at| *at <= now);
@@ -134,7 +133,7 @@ impl MaildropLockRecord {
         if holder.client == self.holder.client {
             return match holder.session >= self.holder.session {
                 true => MaildropClaim::Granted,
-                // This is a late request of a session that is over.
+                // This is a delayed request from a session that has ended.
                 false => MaildropClaim::InUse,
             };
         }

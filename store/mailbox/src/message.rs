@@ -23,8 +23,8 @@ pub(crate) fn content_digest(detail: &[u8], signature: &[u8]) -> [u8; 16] {
     digest
 }
 
-/// Stores a new message for the mailbox and UID that it will have, and returns its ID. Its body must be
-/// stored, or come with it.
+/// Stores a new message that will be added under the given mailbox and UID, and returns its ID. Its
+/// body must already be stored, or be supplied by the command.
 pub(crate) fn create(
     account: &mut AccountEdit<'_>,
     body: &NewMessageBody,
@@ -59,7 +59,8 @@ pub(crate) fn create(
     Ok(id)
 }
 
-/// Returns the fields of a new email. It joins its thread at once, unless earlier ones still have to.
+/// Returns the fields of a new email. The email is threaded immediately, unless earlier emails are
+/// still waiting to be threaded.
 fn new_email(
     account: &mut AccountEdit<'_>,
     id: u64,
@@ -107,7 +108,8 @@ pub(crate) fn add_reference(
     Ok(())
 }
 
-/// Removes the reference of a mailbox. The last one deletes the message and releases its body.
+/// Removes a mailbox's reference to a message. Removing the last reference deletes the message and
+/// releases its body.
 pub(crate) fn release_reference(
     account: &mut AccountEdit<'_>,
     id: u64,

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
-use mailrook_kv::{KeySpace, KvError, prefix_end};
-use mailrook_types::MailboxId;
+use mailrook_kv::{KeySpace, KvError};
+use mailrook_types::{MailboxId, ModSeq};
 
 use crate::{
     annotation, emails,
@@ -12,22 +12,21 @@ use crate::{
     mailbox_reader::MailboxReader,
     message,
     record::{DeduplicationRecord, IndexRecord},
-    scan::{first_key_values, scan},
+    scan::{first_key_values, scan_prefix},
     transaction::{AccountEdit, ShardTransaction},
     uid_bitmap::UidBitmap,
 };
 
-/// Purges about `messages` messages at most.
+/// Purges up to approximately `messages` messages.
 pub(crate) fn purge_some(tx: &mut ShardTransaction<'_>, messages: u32) -> Result<(), KvError> {
     let mut left = messages;
     while left > 0 && tx.shard.mailboxes_to_purge > 0 {
         let prefix = [key::PURGE_QUEUE];
         let mut first = None;
-        scan(
+        scan_prefix(
             tx.view.as_read_view(),
             KeySpace::Index,
             &prefix,
-            &prefix_end(&prefix),
             |key, _| {
                 first = Some(key::parse_purge_queue(key)?);
                 Ok(ControlFlow::Break(()))
@@ -101,6 +100,12 @@ fn purge_messages(
             .or_insert(UidBitmap::EMPTY)
             .insert(uid);
         account.delete(key::index(account.id, mailbox, uid), &stored);
+        if account.record.adoption.uidls_modseq != ModSeq::ZERO {
+            let key = key::uidl(account.id, mailbox, uid);
+            if let Some(stored) = account.get(&key)? {
+                account.delete(key, &stored);
+            }
+        }
         let place = (mailbox, uid);
         removed.push(message::release_reference(account, entry.message, place)?);
     }
@@ -145,6 +150,8 @@ fn purge_deleted_mailbox(
         account_table::PURGE,
         account_table::DELIVERY,
         account_table::ANNOTATION,
+        account_table::UIDL,
+        account_table::ORIGIN,
     ] {
         let (start, end) = mailbox_key_range(account, table, mailbox);
         let records = first_key_values(account.view.as_read_view(), &start, &end, messages)?;

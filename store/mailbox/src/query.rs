@@ -8,16 +8,17 @@ use mailrook_types::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AccountMoveProgress, AclEntry, AclGrantee, BodyChunk, EmailChanges, EmailRecord,
-    MailboxListChanges, MailboxRef, MoveFencingToken, MovedKeyValue, MovedTableEntry, QueueAnswer,
-    QueueQuery, QuotaLimit, SharedTableId,
+    AccountMoveProgress, AclEntry, AclGrantee, AdoptionAnswer, AdoptionQuery, BodyChunk,
+    EmailChanges, EmailRecord, MailboxListChanges, MailboxRef, MoveFencingToken, MovedKeyValue,
+    MovedTableEntry, QueueAnswer, QueueQuery, QuotaLimit, ScriptSelection, SharedTableId,
+    SieveSnapshot,
 };
 
 /// Query about an account, the tables or the mail queue.
 ///
-/// Answers with one item for each message end early when they reach the size limit
-/// ([`ANSWER_BYTES_MAX`](mailrook_kv::ANSWER_BYTES_MAX)), but are empty only if there is nothing.
-/// To get all items, query again for the UIDs after the last one until an answer is empty.
+/// Responses with one item per message are truncated at the size limit
+/// ([`ANSWER_BYTES_MAX`](mailrook_kv::ANSWER_BYTES_MAX)), but are empty only if no items remain. To
+/// get all items, repeat the query for the UIDs after the last one until a response is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShardQuery {
     /// All mailboxes with their counters, and the subscriptions. Answered by
@@ -66,8 +67,8 @@ pub enum ShardQuery {
         uids: Option<UidSet>,
         /// Position from the previous page; `None` at first.
         after: Option<MailboxChangeCursor>,
-        /// Maximum number of messages, except that one record of up to 1,024 is always returned.
-        /// With 0, only the expunged messages are.
+        /// Maximum number of messages, except that one change record of up to 1,024 messages is
+        /// always returned. With 0, only the expunged messages are returned.
         limit: u32,
     },
     /// Envelopes, structures and body hashes of messages. Answered by [`ShardAnswer::Details`] with
@@ -160,8 +161,9 @@ pub enum ShardQuery {
     /// [`SLOT_BYTES_MAX`](crate::limits::SLOT_BYTES_MAX), or one entry that is larger. Since
     /// feature level 3.
     SlotEntries {
-        /// Move that must have fenced all the slots, so that nothing changes any more; otherwise
-        /// the answer is [`ShardAnswer::SlotNotHere`]. `None` returns the current entries.
+        /// ID of the slot move that must have fenced all the slots, so that their entries can no
+        /// longer change; otherwise the response is [`ShardAnswer::SlotNotHere`]. `None` returns
+        /// the current entries.
         fenced_by: Option<u64>,
         /// Slots to read. Those beyond [`SLOTS_PER_MOVE_MAX`](crate::limits::SLOTS_PER_MOVE_MAX)
         /// are ignored.
@@ -190,11 +192,11 @@ pub enum ShardQuery {
         /// Account to query.
         account: AccountId,
     },
-    /// Bodies of this list that are missing on the shard. Answered by
+    /// Finds which of these bodies are missing on the shard. Answered by
     /// [`ShardAnswer::BodiesMissing`]. Since feature level 5.
     BodiesMissing(Vec<BlobHash>),
-    /// These bodies: as many as fit, up to the first that is longer than one chunk. Answered by
-    /// [`ShardAnswer::Bodies`]. Since feature level 5.
+    /// Reads as many of these bodies as fit in the response, stopping at the first body that is
+    /// longer than one chunk. Answered by [`ShardAnswer::Bodies`]. Since feature level 5.
     Bodies(Vec<BlobHash>),
     /// Query about the mail queue. Answered by [`ShardAnswer::Queue`]. Since feature level 8.
     Queue(QueueQuery),
@@ -206,12 +208,12 @@ pub enum ShardQuery {
         /// Mailbox to query.
         mailbox: MailboxRef,
     },
-    /// Mailboxes on which someone has a right. Answered by [`ShardAnswer::SharedMailboxes`]. Since
-    /// feature level 10.
+    /// Mailboxes on which the given grantees have any right. Answered by
+    /// [`ShardAnswer::SharedMailboxes`]. Since feature level 10.
     SharedMailboxes {
         /// Account that owns the mailboxes.
         account: AccountId,
-        /// Grantees that include the user who asks.
+        /// Grantees that the requesting user matches.
         subjects: Vec<AclGrantee>,
     },
     /// Annotations, ascending by mailbox and name. Answered by [`ShardAnswer::Annotations`]. Since
@@ -247,17 +249,18 @@ pub enum ShardQuery {
         /// Flags that the messages do not have.
         without: SystemFlags,
     },
-    /// Mailboxes and subscriptions whose names begin with a text. Answered by
+    /// Mailboxes and subscriptions whose names begin with a given prefix. Answered by
     /// [`ShardAnswer::Mailboxes`]. Since feature level 11.
     MailboxesByPrefix {
         /// Account to query.
         account: AccountId,
-        /// Beginning of the names.
+        /// Prefix of the mailbox names.
         prefix: String,
     },
-    /// Emails by their IDs, in this order; unknown ones are left out. Answered by
-    /// [`ShardAnswer::Emails`]. To get all, query again for those after the last one until an answer
-    /// is empty. Since [`LEVEL_EMAILS`](crate::LEVEL_EMAILS), as are the next ones.
+    /// Emails by ID, in the given order; unknown IDs are omitted. Answered by
+    /// [`ShardAnswer::Emails`]. To get all of them, repeat the query for the remaining IDs until a
+    /// response is empty. Since [`LEVEL_EMAILS`](crate::LEVEL_EMAILS), like the following email
+    /// queries.
     Emails {
         /// Account to query.
         account: AccountId,
@@ -291,22 +294,38 @@ pub enum ShardQuery {
         /// MODSEQ after which changes are returned.
         since: ModSeq,
     },
-    /// Threads of all messages from one on, ascending by ID. They never change, so that a process may
-    /// keep them. Answered by [`ShardAnswer::ThreadIds`].
+    /// Thread IDs of all messages from `first` on, ascending by message ID. They never change, so a
+    /// process may cache them. Answered by [`ShardAnswer::ThreadIds`].
     ThreadIds {
         /// Account to query.
         account: AccountId,
-        /// First message.
+        /// ID of the first message to return.
         first: MessageId,
         /// Maximum number of messages.
         limit: u32,
     },
-    /// Next emails to carry over by
+    /// Next emails to index with
     /// [`AccountOperation::IndexEmails`](crate::AccountOperation::IndexEmails). Answered by
     /// [`ShardAnswer::UnindexedEmails`].
     UnindexedEmails {
         /// Account to query.
         account: AccountId,
+    },
+    /// Sieve scripts, vacation and forwarding. Answered by [`ShardAnswer::Sieve`]. Since
+    /// [`LEVEL_SIEVE`](crate::LEVEL_SIEVE).
+    Sieve {
+        /// Account to query.
+        account: AccountId,
+        /// Scripts whose texts are included.
+        texts: ScriptSelection,
+    },
+    /// Query about adopted mail. Answered by [`ShardAnswer::Adoption`]. Since
+    /// [`LEVEL_ADOPTION`](crate::LEVEL_ADOPTION).
+    Adoption {
+        /// Account to query.
+        account: AccountId,
+        /// The query.
+        query: AdoptionQuery,
     },
 }
 
@@ -387,7 +406,7 @@ pub enum ShardAnswer {
     AccountChanges(AccountChanges),
     /// Emails by their IDs.
     Emails(Vec<EmailRecord>),
-    /// Emails of each thread, those received first coming first.
+    /// Emails of each thread, in order of receipt.
     Threads(Vec<(ThreadId, Vec<MessageId>)>),
     /// Changes of emails; `None` if the history does not reach back to `since`, or if more emails
     /// have changed at once than the limit allows.
@@ -396,15 +415,20 @@ pub enum ShardAnswer {
     MailboxListChanges(Option<MailboxListChanges>),
     /// Threads of messages.
     ThreadIds(Vec<(MessageId, ThreadId)>),
-    /// Some emails have to be carried over before the query can be answered.
+    /// Some emails must be indexed before the query can be answered.
     EmailsNotIndexed,
-    /// Emails to carry over.
+    /// Emails that still have to be indexed.
     UnindexedEmails {
         /// True if none are left.
         is_complete: bool,
-        /// The next ones with their details. Empty as long as the state machine has work that needs none.
+        /// Next emails with their details. Empty while the state machine has indexing work that
+        /// needs no input.
         emails: Vec<(MessageId, Vec<u8>)>,
     },
+    /// Sieve data of an account.
+    Sieve(Box<SieveSnapshot>),
+    /// Answer about adopted mail.
+    Adoption(AdoptionAnswer),
 }
 
 /// Annotation of a mailbox or of the server (RFC 5464 §3.1).
@@ -414,7 +438,7 @@ pub struct Annotation {
     pub mailbox: MailboxId,
     /// Name in lower case.
     pub entry: String,
-    /// MODSEQ of its last change.
+    /// MODSEQ of the annotation's last change.
     pub modseq: ModSeq,
     /// Value; empty if the query did not ask for it.
     #[serde(with = "serde_bytes")]
@@ -424,7 +448,7 @@ pub struct Annotation {
 /// Changes of an account after a MODSEQ.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountChanges {
-    /// Current MODSEQ: `since` of the next query.
+    /// Current MODSEQ. Pass it as `since` in the next query.
     pub modseq: ModSeq,
     /// Mailboxes with new, changed or expunged messages, including new mailboxes, ascending by ID.
     /// Without keywords.
@@ -478,16 +502,16 @@ pub struct MailboxStatus {
     pub highest_modseq: ModSeq,
     /// MODSEQ before which the history of expunged messages is incomplete.
     pub history_floor: ModSeq,
-    /// MESSAGES.
+    /// Number of messages (STATUS item MESSAGES).
     pub messages: u64,
-    /// UNSEEN.
+    /// Number of messages without `\Seen` (STATUS item UNSEEN).
     pub unseen: u64,
-    /// DELETED.
+    /// Number of messages with `\Deleted` (STATUS item DELETED).
     pub deleted: u64,
-    /// SIZE, in bytes.
+    /// Total size of the messages in bytes (STATUS item SIZE).
     pub size_bytes: u64,
-    /// Smallest UID of a message without `\Seen`. Only in answers to [`ShardQuery::Status`], as it is
-    /// searched for.
+    /// Smallest UID of a message without `\Seen`. Set only in responses to [`ShardQuery::Status`],
+    /// because finding it requires a search.
     pub first_unseen: Option<Uid>,
     /// Keywords that messages of the mailbox have or had. Empty in a [`MailboxList`], as 10,000
     /// mailboxes with 512 keywords each would take a gigabyte.
@@ -509,8 +533,9 @@ pub struct MessageIndexEntry {
     pub saved: Timestamp,
     /// RFC822.SIZE: size of prefix and body.
     pub size: u32,
-    /// Growth with CRLF line ends, see [`NewMessageBody`](crate::NewMessageBody). The prefix does
-    /// not grow, as its lines end with CRLF already.
+    /// Number of bytes added by converting line ends to CRLF; see
+    /// [`NewMessageBody`](crate::NewMessageBody). The prefix adds none, because its lines already
+    /// end with CRLF.
     pub crlf_growth: u32,
     /// EMAILID.
     pub message: MessageId,
@@ -521,7 +546,7 @@ pub struct MessageIndexEntry {
 pub struct MailboxChangeCursor {
     /// MODSEQ of the change record.
     pub modseq: ModSeq,
-    /// Number of its block of 1,024 UIDs.
+    /// Number of the change record's block of 1,024 UIDs.
     pub block: u32,
 }
 
@@ -530,11 +555,11 @@ pub struct MailboxChangeCursor {
 pub struct MailboxChanges {
     /// Current counters of the mailbox.
     pub status: MailboxStatus,
-    /// New messages and messages with changed flags, ascending by UID. If there are more, those
-    /// that changed first.
+    /// New messages and messages with changed flags, sorted by UID. If there are several pages, the
+    /// earliest changes come first.
     pub changed: Vec<MessageIndexEntry>,
-    /// Expunged messages. `None` if `since` is before the mailbox's `history_floor`: then compare
-    /// the UID sets. Only the first page has them.
+    /// UIDs of expunged messages, included only in the first page. `None` if `since` is before the
+    /// mailbox's `history_floor`, in which case the caller must compare UID sets.
     pub vanished: Option<UidSet>,
     /// Start of the next page, if there may be one.
     pub next: Option<MailboxChangeCursor>,

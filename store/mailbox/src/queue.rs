@@ -23,7 +23,7 @@ pub use mailrook_types::{DeliveryJobId, QueuedMessageId};
 use serde::{Deserialize, Serialize};
 
 use self::record::TransmissionsRecord;
-use crate::{DeduplicationKey, NewMessageBody, SharedTableId};
+use crate::{DeduplicationKey, MessageProvenance, NewMessageBody, SharedTableId};
 
 pub(crate) mod edit;
 pub(crate) mod key;
@@ -32,8 +32,8 @@ pub(crate) mod record;
 /// Table of transmissions by deduplication key.
 pub(crate) const TRANSMISSIONS_TABLE: SharedTableId = SharedTableId(1);
 
-/// True if a value of the table of transmissions names one whose sender may not have seen the
-/// acknowledgement.
+/// True if a value of the transmissions table contains a transmission whose sender may not have
+/// seen the acknowledgement.
 ///
 /// # Errors
 /// The value is damaged.
@@ -41,7 +41,8 @@ pub fn has_unconfirmed_transmissions(value: &[u8]) -> Result<bool, RecordError> 
     Ok(TransmissionsRecord::decode(value)?.has_unconfirmed())
 }
 
-/// Slot that stores the transmissions of a key. Its shard queues the message.
+/// Returns the table slot that stores the transmissions for a deduplication key. The shard that
+/// owns this slot queues the message.
 pub fn deduplication_slot(key: &DeduplicationKey) -> u16 {
     crate::slot_of_table_key(TRANSMISSIONS_TABLE, &key.0)
 }
@@ -77,7 +78,7 @@ pub enum QueueCommand {
     Claim(JobClaimRequest),
     /// Extends the leases of claims. Answered by [`QueueReply::Renewed`].
     Renew {
-        /// Runner that has the claims.
+        /// Queue runner that holds the claims.
         runner: StoreClientId,
         /// Claims to renew, at most [`CLAIMS_MAX`](crate::limits::CLAIMS_MAX).
         claims: Vec<JobClaimId>,
@@ -86,7 +87,8 @@ pub enum QueueCommand {
     },
     /// Reports the results of jobs, each independently. Answered by [`QueueReply::Reported`].
     Report(Vec<DeliveryJobReport>),
-    /// Releases claims, because the runner stops: their jobs are due again. Always succeeds.
+    /// Releases the claims of a queue runner that is stopping, so that their jobs become due again.
+    /// Always succeeds.
     Release(Vec<JobClaimId>),
     /// Records that the senders of messages have seen the acknowledgements, like
     /// [`ShardCommand::Confirm`](crate::ShardCommand::Confirm). Answered by
@@ -100,28 +102,28 @@ pub enum QueueCommand {
         /// Action to apply.
         change: DeliveryJobAction,
     },
-    /// Reports the results of several jobs of one message, with a common status notification. The
-    /// notification is queued in the same step if at least one report counts, so that a repetition
-    /// does not queue it again. Answered by [`QueueReply::Reported`]. Since
-    /// [`LEVEL_JOINT_REPORTS`].
+    /// Reports the results of several jobs of one message, with a common DSN. The DSN is queued
+    /// atomically if at least one report is applied, so that a retry does not queue it again.
+    /// Answered by [`QueueReply::Reported`]. Since [`LEVEL_JOINT_REPORTS`].
     ReportJointly {
-        /// Reports, without notifications of their own.
+        /// Results of the delivery jobs, without DSNs of their own.
         reports: Vec<DeliveryJobReport>,
         /// Status notification to the sender.
         dsn: Box<NewQueuedMessage>,
     },
-    /// Queues a message that a client transmits. Unlike [`QueueCommand::Enqueue`], it is recognised
-    /// if it arrives after the client has sent the message again and seen the acknowledgement. Since
-    /// [`LEVEL_LATE_TRANSMISSIONS`](crate::LEVEL_LATE_TRANSMISSIONS).
+    /// Queues a message that a client transmits. Unlike with [`QueueCommand::Enqueue`], a duplicate
+    /// is detected even if it arrives after the client has retransmitted the message and seen the
+    /// acknowledgement. Since [`LEVEL_LATE_TRANSMISSIONS`](crate::LEVEL_LATE_TRANSMISSIONS).
     EnqueueTransmission {
-        /// The message, with a key.
+        /// Enqueue command for the message, which must have a deduplication key.
         enqueue: Box<EnqueueCommand>,
         /// Log time at which the transmission began, as in
         /// [`ShardCommand::DeliverTransmission`](crate::ShardCommand::DeliverTransmission).
         begun: Option<Timestamp>,
     },
-    /// Holds and postpones jobs that were never due: all of them, or none if one is gone or has been
-    /// due. At most [`JOBS_CHANGED_MAX`](crate::limits::JOBS_CHANGED_MAX). Answered by
+    /// Cancels delivery (undo send) by holding and postponing jobs that have never been due.
+    /// Changes nothing if any of the jobs no longer exists or has been due. At most
+    /// [`JOBS_CHANGED_MAX`](crate::limits::JOBS_CHANGED_MAX) jobs. Answered by
     /// [`QueueReply::Recalled`]. Since [`LEVEL_EMAILS`](crate::LEVEL_EMAILS).
     Recall(Vec<DeliveryJobId>),
 }
@@ -130,10 +132,10 @@ pub enum QueueCommand {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct JobClaimId(pub u64);
 
-/// Message to be queued, once: repeated, the command returns the first reply.
+/// Queues a message exactly once: a retry of the command returns the first reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EnqueueCommand {
-    /// ID of the operation, in a sequence of the tables.
+    /// ID of the operation, from an operation sequence of the cluster-wide tables.
     pub op: OperationId,
     /// The message.
     pub message: NewQueuedMessage,
@@ -142,7 +144,7 @@ pub struct EnqueueCommand {
     /// is on another shard, the command is refused
     /// ([`CommandRefusal::SlotNotHere`](crate::CommandRefusal::SlotNotHere)).
     pub key: Option<DeduplicationKey>,
-    /// Random ID that distinguishes transmissions with the same key.
+    /// Random ID that distinguishes transmissions with the same deduplication key.
     pub transmission_id: u128,
     /// Claims the due jobs of the message in the same step, except those of destinations that are
     /// in backoff or have too many claimed jobs. A repeated command does not return them again.
@@ -152,7 +154,7 @@ pub struct EnqueueCommand {
 /// Message to be queued.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewQueuedMessage {
-    /// Data that is the same for all recipients.
+    /// Envelope data that is common to all recipients.
     pub envelope: QueuedEnvelope,
     /// Body of the message. Envelope, structure and signature are empty, as queued mail is neither
     /// read nor searched.
@@ -166,31 +168,31 @@ pub struct NewQueuedMessage {
 /// Data of a queued message apart from its body and recipients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueuedEnvelope {
-    /// Address for failure reports.
+    /// Envelope sender, to which bounces are sent.
     pub reverse_path: ReversePath,
     /// Header fields that precede the body, such as Received.
     #[serde(with = "serde_bytes")]
     pub prefix: Vec<u8>,
     /// Decoded ENVID (RFC 3461 §4.4).
     pub envid: Option<String>,
-    /// True if a status notification returns the whole message (RET, RFC 3461 §4.3); `None` if the
-    /// sender did not say.
+    /// True if a DSN returns the whole message (RET, RFC 3461 §4.3); `None` if the sender gave no
+    /// RET parameter.
     pub return_full: Option<bool>,
-    /// Features that every system on the way must support.
+    /// SMTP extensions that every hop must support.
     pub requirements: TransportRequirements,
     /// Local account that submitted the message.
     pub account: Option<AccountId>,
-    /// Way by which the message came into the queue.
+    /// Origin of the message.
     pub origin: QueuedMessageOrigin,
-    /// ID of the message in the log.
+    /// ID of the message in the mail log.
     pub log_id: String,
     /// Time of receipt.
     pub received: Timestamp,
-    /// Time at which delivery is given up.
+    /// Time at which the message expires and delivery attempts stop.
     pub expires: Timestamp,
 }
 
-/// Features that a message requires of every system on its way.
+/// SMTP extensions that a message requires of every hop.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransportRequirements {
     /// 8-bit text (8BITMIME, RFC 6152).
@@ -201,7 +203,7 @@ pub struct TransportRequirements {
     pub require_tls: bool,
 }
 
-/// Way by which a message came into the queue.
+/// Origin of a queued message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueuedMessageOrigin {
     /// Submitted by a user.
@@ -215,6 +217,24 @@ pub enum QueuedMessageOrigin {
     Dsn,
     /// Report to another domain (DMARC, TLSRPT).
     Report,
+    /// Like `Inbound`, with the findings that the account's scripts need. Since
+    /// [`LEVEL_SIEVE`](crate::LEVEL_SIEVE), as are the following ones.
+    Deferred(DeduplicationKey, MessageProvenance),
+    /// Redirected to local accounts by a Sieve script.
+    LocalRedirect(MessageProvenance),
+    /// Vacation reply, notification or rejection notice of a Sieve script.
+    Automatic,
+}
+
+impl QueuedMessageOrigin {
+    /// Returns the deduplication key under which a local account may already have received the
+    /// message.
+    pub fn transmission_key(self) -> Option<DeduplicationKey> {
+        match self {
+            QueuedMessageOrigin::Inbound(key) | QueuedMessageOrigin::Deferred(key, _) => Some(key),
+            _ => None,
+        }
+    }
 }
 
 /// Recipients of a message at one destination.
@@ -224,7 +244,7 @@ pub struct NewDeliveryJob {
     pub destination: Domain,
     /// The recipients.
     pub recipients: Vec<QueuedRecipient>,
-    /// Time of the first attempt; `None` for at once.
+    /// Time of the first attempt; `None` for immediately.
     pub due: Option<Timestamp>,
 }
 
@@ -235,14 +255,15 @@ pub struct QueuedRecipient {
     pub address: Address,
     /// ORCPT (RFC 3461 §4.2): type and address.
     pub original_recipient: Option<(String, String)>,
-    /// NOTIFY; `None` if the sender did not say.
+    /// NOTIFY parameter (RFC 3461 §4.1); `None` if the sender gave none.
     pub notify: Option<QueuedDsnNotify>,
     /// Result of the last attempt, as reported to the sender. At most
     /// [`LAST_TEXT_MAX`](crate::limits::LAST_TEXT_MAX) bytes.
     pub last_diagnostic: Option<String>,
 }
 
-/// Events that the sender wants to be notified of (RFC 3461 §4.1). None of them means `NEVER`.
+/// Events that the sender wants to be notified of (RFC 3461 §4.1). If no event is set, the value is
+/// `NEVER`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueuedDsnNotify {
     /// Successful delivery.
@@ -253,11 +274,11 @@ pub struct QueuedDsnNotify {
     pub delay: bool,
 }
 
-/// Confirmation that the sender of a queued message has seen the acknowledgement: the same bytes
-/// sent again are a new message from then on.
+/// Confirmation that the sender of a queued message has seen the acknowledgement: from then on, the
+/// same bytes count as a new message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EnqueueAckConfirmation {
-    /// Key of the transmission.
+    /// Deduplication key of the transmission.
     pub key: DeduplicationKey,
     /// [`EnqueueCommand::transmission_id`]. Later transmissions with the same key are not affected.
     pub transmission_id: u128,
@@ -283,14 +304,14 @@ pub struct JobClaimRequest {
 pub struct DeliveryJobReport {
     /// The job.
     pub job: DeliveryJobId,
-    /// Claim of the job. If it has expired, only [`DeliveryJobReport::delivered`] counts, and no
-    /// notification is sent.
+    /// Claim under which the job ran. If the claim has expired, only
+    /// [`DeliveryJobReport::delivered`] is recorded, and no DSN is sent.
     pub claim: JobClaimId,
-    /// Indexes of recipients that have the message.
+    /// Indexes of the recipients to which the message was delivered.
     pub delivered: Vec<u32>,
-    /// Indexes of recipients that will not get it.
+    /// Indexes of the recipients that failed permanently.
     pub failed: Vec<u32>,
-    /// Indexes of recipients to be tried again, with the diagnostic of each.
+    /// Indexes of the deferred recipients, each with its diagnostic.
     pub deferred: Vec<(u32, String)>,
     /// Time of the next attempt.
     pub retry_at: Timestamp,
@@ -298,19 +319,20 @@ pub struct DeliveryJobReport {
     pub delay_dsn_sent: bool,
     /// Status notification to the sender, queued in the same step.
     pub dsn: Option<Box<NewQueuedMessage>>,
-    /// Time until which the destination is not tried, as it could not be reached.
+    /// End of the destination's backoff, if it was unreachable.
     pub destination_backoff_until: Option<Timestamp>,
 }
 
 /// Action of an administrator on jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeliveryJobAction {
-    /// Suspends the job: it is neither tried nor given up. A running attempt is not stopped.
+    /// Puts the job on hold: it is not attempted and does not expire. A running attempt is not
+    /// stopped.
     Hold,
     /// Resumes a held job.
     Unhold,
-    /// Makes the job due at once, and ends the backoff of its destination; but not a job that waits
-    /// for the time that its sender has chosen.
+    /// Makes the job due immediately and ends its destination's backoff. Has no effect on a job
+    /// that its sender scheduled for later.
     Retry,
     /// Deletes the job without notifying anybody.
     Delete,
@@ -336,7 +358,7 @@ pub enum QueueReply {
     Reported(Vec<JobReportOutcome>),
     /// Number of jobs that changed.
     Changed(u32),
-    /// True if the jobs are held, and no runner has had any of them.
+    /// True if the jobs are now held and no runner had claimed any of them.
     Recalled(bool),
 }
 
@@ -346,7 +368,8 @@ pub struct EnqueueResult {
     /// ID of the message; `None` if nothing was queued because earlier transmissions had reached
     /// all recipients.
     pub message: Option<QueuedMessageId>,
-    /// IDs to confirm: of this transmission, and of earlier ones that it repeats.
+    /// Transmission IDs to confirm: this transmission's, and those of earlier attempts of the same
+    /// message.
     pub transmission_ids: Vec<u128>,
     /// Jobs claimed in the same step.
     pub claimed: Option<ClaimedJobBatch>,
@@ -359,8 +382,8 @@ pub struct ClaimedJobBatch {
     pub claim: Option<JobClaimId>,
     /// The jobs, grouped by destination.
     pub jobs: Vec<ClaimedDeliveryJob>,
-    /// Time at which more may be available: a job is due, a backoff ends, or a claim expires.
-    /// `None` if there are no waiting jobs.
+    /// Earliest time at which more jobs may be claimable, because a job becomes due, a backoff
+    /// ends, or a claim expires. `None` if there are no waiting jobs.
     pub next: Option<Timestamp>,
 }
 
@@ -377,8 +400,8 @@ pub struct ClaimedDeliveryJob {
     pub hash: BlobHash,
     /// Size of the body, without the prefix.
     pub size: u32,
-    /// Recipients that have not got the message, each with its index in the job. Reports refer to
-    /// them by this index, which never changes.
+    /// Recipients that are still undelivered, each with its index in the job. Reports refer to
+    /// recipients by this index, which never changes.
     pub recipients: Vec<(u32, QueuedRecipient)>,
     /// Number of attempts so far.
     pub attempts: u32,
@@ -395,7 +418,7 @@ pub enum JobReportOutcome {
     ClaimLost,
     /// The job does not exist any more.
     JobNotFound,
-    /// The body of the status notification is missing. Send it, then repeat the report.
+    /// The body of the DSN is missing. Upload it, then retry the report.
     BodyMissing,
 }
 
@@ -418,7 +441,7 @@ pub enum QueueQuery {
     /// Message with its jobs.
     Message(QueuedMessageId),
     /// Log IDs of these messages, at most [`JOBS_LISTED_MAX`](crate::limits::JOBS_LISTED_MAX).
-    /// Since [`LEVEL_QUEUE_LOG_IDS`], as is the next one.
+    /// Since [`LEVEL_QUEUE_LOG_IDS`], like `MessagesByLogId`.
     LogIds(Vec<QueuedMessageId>),
     /// Messages with this log ID, ascending by ID. A received message may be queued several times.
     MessagesByLogId {
@@ -450,11 +473,11 @@ pub enum QueueAnswer {
 /// Counters of a shard's queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueSummary {
-    /// Messages.
+    /// Number of queued messages.
     pub messages: u64,
-    /// Jobs.
+    /// Number of delivery jobs.
     pub jobs: u64,
-    /// Held jobs.
+    /// Number of delivery jobs on hold.
     pub held: u64,
     /// Total size of the messages, without their prefixes.
     pub bytes: u64,
@@ -495,7 +518,7 @@ pub struct DeliveryJobInfo {
     pub size: u32,
     /// Time of receipt.
     pub received: Timestamp,
-    /// Time at which delivery is given up.
+    /// Time at which the message expires and delivery attempts stop.
     pub expires: Timestamp,
     /// Time of the next attempt.
     pub due: Timestamp,
@@ -508,7 +531,7 @@ pub struct DeliveryJobInfo {
 /// State of a delivery job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeliveryJobState {
-    /// Waiting for its time or for a runner.
+    /// Waiting to become due, or to be claimed by a runner.
     Waiting,
     /// Claimed by this runner.
     Claimed(StoreClientId),
@@ -521,7 +544,7 @@ pub enum DeliveryJobState {
 pub struct QueuedMessageInfo {
     /// Envelope of the message.
     pub envelope: QueuedEnvelope,
-    /// Hash of the body, which can be read like any other.
+    /// Hash of the message body, which can be read like the body of a mailbox message.
     pub hash: BlobHash,
     /// Size of the body, without the prefix.
     pub size: u32,

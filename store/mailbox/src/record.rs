@@ -4,6 +4,7 @@
 //! are encoded with postcard, as an enum of versions. Either way the first byte is the version, and a
 //! build reads every version ever released.
 
+mod adoption;
 mod email_index;
 mod fixed_layout;
 mod message_record;
@@ -20,6 +21,7 @@ use crate::{
     limits::{SKIPPED_IDS, SKIPPED_MODSEQS, SKIPPED_UID_VALIDITIES, SKIPPED_UIDS},
 };
 
+pub(crate) use adoption::{AccountAdoption, MailboxAdoption, OriginRecord, UidlRecord};
 pub(crate) use email_index::{
     DeletedMailboxes, EmailIndex, RemovedEmail, RemovedEmails, ThreadRecord,
 };
@@ -54,6 +56,7 @@ versioned!(
     BodyRecord,
     DeletedMailboxes,
     KeywordTable,
+    OriginRecord,
     RemovedEmails,
     ReplyCacheRecord,
     MaildropLockRecord,
@@ -61,48 +64,53 @@ versioned!(
     SlotRecordsGuard,
     SharedTableRecord,
     ThreadRecord,
+    UidlRecord,
     UploadRecord
 );
 
-/// Stored form of a record. The second version adds [`Skips`], and is written only if they are not
-/// zero.
+/// Stored form of the shard's or a mailbox's record. The second version adds [`Skips`], and is
+/// written only if they are not zero; the third is written only for an adopted mailbox.
 #[derive(Serialize, Deserialize)]
 enum WithSkips<T> {
     V1(T),
     V2(T, Skips),
+    V3(T, Skips, MailboxAdoption),
 }
 
-macro_rules! with_skips {
-    ($($name:ident),*) => {
-        $(impl $name {
-            pub(crate) fn encode(&self) -> Vec<u8> {
-                if self.skips == Skips::default() {
-                    encode(&WithSkips::V1(self))
-                } else {
-                    encode(&WithSkips::V2(self, self.skips))
-                }
-            }
+impl<T> WithSkips<T> {
+    fn new(record: T, skips: Skips, adoption: Option<MailboxAdoption>) -> WithSkips<T> {
+        match adoption {
+            Some(adoption) => WithSkips::V3(record, skips, adoption),
+            None if skips == Skips::default() => WithSkips::V1(record),
+            None => WithSkips::V2(record, skips),
+        }
+    }
 
-            pub(crate) fn decode(bytes: &[u8]) -> Result<$name, RecordError> {
-                Ok(match decode(bytes)? {
-                    WithSkips::V1(record) => record,
-                    WithSkips::V2(record, skips) => $name { skips, ..record },
-                })
-            }
-        })*
-    };
+    fn into_parts(self) -> (T, Skips, Option<MailboxAdoption>) {
+        match self {
+            WithSkips::V1(record) => (record, Skips::default(), None),
+            WithSkips::V2(record, skips) => (record, skips, None),
+            WithSkips::V3(record, skips, adoption) => (record, skips, Some(adoption)),
+        }
+    }
 }
-
-with_skips!(MailboxRecord, ShardRecord);
 
 /// Stored form of an account. The third version adds the state of its last move, and is written
-/// only if there was one; the fourth adds the index of emails.
+/// only if there was one; the fourth adds the index of emails; the fifth is written only for an
+/// account that was migrated or has stored UIDLs.
 #[derive(Serialize, Deserialize)]
 enum StoredAccount<T, I> {
     V1(T),
     V2(T, Skips),
     V3(T, Skips, AccountMoveRecord),
     V4(T, Skips, Option<AccountMoveRecord>, I),
+    V5(
+        T,
+        Skips,
+        Option<AccountMoveRecord>,
+        Option<I>,
+        AccountAdoption,
+    ),
 }
 
 impl AccountRecord {
@@ -110,6 +118,9 @@ impl AccountRecord {
         type Stored<'a> = StoredAccount<&'a AccountRecord, &'a EmailIndex>;
         let (skips, last_move) = (self.skips, self.last_move);
         encode(&match (&self.emails, last_move) {
+            (emails, _) if self.adoption != AccountAdoption::default() => {
+                Stored::V5(self, skips, last_move, emails.as_ref(), self.adoption)
+            }
             (Some(emails), _) => Stored::V4(self, skips, last_move, emails),
             (None, Some(last_move)) => Stored::V3(self, skips, last_move),
             (None, None) if skips == Skips::default() => Stored::V1(self),
@@ -131,6 +142,13 @@ impl AccountRecord {
                     skips,
                     last_move,
                     emails: Some(emails),
+                    ..record
+                },
+                StoredAccount::V5(record, skips, last_move, emails, adoption) => AccountRecord {
+                    skips,
+                    last_move,
+                    emails,
+                    adoption,
                     ..record
                 },
             },
@@ -157,7 +175,7 @@ impl AccountRecord {
 pub(crate) struct Skips(pub u32);
 
 impl Skips {
-    /// Number of restorations since `of`.
+    /// Number of shard restores since the count `of`.
     fn since(self, of: Skips) -> u64 {
         self.0.saturating_sub(of.0).into()
     }
@@ -177,6 +195,15 @@ pub(crate) struct ShardRecord {
 }
 
 impl ShardRecord {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        encode(&WithSkips::new(self, self.skips, None))
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<ShardRecord, RecordError> {
+        let (record, skips, _) = decode::<WithSkips<ShardRecord>>(bytes)?.into_parts();
+        Ok(ShardRecord { skips, ..record })
+    }
+
     /// Reads the record, or returns the initial state of a new shard.
     pub(crate) fn read(view: &dyn ReadView) -> Result<ShardRecord, KvError> {
         match view.get(KeySpace::Index, &key::shard())? {
@@ -200,22 +227,22 @@ impl Default for ShardRecord {
 /// Status of an account on this shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum AccountStatus {
-    /// Never created here. Such a record is stored only if a move has left its state.
+    /// The account was never created on this shard. Such a record is stored only to hold the state
+    /// of a move.
     Absent,
-    /// Exists.
+    /// The account exists on this shard.
     Live,
     /// Removed, perhaps before it was created. It can never be created again, as IDs are not
     /// reused.
     Removed,
 }
 
-/// Account.
+/// Stored record of an account.
 ///
-/// After the account has been removed the record stays for good, without mailboxes, as a tombstone
-/// that keeps it from being created again. It cannot expire: a client that read the directory
-/// before the removal may still send the command that creates the account, and there is no limit to
-/// how long that command can be delayed. A tombstone takes less than 100 bytes, so a hundred
-/// thousand of them take 10 MB.
+/// After the account is removed, the record stays permanently, without mailboxes, as a tombstone
+/// that prevents re-creation. It cannot expire: a client that read the directory before the removal
+/// may still send the command that creates the account, and that command can be delayed
+/// indefinitely. A tombstone takes less than 100 bytes, so a hundred thousand take 10 MB.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AccountRecord {
     pub status: AccountStatus,
@@ -236,9 +263,11 @@ pub(crate) struct AccountRecord {
     pub skips: Skips,
     #[serde(skip)]
     pub last_move: Option<AccountMoveRecord>,
-    /// State of the records that find emails by ID. `None` until the account has them.
+    /// State of the email index, which finds emails by ID. `None` until the account has one.
     #[serde(skip)]
     pub emails: Option<EmailIndex>,
+    #[serde(skip)]
+    pub adoption: AccountAdoption,
 }
 
 impl AccountRecord {
@@ -254,7 +283,8 @@ impl AccountRecord {
         (emails.has_all_copies() && self.has_all_threads()).then_some(emails)
     }
 
-    /// Skips the numbers that the shard has skipped since the record was written.
+    /// Advances the account's counters past the numbers skipped by shard restores since the record
+    /// was written.
     pub(crate) fn apply_skips(&mut self, skips: Skips) {
         let times = skips.since(self.skips);
         if times > 0 {
@@ -294,12 +324,13 @@ impl Default for AccountRecord {
             skips: Skips::default(),
             last_move: None,
             emails: None,
+            adoption: AccountAdoption::default(),
         }
     }
 }
 
-/// Mailbox. Its name is stored only in the table of names, so that RENAME of a tree changes nothing
-/// else.
+/// Stored record of a mailbox. The name is stored only in the name table, so that renaming a
+/// hierarchy changes nothing else.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MailboxRecord {
     pub uid_validity: UidValidity,
@@ -315,15 +346,37 @@ pub(crate) struct MailboxRecord {
     pub keywords: u16,
     #[serde(skip)]
     pub skips: Skips,
+    #[serde(skip)]
+    pub adoption: Option<MailboxAdoption>,
 }
 
 impl MailboxRecord {
-    /// Skips the numbers that the shard has skipped since the record was written. The history of
-    /// expunged messages has a gap there, so clients with an older state get the full list of UIDs.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        encode(&WithSkips::new(self, self.skips, self.adoption))
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<MailboxRecord, RecordError> {
+        let (record, skips, adoption) = decode::<WithSkips<MailboxRecord>>(bytes)?.into_parts();
+        Ok(MailboxRecord {
+            skips,
+            adoption,
+            ..record
+        })
+    }
+
+    /// Next UID that the mailbox may assign itself. During an import it is above UIDNEXT.
+    pub(crate) fn first_own_uid(&self) -> u32 {
+        let reserved_until = self.adoption.map_or(0, |adoption| adoption.reserved_until);
+        self.uid_next.max(reserved_until)
+    }
+
+    /// Advances the mailbox's counters past the numbers skipped by shard restores since the record
+    /// was written. This leaves a gap in the expunge history, so clients with an older state get
+    /// the full list of UIDs.
     pub(crate) fn apply_skips(&mut self, skips: Skips) {
         let times = skips.since(self.skips);
         if times > 0 {
-            let uids = u64::from(self.uid_next) + times * u64::from(SKIPPED_UIDS);
+            let uids = u64::from(self.first_own_uid()) + times * u64::from(SKIPPED_UIDS);
             self.uid_next = u32::try_from(uids).unwrap_or(u32::MAX);
             self.highest_modseq.0 += times * SKIPPED_MODSEQS;
             self.history_floor = self.highest_modseq;
@@ -347,7 +400,7 @@ pub(crate) struct AclUsage(pub u32);
 /// Annotation of a mailbox or of the server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AnnotationRecord {
-    /// MODSEQ of its last change.
+    /// MODSEQ of the annotation's last change.
     pub modseq: ModSeq,
     #[serde(with = "serde_bytes")]
     pub value: Vec<u8>,
@@ -370,7 +423,7 @@ pub(crate) struct ReplyCacheRecord {
     /// Lowest operation number that is accepted.
     pub lowest: u64,
     pub last_used_ms: i64,
-    /// Time of its expiry queue entry, which may be earlier than its expiry.
+    /// Time of the record's expiry queue entry, which may be earlier than its actual expiry.
     pub queued_ms: i64,
     /// Replies by operation number, ascending.
     pub kept: Vec<(u64, CachedReply)>,
@@ -395,24 +448,24 @@ pub(crate) struct MaildropLockRecord {
     pub expires_ms: i64,
     /// Time at which another session requested the lock after the end of the lease.
     pub takeover_requested_ms: Option<i64>,
-    /// Time of its expiry queue entry, which may be earlier than its expiry.
+    /// Time of the record's expiry queue entry, which may be earlier than its actual expiry.
     pub queued_ms: i64,
 }
 
-/// Message body.
+/// Stored record of a message body.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BodyRecord {
-    /// Number of messages that have it.
+    /// Number of messages that refer to the body.
     pub refs: u64,
     pub size: u32,
     pub chunks: u32,
     /// Upload under whose ID the chunks are stored; `None` if they are stored under the hash.
     pub place: Option<UploadId>,
-    /// Time at which it is deleted. Set while there are no references.
+    /// Time at which the body is deleted. Set while there are no references.
     pub expires_ms: Option<i64>,
 }
 
-/// Upload.
+/// Stored state of an upload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum UploadRecord {
     /// Chunks are arriving.
@@ -421,7 +474,8 @@ pub(crate) enum UploadRecord {
         /// Number of chunks so far.
         chunks: u32,
     },
-    /// The chunks belong to this body as long as it exists. Late chunks are ignored.
+    /// The upload's chunks belong to this body for as long as the body exists. Chunks that arrive
+    /// late are ignored.
     Used(BlobHash),
 }
 
@@ -449,18 +503,19 @@ pub(crate) struct SlotRecord {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SlotState {
-    /// Its entries are arriving.
+    /// The slot's entries are arriving.
     Incoming,
-    /// It has arrived and is served here.
+    /// The slot has arrived and is served here.
     Here,
-    /// It is leaving or has left. Its entries are still here, but neither read nor changed.
+    /// The slot is leaving or has left. Its entries are still here, but are neither read nor
+    /// changed.
     Fenced,
-    /// It has left, and its entries are deleted.
+    /// The slot has left, and its entries are deleted.
     Gone,
 }
 
-/// Checksum over the slot records. If one were lost, the shard would answer for slots that others
-/// have.
+/// Checksum over the slot records. If a record were lost, the shard would serve slots that other
+/// shards own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SlotRecordsGuard {
     /// Number of slot records.
@@ -468,7 +523,7 @@ pub(crate) struct SlotRecordsGuard {
     pub sum: PairHashSum,
 }
 
-/// Value of keys that have no content.
+/// Placeholder value for keys whose presence is their only information.
 pub(crate) const PRESENT: &[u8] = &[1];
 
 #[cfg(test)]
@@ -488,6 +543,7 @@ mod tests {
             let _ = (AclRecord::decode(&bytes), SharedTableRecord::decode(&bytes), ShardRecord::decode(&bytes));
             let _ = (AnnotationRecord::decode(&bytes), AnnotationUsage::decode(&bytes), AclUsage::decode(&bytes));
             let _ = (ThreadRecord::decode(&bytes), RemovedEmails::decode(&bytes), DeletedMailboxes::decode(&bytes));
+            let _ = (UidlRecord::decode(&bytes), OriginRecord::decode(&bytes));
             let _ = (SlotRecord::decode(&bytes), SlotRecordsGuard::decode(&bytes), MaildropLockRecord::decode(&bytes));
         }
     }

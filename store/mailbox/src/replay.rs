@@ -1,8 +1,10 @@
-//! Replay of one account's commands on a backup of its shard, without those of all others.
+//! Replay of a single account's commands on a backup of its shard, skipping those of other
+//! accounts.
 //!
-//! An account's messages depend on nothing else in its shard, except on bodies that others brought, and on uploads. So
-//! its state at a moment is its records in a snapshot and the commands that concern it. Cleanup is left out: nothing
-//! depends on when it happens, and it would have to read what belongs to others.
+//! An account's messages depend on nothing else in its shard, except for uploads and bodies first
+//! stored for other accounts. Its state at any moment therefore follows from its records in a
+//! snapshot and the commands that affect it. Cleanup is skipped: nothing depends on its timing, and
+//! it would have to read other accounts' data.
 
 use std::{borrow::Cow, collections::HashSet};
 
@@ -10,14 +12,15 @@ use mailrook_kv::{KeySpace, KvError, StateView};
 use mailrook_types::{AccountId, BlobHash, UploadId};
 
 use crate::{
-    AccountMoveStep, AccountOperation, BodySource, DeliveryAckConfirmation, NewMessageBody,
-    ReplacementMessage, ShardCommand,
+    AccountMoveStep, AccountOperation, AdoptionChange, AdoptionOperation, BodySource,
+    DeliveryAckConfirmation, NewMessageBody, ReplacementMessage, ScriptText, ShardCommand,
+    apply::rewind_time,
     key::{self, EXPIRY, PURGE_QUEUE},
     record::ShardRecord,
 };
 
-/// Time that cleanup is said to have reached. It leaves room for arithmetic.
-const CLEANED_UNTIL_MS: i64 = i64::MAX / 4;
+/// Far-future time that cleanup is marked as having reached. It leaves headroom against overflow.
+pub(crate) const CLEANED_UNTIL_MS: i64 = i64::MAX / 4;
 
 /// Prefix of all keys of an account, in [`KeySpace::Index`] and in [`KeySpace::Detail`].
 pub fn account_keys(account: AccountId) -> Vec<u8> {
@@ -41,32 +44,34 @@ pub fn begin_partial_replay(view: &mut StateView<'_>) -> Result<(), KvError> {
         ..ShardRecord::read(&*view)?
     };
     view.put(KeySpace::Index, key::shard(), shard.encode());
-    Ok(())
+    rewind_time::abandon(view)
 }
 
-/// True for keys that only say what is to be cleaned up. A partial replay must not see those of the snapshot.
+/// True for keys that only schedule cleanup. A partial replay must not see such keys from the
+/// snapshot.
 pub fn is_cleanup_key(key: &[u8]) -> bool {
     key.first()
-        .is_some_and(|tag| (EXPIRY..=PURGE_QUEUE).contains(tag) || *tag == key::TIME_REWIND)
+        .is_some_and(|tag| (EXPIRY..=PURGE_QUEUE).contains(tag))
 }
 
-/// Selection of the commands that an account's state depends on. It needs two passes over the log: a command names the
-/// uploads that came before it.
+/// Selects the commands that an account's state depends on. This takes two passes over the log,
+/// because a command references uploads that precede it.
 #[derive(Clone, Debug)]
 pub struct AccountReplay {
     account: AccountId,
     uploads: HashSet<UploadId>,
-    /// Uploads that commands of other accounts name.
+    /// Uploads that are referenced by commands of other accounts.
     uploads_of_others: HashSet<UploadId>,
-    /// True if an upload holds messages, whose bodies may be in further uploads that only it names.
+    /// True if an upload contains a batch of messages, whose bodies may be in further uploads that
+    /// only that batch references.
     has_uploaded_batch: bool,
-    /// True if the account came from another shard. Bodies that were here already did not come along, so that the
-    /// commands that brought them are needed.
+    /// True if the account moved in from another shard. Bodies that this shard already had were not
+    /// copied, so the commands that stored them are needed too.
     needs_all: bool,
 }
 
 impl AccountReplay {
-    /// Begins with the first pass.
+    /// Creates a selector that is ready for the first pass over the log.
     pub fn new(account: AccountId) -> AccountReplay {
         AccountReplay {
             account,
@@ -77,7 +82,8 @@ impl AccountReplay {
         }
     }
 
-    /// Notes in the first pass what a command depends on. Returns true if it concerns the account.
+    /// First pass: records what a command depends on. Returns true if the command affects the
+    /// account.
     pub fn note(&mut self, command: &ShardCommand) -> bool {
         let concerns = self.concerns(command);
         let uploads = match concerns {
@@ -100,7 +106,15 @@ impl AccountReplay {
                 | AccountOperation::RestoreMessages {
                     messages: ReplacementMessage::Carried(batch),
                     ..
-                } => {
+                }
+                | AccountOperation::Adopt(AdoptionOperation {
+                    change:
+                        AdoptionChange::AddMessages {
+                            messages: ReplacementMessage::Carried(batch),
+                            ..
+                        },
+                    ..
+                }) => {
                     let bodies = batch.messages.iter().map(|message| &message.body);
                     bodies.for_each(&mut note_body);
                 }
@@ -112,9 +126,22 @@ impl AccountReplay {
                 | AccountOperation::RestoreMessages {
                     messages: ReplacementMessage::Uploaded { upload, .. },
                     ..
-                } => {
+                }
+                | AccountOperation::Adopt(AdoptionOperation {
+                    change:
+                        AdoptionChange::AddMessages {
+                            messages: ReplacementMessage::Uploaded { upload, .. },
+                            ..
+                        },
+                    ..
+                }) => {
                     uploads.insert(*upload);
                     has_uploaded_batch = true;
+                }
+                AccountOperation::Sieve(operation) => {
+                    if let Some(ScriptText::Uploaded { upload, .. }) = operation.change.text() {
+                        uploads.insert(*upload);
+                    }
                 }
                 _ => {}
             },
@@ -122,6 +149,12 @@ impl AccountReplay {
             | ShardCommand::DeliverTransmission {
                 delivery: command, ..
             } => note_body(&command.body),
+            ShardCommand::DeliverWithSieve {
+                delivery, actions, ..
+            } => {
+                let edited = actions.iter().flatten().flat_map(|of| &of.bodies);
+                edited.chain([&delivery.body]).for_each(&mut note_body);
+            }
             ShardCommand::MoveAccount(command) if concerns => {
                 self.needs_all |= matches!(command.step, AccountMoveStep::Begin);
             }
@@ -131,16 +164,18 @@ impl AccountReplay {
         concerns
     }
 
-    /// Returns what the second pass applies of an encoded command, if anything.
+    /// Second pass: returns the part of an encoded command to apply, if any.
     pub fn select<'a>(&self, command: &ShardCommand, encoded: &'a [u8]) -> Option<Cow<'a, [u8]>> {
         if self.needs(command) {
             return Some(Cow::Borrowed(encoded));
         }
-        // They decide whether the same bytes are a new message, and also travel with the mail of others.
+        // Confirmations decide whether the same bytes are a new message, and may be piggybacked on
+        // other accounts' deliveries.
         let confirmations = match command {
             ShardCommand::Confirm(confirmations) => confirmations,
             ShardCommand::Deliver(delivery)
-            | ShardCommand::DeliverTransmission { delivery, .. } => &delivery.confirmed_acks,
+            | ShardCommand::DeliverTransmission { delivery, .. }
+            | ShardCommand::DeliverWithSieve { delivery, .. } => &delivery.confirmed_acks,
             _ => return None,
         };
         let own = confirmations.iter().filter(|of| of.account == self.account);
@@ -156,8 +191,8 @@ impl AccountReplay {
                     || self.uploads.contains(&chunk.upload)
                     || self.has_uploaded_batch && may_be_needed()
             }
-            // It would start the cleanup. The caller follows the log time itself.
-            ShardCommand::RewindTime { .. } => false,
+            // A rewind makes deduplication keys stale. The caller tracks the log time itself.
+            ShardCommand::RewindTime { .. } => true,
             command => self.needs_all || self.concerns(command),
         }
     }
@@ -167,6 +202,9 @@ impl AccountReplay {
             ShardCommand::Account(command) => command.account == self.account,
             ShardCommand::Deliver(command)
             | ShardCommand::DeliverTransmission {
+                delivery: command, ..
+            }
+            | ShardCommand::DeliverWithSieve {
                 delivery: command, ..
             } => {
                 let mut recipients = command.recipients.iter();
@@ -197,7 +235,7 @@ mod tests {
         KeySpace, KvError, KvStore, MemorySnapshot, ReadView, ScanDirection, StateMachine,
         WriteOverlay,
     };
-    use mailrook_types::{AccountId, Uid};
+    use mailrook_types::{AccountId, Timestamp, Uid};
 
     use super::*;
     use crate::{
@@ -329,6 +367,30 @@ mod tests {
         });
         assert_eq!(world.uids(INBOX), "2:3");
         assert_replayed(&world, snapshot, &log);
+    }
+
+    #[test]
+    fn message_sent_again_after_a_rewind_is_replayed() {
+        const DAY_MS: i64 = 86_400_000;
+        let mut world = World::new();
+        let transmit = |world: &mut World| {
+            let (delivery, begun) = (world.delivery(7), Some(Timestamp(world.now)));
+            let command = ShardCommand::DeliverTransmission { delivery, begun };
+            world.apply(&command);
+            (world.now, command)
+        };
+        world.now += 2 * DAY_MS;
+        transmit(&mut world);
+        let before = world.store.snapshot();
+        let from = Timestamp(world.now);
+        let rewind = ShardCommand::RewindTime { from };
+        world.now -= 2 * DAY_MS;
+        world.apply(&rewind);
+        let after = world.store.snapshot();
+        let log = [(world.now, rewind), transmit(&mut world)];
+        assert_eq!(world.uids(INBOX), "1:2");
+        assert_replayed(&world, before, &log);
+        assert_replayed(&world, after, &log[1..]);
     }
 
     /// Checks that the account's commands lead from the snapshot to its inbox as it is. Returns how many concern it.

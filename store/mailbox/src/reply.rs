@@ -6,38 +6,40 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::{
-    AccountMoveReply, DeliveryAckConfirmation, DeliveryOutcome, EmailsUpdated, MaildropLockReply,
-    QueueReply, SharedTableReply, SlotMoveReply,
+    AccountMoveReply, AdoptionReply, DeliveryAckConfirmation, DeliveryOutcome, EmailsUpdated,
+    MaildropLockReply, QueueReply, SharedTableReply, SieveChanged, SieveDeliveryRefusal,
+    SieveRefusal, SlotMoveReply,
 };
 
 /// Reply to a [`ShardCommand`](crate::ShardCommand).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShardReply {
-    /// To an operation on an account.
+    /// Reply to an operation on an account.
     Account(Result<AccountOperationReply, CommandRefusal>),
-    /// To a delivery: the outcome for each recipient, in order.
+    /// Reply to a delivery: the outcome for each recipient, in order.
     Deliver(Vec<DeliveryOutcome>),
-    /// To an uploaded chunk.
+    /// Reply to an uploaded chunk.
     Uploaded(Result<(), CommandRefusal>),
-    /// To confirmations, ticks and skipped numbers.
+    /// Reply to confirmations, ticks and `SkipNumbers`.
     Done,
-    /// To table changes: a reply for each, in order. The command is refused as a whole only if it
-    /// may be a repetition, or if a slot is on another shard.
+    /// Reply to table changes: one result for each, in order. The whole command is refused only if
+    /// it may be a stale retry, or if a slot is on another shard.
     Table(Result<Vec<SharedTableReply>, CommandRefusal>),
-    /// To a step of a slot move.
+    /// Reply to a step of a slot move.
     Slots(Result<SlotMoveReply, CommandRefusal>),
-    /// To a step of an account move.
+    /// Reply to a step of an account move.
     Move(Result<AccountMoveReply, CommandRefusal>),
-    /// To confirmations of which these belong to accounts on other shards. They must be sent there.
+    /// Reply to confirmations, listing those for accounts on other shards. The client must send
+    /// them there.
     ConfirmationsNotHere(Vec<DeliveryAckConfirmation>),
-    /// To a delivery, with confirmations that it brought for accounts on other shards.
+    /// Reply to a delivery, plus its piggybacked confirmations for accounts on other shards.
     DeliverAndConfirmationsNotHere(Vec<DeliveryOutcome>, Vec<DeliveryAckConfirmation>),
-    /// To a step with a maildrop lock.
+    /// Reply to a maildrop lock command.
     Maildrop(Result<MaildropLockReply, CommandRefusal>),
-    /// To a command to the mail queue.
+    /// Reply to a mail queue command.
     Queue(Result<QueueReply, CommandRefusal>),
-    /// To [`FreeBodies`](crate::ShardCommand::FreeBodies): time from which there are more bodies to
-    /// remove.
+    /// Reply to [`FreeBodies`](crate::ShardCommand::FreeBodies): the expiry time at which to
+    /// continue, if more bodies remain.
     BodiesFreed(Option<Timestamp>),
 }
 
@@ -63,13 +65,17 @@ pub enum AccountOperationReply {
     },
     /// The annotations were changed, with this MODSEQ.
     Annotated(ModSeq),
-    /// Emails were updated, or not, each on its own.
+    /// Outcome of an email update, for each email separately.
     EmailsUpdated(EmailsUpdated),
-    /// Some emails were carried over.
+    /// A batch of emails was indexed.
     EmailsIndexed {
         /// True if no more are left.
         is_complete: bool,
     },
+    /// Outcome of a change of Sieve data.
+    Sieve(Result<SieveChanged, SieveRefusal>),
+    /// Outcome of an operation of an import or a migration.
+    Adopted(AdoptionReply),
 }
 
 /// Location of appended messages (APPENDUID, RFC 4315).
@@ -115,20 +121,20 @@ pub struct CopyResult {
 /// again, except where noted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum CommandRefusal {
-    /// The account is not on this shard. It may have moved, so the client looks up its
-    /// placement. For the creation of an account: it was removed.
+    /// The account is not on this shard. It may have moved, so the client looks up its placement.
+    /// In reply to an account creation, this means that the account was removed.
     #[error("the account is not on this shard")]
     NoSuchAccount,
     /// The mailbox does not exist.
     #[error("there is no such mailbox")]
     NoSuchMailbox,
     /// A mailbox with this name exists.
-    #[error("there is a mailbox of that name already")]
+    #[error("a mailbox of that name already exists")]
     MailboxExists,
     /// INBOX can be neither deleted nor replaced by RENAME.
     #[error("INBOX cannot be deleted or replaced")]
     InboxIsFixed,
-    /// RENAME of a mailbox to a name below itself.
+    /// RENAME would make the mailbox a descendant of itself.
     #[error("a mailbox cannot be moved below itself")]
     BelowItself,
     /// Another mailbox of the account has that special use.
@@ -146,43 +152,53 @@ pub enum CommandRefusal {
     BodyMissing,
     /// The client has already seen the reply to this operation or a later one, or the reply cache
     /// has expired.
-    #[error("the operation is too old to be recognised")]
+    #[error("the operation is too old to be retried")]
     StaleOperation,
-    /// A table slot is not on this shard. Nothing was changed, and a repetition changes nothing
+    /// A table slot is not on this shard. Nothing was changed, and a retry would change nothing
     /// either: the client refreshes its slot map and sends a new operation to the right shard.
-    #[error("slot {0} of the tables is not on this shard")]
+    #[error("shared table slot {0} is not on this shard")]
     SlotNotHere(u16),
-    /// Step of a slot move that is over, or did not begin here.
-    #[error("slot {0} of the tables is not part of that move on this shard")]
+    /// The step belongs to a slot move that has finished or did not start on this shard.
+    #[error("shared table slot {0} is not part of that move on this shard")]
     StaleSlotMove(u16),
     /// The account is on another shard, or is being moved. Nothing was changed, and the refusal is
     /// not cached: the client looks up the placement and sends the same operation there.
     #[error("the account is on another shard or is being moved")]
     AccountNotHere,
-    /// Step of an account move that is over or did not begin here, or that another mover has taken
-    /// over.
+    /// The step belongs to an account move that has finished, did not start on this shard, or was
+    /// taken over by another mover.
     #[error("the account is not part of that move on this shard")]
     StaleAccountMove,
     /// Another session has taken the maildrop lock after its lease expired.
     #[error("another session has taken over the maildrop")]
     MaildropLost,
     /// The message to be replaced does not exist.
-    #[error("the message is gone")]
+    #[error("the message no longer exists")]
     NoSuchMessage,
     /// The account would have too many annotations, or too large ones.
     #[error("the mailboxes have too many annotations")]
     TooManyAnnotations,
-    /// The same bytes were transmitted and confirmed a moment ago. If this transmission began before
-    /// that, it is the same message. Tell its begin, and repeat the command.
-    #[error("the time at which the transmission began is needed")]
+    /// An identical message was recently delivered and confirmed, so this transmission is a
+    /// duplicate if it started before then. Retry the command with the transmission's start time.
+    #[error("the start time of the transmission is required")]
     TransmissionTimeNeeded,
-    /// The mailbox is only to be removed without messages.
-    #[error("the mailbox has messages")]
+    /// The mailbox has messages, and the command may only remove an empty one.
+    #[error("the mailbox is not empty")]
     MailboxHasMessages,
+    /// The actions of a recipient's Sieve scripts were not carried out.
+    #[error("{0}")]
+    SieveDelivery(SieveDeliveryRefusal),
+    /// The account's home is another server, and only its migration may change its mailboxes. The
+    /// command may succeed after the cutover.
+    #[error("the account is being migrated from another server")]
+    AccountMigrating,
+    /// The operation's fencing token is not the account's, or lacks the exclusivity that it needs.
+    #[error("another worker has taken over the account's migration")]
+    StaleMigration,
 }
 
 impl CommandRefusal {
-    /// Refusal of a keyword for which a mailbox has no room.
+    /// Returns the refusal for a keyword that would exceed a mailbox's keyword limit.
     pub(crate) fn keyword_limit() -> CommandRefusal {
         let max = crate::limits::KEYWORDS_MAX;
         CommandRefusal::Limit(format!("{max} keywords in a mailbox"))

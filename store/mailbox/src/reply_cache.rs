@@ -1,8 +1,8 @@
-//! Cache of replies, by which a repeated operation returns its first reply instead of being
-//! executed again.
+//! Reply cache, which lets a retried operation return its first reply instead of being executed
+//! again.
 //!
-//! Replies of a sequence are dropped [`REPLY_RETENTION`] after its last operation. No client
-//! repeats an operation after that long, as they give up within minutes.
+//! A sequence's replies are dropped [`REPLY_RETENTION`] after its last operation. No retry arrives
+//! that late, because clients give up within minutes.
 
 use mailrook_kv::{KeySpace, KvError};
 use mailrook_types::OperationId;
@@ -17,15 +17,15 @@ use crate::{
 
 /// Result of looking up an operation.
 pub(crate) enum OperationLookup {
-    /// It was executed before, with this reply.
+    /// The operation was already executed, with this reply.
     Repeated(CachedReply),
-    /// It is too old, or the sequence has too many unanswered operations.
+    /// The operation is too old, or the sequence has too many unanswered operations.
     Refused(CommandRefusal),
-    /// It is new. Its reply is to be stored here.
+    /// The operation is new. Its reply must be stored in this cache.
     New(ReplyCache),
 }
 
-/// Replies of one operation sequence, to which a new one is to be added.
+/// Cached replies of one operation sequence, loaded in order to add a new reply.
 pub(crate) struct ReplyCache {
     key: Vec<u8>,
     stored: Option<Vec<u8>>,
@@ -136,9 +136,9 @@ impl ReplyCache {
     }
 }
 
-/// Called when the expiry queue entry is due. Returns `None` if the sequence has not been used for
-/// long enough, otherwise the record with its new time. The entry is moved only then, so that an
-/// operation need not write to the expiry queue.
+/// Called when the expiry queue entry is due. Returns `None` if the sequence has been idle long
+/// enough to expire, otherwise the record with its new time. The entry is moved only here, so that
+/// an operation need not write to the expiry queue.
 pub(crate) fn reschedule_expiry(
     mut record: ReplyCacheRecord,
     now: i64,

@@ -18,6 +18,16 @@ pub(crate) fn scan(
     scan_in(view, space, (start, end), ScanDirection::Forward, visit)
 }
 
+/// Scans the keys with a prefix in ascending order. An error of `visit` ends the scan.
+pub(crate) fn scan_prefix(
+    view: &dyn ReadView,
+    space: KeySpace,
+    prefix: &[u8],
+    visit: impl FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, KvError>,
+) -> Result<(), KvError> {
+    scan(view, space, prefix, &prefix_end(prefix), visit)
+}
+
 /// Scans a range of keys in either direction. An error of `visit` ends the scan.
 pub(crate) fn scan_in(
     view: &dyn ReadView,
@@ -77,14 +87,14 @@ pub(crate) fn all_key_values(
     prefix: &[u8],
 ) -> Result<Vec<KeyValue>, KvError> {
     let mut pairs = Vec::new();
-    scan(view, space, prefix, &prefix_end(prefix), |key, value| {
+    scan_prefix(view, space, prefix, |key, value| {
         pairs.push((key.to_vec(), value.to_vec()));
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(pairs)
 }
 
-/// Control flow of a scan that goes on if more is wanted.
+/// Returns the control flow that continues a scan if `wanted` is true, and breaks otherwise.
 pub(crate) fn continue_if(wanted: bool) -> ControlFlow<()> {
     match wanted {
         true => ControlFlow::Continue(()),

@@ -11,15 +11,15 @@ pub struct SharedTableId(pub u16);
 impl SharedTableId {
     /// Sessions of users in a browser.
     pub const BROWSER_SESSIONS: SharedTableId = SharedTableId(13);
-    /// Codes of the second factor that were used or wrong lately.
+    /// Recently used or wrong second-factor codes.
     pub const SECOND_FACTOR_CODES: SharedTableId = SharedTableId(14);
-    /// Messages that users have sent and can still take back.
+    /// Submissions that can still be cancelled (undo send).
     pub const HELD_SUBMISSIONS: SharedTableId = SharedTableId(17);
 }
 
-/// Changes of table entries in slots of one shard, made atomically and once: repeated, the command
-/// returns the first reply. Even setting a value twice would be wrong, as another client may have
-/// changed it in between.
+/// Changes of table entries in the slots of one shard, applied atomically and exactly once: a retry
+/// returns the first reply. Even setting a value twice would be wrong, because another client may
+/// have changed it in between.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedTableCommand {
     /// ID of the operation.
@@ -29,8 +29,8 @@ pub struct SharedTableCommand {
 }
 
 impl SharedTableCommand {
-    /// True if it removes entries, takes a queued message back, or signs a user in who may then
-    /// remove mail. An account has few entries for that.
+    /// True if the command removes entries, cancels a queued message, or logs in a user who may
+    /// then delete mail. These changes need only a few entries per account.
     pub(crate) fn frees_space(&self) -> bool {
         let for_logins = [
             SharedTableId::BROWSER_SESSIONS,
@@ -89,9 +89,8 @@ pub enum SharedTableReply {
     NotACounter,
 }
 
-/// Step of a move of table slots, sent to the source or the target shard. Every step can be
-/// repeated, even by several controllers: one that was executed before succeeds again, and one of
-/// an older move is refused.
+/// Step of a move of table slots, sent to the source or the target shard. Every step is idempotent,
+/// even if several controllers send it. A step of an older move is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotMoveCommand {
     /// Number of the move. Later moves of a slot have higher numbers.
@@ -108,7 +107,7 @@ pub struct SlotMoveCommand {
 pub enum SlotMoveStep {
     /// Target shard: deletes remains of the slots and accepts entries from then on.
     Begin,
-    /// Source shard: refuses to read or change entries, so that they stay as they are.
+    /// Source shard: refuses all reads and writes of the slots' entries, which freezes them.
     Fence,
     /// Target shard: stores some entries, at most
     /// [`SLOT_ENTRIES_MAX`](crate::limits::SLOT_ENTRIES_MAX) and

@@ -1,8 +1,9 @@
 //! Assignment of table slots to this shard.
 //!
-//! A slot without a record is as the meta group first assigned it, so whoever asks for it here has
-//! read that it belongs to this shard. After a move, a record says whether the slot is here. It
-//! stays for good, so that a client with an outdated slot map is refused and refreshes it.
+//! A slot without a record still has the meta group's initial assignment, so any client that
+//! requests it here has read that this shard owns it. After a move, a record states whether the
+//! slot is here. The record is permanent, so that a client with a stale slot map is refused and
+//! refreshes it.
 
 use std::{collections::BTreeSet, ops::ControlFlow};
 
@@ -14,7 +15,7 @@ use crate::{
     key::{self, ExpiringEntry, parse_table_entry},
     limits::{SLOT_BYTES_MAX, SLOT_ENTRIES_MAX},
     record::{SharedTableRecord, SlotRecord, SlotRecordsGuard, SlotState},
-    scan::scan,
+    scan::{scan, scan_prefix},
     transaction::WriteView,
 };
 
@@ -49,18 +50,12 @@ pub(crate) fn any_moved(view: &dyn ReadView) -> Result<bool, KvError> {
 pub(crate) fn slots_not_here(view: &dyn ReadView) -> Result<BTreeSet<u16>, KvError> {
     let mut found = BTreeSet::new();
     let prefix = [key::SLOT];
-    scan(
-        view,
-        KeySpace::Index,
-        &prefix,
-        &prefix_end(&prefix),
-        |key, value| {
-            if !SlotRecord::decode(value)?.is_here() {
-                found.insert(key::parse_slot(key)?);
-            }
-            Ok(ControlFlow::Continue(()))
-        },
-    )?;
+    scan_prefix(view, KeySpace::Index, &prefix, |key, value| {
+        if !SlotRecord::decode(value)?.is_here() {
+            found.insert(key::parse_slot(key)?);
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
     Ok(found)
 }
 
@@ -89,7 +84,7 @@ pub(crate) fn write_records(
     Ok(())
 }
 
-/// Number of entries and bytes that one command or answer may still process.
+/// Remaining budget of entries and bytes for one command or response of a slot move.
 pub(crate) struct SlotStepBudget {
     entries: usize,
     bytes: usize,
@@ -131,7 +126,7 @@ pub(crate) fn entries(
         &prefix_end(&prefix),
         |key, value| {
             let (_, table, entry) =
-                parse_table_entry(key).ok_or(Damage("a table's key is cut short"))?;
+                parse_table_entry(key).ok_or(Damage("a shared table key is truncated"))?;
             let next = visit(table, entry, SharedTableRecord::decode(value)?);
             complete = next.is_continue();
             Ok(next)

@@ -93,6 +93,7 @@ pub(crate) fn large_mailbox(unseen: &[u32]) -> (MemoryStore, MailboxRecord) {
         special_use: None,
         keywords: 0,
         skips: Skips::default(),
+        adoption: None,
     };
     (store, record)
 }

@@ -1,15 +1,16 @@
-//! Keys by which emails join a thread. The proposer derives each from a message ID that the email has
-//! or refers to, and from its subject, so that equal keys are what RFC 8621 §3 asks for. They stand at
-//! the beginning of the email's detail, the rest of which is nothing to the state machine.
+//! Keys that assign emails to threads. The proposer derives each key from the subject and a message
+//! ID that the email has or refers to, so that equal keys meet the criterion of RFC 8621 §3. The
+//! keys are stored at the start of the email's details, the rest of which is opaque to the state
+//! machine.
 
 use crate::limits::THREAD_KEYS_MAX;
 
-/// First byte of a detail with keys: its third version. A byte with their length follows, then the
-/// keys, little-endian.
+/// Version byte of message details that contain thread keys (the third format). It is followed by a
+/// length byte, and then by the little-endian keys.
 const VERSION_WITH_KEYS: u8 = 2;
 
-/// Reads the keys at the beginning of a message's detail. `None` if its version has none: those are sent
-/// below feature level [`LEVEL_EMAILS`](crate::LEVEL_EMAILS).
+/// Reads the thread keys at the start of a message's details. Returns `None` for the older formats
+/// without keys, which are sent below feature level [`LEVEL_EMAILS`](crate::LEVEL_EMAILS).
 pub fn read_thread_keys(detail: &[u8]) -> Option<Vec<u64>> {
     let [VERSION_WITH_KEYS, len, rest @ ..] = detail else {
         return None;
@@ -22,7 +23,7 @@ pub fn read_thread_keys(detail: &[u8]) -> Option<Vec<u64>> {
     ))
 }
 
-/// Returns the first keys, each once, as many as an email may have.
+/// Returns the first distinct thread keys, up to the limit per email.
 pub(crate) fn distinct_keys(keys: impl Iterator<Item = u64>) -> Vec<u64> {
     let mut distinct = Vec::new();
     for key in keys {

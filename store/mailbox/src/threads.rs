@@ -1,10 +1,8 @@
 //! Threads of emails (RFC 8621 §3).
 //!
-//! An email joins the thread that one of its keys leads to, or starts one with its own number. It stays
-//! there for good, as JMAP requires: an email that refers to two threads does not join them. Most
-//! threads have one email and no record; a delivery then writes one key.
-
-use std::collections::BTreeSet;
+//! An email joins the thread that one of its keys maps to, or starts a thread with its own number.
+//! As JMAP requires, its thread never changes: an email that refers to two threads does not merge
+//! them. Most threads have one email and no record; a delivery then writes one key.
 
 use mailrook_kv::{KeySpace, KvError, ReadView};
 use mailrook_types::AccountId;
@@ -17,7 +15,8 @@ use crate::{
     transaction::AccountEdit,
 };
 
-/// Adds an email to the thread that its keys lead to, or to a new one. Returns the thread's number.
+/// Adds an email to the thread that its keys map to, or to a new thread. Returns the thread's
+/// number.
 pub(crate) fn join(
     account: &mut AccountEdit<'_>,
     message: u64,
@@ -55,7 +54,7 @@ pub(crate) fn join(
     Ok(thread)
 }
 
-/// Removes an email that is gone from its thread. The last one takes the thread's keys along.
+/// Removes a deleted email from its thread. Removing the last email also deletes the thread's keys.
 pub(crate) fn leave(
     account: &mut AccountEdit<'_>,
     message: u64,
@@ -80,7 +79,7 @@ pub(crate) fn leave(
     };
     for thread_key in record.thread_keys.drain(..forgotten) {
         let key = key::thread_key(account.id, thread_key);
-        // Another thread may have it, if this one was full.
+        // The key may map to another thread, if this one was full.
         if let Some(stored) = account.get(&key)?
             && decode_thread(&stored)? == thread
         {
@@ -114,7 +113,8 @@ pub(crate) fn members(
     })
 }
 
-/// Returns the stored record of a thread, or that of one with its first email only.
+/// Returns a thread's stored record or, if there is none, a record that contains only the thread's
+/// first email.
 fn thread_record(thread: u64, stored: Option<&[u8]>) -> Result<ThreadRecord, KvError> {
     Ok(match stored {
         Some(stored) => ThreadRecord::decode(stored)?,
@@ -125,7 +125,7 @@ fn thread_record(thread: u64, stored: Option<&[u8]>) -> Result<ThreadRecord, KvE
     })
 }
 
-/// Returns the thread that a key leads to.
+/// Decodes the thread that a key maps to.
 pub(crate) fn decode_thread(stored: &[u8]) -> Result<u64, Damage> {
     let mut fields = FieldReader::new(stored);
     fields.version_1()?;
@@ -138,10 +138,4 @@ fn encode_thread(thread: u64) -> Vec<u8> {
     let mut bytes = vec![1];
     bytes.extend_from_slice(&thread.to_le_bytes());
     bytes
-}
-
-/// Keys that lead to a thread as long as it exists: those of its emails, and of some that are gone.
-pub(crate) fn all_keys(record: &ThreadRecord, emails: &[&EmailFields]) -> BTreeSet<u64> {
-    let of_emails = emails.iter().flat_map(|email| &email.thread_keys);
-    of_emails.chain(&record.thread_keys).copied().collect()
 }

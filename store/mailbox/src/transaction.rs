@@ -11,7 +11,7 @@ use crate::{
     record::{AccountRecord, PRESENT, ShardRecord},
 };
 
-/// View that can be written.
+/// Read view that also supports writes.
 pub(crate) trait WriteView: ReadView {
     fn put(&mut self, space: KeySpace, key: Vec<u8>, value: Vec<u8>);
     fn delete(&mut self, space: KeySpace, key: Vec<u8>);
@@ -177,7 +177,7 @@ impl AccountEdit<'_> {
         self.view.delete(KeySpace::Index, key);
     }
 
-    /// Notes the change of a key while the account is being copied to another shard.
+    /// Records that a key has changed while the account is being copied to another shard.
     fn note_change_for_move(&mut self, key: &[u8]) {
         if let Some(round) = self
             .record
@@ -199,7 +199,7 @@ impl AccountEdit<'_> {
         self.shard.expired_until_ms
     }
 
-    /// Raises the number of restorations of the shard to that of the account.
+    /// Raises the shard's restore count to the account's, if that is higher.
     pub(crate) fn raise_shard_skips(&mut self) {
         self.shard.skips = self.shard.skips.max(self.record.skips);
     }
@@ -213,7 +213,8 @@ impl AccountEdit<'_> {
         })
     }
 
-    /// Notes that a mailbox has this MODSEQ, which is that of this command if its messages have changed.
+    /// Records a mailbox's current MODSEQ, which is this command's MODSEQ if the mailbox's messages
+    /// have changed.
     pub(crate) fn note_mailbox_change(&mut self, mailbox: MailboxId, highest_modseq: ModSeq) {
         if self.new_modseq == Some(highest_modseq)
             && let Some(emails) = &mut self.record.emails
@@ -222,7 +223,7 @@ impl AccountEdit<'_> {
         }
     }
 
-    /// Gives later changes of this command a MODSEQ of their own.
+    /// Ends the current MODSEQ, so that this command's later changes get a new one.
     pub(crate) fn end_modseq(&mut self) {
         if let Some(modseq) = self.new_modseq.take() {
             self.touched.push((self.id.0, modseq.0));

@@ -1,48 +1,67 @@
-//! Transmissions that arrive late: their client gave up waiting, sent the message again through
-//! another front end, and has seen the acknowledgement.
+//! Detection of delayed duplicates: transmissions that arrive after their client has timed out,
+//! resent the message through another front end, and seen the acknowledgement.
 //!
-//! Such a transmission began before the message was accepted. The same bytes, sent again on purpose,
-//! begin after that. So the deduplication key of a confirmed message is kept for
-//! [`CONFIRMED_KEY_RETENTION`](crate::limits::CONFIRMED_KEY_RETENTION), with the time at which the
-//! message was accepted.
+//! A delayed duplicate started before the message was accepted, whereas a deliberate resend of the
+//! same bytes starts afterwards. The deduplication key of a confirmed message is therefore kept for
+//! [`CONFIRMED_KEY_RETENTION`](crate::limits::CONFIRMED_KEY_RETENTION), together with the time at
+//! which the message was accepted.
 
+use mailrook_kv::{KvError, ReadView};
 use mailrook_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::CommandRefusal;
+use crate::{CommandRefusal, apply::rewind_time::has_rewound};
 
 /// Message that was accepted from a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AcceptedTransmission {
-    /// Log time of its last transmission before the confirmation. Clients send one after the other,
-    /// so all earlier attempts began before it.
+    /// Log time of the message's last transmission before the confirmation. Clients retry
+    /// sequentially, so all earlier attempts started before this time.
     pub accepted_ms: i64,
     /// True once the client has seen the acknowledgement.
     pub is_confirmed: bool,
 }
 
-/// Begin of the transmission that a command is for.
+impl AcceptedTransmission {
+    /// True if the record was dated by a clock that ran ahead. It then counts as absent; otherwise
+    /// every transmission would look like an earlier one and be dropped.
+    ///
+    /// Only a shard that has been rewound applies this rule. A move can bring a future time to any
+    /// other shard, where versions below the rewind's feature level honour the record.
+    pub(crate) fn is_stale(
+        known: Option<AcceptedTransmission>,
+        view: &dyn ReadView,
+        now: i64,
+    ) -> Result<bool, KvError> {
+        Ok(known.is_some_and(|known| known.accepted_ms > now) && has_rewound(view)?)
+    }
+}
+
+/// Start time of the transmission that a command belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TransmissionTime {
-    /// The command is of an older format, or for mail that no client sends.
+    /// The start time is unknown: the command has an older format, or the mail was not sent by a
+    /// client.
     Unknown,
-    /// The proposer finds it out if it matters, as that takes a request.
+    /// The start time is not included yet. The proposer looks it up only if the shard needs it,
+    /// because that costs a request.
     OnRequest,
-    /// Log time of the begin.
+    /// Log time at which the transmission started.
     At(i64),
 }
 
 impl TransmissionTime {
-    /// Time from the field of a command that knows transmissions.
+    /// Creates the time from the `begun` field of a transmission command.
     pub(crate) fn new(begun: Option<Timestamp>) -> TransmissionTime {
         begun.map_or(TransmissionTime::OnRequest, |at| TransmissionTime::At(at.0))
     }
 
-    /// True if this is a transmission of a known message with the same key, and false if it is a new
-    /// message. `known` is `None` for one that was stored without times.
+    /// True if this transmission duplicates a known message with the same deduplication key, and
+    /// false if it is a new message. `known` is `None` for a message that was stored without times.
     ///
     /// # Errors
-    /// The answer depends on the time, which the command does not tell.
+    /// Fails if the result depends on the transmission's start time, and the command does not
+    /// include it.
     pub(crate) fn repeats(
         self,
         known: Option<AcceptedTransmission>,
@@ -56,8 +75,8 @@ impl TransmissionTime {
         }
     }
 
-    /// Returns what is stored of a message that is accepted at log time `now`, be it for the first
-    /// time or again. A late transmission changes nothing.
+    /// Returns the record to store for a message accepted at log time `now`, whether for the first
+    /// time or again. A delayed duplicate changes nothing.
     pub(crate) fn accept(
         self,
         known: Option<AcceptedTransmission>,

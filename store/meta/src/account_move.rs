@@ -3,18 +3,19 @@
 use mailrook_types::{AccountId, ShardId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// Feature level from which accounts move.
+/// Minimum feature level for moving accounts between shards.
 pub const LEVEL_ACCOUNT_MOVES: u32 = 5;
 
-/// Feature level from which shards support the recovery of accounts whose moves a recovered directory does not know.
-/// From there on, moves that stay pending do not keep finished ones from being removed, either.
+/// Feature level from which shards support recovering accounts whose moves are missing from a
+/// recovered directory. From this level on, long-pending moves also no longer block the removal of
+/// finished ones.
 pub const LEVEL_UNRECORDED_MOVES: u32 = 7;
 
 /// Maximum number of accounts in one [`MoveAccounts`](crate::MetaCommand::MoveAccounts).
 pub const MOVES_PER_COMMAND_MAX: usize = 1_000;
 
-/// Maximum number of pending moves, each of some hundred bytes: enough to empty a shard, and no more than a list can
-/// show.
+/// Maximum number of pending moves, each a few hundred bytes: enough to empty a shard, and few
+/// enough to list.
 pub const PENDING_MOVES_MAX: u64 = 100_000;
 
 /// Setting with the speed limit of all moves together, in bytes per second, as decimal digits.
@@ -60,15 +61,17 @@ pub struct AccountMove {
     pub copy_progress: AccountCopyProgress,
     /// Earlier move of the account that must end first.
     pub previous_move: Option<u64>,
-    /// True if the next move waits for this one: the source drops the old data at once.
+    /// True if the account's next move is waiting for this one, so that the source shard drops the
+    /// old data immediately.
     pub is_urgent: bool,
-    /// True while nothing may be copied.
+    /// True while copying is paused.
     pub paused: bool,
-    /// True if the meta group was since recovered from a replica that may lack the decision about this move.
+    /// True if the meta group has since been recovered from a replica that may not know whether
+    /// this move was committed or abandoned.
     pub doubtful: bool,
 }
 
-/// A mover's report on its work.
+/// Progress of a move, as reported by its mover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountCopyProgress {
     /// Number of copied messages.
@@ -86,13 +89,14 @@ pub struct AccountCopyProgress {
 /// Stage of a move.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccountMoveState {
-    /// No mover has claimed it.
+    /// No mover has claimed the move yet.
     Waiting,
     /// The account is being copied.
     Copying,
     /// The account belongs to the target; the source still has the old data.
     Moved,
-    /// The account stays on the source for this reason; the target may still have a copy.
+    /// The move was abandoned for this reason. The account stays on the source shard, and the
+    /// target may still have copied data.
     Abandoned(String),
     /// The account has moved.
     Done,
@@ -101,12 +105,12 @@ pub enum AccountMoveState {
 }
 
 impl AccountMoveState {
-    /// True if nothing is left to do.
+    /// True if the move has finished, successfully or not.
     pub fn is_over(&self) -> bool {
         matches!(self, AccountMoveState::Done | AccountMoveState::Failed(_))
     }
 
-    /// True if the account's shard is decided.
+    /// True if the move has been committed or abandoned, which determines the account's shard.
     pub fn is_decided(&self) -> bool {
         !matches!(self, AccountMoveState::Waiting | AccountMoveState::Copying)
     }

@@ -12,8 +12,8 @@ use crate::{
     tables::{NodeRow, ReferrerKind, Tables},
 };
 
-/// Maximum number of records in an answer: about 1 MB with a few passwords each, and fewer if they are long. Further
-/// records follow with the next query.
+/// Maximum number of records in a response: about 1 MB with a few passwords each. Fewer are
+/// returned if the records are long. The next query returns further records.
 pub const LIST_MAX: u32 = 1000;
 
 /// Maximum number of sender addresses of a login, and of aliases examined to find them.
@@ -22,7 +22,8 @@ pub const SENDERS_MAX: usize = 200;
 /// Feature level from which nodes read the directory under a lease.
 pub const LEVEL_READ_LEASES: u32 = 13;
 
-/// Number that grows with every change of the directory; from [`LEVEL_READ_LEASES`] on also across a recovery.
+/// Returns the directory's revision, which increases with every change. From [`LEVEL_READ_LEASES`]
+/// on, it also increases across a recovery.
 pub fn directory_revision(view: &dyn ReadView) -> Result<u64, KvError> {
     Tables(view).counter(key::REVISION)
 }
@@ -36,7 +37,7 @@ pub fn answer_query(
     let tables = Tables(view);
     Ok(match query {
         MetaQuery::Resolve(address) => MetaAnswer::Resolution(resolve(tables, address)?),
-        MetaQuery::Login(name) => MetaAnswer::Login(login(tables, name)?),
+        MetaQuery::Login(name) => login(tables, name)?,
         MetaQuery::Account(address) => {
             MetaAnswer::Account(tables.account_by_address(address)?.map(Box::new))
         }
@@ -116,6 +117,14 @@ pub fn answer_query(
         MetaQuery::SecondFactor(account) => {
             MetaAnswer::SecondFactor(tables.second_factor(*account)?.map(Box::new))
         }
+        MetaQuery::NeedsPlaintextPasswords => {
+            MetaAnswer::NeedsPlaintextPasswords(tables.needs_plaintext_passwords()?)
+        }
+        MetaQuery::SharedScripts(domain) => {
+            MetaAnswer::SharedScripts(tables.shared_scripts(domain.as_ref())?)
+        }
+        MetaQuery::Backend(name) => MetaAnswer::Backend(tables.backend(name)?.map(Box::new)),
+        MetaQuery::Backends { after } => MetaAnswer::Backends(tables.backends(after.as_deref())?),
         MetaQuery::Revocations { after } => {
             MetaAnswer::Revocations(revocations::read(tables, *after)?)
         }
@@ -130,18 +139,26 @@ fn bounded(limit: u32) -> usize {
     limit.min(LIST_MAX) as usize
 }
 
-fn login(tables: Tables<'_>, name: &str) -> Result<Option<Box<LoginAccount>>, KvError> {
+fn login(tables: Tables<'_>, name: &str) -> Result<MetaAnswer, KvError> {
     let Ok(address) = Address::parse(name) else {
-        return Ok(None);
+        return Ok(MetaAnswer::Login(None));
     };
     let Some(record) = tables.account_by_address(&address)? else {
-        return Ok(None);
+        let domain = tables.domain(&address.domain)?;
+        return Ok(match domain.and_then(|row| row.record.backend) {
+            Some(backend) => MetaAnswer::BackendLogin { address, backend },
+            None => MetaAnswer::Login(None),
+        });
     };
     let senders = senders(tables, &record)?;
-    Ok(Some(Box::new(LoginAccount { record, senders })))
+    Ok(MetaAnswer::Login(Some(Box::new(LoginAccount {
+        record,
+        senders,
+    }))))
 }
 
-/// Sender addresses of an account: its own, and aliases that reach nobody else.
+/// Returns the sender addresses of an account: its own address, and aliases that resolve to this
+/// account only.
 fn senders(tables: Tables<'_>, record: &AccountRecord) -> Result<Vec<Address>, KvError> {
     let mut senders = vec![record.address.clone()];
     let mut seen = HashSet::from([key::folded(&record.address)]);

@@ -6,13 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::{HEAL_AFTER_MAX, HEAL_AFTER_MIN, LEVEL_STORELESS_NODES, MetaRefusal};
 
-/// Feature level from which controllers know a preferred zone, and accounts are rebalanced automatically.
+/// Minimum feature level for a preferred leader zone and for automatic account rebalancing.
 pub const LEVEL_SITES: u32 = 13;
 
 /// Setting with the name of the zone that is preferred for leaders.
 pub const SETTING_PREFERRED_ZONE: &str = "preferred-zone";
 
-/// Replication, repair and feature level of the cluster.
+/// Cluster-wide settings: replication factor, repair delay and feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSettings {
     /// Replicas per group: 1, 3 or 5.
@@ -24,8 +24,9 @@ pub struct ClusterSettings {
 }
 
 impl Default for ClusterSettings {
-    /// Three replicas survive the loss of any node. Ten minutes are longer than a restart, and short enough that a
-    /// second failure is unlikely to come first.
+    /// Returns the defaults. Three replicas survive the loss of any one node. A repair delay of ten
+    /// minutes is longer than a restart, and short enough that a second failure is unlikely to
+    /// occur first.
     fn default() -> ClusterSettings {
         ClusterSettings {
             copies: 3,
@@ -39,7 +40,8 @@ impl ClusterSettings {
     /// Checks the number of replicas per group.
     ///
     /// # Errors
-    /// It is not 1, 3 or 5: an even number survives no more failures than the odd one below it.
+    /// `copies` is not 1, 3 or 5. An even number tolerates no more failures than the odd number
+    /// below it.
     pub fn check_copies(copies: u8) -> Result<(), MetaRefusal> {
         match copies {
             1 | 3 | 5 => Ok(()),
@@ -52,7 +54,7 @@ impl ClusterSettings {
     /// Checks the time before a node's replicas are replaced.
     ///
     /// # Errors
-    /// It is not between [`HEAL_AFTER_MIN`] and [`HEAL_AFTER_MAX`].
+    /// The time is not between [`HEAL_AFTER_MIN`] and [`HEAL_AFTER_MAX`].
     pub fn check_heal_after(ms: u64) -> Result<(), MetaRefusal> {
         if (HEAL_AFTER_MIN..=HEAL_AFTER_MAX).contains(&Duration::from_millis(ms)) {
             return Ok(());
@@ -64,8 +66,8 @@ impl ClusterSettings {
         )))
     }
 
-    /// Checks that nodes without a store can take part. Call it before sending or writing anything that older programs
-    /// cannot read.
+    /// Checks that the feature level allows nodes without a store. Call this before sending or
+    /// writing anything that older versions cannot read.
     ///
     /// # Errors
     /// The feature level is too low.
@@ -85,7 +87,7 @@ impl ClusterSettings {
 /// then the old one is removed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterCaRecord {
-    /// Number of changes, from 1.
+    /// Version of the record, which starts at 1 and increases with each change.
     pub epoch: u64,
     /// Trusted certificates in PEM, including the signer's.
     pub trusted: Vec<String>,
@@ -93,7 +95,8 @@ pub struct ClusterCaRecord {
     pub signer: CaKeyPair,
 }
 
-/// Public part of a [`ClusterCaRecord`], for all nodes: certificates in PEM.
+/// Public part of a [`ClusterCaRecord`], which all nodes may read: the CA certificates in PEM
+/// format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterTrust {
     /// Epoch of the [`ClusterCaRecord`].

@@ -3,13 +3,18 @@
 use mailrook_types::{AccountId, Address, Domain, NodeId, OperationId, ShardId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::{AccountCopyProgress, CaKeyPair, NodeDescription, SecondFactor, StorelessNodeRoles};
+use crate::{
+    AccountCopyProgress, AccountHome, Backend, CaKeyPair, NodeDescription, SecondFactor,
+    StorelessNodeRoles,
+    encoding::{EncodedAccount, EncodedDomain},
+};
 
-/// Feature level from which there are app passwords and second factors, and with them the scopes
+/// Minimum feature level for app passwords and second factors, and for the scopes
 /// [`CredentialScope::Jmap`] and [`CredentialScope::Browser`].
 pub const LEVEL_APP_PASSWORDS: u32 = 12;
 
-/// Command with an operation id. It is carried out once, and repetitions get the same reply, refusals included.
+/// Command with an operation ID. It is executed once, and retries get the same reply, including
+/// refusals.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdempotentMetaCommand {
     /// Id of the operation.
@@ -18,24 +23,27 @@ pub struct IdempotentMetaCommand {
     pub command: MetaCommand,
 }
 
-/// Command of the meta group's log, by itself or in an [`IdempotentMetaCommand`].
+/// Command in the meta group's Raft log, either standalone or wrapped in an
+/// [`IdempotentMetaCommand`].
 ///
-/// Only commands whose repetition never has an effect may be sent by themselves:
-/// [`GrantClient`](MetaCommand::GrantClient), because of its nonce; [`SetShards`](MetaCommand::SetShards), as shards
-/// are only ever added; and [`EndRemoval`](MetaCommand::EndRemoval), as account ids are never reused. A repetition of
-/// any other command could undo a change made in between (a removed domain, a replaced password, a new account with the
-/// old address), or be refused, or hit something with the same name.
+/// Only idempotent commands may be sent without an operation ID:
+/// [`GrantClient`](MetaCommand::GrantClient), because of its nonce;
+/// [`SetShards`](MetaCommand::SetShards), because shards are only ever added; and
+/// [`EndRemoval`](MetaCommand::EndRemoval), because account IDs are never reused. A retry of any
+/// other command could undo an intervening change (a removed domain, a replaced password, a new
+/// account with the old address), be refused, or affect another object with the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaCommand {
-    /// Grants an id to a process that will send commands. A repetition gets the same id, as long as the nonce is among
-    /// the latest [`CLIENT_GRANTS_KEPT`](crate::CLIENT_GRANTS_KEPT); later ones get another id, and the first stays
-    /// unused.
+    /// Grants a client ID to a process that will send commands. A retry gets the same ID while the
+    /// nonce is among the latest [`CLIENT_GRANTS_KEPT`](crate::CLIENT_GRANTS_KEPT); a later retry
+    /// gets another ID, and the first stays unused.
     GrantClient {
-        /// Random mark of the process.
+        /// Random nonce that identifies the process.
         nonce: [u8; 16],
     },
-    /// Adds shards for new accounts, once their groups exist. Shards are never removed. The first ones get the slots of
-    /// the cluster-wide tables ([`ShardSlotMap`](crate::ShardSlotMap)).
+    /// Makes shards available for new accounts, once their Raft groups exist. Shards are never
+    /// removed. The cluster's first shards get the slots of the cluster-wide tables
+    /// ([`ShardSlotMap`](crate::ShardSlotMap)).
     SetShards(Vec<ShardId>),
     /// Adds a domain.
     AddDomain(Domain),
@@ -45,13 +53,14 @@ pub enum MetaCommand {
     SetCatchAll {
         /// The domain.
         domain: Domain,
-        /// The recipient; `None` refuses such mail.
+        /// The catch-all recipient; `None` rejects such mail.
         target: Option<Address>,
     },
     /// Adds an account on the shard with the fewest accounts.
     AddAccount(NewAccount),
-    /// Removes an account, and every alias target and catch-all that names it. Its id is never reused. The same step
-    /// notes a [`PendingAccountRemoval`], as the mail is still on the account's shard.
+    /// Removes an account, and every alias target and catch-all that refers to it. Its ID is never
+    /// reused. A [`PendingAccountRemoval`] is recorded atomically, because the mail is still on the
+    /// account's shard.
     RemoveAccount(Address),
     /// Changes an account's address. Its id and mail stay, and aliases and catch-alls follow.
     RenameAccount {
@@ -101,7 +110,7 @@ pub enum MetaCommand {
     RemoveAlias {
         /// Address of the alias.
         address: Address,
-        /// Targets to remove; none removes the alias.
+        /// Targets to remove; an empty list removes the entire alias.
         targets: Vec<Address>,
     },
     /// Sets or removes a cluster-wide setting.
@@ -111,10 +120,10 @@ pub enum MetaCommand {
         /// Value; `None` removes the setting.
         value: Option<Vec<u8>>,
     },
-    /// Removes the note of a removed account, whose shard has removed its mail.
+    /// Deletes the pending removal of an account whose shard has removed its mail.
     EndRemoval(AccountId),
-    /// Registers a node's description at each of its starts. The first node of a cluster becomes a member by this; any
-    /// other must have joined. A draining node keeps draining.
+    /// Registers a node's description at every startup. This makes the first node of a cluster a
+    /// member; any other node must have joined. A draining node keeps draining.
     AnnounceNode(NodeDescription),
     /// Makes a node a member, and uses up its join token.
     JoinNode {
@@ -134,7 +143,7 @@ pub enum MetaCommand {
     RemoveNode(NodeId),
     /// Adds a join token for one node.
     AddJoinToken {
-        /// Hash of the token's secret, which itself is in no log.
+        /// Hash of the token's secret. The secret itself is never written to the Raft log.
         secret_hash: [u8; 32],
         /// Log time at which the token expires, at most [`JOIN_TOKEN_LIFE_MAX`](crate::JOIN_TOKEN_LIFE_MAX) from now.
         expires: Timestamp,
@@ -148,8 +157,9 @@ pub enum MetaCommand {
         /// The nodes, in any order.
         replicas: Vec<NodeId>,
     },
-    /// Adds shards to the placement until there are `to` of them. They get the next ids, and accounts only after their
-    /// groups exist and [`SetShards`](MetaCommand::SetShards) names them.
+    /// Adds shards to the placement until there are `to` of them. They get the next IDs, and
+    /// receive accounts only after their Raft groups exist and
+    /// [`SetShards`](MetaCommand::SetShards) has listed them.
     AddShards {
         /// New number of shards, without the meta group.
         to: u32,
@@ -175,8 +185,8 @@ pub enum MetaCommand {
         /// CA that signs the nodes' certificates.
         signer: CaKeyPair,
     },
-    /// Removes a lost node while placement records still name it: its replicas are made elsewhere. Its id is never
-    /// reused. Needs feature level 2.
+    /// Removes a lost node although placement records still list it; its replicas are recreated on
+    /// other nodes. Its ID is never reused. Needs feature level 2.
     RemoveLostNode(NodeId),
     /// Begins a CA rotation: the successor is trusted, and does not sign yet. Needs feature level 2.
     BeginCaRotation {
@@ -185,29 +195,29 @@ pub enum MetaCommand {
         /// Next signer.
         successor: CaKeyPair,
     },
-    /// Continues a CA rotation, if it is unchanged: the successor signs, or, if it does already, it becomes the only
-    /// trusted CA. Needs feature level 2.
+    /// Advances a CA rotation, if the CA record is unchanged: the successor becomes the signer or,
+    /// if it already is, the only trusted CA. Needs feature level 2.
     AdvanceCaRotation {
         /// Epoch of the record that was read.
         epoch_before: u64,
     },
-    /// Skips ids, as a recovered log may lack entries in which they were granted. The recovery writes it to the log,
-    /// and nobody sends it. Needs feature level 2.
+    /// Skips IDs that may have been granted in entries missing from a recovered Raft log. Recovery
+    /// writes this command to the log directly; no client sends it. Needs feature level 2.
     SkipIds {
         /// Number of account and client ids to skip.
         by: u64,
     },
-    /// Begins to move slots of the cluster-wide tables ([`ShardSlotMap`](crate::ShardSlotMap)), if the map is unchanged
-    /// and no other move is under way. Answered by [`MetaReply::SlotMove`](crate::MetaReply::SlotMove). Needs feature
-    /// level 3.
+    /// Starts moving slots of the cluster-wide tables ([`ShardSlotMap`](crate::ShardSlotMap)), if
+    /// the map is unchanged and no other slot move is in progress. Answered by
+    /// [`MetaReply::SlotMove`](crate::MetaReply::SlotMove). Needs feature level 3.
     BeginSlotMove {
         /// Epoch of the map that was read.
         epoch_before: u64,
-        /// The slots, ascending, all of which `from` has.
+        /// Slots to move, ascending. `from` must own all of them.
         slots: Vec<u16>,
         /// Source shard.
         from: ShardId,
-        /// Target shard, which must take accounts.
+        /// Target shard, which must be open for accounts.
         to: ShardId,
     },
     /// Assigns the slots of a move to the target shard, which has all entries. Has no effect on a finished move. Needs
@@ -216,33 +226,36 @@ pub enum MetaCommand {
         /// Id of the move.
         id: u64,
     },
-    /// Ends a finished move, as the source shard has dropped the entries. Needs feature level 3.
+    /// Deletes the record of a finished slot move, after the source shard has dropped the entries.
+    /// Needs feature level 3.
     ForgetSlotMove {
         /// Id of the move.
         id: u64,
     },
-    /// Requests moves of accounts to a shard. Answered by [`MetaReply::AccountMoves`](crate::MetaReply::AccountMoves)
-    /// with the new moves. An account that is moving already gets its present move instead, perhaps to another shard,
-    /// and one on the target gets none. Needs feature level 5, as do the next six.
+    /// Requests moves of accounts to a shard. Answered by
+    /// [`MetaReply::AccountMoves`](crate::MetaReply::AccountMoves) with the new moves. For an
+    /// account that is already moving, its current move is returned instead, which may have another
+    /// target; an account already on the target gets no move. Needs feature level 5, as do the next
+    /// six commands.
     MoveAccounts {
         /// The accounts, at most [`MOVES_PER_COMMAND_MAX`](crate::MOVES_PER_COMMAND_MAX).
         accounts: Vec<AccountId>,
-        /// Target shard, which must take accounts.
+        /// Target shard, which must be open for accounts.
         to: ShardId,
     },
-    /// Claims a move for a mover, if no other has since. Answered by
-    /// [`MetaReply::AccountMove`](crate::MetaReply::AccountMove), as are the next five.
+    /// Claims a move for a mover, unless another mover has claimed it meanwhile. Answered by
+    /// [`MetaReply::AccountMove`](crate::MetaReply::AccountMove), as are the next five commands.
     ClaimMove {
         /// Id of the move.
         id: u64,
-        /// Takeover number of the record that was read.
+        /// The move's takeover count when its record was read.
         takeover_before: u32,
     },
     /// Saves a mover's progress.
     SaveCopyProgress {
         /// Id of the move.
         id: u64,
-        /// Takeover number of the mover.
+        /// Takeover count with which the mover claimed the move.
         takeover: u32,
         /// The progress.
         progress: AccountCopyProgress,
@@ -251,43 +264,44 @@ pub enum MetaCommand {
     CommitMove {
         /// Id of the move.
         id: u64,
-        /// Takeover number of the mover.
+        /// Takeover count with which the mover claimed the move.
         takeover: u32,
-        /// True if the target was found to serve the account. Only this command leads to that, so the meta group had
-        /// committed the move before, and was then recovered from a replica without the commit. Later decisions are
-        /// void.
+        /// True if the mover found the target shard already serving the account. That happens only
+        /// after a commit, so the meta group had committed the move and was then recovered from a
+        /// replica without that commit. Any later decision about the move is void.
         found_open: bool,
     },
     /// Leaves the account on the source shard.
     AbandonMove {
         /// Id of the move.
         id: u64,
-        /// Reason for people.
+        /// Human-readable reason.
         cause: String,
     },
-    /// Ends a move after both shards have followed the decision.
+    /// Ends an account move after both shards have applied the decision to commit or abandon it.
     EndMove {
         /// Id of the move.
         id: u64,
-        /// Takeover number of the mover.
+        /// Takeover count with which the mover claimed the move.
         takeover: u32,
     },
-    /// Pauses or resumes an undecided move.
+    /// Pauses or resumes an account move that has been neither committed nor abandoned.
     PauseMove {
         /// Id of the move.
         id: u64,
         /// False resumes the move.
         paused: bool,
     },
-    /// Registers a node without a store, as [`AnnounceNode`](MetaCommand::AnnounceNode) does for others. It must have
-    /// no replicas left. Needs [`LEVEL_STORELESS_NODES`](crate::LEVEL_STORELESS_NODES), as does the next one.
+    /// Like [`AnnounceNode`](MetaCommand::AnnounceNode), for a node without the store role. The
+    /// node must have no replicas left. Needs
+    /// [`LEVEL_STORELESS_NODES`](crate::LEVEL_STORELESS_NODES), as does `JoinStorelessNode`.
     AnnounceStorelessNode {
         /// Description of the node.
         node: NodeDescription,
         /// Roles of the node.
         roles: StorelessNodeRoles,
     },
-    /// Makes a node without a store a member, as [`JoinNode`](MetaCommand::JoinNode) does for others.
+    /// Like [`JoinNode`](MetaCommand::JoinNode), for a node without the store role.
     JoinStorelessNode {
         /// Hash of the token's secret.
         secret_hash: [u8; 32],
@@ -296,16 +310,16 @@ pub enum MetaCommand {
         /// Roles of the node.
         roles: StorelessNodeRoles,
     },
-    /// Turns an account's second factor on or off. While it is on, passwords without scopes open
-    /// [`CredentialScope::Browser`] alone, where the second factor is asked for. Needs [`LEVEL_APP_PASSWORDS`], as does
-    /// the next one.
+    /// Turns an account's second factor on or off. While it is on, passwords without scopes are
+    /// valid only for [`CredentialScope::Browser`], which prompts for the second factor. Needs
+    /// [`LEVEL_APP_PASSWORDS`], as does the next command.
     SetSecondFactor {
         /// Address of the account.
         address: Address,
         /// The second factor; `None` turns it off.
         factor: Option<SecondFactor>,
     },
-    /// Uses up a recovery code, which is refused if the account does not have it any more.
+    /// Consumes a recovery code. Refused if the account no longer has the code.
     UseRecoveryCode {
         /// The account.
         account: AccountId,
@@ -313,17 +327,90 @@ pub enum MetaCommand {
         code_hash: [u8; 32],
     },
     /// Ends all sessions of an account; its passwords stay valid. Needs
-    /// [`LEVEL_REVOCATIONS`](crate::LEVEL_REVOCATIONS), as does the next one.
+    /// [`LEVEL_REVOCATIONS`](crate::LEVEL_REVOCATIONS), as does `RecheckSessions`.
     RevokeSessions(AccountId),
-    /// Only adds an account to the revocation log, after one of its browser sessions was deleted from a shard.
+    /// Adds an account to the revocation log and changes nothing else. Sent after one of the
+    /// account's browser sessions was deleted from a shard.
     RecheckSessions(AccountId),
-    /// Sets the log time back to the stamp of this entry, after a clock ran ahead. Unused join tokens are revoked, as
-    /// they might last much longer than they should. Needs feature level 13.
+    /// Rewinds the log time to this entry's timestamp after a clock ran ahead. Unused join tokens
+    /// are revoked, because they might otherwise stay valid for much too long. Needs feature level
+    /// 13.
     RewindTime,
+    /// Stores or removes a Sieve script of the site or of a domain. Needs feature level 13.
+    PutSharedScript {
+        /// Domain of the script; `None` for the site.
+        domain: Option<Domain>,
+        /// Name of the script.
+        name: String,
+        /// Text; `None` removes the script.
+        text: Option<Vec<u8>>,
+    },
+    /// Adds a back end, or replaces its settings if they are unchanged. Answered by
+    /// [`MetaReply::Epoch`](crate::MetaReply::Epoch). Needs
+    /// [`LEVEL_BACKENDS`](crate::LEVEL_BACKENDS), as do the next four commands.
+    PutBackend {
+        /// The settings.
+        backend: Box<Backend>,
+        /// Epoch of the record that was read; 0 to add the back end.
+        epoch_before: u64,
+    },
+    /// Removes a back end that no account or domain names.
+    RemoveBackend(String),
+    /// Sets an account's home, if its [`AccountRecord::home_epoch`] is unchanged. A different home
+    /// ends all of the account's sessions. The same home only renews the epoch, which fences
+    /// whoever read the old one. Answered by [`MetaReply::Account`](crate::MetaReply::Account).
+    SetHome {
+        /// The account.
+        account: AccountId,
+        /// Home epoch of the record that was read.
+        epoch_before: u64,
+        /// New home.
+        home: AccountHome,
+    },
+    /// Sets the back end of a domain's unknown users. Refused if the domain has a catch-all.
+    SetDomainBackend {
+        /// The domain.
+        domain: Domain,
+        /// Name of the back end; `None` rejects unknown users.
+        backend: Option<String>,
+    },
+    /// Like [`AddAccount`](MetaCommand::AddAccount), with a home from the start, so that no mail is
+    /// delivered here in between.
+    AddAccountWithHome {
+        /// The account.
+        account: NewAccount,
+        /// Its home.
+        home: AccountHome,
+    },
+    /// Replaces the verifier of a password, unless it has changed since it was read. The password
+    /// keeps its version, so no session ends. Needs
+    /// [`LEVEL_FOREIGN_PASSWORDS`](crate::LEVEL_FOREIGN_PASSWORDS).
+    ReplaceVerifier {
+        /// The account.
+        account: AccountId,
+        /// Name of the password.
+        name: String,
+        /// Verifier that was read.
+        before: Vec<u8>,
+        /// New verifier.
+        verifier: Vec<u8>,
+    },
 }
 
 impl MetaCommand {
-    /// True if programs below [`LEVEL_APP_PASSWORDS`] know the command, and its scopes.
+    /// True if the command needs [`LEVEL_BACKENDS`](crate::LEVEL_BACKENDS).
+    pub fn is_about_backends(&self) -> bool {
+        matches!(
+            self,
+            MetaCommand::PutBackend { .. }
+                | MetaCommand::RemoveBackend(_)
+                | MetaCommand::SetHome { .. }
+                | MetaCommand::SetDomainBackend { .. }
+                | MetaCommand::AddAccountWithHome { .. }
+        )
+    }
+
+    /// True if versions below [`LEVEL_APP_PASSWORDS`] support the command and its scopes.
     pub fn is_known_before_app_passwords(&self) -> bool {
         match self {
             MetaCommand::SetSecondFactor { .. } | MetaCommand::UseRecoveryCode { .. } => false,
@@ -340,8 +427,21 @@ impl MetaCommand {
         }
     }
 
-    /// True if all addresses that the command stores are regular ([`Address::is_strictly_valid`]). Programs below feature
-    /// level 9 cannot read others, and would stop at the command.
+    /// True if the command needs [`LEVEL_FOREIGN_PASSWORDS`](crate::LEVEL_FOREIGN_PASSWORDS).
+    pub fn concerns_foreign_password(&self) -> bool {
+        match self {
+            MetaCommand::ReplaceVerifier { .. } => true,
+            MetaCommand::PutCredential { credential, .. }
+            | MetaCommand::AddAccount(NewAccount {
+                credential: Some(credential),
+                ..
+            }) => credential.is_inherited(),
+            _ => false,
+        }
+    }
+
+    /// True if all addresses that the command stores are regular ([`Address::is_strictly_valid`]).
+    /// Versions below feature level 9 cannot decode other addresses, and would stop at the command.
     pub fn has_regular_addresses(&self) -> bool {
         match self {
             MetaCommand::AddDomain(domain) | MetaCommand::RemoveDomain(domain) => {
@@ -351,6 +451,10 @@ impl MetaCommand {
                 domain.is_strictly_valid() && target.as_ref().is_none_or(Address::is_strictly_valid)
             }
             MetaCommand::AddAccount(NewAccount { address, .. })
+            | MetaCommand::AddAccountWithHome {
+                account: NewAccount { address, .. },
+                ..
+            }
             | MetaCommand::RemoveAccount(address)
             | MetaCommand::SetEnabled { address, .. }
             | MetaCommand::SetQuota { address, .. }
@@ -385,15 +489,16 @@ pub struct NewAccount {
 /// Password of an account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credential {
-    /// Name given by the user, as in `main` or `phone`.
+    /// User-chosen label of the password, such as `main` or `phone`.
     pub name: String,
     /// Protocols that accept the password; empty for all.
     pub scopes: Vec<CredentialScope>,
-    /// SCRAM verifier and password hash in a versioned format of their own, opaque here.
+    /// SCRAM verifier and password hash in a versioned format of their own, opaque here; or a
+    /// [`ForeignPassword`](crate::ForeignPassword).
     pub verifier: Vec<u8>,
-    /// Value of [`AccountRecord::credentials_version`] when this password was set, or when the account was disabled
-    /// or its sessions were revoked after that. Sessions end with it. Assigned when the command is applied; the
-    /// proposer's value is ignored.
+    /// Value of [`AccountRecord::credentials_version`] when this password was set, or when the
+    /// account was later disabled or its sessions were revoked. Sessions end when it changes.
+    /// Assigned when the command is applied; the proposer's value is ignored.
     pub version: u64,
     /// Log time at which the password was set. Assigned when the command is applied.
     pub created: Timestamp,
@@ -406,11 +511,11 @@ pub enum CredentialScope {
     Imap,
     /// POP3.
     Pop3,
-    /// Submission.
+    /// SMTP submission.
     Smtp,
-    /// JMAP without a browser session. Since [`LEVEL_APP_PASSWORDS`], as is the next one.
+    /// JMAP without a browser session. Since [`LEVEL_APP_PASSWORDS`], like `Browser`.
     Jmap,
-    /// The login form of the site, where the second factor is asked for.
+    /// The web login form, which prompts for the second factor.
     Browser,
 }
 
@@ -426,7 +531,7 @@ impl CredentialScope {
 }
 
 impl Credential {
-    /// True if `scope` accepts the password.
+    /// True if the password is valid for `scope`.
     pub fn opens(&self, scope: CredentialScope) -> bool {
         self.scopes.is_empty() || self.scopes.contains(&scope)
     }
@@ -434,6 +539,7 @@ impl Credential {
 
 /// Mail domain of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "EncodedDomain", into = "EncodedDomain")]
 pub struct DomainRecord {
     /// Name of the domain.
     pub domain: Domain,
@@ -441,10 +547,13 @@ pub struct DomainRecord {
     pub catch_all: Option<Address>,
     /// Log time at which the domain was added.
     pub created: Timestamp,
+    /// Back end for all addresses that are neither account nor alias, `postmaster` included.
+    pub backend: Option<String>,
 }
 
 /// Mail account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "EncodedAccount", into = "EncodedAccount")]
 pub struct AccountRecord {
     /// Id, which never changes.
     pub id: AccountId,
@@ -464,6 +573,10 @@ pub struct AccountRecord {
     pub credentials_version: u64,
     /// Log time at which the account was added.
     pub created: Timestamp,
+    /// Server that holds the account's mail.
+    pub home: AccountHome,
+    /// Increases with every [`MetaCommand::SetHome`]; 0 if the account has always been here.
+    pub home_epoch: u64,
 }
 
 /// Removed account whose shard has not yet confirmed the removal of its mail.

@@ -25,10 +25,15 @@
 //! | last move of an account | `15` account | `LastAccountMove` |
 //! | second factors | `16` account | `SecondFactor` |
 //! | revocation log | `17` number modulo the ring's size | number, account id |
+//! | Sieve scripts | `18` domain `00` name; no domain for the site | `SharedScript` |
+//! | back ends | `19` name | `BackendRecord` |
+//! | accounts that rule out SCRAM | `28` account | account id |
+//! | passwords at back ends | `29` account | account id, name of the back end |
 //!
-//! Local parts are in lower case here, and only here: records keep the spelling. Lower case can be longer than an
-//! address may be, so a key is never parsed as an address. Neither domains nor local parts contain a NUL. Numbers are
-//! big-endian, so that their bytes sort like their values.
+//! Local parts are lower-cased in keys only; records keep the original spelling. Lower-casing can
+//! exceed the length limit of an address, so a key is never parsed as an address. Neither domains
+//! nor local parts contain a NUL. Numbers are big-endian, so that their bytes sort like their
+//! values.
 
 use mailrook_types::{AccountId, Address, Domain, NodeId, ShardId, StoreClientId};
 
@@ -55,12 +60,16 @@ const ACCOUNT_MOVE: u8 = 20;
 const LAST_MOVE: u8 = 21;
 const SECOND_FACTOR: u8 = 22;
 const REVOCATION: u8 = 23;
+const SHARED_SCRIPT: u8 = 24;
+const BACKEND: u8 = 25;
+const FOREIGN_PASSWORD: u8 = 40;
+const PASSWORD_AT_BACKEND: u8 = 41;
 
 /// Record of the [`ClusterSettings`](crate::ClusterSettings).
 pub(crate) const SETTINGS: &str = "settings";
 /// Record of the [`ShardSlotMap`](crate::ShardSlotMap).
 pub(crate) const SLOTS: &str = "slots";
-/// Record of the present [`SlotMove`](crate::SlotMove).
+/// Record of the [`SlotMove`](crate::SlotMove) that is in progress.
 pub(crate) const SLOT_MOVE: &str = "slot-move";
 /// Record of the [`ClusterCaRecord`](crate::ClusterCaRecord).
 pub(crate) const CA: &str = "ca";
@@ -77,10 +86,12 @@ pub(crate) const NEXT_SLOT_MOVE: &str = "slot-move";
 pub(crate) const NEXT_ACCOUNT_MOVE: &str = "account-move";
 /// Number of pending account moves.
 pub(crate) const MOVES_PENDING: &str = "account-moves-pending";
-/// Id up to which finished moves were last searched for removal.
+/// ID up to which finished account moves were last scanned for deletion.
 pub(crate) const MOVES_LOOKED_AT: &str = "account-moves-looked-at";
 /// Counter of the revocation log's entries.
 pub(crate) const LAST_REVOCATION: &str = "revocation";
+/// Number of back ends.
+pub(crate) const BACKENDS: &str = "backends";
 /// Counter of the directory's changes.
 pub(crate) const REVISION: &str = "revision";
 
@@ -91,7 +102,8 @@ fn tagged(tag: u8, rest: &[u8]) -> Vec<u8> {
     key
 }
 
-/// Key form of an address, equal for all spellings: `domain 00 local`, with the local part in lower case.
+/// Returns an address's canonical form in storage keys: `domain 00 local`, with the local part in
+/// lower case.
 ///
 /// Unicode's stability policy guarantees that the lower case of an assigned character never changes.
 pub(crate) fn folded(address: &Address) -> Vec<u8> {
@@ -212,7 +224,7 @@ pub(crate) fn all_node_names() -> Vec<u8> {
     vec![NODE_NAME]
 }
 
-/// `name` must be in lower case.
+/// Key of a node's name, which must be in lower case.
 pub(crate) fn node_name(name: &str) -> Vec<u8> {
     tagged(NODE_NAME, name.as_bytes())
 }
@@ -249,8 +261,36 @@ pub(crate) fn last_move(account: AccountId) -> Vec<u8> {
     tagged(LAST_MOVE, &account.0.to_be_bytes())
 }
 
+pub(crate) fn foreign_password(account: AccountId) -> Vec<u8> {
+    tagged(FOREIGN_PASSWORD, &account.0.to_be_bytes())
+}
+
+pub(crate) fn all_foreign_passwords() -> Vec<u8> {
+    vec![FOREIGN_PASSWORD]
+}
+
+pub(crate) fn password_at_backend(account: AccountId) -> Vec<u8> {
+    tagged(PASSWORD_AT_BACKEND, &account.0.to_be_bytes())
+}
+
+pub(crate) fn all_passwords_at_backends() -> Vec<u8> {
+    vec![PASSWORD_AT_BACKEND]
+}
+
 pub(crate) fn second_factor(account: AccountId) -> Vec<u8> {
     tagged(SECOND_FACTOR, &account.0.to_be_bytes())
+}
+
+/// Key of a domain's or the site's Sieve script; with an empty name, the prefix of all of them.
+pub(crate) fn shared_script(domain: Option<&Domain>, name: &str) -> Vec<u8> {
+    let mut key = tagged(SHARED_SCRIPT, &domain.map_or(vec![0], domain_prefix));
+    key.extend_from_slice(name.as_bytes());
+    key
+}
+
+/// Key of a back end; with an empty name, the prefix of all of them.
+pub(crate) fn backend(name: &str) -> Vec<u8> {
+    tagged(BACKEND, name.as_bytes())
 }
 
 pub(crate) fn revocation(number: u64) -> Vec<u8> {
@@ -260,21 +300,22 @@ pub(crate) fn revocation(number: u64) -> Vec<u8> {
     )
 }
 
-/// `referrer` is the folded address of an alias, or the prefix of a domain for its catch-all.
+/// Key of a reference to `target`. `referrer` is the canonical address of an alias, or a domain's
+/// key prefix for its catch-all.
 pub(crate) fn referrer(target: &Address, referrer: &[u8]) -> Vec<u8> {
     let mut key = referrers_of(target);
     key.extend_from_slice(referrer);
     key
 }
 
-/// Prefix of the referrers that name exactly `target`.
+/// Key prefix of the aliases and catch-alls that point to exactly `target`.
 pub(crate) fn referrers_of(target: &Address) -> Vec<u8> {
     let mut key = tagged(REFERRER, &folded(target));
     key.push(0);
     key
 }
 
-/// Prefix of the referrers that name a subaddress of `target`.
+/// Key prefix of the aliases and catch-alls that point to a subaddress of `target`.
 pub(crate) fn referrers_below(target: &Address, separator: char) -> Vec<u8> {
     let mut key = tagged(REFERRER, &folded(target));
     key.extend_from_slice(separator.encode_utf8(&mut [0; 4]).as_bytes());

@@ -1,4 +1,4 @@
-//! Deterministic state machine of the meta group: the directory (domains, accounts, aliases, credentials), the nodes,
+//! Deterministic state machine of the meta group: the directory (domains, accounts, aliases, credentials, back ends), the nodes,
 //! the placement of accounts on shards and of shards on nodes, client ids, and settings.
 //!
 //! *Architecture Invariant:* this crate knows no Raft, no sockets, no clock and no randomness, and it hashes no
@@ -6,8 +6,12 @@
 
 mod account_move;
 mod answer;
+mod backend;
 mod cluster;
 mod command;
+mod encoding;
+mod foreign_password;
+mod home;
 mod key;
 mod log_entry;
 mod node;
@@ -18,6 +22,7 @@ mod resolve;
 mod restored_cluster;
 mod revocations;
 mod second_factor;
+mod shared_scripts;
 mod state_machine;
 mod tables;
 
@@ -27,6 +32,11 @@ pub use account_move::{
     SETTING_MOVES_PAUSED,
 };
 pub use answer::{LEVEL_READ_LEASES, LIST_MAX, SENDERS_MAX, answer_query, directory_revision};
+pub use backend::{
+    BACKEND_BYTES_MAX, BACKEND_LOGIN_BYTES_MAX, BACKEND_NAME_BYTES_MAX, BACKENDS_MAX, Backend,
+    BackendCredentials, BackendDelivery, BackendEndpoint, BackendRecord, BackendSecret, BackendTls,
+    ClientAddressForwarding, DeliveryProtocol, LEVEL_BACKENDS, MasterLoginStyle,
+};
 pub use cluster::{
     CaKeyPair, ClusterCaRecord, ClusterSettings, ClusterTrust, LEVEL_SITES, PrivateKeyPem,
     SETTING_PREFERRED_ZONE,
@@ -35,18 +45,26 @@ pub use command::{
     AccountRecord, AliasRecord, Credential, CredentialScope, DomainRecord, IdempotentMetaCommand,
     LEVEL_APP_PASSWORDS, MetaCommand, NewAccount, PendingAccountRemoval,
 };
+pub use foreign_password::{ForeignPassword, LEVEL_FOREIGN_PASSWORDS, inherited_verifier};
+pub use home::{AccountHome, ExternalHome, ExternalRecipient};
 pub use log_entry::decode_log_command;
 pub use node::{
     FeatureLevels, LEVEL_STORELESS_NODES, NodeDescription, NodeRecord, NodeState,
     StorelessNodeRoles,
 };
 pub use placement::{SLOTS_PER_MOVE_MAX, ShardPlacement, ShardSlotMap, SlotMove, TABLE_SLOTS};
-pub use query::{LocalRecipient, LoginAccount, MetaAnswer, MetaQuery, RecipientResolution};
+pub use query::{
+    LocalRecipient, LoginAccount, LoginTarget, MetaAnswer, MetaQuery, RecipientResolution,
+};
 pub use reply::{MetaRefusal, MetaReply};
 pub use resolve::{SETTING_ABUSE, SETTING_POSTMASTER};
 pub use restored_cluster::forget_machines;
 pub use revocations::{LEVEL_REVOCATIONS, REVOCATIONS_KEPT, Revocations};
 pub use second_factor::{SecondFactor, TotpKey};
+pub use shared_scripts::{
+    SETTING_SHARED_SCRIPTS_VERSION, SHARED_SCRIPT_BYTES_MAX, SHARED_SCRIPTS_BYTES_MAX,
+    SHARED_SCRIPTS_MAX, SharedScript,
+};
 pub use state_machine::{
     ALIAS_DEPTH_MAX, ALIAS_EXPANSION_MAX, ALIAS_TARGETS_MAX, CA_TRUSTED_MAX, CLIENT_GRANTS_KEPT,
     CREDENTIAL_NAME_BYTES_MAX, CREDENTIALS_MAX, HEAL_AFTER_MAX, HEAL_AFTER_MIN,

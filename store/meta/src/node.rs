@@ -3,7 +3,7 @@
 use mailrook_types::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// Feature level from which nodes can be without a store.
+/// Minimum feature level for nodes without the store role.
 pub const LEVEL_STORELESS_NODES: u32 = 7;
 
 /// Present or former member of the cluster.
@@ -15,29 +15,31 @@ pub struct NodeRecord {
     pub name: String,
     /// `host:port` for other nodes.
     pub address: String,
-    /// Failure domain, as a rack or site; replicas are spread over zones. An empty one is a zone like any other.
+    /// Failure domain, such as a rack or site; replicas are spread over zones. The empty string is
+    /// a zone like any other.
     pub zone: String,
-    /// Participation in the cluster.
+    /// Membership state of the node.
     pub state: NodeState,
     /// Log time at which the node became a member.
     pub joined: Timestamp,
-    /// Feature levels that its program supports.
+    /// Feature levels that the node's version supports.
     pub levels: FeatureLevels,
 }
 
-/// Participation of a node in the cluster.
+/// Membership state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeState {
     /// Holds replicas, and serves clients as configured.
     Active,
-    /// Hands its replicas over, and gets no new ones.
+    /// The node is being drained of its replicas, and gets no new ones.
     Draining,
-    /// Removed for good.
+    /// Permanently removed.
     Removed {
         /// Log time of the removal.
         at: Timestamp,
     },
-    /// Serves clients, and has no store for replicas. Needs [`LEVEL_STORELESS_NODES`].
+    /// The node serves clients, but lacks the store role and holds no replicas. Needs
+    /// [`LEVEL_STORELESS_NODES`].
     Storeless(StorelessNodeRoles),
 }
 
@@ -62,16 +64,16 @@ impl NodeRecord {
     }
 }
 
-/// Range of feature levels that a program supports.
+/// Range of feature levels that a version of Mailrook supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeatureLevels {
-    /// Lowest cluster level at which it works, at least 1.
+    /// Lowest supported feature level, at least 1.
     pub lowest: u32,
-    /// Highest cluster level at which it works.
+    /// Highest supported feature level.
     pub highest: u32,
 }
 
-/// Description of a node by itself.
+/// Self-description that a node registers in the directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeDescription {
     /// Id of the node.
@@ -83,6 +85,6 @@ pub struct NodeDescription {
     pub address: String,
     /// Failure domain: up to [`ZONE_BYTES_MAX`](crate::ZONE_BYTES_MAX) letters, digits and `._/-`.
     pub zone: String,
-    /// Feature levels that its program supports.
+    /// Feature levels that the node's version supports.
     pub levels: FeatureLevels,
 }

@@ -9,24 +9,25 @@ pub const TABLE_SLOTS: usize = 4096;
 
 /// Nodes assigned to a group.
 ///
-/// The voters are in the group's own log. This record is for nodes without a replica, which look for the leader among
-/// the assigned ones, and for a node to know whether the replica on its disk is still needed. It names *at least* all
-/// voters and learners, as every change of the membership keeps this order:
+/// The voters are recorded in the group's own Raft log. This record lets nodes without a replica
+/// find the leader among the assigned nodes, and lets a node find out whether the replica on its
+/// disk is still needed. It lists *at least* all voters and learners, because every membership
+/// change follows this order:
 ///
 /// 1. The first record (epoch 1) names one node, which creates the group. Later epochs never create it, so that no
 ///    group is created twice.
 /// 2. A node is added here before it becomes a learner.
-/// 3. A node is removed here after it is neither voter nor learner. Then it drops its replica, at its return at the
-///    latest.
+/// 3. A node is removed here after it is neither voter nor learner. It then drops its replica, at
+///    the latest when it comes back online.
 ///
-/// The epoch separates concurrent changes by an old and a new controller.
+/// The epoch guards against concurrent changes by an old and a new controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardPlacement {
     /// Shard of the group; [`ShardId::META`] is the meta group.
     pub shard: ShardId,
-    /// Number of changes; 0 if the group was never placed.
+    /// Number of changes to this record; 0 if the group was never placed.
     pub epoch: u64,
-    /// The nodes, ascending, without repetition.
+    /// Assigned nodes, ascending, without duplicates.
     pub replicas: Vec<NodeId>,
 }
 
@@ -55,15 +56,16 @@ pub const SLOTS_PER_MOVE_MAX: usize = 64;
 /// 3. [`FinishSlotMove`](crate::MetaCommand::FinishSlotMove) assigns the slots to the target.
 /// 4. The source drops the entries, and [`ForgetSlotMove`](crate::MetaCommand::ForgetSlotMove) ends the move.
 ///
-/// All steps carry the move's id, and the shards keep the id of each slot's last move: late steps of a deposed
-/// controller are refused, or answered as done. A move that has begun is always completed, by any controller, and
-/// cannot be abandoned. A shard refuses requests for a slot that it has fenced or given away, and the client reads the
-/// map again, so that an outdated map does no harm.
+/// All steps carry the move's ID, and the shards keep the ID of each slot's last move: delayed
+/// steps of a deposed controller are refused, or acknowledged as done. Once started, a move is
+/// always completed, by any controller, and cannot be abandoned. A shard refuses requests for a
+/// slot that it has fenced or given away, and the client then reloads the map, so a stale map is
+/// harmless.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Parts")]
 pub struct ShardSlotMap {
     epoch: u64,
-    /// Shards by slot, [`TABLE_SLOTS`] of them.
+    /// Owning shard of each of the [`TABLE_SLOTS`] slots.
     shards: Vec<ShardId>,
 }
 
@@ -85,7 +87,7 @@ pub struct SlotMove {
     pub finished: bool,
 }
 
-/// [`ShardSlotMap`] of unchecked length, as it is decoded.
+/// Decoded form of a [`ShardSlotMap`], before its length is validated.
 #[derive(Deserialize)]
 struct Parts {
     epoch: u64,
@@ -100,25 +102,26 @@ impl TryFrom<Parts> for ShardSlotMap {
         if shards.len() == TABLE_SLOTS {
             Ok(ShardSlotMap { epoch, shards })
         } else {
-            Err("a slot map with another number of slots")
+            Err("the slot map has the wrong number of slots")
         }
     }
 }
 
 impl ShardSlotMap {
-    /// Distributes the slots over `shards` in turn, as clients did before the map existed; `None` without shards.
+    /// Distributes the slots over `shards` round-robin, as clients did before the map existed;
+    /// `None` if there are no shards.
     pub(crate) fn distribute(epoch: u64, shards: &[ShardId]) -> Option<ShardSlotMap> {
         let shards: Vec<_> = shards.iter().copied().cycle().take(TABLE_SLOTS).collect();
         (!shards.is_empty()).then_some(ShardSlotMap { epoch, shards })
     }
 
-    /// Grows with each begun and each finished move; 0 while the map is not recorded, as in a cluster older than the
-    /// map that has got no shards since.
+    /// Epoch of the map, incremented whenever a move starts or finishes. It is 0 until the map is
+    /// recorded, as in a cluster that predates the map and has gained no shards since.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// True if slots have moved or are about to. Then all nodes support that.
+    /// True if slots have moved or are about to, which implies that all nodes support slot moves.
     pub fn has_moved(&self) -> bool {
         self.epoch >= MOVED_EPOCH
     }

@@ -4,20 +4,23 @@ use mailrook_types::{AccountId, Address, Domain, MailboxName, NodeId, ShardId, T
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AccountMove, AccountRecord, AliasRecord, ClusterCaRecord, ClusterSettings, ClusterTrust,
-    DomainRecord, NodeRecord, PendingAccountRemoval, Revocations, SecondFactor, ShardPlacement,
-    ShardSlotMap, SlotMove,
+    AccountMove, AccountRecord, AliasRecord, BackendRecord, ClusterCaRecord, ClusterSettings,
+    ClusterTrust, DomainRecord, ExternalRecipient, NodeRecord, PendingAccountRemoval, Revocations,
+    SecondFactor, ShardPlacement, ShardSlotMap, SharedScript, SlotMove,
+    encoding::EncodedResolution,
 };
 
 /// Query to the directory.
 ///
-/// Lists end early at the size limit of an answer ([`ANSWER_BYTES_MAX`](mailrook_kv::ANSWER_BYTES_MAX)). To get
-/// everything, repeat the query with the last item until the list is empty.
+/// Lists are truncated at the response size limit
+/// ([`ANSWER_BYTES_MAX`](mailrook_kv::ANSWER_BYTES_MAX)). To get all items, repeat the query from
+/// the last item until the list is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaQuery {
     /// Recipients of an address. Answered by [`MetaAnswer::Resolution`].
     Resolve(Address),
-    /// Account for a login name. Answered by [`MetaAnswer::Login`].
+    /// Account for a login name. Answered by [`MetaAnswer::Login`] or
+    /// [`MetaAnswer::BackendLogin`].
     Login(String),
     /// Account by address. Answered by [`MetaAnswer::Account`].
     Account(Address),
@@ -66,7 +69,7 @@ pub enum MetaQuery {
         /// Maximum number of nodes.
         limit: u32,
     },
-    /// Member by name, in any case. Answered by [`MetaAnswer::Node`].
+    /// Member node by name, case-insensitively. Answered by [`MetaAnswer::Node`].
     Node(String),
     /// Present or removed node by id. Answered by [`MetaAnswer::Node`].
     NodeById(NodeId),
@@ -78,7 +81,7 @@ pub enum MetaQuery {
     },
     /// Cluster-wide settings. Answered by [`MetaAnswer::ClusterSettings`].
     ClusterSettings,
-    /// Shards of the table slots. Answered by [`MetaAnswer::SlotMap`].
+    /// Mapping of table slots to shards. Answered by [`MetaAnswer::SlotMap`].
     SlotMap,
     /// CAs with the signer's private key. Answered by [`MetaAnswer::ClusterCa`].
     ClusterCa,
@@ -86,7 +89,7 @@ pub enum MetaQuery {
     JoinTokens,
     /// Trusted CAs without keys. Answered by [`MetaAnswer::ClusterTrust`].
     ClusterTrust,
-    /// Present slot move. Answered by [`MetaAnswer::SlotMove`]. Needs feature level 3.
+    /// Slot move that is in progress. Answered by [`MetaAnswer::SlotMove`]. Needs feature level 3.
     SlotMove,
     /// Validity of a join token for a node, which may have used it already. Answered by
     /// [`MetaAnswer::IsJoinTokenValid`].
@@ -98,7 +101,7 @@ pub enum MetaQuery {
     },
     /// Account moves, ascending by id. Answered by [`MetaAnswer::AccountMoves`]. Needs feature level 5.
     AccountMoves {
-        /// True leaves finished moves out.
+        /// True to omit finished moves.
         pending: bool,
         /// Id of the last move in the previous answer; 0 to begin.
         after: u64,
@@ -116,6 +119,20 @@ pub enum MetaQuery {
         /// [`Revocations::last`] of the previous answer.
         after: Option<u64>,
     },
+    /// Sieve scripts of a domain, or of the site. Answered by [`MetaAnswer::SharedScripts`]. Needs
+    /// feature level 13.
+    SharedScripts(Option<Domain>),
+    /// Back end by name. Answered by [`MetaAnswer::Backend`].
+    Backend(String),
+    /// Back ends, ascending by name. Answered by [`MetaAnswer::Backends`].
+    Backends {
+        /// Last name of the previous answer.
+        after: Option<String>,
+    },
+    /// Existence of logins that cannot use SCRAM. Answered by
+    /// [`MetaAnswer::NeedsPlaintextPasswords`]. Needs
+    /// [`LEVEL_FOREIGN_PASSWORDS`](crate::LEVEL_FOREIGN_PASSWORDS).
+    NeedsPlaintextPasswords,
 }
 
 /// Answer to a [`MetaQuery`].
@@ -157,7 +174,7 @@ pub enum MetaAnswer {
     ClusterTrust(Option<Box<ClusterTrust>>),
     /// The move, if there is one.
     SlotMove(Option<Box<SlotMove>>),
-    /// True if the token admits the node, or has.
+    /// True if the token admits the node, or has already admitted it.
     IsJoinTokenValid(bool),
     /// List of moves.
     AccountMoves(Vec<AccountMove>),
@@ -170,25 +187,43 @@ pub enum MetaAnswer {
     },
     /// The second factor; `None` if it is off.
     SecondFactor(Option<Box<SecondFactor>>),
-    /// End of the revocation log.
+    /// Latest entries of the revocation log.
     Revocations(Revocations),
+    /// All scripts of the domain or the site, ascending by name.
+    SharedScripts(Vec<SharedScript>),
+    /// The back end, if there is one.
+    Backend(Option<Box<BackendRecord>>),
+    /// List of back ends.
+    Backends(Vec<BackendRecord>),
+    /// The login name has no account, and its domain has a back end.
+    BackendLogin {
+        /// The login name.
+        address: Address,
+        /// Name of the back end.
+        backend: String,
+    },
+    /// True if some login can be checked only against the plaintext password.
+    NeedsPlaintextPasswords(bool),
 }
 
 /// Recipients of an address after all aliases are followed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "EncodedResolution", into = "EncodedResolution")]
 pub enum RecipientResolution {
-    /// Recipients without repetition; at least one of the lists is not empty.
+    /// Recipients without duplicates. At least one of the lists is not empty.
     Local {
-        /// Accounts of this cluster.
+        /// Accounts whose home is this cluster.
         accounts: Vec<LocalRecipient>,
         /// Remote addresses to which aliases forward.
         elsewhere: Vec<Address>,
+        /// Users of local domains who live at back ends, or are switching.
+        external: Vec<ExternalRecipient>,
     },
     /// The domain is local, and the user is unknown.
     NoSuchUser,
     /// The domain is not local.
     NotLocal,
-    /// Aliases and catch-alls lead to more addresses than one delivery can reach.
+    /// Aliases and catch-alls expand to more addresses than one delivery allows.
     TooManyTargets,
 }
 
@@ -205,11 +240,28 @@ pub struct LocalRecipient {
     pub mailbox: Option<MailboxName>,
 }
 
-/// Account data for a login. The login name is the account's address, in any case.
+/// Account data for a login. The login name is the account's address, compared case-insensitively.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoginAccount {
-    /// The account with its credentials.
+    /// The account with its credentials and its home.
     pub record: AccountRecord,
-    /// Addresses that the user may send from: its own, and aliases that reach nobody else.
+    /// Addresses that the user may send from: the account's own address, and aliases that resolve
+    /// to this account only.
     pub senders: Vec<Address>,
+}
+
+/// Meaning of a login name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LoginTarget {
+    /// An account, whose [home](AccountRecord::home) may be a back end.
+    Account(Box<LoginAccount>),
+    /// No account: only the domain's back end knows whether the user exists.
+    Backend {
+        /// The login name.
+        address: Address,
+        /// Name of the back end.
+        backend: String,
+    },
+    /// No such user.
+    Unknown,
 }

@@ -1,6 +1,7 @@
-//! Replies of the meta group to commands. They are kept with their operations, so variants are only ever appended.
+//! Replies of the meta group to commands. They are stored in the reply cache, so variants are only
+//! ever appended.
 
-use mailrook_types::{Address, Domain, LocalPart, NodeId, ShardId, StoreClientId};
+use mailrook_types::{AccountId, Address, Domain, LocalPart, NodeId, ShardId, StoreClientId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -33,11 +34,11 @@ pub enum MetaReply {
     AccountMove(Box<AccountMove>),
 }
 
-/// Reason for which a command changed nothing.
+/// Reason why a command was refused. A refused command changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum MetaRefusal {
     /// The domain is not local.
-    #[error("{0} is not one of the domains here")]
+    #[error("{0} is not a local domain")]
     NoSuchDomain(Domain),
     /// The domain still has accounts or aliases.
     #[error("{domain} still has {accounts} accounts and {aliases} aliases")]
@@ -56,10 +57,10 @@ pub enum MetaRefusal {
     #[error("there is no alias {0}")]
     NoSuchAlias(Address),
     /// An account or alias has the address.
-    #[error("{0} is taken")]
+    #[error("{0} already exists")]
     AddressTaken(Address),
-    /// The alias would lead to itself.
-    #[error("the alias {0} would lead back to itself")]
+    /// The alias would create a loop.
+    #[error("the alias {0} would create a loop")]
     AliasLoop(Address),
     /// The account has no password of this name.
     #[error("there is no password named {0:?}")]
@@ -70,33 +71,37 @@ pub enum MetaRefusal {
     /// The cluster has no shard for an account.
     #[error("the cluster has no shards yet")]
     NoShards,
-    /// A limit is reached, which the text names.
-    #[error("a limit is reached: {0}")]
+    /// A limit, named in the text, is reached. The reply cache stores the text, so it must never
+    /// change: replicas of different versions would differ.
+    #[error("limit reached: {0}")]
     Limit(String),
-    /// The operation is older than those whose answers its client has acknowledged.
-    #[error("the operation is too old to be recognised")]
+    /// The operation is older than those whose replies its client has already acknowledged.
+    #[error("the operation is too old to be retried")]
     StaleOperation,
-    /// A value is invalid; the text says what is allowed.
-    #[error("{0}")]
+    /// A value is invalid; the text says what is allowed. The reply cache stores the text, so it
+    /// must never change; outdated terms are replaced on display.
+    #[error("{}", with_current_terms(.0))]
     Invalid(String),
     /// The node does not exist.
     #[error("there is no node {0}")]
     NoSuchNode(NodeId),
     /// The node has not joined.
-    #[error("node {0} is not a member of this cluster: it joins with a token first")]
+    #[error("node {0} is not a member of this cluster: it must join with a token first")]
     NotJoined(NodeId),
     /// The node is a member already, and has joined with another token.
-    #[error("node {0} is a member of this cluster already")]
+    #[error("node {0} is already a member of this cluster")]
     NodeAlreadyMember(NodeId),
     /// The node was removed. Its data may be older than what was acknowledged since.
     #[error(
-        "node {0} was removed from this cluster and cannot come back: start it with an empty data directory and let it join"
+        "node {0} was removed from this cluster and cannot come back with its old data: start it \
+         with an empty data directory and join it again"
     )]
     NodeRemoved(NodeId),
     /// Another node has the name.
     #[error(
-        "the cluster has a node {name} already. If that is this machine, and what it had is gone or an old copy: say `mailrook node replace \
-         {name}` on another node first, then join again. If not, give this one another name"
+        "the cluster already has a node named {name}. If that is this machine, and its data is \
+         lost or outdated, run `mailrook node replace {name}` on another node, then join again. \
+         Otherwise, choose another name for this node"
     )]
     NodeNameTaken {
         /// The name.
@@ -104,27 +109,27 @@ pub enum MetaRefusal {
         /// Node with this name.
         by: NodeId,
     },
-    /// The node still has replicas, or is to get some.
-    #[error("node {name} still has copies of {count} groups ({}): drain it first", listed(groups, *count))]
+    /// The node still has replicas, or is assigned to receive some.
+    #[error("node {name} still has replicas of {count} groups ({}): drain it first", listed(groups, *count))]
     NodeInUse {
         /// Name of the node.
         name: String,
         /// Number of groups.
         count: u32,
-        /// The first of these groups.
+        /// The first few of the Raft groups with a replica on the node.
         groups: Vec<ShardId>,
     },
     /// No other node has a store.
-    #[error("node {0} is the last one of the cluster that has a store")]
+    #[error("node {0} is the last node with the store role")]
     LastStoreNode(String),
     /// The token is unknown, used or expired.
-    #[error("the join token is not known, was used already, or has expired: make a new one")]
+    #[error("the join token is unknown, already used, or expired: create a new one")]
     NoSuchJoinToken,
     /// The shard does not exist.
     #[error("there is no shard {0}")]
     NoSuchShard(ShardId),
     /// The record was changed since it was read.
-    #[error("it was changed since: its epoch is {now} and no longer {before}")]
+    #[error("the record was changed concurrently: its epoch is {now}, expected {before}")]
     EpochChanged {
         /// Epoch in the command.
         before: u64,
@@ -132,55 +137,57 @@ pub enum MetaRefusal {
         now: u64,
     },
     /// Some nodes do not support the feature level.
-    #[error("feature level {level} is not known to the programs of {count} nodes ({}): upgrade them first", listed(nodes, *count))]
+    #[error("feature level {level} is not supported by {count} nodes ({}): upgrade them first", listed(nodes, *count))]
     LevelUnknown {
         /// The level.
         level: u32,
-        /// Number of these nodes.
+        /// Number of nodes that do not support the level.
         count: u32,
-        /// Names of the first ones.
+        /// Names of the first few nodes that do not support the level.
         nodes: Vec<String>,
     },
-    /// The node's program is too old for the cluster.
+    /// The node's version is too old for the cluster.
     #[error(
-        "the cluster is at feature level {level}, and the program of node {name} knows only levels up to {highest}: install a newer version"
+        "the cluster is at feature level {level}, but node {name} supports only levels up to \
+         {highest}: install a newer version"
     )]
     NodeTooOld {
         /// Name of the node.
         name: String,
-        /// Highest level that its program supports.
+        /// Highest level that the node supports.
         highest: u32,
         /// Level of the cluster.
         level: u32,
     },
-    /// The node's program does not support a level as low as the cluster's.
+    /// The node's version no longer supports the cluster's feature level.
     #[error(
-        "the cluster is at feature level {level}, and the program of node {name} needs at least level {lowest}: raise the level first"
+        "the cluster is at feature level {level}, but node {name} needs at least level {lowest}: \
+         raise the level first"
     )]
     NodeTooNew {
         /// Name of the node.
         name: String,
-        /// Lowest level that its program supports.
+        /// Lowest level that the node supports.
         lowest: u32,
         /// Level of the cluster.
         level: u32,
     },
-    /// Another slot move is under way.
-    #[error("slots of the tables are being moved already, by move {0}")]
+    /// Another slot move is in progress.
+    #[error("shared table slots are already being moved by move {0}")]
     SlotsMoving(u64),
     /// The move does not exist, or is no longer kept.
     #[error("there is no move {0}")]
     NoSuchMove(u64),
-    /// Another mover has the move, or it has ended.
-    #[error("move {id} is over, or was taken over: it was taken {takeover} times")]
+    /// Another mover has claimed the account move, or the move has ended.
+    #[error("move {id} has finished, or another mover has taken it over (takeovers: {takeover})")]
     MoveTakenOver {
         /// Id of the move.
         id: u64,
         /// Number of times that the move was claimed.
         takeover: u32,
     },
-    /// The account's shard is decided already.
-    #[error("move {id} is decided: the account {}", if *moved { "has moved" } else { "stays" })]
+    /// The account move has already been committed or abandoned.
+    #[error("move {id} is already decided: the account {}", if *moved { "has moved" } else { "stays" })]
     MoveDecided {
         /// Id of the move.
         id: u64,
@@ -188,12 +195,43 @@ pub enum MetaRefusal {
         moved: bool,
     },
     /// The recovery code is unknown, or was used before.
-    #[error("the recovery code is not known, or was used already")]
+    #[error("the recovery code is unknown or already used")]
     NoSuchRecoveryCode,
+    /// The back end does not exist.
+    #[error("there is no back end {0}")]
+    NoSuchBackend(String),
+    /// Another back end has the name.
+    #[error("back end {0} already exists")]
+    BackendExists(String),
+    /// Accounts or domains still name the back end.
+    #[error("back end {name} is still the home of {accounts} accounts and {domains} domains")]
+    BackendInUse {
+        /// Name of the back end.
+        name: String,
+        /// Number of accounts.
+        accounts: u64,
+        /// Number of domains.
+        domains: u64,
+    },
+    /// A catch-all and a back end would both claim the domain's unknown users.
+    #[error("{0} can have a catch-all or a back end for its unknown users, but not both")]
+    CatchAllWithBackend(Domain),
+    /// No account has the id.
+    #[error("account {0} was removed")]
+    AccountRemoved(AccountId),
 }
 
-/// Maximum number of names in a refusal.
+/// Maximum number of names listed in a refusal.
 pub(crate) const NAMED_MAX: usize = 20;
+
+/// Replaces the outdated term "copy" with "replica" in stored refusal texts, for display. Whole
+/// phrases are matched, because the texts also quote names.
+fn with_current_terms(text: &str) -> String {
+    text.replace("1, 3 or 5 copies", "1, 3 or 5 replicas")
+        .replace("its copies are made", "its replicas are created")
+        .replace("thus no copies", "thus no replicas")
+        .replace("at least one copy", "at least one replica")
+}
 
 /// Joins names as in `a, b, …`.
 fn listed<T: ToString>(names: &[T], count: u32) -> String {

@@ -1,7 +1,8 @@
 //! Resolution of an address to its recipients.
 //!
-//! The first match counts: an account or alias with exactly this address; `user` for `user+mailbox`; `postmaster` and
-//! `abuse`, which exist in every domain (RFC 5321 §4.5.1, RFC 2142); the domain's catch-all. Mail for a `postmaster`
+//! The first match counts: an account or alias with exactly this address; `user` for `user+mailbox`; the domain's
+//! back end; `postmaster` and `abuse`, which exist in every domain (RFC 5321 §4.5.1, RFC 2142); the domain's
+//! catch-all. Mail for a `postmaster`
 //! that is neither account nor alias goes to the address in the setting [`SETTING_POSTMASTER`], else to the domain's
 //! oldest account, else to the oldest of all. `abuse` has a setting of its own, and otherwise goes to `postmaster`.
 //!
@@ -14,7 +15,7 @@ use mailrook_kv::KvError;
 use mailrook_types::{AccountId, Address, LocalPart, MailboxName};
 
 use crate::{
-    AccountRecord, LocalRecipient, RecipientResolution, key,
+    AccountHome, AccountRecord, ExternalRecipient, LocalRecipient, RecipientResolution, key,
     tables::{SUBADDRESS_SEPARATOR, Tables},
 };
 
@@ -23,15 +24,18 @@ pub const SETTING_POSTMASTER: &str = "postmaster";
 /// Setting with the recipient for every `abuse` that is neither account nor alias.
 pub const SETTING_ABUSE: &str = "abuse";
 
-/// Maximum number of addresses behind one address. An alias may use a tenth of it when it is written
-/// ([`ALIAS_EXPANSION_MAX`](crate::ALIAS_EXPANSION_MAX)), and later catch-alls the rest. They can exceed it, as the
-/// aliases that lead to them are unknown when they are set.
+/// Maximum number of addresses that one address expands to. An alias may use a tenth of this when
+/// it is written ([`ALIAS_EXPANSION_MAX`](crate::ALIAS_EXPANSION_MAX)), and later catch-alls the
+/// rest. Catch-alls can exceed the limit, because the aliases that resolve to them are unknown when
+/// they are set.
 pub(crate) const VISITED_MAX: usize = 10_000;
 
-/// Direct meaning of an address, before aliases are followed.
+/// Result of resolving an address by one step, without following aliases.
 enum AddressMeaning {
     Account(Box<AccountRecord>, Option<MailboxName>),
     Forward(Vec<Address>, Option<MailboxName>),
+    /// Unknown user of a domain with this back end.
+    Backend(String),
     Elsewhere,
     Unknown,
 }
@@ -43,11 +47,12 @@ pub(crate) struct FallbackRules {
     pub(crate) settings: bool,
 }
 
-/// All recipients behind an address.
+/// Result of fully expanding an address.
 #[derive(Default)]
 pub(crate) struct ExpandedAddresses {
     pub(crate) accounts: Vec<LocalRecipient>,
     pub(crate) elsewhere: Vec<Address>,
+    pub(crate) external: Vec<ExternalRecipient>,
     /// Every visited address, as it was spelt.
     pub(crate) visited: Vec<Address>,
     /// Length of the longest chain of aliases.
@@ -57,7 +62,8 @@ pub(crate) struct ExpandedAddresses {
 /// Failure to follow all aliases.
 #[derive(Debug)]
 pub(crate) enum ExpansionError {
-    /// More than [`VISITED_MAX`] addresses. Valid records can lead to this, so it is an answer, and no damage.
+    /// More than [`VISITED_MAX`] addresses. Valid records can cause this, so it is a regular
+    /// result, not corruption.
     TooMany,
     /// The store failed.
     Failed(KvError),
@@ -107,22 +113,43 @@ fn find(tables: Tables<'_>, address: &Address) -> Result<RecipientResolution, Ex
     Ok(RecipientResolution::Local {
         accounts: found.accounts,
         elsewhere: found.elsewhere,
+        external: found.external,
     })
 }
 
 impl ExpandedAddresses {
     pub(crate) fn is_empty(&self) -> bool {
-        self.accounts.is_empty() && self.elsewhere.is_empty()
+        self.accounts.is_empty() && self.elsewhere.is_empty() && self.external.is_empty()
     }
 
     /// True if this account is the only recipient.
     pub(crate) fn reaches_only(&self, id: AccountId) -> bool {
-        self.elsewhere.is_empty()
-            && matches!(self.accounts.as_slice(), [only] if only.account == id)
+        match (&self.accounts[..], &self.external[..], &self.elsewhere[..]) {
+            ([only], [], []) => only.account == id,
+            ([], [only], []) => only.account == Some(id),
+            _ => false,
+        }
+    }
+
+    fn add_account(&mut self, record: AccountRecord, mailbox: Option<MailboxName>) {
+        match record.home.external() {
+            None => self.accounts.push(LocalRecipient {
+                account: record.id,
+                shard: record.shard,
+                address: record.address,
+                mailbox,
+            }),
+            Some(home) => self.external.push(ExternalRecipient {
+                address: with_subaddress(record.address, mailbox),
+                account: Some(record.id),
+                backend: home.backend.clone(),
+                is_switching: matches!(record.home, AccountHome::Switching(_)),
+            }),
+        }
     }
 }
 
-/// Follows all aliases behind the addresses.
+/// Expands the addresses recursively through all aliases.
 pub(crate) fn expand(
     tables: Tables<'_>,
     from: &[Address],
@@ -168,12 +195,7 @@ fn expand_until(
         match address_meaning(tables, &address, rules)? {
             AddressMeaning::Account(record, own_detail) => {
                 if accounts.insert(record.id) {
-                    found.accounts.push(LocalRecipient {
-                        account: record.id,
-                        shard: record.shard,
-                        address: record.address,
-                        mailbox: own_detail.or(detail),
-                    });
+                    found.add_account(*record, own_detail.or(detail));
                 }
             }
             AddressMeaning::Forward(targets, own_detail) => {
@@ -186,6 +208,12 @@ fn expand_until(
                         .map(|target| (target, detail.clone(), depth + 1)),
                 );
             }
+            AddressMeaning::Backend(backend) => found.external.push(ExternalRecipient {
+                address,
+                account: None,
+                backend,
+                is_switching: false,
+            }),
             AddressMeaning::Elsewhere => found.elsewhere.push(address),
             AddressMeaning::Unknown => {}
         }
@@ -206,13 +234,17 @@ fn address_meaning(
     }
     let mut user = address.clone();
     if let Some((local, detail)) = address.local.split_subaddress(SUBADDRESS_SEPARATOR) {
-        // Other names mean INBOX, and so do those that older programs could not read from a shard's log.
+        // Invalid names mean INBOX, and so do names that older versions could not decode from a
+        // shard's Raft log.
         let mailbox = MailboxName::parse(detail).ok();
         let mailbox = mailbox.filter(|name| !name.has_wildcards());
         user.local = local;
         if let Some(step) = exact(tables, &user, mailbox)? {
             return Ok(step);
         }
+    }
+    if let Some(backend) = domain.record.backend {
+        return Ok(AddressMeaning::Backend(backend));
     }
     if let Some(setting) = reserved_setting(&user.local) {
         return reserved_meaning(tables, &user, setting, rules);
@@ -221,6 +253,16 @@ fn address_meaning(
         Some(target) if rules.catch_all => AddressMeaning::Forward(vec![target], None),
         _ => AddressMeaning::Unknown,
     })
+}
+
+/// Appends a mailbox name as a subaddress, if the result is a valid address.
+fn with_subaddress(address: Address, mailbox: Option<MailboxName>) -> Address {
+    let user = address.local.as_str();
+    let local = mailbox.map(|mailbox| format!("{user}{SUBADDRESS_SEPARATOR}{mailbox}"));
+    match local.and_then(|local| LocalPart::parse(&local).ok()) {
+        Some(local) => Address { local, ..address },
+        None => address,
+    }
 }
 
 fn exact(

@@ -9,11 +9,12 @@ use crate::{
     tables::{Tables, delete, put},
 };
 
-/// Removes what belongs to the machines of the cluster that was backed up: nodes, join tokens, CAs, and the placement
-/// of groups on nodes. The first node of the new cluster registers itself with a CA of its own, which the old nodes do
-/// not know, and places all groups on itself.
+/// Removes the records that are specific to the backed-up cluster's machines: nodes, join tokens,
+/// CAs, and the placement of Raft groups on nodes. The new cluster's first node registers itself
+/// with its own CA, which the old nodes do not know, and assigns all groups to itself.
 ///
-/// This is no command, and in no log: it is applied once to a backup's state, before a node serves it.
+/// This is not a command and appears in no Raft log: it is applied once to a backup's state, before
+/// a node serves it.
 ///
 /// # Errors
 /// The state cannot be read.

@@ -13,10 +13,11 @@ use crate::{key, tables::Tables};
 /// Feature level from which the revocation log is written.
 pub const LEVEL_REVOCATIONS: u32 = 13;
 
-/// Size of the ring. Nodes read it twice a second, so only one that was cut off falls behind.
+/// Number of entries in the revocation log's ring buffer. Nodes read the log twice a second, so
+/// only a partitioned node falls behind.
 pub const REVOCATIONS_KEPT: u64 = 4096;
 
-/// End of the revocation log.
+/// Latest entries of the revocation log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revocations {
     /// Number of the last entry; 0 if there is none.

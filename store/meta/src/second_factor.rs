@@ -1,4 +1,5 @@
-//! Second factor of an account: time-based codes (TOTP, RFC 6238), and recovery codes for whoever lost the phone.
+//! Second factor of an account: time-based codes (TOTP, RFC 6238), and recovery codes for users who
+//! lose their device.
 
 use std::fmt;
 
@@ -8,15 +9,15 @@ use serde::{Deserialize, Serialize};
 /// Second factor of an account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecondFactor {
-    /// Key of the codes, which the user's phone has as well.
+    /// TOTP secret, shared with the user's device.
     pub totp_key: TotpKey,
     /// Hashes of the recovery codes that are left.
     pub recovery_codes: Vec<[u8; 32]>,
-    /// Log time at which it was turned on. Assigned when the command is applied.
+    /// Log time at which the second factor was turned on. Assigned when the command is applied.
     pub created: Timestamp,
 }
 
-/// Key of time-based codes. Its `Debug` output shows only the length.
+/// TOTP secret. Its `Debug` output shows only the length.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TotpKey(Vec<u8>);
 

@@ -5,8 +5,8 @@
 use std::time::Instant;
 
 use mailrook_placement::{
-    LeaderPreference, NodePlacementState, PlacementGroup, PlacementInput, PlacementNode,
-    node_loss_impacts, plan,
+    LeaderPreference, MaskedFaults, NodePlacementState, PlacementGroup, PlacementInput,
+    PlacementNode, node_loss_impacts, plan,
 };
 use mailrook_types::{NodeId, ShardId};
 
@@ -39,6 +39,7 @@ fn view(nodes: u64, shards: u32) -> PlacementInput {
         replicas_wanted: 3,
         heal_after_ms: 600_000,
         groups_per_node_max: 64,
+        masked_faults: MaskedFaults::default(),
         leader_preference: LeaderPreference::default(),
         nodes: (1..=nodes + 1).map(node).collect(),
         groups: (0..shards).map(group).collect(),

@@ -1,23 +1,24 @@
-//! Selection of accounts that move to other shards, so that the shards are about equally full, populous and
-//! busy.
+//! Selects accounts to move, in order to balance size, account count and request load across the
+//! shards.
 //!
-//! A shard's load ratio is the worst of three shares: of the bytes, of the accounts and of the requests, each
-//! as a multiple of the average shard. The most loaded shard gives accounts to the least loaded one, first
-//! those that relieve it most for the cost of the move. A shard starts to give when it is well above the
-//! average, and stops when it is close to it: a balanced cluster can vary a little without new moves.
+//! A shard's load ratio is the highest of three ratios to the average shard: bytes, accounts and
+//! requests. The most loaded shard sheds accounts to the least loaded one, starting with those that
+//! give the most relief for the cost of the move. There is hysteresis: a shard starts shedding when
+//! it is well above the average, and stops when it is close to it, so a balanced cluster can
+//! fluctuate without triggering moves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_types::{AccountId, ShardId};
 
-/// Quantity by which shards are compared.
+/// Metric by which shards are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ShardBalanceMetric {
     /// Bytes of mail.
     Size,
     /// Number of accounts.
     Accounts,
-    /// Requests.
+    /// Request rate.
     Load,
 }
 
@@ -28,9 +29,9 @@ impl ShardBalanceMetric {
         ShardBalanceMetric::Load,
     ];
 
-    /// Weight of a share. A full disk stops its node. Accounts cost little by existing, so a shard may have
-    /// twice as many as others. Load changes by the hour, so a quarter more than others is no reason to move
-    /// mail.
+    /// Weight of the metric. Size matters most, because a full disk stops its node. Idle accounts
+    /// are cheap, so a shard may have twice as many as others. Load varies by the hour, so being a
+    /// quarter above the others does not justify moving mail.
     fn weight(self) -> f64 {
         match self {
             ShardBalanceMetric::Size => 1.0,
@@ -39,8 +40,8 @@ impl ShardBalanceMetric {
         }
     }
 
-    /// Smallest average that counts: ten accounts' [`MOVE_COST_BYTES`], one account, or a request a second.
-    /// With less than this, a difference says nothing about the balance.
+    /// Lower bound for the per-shard average, so that insignificant differences cause no moves: the
+    /// [`MOVE_COST_BYTES`] of ten accounts, one account, or one request per second.
     fn negligible_average(self) -> u64 {
         match self {
             ShardBalanceMetric::Size => 10 * MOVE_COST_BYTES,
@@ -58,29 +59,30 @@ impl ShardBalanceMetric {
     }
 }
 
-/// Cost of moving an empty account (its mailboxes, its records, a pause), in bytes: about ten messages of
-/// ordinary size.
+/// Fixed cost of moving an account (mailboxes, records, the pause), expressed in bytes: about ten
+/// typical messages.
 const MOVE_COST_BYTES: u64 = 100_000;
 
-/// A shard starts to give accounts when its load ratio exceeds this.
+/// A shard starts shedding accounts when its load ratio exceeds this.
 const REBALANCE_START_RATIO: f64 = 1.10;
 
-/// A shard stops giving accounts when its load ratio is at most this.
+/// A shard stops shedding accounts when its load ratio falls to this.
 const REBALANCE_STOP_RATIO: f64 = 1.05;
 
-/// Smallest part of a shard's excess that its accounts beside the heaviest must make up. Below it the heaviest
-/// account is the cause, and the shard keeps the others.
+/// Minimum fraction of a shard's excess that must come from accounts other than the heaviest. Below
+/// this, the heaviest account is the cause, and the shard keeps the others.
 const MOVABLE_PART_MIN: f64 = 0.1;
 
-/// A move must lower the worse of both shards by at least this part of the account's own share.
+/// A move must reduce the higher load ratio of the two shards by at least this fraction of the
+/// account's own share.
 const GAIN_PART_MIN: f64 = 0.5;
 
-/// The heaviest account of a shard stays if its own share reaches this: it would make any other shard the
-/// worst one. The accounts beside it can make room.
+/// A shard's heaviest account is not moved if its own share reaches this ratio, because it would
+/// make any other shard the most loaded. The shard's other accounts can be moved instead.
 const KEPT_ACCOUNT_RATIO: f64 = 1.0;
 
-/// Planning passes, each over the result of the one before. The second pass finds something in clusters of
-/// few and unequal accounts, later ones hardly anything.
+/// Maximum number of planning passes, each refining the previous result. A second pass helps in
+/// clusters with few accounts of unequal size; later passes rarely do.
 const PLANNING_PASSES_MAX: usize = 8;
 
 /// Shard, size and load of an account.
@@ -92,7 +94,7 @@ pub struct AccountUsage {
     pub shard: ShardId,
     /// Bytes of mail.
     pub bytes: u64,
-    /// Requests an hour; 0 for all accounts if unknown.
+    /// Requests per hour; 0 for all accounts if unknown.
     pub load: u64,
 }
 
@@ -107,13 +109,13 @@ impl AccountUsage {
 pub struct PlannedAccountMove {
     /// Account to move.
     pub account: AccountId,
-    /// Shard that holds it.
+    /// Source shard.
     pub from: ShardId,
-    /// Shard that gets it.
+    /// Target shard.
     pub to: ShardId,
-    /// Quantity of which `from` has too much.
+    /// Metric by which the source shard is overloaded.
     pub metric: ShardBalanceMetric,
-    /// Reason for the operator.
+    /// Human-readable reason.
     pub reason: String,
 }
 
@@ -141,16 +143,17 @@ impl MetricValues {
     }
 }
 
-/// Totals of the shards, and the accounts that may still move.
+/// Per-shard totals, and the accounts that can still be moved.
 struct ShardBalance {
     shard_totals: BTreeMap<ShardId, MetricValues>,
     movable_accounts: BTreeMap<ShardId, Vec<AccountUsage>>,
     cluster_totals: MetricValues,
 }
 
-/// Plans at most `moves_max` moves, the most useful first, no account twice.
+/// Plans at most `moves_max` moves, most useful first. No account is moved twice.
 ///
-/// No move makes the most loaded shard worse. Accounts on shards outside `shards` stay where they are.
+/// No move increases the highest load ratio. Accounts on shards that are not in `shards` are not
+/// moved.
 pub fn plan_account_moves(
     shards: &BTreeSet<ShardId>,
     accounts: &[AccountUsage],
@@ -164,13 +167,13 @@ pub fn plan_account_moves(
     plan_moves_by_rules(shards, accounts, moves_max, &rules)
 }
 
-/// Conditions under which shards give accounts.
+/// Conditions under which shards shed accounts.
 pub(crate) struct MoveRules<'a> {
-    /// Load ratio above which a shard starts to give.
+    /// Load ratio above which a shard starts shedding accounts.
     pub(crate) start_ratio: f64,
-    /// Shards that have started to give in an earlier plan.
+    /// Shards that started shedding accounts in an earlier plan.
     pub(crate) resumed: &'a BTreeSet<ShardId>,
-    /// Accounts that count, and do not move.
+    /// Pinned accounts, which count towards the load but are not moved.
     pub(crate) fixed: &'a BTreeSet<AccountId>,
 }
 
@@ -220,8 +223,8 @@ pub(crate) fn plan_moves_by_rules(
     ordered
 }
 
-/// Joins the moves of each account into one from its present shard to its last one, in the order of the first
-/// moves.
+/// Merges each account's moves into one, from its current shard to its final shard, ordered by each
+/// account's first move.
 fn merge_repeated_moves(planned: Vec<PlannedAccountMove>) -> Vec<PlannedAccountMove> {
     let mut destinations: BTreeMap<AccountId, ShardId> = BTreeMap::new();
     for planned_move in &planned {
@@ -304,7 +307,7 @@ impl ShardBalance {
         balance
     }
 
-    /// Weighted multiple of the average shard's amount.
+    /// Returns the weighted ratio of `amount` to the shard average.
     fn weighted_ratio(&self, metric: ShardBalanceMetric, amount: u64) -> f64 {
         let shards = self.shard_totals.len().max(1) as f64;
         let average = (self.cluster_totals.get(metric) as f64 / shards)
@@ -323,7 +326,7 @@ impl ShardBalance {
             .fold((0.0, ShardBalanceMetric::Size), worse)
     }
 
-    /// Most loaded shard that is not in `excluded`; of several the first.
+    /// Returns the most loaded shard that is not in `excluded`. Ties go to the first.
     fn most_loaded_shard(
         &self,
         excluded: &BTreeSet<ShardId>,
@@ -339,7 +342,7 @@ impl ShardBalance {
         judged.max_by(|a, b| a.1.total_cmp(&b.1).then(b.0.cmp(&a.0)))
     }
 
-    /// True if the accounts beside the heaviest make up enough of the shard's excess.
+    /// True if accounts other than the heaviest make up enough of the shard's excess.
     fn can_relieve(&self, shard: ShardId, load_ratio: f64, metric: ShardBalanceMetric) -> bool {
         let held = self.movable_accounts.get(&shard).into_iter().flatten();
         let heaviest = held
@@ -349,8 +352,8 @@ impl ShardBalance {
         self.weighted_ratio(metric, rest) >= (load_ratio - 1.0) * MOVABLE_PART_MIN
     }
 
-    /// Best account to move away from `from`, as an index into its accounts, and the least loaded shard that
-    /// can take one.
+    /// Returns the index of the best account to move off `from`, and the least loaded shard that
+    /// can accept it.
     fn best_move(
         &self,
         from: ShardId,
@@ -419,7 +422,7 @@ impl ShardBalance {
                 format!("{from} has {times:.1} times its share of accounts")
             }
             _ => format!(
-                "{from} has {times:.1} times its share of {}, {:.0} % of that by this account",
+                "{from} has {times:.1} times its share of {}, {:.0} % of it from this account",
                 metric.label(),
                 is as f64 * 100.0 / has.max(1) as f64,
             ),
@@ -444,7 +447,7 @@ impl ShardBalance {
         }
     }
 
-    /// True if the move makes the most loaded shard no worse.
+    /// True if the move does not increase the highest load ratio.
     fn keeps_balance(
         &self,
         planned_move: &PlannedAccountMove,

@@ -2,28 +2,29 @@
 
 use mailrook_types::{NodeId, ShardId};
 
-/// One change of a group's placement. An action that failed half-way can be repeated.
+/// One change to a group's placement. An action that failed partway can be retried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PlacementAction {
-    /// Creates a group with this node as its only voter, and the first record of its placement.
+    /// Creates a group with the given node as its only voter, along with its initial placement
+    /// record.
     CreateGroup {
         /// Group to create.
         shard: ShardId,
         /// Node of the first replica.
         node: NodeId,
     },
-    /// Adds the node to the group's record, then to the group as a learner.
+    /// Adds the node to the group's placement record, and then to the group as a learner.
     AddLearner {
         /// Group to change.
         shard: ShardId,
         /// Node of the new replica.
         node: NodeId,
     },
-    /// Changes the voters in one joint change. Removed voters stay as learners.
+    /// Changes the voters using joint consensus. Removed voters remain as learners.
     ChangeVoters {
         /// Group to change.
         shard: ShardId,
-        /// All new voters, ascending.
+        /// The complete new set of voters, in ascending order.
         voters: Vec<NodeId>,
     },
     /// Removes a learner from the group.
@@ -33,15 +34,15 @@ pub enum PlacementAction {
         /// Node to remove.
         node: NodeId,
     },
-    /// Removes a node that is neither voter nor learner from the group's record. The node then drops its
-    /// replica, at the latest when it comes back.
+    /// Removes a node that is neither a voter nor a learner from the group's placement record. The
+    /// node then drops its replica, at the latest when it is back online.
     DropReplica {
         /// Group to change.
         shard: ShardId,
         /// Node to remove.
         node: NodeId,
     },
-    /// Transfers the leadership to another voter.
+    /// Transfers leadership to another voter.
     TransferLeader {
         /// Group to change.
         shard: ShardId,
@@ -67,8 +68,8 @@ impl PlacementAction {
 /// Action with its reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlannedAction {
-    /// Action to carry out.
+    /// Action to execute.
     pub action: PlacementAction,
-    /// Reason for the operator.
+    /// Human-readable reason.
     pub reason: String,
 }

@@ -1,5 +1,5 @@
-//! Account moves that nobody asked for. They need more reason than those of `rebalance`: a wider margin, and
-//! load that lasts.
+//! Automatic account rebalancing. It is more conservative than a manual `rebalance`: it needs a
+//! larger imbalance, and load that is sustained.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,25 +11,26 @@ use crate::{
     max_load_ratio,
 };
 
-/// Load ratio above which a shard starts to give accounts. It goes on until it is close to the average, so
-/// it must gain a fifth before it starts again.
+/// Load ratio above which a shard starts shedding accounts. It continues until it is close to the
+/// average, so it must grow by a fifth before it starts again.
 const START_RATIO: f64 = 1.25;
 
-/// Rounds for which load must last before it counts.
+/// Number of rounds for which load must be sustained before it is acted on.
 const LOAD_ROUNDS: usize = 3;
 
-/// Planner of automatic account moves, with its memory of earlier rounds. Losing that memory only delays
-/// moves.
+/// Plans automatic account moves, using the history of earlier rounds. Losing that history only
+/// delays moves.
 #[derive(Debug, Default)]
 pub struct AutoBalancer {
-    /// Load of the busy accounts in the last rounds, the newest last.
+    /// Load of the busy accounts in recent rounds, newest last.
     loads: VecDeque<BTreeMap<AccountId, u64>>,
-    /// Shards that gave accounts in the last plan, which may not have been completed.
+    /// Shards that shed accounts in the last plan, which may not have been fully executed.
     giving: BTreeSet<ShardId>,
 }
 
 impl AutoBalancer {
-    /// Starts a round: records the load of each account, and replaces it with the lowest of the last rounds.
+    /// Starts a round: records each account's load, and replaces it with the minimum over the
+    /// recent rounds.
     pub fn smooth_loads(&mut self, accounts: &mut [AccountUsage]) {
         let busy = accounts.iter().filter(|account| account.load > 0);
         self.loads.push_back(
@@ -46,13 +47,14 @@ impl AutoBalancer {
         }
     }
 
-    /// False if [`AutoBalancer::plan`] would find nothing, whichever accounts are fixed.
+    /// False if [`AutoBalancer::plan`] would return no moves, regardless of which accounts are
+    /// pinned.
     pub fn has_work(&self, shards: &BTreeSet<ShardId>, accounts: &[AccountUsage]) -> bool {
         !self.giving.is_empty() || max_load_ratio(shards, accounts) > START_RATIO
     }
 
-    /// Plans at most `moves_max` moves, the most useful first, and none of a `fixed` account. The moves may be
-    /// carried out in part, in their order.
+    /// Plans at most `moves_max` moves, most useful first, skipping `fixed` accounts. Any prefix of
+    /// the plan may be executed.
     pub fn plan(
         &mut self,
         shards: &BTreeSet<ShardId>,

@@ -1,4 +1,4 @@
-//! Index of the planner's input by node and group, and the conditions that follow from it.
+//! Indexes the planner's input by node and group, and provides predicates over it.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::{
     NodePlacementState, PlacementGroup, PlacementInput, PlacementNode, placement_input::quorum_size,
 };
 
-/// Number of replicas, or of led groups, by node.
+/// Number of replicas or leaderships per node.
 pub(crate) type CountsByNode = BTreeMap<NodeId, u32>;
 
 pub(crate) fn count_of(counts: &CountsByNode, id: NodeId) -> u32 {
@@ -20,11 +20,11 @@ pub(crate) fn count_of(counts: &CountsByNode, id: NodeId) -> u32 {
 pub(crate) enum NodeAvailability {
     /// Member of the cluster, though it may be unreachable for a while.
     Available,
-    /// Gives up its replicas.
+    /// Being drained of its replicas.
     Draining,
     /// Unreachable for longer than [`PlacementInput::heal_after_ms`].
     Lost,
-    /// Removed from the cluster for good.
+    /// Permanently removed from the cluster.
     Removed,
 }
 
@@ -32,9 +32,9 @@ pub(crate) enum NodeAvailability {
 pub(crate) struct ClusterIndex<'v> {
     pub(crate) input: &'v PlacementInput,
     nodes: BTreeMap<NodeId, &'v PlacementNode>,
-    /// Ascending, so that the meta group comes first.
+    /// Groups in ascending order, so the meta group comes first.
     pub(crate) groups: BTreeMap<ShardId, &'v PlacementGroup>,
-    /// Number of groups whose record or membership names each node.
+    /// For each node, the number of groups whose placement record or membership includes it.
     replicas_hosted: CountsByNode,
 }
 
@@ -79,8 +79,8 @@ impl<'v> ClusterIndex<'v> {
         self.node(id).map_or("", |node| &node.zone)
     }
 
-    /// Availability of a node. A node that is named by a group but missing in the input counts as available,
-    /// so that it keeps its replica.
+    /// Returns a node's availability. A node that a group lists but that is missing from the input
+    /// is treated as available, so that it keeps its replica.
     pub(crate) fn availability(&self, id: NodeId) -> NodeAvailability {
         let Some(node) = self.node(id) else {
             return NodeAvailability::Available;
@@ -90,7 +90,7 @@ impl<'v> ClusterIndex<'v> {
             NodePlacementState::Removed => NodeAvailability::Removed,
             _ if node.unreachable_for_ms.is_some_and(gone) => NodeAvailability::Lost,
             NodePlacementState::Draining => NodeAvailability::Draining,
-            // The only replica of a group would have to lead it.
+            // With a single replica per group, a witness would have to be the leader.
             _ if self.is_witness(id) && self.replicas_wanted() == 1 => NodeAvailability::Draining,
             NodePlacementState::Active => NodeAvailability::Available,
         }
@@ -127,8 +127,8 @@ impl<'v> ClusterIndex<'v> {
         !voters.is_empty() && reachable >= quorum_size(voters.len())
     }
 
-    /// True if the node's replica is not stopped, and is no voter that is far behind. Without a leader nobody
-    /// knows which voters are behind.
+    /// True if the node's replica is neither stopped nor a lagging voter. Without a leader, it is
+    /// unknown which voters are lagging.
     pub(crate) fn is_up_to_date(&self, group: &PlacementGroup, id: NodeId) -> bool {
         let is_behind = group.leader.is_some() && group.lagging_voters.contains(&id);
         !is_behind && !group.stopped_replicas.contains(&id)
@@ -139,7 +139,7 @@ impl<'v> ClusterIndex<'v> {
         self.is_reachable(id) && !self.is_full(id) && self.is_up_to_date(group, id)
     }
 
-    /// True if a majority of the group's voters can write, and a majority of `voters` cannot.
+    /// True if the group can commit writes now, but could not with `voters` as its voters.
     pub(crate) fn would_stop_writes(&self, group: &PlacementGroup, voters: &[NodeId]) -> bool {
         let can_commit = |voters: &[NodeId]| {
             let writers = voters.iter().filter(|id| self.can_write(group, **id));
@@ -148,8 +148,9 @@ impl<'v> ClusterIndex<'v> {
         can_commit(&group.voters) && !can_commit(voters)
     }
 
-    /// True if the group can commit, or will be able to after an election. During a joint change without a
-    /// leader that is unknown: the input does not say which voters of the old configuration are needed.
+    /// True if the group can commit, or will be able to after an election. For a leaderless group
+    /// in a joint configuration this is unknown, because the input does not say which voters of the
+    /// old configuration are needed.
     pub(crate) fn can_make_progress(&self, group: &PlacementGroup) -> bool {
         self.has_quorum(&group.voters) && (group.leader.is_some() || !group.in_joint_config)
     }
@@ -160,7 +161,7 @@ impl<'v> ClusterIndex<'v> {
         group.leader.is_some_and(by_voter) && self.can_transfer_leader(group)
     }
 
-    /// True if the leadership can be transferred, also from a leader that is not a voter.
+    /// True if leadership can be transferred, even from a leader that is not a voter.
     pub(crate) fn can_transfer_leader(&self, group: &PlacementGroup) -> bool {
         let led = group.leader.is_some_and(|leader| self.is_reachable(leader));
         led && !group.in_joint_config && self.has_quorum(&group.voters)

@@ -1,8 +1,9 @@
-//! Balance of the leaderships.
+//! Balances leaderships across nodes.
 //!
-//! The node that leads most groups and the one that leads fewest may share no group. A chain of transfers
-//! then evens them out: each plan makes the chain's last transfer, which leaves a shorter chain. A transfer
-//! that would only swap the two counts is never made, so that plans come to an end.
+//! The nodes with the most and the fewest leaderships may have no group in common. A chain of
+//! transfers then balances them: each plan executes the last transfer in the chain, leaving a
+//! shorter chain. A transfer that would merely swap the two counts is never planned, which
+//! guarantees convergence.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,7 +15,8 @@ use crate::{
     step::could_lead,
 };
 
-/// Minimum age of a leadership that is moved for balance alone: a fail-over settles first.
+/// Minimum time as leader before a transfer purely for balance, so that a failover can settle
+/// first.
 pub const LEADER_SETTLE_MS: u64 = 10_000;
 
 /// Leader of each group, with the planned transfers applied.
@@ -61,8 +63,8 @@ impl LeaderAssignment {
         *self.counts.entry(to).or_default() += 1;
     }
 
-    /// Plans the next transfer that evens out the leaderships. Groups in `busy` are skipped; a transferred
-    /// group is added.
+    /// Plans the next transfer that improves leader balance. Groups in `busy` are skipped, and the
+    /// chosen group is added to it.
     pub(crate) fn next_balancing_transfer(
         &mut self,
         cluster: &ClusterIndex<'_>,
@@ -94,11 +96,11 @@ impl LeaderAssignment {
         Some(PlannedAction { action, reason })
     }
 
-    /// Finds the group that `to` should lead: the last transfer of the shortest chain from a node that leads
-    /// at least two groups more.
+    /// Finds a group to transfer to `to`: the last transfer in the shortest chain from a node that
+    /// leads at least two more groups.
     fn find_group_to_lead(&self, busy: &BTreeSet<ShardId>, to: NodeId) -> Option<ShardId> {
         let enough = count_of(&self.counts, to) + 2;
-        // Searches backwards from `to`: the node reached, and the last transfer of its chain.
+        // Search backwards from `to`. Each entry is a node, and the last transfer in its chain.
         let mut waiting = VecDeque::from([(to, None)]);
         let mut seen = BTreeSet::from([to]);
         while let Some((reached, link)) = waiting.pop_front() {
@@ -121,8 +123,8 @@ impl LeaderAssignment {
     }
 }
 
-/// True if the leadership can be moved for balance. The meta group's leader stays, because the controller
-/// would move with it.
+/// True if the group's leadership may be moved for balance. The meta group is excluded, because the
+/// controller would move with it.
 fn is_movable(group: &PlacementGroup) -> bool {
     let settled = group.learners.iter().all(|learner| learner.caught_up);
     group.shard != ShardId::META

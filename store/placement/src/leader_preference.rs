@@ -1,7 +1,7 @@
 //! Preferred zone for leaders, and witnesses.
 //!
-//! A leadership moves into the preferred zone, and balancing never takes it out again, so transfers come to
-//! an end. A witness gets no leadership from the planner.
+//! Leadership is moved into the preferred zone, and balancing never moves it out again, so
+//! transfers converge. The planner never transfers leadership to a witness.
 
 use std::collections::BTreeSet;
 
@@ -13,22 +13,22 @@ use crate::{
     leader_balance::{LeaderAssignment, can_take_leadership},
 };
 
-/// Longest delay of a fail-back: longer than a restart loop or a flapping link takes to show itself.
+/// Maximum failback delay: long enough for a restart loop or a flapping link to become apparent.
 const FAIL_BACK_DELAY_MAX_MS: u64 = 60_000;
 
-/// Nodes that should lead, and nodes that should not.
+/// Preferences for which nodes should and should not be leaders.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderPreference {
-    /// Zone whose nodes lead all groups while they can.
+    /// Zone whose nodes lead all groups whenever they can.
     pub zone: Option<String>,
-    /// Nodes that vote and keep no leadership.
+    /// Witness nodes, which vote but do not remain leader.
     pub witnesses: BTreeSet<NodeId>,
     /// Nodes that have been healthy for less than [`fail_back_delay_ms`].
     pub recently_returned: BTreeSet<NodeId>,
 }
 
-/// Time for which a node must have been healthy, and a leader in office, before the leadership returns to
-/// the preferred zone: a minute, or `heal_after` in a cluster that replaces nodes even sooner.
+/// Returns how long a node must have been healthy, and the current leader stable, before leadership
+/// fails back to the preferred zone: one minute, or `heal_after` if that is shorter.
 pub fn fail_back_delay_ms(heal_after_ms: u64) -> u64 {
     heal_after_ms.min(FAIL_BACK_DELAY_MAX_MS)
 }
@@ -42,15 +42,15 @@ impl ClusterIndex<'_> {
         self.input.leader_preference.zone.as_deref() == Some(self.zone(id))
     }
 
-    /// True if leaderships may return to the node.
+    /// True if leadership may fail back to the node.
     pub(crate) fn is_preferred_leader(&self, id: NodeId) -> bool {
         let returned = &self.input.leader_preference.recently_returned;
         self.is_in_preferred_zone(id) && !returned.contains(&id)
     }
 }
 
-/// Plans the next transfer into the preferred zone. Groups in `busy` are skipped; a transferred group is
-/// added.
+/// Plans the next failback to the preferred zone. Groups in `busy` are skipped, and the chosen
+/// group is added to it.
 pub(crate) fn next_fail_back(
     cluster: &ClusterIndex<'_>,
     leaders: &mut LeaderAssignment,
@@ -58,7 +58,8 @@ pub(crate) fn next_fail_back(
     has_other_transfers: bool,
 ) -> Option<PlannedAction> {
     let zone = cluster.input.leader_preference.zone.as_ref()?;
-    // The meta group goes last and alone: the controller moves with it, and the next one starts its delay anew.
+    // Transfer the meta group last and on its own: the controller moves with it, and the new
+    // controller restarts the failback delay.
     let (shard, to) = (cluster.groups.values().rev())
         .filter(|group| !busy.contains(&group.shard))
         .filter(|group| group.shard != ShardId::META || !has_other_transfers)
@@ -67,7 +68,7 @@ pub(crate) fn next_fail_back(
     busy.insert(shard);
     Some(PlannedAction {
         action: PlacementAction::TransferLeader { shard, to },
-        reason: format!("leaders belong in the preferred zone, {zone}"),
+        reason: format!("moving leadership to the preferred zone, {zone}"),
     })
 }
 
@@ -79,7 +80,7 @@ fn fail_back_target(
     let is_due = !cluster.is_in_preferred_zone(group.leader?)
         && cluster.can_transfer_leader(group)
         && group.led_for_ms >= fail_back_delay_ms(cluster.input.heal_after_ms)
-        // A new leader would start the learner's snapshot transfer again.
+        // A new leader would have to restart the learner's snapshot transfer.
         && (group.learners.iter()).all(|learner| learner.caught_up || !cluster.is_reachable(learner.node));
     (group.voters.iter().copied())
         .filter(|id| is_due && cluster.is_preferred_leader(*id))

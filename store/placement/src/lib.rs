@@ -1,32 +1,33 @@
-//! Planner of replica and leader placement.
+//! Placement planner for replicas and leaders.
 //!
-//! The controller on the meta group's leader gathers a [`PlacementInput`], asks [`plan`] for the next few
-//! [`PlacementAction`]s, carries them out, and asks again. The planner keeps no state between plans, because
-//! the input shows the changes under way. A new controller therefore continues where the old one stopped, and
-//! a failed action is planned again.
+//! The controller on the meta group's leader collects a [`PlacementInput`], calls [`plan()`] for the
+//! next few [`PlacementAction`]s, executes them, and repeats. The planner is stateless, because the
+//! input reflects the changes in progress. A new controller therefore resumes where the old one
+//! stopped, and a failed action is simply planned again.
 //!
-//! Goals of a plan, in this order:
+//! The goals, in order of priority:
 //!
-//! 1. No action costs a group its quorum. Groups without a leader, in a joint change or without a reachable
-//!    quorum are left alone. Each group changes in one way at a time.
-//! 2. Each group has as many replicas as the settings say, on available nodes. A replica is filled as a
-//!    learner before it votes. The number of voters is the largest odd number of replicas, as an even number
-//!    survives no more failures. A replicated group stays replicated: three voters stay three, even if one of
-//!    them is lost, until another takes its place.
-//! 3. The replicas of a group are in as many zones as possible, and nodes have about the same number of
-//!    replicas.
-//! 4. Leaders are in the preferred zone, if there is one, and on no witness.
+//! 1. No action may cost a group its quorum. Groups that have no leader, are in a joint
+//!    configuration, or have no reachable quorum are left alone. Each group undergoes one change at
+//!    a time.
+//! 2. Each group has the configured number of replicas, on available nodes. A new replica catches
+//!    up as a learner before it votes. The number of voters is the largest odd number that the
+//!    replicas allow, because an even number tolerates no more failures. A replicated group stays
+//!    replicated: three voters remain three, even if one is lost, until it has been replaced.
+//! 3. A group's replicas are spread over as many zones as possible, and nodes have about the same
+//!    number of replicas.
+//! 4. Leaders are in the preferred zone, if there is one, and never on a witness.
 //! 5. Nodes lead about the same number of groups.
 //!
-//! [`plan_slot_move`] distributes the slots of the cluster-wide tables over the shards, and
-//! [`plan_account_moves`] distributes accounts when an administrator asks for it, and [`AutoBalancer`] when
-//! nobody does.
+//! [`plan_slot_move`] distributes the slots of the cluster-wide tables over the shards.
+//! [`plan_account_moves`] rebalances accounts at an administrator's request, and [`AutoBalancer`]
+//! does so automatically.
 //!
-//! Each plan improves one of these goals and worsens none before it. Plans end when nothing can be improved
-//! (`tests/simulation`).
+//! Each plan improves one of these goals without harming any of higher priority. Planning converges
+//! when nothing can be improved (`tests/simulation`).
 //!
-//! *Architecture Invariant:* this crate knows no Raft library, no sockets, no clock and no randomness. Times
-//! are given as durations, and the same input gives the same plan.
+//! *Architecture Invariant:* this crate uses no Raft library, sockets, clock or randomness. Times
+//! are passed as durations, and the same input always yields the same plan.
 
 mod account_balance;
 mod action;
@@ -51,7 +52,7 @@ pub use auto_balance::AutoBalancer;
 pub use leader_balance::LEADER_SETTLE_MS;
 pub use leader_preference::{LeaderPreference, fail_back_delay_ms};
 pub use loss_forecast::{
-    LossImpact, groups_unwritable_without, node_loss_impacts, zone_loss_impacts,
+    LossImpact, MaskedFaults, groups_unwritable_without, node_loss_impacts, zone_loss_impacts,
 };
 pub use placement_input::{
     NodePlacementState, PlacementGroup, PlacementInput, PlacementLearner, PlacementNode,

@@ -1,9 +1,11 @@
-//! Forecast of the next failure: the groups that the loss of a node or of a zone would stop.
+//! Loss forecast: determines which groups would stop if a node or a zone failed.
 //!
-//! A replica that cannot write counts as lost already: its node is unreachable or has a full disk, or it is
-//! stopped or far behind. A loss is not blamed for a group that has stopped already.
+//! A replica that cannot write is treated as already lost: its node is unreachable or has a full
+//! disk, or the replica is stopped or lagging. A group that has already stopped is not attributed
+//! to any failure. Voters form a quorum only if one of them can reach the others, directly or
+//! through a surviving relay.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_types::{NodeId, ShardId};
 
@@ -12,28 +14,51 @@ use crate::{
     placement_input::quorum_size, status::up_to_date_replicas,
 };
 
-/// Impact of losing a node, or all nodes of a zone, now.
+/// Latent faults, which cause no outage now but would make the next failure worse.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MaskedFaults {
+    /// Pairs of running nodes without a direct connection, in either order.
+    pub broken_links: BTreeSet<(NodeId, NodeId)>,
+    /// Reachable nodes that can relay, with or without a store, and their zones.
+    pub relays: BTreeMap<NodeId, String>,
+    /// Replicas with unrepaired damage. They still vote, but their data is incomplete.
+    pub damaged_replicas: BTreeSet<(ShardId, NodeId)>,
+}
+
+impl MaskedFaults {
+    /// True if the nodes are connected directly, or through one relay that is not lost.
+    fn connects(&self, a: NodeId, b: NodeId, is_lost: &dyn Fn(NodeId) -> bool) -> bool {
+        let is_direct = |a: NodeId, b: NodeId| {
+            !self.broken_links.contains(&(a, b)) && !self.broken_links.contains(&(b, a))
+        };
+        let bridges =
+            |relay: &NodeId| !is_lost(*relay) && is_direct(a, *relay) && is_direct(*relay, b);
+        is_direct(a, b) || self.relays.keys().any(bridges)
+    }
+}
+
+/// Impact of losing a node, or an entire zone, right now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LossImpact {
     /// Groups that would lose their quorum.
     pub without_quorum: Vec<ShardId>,
-    /// Groups that would keep their quorum but soon refuse new mail, because too few voters with free disk
-    /// space would be left.
+    /// Groups that would keep their quorum but soon refuse new mail, because too few voters with
+    /// free disk space would remain.
     pub without_room: Vec<ShardId>,
-    /// Groups without another reachable, complete replica. Their data would be unavailable, and lost if the
-    /// nodes never come back.
+    /// Groups that would have no reachable, complete and intact replica left. Their data would be
+    /// unavailable, and lost if the nodes never return.
     pub without_copy: Vec<ShardId>,
     /// Number of groups that would elect another leader.
     pub elections: usize,
 }
 
-/// Impact of each reachable node's loss, one at a time.
+/// Returns the impact of losing each reachable node individually.
 pub fn node_loss_impacts(input: &PlacementInput) -> BTreeMap<NodeId, LossImpact> {
     let cluster = ClusterIndex::new(input);
     loss_impacts(&cluster, |id| id)
 }
 
-/// Impact of each zone's loss, one at a time, for zones with a reachable node. Empty if all nodes are in one
+/// Returns the impact of losing each zone that has a reachable node. Empty if all nodes are in one
 /// zone.
 pub fn zone_loss_impacts(input: &PlacementInput) -> BTreeMap<&str, LossImpact> {
     let cluster = ClusterIndex::new(input);
@@ -43,10 +68,15 @@ pub fn zone_loss_impacts(input: &PlacementInput) -> BTreeMap<&str, LossImpact> {
     if zones.all(|zone| Some(zone) == first) {
         return BTreeMap::new();
     }
-    loss_impacts(&cluster, |id| cluster.zone(id))
+    let relays = &input.masked_faults.relays;
+    loss_impacts(&cluster, |id| match relays.get(&id) {
+        Some(zone) => zone.as_str(),
+        None => cluster.zone(id),
+    })
 }
 
-/// Groups in which no majority of the voters can write without the node, whether or not it is reachable.
+/// Returns the groups that have no writable quorum without the node, whether or not it is currently
+/// reachable.
 pub fn groups_unwritable_without(input: &PlacementInput, node: NodeId) -> Vec<ShardId> {
     let cluster = ClusterIndex::new(input);
     let is_unwritable = |group: &&PlacementGroup| {
@@ -58,7 +88,7 @@ pub fn groups_unwritable_without(input: &PlacementInput, node: NodeId) -> Vec<Sh
     groups.map(|group| group.shard).collect()
 }
 
-/// Impact of the loss of each failure domain that has a reachable node.
+/// Returns the impact of losing each failure domain that has a reachable node.
 fn loss_impacts<D: Copy + Ord>(
     cluster: &ClusterIndex<'_>,
     domain_of: impl Fn(NodeId) -> D,
@@ -67,9 +97,14 @@ fn loss_impacts<D: Copy + Ord>(
     let mut impacts: BTreeMap<D, LossImpact> = reachable
         .map(|node| (domain_of(node.id), LossImpact::default()))
         .collect();
-    // A domain matters to few of the groups, and a large cluster has thousands.
+    let faults = &cluster.input.masked_faults;
+    // Iterate by group: each domain affects only a few groups, and a large cluster has thousands.
     for group in cluster.groups.values() {
-        let mut domains: Vec<D> = group.possible_hosts().into_iter().map(&domain_of).collect();
+        let mut nodes = group.possible_hosts();
+        if (faults.broken_links.iter()).any(|(a, b)| nodes.contains(a) && nodes.contains(b)) {
+            nodes.extend(faults.relays.keys());
+        }
+        let mut domains: Vec<D> = nodes.into_iter().map(&domain_of).collect();
         domains.sort();
         domains.dedup();
         for domain in domains {
@@ -89,9 +124,17 @@ impl LossImpact {
         is_lost: impl Fn(NodeId) -> bool,
     ) {
         let needed = quorum_size(group.voters.len());
+        let faults = &cluster.input.masked_faults;
+        let has_majority = |counts: &dyn Fn(NodeId) -> bool, is_lost: &dyn Fn(NodeId) -> bool| {
+            let voters =
+                || (group.voters.iter().copied()).filter(|id| counts(*id) && !is_lost(*id));
+            voters().any(|leader| {
+                let reached = voters().filter(|id| faults.connects(leader, *id, is_lost));
+                reached.count() >= needed
+            })
+        };
         let loses_majority = |counts: &dyn Fn(NodeId) -> bool| {
-            let voters = || group.voters.iter().copied().filter(|id| counts(*id));
-            voters().count() >= needed && voters().filter(|id| !is_lost(*id)).count() < needed
+            has_majority(counts, &|_| false) && !has_majority(counts, &is_lost)
         };
         if loses_majority(&|id| cluster.is_reachable(id))
             || loses_majority(&|id| cluster.is_reachable(id) && cluster.is_up_to_date(group, id))
@@ -104,7 +147,11 @@ impl LossImpact {
             }
         }
         let complete = || up_to_date_replicas(group).filter(|id| cluster.is_reachable(*id));
-        if complete().next().is_some() && complete().all(&is_lost) {
+        let intact =
+            || complete().filter(|id| !faults.damaged_replicas.contains(&(group.shard, *id)));
+        if (complete().next().is_some() && complete().all(&is_lost))
+            || (intact().next().is_some() && intact().all(&is_lost))
+        {
             self.without_copy.push(group.shard);
         }
     }

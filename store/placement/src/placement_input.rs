@@ -2,36 +2,39 @@
 
 use mailrook_types::{NodeId, ShardId};
 
-use crate::LeaderPreference;
+use crate::{LeaderPreference, MaskedFaults};
 
-/// State of the cluster at one moment, as the controller sees it.
+/// Point-in-time state of the cluster, as seen by the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlacementInput {
     /// Number of replicas that each group should have: 1, 3 or 5.
     pub replicas_wanted: u8,
     /// Time in milliseconds after which an unreachable node's replicas are replaced.
     pub heal_after_ms: u64,
-    /// Most groups on a node. The store supports 64, a bound set by the idle cost of a Raft group.
+    /// Maximum number of groups per node. The store supports 64, limited by the idle cost of a Raft
+    /// group.
     pub groups_per_node_max: u32,
     /// Preferred zone and witnesses.
     pub leader_preference: LeaderPreference,
-    /// All nodes, including removed ones that a group still names. Of two nodes with the same id the last
-    /// counts.
+    /// All nodes, including removed ones that a group still lists. If an ID appears twice, the last
+    /// entry wins.
     pub nodes: Vec<PlacementNode>,
     /// All groups, including the meta group and those without a replica yet.
     pub groups: Vec<PlacementGroup>,
+    /// Latent faults, used only by the loss forecast.
+    pub masked_faults: MaskedFaults,
 }
 
-/// Node as the planner sees it.
+/// The planner's view of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlacementNode {
     /// Node id.
     pub id: NodeId,
-    /// Name for the reasons that an operator reads.
+    /// Name used in human-readable reasons.
     pub name: String,
     /// Failure domain. The empty name is a zone like any other.
     pub zone: String,
-    /// State by the directory.
+    /// State according to the directory.
     pub state: NodePlacementState,
     /// Time since the node was last reachable, in milliseconds; `None` if it is reachable.
     pub unreachable_for_ms: Option<u64>,
@@ -39,37 +42,38 @@ pub struct PlacementNode {
     pub disk_full: bool,
 }
 
-/// State of a node by the directory.
+/// State of a node according to the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodePlacementState {
     /// Hosts replicas and leads groups.
     Active,
-    /// Hands over its replicas and leaderships.
+    /// Being drained of its replicas and leaderships.
     Draining,
-    /// Removed from the cluster for good.
+    /// Permanently removed from the cluster.
     Removed,
 }
 
-/// Raft group as the planner sees it.
+/// The planner's view of a Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlacementGroup {
     /// Shard of the group.
     pub shard: ShardId,
     /// Reachable leader, if there is one.
     pub leader: Option<NodeId>,
-    /// Age of the leadership, in milliseconds.
+    /// Time for which the current leader has been in office, in milliseconds.
     pub led_for_ms: u64,
     /// Voters of the last committed membership; empty if no replica reported them.
     pub voters: Vec<NodeId>,
     /// Learners, which replicate without a vote.
     pub learners: Vec<PlacementLearner>,
-    /// Voters whose log is too far behind to lead soon.
+    /// Voters that lag too far behind to become leader soon.
     pub lagging_voters: Vec<NodeId>,
-    /// Members that are reachable, and whose replica is stopped, damaged or missing.
+    /// Reachable members whose replica is stopped, damaged or missing.
     pub stopped_replicas: Vec<NodeId>,
-    /// True during a change of the membership.
+    /// True during a membership change: the configuration is joint, or not yet committed.
     pub in_joint_config: bool,
-    /// Nodes in the meta group's record, which may have a replica. Empty only if the group was never placed.
+    /// Nodes in the group's placement record, which may have a replica. Empty only if the group was
+    /// never placed.
     pub assigned_nodes: Vec<NodeId>,
 }
 
@@ -78,7 +82,7 @@ pub struct PlacementGroup {
 pub struct PlacementLearner {
     /// Node id.
     pub node: NodeId,
-    /// True if only the entries being written now are missing.
+    /// True if the learner is missing only entries that are still in flight.
     pub caught_up: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Assembly of a plan from the groups' next steps.
+//! Assembles a plan from each group's next step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,16 +14,17 @@ use crate::{
     target::{self, TargetPlacement},
 };
 
-/// Most actions in a plan. Later ones are decided better after these are done.
+/// Maximum number of actions per plan. Further actions are better planned once these have
+/// completed.
 pub const ACTIONS_MAX: usize = 8;
-/// Most leader transfers in a plan. Each delays the calls to its group for a moment.
+/// Maximum number of leadership transfers per plan. Each briefly delays requests to its group.
 pub const LEADER_TRANSFERS_MAX: usize = 4;
-/// Most learners that are filled at the same time.
+/// Maximum number of learners that catch up concurrently.
 pub const LEARNERS_SYNCING_MAX: usize = 6;
-/// Most learners that are filled at the same time on one node, which also serves mail.
+/// Maximum number of learners that catch up concurrently on one node, which also has to serve mail.
 pub const LEARNERS_SYNCING_PER_NODE_MAX: u32 = 2;
 
-/// Plans the next actions, the most urgent first and at most one for each group.
+/// Plans the next actions, most urgent first, with at most one per group.
 ///
 /// The plan is empty if nothing can be improved.
 pub fn plan(input: &PlacementInput) -> Vec<PlannedAction> {
@@ -32,7 +33,7 @@ pub fn plan(input: &PlacementInput) -> Vec<PlannedAction> {
     let targets = targets(&cluster, &mut counts);
     let mut leaders = LeaderAssignment::of(&cluster);
     let mut steps = next_steps(&cluster, &targets, &mut counts, &mut leaders);
-    // The meta group comes first: without it nothing else can be decided.
+    // The meta group comes first, because all other decisions depend on it.
     steps.sort_by_key(|step| {
         let shard = step.planned.action.shard();
         (shard != ShardId::META, step.priority, shard)
@@ -86,7 +87,7 @@ fn next_steps(
     let mut sync_budget = learner_sync_budget(cluster);
     let mut steps = Vec::new();
     let mut transfers = 0;
-    // Missing replicas are filled before replicas that only move.
+    // Place missing replicas before replicas that are only being moved.
     for moves in [false, true] {
         for (shard, target) in targets.iter().filter(|(_, target)| target.is_move == moves) {
             let Some(group) = cluster.groups.get(shard) else {
@@ -113,8 +114,8 @@ fn next_steps(
     steps
 }
 
-/// Capacity left for filling learners. Learners that cannot be filled now do not count, so that they block no
-/// others.
+/// Returns the remaining budget for learner catch-up. Learners that cannot catch up now are not
+/// counted, so that they do not block others.
 fn learner_sync_budget(cluster: &ClusterIndex<'_>) -> LearnerSyncBudget {
     let led = cluster
         .groups

@@ -1,7 +1,8 @@
-//! Moves of healthy replicas to better places: to other zones, and to nodes with fewer replicas.
+//! Rebalances healthy replicas across zones, and towards nodes with fewer replicas.
 //!
-//! Each move lowers one of two numbers and never raises the first: the pairs of a group's replicas that share
-//! a zone, and the sum of the squares of the nodes' replica counts. Moves therefore come to an end.
+//! Each move decreases one of two quantities, and never increases the first: the number of pairs of
+//! a group's replicas that share a zone, and the sum of the squared replica counts of the nodes.
+//! This guarantees convergence.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -13,13 +14,13 @@ use crate::{
     target::TargetPlacement,
 };
 
-/// Most replicas that are moved at the same time.
+/// Maximum number of concurrent replica moves.
 pub const REPLICA_MOVES_MAX: usize = 2;
 
-/// Improvement by a move: fewer pairs in a zone, then the difference of the replica counts.
+/// Benefit of a move: the reduction in same-zone pairs, then the difference in replica counts.
 type Gain = (usize, u32);
 
-/// Changes the targets of the groups whose replicas move; moves under way go first.
+/// Updates the targets of the groups whose replicas should move. Moves in progress have priority.
 pub(crate) fn balance_replicas(
     cluster: &ClusterIndex<'_>,
     targets: &mut BTreeMap<ShardId, TargetPlacement>,
@@ -35,7 +36,8 @@ pub(crate) fn balance_replicas(
     }
 }
 
-/// Continues the moves that already have a learner and are still useful, and returns their number.
+/// Resumes the moves that already have a learner and are still beneficial, and returns their
+/// number.
 fn resume_moves(
     cluster: &ClusterIndex<'_>,
     targets: &mut BTreeMap<ShardId, TargetPlacement>,
@@ -100,7 +102,8 @@ fn best_new_move(
     });
     let mut fit = candidate_nodes(cluster, &fit, counts);
     fit.sort_by_key(|place| (place.zone, place.copies, place.node));
-    // Within a zone, the node with the fewest replicas that has none of the group is as good as any other.
+    // Within each zone, it is enough to consider the node with the fewest replicas that does not
+    // already host this group.
     let zones: Vec<&[CandidateNode<'_>]> = fit.chunk_by(|a, b| a.zone == b.zone).collect();
     let mut best = None;
     for (shard, group) in &cluster.groups {
@@ -139,8 +142,8 @@ fn is_settled(
         && group.voters.iter().all(|id| cluster.is_reachable(*id))
 }
 
-/// Node as a place for a replica. It is looked up once, because 4,096 groups on hundreds of nodes make many
-/// pairs.
+/// A node that could host a replica. Its data is looked up once, because 4,096 groups on hundreds
+/// of nodes yield many pairs.
 #[derive(Clone, Copy)]
 struct CandidateNode<'v> {
     node: NodeId,
@@ -161,7 +164,7 @@ fn candidate_nodes<'v>(
     nodes.iter().map(place).collect()
 }
 
-/// Finds the replica that is best moved to `to`, if a move improves anything.
+/// Finds the best replica to move to `to`, if any move is an improvement.
 fn best_source(
     holders: &[CandidateNode<'_>],
     to: CandidateNode<'_>,

@@ -17,8 +17,8 @@ pub struct PlannedSlotMove {
 
 /// Plans the next move of at most `max` slots between two of the `able` shards.
 ///
-/// `owners` names the shard of each slot, and `shards` are all that should have some. Returns `None` if no
-/// two able shards can be evened out.
+/// `owners` maps each slot to its shard, and `shards` are all the shards that should own slots.
+/// Returns `None` if no two of the `able` shards can be rebalanced.
 pub fn plan_slot_move(
     owners: &BTreeMap<u16, ShardId>,
     shards: &BTreeSet<ShardId>,
@@ -28,7 +28,7 @@ pub fn plan_slot_move(
     let counts = slots_per_shard(owners, shards);
     let shares = target_slots_per_shard(&counts);
     let is_able = |(shard, _): &(ShardId, usize)| able.contains(shard);
-    // Of equal gaps the lowest shard, so that two controllers agree.
+    // Break ties by lowest shard, so that two controllers make the same choice.
     let largest = |gaps: Vec<(ShardId, usize)>| {
         let gaps = gaps.into_iter().filter(is_able).rev();
         gaps.max_by_key(|(_, gap)| *gap)
@@ -75,8 +75,8 @@ fn slots_per_shard(
     counts
 }
 
-/// Target number of slots for each shard: an equal share, and one more for the shards that have most now, so
-/// that few slots move.
+/// Returns each shard's target slot count: an equal share, with the remainder going to the shards
+/// that currently have the most, to minimize moves.
 fn target_slots_per_shard(counts: &BTreeMap<ShardId, usize>) -> BTreeMap<ShardId, usize> {
     let total: usize = counts.values().sum();
     let (share, more) = match counts.len() {

@@ -1,4 +1,4 @@
-//! Reports for the operator: missing replicas and stuck replicas.
+//! Status for the operator: under-replicated groups and stuck replicas.
 
 use mailrook_types::{NodeId, ShardId};
 
@@ -25,11 +25,11 @@ pub(crate) fn up_to_date_replicas(group: &PlacementGroup) -> impl Iterator<Item 
 pub struct UnderReplicatedGroup {
     /// Shard of the group.
     pub shard: ShardId,
-    /// Complete replicas on reachable nodes that stay in the cluster.
+    /// Number of complete replicas on reachable nodes that are staying in the cluster.
     pub replicas_available: usize,
     /// Configured number of replicas.
     pub replicas_wanted: usize,
-    /// Reason for the operator.
+    /// Human-readable reason.
     pub reason: String,
 }
 
@@ -63,37 +63,38 @@ fn shortage_reason(
 ) -> String {
     let Some(target) = target else {
         return if group.is_new() {
-            "it is new".to_owned()
+            "the group has not been created yet".to_owned()
         } else {
-            "nobody who has it can be reached".to_owned()
+            "no replica is reachable".to_owned()
         };
     };
     if !cluster.has_quorum(&group.voters) {
         return format!(
-            "too few of its voters can be reached ({} are needed)",
+            "quorum is lost ({} voters must be reachable)",
             quorum_size(group.voters.len())
         );
     }
     if !cluster.can_make_progress(group) {
-        return "too few can be reached of those who voted or are to vote".to_owned();
+        return "a membership change is in progress, and the old or new voters have no quorum"
+            .to_owned();
     }
     let mut reasons: Vec<String> = Vec::new();
     if group.leader.is_none() {
-        reasons.push("it has no leader".to_owned());
+        reasons.push("the group has no leader".to_owned());
     }
     for id in &target.replica_nodes {
         reasons.extend(replica_problem(cluster, group, target, *id));
     }
     if target.replica_nodes.len() < cluster.replicas_wanted() {
         reasons.push(match target.replica_nodes.len() {
-            1 => "only one node can have a copy".to_owned(),
-            some => format!("only {some} nodes can have a copy"),
+            1 => "only one node can hold a replica".to_owned(),
+            some => format!("only {some} nodes can hold a replica"),
         });
     }
     reasons.join("; ")
 }
 
-/// Reason why the node's replica does not count yet.
+/// Explains why the node's replica does not count as available.
 fn replica_problem(
     cluster: &ClusterIndex<'_>,
     group: &PlacementGroup,
@@ -107,14 +108,14 @@ fn replica_problem(
         let has_other = others.any(|other| {
             !target.replica_nodes.contains(&other) && can_take_replica(cluster, group, other)
         });
-        // The remaining time is not shown: only the controller knows since when the node is away, and any
-        // node may answer this.
+        // Do not show the remaining time: only the controller knows when the node became
+        // unreachable, and any node may serve this request.
         return Some(match has_other {
             true => format!(
-                "{name} cannot be reached, and is replaced when it has been away for {}",
+                "{name} is unreachable, and will be replaced after {} of downtime",
                 format_duration(cluster.input.heal_after_ms)
             ),
-            false => format!("{name} cannot be reached, and no other node can take its copy"),
+            false => format!("{name} is unreachable, and no other node can take over its replica"),
         });
     }
     if group.stopped_replicas.contains(&id) {
@@ -122,18 +123,18 @@ fn replica_problem(
     }
     if group.lagging_voters.contains(&id) {
         return Some(match cluster.is_full(id) {
-            true => format!("{name} is behind, as its disk is full"),
-            false => format!("{name} is behind"),
+            true => format!("{name} is lagging because its disk is full"),
+            false => format!("{name} is lagging"),
         });
     }
     match group.learner(id) {
-        Some(learner) if !learner.caught_up => Some(format!("{name} is being filled")),
-        None if !group.voters.contains(&id) => Some(format!("{name} gets a copy next")),
+        Some(learner) if !learner.caught_up => Some(format!("{name} is catching up")),
+        None if !group.voters.contains(&id) => Some(format!("{name} will receive a replica next")),
         _ => None,
     }
 }
 
-/// Duration in minutes if it is a whole number of them, else in seconds.
+/// Formats a duration in minutes if it is a whole number of minutes, and otherwise in seconds.
 fn format_duration(ms: u64) -> String {
     match ms / 1000 {
         s if s > 0 && s.is_multiple_of(60) => format!("{} min", s / 60),
@@ -141,18 +142,18 @@ fn format_duration(ms: u64) -> String {
     }
 }
 
-/// Replica that should leave its node and has no other place.
+/// A replica that should leave its node, but has nowhere to go.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StuckReplica {
     /// Shard of the group.
     pub shard: ShardId,
     /// Node that holds the replica.
     pub node: NodeId,
-    /// Reason for the operator.
+    /// Human-readable reason.
     pub reason: String,
 }
 
-/// Replicas that cannot leave their nodes. A draining node waits for them.
+/// Returns the replicas that cannot be moved off their nodes. They block a drain from completing.
 pub fn stuck_replicas(input: &PlacementInput) -> Vec<StuckReplica> {
     let cluster = ClusterIndex::new(input);
     let targets = targets(&cluster, &mut target::kept_replicas_per_node(&cluster));
@@ -173,23 +174,27 @@ pub fn stuck_replicas(input: &PlacementInput) -> Vec<StuckReplica> {
         found.extend(voters.iter().filter(stay).map(|node| StuckReplica {
             shard: *shard,
             node: *node,
-            reason: stuck_reason(&cluster, *node),
+            reason: stuck_reason(&cluster, *node, is_held_up),
         }));
     }
     found
 }
 
-fn stuck_reason(cluster: &ClusterIndex<'_>, node: NodeId) -> String {
+fn stuck_reason(cluster: &ClusterIndex<'_>, node: NodeId, would_stop_writes: bool) -> String {
     let name = cluster.name(node);
+    let is_drained =
+        (cluster.node(node)).is_some_and(|node| node.state == NodePlacementState::Draining);
     let state = match cluster.availability(node) {
-        NodeAvailability::Lost => "is gone",
-        _ if cluster
-            .node(node)
-            .is_some_and(|node| node.state == NodePlacementState::Draining) =>
-        {
-            "is being drained"
-        }
-        _ => "is to give it up",
+        NodeAvailability::Lost => "is lost",
+        NodeAvailability::Removed => "was removed",
+        _ if is_drained => "is being drained",
+        _ => "is a witness and cannot hold the only replica",
     };
-    format!("{name} {state}, and no other node can take its copy: add a node, or make room on one")
+    let obstacle = match would_stop_writes {
+        true => {
+            "but writes would stop without it, as other replicas are on a full disk, stopped or catching up: fix those first"
+        }
+        false => "and no other node can take over its replica: add a node, or make room on one",
+    };
+    format!("{name} {state}, {obstacle}")
 }

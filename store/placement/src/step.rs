@@ -1,4 +1,4 @@
-//! Next step of a group towards its target placement.
+//! Computes a group's next step towards its target placement.
 
 use mailrook_types::{NodeId, ShardId};
 
@@ -8,18 +8,18 @@ use crate::{
     target::{TargetPlacement, fallback_voters, is_ready_to_vote},
 };
 
-/// Priority of a step, the most urgent first.
+/// Priority of a step, most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum StepPriority {
-    /// The leader is on a node that should not lead.
+    /// The leader is on a node that should not be leader.
     TransferLeader,
-    /// A filled replica can vote.
+    /// A learner has caught up and can be promoted.
     ChangeVoters,
     /// A replica is missing.
     AddReplica,
-    /// A replica or a record entry is left over.
+    /// A leftover replica or placement record entry needs to be removed.
     RemoveLeftover,
-    /// The group is healthy and can be placed better.
+    /// The group is healthy, but its placement can be improved.
     Balance,
 }
 
@@ -37,8 +37,8 @@ fn step(urgency: StepPriority, action: PlacementAction, reason: String) -> Optio
     })
 }
 
-/// Plans the group's next step. `leads` has the number of groups that each node leads, and `sync_budget` the
-/// capacity left for filling learners.
+/// Plans the group's next step. `leads` is the number of groups that each node leads, and
+/// `sync_budget` is the remaining budget for learner catch-up.
 pub(crate) fn next(
     cluster: &ClusterIndex<'_>,
     group: &PlacementGroup,
@@ -58,7 +58,7 @@ pub(crate) fn next(
         .or_else(|| remove_leftover(cluster, group, target))
 }
 
-/// Transfers the leadership away from a node that should not lead.
+/// Transfers leadership away from a node that should not be leader.
 fn transfer_leader_if_unfit(
     cluster: &ClusterIndex<'_>,
     group: &PlacementGroup,
@@ -75,10 +75,11 @@ fn transfer_leader_if_unfit(
     let name = cluster.name(leader);
     let why = match cluster.availability(leader) {
         _ if cluster.is_witness(leader) => format!("{name} is a witness"),
-        // A leader elected during the voter change: the consensus engine lets it lead on as a learner.
-        NodeAvailability::Available if !votes => format!("{name} leads and has no vote"),
+        // The leader was elected during a membership change, and Raft lets it remain leader as a
+        // learner.
+        NodeAvailability::Available if !votes => format!("{name} is the leader but not a voter"),
         NodeAvailability::Available => format!("the disk of {name} is full"),
-        _ => format!("{name} hands over what it has"),
+        _ => format!("{name} is handing over its replicas"),
     };
     let shard = group.shard;
     step(
@@ -103,12 +104,12 @@ fn successor(
         .min_by_key(|id| (!cluster.is_preferred_leader(*id), count_of(leads, *id), *id))
 }
 
-/// True if the node can get the group's leadership once it has the latest entries.
+/// True if the node can become the group's leader once it has the latest entries.
 pub(crate) fn could_lead(cluster: &ClusterIndex<'_>, group: &PlacementGroup, id: NodeId) -> bool {
     group.voters.contains(&id) && cluster.is_eligible(id) && !cluster.is_witness(id)
 }
 
-/// Changes the voters as far towards the target as possible now.
+/// Moves the set of voters as close to the target as is currently possible.
 fn change_voters(
     cluster: &ClusterIndex<'_>,
     group: &PlacementGroup,
@@ -127,9 +128,10 @@ fn change_voters(
     let shard = group.shard;
     let leader = group.leader?;
     if !voters.contains(&leader) {
-        // A leader that loses its vote is asked to hand over, which is better done before.
+        // A leader that is removed from the voters has to hand over leadership, which is better
+        // done beforehand.
         if let Some(to) = successor(cluster, group, &voters, leads) {
-            let why = format!("{} is to vote no longer", cluster.name(leader));
+            let why = format!("{} is being removed from the voters", cluster.name(leader));
             return step(
                 StepPriority::TransferLeader,
                 PlacementAction::TransferLeader { shard, to },
@@ -139,7 +141,7 @@ fn change_voters(
         if voters.iter().any(|id| could_lead(cluster, group, *id)) {
             return None;
         }
-        // None of the remaining voters can lead before the change.
+        // None of the remaining voters can become leader before the change.
     }
     let reason = describe_voter_change(cluster, &present, &voters);
     step(
@@ -149,7 +151,7 @@ fn change_voters(
     )
 }
 
-/// Describes a voter change for the operator, as in "c takes the place of b".
+/// Describes a change of voters for the operator, such as "c replaces b".
 fn describe_voter_change(
     cluster: &ClusterIndex<'_>,
     before: &[NodeId],
@@ -162,14 +164,14 @@ fn describe_voter_change(
             .join(", ")
     };
     match (names(after, before), names(before, after)) {
-        (new, old) if old.is_empty() => format!("{new} has everything and can vote"),
-        (new, old) if new.is_empty() => format!("{old} is to vote no longer"),
-        (new, old) => format!("{new} takes the place of {old}"),
+        (new, old) if old.is_empty() => format!("{new} caught up and can be promoted to voter"),
+        (new, old) if new.is_empty() => format!("removing {old} from the voters"),
+        (new, old) => format!("{new} replaces {old}"),
     }
 }
 
-/// Next voters, ascending: the target's voters that are ready, and present voters in place of those that are
-/// not.
+/// Returns the next set of voters, in ascending order: the target's voters that are ready, with
+/// current voters standing in for those that are not.
 pub(crate) fn next_voters(
     cluster: &ClusterIndex<'_>,
     group: &PlacementGroup,
@@ -185,20 +187,20 @@ pub(crate) fn next_voters(
         && next.len() != target.voters.len()
         && let Some(newcomer) = next.iter().rposition(|id| !votes(id))
     {
-        // Two voters survive no failure: wait for the next one.
+        // Two voters tolerate no failure, so wait until a third is ready.
         next.remove(newcomer);
     }
     next.sort();
     next
 }
 
-/// Capacity left for filling learners, which is limited so that mail is served meanwhile.
+/// Remaining budget for learner catch-up, which is limited so that mail is still served.
 pub(crate) struct LearnerSyncBudget {
     pub(crate) remaining: usize,
-    /// Learners that are being filled, by node, including those of this plan.
+    /// Number of learners catching up on each node, including those added by this plan.
     pub(crate) on_node: CountsByNode,
     pub(crate) on_node_max: u32,
-    /// Replicas that this plan adds, by node.
+    /// Number of replicas that this plan adds to each node.
     pub(crate) planned_replicas: CountsByNode,
 }
 
@@ -250,25 +252,25 @@ fn reason_to_add(
         .find(|id| !target.replica_nodes.contains(id));
     let Some(leaves) = leaves else {
         return format!(
-            "{name} gets a copy, of {} wanted",
+            "adding a replica on {name} (replication factor {})",
             cluster.replicas_wanted()
         );
     };
     let old = cluster.name(*leaves);
     match cluster.availability(*leaves) {
-        NodeAvailability::Removed => format!("{name} takes the place of {old}, which was removed"),
-        NodeAvailability::Lost => format!("{name} takes the place of {old}, which is gone"),
-        NodeAvailability::Draining => format!("{name} takes the place of {old}, which is drained"),
+        NodeAvailability::Removed => format!("{name} replaces {old}, which was removed"),
+        NodeAvailability::Lost => format!("{name} replaces {old}, which is lost"),
+        NodeAvailability::Draining => format!("{name} replaces {old}, which is being drained"),
         NodeAvailability::Available if cluster.zone(node) != cluster.zone(*leaves) => {
-            format!("{name} takes the place of {old}, for another zone")
+            format!("{name} replaces {old}, to spread replicas across zones")
         }
         NodeAvailability::Available => {
-            format!("{name} takes the place of {old}, which has more copies")
+            format!("{name} replaces {old}, which has more replicas")
         }
     }
 }
 
-/// Removes learners and record entries that the target does not include.
+/// Removes learners and placement record entries that are not in the target.
 fn remove_leftover(
     cluster: &ClusterIndex<'_>,
     group: &PlacementGroup,
@@ -277,7 +279,7 @@ fn remove_leftover(
     let shard: ShardId = group.shard;
     let learners = group.learners.iter().map(|learner| learner.node);
     if let Some(node) = learners.filter(|id| !target.includes(*id)).min() {
-        let reason = format!("the copy of {} is not needed", cluster.name(node));
+        let reason = format!("the replica on {} is not needed", cluster.name(node));
         return step(
             StepPriority::RemoveLeftover,
             PlacementAction::RemoveLearner { shard, node },
@@ -287,7 +289,7 @@ fn remove_leftover(
     let recorded = group.assigned_nodes.iter().copied();
     let left_over = recorded.filter(|id| !group.is_member(*id) && !target.includes(*id));
     let node = left_over.min()?;
-    let reason = format!("{} no longer takes part", cluster.name(node));
+    let reason = format!("{} is no longer a member of the group", cluster.name(node));
     step(
         StepPriority::RemoveLeftover,
         PlacementAction::DropReplica { shard, node },

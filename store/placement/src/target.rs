@@ -1,4 +1,4 @@
-//! Target placement of a group: the nodes of its replicas, and its voters.
+//! Target placement of a group: the nodes that host its replicas, and which of them vote.
 
 use std::cmp::Reverse;
 
@@ -14,15 +14,16 @@ use crate::{
 pub(crate) struct TargetPlacement {
     /// Nodes that should have a replica, all of them available.
     pub(crate) replica_nodes: Vec<NodeId>,
-    /// Nodes that should vote: replica nodes, and leaving voters that cannot be replaced yet.
+    /// Nodes that should vote: replica nodes, plus departing voters that cannot be replaced yet.
     pub(crate) voters: Vec<NodeId>,
-    /// True if the group only moves to a better place. Other groups then go first.
+    /// True if the change only rebalances a healthy group, in which case other groups have
+    /// priority.
     pub(crate) is_move: bool,
 }
 
 impl TargetPlacement {
-    /// Target of a group that keeps as many of its members as possible. `counts` has the replicas of all
-    /// groups, and new ones are added to it.
+    /// Computes a target that keeps as many of the group's members as possible. `counts` holds the
+    /// replica counts across all groups, and is updated with any new replicas.
     pub(crate) fn of(
         cluster: &ClusterIndex<'_>,
         group: &PlacementGroup,
@@ -53,7 +54,7 @@ impl TargetPlacement {
         self.replica_nodes.contains(&id) || self.voters.contains(&id)
     }
 
-    /// Target with the replica of `from` on `to`.
+    /// Returns the target with the replica on `from` moved to `to`.
     pub(crate) fn with_replica_moved(mut self, from: NodeId, to: NodeId) -> TargetPlacement {
         for list in [&mut self.replica_nodes, &mut self.voters] {
             for id in list.iter_mut().filter(|id| **id == from) {
@@ -65,8 +66,8 @@ impl TargetPlacement {
     }
 }
 
-/// Replicas by node that all groups keep: those of available voters, or of all possible hosts for groups
-/// without a quorum.
+/// Counts, per node, the replicas that all groups keep: those of available voters or, for groups
+/// without a quorum, those of all possible hosts.
 pub(crate) fn kept_replicas_per_node(cluster: &ClusterIndex<'_>) -> CountsByNode {
     let mut counts = CountsByNode::new();
     for group in cluster.groups.values() {
@@ -85,7 +86,7 @@ pub(crate) fn kept_replicas_per_node(cluster: &ClusterIndex<'_>) -> CountsByNode
     counts
 }
 
-/// Available voters; if they are too many, the best distributed ones.
+/// Returns the available voters or, if there are too many, the best distributed subset.
 fn staying_voters(
     cluster: &ClusterIndex<'_>,
     group: &PlacementGroup,
@@ -104,7 +105,7 @@ fn staying_voters(
     holders
 }
 
-/// Holder that is missed least. The leader is the last to go.
+/// Returns the replica holder that is least needed. The leader is removed last.
 fn least_useful_holder(
     cluster: &ClusterIndex<'_>,
     group: &PlacementGroup,
@@ -126,7 +127,7 @@ fn least_useful_holder(
     holders.iter().copied().max_by_key(least)
 }
 
-/// Adds replica nodes until there are enough, or no more candidates.
+/// Adds replica nodes until there are enough, or the candidates run out.
 fn add_holders(
     cluster: &ClusterIndex<'_>,
     group: &PlacementGroup,
@@ -150,14 +151,15 @@ fn add_holders(
     }
 }
 
-/// Suitability of a node for a replica. Existing learners come first, so that none is filled in vain.
+/// Suitability of a node for a replica. Existing learners rank first, so that their catch-up is not
+/// wasted.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum CandidateClass {
     Learner,
-    /// Named in the record, and about to become a learner.
+    /// The node is listed in the group's placement record, and is about to become a learner.
     Recorded,
     Other,
-    /// Learner with a full disk, whose data may become useful.
+    /// The node is a learner with a full disk, whose data may still become useful.
     FullLearner,
 }
 
@@ -185,7 +187,8 @@ fn candidate_class(
         .then_some(CandidateClass::Other)
 }
 
-/// True if the node could get a replica of the group now, or has one that only waits for a vote.
+/// True if the node can accept a replica of the group now, or has one that is only waiting to be
+/// promoted.
 pub(crate) fn can_take_replica(
     cluster: &ClusterIndex<'_>,
     group: &PlacementGroup,
@@ -194,7 +197,7 @@ pub(crate) fn can_take_replica(
     candidate_class(cluster, group, id).is_some_and(|class| class != CandidateClass::FullLearner)
 }
 
-/// True if the node's learner could vote now.
+/// True if the node's learner can be promoted to voter now.
 pub(crate) fn is_ready_to_vote(
     cluster: &ClusterIndex<'_>,
     group: &PlacementGroup,
@@ -243,15 +246,16 @@ fn choose_voters(
 fn voter_count(cluster: &ClusterIndex<'_>, group: &PlacementGroup, holders: usize) -> usize {
     let possible = holders.min(cluster.replicas_wanted());
     let odd = possible - usize::from(possible > 0 && possible.is_multiple_of(2));
-    // Two voters left of three need both, as three voters with one lost do. A single voter would lose
-    // acknowledged writes when it fails. A removed node never votes again, so its vote is no loss.
+    // Two remaining voters both have to be up, just as with three voters of which one is lost. A
+    // single voter would lose acknowledged writes if it failed. A removed node never votes again,
+    // so dropping its vote costs nothing.
     let least = if cluster.replicas_wanted() >= 3 { 3 } else { 1 };
     let present = group.voters.iter();
     let present = present.filter(|id| cluster.availability(**id) != NodeAvailability::Removed);
     odd.max(present.count().min(least))
 }
 
-/// Present voters that are not in `chosen`, the most useful first.
+/// Returns the current voters that are not in `chosen`, most useful first.
 pub(crate) fn fallback_voters(
     cluster: &ClusterIndex<'_>,
     group: &PlacementGroup,

@@ -1,1 +1,1 @@
-//! Nothing: the dependencies are what is built.
+//! Empty crate that exists only to build its dependencies.

@@ -1,9 +1,9 @@
-//! Certificate authority of the cluster, and the keys that it signs. All keys are ECDSA P-256.
+//! The cluster CA, and the node keys that it certifies. All keys are ECDSA P-256.
 //!
-//! The CA is created with the cluster, which stores its certificate and key as PEM. The CA's own names are
-//! derived from cluster and key, so that nothing else has to be stored. Rotation adds a second CA and trusts
-//! both; once all nodes have certificates of the second one, the first is no longer trusted. Each CA has a
-//! name of its own for this reason.
+//! The CA is created with the cluster, which stores its certificate and key in PEM format. The CA's
+//! names are derived from the cluster ID and the key, so nothing else needs to be stored. A
+//! rotation adds a second CA and trusts both; once all nodes have certificates from the second, the
+//! first is no longer trusted. This is why each CA has a distinct name.
 
 use std::{fmt, time::Duration};
 
@@ -23,15 +23,16 @@ use crate::{ClusterCertificate, ClusterCertificateError, certificate};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Validity of a CA's certificate. It is nominal: a CA is trusted until it is rotated out, as a trust anchor
-/// is only a name and a key (RFC 5280 §6.1.1).
+/// Nominal validity of a CA certificate. A CA is trusted until it is rotated out, because a trust
+/// anchor is only a name and a key (RFC 5280 §6.1.1).
 pub const CA_VALIDITY: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 
-/// Validity of a node's certificate. It sets the pace at which keys are replaced. Peers accept an expired
-/// certificate, so that its node can renew it.
+/// Validity of a node certificate, which determines how often keys are rotated. Peers accept an
+/// expired certificate, so that its node can renew it.
 pub const NODE_VALIDITY: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// Bytes before the point in the SubjectPublicKeyInfo of an ECDSA P-256 key (RFC 5480 §2).
+/// DER prefix that precedes the point in the SubjectPublicKeyInfo of an ECDSA P-256 key
+/// (RFC 5480 §2).
 const SPKI_PREFIX: [u8; 26] = [
     0x30, 0x59, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08, 0x2a,
     0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07, 0x03, 0x42, 0x00,
@@ -118,7 +119,7 @@ impl PublicKeyData for PublicKey {
     }
 }
 
-/// Certificate authority that signs the nodes' certificates.
+/// The CA that signs node certificates.
 pub struct ClusterCa {
     cluster: u128,
     certificate: ClusterCertificate,
@@ -131,7 +132,7 @@ impl ClusterCa {
         ClusterCa::generate_at(cluster, Timestamp::now())
     }
 
-    /// Like [`ClusterCa::generate`], with a validity that counts from `now`.
+    /// Like [`ClusterCa::generate`], with the validity period starting at `now`.
     pub fn generate_at(
         cluster: u128,
         now: Timestamp,
@@ -183,12 +184,13 @@ impl ClusterCa {
         &self.certificate
     }
 
-    /// SHA-256 of the certificate, as in join tokens.
+    /// SHA-256 fingerprint of the certificate, as used in join tokens.
     pub fn fingerprint(&self) -> [u8; 32] {
         self.certificate.fingerprint()
     }
 
-    /// Signs a certificate for a node, valid from one day ago, as clocks differ, until `validity` has passed.
+    /// Signs a node certificate that expires after `validity`. It is backdated by one day to allow
+    /// for clock skew.
     ///
     /// `public_key_der` comes from [`NodePrivateKey::public_key_der`]. The TLS handshake proves that the node
     /// has the private key.
@@ -201,7 +203,7 @@ impl ClusterCa {
         self.sign_at(node, public_key_der, validity, Timestamp::now())
     }
 
-    /// Like [`ClusterCa::sign`], with a validity that counts from `now`.
+    /// Like [`ClusterCa::sign`], with `now` as the current time.
     pub fn sign_at(
         &self,
         node: NodeId,
@@ -240,7 +242,7 @@ impl fmt::Debug for ClusterCa {
     }
 }
 
-/// True if the certificate belongs to the key.
+/// True if the certificate matches the key.
 pub(crate) fn matches_key(
     certificate: &ClusterCertificate,
     key: &NodePrivateKey,
@@ -250,8 +252,8 @@ pub(crate) fn matches_key(
     Ok(parsed.subject_public_key_info().as_ref() == key.public_key_der())
 }
 
-/// Parameters of a CA's certificate except its validity. They must be the same each time, because signed
-/// certificates refer to the CA by name.
+/// Returns the parameters of a CA certificate, except its validity. They must be deterministic,
+/// because issued certificates refer to the CA by name.
 fn ca_params(
     cluster: u128,
     key: &NodePrivateKey,

@@ -1,4 +1,4 @@
-//! Certificates of a cluster's CA and nodes.
+//! X.509 certificates for the cluster CA and the nodes.
 //!
 //! A node's certificate identifies it by a single DNS name:
 //!
@@ -25,29 +25,29 @@ use thiserror::Error;
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 use zeroize::Zeroizing;
 
-/// Domain of all names.
+/// Domain suffix of all names in certificates.
 const DOMAIN: &str = "mailrook.internal";
 
-/// Characters in a line of PEM (RFC 7468 §2).
+/// PEM line length (RFC 7468 §2).
 const PEM_LINE: usize = 64;
 
 /// Reason why a certificate or key cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ClusterCertificateError {
     /// The text contains no readable certificate.
-    #[error("no readable PEM certificate")]
+    #[error("no valid PEM certificate found")]
     NoCertificate,
     /// The text contains no private key for ECDSA P-256.
-    #[error("no PEM private key for ECDSA P-256")]
+    #[error("no ECDSA P-256 private key in PEM format found")]
     NoKey,
     /// The bytes are not a public key for ECDSA P-256.
-    #[error("not a public key for ECDSA P-256")]
+    #[error("not an ECDSA P-256 public key")]
     NoPublicKey,
-    /// The certificate does not name a node of a cluster.
-    #[error("the certificate names no node of a cluster")]
+    /// The certificate is not a cluster node certificate.
+    #[error("not a cluster node certificate")]
     NotANode,
-    /// The certificate is not that of a cluster's CA.
-    #[error("the certificate is not that of a cluster's CA")]
+    /// The certificate is not a cluster CA certificate.
+    #[error("not a cluster CA certificate")]
     NotACa,
     /// The certificate belongs to another node or cluster.
     #[error("the certificate is for {found}, not {wanted}")]
@@ -58,16 +58,16 @@ pub enum ClusterCertificateError {
         wanted: String,
     },
     /// The key does not match the certificate.
-    #[error("the key does not belong to the certificate")]
+    #[error("the key does not match the certificate")]
     KeyMismatch,
     /// No CA was given.
-    #[error("there is no CA to trust")]
+    #[error("no trusted CA certificate")]
     NoTrustedCa,
     /// The TLS library rejects the certificate or key.
     #[error("unusable for TLS: {0}")]
     Unusable(String),
     /// The certificate could not be created.
-    #[error("cannot be made: {0}")]
+    #[error("cannot create the key or certificate: {0}")]
     CreationFailed(String),
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn parse_node_name(name: &str) -> Option<(u128, NodeId)> {
     Some((cluster, NodeId(u64::try_from(node).ok()?)))
 }
 
-/// Parses exactly `digits` lower-case digits, so that each number has only one name.
+/// Parses exactly `digits` lowercase hex digits, so that each number has a single representation.
 fn parse_hex(text: &str, digits: usize) -> Option<u128> {
     let fits = text.len() == digits
         && text
@@ -148,12 +148,13 @@ impl ClusterCertificate {
         Sha256::digest(&self.der).into()
     }
 
-    /// Cluster and node in the certificate; `None` unless it has exactly one valid name.
+    /// Returns the cluster and node that the certificate identifies; `None` unless it has exactly
+    /// one valid name.
     pub fn node(&self) -> Option<(u128, NodeId)> {
         certified_node(&self.der)
     }
 
-    /// True if the CA signed the certificate for a node, whatever the dates of either.
+    /// True if `ca` issued this node certificate, ignoring the validity dates of both.
     pub fn is_signed_by(&self, ca: &ClusterCertificate) -> bool {
         let Ok(anchor) = anchor_from_trusted_cert(&ca.der) else {
             return false;
@@ -177,7 +178,7 @@ impl ClusterCertificate {
         verified.is_ok()
     }
 
-    /// Cluster of a CA's certificate; `None` for a node's.
+    /// Returns the cluster ID of a CA certificate; `None` for a node certificate.
     pub(crate) fn ca_cluster(&self) -> Option<u128> {
         match split_name(&single_dns_name(&self.der)?)? {
             ("ca", cluster) => Some(cluster),
@@ -187,7 +188,8 @@ impl ClusterCertificate {
 
     /// Expiry of the certificate. A node renews it when a third of its validity is left.
     pub fn expires(&self) -> SystemTime {
-        // The certificate was parsed before, so the default never applies; it would mean "renew now".
+        // The certificate has already been parsed, so the default is never used. It would mean
+        // "renew now".
         let at = not_after(&self.der).unwrap_or_default();
         UNIX_EPOCH + Duration::from_secs(at)
     }
@@ -204,8 +206,8 @@ pub(crate) fn certified_node(der: &CertificateDer<'_>) -> Option<(u128, NodeId)>
     parse_node_name(&single_dns_name(der)?)
 }
 
-/// Last second of a certificate's validity, at which it is verified so that its dates do not matter. A malformed
-/// certificate gets 1970, and fails.
+/// Returns the last second of a certificate's validity. Verifying at that time makes its dates
+/// irrelevant. A malformed certificate yields 1970, and fails verification.
 pub(crate) fn time_within_validity(der: &CertificateDer<'_>) -> UnixTime {
     let seconds = not_after(der).unwrap_or_default().saturating_sub(1);
     UnixTime::since_unix_epoch(Duration::from_secs(seconds))
@@ -221,7 +223,7 @@ fn single_dns_name(der: &CertificateDer<'_>) -> Option<String> {
 /// PEM encoding (RFC 7468) that leaves no copy of a private key in memory.
 pub(crate) fn pem(label: &str, der: &[u8]) -> Zeroizing<String> {
     let body = Zeroizing::new(STANDARD.encode(der));
-    // Allocated once, because a growing string leaves copies behind.
+    // Allocate once, because reallocation would leave copies of the key in memory.
     let lines = body.len() / PEM_LINE + 1;
     let mut text = Zeroizing::new(String::with_capacity(body.len() + lines + 128));
     text.push_str(&format!("-----BEGIN {label}-----\n"));
@@ -233,7 +235,7 @@ pub(crate) fn pem(label: &str, der: &[u8]) -> Zeroizing<String> {
     text
 }
 
-// What follows reads one field, which webpki verifies but does not show: RFC 5280 §4.1.
+// The code below parses notAfter, which webpki verifies but does not expose (RFC 5280 §4.1).
 //
 //     Certificate    ::= SEQUENCE { tbsCertificate, ... }
 //     TBSCertificate ::= SEQUENCE { version [0], serialNumber, signature, issuer, validity, ... }
@@ -243,7 +245,7 @@ const SEQUENCE: u8 = 0x30;
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
 
-/// Expiry in seconds since 1970.
+/// Returns the certificate's expiry in Unix seconds.
 fn not_after(der: &[u8]) -> Option<u64> {
     let (certificate, _) = read_der_element(der, SEQUENCE)?;
     let (mut fields, _) = read_der_element(certificate, SEQUENCE)?;
@@ -257,7 +259,7 @@ fn not_after(der: &[u8]) -> Option<u64> {
     parse_der_time(tag, std::str::from_utf8(time).ok()?)
 }
 
-/// Content of a DER element, and the bytes after it.
+/// Splits off one DER element, and returns its contents and the remaining bytes.
 fn read_der_element(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     let (&found, rest) = der.split_first()?;
     let (&short, rest) = rest.split_first()?;
@@ -276,7 +278,7 @@ fn read_der_element(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(length)
 }
 
-/// Parses `YYMMDDHHMMSSZ` or `YYYYMMDDHHMMSSZ` (RFC 5280 §4.1.2.5) into seconds since 1970.
+/// Parses `YYMMDDHHMMSSZ` or `YYYYMMDDHHMMSSZ` (RFC 5280 §4.1.2.5) into Unix seconds.
 fn parse_der_time(tag: u8, time: &str) -> Option<u64> {
     let digits = time
         .strip_suffix('Z')

@@ -1,17 +1,18 @@
-//! Token that an administrator copies from a member to a machine that joins the cluster.
+//! Join token, which an administrator copies from a member to a machine that is joining the
+//! cluster.
 //!
 //! ```text
 //! mrj1.<base64url without padding (RFC 4648 §5) of:>
-//!   fingerprint of the CA   32   by which the joining node trusts the members
+//!   fingerprint of the CA   32   authenticates the members to the joining node
 //!   cluster                 16
-//!   secret                  16   by which the members trust the joining node, once
+//!   secret                  16   authenticates the joining node; single use
 //!   number of addresses      1
 //!   each address                 length (1), host:port
 //!   check                    4   first bytes of the SHA-256 over prefix and all fields above
 //! ```
 //!
-//! The digit in the prefix is the version. White space is ignored, because terminals and mail programs break
-//! lines.
+//! The digit in the prefix is the version. Whitespace is ignored, because terminals and mail
+//! clients wrap lines.
 
 use std::{fmt, str::FromStr};
 
@@ -21,13 +22,13 @@ use sha2::{Digest, Sha256};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-/// Prefix of all versions, with this version's number.
+/// Token prefix, including the current version number.
 const PREFIX: &str = "mrj1.";
 
-/// Prefix of all versions.
+/// Token prefix common to all versions.
 const KIND: &str = "mrj";
 
-/// Most members in a token. The joining node needs an answer from only one of them.
+/// Maximum number of member addresses in a token. The joining node needs to reach only one of them.
 pub const TOKEN_ADDRESSES_MAX: usize = 5;
 
 const FINGERPRINT_BYTES: usize = 32;
@@ -39,23 +40,24 @@ const CHECK_BYTES: usize = 4;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum JoinTokenError {
     /// The text is not a join token.
-    #[error("this is no join token: those begin with \"{PREFIX}\"")]
+    #[error("not a join token: join tokens start with \"{PREFIX}\"")]
     NoToken,
-    /// The token has a version that this release does not know.
-    #[error("the join token is of version {0}, this program knows version 1 only")]
+    /// The token's version is not supported by this release.
+    #[error("unsupported join token version {0}; only version 1 is supported")]
     Version(String),
     /// The token is incomplete or mistyped.
-    #[error("the join token is incomplete or mistyped: copy it again, as a whole")]
+    #[error("the join token is incomplete or mistyped: copy the entire token again")]
     Damaged,
     /// The number of addresses is not in the allowed range.
-    #[error("a join token holds 1 to {TOKEN_ADDRESSES_MAX} addresses, not {0}")]
+    #[error("a join token must contain 1 to {TOKEN_ADDRESSES_MAX} addresses, not {0}")]
     Addresses(usize),
     /// An address is not of the form `host:port`.
-    #[error("{0:?} is no address of the form host:port")]
+    #[error("{0:?} is not a valid host:port address")]
     Address(String),
 }
 
-/// Cluster, addresses, trust and secret that a new node needs to join.
+/// Everything that a new node needs to join: the cluster ID, member addresses, the CA fingerprint
+/// and a secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
     ca_fingerprint: [u8; FINGERPRINT_BYTES],
@@ -107,7 +109,7 @@ impl JoinToken {
         decode_content(content).ok_or(JoinTokenError::Damaged)
     }
 
-    /// Text of the token. It contains the secret.
+    /// Encodes the token as text, which includes the secret.
     pub fn encode(&self) -> Zeroizing<String> {
         let addresses: usize = self.addresses.iter().map(|address| 1 + address.len()).sum();
         let length = FINGERPRINT_BYTES + CLUSTER_BYTES + SECRET_BYTES + 1 + addresses + CHECK_BYTES;
@@ -149,7 +151,7 @@ impl JoinToken {
         &self.secret
     }
 
-    /// SHA-256 of the secret. The cluster stores only this, which is of no use for joining.
+    /// SHA-256 of the secret. The cluster stores only this hash, which cannot be used to join.
     pub fn secret_hash(&self) -> [u8; 32] {
         JoinToken::hash_secret(self.secret.as_ref())
     }
@@ -184,7 +186,8 @@ impl FromStr for JoinToken {
     }
 }
 
-/// Longest `host:port`. Host names have at most 253 bytes; the length is stored in one byte.
+/// Maximum length of a `host:port`. Host names are at most 253 bytes, and the length is encoded in
+/// one byte.
 const ADDRESS_BYTES_MAX: usize = 255;
 
 fn is_address(address: &str) -> bool {

@@ -1,19 +1,23 @@
-//! Requests and streams between the nodes of a cluster.
+//! RPC and streaming transport between the nodes of a cluster.
 //!
-//! A [`ClusterNetwork`] reaches other nodes by their ids. A [`NodeRequestHandler`] for each [`TrafficClass`]
-//! answers their requests. Classes do not wait for each other, so a snapshot delays no heartbeat.
+//! A [`ClusterNetwork`] addresses other nodes by ID. Each [`TrafficClass`] has a
+//! [`NodeRequestHandler`] that serves incoming requests. Classes never block each other, so a
+//! snapshot cannot delay a heartbeat.
 //!
-//! [`TlsNetwork`] connects nodes over TCP and authenticates them by certificates of the [`ClusterCa`]. A new
-//! node gets its certificate with a [`JoinToken`] and [`request_join`]. [`MemoryNetwork`] connects nodes
-//! within one process for tests, which can cut its links.
+//! [`TlsNetwork`] connects nodes over TCP, and authenticates them with certificates from the
+//! [`ClusterCa`]. A new node obtains its certificate with a [`JoinToken`] and [`request_join`].
+//! `MemoryNetwork` (feature `test-network`) is an in-process network whose links can be cut.
 //!
-//! Where the direct path between two nodes is broken, a third node relays their connections ([`LinkRoute`]).
+//! If the direct path between two nodes is down, a third node relays their connections
+//! ([`LinkRoute`]).
 //!
-//! *Architecture Invariant:* this crate knows no Raft and no mail. Requests are bytes to it.
+//! *Architecture Invariant:* this crate knows nothing about Raft or mail. Requests are opaque
+//! bytes.
 
 mod ca;
 mod certificate;
 mod join_token;
+#[cfg(any(test, feature = "test-network"))]
 mod memory_network;
 mod network;
 mod node_names;
@@ -23,10 +27,12 @@ mod tls;
 pub use ca::{CA_VALIDITY, ClusterCa, NODE_VALIDITY, NodePrivateKey};
 pub use certificate::{ClusterCertificate, ClusterCertificateError, certificate_node_name};
 pub use join_token::{JoinToken, JoinTokenError, TOKEN_ADDRESSES_MAX};
+#[cfg(any(test, feature = "test-network"))]
 pub use memory_network::{MemoryNetwork, MemoryNetworkHub};
 pub use network::{
     ClusterNetwork, ITEM_BYTES_MAX, LinkRoute, LinkState, NodeCallError, NodeChannel,
-    NodeRequestHandler, RequestHandlers, STREAM_ITEMS_MAX, SingleNodeNetwork, TrafficClass,
+    NodeRequestHandler, PeerCallError, RequestHandlers, STREAM_ITEMS_MAX, SingleNodeNetwork,
+    TrafficClass,
 };
 pub use node_names::{NodeName, set_node_names};
 pub use rejection::{PeerRejection, PeerRejectionCode};

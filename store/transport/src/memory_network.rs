@@ -1,5 +1,5 @@
-//! In-process network for tests. A cut link is silent, and a stopped node refuses calls. Length limits are
-//! those of the real network.
+//! In-process network for tests. A cut link silently drops traffic, and a stopped node refuses
+//! calls. Size limits match the real network.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +20,7 @@ use crate::{
     STREAM_ITEMS_MAX, TrafficClass, network::too_long_message,
 };
 
-/// Link changes that a subscriber may lag behind.
+/// Number of link events by which a subscriber may lag.
 const LINK_EVENTS_MAX: usize = 64;
 
 /// Hub that connects [`MemoryNetwork`]s. Clones share their state.
@@ -38,9 +38,9 @@ struct HubState {
 }
 
 struct HubNode {
-    /// `None` while the node is stopped.
+    /// The node's request handlers; `None` while the node is stopped.
     handlers: Option<RequestHandlers>,
-    /// Number of the node's starts.
+    /// Number of times that the node has been started.
     incarnation: u64,
     links: broadcast::Sender<(NodeId, LinkState)>,
 }
@@ -73,7 +73,7 @@ impl MemoryNetworkHub {
         }
     }
 
-    /// Starts `node`, whose requests `handlers` answer.
+    /// Starts `node`, with `handlers` serving its requests.
     pub fn start_node(&self, node: NodeId, handlers: RequestHandlers) {
         if let Some(hub_node) = self.hub.nodes.lock().get_mut(&node) {
             hub_node.handlers = Some(handlers);
@@ -82,7 +82,7 @@ impl MemoryNetworkHub {
         self.publish_link(node, LinkState::Up);
     }
 
-    /// Stops `node`, as if its process had ended.
+    /// Stops `node`, as if its process had exited.
     pub fn stop_node(&self, node: NodeId) {
         if let Some(hub_node) = self.hub.nodes.lock().get_mut(&node) {
             hub_node.handlers = None;
@@ -90,7 +90,7 @@ impl MemoryNetworkHub {
         self.publish_link(node, LinkState::Refused);
     }
 
-    /// Drops everything from `from` to `to` without an error.
+    /// Silently drops all traffic from `from` to `to`.
     pub fn cut_link(&self, from: NodeId, to: NodeId) {
         self.hub.cut_links.lock().insert((from, to));
         self.notify_changed();
@@ -191,7 +191,7 @@ impl MemoryNetwork {
     fn find(&self, to: NodeId) -> Result<(RequestHandlers, u64), NodeCallError> {
         let unreachable = || NodeCallError::Unreachable {
             to,
-            cause: "it is stopped".into(),
+            cause: "the node is stopped".into(),
         };
         self.hub.node_handlers(to).ok_or_else(unreachable)
     }
@@ -223,27 +223,27 @@ impl ClusterNetwork for MemoryNetwork {
             let reached = hub.wait_until_open(node, to, (to, start));
             match tokio::time::timeout_at(deadline, reached).await {
                 Ok(true) => {}
-                Ok(false) => return Err(lost("it was stopped")),
-                Err(_) => return Err(lost("the time is over")),
+                Ok(false) => return Err(lost("the node was stopped")),
+                Err(_) => return Err(lost("timed out")),
             }
-            // As in another process, the handler continues when the caller gives up. It ends when the node is
-            // stopped.
+            // As in a real process, the handler keeps running if the caller gives up, and ends when
+            // the node is stopped.
             let handling = handlers.for_class(class).handle_request(node, request);
             let stopped = hub.clone();
             let handler_task = tokio::spawn(async move {
                 tokio::select! {
                     answer = handling => answer,
-                    () = stopped.wait_until_stopped(to, start) => Err("it was stopped".to_owned()),
+                    () = stopped.wait_until_stopped(to, start) => Err("the node was stopped".to_owned()),
                 }
             });
             drop(handlers);
             let reply = async {
                 let answer = tokio::select! {
                     answer = handler_task => answer,
-                    () = hub.wait_until_stopped(to, start) => return Err(lost("it was stopped")),
+                    () = hub.wait_until_stopped(to, start) => return Err(lost("the node was stopped")),
                 };
                 if !hub.wait_until_open(to, node, (to, start)).await {
-                    return Err(lost("it was stopped"));
+                    return Err(lost("the node was stopped"));
                 }
                 match answer {
                     Ok(Ok(reply)) if reply.len() > ITEM_BYTES_MAX => {
@@ -251,12 +251,12 @@ impl ClusterNetwork for MemoryNetwork {
                     }
                     Ok(Ok(reply)) => Ok(reply),
                     Ok(Err(cause)) => Err(refused(cause)),
-                    Err(_) => Err(lost("its handler panicked")),
+                    Err(_) => Err(lost("the request handler panicked")),
                 }
             };
             tokio::time::timeout_at(deadline, reply)
                 .await
-                .unwrap_or_else(|_| Err(lost("the time is over")))
+                .unwrap_or_else(|_| Err(lost("timed out")))
         }
         .boxed()
     }

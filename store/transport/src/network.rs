@@ -13,24 +13,25 @@ use tokio::{
 
 use crate::NodeName;
 
-/// Longest request, reply or stream item: two log reads of 4 MiB each.
+/// Maximum size of a request, reply or stream item: two 4 MiB log reads.
 pub const ITEM_BYTES_MAX: usize = 8 << 20;
 
 /// Error text for a request, reply or item that is too long.
 pub(crate) fn too_long_message(what: &str, bytes: &Bytes) -> String {
     let len = bytes.len();
-    format!("the {what} has {len} bytes, more than the {ITEM_BYTES_MAX} that can be sent at once")
+    format!("the {what} is too large: {len} bytes, and the limit is {ITEM_BYTES_MAX}")
 }
 
-/// Items of one stream and direction that may be buffered. The sender then waits.
+/// Number of items buffered per stream and direction before the sender blocks.
 pub const STREAM_ITEMS_MAX: usize = 32;
 
-/// Purpose of a request. Each class has its own connections, so that no class waits for another.
+/// Category of a request. Each class has its own connections, which avoids head-of-line blocking
+/// between classes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TrafficClass {
     /// Votes, log entries and heartbeats.
     Consensus,
-    /// Front ends' calls to the shards.
+    /// Requests from front ends to the shards.
     Store,
     /// Membership, placement and status.
     Control,
@@ -59,33 +60,48 @@ impl fmt::Display for TrafficClass {
     }
 }
 
-/// Reason why a call has no reply.
+/// Error from a call to another node.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum NodeCallError {
     /// The request was not sent, because the node is unknown or not connected.
     #[error("{} cannot be reached: {cause}", NodeName(*to))]
     Unreachable {
-        /// Called node.
+        /// The node that was called.
         to: NodeId,
-        /// Reason for the operator.
+        /// Human-readable reason.
         cause: String,
     },
-    /// The request was sent, but the connection broke or the deadline passed. It may have been carried out.
-    #[error("no answer from {}: {cause}", NodeName(*to))]
+    /// The request was sent, but the connection was lost or the deadline passed. It may have been
+    /// executed.
+    #[error("no response from {}: {cause}", NodeName(*to))]
     OutcomeUnknown {
-        /// Called node.
+        /// The node that was called.
         to: NodeId,
-        /// Reason for the operator.
+        /// Human-readable reason.
         cause: String,
     },
-    /// The handler refused the request, or it is too long. Repeating it does not help.
+    /// The handler refused the request, or the request is too large. Retrying does not help.
     #[error("{} refused: {cause}", NodeName(*to))]
     Refused {
-        /// Called node.
+        /// The node that was called.
         to: NodeId,
-        /// Error text of the handler.
+        /// Error message from the handler.
         cause: String,
     },
+}
+
+/// Error from a call to a service on another node.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum PeerCallError {
+    /// The node runs an older version that does not support this request.
+    #[error("the node runs an older version that does not support this request")]
+    UnsupportedRequest,
+    /// The service refused the request.
+    #[error("{0}")]
+    Refused(String),
+    /// The node was unreachable, or timed out.
+    #[error("{0}")]
+    Unreachable(String),
 }
 
 /// State of the link to a node.
@@ -93,11 +109,11 @@ pub enum NodeCallError {
 pub enum LinkState {
     /// Connected.
     Up,
-    /// Not connected, and no new connection could be made yet.
+    /// Not connected, and reconnecting has not succeeded yet.
     Down,
-    /// Not connected, and the address refuses connections: the process has ended.
+    /// Not connected, and connections are refused, which means that the process has exited.
     Refused,
-    /// Connected, but nothing is received: the machine is paused or cut off.
+    /// Connected, but unresponsive: the machine is paused or partitioned.
     Silent,
 }
 
@@ -106,32 +122,34 @@ pub enum LinkState {
 pub enum LinkRoute {
     /// Connected directly.
     Direct,
-    /// Connected through this node, because the direct path is broken.
+    /// Connected through the given relay node, because the direct path is down.
     Relayed(NodeId),
-    /// Running, as this node reaches it, but more than one relay away.
+    /// The node is running, because the given node can reach it, but it is more than one relay hop
+    /// away.
     OutOfRange(NodeId),
     /// Not connected, and not known to be running.
     Unreached,
 }
 
-/// Stream of items in both directions.
+/// Bidirectional stream of items.
 ///
-/// Dropping `outgoing` ends that direction. `incoming` returns `None` when the other side ends it or the
-/// connection breaks; the items themselves must tell the two apart.
+/// Dropping `outgoing` closes that direction. `incoming` returns `None` when the peer closes its
+/// side or the connection is lost; the application protocol must distinguish the two.
 #[derive(Debug)]
 pub struct NodeChannel {
-    /// Items to the other side. Sending waits while the other side does not receive.
+    /// Items to the peer. Sending blocks while the peer is not receiving.
     pub outgoing: mpsc::Sender<Bytes>,
-    /// Items from the other side.
+    /// Items from the peer.
     pub incoming: mpsc::Receiver<Bytes>,
 }
 
-/// Network that reaches the other nodes of the cluster.
+/// Transport for requests and streams to the other nodes in the cluster.
 pub trait ClusterNetwork: Send + Sync + 'static {
     /// Id of this node.
     fn node_id(&self) -> NodeId;
 
-    /// Sends a request and waits for the reply until `deadline`. Calling the own node is an error.
+    /// Sends a request and waits for the reply until `deadline`. Calling the local node is an
+    /// error.
     fn call(
         &self,
         to: NodeId,
@@ -140,7 +158,7 @@ pub trait ClusterNetwork: Send + Sync + 'static {
         deadline: Instant,
     ) -> BoxFuture<'static, Result<Bytes, NodeCallError>>;
 
-    /// Opens a stream without waiting for the other side. Items may be lost with the connection.
+    /// Opens a stream without waiting for the peer. Items may be lost if the connection breaks.
     fn open_stream(
         &self,
         to: NodeId,
@@ -148,8 +166,8 @@ pub trait ClusterNetwork: Send + Sync + 'static {
         request: Bytes,
     ) -> Result<NodeChannel, NodeCallError>;
 
-    /// State of the link to a node; [`LinkState::Down`] for an unknown one. In large clusters, silence is noticed soon
-    /// only where somebody asks again and again.
+    /// Returns the state of the link to a node; [`LinkState::Down`] for an unknown node. In large
+    /// clusters, an unresponsive peer is detected quickly only if its state is polled regularly.
     fn link_state(&self, to: NodeId) -> LinkState;
 
     /// Path to a node. A relayed link is [`LinkState::Up`], and carries everything that a direct one does.
@@ -160,26 +178,27 @@ pub trait ClusterNetwork: Send + Sync + 'static {
         }
     }
 
-    /// Number of nodes that are [`LinkRoute::OutOfRange`] for this node itself, or for a connected one by its last
-    /// report; `None` if there is no report.
+    /// Returns the number of nodes that are [`LinkRoute::OutOfRange`] for the given node: either
+    /// this node, or a connected peer according to its last report. `None` if there is no report.
     fn out_of_range_count(&self, _of: NodeId) -> Option<usize> {
         None
     }
 
-    /// Subscribes to link changes. A subscriber that lags behind asks [`ClusterNetwork::link_state`].
+    /// Subscribes to link state changes. A subscriber that lags must poll
+    /// [`ClusterNetwork::link_state`].
     fn subscribe_links(&self) -> broadcast::Receiver<(NodeId, LinkState)>;
 }
 
 /// Handler for the requests of one class.
 pub trait NodeRequestHandler: Send + Sync + 'static {
-    /// Answers a request. The caller gets the error's text.
+    /// Handles a request. An error message is returned to the caller.
     fn handle_request(
         &self,
         from: NodeId,
         request: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, String>>;
 
-    /// Serves a stream until the future ends.
+    /// Serves a stream for as long as this call runs.
     fn handle_stream(
         &self,
         from: NodeId,
@@ -188,7 +207,7 @@ pub trait NodeRequestHandler: Send + Sync + 'static {
     ) -> BoxFuture<'static, ()>;
 }
 
-/// Handlers of all classes.
+/// One request handler for each traffic class.
 #[derive(Clone)]
 pub struct RequestHandlers {
     /// Handler for [`TrafficClass::Consensus`].
@@ -213,7 +232,7 @@ impl RequestHandlers {
     }
 }
 
-/// Network of a cluster with a single node. Every call fails.
+/// Network for a standalone node. Every call fails.
 #[derive(Clone, Copy, Debug)]
 pub struct SingleNodeNetwork(
     /// Id of this node.
@@ -224,7 +243,7 @@ impl SingleNodeNetwork {
     fn unreachable(to: NodeId) -> NodeCallError {
         NodeCallError::Unreachable {
             to,
-            cause: "this node is not connected to others: [cluster] listen is not set".into(),
+            cause: "this node is not connected to a cluster: [cluster] listen is not set".into(),
         }
     }
 }
@@ -258,7 +277,7 @@ impl ClusterNetwork for SingleNodeNetwork {
     }
 
     fn subscribe_links(&self) -> broadcast::Receiver<(NodeId, LinkState)> {
-        // The sender is dropped: there are never any changes.
+        // Drop the sender, because there are never any link changes.
         broadcast::channel(1).1
     }
 }

@@ -1,4 +1,4 @@
-//! Names of the nodes, for errors and the log.
+//! Node names for error and log messages.
 
 use std::{
     collections::BTreeMap,
@@ -8,7 +8,7 @@ use std::{
 
 use mailrook_types::NodeId;
 
-/// Global, because each process runs one node.
+/// Names of all nodes. Global, because each process runs one node.
 static NAMES: RwLock<BTreeMap<NodeId, String>> = RwLock::new(BTreeMap::new());
 
 /// Replaces the names of all nodes.

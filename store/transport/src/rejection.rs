@@ -1,19 +1,20 @@
-//! Reasons for refusing connections with a node.
+//! Reasons for rejecting a peer's connections.
 
 use std::fmt;
 
-/// Machine-readable reason of a rejection, on which the rejected node acts.
+/// Machine-readable rejection reason, which the rejected node acts on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerRejectionCode {
-    /// Any other reason, which may pass or needs an administrator.
+    /// Any other reason, which may be transient or may need an administrator.
     Unspecified,
-    /// The node's data directory is an old copy, according to its introduction. Later introductions may have
-    /// overtaken this one, so the node itself decides.
+    /// The generation in the node's hello or ping indicates that its data directory is an old copy.
+    /// A newer message may have overtaken that one, so the rejected node makes the final decision.
     StaleData {
         /// Latest generation that was reported by the node; at most 56 bits.
         known_generation: u64,
     },
-    /// The node's data directory was an old copy when the node opened it, according to its start information.
+    /// According to its startup information, the node's data directory was an old copy when it was
+    /// opened.
     OpenedStaleData {
         /// Latest generation that was reported before the node started; at most 56 bits.
         known_generation: u64,
@@ -22,7 +23,8 @@ pub enum PeerRejectionCode {
     Removed,
 }
 
-/// Bits of the reason in the encoded code. The bits above hold the generation.
+/// Number of low bits that hold the reason in the encoded code. The higher bits hold the
+/// generation.
 const REASON_BITS: u32 = 8;
 const STALE_DATA: u64 = 1;
 const REMOVED: u64 = 2;
@@ -49,18 +51,18 @@ impl PeerRejectionCode {
             STALE_DATA => PeerRejectionCode::StaleData { known_generation },
             OPENED_STALE_DATA => PeerRejectionCode::OpenedStaleData { known_generation },
             REMOVED => PeerRejectionCode::Removed,
-            // Possibly a reason of a newer version. The message still explains it.
+            // This may be a code from a newer version. The message still explains the reason.
             _ => PeerRejectionCode::Unspecified,
         }
     }
 }
 
-/// Reason why a node refuses connections with another.
+/// Reason why a node rejects a peer's connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerRejection {
-    /// Reason for the rejected node.
+    /// Machine-readable reason, for the rejected node.
     pub code: PeerRejectionCode,
-    /// Reason for the operator.
+    /// Human-readable reason.
     pub message: String,
 }
 

@@ -1,7 +1,7 @@
 //! Records and policies of other domains: the parsers add nothing to their meaning.
 
-use mailrook_dns::{
-    DnsName,
+use mailrook_dns::DnsName;
+use mailrook_routing::{
     mta_sts::{self, MX_PATTERNS_MAX, MtaStsPolicy, MtaStsRecord},
     tlsrpt::{RUA_MAX, ReportUri, TlsrptRecord},
 };

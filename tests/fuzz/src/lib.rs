@@ -19,6 +19,7 @@ pub mod driver;
 mod hooks;
 mod imap;
 mod machines;
+mod mail_files;
 mod mailauth;
 mod mime;
 mod oauth;
@@ -26,6 +27,7 @@ mod proxy;
 mod records;
 mod sasl;
 mod sessions;
+mod sieve;
 mod smtp;
 mod smtp_client;
 mod types;
@@ -37,13 +39,15 @@ pub use dns::dns_texts;
 pub use hooks::filter_answers;
 pub use imap::{imap_framing, pop3_framing};
 pub use machines::{meta_commands, raw_commands, shard_commands};
+pub use mail_files::{maildir, mbox};
 pub use mailauth::mail_authentication;
 pub use mime::mime_message;
 pub use oauth::oauth_token;
 pub use proxy::proxy_header;
 pub use records::stored_records;
 pub use sasl::{sasl_exchange, sasl_token};
-pub use sessions::{imap_session, pop3_session};
+pub use sessions::{imap_session, managesieve_session, pop3_session};
+pub use sieve::sieve_script;
 pub use smtp::smtp_session;
 pub use smtp_client::smtp_client;
 pub use types::{address, mailbox_name, uid_set};
@@ -66,12 +70,14 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 23] = [
+pub const TARGETS: [Target; 27] = [
     types::ADDRESS,
     types::MAILBOX_NAME,
     types::UID_SET,
     mime::MIME_MESSAGE,
     bayes::JUNK_TOKENS,
+    mail_files::MBOX,
+    mail_files::MAILDIR,
     imap::IMAP_FRAMING,
     imap::POP3_FRAMING,
     smtp::SMTP_SESSION,
@@ -88,6 +94,8 @@ pub const TARGETS: [Target; 23] = [
     machines::META_COMMANDS,
     sessions::IMAP_SESSION,
     sessions::POP3_SESSION,
+    sessions::MANAGESIEVE_SESSION,
     proxy::PROXY_HEADER,
     config::CONFIGURATION,
+    sieve::SIEVE_SCRIPT,
 ];

@@ -5,11 +5,11 @@ use std::num::NonZeroU32;
 
 use mailrook_imap_proto::writer::ImapResponseWriter;
 use mailrook_mime::{
-    SearchScope, SearchSignature, TextMatcher, TransferDecoder, body_range,
-    collect_searchable_text, decode_header, decode_transfer, decoded_size,
-    encode_extended_parameter, find_part, header_range, limits, parse_date, parse_header_fields,
-    parse_message, select_header_fields, slice_range,
+    SearchScope, TransferDecoder, body_range, collect_searchable_text, decode_header,
+    decode_transfer, decoded_size, encode_extended_parameter, find_part, header_range, limits,
+    parse_date, parse_header_fields, parse_message, select_header_fields, slice_range,
 };
+use mailrook_search::{SearchSignature, TextMatcher};
 use mailrook_store_api::ParsedMessageDetail;
 use mailrook_types::{BodyPart, PartContent, Uid};
 
@@ -120,7 +120,8 @@ pub fn mime_message(input: &[u8]) {
     });
     check_sections(raw, root);
     let scope = [SearchScope::Header, SearchScope::Body, SearchScope::Text][scope];
-    check_search(raw, root, &derived.signature, scope, at, length);
+    let signature = SearchSignature::of_message(raw, root);
+    check_search(raw, root, &signature, scope, at, length);
     check_transfer(raw, at);
     check_header(raw);
 }

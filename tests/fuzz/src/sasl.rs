@@ -6,10 +6,11 @@ use std::{
     time::Duration,
 };
 
+use mailrook_foreign_hashes::{ForeignHash, ImportedPassword};
 use mailrook_sasl::{
-    AccountPasswords, ChannelBindings, ClientResponse, FakeSaltKey, Mechanism, Password,
-    PasswordCache, PasswordSalt, PasswordVerifier, SaslContext, SaslExchange, SaslStep,
-    TOKEN_LEN_MAX, TokenRequirements, TokenVerdict, encode_challenge,
+    AccountPasswords, ChannelBindings, FakeSaltKey, Mechanism, Password, PasswordCache,
+    PasswordSalt, PasswordVerifier, SaslContext, SaslExchange, SaslStep, TOKEN_LEN_MAX,
+    TokenRequirements, TokenVerdict,
 };
 use mailrook_types::AccountId;
 
@@ -142,16 +143,12 @@ pub fn sasl_exchange(input: &[u8]) {
 }
 
 fn wire(bytes: &[u8]) {
-    let encoded = encode_challenge(bytes);
-    match ClientResponse::parse(encoded.as_bytes()) {
-        Ok(ClientResponse::Data(data)) => assert_eq!(data, bytes),
-        other => panic!("{other:?}"),
-    }
-    let _ = (
-        ClientResponse::parse(bytes),
-        ClientResponse::parse_initial(bytes),
-    );
     let _ = Password::prepare(bytes);
+    let field = String::from_utf8_lossy(bytes);
+    if let Ok(ImportedPassword::Hash(hash)) = ImportedPassword::parse(&field, Some("CRYPT"), "u") {
+        let again = ForeignHash::parse(hash.reveal()).map(|again| again.scheme());
+        assert_eq!(again, Ok(hash.scheme()));
+    }
     if let Ok(verifier) = PasswordVerifier::from_bytes(bytes) {
         let again =
             PasswordVerifier::from_bytes(&verifier.to_bytes()).map(|again| again.to_bytes());

@@ -1,5 +1,5 @@
-//! Whole IMAP and POP3 sessions with the in-memory store: no input stops or hangs one, and the
-//! answers are well-formed and do not depend on how the input is cut.
+//! Whole IMAP, POP3 and ManageSieve sessions with the in-memory store: no input stops or hangs one,
+//! and the answers are well-formed and do not depend on how the input is cut.
 
 use std::{
     net::SocketAddr,
@@ -11,11 +11,13 @@ use mailrook_auth::LoginServices;
 use mailrook_imap_server::{
     MailAccessContext, MailAccessSettings, MailClientConnection, serve_imap, serve_pop3,
 };
+use mailrook_managesieve::{ManageSieveContext, serve_managesieve};
 use mailrook_net::{
     BlockingPool, ClientConnection, ConnectionLimiter, ConnectionLimits, LoginThrottle,
     LoginThrottleSettings, PeerAddress, SessionId, SessionRegistry, ShutdownSignal, Stream,
 };
 use mailrook_sasl::{FakeSaltKey, PasswordCache};
+use mailrook_sieve_store::{SieveConfig, SieveStore};
 use mailrook_store_api::{
     AccountDirectory, AppendRequest, Mailstore, PreparedMessage,
     memory::MemoryCluster,
@@ -76,6 +78,45 @@ pub(crate) const POP3_SESSION: Target = Target {
     rounds: 1_500,
 };
 
+pub(crate) const MANAGESIEVE_SESSION: Target = Target {
+    name: "managesieve_session",
+    run: managesieve_session,
+    seeds: || {
+        [
+            "CAPABILITY\r\nNOOP {2}\r\nab\r\nAUTHENTICATE \"LOGIN\"\r\n\"*\"\r\nSTARTTLS\r\nLOGOUT\r\n",
+            "HAVESPACE \"a\" 5\r\nPUTSCRIPT \"a\\\"\" {5+}\r\nkeep;\r\nSETACTIVE \"a\\\"\"\r\nLISTSCRIPTS\r\nGETSCRIPT {2+}\r\na\"\r\n",
+            "CHECKSCRIPT {4+}\r\nkeep\r\nPUTSCRIPT \"a\" \"stop;\"\r\nRENAMESCRIPT \"a\" \"b\"\r\nDELETESCRIPT \"b\"\r\nUNAUTHENTICATE\r\n",
+        ]
+        .iter()
+        .zip([0, 1, 1])
+        .map(|(text, state)| [&[state, 9], text.as_bytes()].concat())
+        .collect()
+    },
+    dictionary: &[
+        b"\r\n",
+        b"\"",
+        b"\"\"",
+        b"\\",
+        b" {0+}\r\n",
+        b" {3}\r\n",
+        b" {4294967296+}\r\n",
+        b"NOOP ",
+        b"PUTSCRIPT ",
+        b"GETSCRIPT ",
+        b"SETACTIVE ",
+        b"LISTSCRIPTS",
+    ],
+    len_max: 1_000,
+    rounds: 1_000,
+};
+
+#[derive(Clone, Copy)]
+enum Protocol {
+    Imap,
+    Pop3,
+    ManageSieve,
+}
+
 const USER: &str = "user1@example.test";
 
 /// Messages in INBOX.
@@ -111,10 +152,10 @@ pub fn imap_session(input: &[u8]) {
     if state & 4 != 0 {
         prelude.push_str("n ENABLE IMAP4rev2\r\n");
     }
-    let whole = converse(false, &[prelude.as_bytes(), bytes]);
+    let whole = converse(Protocol::Imap, &[prelude.as_bytes(), bytes]);
     let mut cut = vec![prelude.as_bytes()];
     cut.extend(pieces(bytes, seed));
-    let in_pieces = converse(false, &cut);
+    let in_pieces = converse(Protocol::Imap, &cut);
     // With DEFLATE the output is compressed.
     if bytes
         .to_ascii_uppercase()
@@ -167,10 +208,10 @@ pub fn pop3_session(input: &[u8]) {
         0 => String::new(),
         _ => format!("USER {USER}\r\nPASS {}\r\n", sasl::PASSWORD),
     };
-    let whole = converse(true, &[prelude.as_bytes(), bytes]);
+    let whole = converse(Protocol::Pop3, &[prelude.as_bytes(), bytes]);
     let mut cut = vec![prelude.as_bytes()];
     cut.extend(pieces(bytes, seed));
-    let in_pieces = converse(true, &cut);
+    let in_pieces = converse(Protocol::Pop3, &cut);
     let scram = bytes
         .to_ascii_uppercase()
         .windows(5)
@@ -197,8 +238,61 @@ fn without_uids(output: &[u8]) -> String {
         .join(" ")
 }
 
+/// Runs a ManageSieve session, before login or after it.
+///
+/// # Panics
+/// If the session panics or hangs, if a response is malformed, or if the answers depend on how the
+/// input is cut.
+pub fn managesieve_session(input: &[u8]) {
+    let mut choices = Choices::new(input);
+    let (state, seed) = (choices.byte(), choices.byte());
+    let bytes = choices.rest();
+    let prelude: &[u8] = match state & 1 {
+        0 => b"",
+        _ => b"AUTHENTICATE \"PLAIN\" \"AHVzZXIxQGV4YW1wbGUudGVzdABzZWNyZXQ=\"\r\n",
+    };
+    let whole = converse(Protocol::ManageSieve, &[prelude, bytes]);
+    let mut cut = vec![prelude];
+    cut.extend(pieces(bytes, seed));
+    let in_pieces = converse(Protocol::ManageSieve, &cut);
+    let upper = bytes.to_ascii_uppercase();
+    // SCRAM's challenges are random.
+    if !upper.windows(5).any(|window| window == b"SCRAM") {
+        assert_eq!(whole, in_pieces, "the cuts matter");
+    }
+    let mut output = &whole[..];
+    while !output.is_empty() {
+        let rest = after_managesieve_line(output);
+        output = rest.unwrap_or_else(|| panic!("no response: {}", output.escape_ascii()));
+    }
+}
+
+/// Skips a line of atoms, quoted strings and literals (RFC 5804 §4); `None` if it is malformed.
+fn after_managesieve_line(mut bytes: &[u8]) -> Option<&[u8]> {
+    let mut is_quoted = false;
+    loop {
+        bytes = match (is_quoted, bytes) {
+            (false, [b'\r', b'\n', rest @ ..]) => return Some(rest),
+            (false, [b'{', rest @ ..]) => {
+                let (digits, rest) = rest.split_at(rest.iter().position(|byte| *byte == b'}')?);
+                let length: usize = str::from_utf8(digits).ok()?.parse().ok()?;
+                rest.strip_prefix(b"}\r\n")?.get(length..)?
+            }
+            (_, [b'"', rest @ ..]) => {
+                is_quoted = !is_quoted;
+                rest
+            }
+            (true, [b'\\', b'"' | b'\\', rest @ ..]) => rest,
+            (true, [0 | b'\r' | b'\n' | b'\\', ..]) => return None,
+            (true, [_, rest @ ..]) => rest,
+            (false, [b'A'..=b'Z' | b' ' | b'(' | b')' | b'/' | b'-', rest @ ..]) => rest,
+            _ => return None,
+        };
+    }
+}
+
 /// Sends the pieces, and returns all output of the server.
-fn converse(is_pop3: bool, pieces: &[&[u8]]) -> Vec<u8> {
+fn converse(protocol: Protocol, pieces: &[&[u8]]) -> Vec<u8> {
     thread_local! {
         static RUNTIME: Runtime = Builder::new_current_thread()
             .enable_all()
@@ -208,7 +302,7 @@ fn converse(is_pop3: bool, pieces: &[&[u8]]) -> Vec<u8> {
     let length: usize = pieces.iter().map(|piece| piece.len()).sum();
     RUNTIME.with(|runtime| {
         let output = runtime.block_on(async {
-            let conversation = hold(is_pop3, pieces);
+            let conversation = hold(protocol, pieces);
             tokio::time::timeout(PATIENCE, conversation)
                 .await
                 .expect("the session hangs")
@@ -222,9 +316,9 @@ fn converse(is_pop3: bool, pieces: &[&[u8]]) -> Vec<u8> {
     })
 }
 
-async fn hold(is_pop3: bool, pieces: &[&[u8]]) -> Vec<u8> {
+async fn hold(protocol: Protocol, pieces: &[&[u8]]) -> Vec<u8> {
     let (ours, theirs) = tokio::io::duplex(8 << 10);
-    let context = context(cluster().await);
+    let (context, sieve) = contexts(cluster().await);
     let address: SocketAddr = SocketAddr::from(([192, 0, 2, 7], 1234));
     let limiter = ConnectionLimiter::new(ConnectionLimits::default());
     let connection = ClientConnection {
@@ -246,10 +340,10 @@ async fn hold(is_pop3: bool, pieces: &[&[u8]]) -> Vec<u8> {
         plaintext_login: true,
         registration,
     };
-    let session = if is_pop3 {
-        tokio::spawn(serve_pop3(client, context))
-    } else {
-        tokio::spawn(serve_imap(client, context))
+    let session = match protocol {
+        Protocol::Imap => tokio::spawn(serve_imap(client, context)),
+        Protocol::Pop3 => tokio::spawn(serve_pop3(client, context)),
+        Protocol::ManageSieve => tokio::spawn(serve_managesieve(client, sieve)),
     };
     let (mut from_server, mut to_server) = tokio::io::split(ours);
     let mut output = Vec::new();
@@ -322,7 +416,7 @@ async fn cluster() -> MemoryCluster {
     cluster
 }
 
-fn context(cluster: MemoryCluster) -> Arc<MailAccessContext> {
+fn contexts(cluster: MemoryCluster) -> (Arc<MailAccessContext>, Arc<ManageSieveContext>) {
     // Shared, so that the correct password is hashed once.
     static CACHE: OnceLock<Arc<PasswordCache>> = OnceLock::new();
     let cache = CACHE.get_or_init(|| {
@@ -341,6 +435,8 @@ fn context(cluster: MemoryCluster) -> Arc<MailAccessContext> {
         tokens: None,
         default_domain: None,
         app_password_uses: Arc::default(),
+        foreign_passwords: Arc::default(),
+        masters: Vec::new(),
     };
     let settings = MailAccessSettings {
         append_limit: 10_000,
@@ -349,11 +445,14 @@ fn context(cluster: MemoryCluster) -> Arc<MailAccessContext> {
         ..MailAccessSettings::default()
     };
     let (store, directory) = (Arc::new(cluster.clone()), Arc::new(cluster));
-    MailAccessContext::new(
-        store,
-        directory,
-        logins,
-        BlockingPool::new(1, 100),
-        settings,
-    )
+    let sieve = ManageSieveContext {
+        proxy: None,
+        scripts: SieveStore::new(store.clone(), directory.clone(), SieveConfig::default()),
+        directory: directory.clone(),
+        logins: logins.clone(),
+        settings: settings.clone(),
+    };
+    let pool = BlockingPool::new(1, 100);
+    let mail = MailAccessContext::new(store, directory, logins, pool, settings);
+    (mail, Arc::new(sieve))
 }

@@ -79,15 +79,23 @@ impl FilledCluster {
         self.source.deliver(|delivered| delivered >= bytes)
     }
 
-    /// Delivers as fast as the cluster accepts while `work` runs.
+    /// Delivers as fast as the cluster accepts, for this time.
+    pub fn deliver_for(&self, time: Duration) -> io::Result<Delivered> {
+        let begun = Instant::now();
+        self.source.deliver(|_| begun.elapsed() >= time)
+    }
+
+    /// Delivers as fast as the cluster accepts while `work` runs, but no longer than `time_max`.
     pub fn deliver_during(
         &mut self,
+        time_max: Duration,
         work: impl FnOnce(&mut Cluster) -> io::Result<()>,
     ) -> io::Result<Delivered> {
         let (source, cluster) = (&self.source, &mut self.cluster);
-        let stop = AtomicBool::new(false);
+        let (stop, begun) = (AtomicBool::new(false), Instant::now());
+        let is_done = |_: u64| stop.load(Ordering::Relaxed) || begun.elapsed() >= time_max;
         thread::scope(|scope| {
-            let delivering = scope.spawn(|| source.deliver(|_| stop.load(Ordering::Relaxed)));
+            let delivering = scope.spawn(|| source.deliver(is_done));
             let worked = work(cluster);
             stop.store(true, Ordering::Relaxed);
             let delivered = delivering.join();
@@ -107,13 +115,9 @@ impl FilledCluster {
     ) -> io::Result<DeliveryRates> {
         let mut rates = DeliveryRates::default();
         for _ in 0..rounds {
-            let without = self.deliver_during(|_| {
-                thread::sleep(window);
-                Ok(())
-            })?;
-            rates.without.push(without.per_second());
+            rates.without.push(self.deliver_for(window)?.per_second());
             prepare(self)?;
-            let during = self.deliver_during(&mut work)?;
+            let during = self.deliver_during(Duration::MAX, &mut work)?;
             rates.during.push(during.per_second());
         }
         Ok(rates)

@@ -47,7 +47,7 @@ pub use jmap::{JmapOptions, measure_jmap};
 pub use latency::measure_latency;
 pub use moves::{Moves, measure_moves, moves_table};
 pub use outgoing::{PARTS, measure_outgoing};
-pub(crate) use peer::uid_of;
+pub(crate) use peer::{MAIL_UID, certificates, run_command, uid_of, unpack_packages};
 pub use peer::{Peer, PeerOptions, install};
 pub use proxy::{
     IdleConnections, Ways, idle_connections_table, measure_idle_connections, measure_ways,

@@ -20,7 +20,7 @@ use crate::harness::{Account, Guard, Ports, ProcessTree, free_ports, wait_for_po
 /// mailboxes.
 const ACCOUNTS: usize = 100;
 /// User ID that owns the peer's mail: `mail` on every Debian system (base-passwd: uid and gid 8).
-pub(super) const MAIL_UID: u32 = 8;
+pub(crate) const MAIL_UID: u32 = 8;
 /// Programs that must be installed.
 const PROGRAMS: [&str; 3] = [
     "/usr/sbin/postfix",
@@ -90,6 +90,31 @@ pub(super) fn install_packages(programs: &[&str], packages: &[&str]) -> io::Resu
                 "apt-get {} failed",
                 arguments.join(" ")
             )));
+        }
+    }
+    Ok(())
+}
+
+/// Downloads Debian's packages with the libraries that are missing here, and unpacks them.
+pub(crate) fn unpack_packages(programs: &Path, names: &[&str]) -> io::Result<()> {
+    let packages = programs.join("packages");
+    fs::create_dir_all(packages.join("partial"))?;
+    run_command(
+        Command::new("/usr/bin/apt-get")
+            .args(["install", "--download-only", "-y", "-q"])
+            .arg("--no-install-recommends")
+            .arg("-o")
+            .arg(format!("Dir::Cache::archives={}", packages.display()))
+            .args(names),
+    )?;
+    for package in fs::read_dir(&packages)? {
+        let path = package?.path();
+        if path.extension().is_some_and(|extension| extension == "deb") {
+            run_command(
+                Command::new("/usr/bin/dpkg-deb")
+                    .arg("-x")
+                    .args([&path, programs]),
+            )?;
         }
     }
     Ok(())
@@ -187,6 +212,27 @@ impl Peer {
     /// Folder of Dovecot's mail.
     pub fn mail_folder(&self) -> PathBuf {
         self.folder.join("mail")
+    }
+
+    /// Turns Pigeonhole on, with this script for every account.
+    pub fn set_scripts(&mut self, script: &str) -> io::Result<()> {
+        let plugin = "/usr/lib/dovecot/modules/lib90_sieve_plugin.so";
+        install_packages(&[plugin], &["dovecot-sieve"])?;
+        for number in 1..=ACCOUNTS {
+            let home = self.mail_folder().join(format!("user{number}"));
+            let file = home.join("rules.sieve");
+            fs::create_dir_all(&home)?;
+            fs::write(&file, script)?;
+            for path in [home, file] {
+                chown(path, Some(MAIL_UID), Some(MAIL_UID))?;
+            }
+        }
+        let path = self.folder.join("etc/dovecot.conf");
+        let conf = fs::read_to_string(&path)?
+            + "protocol lmtp {\n mail_plugins = sieve\n postmaster_address = postmaster@example.test\n}\n\
+               plugin {\n sieve = file:~/rules.sieve\n}\n";
+        fs::write(path, conf)?;
+        self.restart()
     }
 
     /// Stops both servers if they run, and starts them again.
@@ -377,7 +423,7 @@ impl Drop for Peer {
 }
 
 /// Makes a CA and a certificate for localhost with the openssl command.
-pub(super) fn certificates(folder: &Path) -> io::Result<()> {
+pub(crate) fn certificates(folder: &Path) -> io::Result<()> {
     let script = "set -e; cd \"$1\"
         openssl ecparam -name prime256v1 -genkey -noout -out ca.key
         openssl req -x509 -new -key ca.key -subj /CN=peer-ca -days 30 -out ca.pem
@@ -399,6 +445,18 @@ pub(super) fn certificates(folder: &Path) -> io::Result<()> {
             "openssl: {}",
             String::from_utf8_lossy(&output.stderr)
         )))
+    }
+}
+
+/// Runs a command that must succeed.
+pub(crate) fn run_command(command: &mut Command) -> io::Result<()> {
+    let output = command.stdin(Stdio::null()).output()?;
+    match output.status.success() {
+        true => Ok(()),
+        false => Err(io::Error::other(format!(
+            "{command:?}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        ))),
     }
 }
 

@@ -4,15 +4,19 @@ use std::io::{self, Write};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::filled_cluster::FilledCluster;
+use super::filled_cluster::{DeliveryRates, FilledCluster};
 use super::sample::median;
 use crate::cluster::{Cluster, ClusterOptions};
 use crate::harness::ProcessTree;
 
 /// Time after which a forced erasure takes the bodies of deleted mail: five minutes, and some seconds.
 const BODY_RETENTION: Duration = Duration::from_secs(310);
-/// Duration of the deliveries without garbage collection, in each round.
+/// Duration of the deliveries without garbage collection, before and after it.
 const WINDOW: Duration = Duration::from_secs(20);
+/// Duration of the deliveries that fill the caches after a restart.
+const WARM_UP: Duration = Duration::from_secs(10);
+/// Longest duration of the deliveries during an erasure, which then ends without them.
+const ERASURE_WINDOW_MAX: Duration = Duration::from_secs(240);
 /// Starts that are measured at each size.
 const STARTS: usize = 5;
 /// Time after a start at which the memory is read.
@@ -30,19 +34,52 @@ pub fn measure_garbage_collection(
         bytes / 1_000_000
     )?;
     let mut filled = FilledCluster::start(ClusterOptions::default(), bytes)?;
-    let prepare = |filled: &mut FilledCluster| {
-        writeln!(
-            progress,
-            "deleting a tenth of the mail, and waiting five minutes"
-        )?;
+    let (mut rates, mut notes) = (DeliveryRates::default(), String::new());
+    for round in 1..=rounds as u32 {
         delete_a_tenth(&filled.cluster)?;
-        thread::sleep(BODY_RETENTION);
-        Ok(())
-    };
-    let erase = |cluster: &mut Cluster| cluster.member(0).ask(&["erase-deleted"], "").map(drop);
-    let rates = filled.compare_rates(rounds, WINDOW, prepare, erase)?;
+        (filled.cluster).restart_with_clocks_ahead(BODY_RETENTION * round)?;
+        filled.deliver_for(WARM_UP)?;
+        let before = filled.deliver_for(WINDOW)?.per_second();
+        let (written_before, begun) = (written_bytes(&filled.cluster)?, Instant::now());
+        let during = filled.deliver_during(ERASURE_WINDOW_MAX, |cluster| erase(cluster))?;
+        let seconds = begun.elapsed().as_secs();
+        let megabytes = (written_bytes(&filled.cluster)? - written_before) / 1_000_000;
+        // The store has grown meanwhile, which slows deliveries by itself.
+        let after = filled.deliver_for(WINDOW)?.per_second();
+        rates.without.push(before.midpoint(after));
+        rates.during.push(during.per_second());
+        notes += &format!(
+            "\nround {round}: {before:.0}/s before, {:.0}/s for {:.0} s, {after:.0}/s after; the nodes rewrote {megabytes} MB in {seconds} s",
+            during.per_second(),
+            during.seconds
+        );
+    }
     let row = rates.row("garbage collection");
-    Ok(format!("| load | figure | target |\n|---|---|---|\n{row}"))
+    Ok(format!(
+        "| load | figure | target |\n|---|---|---|\n{row}\n{notes}"
+    ))
+}
+
+/// Has every node rewrite its bodies. A wait for recent deletions would count idle minutes as garbage collection,
+/// so those may remain, and the command may report them by its exit status.
+fn erase(cluster: &Cluster) -> io::Result<()> {
+    let output = (cluster.member(0)).output(&["erase-deleted", "--no-wait", "--json"], "")?;
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    if report["erased_on"].as_array().map(Vec::len) == Some(cluster.numbers().len()) {
+        return Ok(());
+    }
+    let error = String::from_utf8_lossy(&output.stderr);
+    Err(io::Error::other(format!("no erasure: {report} {error}")))
+}
+
+/// Bytes that the garbage collection of all nodes has written.
+fn written_bytes(cluster: &Cluster) -> io::Result<u64> {
+    let of_node = |node: usize| {
+        let status = cluster.member(node).ask(&["status"], "")?;
+        let bytes = status["node"]["garbage"]["written_bytes"].as_u64();
+        bytes.ok_or_else(|| io::Error::other("the status has no garbage collection"))
+    };
+    cluster.numbers().into_iter().map(of_node).sum()
 }
 
 /// Deletes every tenth message, so that every blob file has garbage.

@@ -135,6 +135,25 @@ impl System {
         Imap::login(self.ports().imap, &account.user, &account.password)
     }
 
+    /// Makes this the active Sieve script of every account.
+    pub fn set_scripts(&mut self, script: &str) -> io::Result<()> {
+        let node = match &mut self.server {
+            Server::Peer(peer) => return peer.set_scripts(script),
+            Server::Mailrook(node) => node,
+        };
+        let file = tempfile::NamedTempFile::new()?;
+        fs::write(&file, script)?;
+        let path = file.path().to_string_lossy();
+        for account in &self.accounts {
+            let put = ["sieve", "put", &account.user, "rules", &path, "--activate"];
+            let output = node.command(&put)?;
+            if !output.status.success() {
+                return Err(io::Error::other(format!("{put:?}: {output:?}")));
+            }
+        }
+        Ok(())
+    }
+
     /// Processes of the server.
     pub fn processes(&self) -> ProcessTree {
         match &self.server {

@@ -68,7 +68,7 @@ nodes (3 rounds).
 10 % of it, and deliveries meanwhile (3 rounds).
 `size` measures commands in mailboxes of up to a million messages, accounts of up to 10,000 mailboxes, and beside up to a million
 accounts: how much longer each takes when everything is ten times as large.
-`gc` measures deliveries while three nodes with so much mail (2,000 MB) erase a tenth of it; each of the rounds (2) waits five minutes.
+`gc` measures deliveries while three nodes with so much mail (1,000 MB) erase a tenth of it, beside those before and after (1 round).
 `start-up` measures the start of a node and its memory with so much mail (5,000 MB), and with a tenth of it.
 `jmap` measures JMAP in a mailbox of 100,000 messages beside Cyrus, which it fetches from Debian and does not install: the newest
 messages, cold and warm, changes and flags (3 rounds; some ten minutes).
@@ -312,7 +312,7 @@ fn positive_numbers<const N: usize>(
 }
 
 fn garbage_collection(arguments: &[String]) -> io::Result<()> {
-    let [megabytes, rounds] = positive_numbers(arguments, [2_000, 2])?;
+    let [megabytes, rounds] = positive_numbers(arguments, [1_000, 1])?;
     raise_file_limit()?;
     let table =
         measure_garbage_collection(megabytes * 1_000_000, rounds as usize, &mut io::stderr())?;

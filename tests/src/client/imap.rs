@@ -105,6 +105,9 @@ impl Reply {
 pub struct Imap {
     /// The connection, for input and output that the methods do not cover.
     pub conn: Conn,
+    /// True to append with synchronising literals, one message per command: for a server without
+    /// LITERAL+ and MULTIAPPEND.
+    pub plain_appends: bool,
     last_tag: u32,
 }
 
@@ -115,7 +118,11 @@ impl Imap {
         if !greeting.starts_with(b"* OK") && !greeting.starts_with(b"* PREAUTH") {
             return Err(wire_error(String::from_utf8_lossy(&greeting)));
         }
-        Ok(Self { conn, last_tag: 0 })
+        Ok(Self {
+            conn,
+            plain_appends: false,
+            last_tag: 0,
+        })
     }
 
     /// Connects and reads the greeting.
@@ -220,6 +227,13 @@ impl Imap {
 
     /// Appends several messages in one command (RFC 3502).
     pub fn append_many(&mut self, mailbox: &str, messages: &[(&str, &[u8])]) -> io::Result<Reply> {
+        if self.plain_appends && messages.len() > 1 {
+            let last = messages.len() - 1;
+            for message in &messages[..last] {
+                self.append_many(mailbox, &[*message])?;
+            }
+            return self.append_many(mailbox, &messages[last..]);
+        }
         let tag = self.tag();
         let mut bytes = format!("{tag} APPEND {mailbox}").into_bytes();
         for (flags, message) in messages {
@@ -228,7 +242,15 @@ impl Imap {
             } else {
                 format!(" ({flags})")
             };
-            bytes.extend_from_slice(format!("{flags} {{{}+}}\r\n", message.len()).as_bytes());
+            let plus = if self.plain_appends { "" } else { "+" };
+            bytes.extend_from_slice(format!("{flags} {{{}{plus}}}\r\n", message.len()).as_bytes());
+            if self.plain_appends {
+                self.conn.send(&std::mem::take(&mut bytes))?;
+                let answer = self.response()?;
+                if !answer.starts_with(b"+") {
+                    return Err(wire_error(String::from_utf8_lossy(&answer)));
+                }
+            }
             bytes.extend_from_slice(message);
         }
         bytes.extend_from_slice(b"\r\n");

@@ -80,6 +80,11 @@ impl Smtp {
         Self::greet(Conn::connect_to(address)?, "EHLO client.example.test")
     }
 
+    /// Connects from another loopback address.
+    pub fn connect_from(source: Ipv4Addr, port: u16) -> io::Result<Self> {
+        Self::open(source, port, "EHLO client.example.test")
+    }
+
     /// Connects and logs in, as a user who submits mail.
     pub fn login(port: u16, user: &str, password: &str) -> io::Result<Self> {
         let mut smtp = Self::connect(port)?;

@@ -28,7 +28,7 @@ const UNDER_WAY_MAX: Duration = Duration::from_secs(20);
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(30);
 /// Time for the clients to begin, and for the mailboxes to be readable after all faults are healed.
-const READABLE_WITHIN: Duration = Duration::from_secs(30);
+const READABLE_WITHIN: Duration = Duration::from_secs(90);
 /// Messages that a client sends before it pauses until the round's end; several nodes read all of
 /// them back.
 const SHARE: usize = 120;
@@ -62,12 +62,16 @@ pub struct Client {
 }
 
 /// Progress of all clients.
-pub struct Begun(Vec<Arc<AtomicUsize>>);
+pub struct Begun(Vec<(Arc<AtomicUsize>, usize)>);
 
 impl Begun {
-    /// Waits until every client has had a command acknowledged.
+    /// Waits until every client has had a command acknowledged since [`Clients::begun`].
     pub fn wait(&self) -> io::Result<()> {
-        let begun = || self.0.iter().all(|count| count.load(Ordering::Relaxed) > 0);
+        let begun = || {
+            self.0
+                .iter()
+                .all(|(count, before)| count.load(Ordering::Relaxed) > *before)
+        };
         wait_until(
             READABLE_WITHIN,
             "every client to have done something",
@@ -143,6 +147,7 @@ impl Clients {
             self.0
                 .iter()
                 .map(|client| client.worker.counter())
+                .map(|count| (Arc::clone(&count), count.load(Ordering::Relaxed)))
                 .collect(),
         )
     }

@@ -30,6 +30,7 @@ pub const PORTS: Ports = Ports {
     submissions: 0,
     imaps: 1993,
     pop3s: 0,
+    managesieve: 0,
     https: 0,
 };
 /// Ports at a node's address for mail programs elsewhere, if it serves them: all have TLS.
@@ -43,6 +44,7 @@ pub const NETWORK_PORTS: Ports = Ports {
     submissions: 465,
     imaps: 993,
     pop3s: 995,
+    managesieve: 0,
     https: 443,
 };
 /// Environment variable that names a fault for the server to have; it is accepted only with

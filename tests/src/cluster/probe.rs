@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_millis(2);
 /// Pause between a lost session and the next.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(20);
 /// Timeout of a login, on a busy machine.
-const BEGINS_WITHIN: Duration = Duration::from_secs(30);
+const BEGINS_WITHIN: Duration = Duration::from_secs(90);
 /// Number of different flags, so that no two in a row are the same; a mailbox can have a few
 /// hundred.
 const FLAGS: u32 = 100;

@@ -24,7 +24,7 @@ use crate::harness::{Account, Ports, mailrook_bin, wait_until};
 /// Timeout of a start with keys, tables and elections of all nodes, on a busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time for the replicas to become equal once all faults are healed.
-const EQUAL_WITHIN: Duration = Duration::from_secs(20);
+const EQUAL_WITHIN: Duration = Duration::from_secs(60);
 /// Accounts added at the same time: a password hash takes a core.
 const ACCOUNTS_AT_ONCE: usize = 4;
 const DOMAIN: &str = "example.test";
@@ -282,6 +282,18 @@ impl Cluster {
         self.stop(number)?;
         program.clone_into(&mut self.members[number].program);
         self.start_node(number)?;
+        self.wait_until_whole()
+    }
+
+    /// Restarts all nodes with their clocks this far ahead, as after a downtime of that length.
+    pub fn restart_with_clocks_ahead(&mut self, ahead: Duration) -> io::Result<()> {
+        for number in self.numbers() {
+            self.stop(number)?;
+        }
+        for number in self.numbers() {
+            (self.members[number].control).clock_off_by(ahead.as_secs().cast_signed())?;
+            self.start_node(number)?;
+        }
         self.wait_until_whole()
     }
 

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
 
+use rustix::process::geteuid;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::client::set_server;
@@ -27,6 +28,9 @@ pub struct Space {
 impl Space {
     /// Makes both namespaces. The error names the missing permission.
     pub fn new() -> io::Result<Self> {
+        if !geteuid().is_root() {
+            return Err(refused("[skip: needs root]"));
+        }
         let mut holder = Command::new("unshare")
             .args(["--net", "--mount", "--propagation", "private", "--"])
             .args(["sh", "-c", "ip link set lo up && echo ready && exec cat"])

@@ -71,14 +71,19 @@ pub fn wait_for_port(port: u16, timeout: Duration) -> io::Result<()> {
 /// Waits until `done` returns true; the error names `what`.
 pub fn wait_until(timeout: Duration, what: &str, mut done: impl FnMut() -> bool) -> io::Result<()> {
     let begin = Instant::now();
-    while !done() {
+    loop {
+        let asked = Instant::now();
+        if done() {
+            return Ok(());
+        }
         if begin.elapsed() > timeout {
             return Err(io::Error::new(
                 io::ErrorKind::TimedOut,
                 format!("waited {timeout:?} for {what}"),
             ));
         }
-        thread::sleep(Duration::from_millis(10));
+        // A check that starts a process would otherwise take a core from what it waits for.
+        let (least, most) = (Duration::from_millis(10), Duration::from_millis(200));
+        thread::sleep(asked.elapsed().clamp(least, most));
     }
-    Ok(())
 }

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::env;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
@@ -45,6 +45,8 @@ pub struct Ports {
     pub pop3: u16,
     /// POP3 in TLS.
     pub pop3s: u16,
+    /// ManageSieve with STARTTLS.
+    pub managesieve: u16,
     /// Health and metrics.
     pub http: u16,
     /// JMAP, and settings for mail programs.
@@ -391,6 +393,24 @@ impl Node {
         )?)
     }
 
+    /// Adds an account with a random password to the node's domain.
+    pub fn add_account(&self, local_part: &str) -> io::Result<Account> {
+        let user = format!("{local_part}@{}", self.info.domain);
+        let password = format!("{:024x}", rand::random::<u128>() >> 32);
+        let mut command = self.program(0)?;
+        command.args(["account", "add", &user, "--password-stdin"]);
+        let command = command.stdin(Stdio::piped()).stdout(Stdio::null());
+        let mut child = command.stderr(Stdio::piped()).spawn()?;
+        if let Some(mut stdin) = child.stdin.take() {
+            stdin.write_all(password.as_bytes())?;
+        }
+        let output = child.wait_with_output()?;
+        if !output.status.success() {
+            return Err(io::Error::other(String::from_utf8_lossy(&output.stderr)));
+        }
+        Ok(Account { user, password })
+    }
+
     /// Runs an admin command at this node: `node.command(["account", "list"])`.
     pub fn command(&self, arguments: &[&str]) -> io::Result<Output> {
         self.command_at(0, arguments)
@@ -413,7 +433,7 @@ impl Drop for Node {
             // The folder is removed with the test, so the last log lines are printed.
             let mut text = format!("--- the end of the server's log ---\n{}\n", self.log_tail());
             text.truncate(20_000);
-            let _ = io::Write::write_all(&mut io::stderr(), text.as_bytes());
+            let _ = io::stderr().write_all(text.as_bytes());
         }
     }
 }

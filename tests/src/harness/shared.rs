@@ -14,9 +14,6 @@ use crate::bench::{System, install};
 use crate::client::Imap;
 use crate::script::Script;
 
-/// Number of accounts: more than any test binary has tests.
-const ACCOUNTS: u32 = 150;
-
 enum Server {
     Node(Box<Node>),
     Peer(Box<System>, tempfile::TempDir),
@@ -64,7 +61,7 @@ impl Shared {
                 folder,
             )
         } else {
-            Server::Node(Box::new(Node::start(ACCOUNTS)?))
+            Server::Node(Box::new(Node::start(1)?))
         };
         Ok(Self {
             server,
@@ -112,16 +109,18 @@ impl Shared {
     /// Returns an account that no other test has.
     ///
     /// # Panics
-    /// If there are more tests than accounts.
+    /// If the account cannot be added.
     pub fn fixture(&'static self) -> Fixture {
         let index = self.next.fetch_add(1, Ordering::Relaxed);
         let account = match &self.server {
-            Server::Node(node) => node.info().accounts.get(index).cloned(),
-            Server::Peer(peer, _) => Some(peer.account(index).clone()),
+            Server::Node(node) if index == 0 => Ok(node.account(0).clone()),
+            // On demand, as each password takes a hash, and most suites need few accounts.
+            Server::Node(node) => node.add_account(&format!("user{}", index + 1)),
+            Server::Peer(peer, _) => Ok(peer.account(index).clone()),
         };
         Fixture {
             server: self,
-            account: account.unwrap_or_else(|| panic!("more tests than {ACCOUNTS} accounts")),
+            account: account.unwrap_or_else(|e| panic!("cannot add an account: {e}")),
         }
     }
 }

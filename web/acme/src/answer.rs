@@ -1,4 +1,4 @@
-//! Answers to the authority's challenges, which any node gives.
+//! Responses to ACME challenges. Any node can serve them.
 
 use mailrook_net::CertificatePem;
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
@@ -8,7 +8,7 @@ use crate::{
     record::{HTTP_ANSWER, TLS_ANSWER},
 };
 
-/// Longest token that is looked up: base64url of up to 96 bytes. Authorities use 32.
+/// Maximum token length: base64url of up to 96 bytes. CAs use 32 bytes.
 const TOKEN_LEN_MAX: usize = 128;
 
 /// Content of `/.well-known/acme-challenge/TOKEN` (RFC 8555 §8.3); `None` if no order has this token.
@@ -24,7 +24,8 @@ pub(crate) async fn http_answer(
     Ok(answer.and_then(|answer| String::from_utf8(answer).ok()))
 }
 
-/// Certificate that answers a handshake for `name` (RFC 8737 §3); `None` if no order has this name.
+/// Certificate for a TLS-ALPN-01 handshake for `name` (RFC 8737 §3); `None` if no order has this
+/// name.
 pub(crate) async fn tls_answer(
     state: &dyn SharedState,
     name: &str,

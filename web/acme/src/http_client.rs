@@ -1,4 +1,5 @@
-//! Requests to the authority: one a connection, bounded in size and time. Redirects are not followed.
+//! HTTP client for the CA: one request per connection, with size and time limits. Redirects are not
+//! followed.
 
 use std::{future::Future, pin::Pin, str::FromStr, sync::Arc, time::Duration, time::SystemTime};
 
@@ -12,12 +13,12 @@ use rustls::{RootCertStore, pki_types::ServerName};
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsConnector;
 
-/// Time for one request: authorities answer within seconds, also under load.
+/// Request timeout. CAs respond within seconds, even under load.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Largest response. A chain has some KB, and a directory less.
+/// Maximum response size. A certificate chain is a few kilobytes, and a directory is smaller.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// HTTP client for one order.
+/// HTTP client that talks to the CA for one certificate order.
 #[derive(Clone)]
 pub(crate) struct AuthorityClient {
     tls: TlsConnector,
@@ -27,7 +28,7 @@ pub(crate) struct AuthorityClient {
 }
 
 impl AuthorityClient {
-    /// Client that trusts servers by these CAs.
+    /// Creates a client that trusts the CAs in `roots`.
     pub(crate) fn new(roots: &Arc<RootCertStore>) -> Result<AuthorityClient, rustls::Error> {
         Ok(AuthorityClient {
             tls: new_tls_connector(Arc::clone(roots))?,
@@ -36,13 +37,14 @@ impl AuthorityClient {
         })
     }
 
-    /// Time before which the authority wants no further request, if its last refusal named one.
+    /// Delay that the CA requested in its last error response, if any.
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         let at = (*self.retry_after.lock())?;
         at.duration_since(SystemTime::now()).ok()
     }
 
-    /// True if the last response says that its resource is gone, or not this account's. It need not have a problem document.
+    /// True if the last response says that the resource is gone or belongs to another account, with
+    /// or without a problem document.
     pub(crate) fn is_resource_gone(&self) -> bool {
         (*self.status.lock()).is_some_and(|status| matches!(status.as_u16(), 401 | 403 | 404 | 410))
     }
@@ -75,20 +77,20 @@ impl AuthorityClient {
         let uri = parts.uri;
         // RFC 8555 §6.1.
         if uri.scheme() != Some(&Scheme::HTTPS) {
-            return Err(format!("{uri} is no https URL"));
+            return Err(format!("{uri} is not an https URL"));
         }
         let authority = uri
             .authority()
-            .ok_or_else(|| format!("{uri} names no host"))?;
+            .ok_or_else(|| format!("{uri} has no host"))?;
         let host = authority.host().trim_matches(['[', ']']).to_owned();
         let port = authority.port_u16().unwrap_or(443);
         let server = |what: &str, error: &dyn std::fmt::Display| format!("{what} {host}: {error}");
         let stream = TcpStream::connect((host.as_str(), port)).await;
         let stream = stream.map_err(|error| server("cannot connect to", &error))?;
         let name = ServerName::try_from(host.clone());
-        let name = name.map_err(|error| server("no name for TLS:", &error))?;
+        let name = name.map_err(|error| server("invalid TLS server name", &error))?;
         let stream = self.tls.connect(name, stream).await;
-        let stream = stream.map_err(|error| server("no TLS with", &error))?;
+        let stream = stream.map_err(|error| server("TLS handshake failed with", &error))?;
 
         let path = uri.path_and_query().map_or("/", |path| path.as_str());
         let mut builder = Request::builder()
@@ -103,16 +105,17 @@ impl AuthorityClient {
             Err(never) => match never {},
         };
         let answer = send_http_request(stream, builder, body).await;
-        let answer = answer.map_err(|error| server("no answer from", &error))?;
+        let answer = answer.map_err(|error| server("no response from", &error))?;
         let (status, headers) = (answer.status(), answer.headers().clone());
         *self.status.lock() = Some(status);
         let body = answer.body(BODY_BYTES_MAX).await;
-        let body = body.map_err(|error| server("no whole answer from", &error))?;
+        let body = body.map_err(|error| server("incomplete response from", &error))?;
         if !status.is_success() {
             *self.retry_after.lock() = retry_after(&headers);
-            // Something in front of the authority, as a problem would be JSON (RFC 7807).
+            // An ACME error would be JSON (RFC 7807), so this response comes from a proxy in front
+            // of the CA.
             if !body.trim_ascii_start().starts_with(b"{") {
-                return Err(format!("{host} answers {status}"));
+                return Err(format!("{host} responded with {status}"));
             }
         }
         let mut response = Response::new(Full::new(body));
@@ -141,7 +144,7 @@ impl HttpClient for AuthorityClient {
             let host = request.uri().host().unwrap_or_default().to_owned();
             let answer = timeout(REQUEST_TIMEOUT, client.send(request)).await;
             answer
-                .unwrap_or_else(|_| Err(format!("{host} does not answer in time")))
+                .unwrap_or_else(|_| Err(format!("request to {host} timed out")))
                 .map_err(|error| Error::Other(error.into()))
         })
     }

@@ -1,4 +1,4 @@
-//! Lease of the node that orders certificates: one at a time.
+//! Lease that lets only one node at a time order certificates.
 
 use std::{
     future::Future,
@@ -7,7 +7,7 @@ use std::{
 
 use crate::{SharedState, StateError, record::LEASE};
 
-/// Lease that this node holds. Dropped without [`Lease::release`], it expires.
+/// A lease held by this node. It expires if dropped without [`Lease::release`].
 pub(crate) struct Lease<'a> {
     state: &'a dyn SharedState,
     holder: Vec<u8>,
@@ -15,7 +15,7 @@ pub(crate) struct Lease<'a> {
 }
 
 impl<'a> Lease<'a> {
-    /// Takes the lease; `None` if another node has it.
+    /// Acquires the lease; `None` if another node holds it.
     pub(crate) async fn take(
         state: &'a dyn SharedState,
         lifetime: Duration,
@@ -29,7 +29,7 @@ impl<'a> Lease<'a> {
         }))
     }
 
-    /// Does work for as long as the lease can be renewed; `None` if it was lost, and the work was given up.
+    /// Runs `work` while renewing the lease. Cancels it and returns `None` if the lease is lost.
     pub(crate) async fn hold<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             done = work => Some(done),
@@ -39,7 +39,7 @@ impl<'a> Lease<'a> {
 
     async fn renew_until_lost(&self) {
         let mut renewed = Instant::now();
-        // Given up before another node can have it.
+        // Give up well before another node can acquire the lease.
         while renewed.elapsed() < self.lifetime * 2 / 3 {
             tokio::time::sleep(self.lifetime / 4).await;
             let asked = Instant::now();
@@ -53,7 +53,7 @@ impl<'a> Lease<'a> {
         }
     }
 
-    /// Gives the lease back, so that others need not wait.
+    /// Releases the lease, so that other nodes need not wait for it to expire.
     pub(crate) async fn release(self) {
         let own = Some(self.holder.clone());
         // If this fails, the lease expires.

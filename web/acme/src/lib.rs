@@ -1,14 +1,15 @@
-//! Certificates by ACME (RFC 8555) for all nodes of a cluster.
+//! ACME (RFC 8555) certificate management for all nodes of a cluster.
 //!
-//! Every node runs a [`CertificateManager`]. All that is known lies in entries that the nodes share ([`SharedState`]):
-//! the account, orders, answers to challenges, and certificates with their keys. So the authority may ask any node, and
-//! all of them serve a certificate within seconds. The first node that notices that a certificate is due takes a lease
-//! and orders it. If that node dies, another takes the lease once it has expired, and goes on with the same order.
+//! Every node runs a [`CertificateManager`]. All state is in [`SharedState`]: the account, orders,
+//! challenge responses, and certificates with their keys. The CA can therefore validate against any
+//! node, and all nodes serve a new certificate within seconds. The first node to notice that a
+//! certificate is due acquires a lease and orders it. If that node fails, another acquires the
+//! lease after it expires, and resumes the same order.
 //!
-//! - `schedule`: when a certificate is renewed, and how long to wait after a failure.
-//! - `order`: one order, from any state on.
+//! - `schedule`: renewal times, and backoff after failures.
+//! - `order`: runs or resumes one order.
 //! - `renewal_info`: the CA's advice on the time of a renewal.
-//! - `http_client`: requests to the authority.
+//! - `http_client`: requests to the CA.
 //!
 //! *Architecture Invariant:* this crate knows no store and opens no port. The process provides both.
 

@@ -32,26 +32,28 @@ use crate::{
     schedule,
 };
 
-/// Time after which all records are read again, although none seems to have changed: a node may die between a change
-/// and its announcement.
+/// Interval at which all certificate records are reread even without a notification, because a node
+/// may crash between a change and its notification.
 const FULL_READ_INTERVAL: Duration = Duration::from_secs(600);
-/// Pause before a name is looked up again that does not lead here. It doubles up to the second.
+/// Initial and maximum backoff for repeating the DNS lookup of a host name that does not resolve to
+/// this server.
 const LOOKUP_PAUSE: (Duration, Duration) = (Duration::from_secs(300), Duration::from_secs(21_600));
-/// Answers that strangers may have looked up at a time.
+/// Maximum concurrent lookups of challenge responses for unauthenticated clients.
 const LOOKUPS_MAX: usize = 16;
-/// Attempts to change a record that other nodes change as well.
+/// Maximum attempts to update a certificate record under contention.
 const CHANGE_ATTEMPTS: usize = 8;
 
 /// Settings of the site's certificates.
 #[derive(Clone)]
 pub struct AcmeSettings {
-    /// URL of the authority's directory.
+    /// URL of the CA's ACME directory.
     pub directory: String,
-    /// E-mail address for the authority.
+    /// Contact email address for the CA.
     pub contact: Option<String>,
-    /// CAs by which the authority's own server is trusted.
+    /// Root certificates for verifying the CA's own server.
     pub roots: Arc<RootCertStore>,
-    /// Ways by which names can be checked here. The next is tried after a failure; without any, only other nodes order.
+    /// Challenge types that this node supports. After a failure, the next type is tried. If empty,
+    /// this node leaves ordering to other nodes.
     pub challenges: Vec<ChallengeKind>,
     /// Credentials that some CAs require for a new account.
     pub external_account: Option<ExternalAccount>,
@@ -59,22 +61,23 @@ pub struct AcmeSettings {
     pub profile: Option<String>,
     /// Keeps the private key across renewals, so that TLSA records stay valid.
     pub reuse_key: bool,
-    /// Intervals.
+    /// Timing parameters.
     pub timing: AcmeTiming,
 }
 
-/// Intervals of the work.
+/// Timing parameters of the certificate manager.
 #[derive(Clone, Copy, Debug)]
 pub struct AcmeTiming {
-    /// Time between looks at the shared entries.
+    /// Polling interval for the shared state.
     pub poll: Duration,
-    /// Time after which another node takes over from one that died.
+    /// Lease duration: the time after which another node takes over from a failed one.
     pub lease: Duration,
-    /// Pause after the first failure. It doubles with each one.
+    /// Backoff after the first failure. Doubles with each further failure.
     pub retry: Duration,
-    /// Longest pause after a failure.
+    /// Maximum backoff.
     pub retry_max: Duration,
-    /// Default interval of ARI queries, and the least age at which a certificate is renewed on their advice.
+    /// Default interval of ARI queries, and the minimum certificate age for an ARI-triggered
+    /// renewal.
     pub renewal_info: Duration,
 }
 
@@ -90,26 +93,26 @@ impl Default for AcmeTiming {
     }
 }
 
-/// A certificate that a node wants.
+/// A certificate that a node needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WantedCertificate {
-    /// Name of the certificate, the same at all nodes.
+    /// Name of the certificate, the same on all nodes.
     pub id: Domain,
-    /// Names that it is to have.
+    /// DNS names that the certificate should cover.
     pub names: Vec<Domain>,
-    /// True if names are left out that do not lead here.
+    /// True to omit names that do not resolve to this server.
     pub only_if_led_here: bool,
 }
 
 /// The node whose certificates are managed.
 pub trait CertificateHost: Send + Sync + 'static {
-    /// Certificates that the node wants, the one for clients that ask for no name first.
+    /// Certificates that the node needs, starting with the default for clients without SNI.
     fn wanted(&self) -> BoxFuture<'_, Vec<WantedCertificate>>;
 
-    /// Those of the names that lead to this site by the DNS.
+    /// Returns those of `names` that resolve to this site.
     fn names_led_here<'a>(&'a self, names: &'a [Domain]) -> BoxFuture<'a, Vec<Domain>>;
 
-    /// Serves these certificates from the next handshake on.
+    /// Installs these certificates for all subsequent handshakes.
     fn install(&self, certificates: Certificates);
 }
 
@@ -120,16 +123,16 @@ pub struct CertificateState {
     pub id: String,
     /// Expiration; `None` before the first certificate.
     pub expires: Option<Timestamp>,
-    /// Failed attempts in a row.
+    /// Consecutive failed attempts, if any.
     pub failure: Option<OrderFailure>,
 }
 
 /// Failed attempts to get a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OrderFailure {
-    /// Number of attempts in a row.
+    /// Number of consecutive failures.
     pub attempts: u32,
-    /// Reason of the last one.
+    /// Reason for the last failure.
     pub reason: String,
     /// Time of the next attempt.
     pub next_attempt: Timestamp,
@@ -141,7 +144,7 @@ pub struct CertificateManager {
     state: Arc<dyn SharedState>,
     host: Arc<dyn CertificateHost>,
     known: Mutex<KnownRecords>,
-    /// Next lookups of names that do not lead here, with the pause before them.
+    /// Next lookup time and current backoff for each name that does not resolve to this server.
     lookups: Mutex<HashMap<Domain, (Instant, Duration)>>,
     /// ARI queries by certificate. Locked after `known`.
     renewal_queries: Mutex<HashMap<String, RenewalInfoQuery>>,
@@ -150,7 +153,7 @@ pub struct CertificateManager {
     strangers: Semaphore,
 }
 
-/// Shared records, as this node read them last.
+/// This node's cache of the certificate records that all nodes share.
 #[derive(Default)]
 struct KnownRecords {
     revision: Option<Vec<u8>>,
@@ -160,12 +163,13 @@ struct KnownRecords {
     issued: BTreeMap<String, (String, Certificates)>,
     /// Certificates that this node wants, by ID.
     wanted: BTreeMap<String, WantedCertificate>,
-    /// Start of a series of failed passes, and the last error.
+    /// Time since which the renewal loop has been unable to access the shared state, and the last
+    /// error.
     state_error: Option<(Instant, StateError)>,
 }
 
 impl CertificateManager {
-    /// Manages the certificates of `host`.
+    /// Creates a manager for the certificates of `host`.
     pub fn new(
         settings: AcmeSettings,
         state: Arc<dyn SharedState>,
@@ -184,12 +188,12 @@ impl CertificateManager {
         })
     }
 
-    /// Works until it is dropped.
+    /// Runs the renewal loop until the future is dropped.
     pub async fn run(&self) {
         loop {
             let error = self.work().await.err();
             if let Some(error) = &error {
-                debug!(%error, "the shared certificates cannot be read now");
+                debug!(%error, "cannot read the shared certificates");
             }
             {
                 let last = &mut self.known.lock().state_error;
@@ -203,7 +207,7 @@ impl CertificateManager {
         }
     }
 
-    /// Tries at once what failed before, unless the CA has asked to wait.
+    /// Retries failed operations immediately, unless the CA has requested a delay.
     pub async fn retry_now(&self) -> Result<(), StateError> {
         self.refresh().await?;
         (self.renewal_queries.lock()).retain(|_, query| query.failure.is_none());
@@ -227,7 +231,8 @@ impl CertificateManager {
         let known = self.known.lock();
         let now = Timestamp::now();
         let directory = &self.settings.directory;
-        // A failure that this node still has to overcome is shown however late the next attempt is.
+        // Show a failure that this node has yet to resolve, no matter how far off the next attempt
+        // is.
         let is_pending = |id: &String, record: &CertificateRecord| {
             (known.wanted.get(id))
                 .is_some_and(|wanted| schedule::needs_order(record, &wanted.names, directory, now))
@@ -249,14 +254,15 @@ impl CertificateManager {
     /// Content of `/.well-known/acme-challenge/TOKEN`; `None` if no order has this token.
     ///
     /// # Errors
-    /// The shared entries cannot be reached.
+    /// Fails if the shared state is unreachable.
     pub async fn http_answer(&self, token: &str) -> Result<Option<String>, StateError> {
-        // An authority asks from several places at once: whoever comes too many waits.
+        // A CA validates from several locations at once, so excess requests wait instead of
+        // failing.
         let _place = self.strangers.acquire().await;
         answer::http_answer(&*self.state, token).await
     }
 
-    /// Takes over certificates that other nodes have ordered, or this one before it was restarted.
+    /// Loads certificates that other nodes ordered, or that this node ordered before a restart.
     pub async fn refresh(&self) -> Result<(), StateError> {
         let revision = self.state.get(REVISION).await?;
         {
@@ -286,7 +292,7 @@ impl CertificateManager {
                     Some(certificate) => {
                         issued.insert(id.clone(), (facts.digest.clone(), certificate));
                     }
-                    // Written at this moment.
+                    // The certificate is being written right now.
                     None => has_all = false,
                 }
             }
@@ -308,7 +314,8 @@ impl CertificateManager {
         (known.records, known.issued) = (records, issued);
         known.read = has_all.then(Instant::now);
         known.revision = revision;
-        // Under the lock: of two concurrent calls, the one that leaves its revision also leaves its certificates.
+        // Install under the lock, so that concurrent calls leave a matching revision and
+        // certificate set.
         self.host.install(all);
         Ok(())
     }
@@ -328,13 +335,13 @@ impl CertificateManager {
         match Certificates::from_named_pem(id, &issued.to_pem()) {
             Ok(certificate) => Ok(Some(certificate)),
             Err(error) => {
-                warn!(certificate = id, %error, "an ordered certificate cannot be used");
+                warn!(certificate = id, %error, "an issued certificate is unusable");
                 Ok(None)
             }
         }
     }
 
-    /// Looks for certificates that are due, and orders them unless another node does.
+    /// Orders the certificates that are due, unless another node holds the lease.
     pub(crate) async fn work(&self) -> Result<(), StateError> {
         self.refresh().await?;
         let mut wanted = self.host.wanted().await;
@@ -371,7 +378,7 @@ impl CertificateManager {
         ordered.unwrap_or(Ok(()))
     }
 
-    /// Names to order for a certificate; none if it is not due.
+    /// Returns the DNS names to order for a certificate; empty if it is not due for renewal.
     async fn due_names(&self, wanted: &WantedCertificate) -> Vec<Domain> {
         let record = self.known.lock().records.get(wanted.id.as_str()).cloned();
         if !self.is_due(record.as_ref(), &wanted.names) {
@@ -386,14 +393,15 @@ impl CertificateManager {
             return Vec::new();
         }
         let names = self.host.names_led_here(&wanted.names).await;
-        // A name may lead here later, also beside others that do already.
+        // A name may start resolving to this server later, even if others already do.
         let pause = next.map_or(LOOKUP_PAUSE.0, |(_, pause)| (pause * 2).min(LOOKUP_PAUSE.1));
         (self.lookups.lock()).insert(wanted.id.clone(), (now + pause, pause));
         if !names.is_empty() && self.is_due(record.as_ref(), &names) {
             return names;
         }
         if record.is_some_and(|record| record.failure.is_some()) {
-            // Nobody tries any longer. If this fails, the next lookup repeats it.
+            // No node is retrying any more, so clear the failure. If that fails, the next lookup
+            // retries.
             let forget = |record: &mut CertificateRecord| record.failure = None;
             let _ = self.change_record(wanted.id.as_str(), forget).await;
         }
@@ -404,15 +412,15 @@ impl CertificateManager {
         schedule::is_due(record, names, &self.settings.directory, Timestamp::now())
     }
 
-    /// Orders each certificate, whatever becomes of the others.
+    /// Orders each certificate, continuing after individual failures.
     async fn order_all(&self, due: &[(Domain, Vec<Domain>)]) -> Result<(), StateError> {
         let mut result = Ok(());
         for (id, names) in due {
             match self.order(id.as_str(), names).await {
-                // In use before the next one is ordered, which may take minutes.
+                // Install the certificate before ordering the next, which may take minutes.
                 Ok(()) => drop(self.refresh().await),
                 Err(error) => {
-                    warn!(certificate = %id, %error, "cannot keep the state of an order");
+                    warn!(certificate = %id, %error, "cannot save the state of an ACME order");
                     result = Err(error);
                 }
             }
@@ -420,7 +428,7 @@ impl CertificateManager {
         result
     }
 
-    /// Orders a certificate, and keeps the result.
+    /// Orders a certificate, and stores the result.
     async fn order(&self, id: &str, names: &[Domain]) -> Result<(), StateError> {
         let key = format!("{CERTIFICATE}{id}");
         let record = record::read::<CertificateRecord>(&*self.state, &key).await?;
@@ -468,7 +476,7 @@ impl CertificateManager {
     ) -> Result<(), StateError> {
         let certificate = Certificates::from_named_pem(id, &issued.to_pem());
         let certificate = certificate.map_err(|error| StateError(error.to_string()))?;
-        // One that never expires is none of an authority's, and is renewed after a year.
+        // A certificate without an expiry cannot come from a CA. Renew it after a year.
         let (valid_from, expires) = (certificate.expiries().first())
             .map_or((now(), now() + Duration::from_secs(365 * 86_400)), |one| {
                 (one.valid_from, one.expires)
@@ -500,7 +508,7 @@ impl CertificateManager {
         .await?;
         self.state.put(&format!("{ORDER}{id}"), None, None).await?;
         let expires = Timestamp::from_secs(seconds(expires)).rfc3339();
-        info!(certificate = id, expires, "have a new certificate");
+        info!(certificate = id, expires, "obtained a new certificate");
         self.renewal_queries.lock().remove(id);
         Ok(())
     }
@@ -554,11 +562,11 @@ impl CertificateManager {
             }
         }
         Err(StateError(format!(
-            "other nodes keep changing the record of {id}"
+            "too many concurrent updates to the record of {id}"
         )))
     }
 
-    /// Has all nodes read the records again.
+    /// Notifies all nodes to reread the certificate records.
     async fn announce(&self) -> Result<(), StateError> {
         let revision = rand::random::<[u8; 16]>().to_vec();
         self.state.put(REVISION, Some(revision), None).await

@@ -1,4 +1,4 @@
-//! One order, from any state on: this node may go on with what another began.
+//! Runs one ACME order from any state, so that a node can resume an order that another started.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,17 +24,19 @@ use crate::{
     renewal_info,
 };
 
-/// Time for the authority to check all names, and then to make the certificate.
+/// Timeout for the CA to validate all names, and again for it to issue the certificate.
 const AUTHORITY_TIMEOUT: Duration = Duration::from_secs(90);
-/// Time that answers are kept for: far longer than an authority takes to ask all its points of view.
+/// Lifetime of challenge responses; far longer than multi-perspective validation takes.
 const ANSWER_LIFETIME: Duration = Duration::from_secs(3_600);
-/// Time in which an order can go on: less than that until a certificate is renewed, which needs a new one.
+/// Period in which an order can be resumed. Shorter than the time to the next renewal, which needs
+/// a new order.
 const ORDER_LIFETIME: Duration = Duration::from_secs(86_400);
-/// Pause after a refusal for exceeded limits that does not say when to come again.
+/// Backoff after a rate limit error without `Retry-After`.
 const RATE_LIMIT_PAUSE: Duration = Duration::from_secs(3_600);
-/// Longest `Retry-After` that is obeyed. The record of a failure is kept for a week.
+/// Maximum `Retry-After` that is honored. A failure record is kept for a week.
 const PAUSE_MAX: Duration = Duration::from_secs(6 * 86_400);
-/// Passes in one attempt, for errors that the next pass overcomes. Each sends a request with up to three nonces.
+/// Maximum number of times that one order attempt is run after transient errors. Each run sends a
+/// request with up to three nonces.
 const PASSES_MAX: usize = 3;
 
 const BAD_NONCE: &str = "urn:ietf:params:acme:error:badNonce";
@@ -46,12 +48,12 @@ const BAD_KEY: [&str; 2] = [
 const RATE_LIMITED: &str = "urn:ietf:params:acme:error:rateLimited";
 const NO_ACCOUNT: &str = "urn:ietf:params:acme:error:accountDoesNotExist";
 
-/// Way by which an authority checks that a name leads here.
+/// ACME challenge type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChallengeKind {
-    /// A request to port 80 (RFC 8555 §8.3).
+    /// HTTP-01: a request to port 80 (RFC 8555 §8.3).
     Http,
-    /// A handshake at port 443 (RFC 8737).
+    /// TLS-ALPN-01: a handshake on port 443 (RFC 8737).
     TlsAlpn,
 }
 
@@ -60,7 +62,7 @@ pub enum ChallengeKind {
 pub struct ExternalAccount(Arc<ExternalAccountKey>);
 
 impl ExternalAccount {
-    /// Takes the HMAC key in Base64 of either alphabet; `None` if it is not.
+    /// Accepts the HMAC key in standard or URL-safe Base64; `None` if it is invalid.
     pub fn new(key_id: &str, key: &str) -> Option<ExternalAccount> {
         let key = key
             .trim()
@@ -78,13 +80,14 @@ impl ExternalAccount {
     }
 }
 
-/// Reason why there is no certificate.
+/// Failure to obtain a certificate.
 #[derive(Debug)]
 pub(crate) struct OrderError {
     pub reason: String,
-    /// Time before which the authority takes no further order for these names.
+    /// Delay before the CA accepts another order for these names.
     pub pause: Option<Duration>,
-    /// True if another pass may follow at once: after a bad nonce (RFC 8555 §6.5), or with a new account.
+    /// True if an immediate retry may succeed: after a bad nonce (RFC 8555 §6.5), or with a new
+    /// account.
     is_transient: bool,
 }
 
@@ -121,14 +124,15 @@ pub(crate) struct OrderRequest<'a> {
     pub is_same_ca: bool,
 }
 
-/// Connection of an order to its authority.
+/// ACME client for one order.
 struct OrderClient<'a> {
     request: &'a OrderRequest<'a>,
     http: AuthorityClient,
 }
 
 impl OrderRequest<'_> {
-    /// Obtains a certificate. An order that was begun for it goes on, also if only its result was not kept.
+    /// Obtains a certificate. Resumes an existing order, even one that completed but whose result
+    /// was not stored.
     pub(crate) async fn carry_out(&self) -> Result<IssuedRecord, OrderError> {
         let http = AuthorityClient::new(self.roots);
         let client = OrderClient {
@@ -166,7 +170,7 @@ impl OrderClient<'_> {
                 return Err(match (reason, checked) {
                     (Some(reason), _) => OrderError::new(reason),
                     (None, Err(error)) => self.explain(error).await,
-                    (None, Ok(_)) => OrderError::new("the authority refuses the order"),
+                    (None, Ok(_)) => OrderError::new("the CA refused the order"),
                 });
             }
         }
@@ -175,7 +179,7 @@ impl OrderClient<'_> {
             let request = request.map_err(|error| OrderError::new(error.to_string()))?;
             if let Err(error) = order.finalize_csr(&request).await {
                 if matches!(error, Error::Api(_)) {
-                    // Another attempt would be refused, too.
+                    // Discard the order, because another attempt would be refused too.
                     state.put(order_key, None, None).await?;
                 }
                 return Err(self.explain(error).await);
@@ -193,7 +197,7 @@ impl OrderClient<'_> {
         Ok(issued)
     }
 
-    /// The site's account, made by the first order.
+    /// Returns the site's ACME account, creating it for the first order.
     async fn account(&self) -> Result<Account, OrderError> {
         let OrderRequest {
             state,
@@ -220,7 +224,7 @@ impl OrderClient<'_> {
             self.keep_account(&key, credentials).await?;
             return Ok(account);
         };
-        // The credentials can only be moved.
+        // Compare first, because the credentials can only be moved.
         let has_changed = known.contact.as_deref() != contact;
         let stored = serde_json::to_value(&known.credentials);
         let account = match builder.from_credentials(known.credentials).await {
@@ -251,7 +255,8 @@ impl OrderClient<'_> {
         record::write(self.request.state, key, &account, None).await
     }
 
-    /// The order that was begun for these names, or a new one; with the certificate's private key.
+    /// Resumes the ACME order for these DNS names, or creates one. Also returns the certificate's
+    /// private key.
     async fn open_order(
         &self,
         account: &Account,
@@ -283,7 +288,7 @@ impl OrderClient<'_> {
                         return Ok((order, begun.key));
                     }
                 }
-                // The authority has forgotten it.
+                // The CA no longer knows the order.
                 Err(Error::Api(_)) => {}
                 Err(_) if self.http.is_resource_gone() => {}
                 Err(error) => return Err(self.explain(error).await),
@@ -331,8 +336,8 @@ impl OrderClient<'_> {
             Some(profile) => NewOrder::new(identifiers).profile(profile),
             None => NewOrder::new(identifiers),
         };
-        // RFC 9773 §5: a replacement may be exempt from rate limits. The CA may lack ARI, or know the certificate as
-        // replaced by an order that failed: then a plain order follows.
+        // RFC 9773 §5: a replacement may be exempt from rate limits. Fall back to a plain order if
+        // the CA lacks ARI, or considers the certificate already replaced by a failed order.
         if let Some(replaces) = replaces {
             match account.new_order(&new().replaces(replaces)).await {
                 Ok(order) => return Ok(order),
@@ -350,7 +355,8 @@ impl OrderClient<'_> {
         }
     }
 
-    /// Publishes an answer for each name that is not checked yet, and has the authority ask for it.
+    /// Publishes a challenge response for each name that is not validated yet, and triggers
+    /// validation.
     async fn answer_challenges(&self, order: &mut Order) -> Result<(), OrderError> {
         let (state, kind) = (self.request.state, self.request.challenge);
         let mut authorizations = order.authorizations();
@@ -365,7 +371,7 @@ impl OrderClient<'_> {
             let name = authorization.identifier().to_string();
             let Some(mut challenge) = authorization.challenge(kind.to_acme()) else {
                 let kind = kind.name();
-                let text = format!("the authority does not offer to check {name} by {kind}");
+                let text = format!("the CA offers no {kind} challenge for {name}");
                 return Err(OrderError::new(text));
             };
             if challenge.status != ChallengeStatus::Pending {
@@ -384,7 +390,7 @@ impl OrderClient<'_> {
             };
             state.put(&key, Some(value), Some(ANSWER_LIFETIME)).await?;
             if let Err(error) = challenge.set_ready().await {
-                // A fast CA reports the failed validation in this reply already.
+                // A fast CA may already report the failed validation in this response.
                 let mut error = self.explain(error).await;
                 error.reason = format!("{name}: {}", error.reason);
                 return Err(error);
@@ -393,24 +399,25 @@ impl OrderClient<'_> {
         Ok(())
     }
 
-    /// Checks that the certificate can be served for all names.
+    /// Checks that an issued certificate can be served for all ordered DNS names.
     fn check(&self, issued: &IssuedRecord) -> Result<(), OrderError> {
         let pem = CertificatePem {
             chain: issued.chain.clone().into_bytes(),
             key: issued.key.clone().into_bytes(),
         };
-        let certificate = Certificates::from_named_pem("the authority's certificate", &pem);
+        let certificate = Certificates::from_named_pem("the certificate from the CA", &pem);
         let certificate = certificate.map_err(|error| OrderError::new(error.to_string()))?;
         let mut names = self.request.names.iter();
         match names.find(|name| !certificate.covers(name.as_str())) {
             Some(name) => Err(OrderError::new(format!(
-                "the authority left {name} out of its certificate"
+                "the certificate from the CA does not include {name}"
             ))),
             None => Ok(()),
         }
     }
 
-    /// Words an error of the authority, and forgets an account or an order that it does not know.
+    /// Converts an error from the CA, and discards a stored account or order that the CA does not
+    /// know.
     async fn explain(&self, error: Error) -> OrderError {
         let kind = match &error {
             Error::Api(problem) => problem.r#type.as_deref(),
@@ -418,7 +425,7 @@ impl OrderClient<'_> {
         };
         if kind == Some(NO_ACCOUNT) {
             let key = record::account_key(self.request.directory);
-            // If this fails, so does the next attempt, which tries it again.
+            // If this fails, the next attempt hits the same error and retries the removal.
             let _ = self.request.state.put(&key, None, None).await;
         }
         if self.http.is_resource_gone() {
@@ -441,7 +448,7 @@ impl OrderClient<'_> {
                     problem_text(&problem)
                 ),
                 Error::Api(problem) => problem_text(&problem),
-                Error::Timeout(_) => "the authority does not come to an end in time".to_owned(),
+                Error::Timeout(_) => "timed out waiting for the CA".to_owned(),
                 error => error.to_string(),
             },
             pause: pause.map(|pause| pause.min(PAUSE_MAX)),
@@ -479,7 +486,7 @@ fn signing_request(names: &[Domain], key: &str) -> Result<Vec<u8>, rcgen::Error>
     Ok(request.der().to_vec())
 }
 
-/// Reason of the first name that the authority could not check.
+/// Error of the first name that the CA could not validate.
 async fn refusal_reason(account: &Account, order_url: &str) -> Option<String> {
     let mut order = account.order(order_url.to_owned()).await.ok()?;
     let mut authorizations = order.authorizations();
@@ -497,13 +504,10 @@ async fn refusal_reason(account: &Account, order_url: &str) -> Option<String> {
     None
 }
 
-/// Text of an authority's problem: its own words, on one line.
+/// Formats a CA's problem document as one line.
 fn problem_text(problem: &instant_acme::Problem) -> String {
     const LEN_MAX: usize = 500;
-    let kind = problem
-        .r#type
-        .as_deref()
-        .unwrap_or("a problem without a name");
+    let kind = problem.r#type.as_deref().unwrap_or("unspecified error");
     let mut text = match &problem.detail {
         Some(detail) => detail.clone(),
         None => kind.to_owned(),

@@ -1,17 +1,17 @@
-//! Entries that the nodes share, with their keys.
+//! Records in the shared state, and their keys.
 //!
 //! | key | value | secret |
 //! |---|---|---|
 //! | `revision` | changes with every certificate | |
-//! | `lease` | the node that orders | |
+//! | `lease` | the node that holds the ordering lease | |
 //! | `account/` and a hash of the directory's URL | [`AccountRecord`] | yes |
 //! | `certificate/ID` | [`CertificateRecord`] | |
 //! | `issued/ID` | [`IssuedRecord`] | yes |
-//! | `order/ID` | [`OrderRecord`] of an order under way | yes |
-//! | `http-01/TOKEN` | answer to a challenge | |
-//! | `tls-alpn-01/NAME` | the same, for a handshake | |
+//! | `order/ID` | [`OrderRecord`] of a pending order | yes |
+//! | `http-01/TOKEN` | response to an HTTP-01 challenge | |
+//! | `tls-alpn-01/NAME` | response to a TLS-ALPN-01 challenge | |
 //!
-//! Values are JSON, whose fields are only ever added, each with a default.
+//! Values are JSON. Fields may only be added, each with a default.
 
 use std::time::Duration;
 
@@ -30,10 +30,10 @@ pub(crate) const ORDER: &str = "order/";
 pub(crate) const HTTP_ANSWER: &str = "http-01/";
 pub(crate) const TLS_ANSWER: &str = "tls-alpn-01/";
 
-/// Account at an authority.
+/// Account with a CA.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct AccountRecord {
-    /// E-mail address that the authority knows.
+    /// Contact address registered with the CA.
     pub contact: Option<String>,
     pub credentials: AccountCredentials,
 }
@@ -43,12 +43,12 @@ pub(crate) struct AccountRecord {
 pub(crate) struct CertificateRecord {
     /// Certificate in use; `None` before the first one.
     pub issued: Option<IssuedFacts>,
-    /// Failed attempts since then.
+    /// Failed attempts since the last issuance.
     pub failure: Option<FailureRecord>,
     /// Earlier failures at other CAs. Each CA has its own backoff, as nodes may be configured differently.
     #[serde(default)]
     pub failures_elsewhere: Vec<FailureRecord>,
-    /// Pending request of an administrator.
+    /// Pending renewal request from an administrator.
     #[serde(default)]
     pub request: Option<RenewalRequest>,
 }
@@ -56,32 +56,34 @@ pub(crate) struct CertificateRecord {
 /// Request to renew a certificate ahead of schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RenewalRequest {
-    /// Random, to tell a request that arrives during an order from the one that started it.
+    /// Random id that distinguishes a request arriving during an order from the request that
+    /// started the order.
     pub id: u32,
-    /// CA of the node that took the request.
+    /// ACME directory URL configured on the node that received the renewal request.
     pub directory: String,
     pub new_key: bool,
 }
 
-/// Facts about a certificate, without its key.
+/// Certificate metadata, without the key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct IssuedFacts {
-    /// URL of the authority's directory.
+    /// URL of the CA's ACME directory.
     pub directory: String,
     pub names: Vec<String>,
-    /// SHA-256 of the chain in [`IssuedRecord`], in hexadecimal: both are written one after the other.
+    /// Hex SHA-256 of the chain in [`IssuedRecord`]. Links the two records, which are not written
+    /// atomically.
     pub digest: String,
-    /// Times in seconds since 1970.
+    /// Expiry time. All times here are Unix seconds.
     pub expires: i64,
     pub renewal: i64,
 }
 
-/// Failed attempts in a row.
+/// Consecutive failed attempts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FailureRecord {
     pub attempts: u32,
     pub reason: String,
-    /// Times in seconds since 1970.
+    /// Time of the last failure. All times here are Unix seconds.
     pub at: i64,
     pub next_attempt: i64,
     /// End of the CA's `Retry-After`, which a reload does not shorten.
@@ -99,7 +101,7 @@ pub(crate) struct IssuedRecord {
     pub key: String,
 }
 
-/// Order under way.
+/// An order in progress.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct OrderRecord {
     pub directory: String,
@@ -125,7 +127,8 @@ impl FailureRecord {
         self.directory.as_ref().is_none_or(|own| own == directory)
     }
 
-    /// True if somebody still tries: a certificate that no node wants any more stays as it is.
+    /// True if a node is still retrying the order. The record of a certificate that no node needs
+    /// any more is left unchanged.
     pub(crate) fn is_current(&self, now: Timestamp) -> bool {
         const LATE: i64 = 3_600;
         now.as_secs() < self.next_attempt.saturating_add(LATE)
@@ -147,19 +150,20 @@ impl CertificateRecord {
         (self.failures_elsewhere).retain(|old| !old.is_at(&directory) && now < old.retry_at());
     }
 
-    /// Allows another attempt at once, unless the CA has asked to wait.
+    /// Allows an immediate retry, unless the CA has requested a delay.
     pub(crate) fn clear_backoff(&mut self) {
         for failure in self.failure.iter_mut().chain(&mut self.failures_elsewhere) {
             failure.next_attempt = 0;
         }
     }
 
-    /// Pending request to renew at a CA.
+    /// Returns the pending renewal request for the CA with this directory URL.
     pub(crate) fn request_at(&self, directory: &str) -> Option<&RenewalRequest> {
         (self.request.as_ref()).filter(|request| request.directory == directory)
     }
 
-    /// Time that the record is kept for: a month after the certificate, or a week after the last attempt.
+    /// Lifetime of the record: a month past the certificate's expiry, or a week past the last
+    /// attempt.
     pub(crate) fn lifetime(&self, now: Timestamp) -> Duration {
         const AFTER_EXPIRY: Duration = Duration::from_secs(30 * 86_400);
         const AFTER_FAILURE: Duration = Duration::from_secs(7 * 86_400);
@@ -170,12 +174,12 @@ impl CertificateRecord {
     }
 }
 
-/// Key of the account at the authority with this directory.
+/// Shared state key of the account with the CA at `directory`.
 pub(crate) fn account_key(directory: &str) -> String {
     format!("account/{}", &hex::encode(Sha256::digest(directory))[..32])
 }
 
-/// Reads an entry. One that cannot be read counts as absent, so that it is made anew.
+/// Reads a record. An undecodable record counts as absent, so that it is recreated.
 pub(crate) async fn read<T: DeserializeOwned>(
     state: &dyn SharedState,
     key: &str,
@@ -184,12 +188,12 @@ pub(crate) async fn read<T: DeserializeOwned>(
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(key: &str, value: &[u8]) -> Option<T> {
-    // The error would repeat parts of the value, which may be a key.
+    // Do not log the error: it would quote parts of the value, which may contain a private key.
     let decoded = serde_json::from_slice(value);
     if decoded.is_err() {
         tracing::warn!(
             key,
-            "a record about certificates cannot be read, and is made anew"
+            "a certificate record is unreadable, and will be recreated"
         );
     }
     decoded.ok()

@@ -9,14 +9,15 @@ use serde::Deserialize;
 
 use crate::http_client::AuthorityClient;
 
-/// Suggested renewal window, in seconds since 1970.
+/// Suggested renewal window, in Unix seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RenewalWindow {
     pub start: i64,
     pub end: i64,
 }
 
-/// Queries the window of a certificate, with the time until the next query. `None` if the CA has no ARI.
+/// Queries a certificate's renewal window, and the time until the next query. `None` if the CA does
+/// not support ARI.
 pub(crate) async fn fetch(
     http: &AuthorityClient,
     directory: &str,
@@ -39,7 +40,7 @@ pub(crate) async fn fetch(
     Ok(Some((window, retry_after)))
 }
 
-/// RFC 9773 §4.2: a window that does not end after its start is invalid.
+/// Parses a renewal window. A window that does not end after its start is invalid (RFC 9773 §4.2).
 fn parse_window(body: &[u8]) -> Option<RenewalWindow> {
     let info: serde_json::Value = serde_json::from_slice(body).ok()?;
     let time =
@@ -60,7 +61,7 @@ pub(crate) fn identifier(certificate: &[u8]) -> Option<CertificateIdentifier<'st
     // Context tags of RFC 5280 §4.1 and §4.2.1.1.
     const EXTENSIONS: u8 = 0xa3;
     const KEY_IDENTIFIER: u8 = 0x80;
-    /// 2.5.29.35
+    /// OID of the authority key identifier extension: 2.5.29.35.
     const AUTHORITY_KEY_IDENTIFIER: &[u8] = &[0x55, 0x1d, 0x23];
 
     let to_be_signed = find(find(certificate, SEQUENCE)?, SEQUENCE)?;

@@ -1,4 +1,4 @@
-//! Times of renewals and of further attempts.
+//! Scheduling of renewals and retries.
 
 use std::time::Duration;
 
@@ -6,20 +6,22 @@ use mailrook_types::{Domain, Timestamp};
 
 use crate::record::{CertificateRecord, IssuedFacts};
 
-/// Part of a certificate's life over which renewals are spread, so that those of one day do not all come due at once.
+/// Renewal jitter as a fraction of the certificate's lifetime, so that certificates issued together
+/// are not all due at once.
 const SPREAD: f64 = 1.0 / 24.0;
 
-/// Difference between the clocks of nodes that is no sign of a wrong one, in seconds.
+/// Tolerated clock skew between nodes, in seconds.
 const CLOCK_SKEW_MAX_S: i64 = 3_600;
 
-/// Time at which a certificate is renewed: at two thirds of its life, or a little earlier. `random` is between 0 and 1.
+/// Renewal time of a certificate: at two thirds of its lifetime, minus jitter. `random` is between
+/// 0 and 1.
 pub(crate) fn renewal_time(valid_from: Duration, expires: Duration, random: f64) -> Duration {
     let life = expires.saturating_sub(valid_from);
     valid_from + life.mul_f64(2.0 / 3.0 - SPREAD * random)
 }
 
-/// Pause after a number of failed attempts in a row, at least one. It doubles each time, up to `max`; `random` between
-/// 0 and 1 adds up to a quarter.
+/// Exponential backoff after `attempts` consecutive failures (at least one), capped at `max`.
+/// `random`, between 0 and 1, adds up to 25% jitter.
 pub(crate) fn pause(attempts: u32, first: Duration, max: Duration, random: f64) -> Duration {
     let doubled = first.saturating_mul(1 << attempts.saturating_sub(1).min(20));
     doubled.min(max).mul_f64(1.0 + random / 4.0)
@@ -35,16 +37,17 @@ pub(crate) fn is_due(
     let Some(record) = record else {
         return true;
     };
-    // A failure that is dated in the future was recorded by a wrong clock, and so was its pause.
+    // A failure dated in the future was recorded by a wrong clock, so its backoff is ignored.
     let is_waiting = (record.failure_at(directory)).is_some_and(|failure| {
         (failure.at.saturating_sub(CLOCK_SKEW_MAX_S)..failure.retry_at()).contains(&now.as_secs())
     });
     !is_waiting && needs_order(record, names, directory, now)
 }
 
-/// True if a node with this CA has to order, once earlier failures permit it.
+/// True if a node that uses this CA needs to order the certificate, ignoring backoff.
 ///
-/// Another CA is no reason: nodes that disagree would order in turns, without end.
+/// A different issuing CA does not trigger an order, because nodes configured differently would
+/// take turns ordering forever.
 pub(crate) fn needs_order(
     record: &CertificateRecord,
     names: &[Domain],
@@ -79,8 +82,9 @@ pub(crate) fn is_staging(directory: &str) -> bool {
     })
 }
 
-/// Names to order. Before its regular renewal a certificate only gains names, or else nodes that want different ones
-/// would order in turns. After a failure the other names are dropped: they may be its cause.
+/// Returns the DNS names to order. Until its regular renewal a certificate only gains names;
+/// otherwise nodes that need different names would keep reordering it. After a failure, the extra
+/// names are dropped because they may have caused it.
 pub(crate) fn names_to_order(
     record: &CertificateRecord,
     names: &[Domain],
@@ -100,8 +104,8 @@ pub(crate) fn names_to_order(
     all
 }
 
-/// True if a certificate is renewed in time, or somebody tries to. One that no node wants any more goes out of use
-/// before it expires.
+/// True if a certificate is not yet overdue, or a node is trying to renew it. A certificate that no
+/// node needs any more is retired before it expires.
 pub(crate) fn is_kept_up(record: &CertificateRecord, now: Timestamp) -> bool {
     let is_tried = (record.failure.as_ref())
         .is_some_and(|failure| failure.is_current(now) || now.as_secs() < failure.not_before);

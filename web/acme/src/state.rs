@@ -1,19 +1,20 @@
-//! Interface to the entries that all nodes share.
+//! Interface to the key-value state that all nodes share.
 
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use thiserror::Error;
 
-/// The entries cannot be reached. A change may have been made all the same.
+/// The shared state is unreachable. An update may still have been applied.
 #[derive(Clone, Debug, Error)]
 #[error("{0}")]
 pub struct StateError(pub String);
 
-/// Result of a call to the shared entries.
+/// Future returned by shared state operations.
 pub type StateFuture<'a, T> = BoxFuture<'a, Result<T, StateError>>;
 
-/// Entries that all nodes share. Some hold private keys: nobody but the nodes may read them.
+/// Key-value state shared by all nodes. It contains private keys, so only the nodes may be able to
+/// read it.
 pub trait SharedState: Send + Sync + 'static {
     /// Value of an entry, unless it has expired.
     fn get<'a>(&'a self, key: &'a str) -> StateFuture<'a, Option<Vec<u8>>>;
@@ -29,7 +30,8 @@ pub trait SharedState: Send + Sync + 'static {
         lifetime: Option<Duration>,
     ) -> StateFuture<'a, ()>;
 
-    /// Sets an entry if its value is `expected`; `None` if there must be none. Returns true if it was.
+    /// Compare-and-swap: sets an entry if its value is `expected`, where `None` means absent.
+    /// Returns true on success.
     fn replace<'a>(
         &'a self,
         key: &'a str,

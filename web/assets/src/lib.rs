@@ -1,9 +1,10 @@
-//! The mail client for browsers, as `web/client` is built.
+//! Serves the webmail client built from `web/client`.
 //!
-//! Its files are in the program, compressed. Files whose names hold their digest are kept by browsers for good; the page
-//! that names them is asked for anew each time, and mostly answered by 304.
+//! The files are embedded in the binary, compressed. Files with a digest in their name are cached
+//! permanently by browsers. The page that references them is revalidated on each load, usually with
+//! a 304 response.
 //!
-//! A program that was built without the client serves a page that says how to add it.
+//! A binary built without the client serves a page that explains how to add it.
 //!
 //! *Architecture Invariant:* this crate knows nothing of mail. It serves files.
 
@@ -14,7 +15,7 @@ use axum::{
     routing::get,
 };
 
-/// File of the built client.
+/// Embedded file of the webmail client.
 struct File {
     name: &'static str,
     media_type: &'static str,
@@ -24,7 +25,7 @@ struct File {
     /// Value of `Content-Security-Policy`.
     policy: &'static str,
     plain: &'static [u8],
-    /// By Brotli, which all browsers take over HTTPS.
+    /// Brotli-compressed contents. All browsers accept Brotli over HTTPS.
     compressed: Option<&'static [u8]>,
 }
 
@@ -33,7 +34,7 @@ const FILES: &[File] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
 /// Page at `/`.
 const START: &str = "index.html";
 
-/// The client's page at `/`, and the files that it names beside it.
+/// Routes for the client's page at `/` and its assets.
 pub fn router() -> Router {
     FILES.iter().fold(Router::new(), |router, file| {
         let path = match file.name {
@@ -45,8 +46,8 @@ pub fn router() -> Router {
     })
 }
 
-/// True if one of the header's lists, with commas between, has the item. Parameters do not count: `br;q=0` would refuse
-/// an encoding, which no browser says.
+/// True if a comma-separated header contains the item. Parameters are ignored: `br;q=0` would
+/// refuse an encoding, but no browser sends that.
 fn has_item(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool {
     headers
         .get_all(name)
@@ -57,7 +58,7 @@ fn has_item(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool {
 }
 
 fn file_response(file: &'static File, headers: &HeaderMap) -> Response {
-    // Weak, as it stands for both encodings (RFC 9110 §8.8.3).
+    // The ETag is weak, because it covers both encodings (RFC 9110 §8.8.3).
     let tag = format!("W/\"{}\"", file.digest);
     let takes_brotli = has_item(headers, header::ACCEPT_ENCODING, "br");
     let content = if has_item(headers, header::IF_NONE_MATCH, &tag) {

@@ -19,19 +19,19 @@ use tokio::{io::AsyncWriteExt, time::timeout};
 
 use crate::{ClientAddress, request_connection::RequestConnection};
 
-/// Time for a request's header, and for the next request on an idle connection.
+/// Timeout for a request's header, and for the next request on an idle connection.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Time for the end of a connection.
+/// Timeout for closing a connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Reply to a connection beyond the limits, on a port without TLS.
+/// Response to a plaintext connection that exceeds the connection limits.
 pub fn connection_refusal_reply(_: ConnectionRefusal) -> &'static str {
     "HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
 }
 
-/// Answers the requests of a browser or a mail program. The connection is listed among the sessions, and ends with
-/// them.
+/// Serves a connection from a browser or mail client. The connection appears in the session list,
+/// and is terminated like other sessions.
 pub async fn serve_connection(
     connection: ClientConnection,
     site: Router,
@@ -80,7 +80,7 @@ pub async fn serve_connection(
     }
     match ended {
         Some(Ok(())) => close(serving.into_parts().io.into_inner()).await,
-        // The client had nothing more to ask.
+        // The connection was idle.
         Some(Err(error)) if error.is_timeout() => {
             close(serving.into_parts().io.into_inner()).await;
         }
@@ -89,14 +89,14 @@ pub async fn serve_connection(
     }
 }
 
-/// Closes a connection after its last answer.
+/// Closes a connection after its last response.
 async fn close(mut stream: Stream) {
     // The client may be gone already.
     let _ = timeout(CLOSE_TIMEOUT, stream.shutdown()).await;
 }
 
-/// Answers the requests of a connection until the client leaves or the process stops. `header_timeout` also limits the
-/// wait for the next request.
+/// Serves requests until the client disconnects or the process shuts down. `header_timeout` also
+/// limits the wait for the next request.
 pub async fn serve_http<S, B>(connection: ClientConnection, service: S, header_timeout: Duration)
 where
     S: HttpService<Incoming, ResBody = B>,

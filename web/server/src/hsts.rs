@@ -4,10 +4,11 @@ use axum::http::{HeaderMap, HeaderValue};
 
 use crate::routes::requested_host;
 
-/// Value of `Strict-Transport-Security` for the answer to a request: one year, as OWASP ASVS 5.0, 3.4.1 asks.
+/// `Strict-Transport-Security` value for a response: one year, as OWASP ASVS 5.0, 3.4.1 requires.
 ///
-/// Subdomains are left out, as the host may be a bare domain with other sites below it. The policy covers all ports of
-/// a host (§8.3), so `localhost` gets none: it would break a developer's other servers.
+/// Subdomains are excluded, because the host may be an apex domain with other sites under it. The
+/// policy covers all ports of a host (§8.3), so `localhost` gets none: it would break a developer's
+/// other servers.
 pub(crate) fn policy(is_tls: bool, request: &HeaderMap) -> Option<HeaderValue> {
     let is_localhost = requested_host(request).is_some_and(|host| host.as_str() == "localhost");
     // §7.2: never without TLS.

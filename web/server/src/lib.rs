@@ -1,19 +1,21 @@
 //! The public HTTPS site of a front end.
 //!
-//! | path | for whom |
+//! | path | used by |
 //! |---|---|
 //! | `/` | browsers: the webmail |
-//! | `/mail/config-v1.1.xml`, `/.well-known/autoconfig/mail/config-v1.1.xml` | Thunderbird and other programs that know its autoconfig |
+//! | `/mail/config-v1.1.xml`, `/.well-known/autoconfig/mail/config-v1.1.xml` | Thunderbird and other clients that support its autoconfig |
 //! | `/autodiscover/autodiscover.xml` | Outlook |
 //! | `/apple.mobileconfig?email=…` | Apple's devices: a profile to install |
 //! | `/.well-known/mta-sts.txt` at `mta-sts.DOMAIN` | mail servers that send to the domain (RFC 8461) |
 //! | `/jmap/…`, `/.well-known/jmap` | JMAP clients ([`jmap_router`]) |
 //! | `/auth/…` | users who log in in a browser ([`auth_router`]) |
-//! | `/image?url=…` | the webmail: images that a message takes from other sites ([`image_router`]) |
+//! | `/image?url=…` | the webmail: proxy for remote images in messages ([`image_router`]) |
 //!
-//! A second port, for plain HTTP, answers certificate authorities and sends browsers to the site.
+//! A second port, for plain HTTP, serves ACME challenges and redirects browsers to the site. A
+//! third serves load balancers and Prometheus ([`serve_probes`]).
 //!
-//! Nobody logs in for the others: they tell what a DNS lookup and a look at the ports would tell, too.
+//! The other paths need no login: they reveal nothing beyond what a DNS lookup and a port scan
+//! would.
 //!
 //! *Architecture Invariant:* this crate opens no port and starts no store. The process provides a [`Site`], and the
 //! [`BrowserLogins`](mailrook_auth::BrowserLogins).
@@ -26,6 +28,7 @@ mod images;
 mod jmap;
 mod mta_sts;
 mod plain_http;
+mod probes;
 mod request_connection;
 mod routes;
 mod site;
@@ -38,5 +41,6 @@ pub use images::{ImageFetcher, image_router};
 pub use jmap::{BlobContent, BlobSource, JmapCapability, JmapServices, UploadedBlobs, jmap_router};
 pub use mta_sts::MtaStsMode;
 pub use plain_http::{ChallengeAnswers, plain_http_router};
+pub use probes::{HealthSource, Readiness, serve_probes};
 pub use routes::router;
 pub use site::{Site, SiteUnavailable};

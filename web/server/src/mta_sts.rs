@@ -1,13 +1,14 @@
-//! Policy that tells other systems to send a domain's mail only over verified TLS (RFC 8461 §3.2).
+//! MTA-STS policy, which requires remote MTAs to deliver a domain's mail over verified TLS
+//! (RFC 8461 §3.2).
 
 use std::{fmt::Write, time::Duration};
 
 use mailrook_types::Domain;
 
-/// Time that senders keep the policy for. RFC 8461 §3.2 expects weeks, so that an attacker cannot wait until it is
-/// forgotten.
+/// Time for which senders cache an enforced policy. RFC 8461 §3.2 expects weeks, so that an
+/// attacker cannot wait for it to expire.
 const MAX_AGE_ENFORCED: Duration = Duration::from_secs(30 * 86_400);
-/// The same for a policy that is only tried, and may be taken back.
+/// Time for which senders cache a policy in testing mode, which may be withdrawn.
 const MAX_AGE_TESTED: Duration = Duration::from_secs(86_400);
 
 /// Prefix of the host that a domain's policy is fetched from.
@@ -22,7 +23,7 @@ pub enum MtaStsMode {
     Enforce,
 }
 
-/// Text of the policy for a domain whose mail these hosts take.
+/// Policy text for a domain with these MX hosts.
 pub(crate) fn policy_text(mode: MtaStsMode, hosts: &[Domain]) -> String {
     let (name, max_age) = match mode {
         MtaStsMode::Testing => ("testing", MAX_AGE_TESTED),

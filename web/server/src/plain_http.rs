@@ -1,4 +1,4 @@
-//! Port for plain HTTP: it answers certificate authorities, and sends everybody else to HTTPS.
+//! Plain HTTP port: serves ACME challenges, and redirects all other requests to HTTPS.
 
 use std::sync::Arc;
 
@@ -13,16 +13,16 @@ use futures::future::BoxFuture;
 
 use crate::{SiteUnavailable, routes::requested_host};
 
-/// Answers to certificate authorities that check whether a name leads here.
+/// Source of responses to ACME HTTP-01 challenges.
 pub trait ChallengeAnswers: Send + Sync + 'static {
-    /// Answer for a token; `None` if no order under way has it.
+    /// Response for a token; `None` if no pending order has it.
     fn answer<'a>(
         &'a self,
         token: &'a str,
     ) -> BoxFuture<'a, Result<Option<String>, SiteUnavailable>>;
 }
 
-/// All paths of the port. Browsers are sent to HTTPS if `has_https`.
+/// Routes for the plain HTTP port. Redirects to HTTPS if `has_https`.
 pub fn plain_http_router(answers: Arc<dyn ChallengeAnswers>, has_https: bool) -> Router {
     let elsewhere = move |headers: header::HeaderMap, uri: Uri| async move {
         match requested_host(&headers).filter(|_| has_https) {
@@ -35,7 +35,7 @@ pub fn plain_http_router(answers: Arc<dyn ChallengeAnswers>, has_https: bool) ->
                 )
                     .into_response()
             }
-            None => (StatusCode::NOT_FOUND, "not offered here\n").into_response(),
+            None => (StatusCode::NOT_FOUND, "not found\n").into_response(),
         }
     };
     Router::new()

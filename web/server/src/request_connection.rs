@@ -1,4 +1,4 @@
-//! Connection of a request, as far as handlers have to know it.
+//! Connection state that request handlers need.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ pub(crate) struct RequestConnection(Option<Arc<ConnectionState>>);
 struct ConnectionState {
     /// Entry in the list of sessions.
     registration: SessionRegistration,
-    /// Count of the connection.
+    /// Permit that counts against the connection limits.
     permit: ConnectionPermit,
     end: SessionEndSignal,
 }
@@ -30,7 +30,7 @@ impl RequestConnection {
         })))
     }
 
-    /// Records the user of the latest request: the connection may live on, and is listed under that name.
+    /// Records the user of the latest request, under whose name the connection is listed.
     pub(crate) fn set_user(&self, user: &RequestUser) {
         if let Some(state) = &self.0 {
             let name = user.address.to_string();
@@ -39,8 +39,8 @@ impl RequestConnection {
         }
     }
 
-    /// Waits until the connection has to end, because the process stops, the node is emptied, or an administrator wants
-    /// it.
+    /// Waits until the connection must close, because of a shutdown, a drain, or an administrator's
+    /// request.
     pub(crate) async fn wait_for_end(self) {
         match self.0 {
             Some(state) => {

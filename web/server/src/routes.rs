@@ -1,4 +1,4 @@
-//! Paths of the site.
+//! Routes of the site.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ const XML: &str = "text/xml; charset=utf-8";
 const APPLE_PROFILE: &str = "application/x-apple-aspen-config";
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// All paths of the site.
+/// Builds the router for the site.
 pub fn router(site: Arc<dyn Site>) -> Router {
     Router::new()
         .route("/mail/config-v1.1.xml", get(thunderbird_settings))
@@ -46,7 +46,7 @@ pub fn router(site: Arc<dyn Site>) -> Router {
 enum Refusal {
     /// The request names no address, or no domain of the site.
     UnknownUser,
-    /// The site has nothing to offer here.
+    /// The site does not serve this document.
     NotOffered,
     /// The directory cannot be reached.
     Unavailable,
@@ -57,9 +57,9 @@ impl IntoResponse for Refusal {
         match self {
             Refusal::UnknownUser => (
                 StatusCode::NOT_FOUND,
-                "this site has no mail of that domain\n",
+                "this server does not host mail for that domain\n",
             ),
-            Refusal::NotOffered => (StatusCode::NOT_FOUND, "not offered here\n"),
+            Refusal::NotOffered => (StatusCode::NOT_FOUND, "not found\n"),
             Refusal::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "try again later\n"),
         }
         .into_response()
@@ -85,7 +85,7 @@ pub(crate) fn requested_host(headers: &HeaderMap) -> Option<Domain> {
     Domain::parse(name).ok()
 }
 
-/// Domain that a host with this prefix speaks for.
+/// Extracts the mail domain from a host name with this prefix.
 fn domain_behind(headers: &HeaderMap, prefix: &str) -> Option<Domain> {
     let host = requested_host(headers)?;
     Domain::parse(host.as_str().strip_prefix(prefix)?).ok()
@@ -116,7 +116,8 @@ async fn thunderbird_settings(
     ))
 }
 
-/// Serves Autodiscover, whose path clients spell in any case, as Exchange allows. A route would match only one.
+/// Serves Autodiscover. Clients spell its path in any case, as Exchange allows, and a route would
+/// match only one spelling.
 async fn match_ignoring_case(State(site): SharedSite, request: Request) -> Response {
     let path = request.uri().path();
     if !path.eq_ignore_ascii_case("/autodiscover/autodiscover.xml") {
@@ -166,7 +167,7 @@ async fn mta_sts_policy(State(site): SharedSite, headers: HeaderMap) -> Result<R
     let domain = domain_behind(&headers, mta_sts::HOST_PREFIX).ok_or(Refusal::NotOffered)?;
     require_domain(&*site, &domain).await?;
     let hosts = site.mx_hosts().await;
-    // A policy without hosts would keep all mail away.
+    // A policy without MX hosts would block all mail.
     if hosts.is_empty() {
         return Err(Refusal::NotOffered);
     }

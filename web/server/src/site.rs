@@ -1,4 +1,4 @@
-//! Interface to the process whose site this is.
+//! Interface between the site and the server process.
 
 use futures::future::BoxFuture;
 use mailrook_types::Domain;
@@ -8,19 +8,19 @@ use crate::{MailServer, MtaStsMode};
 
 /// The directory cannot be reached. The client may try again later.
 #[derive(Clone, Copy, Debug, Error)]
-#[error("the directory cannot be reached; try again later")]
+#[error("the account directory is unavailable; try again later")]
 pub struct SiteUnavailable;
 
-/// Facts about the site.
+/// Information that the site needs from the server.
 pub trait Site: Send + Sync + 'static {
-    /// True if the site has mail of this domain.
+    /// True if the site hosts mail for this domain.
     fn has_domain<'a>(&'a self, domain: &'a Domain)
     -> BoxFuture<'a, Result<bool, SiteUnavailable>>;
 
-    /// Servers for mail programs, the best of each protocol first.
+    /// Servers for mail clients, with the preferred one of each protocol first.
     fn mail_servers(&self) -> Vec<MailServer>;
 
-    /// Hosts that take mail from other systems.
+    /// MX hosts that accept mail from remote MTAs.
     fn mx_hosts(&self) -> BoxFuture<'_, Vec<Domain>>;
 
     /// Mode of the domains' MTA-STS policies; `None` if the site publishes none.

@@ -1,4 +1,4 @@
-//! Numbers of requests that a user has under way at this node, with their limits.
+//! Per-user limits on concurrent requests on this node.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -6,33 +6,33 @@ use mailrook_jmap::{Limits, RequestError};
 use mailrook_types::AccountId;
 use parking_lot::Mutex;
 
-/// Event streams of a user at a node: a browser with many windows and some devices.
+/// Maximum event streams per user and node: many browser windows and several devices.
 const EVENT_STREAMS_MAX: u32 = 32;
 
-/// Images that are fetched for a user at a node: a page asks for four at a time.
+/// Maximum concurrent image fetches per user and node. A page requests four at a time.
 const IMAGES_MAX: u32 = 12;
 
-/// Kind of a request, each with a limit of its own.
+/// Kind of request. Each has its own limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum RequestKind {
     /// Method calls.
     Api,
     /// Upload of a file.
     Upload,
-    /// Stream of notices.
+    /// Push event stream.
     Events,
-    /// Image from another site.
+    /// Proxied remote image.
     Image,
 }
 
-/// Counter of the requests under way.
+/// Counts each user's requests in flight.
 pub(crate) struct UserUsage {
     api_max: u32,
     uploads_max: u32,
     under_way: Mutex<HashMap<(AccountId, RequestKind), u32>>,
 }
 
-/// Count of one request, taken back when it is dropped.
+/// Permit for one request, released on drop.
 pub(crate) struct UsagePermit {
     usage: Arc<UserUsage>,
     counted: (AccountId, RequestKind),
@@ -47,7 +47,7 @@ impl UserUsage {
         })
     }
 
-    /// Counts a request, unless the user has too many under way.
+    /// Acquires a permit, unless the user has too many requests in flight.
     pub(crate) fn begin(
         self: &Arc<UserUsage>,
         account: AccountId,
@@ -63,7 +63,7 @@ impl UserUsage {
         let mut under_way = self.under_way.lock();
         let count = under_way.entry(counted).or_default();
         if *count >= max {
-            let detail = format!("{max} requests of this kind are under way already");
+            let detail = format!("{max} requests of this kind are already in progress");
             return Err(RequestError::Limit { limit, detail });
         }
         *count += 1;

@@ -5,23 +5,23 @@ use std::fmt;
 use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 
-/// Conditions that queued mail has to meet, all of them; without any, all mail is selected.
+/// Filter for queued mail. All conditions must match; an empty filter selects all mail.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct QueueFilter {
-    /// For this domain, or this recipient.
+    /// Recipient domain or address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<QueueAddressFilter>,
-    /// From this domain or sender.
+    /// Envelope sender domain or address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<QueueAddressFilter>,
-    /// Submitted by this user, whatever the sender's address is.
+    /// User who submitted the mail, regardless of the envelope sender.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<Address>,
-    /// In this state.
+    /// Delivery state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<DeliveryState>,
-    /// Received so long ago, at least.
+    /// Minimum age of the message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub older_than_ms: Option<u64>,
 }
@@ -31,28 +31,28 @@ pub struct QueueFilter {
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "lowercase")]
 pub enum DeliveryState {
-    /// For its next try
+    /// Waiting for the next delivery attempt
     Waiting,
-    /// For `mailrook queue release`
+    /// On hold until `mailrook queue release`
     Held,
-    /// For the answer of the system that it is being sent to
+    /// Delivery to the remote host is in progress
     Sending,
 }
 
-/// Sender or recipient of mail: an address, a domain, or nobody.
+/// Sender or recipient to match: an address, a domain, or the null sender.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum QueueAddressFilter {
-    /// `<>`: the sender of reports, which nobody answers.
+    /// The null sender `<>`, used for bounces.
     Nobody,
-    /// Everybody there.
+    /// Any address in the domain.
     Domain(Domain),
     /// One address.
     Address(Address),
 }
 
 impl QueueAddressFilter {
-    /// Reads `example.org`, `alice@example.org` or `<>`.
+    /// Parses `example.org`, `alice@example.org` or `<>`.
     pub fn parse(text: &str) -> Result<QueueAddressFilter, String> {
         match text {
             "<>" => Ok(QueueAddressFilter::Nobody),
@@ -65,22 +65,23 @@ impl QueueAddressFilter {
         }
     }
 
-    /// Reads whom mail is for: there is always somebody.
+    /// Parses a recipient filter, which cannot be `<>`.
     pub fn parse_recipient(text: &str) -> Result<QueueAddressFilter, String> {
         match QueueAddressFilter::parse(text)? {
             QueueAddressFilter::Nobody => {
-                Err("mail is always for somebody: name a domain or an address".to_owned())
+                Err("the recipient cannot be empty: specify a domain or an address".to_owned())
             }
             somebody => Ok(somebody),
         }
     }
 
-    /// True for this address, and for each address of this domain.
+    /// True if `address` is the filter's address or is in the filter's domain.
     pub fn is(&self, address: &Address) -> bool {
         match self {
             QueueAddressFilter::Nobody => false,
             QueueAddressFilter::Domain(domain) => address.domain == *domain,
-            // Of other systems' addresses only they know whether capitals matter; who looks for mail means either.
+            // Only the remote host knows if its local parts are case-sensitive, so a search matches
+            // either case.
             QueueAddressFilter::Address(wanted) => address.to_lowercase() == wanted.to_lowercase(),
         }
     }

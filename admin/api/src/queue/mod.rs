@@ -1,4 +1,4 @@
-//! Mail under way to other systems.
+//! The outbound queue.
 
 mod filter;
 mod name;
@@ -16,21 +16,21 @@ pub use page::{
     QueueCursor, QueuePage, QueuedJobInfo, QueuedMessageInfo, QueuedRecipientInfo, UnreachedShard,
 };
 
-/// Jobs in one change: what a shard takes at once.
+/// Maximum number of jobs per change request, which is the most that a shard accepts at once.
 pub const CHANGED_MAX: usize = 1_000;
 
-/// Change of queued mail.
+/// Action to apply to queued mail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum QueueAction {
-    /// It is not tried until it is released, and not given up meanwhile.
+    /// Suspends delivery attempts and expiry until the mail is released.
     Hold,
-    /// It is tried again, by its time.
+    /// Resumes delivery attempts on the normal schedule.
     Release,
-    /// It is tried now.
+    /// Attempts delivery now.
     Retry,
-    /// It is gone, and nobody hears of it.
+    /// Deletes the mail without notifying the sender.
     Delete,
-    /// It is gone, and its sender hears that it was not delivered.
+    /// Deletes the mail and sends a bounce to the sender.
     Bounce,
 }

@@ -1,7 +1,9 @@
-//! Names of queued messages and their jobs: `3-1f4a` is a message, `3-1f4a.0` its mail to one destination.
+//! IDs of queued messages and their jobs: `3-1f4a` is a message, and `3-1f4a.0` its delivery to one
+//! destination.
 //!
-//! The shard stands first, in decimal, then the message's number there, in hexadecimal, then the destination's, counted from zero. So
-//! a name holds in the whole cluster, and says where to look.
+//! An ID consists of the shard (decimal), the message number in that shard (hexadecimal), and the
+//! zero-based destination index. It is therefore unique in the cluster and identifies the shard to
+//! query.
 
 use std::{fmt, str::FromStr};
 
@@ -10,46 +12,47 @@ use mailrook_types::{DeliveryJobId, QueuedMessageId, ShardId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// A queued message: `3-1f4a`.
+/// ID of a queued message, such as `3-1f4a`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct QueuedMessageName {
-    /// Shard that has it.
+    /// Shard that holds the message.
     pub shard: ShardId,
-    /// Its number there.
+    /// Number of the message within the shard.
     pub id: QueuedMessageId,
 }
 
-/// A message's mail to one destination: `3-1f4a.0`.
+/// ID of a job, the delivery of a message to one destination, such as `3-1f4a.0`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct QueuedJobName {
-    /// Shard that has it.
+    /// Shard that holds the message.
     pub shard: ShardId,
-    /// Its number there.
+    /// Message number within the shard, and destination index.
     pub id: DeliveryJobId,
 }
 
-/// Name of a queued message, or of a part of it.
+/// ID of a queued message or of one of its jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueueEntryName {
-    /// All of it.
+    /// The whole message.
     Message(QueuedMessageName),
-    /// The part that goes to one destination.
+    /// The delivery to one destination.
     Job(QueuedJobName),
 }
 
-/// Name that an operator has at hand: the queue's, or the one in the log, in `Received` and in the reply to whoever sent the message.
+/// A queue ID, or the log ID that appears in the log, in `Received` and in the SMTP reply to the
+/// sender.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueueOrLogName {
-    /// The queue's.
+    /// A queue ID.
     Queued(QueueEntryName),
-    /// The log's: `5kx0c2m9rt.1`.
+    /// A log ID, such as `5kx0c2m9rt.1`.
     Logged(String),
 }
 
 impl QueueOrLogName {
-    /// Reads either.
+    /// Parses a queue ID or a log ID.
     pub fn parse(text: &str) -> Result<QueueOrLogName, InvalidQueueName> {
         match QueueEntryName::parse(text) {
             Ok(named) => Ok(QueueOrLogName::Queued(named)),
@@ -59,7 +62,8 @@ impl QueueOrLogName {
     }
 }
 
-/// A session's id and the number of the message there; `-r` behind it for a report about it.
+/// True for a session ID followed by the message's number in that session, with the suffix `-r` for
+/// a DSN about the message.
 fn is_log_id(text: &str) -> bool {
     let of_message = text.trim_end_matches("-r");
     let parts = of_message.split_once('.');
@@ -68,16 +72,16 @@ fn is_log_id(text: &str) -> bool {
     })
 }
 
-/// A text that names nothing in a queue.
+/// Error for text that is not a valid queue ID.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
-    "{0:?} names nothing in the queue: a message is called as in 3-1f4a, its mail to one destination as in 3-1f4a.0; \
-     `mailrook queue list` shows the names, and the log's, as in 5kx0c2m9rt.1"
+    "{0:?} is not a queue ID: use 3-1f4a for a message, 3-1f4a.0 for its delivery to one \
+     destination, or an ID from the log such as 5kx0c2m9rt.1; see `mailrook queue list`"
 )]
 pub struct InvalidQueueName(String);
 
 impl QueuedJobName {
-    /// The message that it is a part of.
+    /// ID of the message that the job belongs to.
     pub fn message(self) -> QueuedMessageName {
         QueuedMessageName {
             shard: self.shard,
@@ -87,12 +91,12 @@ impl QueuedJobName {
 }
 
 impl QueueEntryName {
-    /// Reads either form.
+    /// Parses a message ID or a job ID.
     pub fn parse(text: &str) -> Result<QueueEntryName, InvalidQueueName> {
         parse(text).ok_or_else(|| InvalidQueueName(text.chars().take(80).collect()))
     }
 
-    /// The message that is meant, or that has what is meant.
+    /// ID of the message, or of the job's message.
     pub fn message(self) -> QueuedMessageName {
         match self {
             QueueEntryName::Message(message) => message,
@@ -121,7 +125,7 @@ fn parse(text: &str) -> Option<QueueEntryName> {
     })
 }
 
-/// A number without a sign, which Rust would take.
+/// Parses an unsigned number, rejecting the leading sign that Rust's parser accepts.
 fn digits(text: &str, radix: u32) -> Option<u64> {
     let plain = text.chars().all(|c| c.is_digit(radix));
     plain.then(|| u64::from_str_radix(text, radix).ok())?
@@ -233,7 +237,10 @@ mod tests {
             "mail1-5kx0c2m9rt",
         ] {
             let error = QueueEntryName::parse(text).unwrap_err().to_string();
-            assert!(error.contains("as in 3-1f4a,"), "{text}: {error}");
+            assert!(
+                error.contains("use 3-1f4a for a message,"),
+                "{text}: {error}"
+            );
         }
         assert!(QueuedJobName::try_from("3-1f4a".to_owned()).is_err());
         assert!(QueuedMessageName::try_from("3-1f4a.0".to_owned()).is_err());

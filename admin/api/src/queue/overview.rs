@@ -9,19 +9,19 @@ use super::UnreachedShard;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueOverview {
     pub queued_messages: u64,
-    /// Messages' mail to a destination each.
+    /// Number of jobs, one per message and destination.
     pub jobs: u64,
     pub held: u64,
     pub bytes: u64,
-    /// Arrival of the oldest message, RFC 3339.
+    /// Arrival time of the oldest message (RFC 3339).
     pub oldest: Option<String>,
     pub oldest_age_ms: Option<u64>,
-    /// Those with the most jobs, and all that rest among them.
+    /// Destinations with the most jobs, including those in backoff.
     pub destinations: Vec<DestinationBacklog>,
-    /// Shards whose mail is not counted.
+    /// Unreachable shards, whose mail is not counted.
     #[serde(default)]
     pub unreached: Vec<UnreachedShard>,
-    /// Age from which deferred mail counts as a problem; in `status` only.
+    /// Age at which deferred mail is reported as a problem; set only in the `status` response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub late_after_ms: Option<u64>,
 }
@@ -31,13 +31,13 @@ pub struct QueueOverview {
 pub struct DestinationBacklog {
     pub destination: Domain,
     pub jobs: u64,
-    /// Those under way.
+    /// Number of jobs in flight.
     pub sending: u64,
-    /// Until when it is left alone as it could not be reached, RFC 3339.
+    /// End of the backoff for an unreachable destination (RFC 3339).
     pub rests_until: Option<String>,
     pub rests_ms: Option<u64>,
-    /// Of the oldest mail for it, where that was looked at.
+    /// Age of the destination's oldest mail, if it was looked up.
     pub oldest_age_ms: Option<u64>,
-    /// Result of its last try.
+    /// Result of the last delivery attempt for the destination's oldest mail.
     pub last: Option<String>,
 }

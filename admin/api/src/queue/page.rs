@@ -1,4 +1,4 @@
-//! Queued mail, as it is shown.
+//! Listings of queued mail.
 
 use std::fmt;
 
@@ -7,69 +7,71 @@ use serde::{Deserialize, Serialize};
 
 use super::{DeliveryState, QueuedJobName, QueuedMessageName};
 
-/// Some of the queued mail, shard by shard, each shard's oldest first.
+/// A page of queued mail, ordered by shard, then oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueuePage {
-    /// May be empty though more follow: of many there may be few that are meant.
+    /// Matching jobs. May be empty even if more pages follow, when few jobs match the filter.
     pub queued: Vec<QueuedJobInfo>,
-    /// Shards whose mail is missing here.
+    /// Unreachable shards, whose mail is missing from the page.
     #[serde(default)]
     pub unreached: Vec<UnreachedShard>,
-    /// Cursor for the next page; none if nothing follows.
+    /// Cursor for the next page; `None` on the last page.
     #[serde(default)]
     pub next: Option<QueueCursor>,
 }
 
-/// A shard that did not answer.
+/// A shard that did not respond.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnreachedShard {
-    /// None if it is not known which shards there are.
+    /// Shard number; `None` if the list of shards is unavailable.
     pub shard: Option<u32>,
     pub why: String,
 }
 
-/// Cursor in a listing of the queue: `3` is the beginning of shard 3, `3-1f4a.0` the place behind that job.
+/// Cursor in a queue listing: `3` is the start of shard 3, and `3-1f4a.0` is the position after
+/// that job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct QueueCursor {
     /// The shard.
     pub shard: ShardId,
-    /// The job before.
+    /// Last job of the previous page.
     pub after: Option<DeliveryJobId>,
 }
 
-/// A message's mail to one destination.
+/// A job: the delivery of a message to one destination.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueuedJobInfo {
     pub id: QueuedJobName,
-    /// Its message's name in the log, in `Received` and in the reply to whoever sent it; none if it is not known here.
+    /// ID of the message in the log, in `Received` and in the SMTP reply to the sender; `None` if
+    /// unavailable.
     #[serde(default)]
     pub log_id: Option<String>,
     pub destination: Domain,
-    /// Address that hears of failures; none for reports, which are from nobody.
+    /// Envelope sender; `None` for the null sender of bounces.
     pub sender: Option<Address>,
     pub recipients: Vec<QueuedRecipientInfo>,
-    /// Without the fields that were added here.
+    /// Message size, excluding the header fields added by this server.
     pub bytes: u64,
-    /// RFC 3339, as all times here.
+    /// Arrival time. All times in this struct are RFC 3339.
     pub received: String,
     pub age_ms: u64,
-    /// Time at which it is given up.
+    /// Time at which the job expires.
     pub expires: String,
     pub state: DeliveryState,
-    /// Of mail that waits.
+    /// Time of the next attempt, for a waiting job.
     pub next_try: Option<String>,
-    /// None: its time has come.
+    /// Time until the next attempt; `None` if it is already due.
     pub next_try_in_ms: Option<u64>,
-    /// Number of tries so far.
+    /// Number of delivery attempts so far.
     pub tries: u32,
 }
 
-/// A recipient who does not have it yet.
+/// A recipient whose delivery is still pending.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueuedRecipientInfo {
     pub address: Address,
-    /// Result of the last try.
+    /// Result of the last delivery attempt.
     pub last: Option<String>,
 }
 
@@ -78,26 +80,26 @@ pub struct QueuedRecipientInfo {
 pub struct QueuedMessageInfo {
     pub id: QueuedMessageName,
     pub sender: Option<Address>,
-    /// User who submitted it, if it was one; the account's id if that is gone.
+    /// User who submitted the message, if any; the account ID if the account was removed.
     pub user: Option<String>,
     /// `submission`, `inbound`, `forward`, `notice` or `report`
     pub origin: String,
-    /// Its name in the log.
+    /// ID of the message in the log.
     pub log_id: String,
-    /// Envelope id that the sender's system gave (RFC 3461 §4.4).
+    /// Envelope ID (ENVID) supplied by the sending MTA (RFC 3461 §4.4).
     pub envid: Option<String>,
-    /// `8BITMIME`, `SMTPUTF8`, `REQUIRETLS`
+    /// Required SMTP extensions: `8BITMIME`, `SMTPUTF8`, `REQUIRETLS`.
     pub needs: Vec<String>,
     pub bytes: u64,
     pub received: String,
     pub age_ms: u64,
     pub expires: String,
-    /// To each destination that is not done.
+    /// One job for each pending destination.
     pub jobs: Vec<QueuedJobInfo>,
 }
 
 impl QueuedJobInfo {
-    /// Result of a try that is not over for all recipients.
+    /// Result of the last delivery attempt that left recipients pending.
     pub fn last(&self) -> Option<&str> {
         self.recipients.iter().find_map(|to| to.last.as_deref())
     }

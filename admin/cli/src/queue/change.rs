@@ -1,6 +1,7 @@
 //! `mailrook queue retry`, `hold`, `release`, `delete`
 //!
-//! What is held is not tried, and what is under way arrives though it is held or deleted: both are said, as they were a moment before.
+//! Held jobs are not retried, and a delivery in progress may complete even if its job is held or
+//! deleted. The output reports both cases, based on the job states just before the change.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,11 +17,11 @@ use serde::Serialize;
 use super::{SelectionArguments, find, jobs, list::each_page, missing};
 use crate::{CliError, Context, confirm::confirm, output::counted, unexpected_reply};
 
-/// Jobs that are to be changed.
+/// Jobs selected for a change.
 #[derive(Debug, Default)]
 struct SelectedJobs {
     jobs: BTreeMap<QueuedJobName, DeliveryState>,
-    /// Shards that may have more.
+    /// Unreachable shards, which may have more matching jobs.
     unreached: Vec<UnreachedShard>,
 }
 
@@ -30,19 +31,19 @@ struct ChangeResult {
     /// Number of jobs that were selected.
     chosen: u64,
     changed_jobs: u64,
-    /// Of those that were given up, such as their senders are told of.
+    /// Number of deleted jobs that generated a bounce.
     reported_jobs: u64,
-    /// Held instead, as they are being sent.
+    /// Number of jobs held instead of bounced, because they are being sent.
     under_way_jobs: u64,
-    /// Such as were held before.
+    /// Number of selected jobs that were already held.
     held_jobs: u64,
-    /// Such as were being sent before.
+    /// Number of selected jobs that were being sent.
     sending_jobs: u64,
-    /// Shards whose jobs may be unchanged.
+    /// Unreachable shards, whose jobs may be unchanged.
     unreached: Vec<UnreachedShard>,
 }
 
-/// Finds what is meant, asks unless `sure`, and changes it.
+/// Selects the jobs, asks for confirmation unless `sure` is set, and applies the change.
 pub(super) fn run(
     which: &SelectionArguments,
     change: QueueAction,
@@ -60,12 +61,13 @@ pub(super) fn run(
         && let Some(user) = which.filter.asked().user
     {
         context.output.warn(&format!(
-            "mail that {user} sends from now on is not held; `mailrook account disable` or `mailrook account lockout` stops it"
+            "mail that {user} sends from now on is not held; to stop it, use `mailrook account \
+             disable` or `mailrook account lockout`"
         ));
     }
     let undone = missing(
         &changed.unreached,
-        "there may be more, in shards that were not reached:",
+        "more jobs may match in shards that are unreachable:",
     );
     undone.map_or(Ok(()), |text| Err(CliError::Unreachable(text)))
 }
@@ -112,7 +114,7 @@ async fn choose(
         if chosen.jobs.len() == before && !message.jobs.iter().any(|job| meant(&job.id)) {
             let left: Vec<String> = message.jobs.iter().map(|job| job.id.to_string()).collect();
             let text = format!(
-                "{named} is not in the queue any more; of that message there are: {}",
+                "{named} is no longer in the queue; remaining jobs of that message: {}",
                 left.join(", ")
             );
             return Err(CliError::Refused(text));
@@ -124,17 +126,17 @@ async fn choose(
 fn question(chosen: &BTreeMap<QueuedJobName, DeliveryState>, change: QueueAction) -> String {
     let messages: BTreeSet<_> = chosen.keys().map(|job| job.message()).collect();
     let whom = match change {
-        QueueAction::Bounce => "their senders",
-        _ => "nobody",
+        QueueAction::Bounce => "and bounce them to their senders",
+        _ => "without notifying their senders",
     };
     format!(
-        "Delete {} of {}, and tell {whom}?",
+        "Delete {} of {} {whom}?",
         jobs(chosen.len() as u64),
         counted(messages.len() as u64, "message", "messages")
     )
 }
 
-/// Changes as many at once as a request takes, and says on a terminal how far it is.
+/// Applies the change in batches of the maximum request size, showing progress on a terminal.
 async fn carry_out(
     client: &AdminClient,
     chosen: SelectedJobs,
@@ -161,7 +163,7 @@ async fn carry_out(
     let shows = ids.len() > CHANGED_MAX && io::stderr().is_terminal();
     for (number, some) in ids.chunks(CHANGED_MAX).enumerate() {
         if shows {
-            // Nobody minds a line that could not be shown.
+            // Errors in writing the progress line are ignored.
             let _ = write!(
                 io::stderr(),
                 "\r\x1b[K{} of {}",
@@ -201,23 +203,23 @@ async fn carry_out(
 
 fn told(changed: &ChangeResult, change: QueueAction) -> String {
     if changed.chosen == 0 {
-        return "Nothing of that kind is queued.".to_owned();
+        return "No matching mail is queued.".to_owned();
     }
     let (one, many) = match change {
-        QueueAction::Retry => ("job is tried now", "jobs are tried now"),
-        QueueAction::Hold => ("job is held", "jobs are held"),
-        QueueAction::Release => ("job goes on", "jobs go on"),
-        QueueAction::Delete | QueueAction::Bounce => ("job is deleted", "jobs are deleted"),
+        QueueAction::Retry => ("job will be retried now", "jobs will be retried now"),
+        QueueAction::Hold => ("job held", "jobs held"),
+        QueueAction::Release => ("job released", "jobs released"),
+        QueueAction::Delete | QueueAction::Bounce => ("job deleted", "jobs deleted"),
     };
     let mut text = counted(changed.changed_jobs, one, many);
     if change == QueueAction::Bounce {
-        let reports = counted(changed.reported_jobs, "report goes", "reports go");
-        text += &format!(", and {reports} to the senders");
+        let reports = counted(changed.reported_jobs, "bounce", "bounces");
+        text += &format!(", {reports} generated");
     }
     text.push('.');
     if changed.under_way_jobs > 0 {
         text += &format!(
-            " {} sent at this moment, and held if that fails: say it again to give up what is left.",
+            " {} sent right now, and will be held if delivery fails: run the command again to bounce the rest.",
             counted(changed.under_way_jobs, "is being", "are being")
         );
     }
@@ -228,7 +230,7 @@ fn told(changed: &ChangeResult, change: QueueAction) -> String {
             accounted += changed.held_jobs + sending;
             if changed.held_jobs > 0 {
                 let held = counted(changed.held_jobs, "is held", "are held");
-                text += &format!(" {held}, and not tried: `mailrook queue release` sends them on.");
+                text += &format!(" {held} and skipped: use `mailrook queue release`.");
             }
             if sending > 0 {
                 text += &format!(
@@ -239,7 +241,7 @@ fn told(changed: &ChangeResult, change: QueueAction) -> String {
         }
         QueueAction::Hold | QueueAction::Delete if sending > 0 => {
             let sent = counted(sending, "was being sent", "were being sent");
-            text += &format!(" {sent} at this moment, and may arrive all the same.");
+            text += &format!(" {sent} at the time, and may still be delivered.");
         }
         _ => {}
     }
@@ -247,10 +249,10 @@ fn told(changed: &ChangeResult, change: QueueAction) -> String {
     if left > 0 && changed.unreached.is_empty() {
         let why = match change {
             QueueAction::Retry => "scheduled for later by the sender",
-            _ => "so already",
+            _ => "already in that state",
         };
         text += &format!(
-            " {} {why}, or gone meanwhile.",
+            " {} {why}, or no longer queued.",
             counted(left, "was", "were")
         );
     }
@@ -268,11 +270,11 @@ mod tests {
         let chosen = names.map(|name| (name, DeliveryState::Waiting)).into();
         assert_eq!(
             question(&chosen, QueueAction::Delete),
-            "Delete 3 jobs of 2 messages, and tell nobody?"
+            "Delete 3 jobs of 2 messages without notifying their senders?"
         );
         assert_eq!(
             question(&chosen, QueueAction::Bounce),
-            "Delete 3 jobs of 2 messages, and tell their senders?"
+            "Delete 3 jobs of 2 messages and bounce them to their senders?"
         );
         let changed = |chosen, changed_jobs| ChangeResult {
             chosen,
@@ -298,34 +300,39 @@ mod tests {
         };
         assert_eq!(
             told(&given_up, QueueAction::Bounce),
-            "3 jobs are deleted, and 2 reports go to the senders. 1 is being sent at this moment, and held if that fails: say it again to give up what is left."
+            "3 jobs deleted, 2 bounces generated. 1 is being sent right now, and will be held if delivery \
+             fails: run the command again to bounce the rest."
         );
         for (changed, change, text) in [
             (
                 changed(0, 0),
                 QueueAction::Delete,
-                "Nothing of that kind is queued.",
+                "No matching mail is queued.",
             ),
-            (changed(1, 1), QueueAction::Retry, "1 job is tried now."),
+            (
+                changed(1, 1),
+                QueueAction::Retry,
+                "1 job will be retried now.",
+            ),
             (
                 changed(2, 1),
                 QueueAction::Retry,
-                "1 job is tried now. 1 was scheduled for later by the sender, or gone meanwhile.",
+                "1 job will be retried now. 1 was scheduled for later by the sender, or no longer queued.",
             ),
             (
                 held,
                 QueueAction::Retry,
-                "0 jobs are tried now. 1 is held, and not tried: `mailrook queue release` sends them on.",
+                "0 jobs will be retried now. 1 is held and skipped: use `mailrook queue release`.",
             ),
             (
                 sending,
                 QueueAction::Delete,
-                "2 jobs are deleted. 1 was being sent at this moment, and may arrive all the same.",
+                "2 jobs deleted. 1 was being sent at the time, and may still be delivered.",
             ),
             (
                 changed(5, 3),
                 QueueAction::Hold,
-                "3 jobs are held. 2 were so already, or gone meanwhile.",
+                "3 jobs held. 2 were already in that state, or no longer queued.",
             ),
         ] {
             assert_eq!(told(&changed, change), text);

@@ -14,7 +14,7 @@ use crate::{
     unexpected_reply,
 };
 
-/// So much of an answer stands in a list; `show` has all of it.
+/// Maximum length of a remote response in the list; `show` prints it in full.
 const ANSWER_CHARS_MAX: usize = 60;
 
 /// Arguments of `mailrook queue list`.
@@ -22,24 +22,24 @@ const ANSWER_CHARS_MAX: usize = 60;
 pub struct QueueListArguments {
     #[command(flatten)]
     filter: FilterArguments,
-    /// Order of the list
+    /// Sort order
     #[arg(long, value_enum, default_value_t = SortOrder::Age)]
     sort: SortOrder,
-    /// Show so many at most; all are counted
+    /// Maximum number of jobs to show; the total counts all matches
     #[arg(long, default_value_t = 1_000, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
 }
 
-/// Order of a list.
+/// Sort order of the queue listing.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum SortOrder {
-    /// The oldest
+    /// Oldest first
     Age,
-    /// The largest
+    /// Largest first
     Size,
-    /// By the next try, the soonest first
+    /// By next delivery attempt, soonest first
     Next,
-    /// By destination, each one's oldest
+    /// By destination, then oldest first
     To,
 }
 
@@ -64,17 +64,18 @@ impl SortOrder {
     }
 }
 
-/// Jobs that were found, as many as are shown.
+/// Matching jobs, up to the display limit.
 #[derive(Debug, Default, Serialize)]
 struct QueueListing {
     queued: Vec<QueuedJobInfo>,
-    /// Number of all that were found.
+    /// Total number of matching jobs.
     total: u64,
     unreached: Vec<UnreachedShard>,
 }
 
 impl QueueListing {
-    /// Keeps those that come first. Few are moved again for a page, as twice the limit is let in before any are dropped.
+    /// Adds a page of jobs, keeping the first `limit` in sort order. Sorting and truncation wait
+    /// until twice the limit has accumulated, which keeps the cost per page low.
     fn add(&mut self, jobs: Vec<QueuedJobInfo>, sort: SortOrder, limit: usize) {
         self.total += jobs.len() as u64;
         self.queued.extend(jobs);
@@ -92,24 +93,23 @@ impl QueueListing {
         let rows: Vec<_> = self.queued.iter().map(row).collect();
         let heads = [
             "ID",
-            "IN THE LOG",
+            "LOG ID",
             "AGE",
             "SIZE",
             "FROM",
             "TO",
             "NEXT TRY",
-            "LAST ANSWER",
+            "LAST RESPONSE",
         ];
         let empty = match self.unreached.is_empty() {
-            true => "Nothing of that kind is queued.",
-            false => "Nothing of that kind is queued in the shards that were reached.",
+            true => "No matching mail is queued.",
+            false => "No matching mail is queued in the reachable shards.",
         };
         let mut text = table(&heads, &rows, empty);
         if self.total > self.queued.len() as u64 {
             let shown = self.queued.len() as u64;
             text += &format!(
-                "\n{} of {}; --limit shows more.",
-                super::counted(shown, "is shown", "are shown"),
+                "\nShowing {shown} of {}; raise --limit to see more.",
                 jobs(self.total)
             );
         }
@@ -117,7 +117,7 @@ impl QueueListing {
     }
 }
 
-/// Lists what is queued.
+/// Lists the queued jobs.
 pub(super) fn run(arguments: &QueueListArguments, context: &Context) -> Result<(), CliError> {
     let (sort, limit) = (arguments.sort, arguments.limit as usize);
     let filter = arguments.filter.asked();
@@ -129,13 +129,16 @@ pub(super) fn run(arguments: &QueueListArguments, context: &Context) -> Result<(
         Ok(found)
     })?;
     context.output.print(&found, || found.text());
-    if let Some(text) = missing(&found.unreached, "mail is missing here:") {
+    if let Some(text) = missing(
+        &found.unreached,
+        "the list omits mail in unreachable shards:",
+    ) {
         context.output.warn(&text);
     }
     Ok(())
 }
 
-/// Has `take` see all that is meant, page by page. Gives the shards that did not answer.
+/// Passes each page of matching jobs to `take`, and returns the unreachable shards.
 pub(super) async fn each_page(
     client: &AdminClient,
     filter: QueueFilter,
@@ -184,7 +187,7 @@ fn row(job: &QueuedJobInfo) -> Vec<String> {
     ]
 }
 
-/// `in 12m`, `now`, `held`, `sending`
+/// Formats the next delivery attempt: `in 12m`, `now`, `held` or `sending`.
 pub(super) fn next_try(job: &QueuedJobInfo) -> String {
     match (job.state, job.next_try_in_ms) {
         (DeliveryState::Held, _) => "held".to_owned(),
@@ -255,7 +258,7 @@ pub(super) mod tests {
     fn a_list_is_read_at_a_glance() {
         assert_eq!(
             found().text(),
-            "ID        IN THE LOG    AGE    SIZE  FROM               TO                  NEXT TRY  LAST ANSWER\n\
+            "ID        LOG ID        AGE    SIZE  FROM               TO                  NEXT TRY  LAST RESPONSE\n\
              3-1f4a.0  5kx0c2m9rt.1   2h  4.1 KB  alice@example.org  bob@remote.test +1  in 12m    mx.remote.test: 451 4.7.1 Greylisted, please come again in f…\n\
              12-9.0                   1m  4.1 KB  <>                 dan@else.test       held      -\n"
         );
@@ -278,7 +281,7 @@ pub(super) mod tests {
         assert!(
             found
                 .text()
-                .ends_with("3 are shown of 100 jobs; --limit shows more.")
+                .ends_with("Showing 3 of 100 jobs; raise --limit to see more.")
         );
     }
 
@@ -292,10 +295,10 @@ pub(super) mod tests {
             unreached,
             ..QueueListing::default()
         };
-        assert!(found.text().contains("in the shards that were reached"));
+        assert!(found.text().contains("in the reachable shards"));
         assert_eq!(
             QueueListing::default().text(),
-            "Nothing of that kind is queued."
+            "No matching mail is queued."
         );
     }
 }

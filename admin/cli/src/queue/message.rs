@@ -22,22 +22,22 @@ use crate::{
     unexpected_reply,
 };
 
-/// A header is shown up to here: what the largest of mail clients write is a tenth of it.
+/// Maximum size of the header shown: ten times the largest that mail clients write.
 const HEADER_BYTES_MAX: usize = 1 << 20;
 
-/// All of an answer: the store keeps a kilobyte.
+/// Maximum displayed length of a remote SMTP reply; the store keeps at most a kilobyte.
 const ANSWER_CHARS_MAX: usize = 1_024;
 
 /// Arguments of `mailrook queue show`.
 #[derive(Debug, Args)]
 pub struct QueueShowArguments {
-    /// The message, as in 3-1f4a, or as the log calls it
+    /// Queue ID of the message, such as 3-1f4a, or its log ID
     #[arg(value_parser = QueueOrLogName::parse)]
     id: QueueOrLogName,
-    /// Show its header, too
+    /// Also show the message header
     #[arg(long, conflicts_with = "body")]
     headers: bool,
-    /// Show all of it, as it is sent
+    /// Also show the full message, as it will be sent
     #[arg(long)]
     body: bool,
 }
@@ -45,25 +45,26 @@ pub struct QueueShowArguments {
 /// Arguments of `mailrook queue export`.
 #[derive(Debug, Args)]
 pub struct QueueExportArguments {
-    /// The messages, as in 3-1f4a, or as the log calls them
+    /// Queue IDs of the messages, such as 3-1f4a, or their log IDs
     #[arg(value_parser = QueueOrLogName::parse, required = true, value_name = "ID")]
     ids: Vec<QueueOrLogName>,
-    /// A folder that gets a file of each; without it one message goes to standard output
+    /// Directory for one file per message; if omitted, a single message is written to standard
+    /// output
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
 
-/// Shows a message.
+/// Shows a queued message.
 pub(super) fn show(arguments: &QueueShowArguments, context: &Context) -> Result<(), CliError> {
     if arguments.body && context.output.is_json() {
-        let text = "a message is no JSON: `mailrook queue export` gives its octets";
+        let text = "--body cannot be combined with --json; use `mailrook queue export` to get the raw message";
         return Err(CliError::Usage(text.to_owned()));
     }
     let named = context.ask_all(|client| async move { find(&client, &arguments.id).await })?;
     let [id] = named[..] else {
         let names: Vec<String> = named.iter().map(ToString::to_string).collect();
         let text = format!(
-            "several queued messages are called so; name one of them: {}",
+            "this ID matches several queued messages; specify one of: {}",
             names.join(", ")
         );
         return Err(CliError::Refused(text));
@@ -113,8 +114,8 @@ fn text(message: &QueuedMessageInfo) -> String {
     ];
     lines.extend(message.user.clone().map(|user| ("User", user)));
     lines.extend([
-        ("Came as", message.origin.clone()),
-        ("In the log", message.log_id.clone()),
+        ("Origin", message.origin.clone()),
+        ("Log ID", message.log_id.clone()),
         ("Size", human_bytes(message.bytes)),
         (
             "Received",
@@ -124,7 +125,7 @@ fn text(message: &QueuedMessageInfo) -> String {
                 format_duration_ms(message.age_ms)
             ),
         ),
-        ("Given up", message.expires.clone()),
+        ("Expires", message.expires.clone()),
     ]);
     lines.extend(
         message
@@ -133,7 +134,7 @@ fn text(message: &QueuedMessageInfo) -> String {
             .map(|envid| ("ENVID", one_line(envid, ANSWER_CHARS_MAX))),
     );
     if !message.needs.is_empty() {
-        lines.push(("Needs", message.needs.join(", ")));
+        lines.push(("Requires", message.needs.join(", ")));
     }
     let lines = lines
         .iter()
@@ -161,7 +162,7 @@ fn job_text(job: &QueuedJobInfo) -> String {
     text
 }
 
-/// Without what a terminal takes for a command.
+/// Removes or escapes terminal control characters.
 fn harmless(text: &str) -> String {
     let keep = |c: &char| !c.is_control() || matches!(c, '\n' | '\t');
     crate::output::escaped_lines(&text.chars().filter(keep).collect::<String>())
@@ -180,7 +181,7 @@ async fn header(client: &AdminClient, id: QueuedMessageName) -> Result<String, C
     Ok(String::from_utf8_lossy(&octets[..len]).into_owned())
 }
 
-/// Up to the empty line.
+/// Returns the length of the header, up to the empty line.
 fn header_len(octets: &[u8]) -> Option<usize> {
     let is_end =
         |at: &usize| octets[..=*at].ends_with(b"\n\r\n") || octets[..=*at].ends_with(b"\n\n");
@@ -198,7 +199,7 @@ fn header_len(octets: &[u8]) -> Option<usize> {
     Some(end + 1 - blank)
 }
 
-/// Has `take` see a message piece by piece, until it wants no more.
+/// Passes a message to `take` in chunks, until the end or until `take` returns false.
 async fn read(
     client: &AdminClient,
     id: QueuedMessageName,
@@ -211,7 +212,7 @@ async fn read(
         };
         let octets = STANDARD.decode(octets);
         let octets = octets.map_err(|error| {
-            CliError::Refused(format!("the server's answer cannot be read: {error}"))
+            CliError::Refused(format!("invalid response from the server: {error}"))
         })?;
         if !take(&octets)? || ends {
             break;
@@ -220,7 +221,7 @@ async fn read(
     Ok(())
 }
 
-/// Writes messages as they are sent.
+/// Exports messages exactly as they will be sent.
 pub(super) fn export(arguments: &QueueExportArguments, context: &Context) -> Result<(), CliError> {
     let ids = context.ask_all(|client| async move {
         let mut ids = Vec::new();
@@ -236,13 +237,13 @@ pub(super) fn export(arguments: &QueueExportArguments, context: &Context) -> Res
     })?;
     let Some(folder) = &arguments.out else {
         let [one] = ids[..] else {
-            let text = "several messages need a folder: --out DIR";
+            let text = "exporting several messages requires --out DIR";
             return Err(CliError::Usage(text.to_owned()));
         };
         let output = context.output;
         let print = |octets: &[u8]| match output.octets(octets) {
             Ok(()) => Ok(true),
-            // Whoever closed the pipe does not want to know more.
+            // The reader closed the pipe and wants no more output.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
             Err(error) => Err(CliError::Refused(error.to_string())),
         };
@@ -261,7 +262,7 @@ pub(super) fn export(arguments: &QueueExportArguments, context: &Context) -> Res
     Ok(())
 }
 
-/// Writes one file, whole or not at all.
+/// Writes one message to a file, and removes the file on failure.
 async fn write(client: AdminClient, id: QueuedMessageName, path: &Path) -> Result<(), CliError> {
     let mut file = create(path).map_err(|error| at_fault(path, &error))?;
     let store = |octets: &[u8]| {
@@ -271,13 +272,13 @@ async fn write(client: AdminClient, id: QueuedMessageName, path: &Path) -> Resul
     };
     let result = read(&client, id, store).await;
     if result.is_err() {
-        // What is there of it is of no use.
+        // A partial file is useless.
         let _ = fs::remove_file(path);
     }
     result
 }
 
-/// Mail is for its owner's eyes.
+/// Creates a new file that only its owner can read, because mail is private.
 fn create(path: &Path) -> io::Result<File> {
     OpenOptions::new()
         .write(true)
@@ -320,12 +321,12 @@ mod tests {
             "Message     3-1f4a\n\
              From        <>\n\
              User        alice@example.org\n\
-             Came as     submission\n\
-             In the log  5kx0c2m9rt\n\
+             Origin      submission\n\
+             Log ID      5kx0c2m9rt\n\
              Size        4.1 KB\n\
              Received    2026-03-01T08:00:00Z, 2h ago\n\
-             Given up    2026-03-06T08:00:00Z\n\
-             Needs       8BITMIME\n\
+             Expires     2026-03-06T08:00:00Z\n\
+             Requires    8BITMIME\n\
              \n3-1f4a.0 to remote.test: tried 3 times, next in 12m\n  bob@remote.test\n    451 4.7.1 later\n"
         );
     }

@@ -17,74 +17,85 @@ use super::{CliError, Context, output::counted, unexpected_reply};
 
 pub(super) use summary::one_line_overview;
 
-/// Mail under way to other systems.
+/// Subcommands of `mailrook queue`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List what is queued
+    /// List queued mail
     #[command(
-        after_help = "Examples:\n  mailrook queue list\n  mailrook queue list --to gmail.com --older-than 1h\n  mailrook queue list --user alice@example.org --state held --json\n  mailrook queue list --sort size --limit 20\n\nEach line is a job: a message's mail to one destination. A message for two domains has two, 3-1f4a.0 and 3-1f4a.1.\nA shard that does not answer is named on standard error."
+        after_help = "Examples:\n  mailrook queue list\n  mailrook queue list --to gmail.com --older-than 1h\n  \
+         mailrook queue list --user alice@example.org --state held --json\n  mailrook queue \
+         list --sort size --limit 20\n\nEach line is a job: the delivery of one message to one \
+         destination. A message for two domains has two jobs, such as\n3-1f4a.0 and 3-1f4a.1. \
+         Unreachable shards are reported on standard error."
     )]
     List(list::QueueListArguments),
-    /// Show a message: its envelope, and what each recipient's system said last
+    /// Show a queued message: its envelope, and the last response for each recipient
     #[command(
         after_help = "Examples:\n  mailrook queue show 3-1f4a\n  mailrook queue show 3-1f4a --headers\n  mailrook queue show 3-1f4a --body | less"
     )]
     Show(message::QueueShowArguments),
-    /// Try now what waits, also for destinations that are left alone for a while
+    /// Retry deferred mail now, even for destinations in backoff
     #[command(
         after_help = "Examples:\n  mailrook queue retry 3-1f4a\n  mailrook queue retry --to example.com\n  mailrook queue retry --all"
     )]
     Retry(SelectionArguments),
-    /// Keep mail back until it is released; it is not given up meanwhile
+    /// Put mail on hold until it is released; held mail does not expire
     #[command(
-        after_help = "Examples:\n  mailrook queue hold 3-1f4a.1\n  mailrook queue hold --user alice@example.org\n\nConcerns what is queued now, not what comes later: `mailrook account disable` stops that.\nWhat is just being sent is sent."
+        after_help = "Examples:\n  mailrook queue hold 3-1f4a.1\n  mailrook queue hold --user \
+         alice@example.org\n\nOnly mail that is queued now is held; to stop new mail from a user, \
+         run `mailrook account disable`.\nDeliveries in progress are not interrupted."
     )]
     Hold(SelectionArguments),
-    /// Send on what was held
+    /// Release held mail for delivery
     #[command(
         after_help = "Examples:\n  mailrook queue release 3-1f4a\n  mailrook queue release --state held"
     )]
     Release(SelectionArguments),
-    /// Remove mail from the queue; nobody is told, not its sender either, unless there is --bounce
+    /// Delete mail from the queue; the sender is not notified unless --bounce is given
     #[command(
-        after_help = "Examples:\n  mailrook queue delete 3-1f4a\n  mailrook queue delete --from '<>' --to example.com --yes\n  mailrook queue delete --bounce --to old-name.example\n\nSays how much it is and asks, unless there is --yes. `mailrook queue export` keeps a copy before."
+        after_help = "Examples:\n  mailrook queue delete 3-1f4a\n  mailrook queue delete --from '<>' --to \
+         example.com --yes\n  mailrook queue delete --bounce --to old-name.example\n\nShows the \
+         number of matching jobs and asks for confirmation, unless --yes is given. To keep a \
+         copy, run\n`mailrook queue export` first."
     )]
     Delete {
         #[command(flatten)]
         which: SelectionArguments,
-        /// Report it to the senders as a failure, for the recipients that have not got it
+        /// Send the senders a bounce for the undelivered recipients
         #[arg(long)]
         bounce: bool,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
-    /// Write messages as they are sent, in files of their own or to standard output
+    /// Export queued messages to files or to standard output
     #[command(
-        after_help = "Examples:\n  mailrook queue export 3-1f4a > message.eml\n  mailrook queue export 3-1f4a 5-20 --out /tmp/mails\n\nIn a folder each is called as its id, with .eml. Files that are there are left alone."
+        after_help = "Examples:\n  mailrook queue export 3-1f4a > message.eml\n  mailrook queue export 3-1f4a \
+         5-20 --out /tmp/mails\n\nWith --out, each message is written to ID.eml. Existing files \
+         are never overwritten."
     )]
     Export(message::QueueExportArguments),
-    /// Show for whom mail waits, and why
+    /// Summarise the queue by destination, with the last error of each
     #[command(after_help = "Examples:\n  mailrook queue summary\n  mailrook queue summary --json")]
     Summary,
 }
 
-/// Conditions that queued mail has to meet.
+/// Filters for queued mail.
 #[derive(Debug, Default, Args)]
 pub struct FilterArguments {
-    /// For this domain or recipient
+    /// Filter by recipient domain or address
     #[arg(long, value_parser = QueueAddressFilter::parse_recipient, value_name = "DOMAIN|ADDRESS")]
     to: Option<QueueAddressFilter>,
-    /// From this domain or sender; '<>' for reports of failures
+    /// Filter by envelope sender domain or address; '<>' selects bounces
     #[arg(long, value_parser = QueueAddressFilter::parse, value_name = "DOMAIN|ADDRESS")]
     from: Option<QueueAddressFilter>,
-    /// Submitted by this user, under whatever address
+    /// Filter by authenticated user, regardless of the sender address
     #[arg(long, value_parser = Address::parse, value_name = "ADDRESS")]
     user: Option<Address>,
-    /// That waits for its next try, is held, or is being sent
+    /// Filter by delivery state
     #[arg(long, value_enum)]
     state: Option<DeliveryState>,
-    /// Received so long ago, as in 4h
+    /// Filter by minimum age, such as 4h
     #[arg(long, value_parser = TimeSpan::parse, value_name = "TIME")]
     older_than: Option<TimeSpan>,
 }
@@ -105,17 +116,17 @@ impl FilterArguments {
 /// Selection of queued mail.
 #[derive(Debug, Args)]
 pub struct SelectionArguments {
-    /// Messages, as in 3-1f4a or as the log calls them, or jobs, as in 3-1f4a.0
+    /// Message IDs such as 3-1f4a, job IDs such as 3-1f4a.0, or log IDs
     #[arg(value_parser = QueueOrLogName::parse, value_name = "ID", required_unless_present_any = FILTERS, conflicts_with_all = FILTERS)]
     ids: Vec<QueueOrLogName>,
     #[command(flatten)]
     filter: FilterArguments,
-    /// All that is queued
+    /// Select all queued mail
     #[arg(long, conflicts_with_all = ["to", "from", "user", "state", "older_than"])]
     all: bool,
 }
 
-/// Options that take the place of ids.
+/// Options that select jobs instead of IDs.
 const FILTERS: [&str; 6] = ["to", "from", "user", "state", "older_than", "all"];
 
 /// Runs the command.
@@ -138,7 +149,8 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     }
 }
 
-/// Finds the queued messages of a name. What came once may be queued as several messages: for other systems, and for those behind an alias.
+/// Resolves a queue ID or log ID to queue entries. One received message may be queued several
+/// times: for remote recipients, and for the targets of an alias.
 async fn find(
     client: &AdminClient,
     name: &QueueOrLogName,
@@ -153,7 +165,7 @@ async fn find(
     match client.call(&request).await? {
         AdminReply::QueueFound { found_messages } if found_messages.is_empty() => {
             Err(CliError::Refused(format!(
-                "{log_id} is not in the queue: it was delivered, given up or deleted, or never was"
+                "{log_id} is not in the queue: it was delivered, bounced or deleted, or was never queued"
             )))
         }
         AdminReply::QueueFound { found_messages } => Ok(found_messages
@@ -168,7 +180,7 @@ fn jobs(count: u64) -> String {
     counted(count, "job", "jobs")
 }
 
-/// Names the missing shards, those with the same trouble together; nothing if none are.
+/// Lists the unreachable shards, grouped by cause; `None` if there are none.
 pub(super) fn missing(unreached: &[UnreachedShard], what: &str) -> Option<String> {
     if unreached.is_empty() {
         return None;

@@ -11,17 +11,20 @@ use crate::{
     unexpected_reply,
 };
 
-/// So much of an answer stands in the table.
+/// Maximum length of a remote response in the table.
 const ANSWER_CHARS_MAX: usize = 80;
 
-/// Shows for whom mail waits.
+/// Shows the queued mail for each destination.
 pub(super) fn run(context: &Context) -> Result<(), CliError> {
     let overview = match context.ask(&AdminRequest::QueueSummary)? {
         AdminReply::QueueOverview(overview) => overview,
         other => return Err(unexpected_reply(&other)),
     };
     context.output.print(&overview, || text(&overview));
-    if let Some(text) = missing(&overview.unreached, "mail is not counted here:") {
+    if let Some(text) = missing(
+        &overview.unreached,
+        "the summary omits mail in unreachable shards:",
+    ) {
         context.output.warn(&text);
     }
     Ok(())
@@ -50,8 +53,8 @@ fn text(overview: &QueueOverview) -> String {
         "JOBS",
         "SENDING",
         "OLDEST",
-        "RESTS FOR",
-        "LAST ANSWER",
+        "BACKOFF",
+        "LAST RESPONSE",
     ];
     format!(
         "{}\n\n{}",
@@ -60,12 +63,12 @@ fn text(overview: &QueueOverview) -> String {
     )
 }
 
-/// `12 messages to send (4.1 MB, 14 jobs, 1 held), the oldest for 3h`
+/// Formats the overview: `12 messages to send (4.1 MB, 14 jobs, 1 held), oldest 3h`
 pub(crate) fn one_line_overview(overview: &QueueOverview) -> String {
     if overview.jobs == 0 {
         return match overview.unreached.is_empty() {
             true => "Nothing is queued.".to_owned(),
-            false => "Nothing is queued in the shards that were reached.".to_owned(),
+            false => "Nothing is queued in the reachable shards.".to_owned(),
         };
     }
     let messages = counted(overview.queued_messages, "message", "messages");
@@ -75,7 +78,7 @@ pub(crate) fn one_line_overview(overview: &QueueOverview) -> String {
     }
     let oldest = overview
         .oldest_age_ms
-        .map(|ms| format!(", the oldest for {}", format_duration_ms(ms)));
+        .map(|ms| format!(", oldest {}", format_duration_ms(ms)));
     format!(
         "{messages} to send ({}){}",
         parts.join(", "),
@@ -113,9 +116,9 @@ mod tests {
         };
         assert_eq!(
             text(&overview),
-            "11 messages to send (4.1 KB, 12 jobs, 1 held), the oldest for 3h\n\n\
-             DESTINATION  JOBS  SENDING  OLDEST  RESTS FOR  LAST ANSWER\n\
-             remote.test    12        0      3h         5m  no connection to mx.remote.test\n"
+            "11 messages to send (4.1 KB, 12 jobs, 1 held), oldest 3h\n\n\
+             DESTINATION  JOBS  SENDING  OLDEST  BACKOFF  LAST RESPONSE\n\
+             remote.test    12        0      3h       5m  no connection to mx.remote.test\n"
         );
         assert_eq!(text(&QueueOverview::default()), "Nothing is queued.");
     }

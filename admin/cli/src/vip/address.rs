@@ -1,4 +1,4 @@
-//! An address that moves between nodes.
+//! Virtual IP addresses, which fail over between nodes.
 
 use std::{
     fmt,
@@ -6,28 +6,29 @@ use std::{
     str::FromStr,
 };
 
-/// An address that one node has at a time, as a mask of its network may follow it.
+/// A virtual IP with its prefix length, held by one node at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct VirtualAddress {
     /// The address.
     pub ip: IpAddr,
-    /// Length of its network's prefix; that of the whole address, unless another is named.
+    /// Network prefix length; /32 or /128 unless specified.
     pub prefix: u8,
 }
 
 impl VirtualAddress {
-    /// Reads `192.0.2.10` or `192.0.2.10/24`.
+    /// Parses `192.0.2.10` or `192.0.2.10/24`.
     pub fn parse(text: &str) -> Result<VirtualAddress, String> {
         let (address, prefix) = match text.split_once('/') {
             Some((address, prefix)) => (address, Some(prefix)),
             None => (text, None),
         };
         let ip = IpAddr::from_str(address).map_err(|_| {
-            format!("{address:?} is no IP address; write one as in 192.0.2.10, 192.0.2.10/24 or 2001:db8::10")
+            format!("{address:?} is not an IP address; use a form such as 192.0.2.10, 192.0.2.10/24 or 2001:db8::10")
         })?;
         if let Some(kind) = unusable(ip) {
             return Err(format!(
-                "{ip} is {kind}; name a free address of the network that the nodes and their clients share"
+                "{ip} is {kind}; specify an unused address in the network that the nodes and \
+                 their clients share"
             ));
         }
         let longest = if ip.is_ipv4() { 32 } else { 128 };
@@ -36,7 +37,7 @@ impl VirtualAddress {
             Some(Ok(prefix)) if (1..=longest).contains(&prefix) => prefix,
             Some(_) => {
                 return Err(format!(
-                    "the prefix of {text} is no number from 1 to {longest}"
+                    "the prefix length of {text} must be a number from 1 to {longest}"
                 ));
             }
         };
@@ -44,21 +45,21 @@ impl VirtualAddress {
     }
 }
 
-/// Says what an address is that no machine can have for its clients.
+/// Describes the kind of address if it is unusable as a virtual IP.
 fn unusable(ip: IpAddr) -> Option<&'static str> {
     match ip {
-        _ if ip.is_unspecified() => Some("no address of a machine"),
-        _ if ip.is_loopback() => Some("the loopback address, which every machine has"),
+        _ if ip.is_unspecified() => Some("the unspecified address"),
+        _ if ip.is_loopback() => Some("a loopback address"),
         _ if ip.is_multicast() => Some("a multicast address"),
         IpAddr::V4(Ipv4Addr::BROADCAST) => Some("the broadcast address"),
         IpAddr::V4(ip) if ip.is_link_local() => Some("a link-local address"),
         IpAddr::V6(ip) if is_link_local(ip) => Some("a link-local address"),
-        IpAddr::V6(ip) if ip.to_ipv4_mapped().is_some() => Some("an IPv4 address in disguise"),
+        IpAddr::V6(ip) if ip.to_ipv4_mapped().is_some() => Some("an IPv4-mapped IPv6 address"),
         _ => None,
     }
 }
 
-/// RFC 4291 §2.5.6: `fe80::/10`.
+/// True for a link-local address, `fe80::/10` (RFC 4291 §2.5.6).
 fn is_link_local(ip: Ipv6Addr) -> bool {
     ip.segments()[0] & 0xffc0 == 0xfe80
 }
@@ -84,13 +85,13 @@ mod tests {
     #[test]
     fn says_what_is_wrong_with_an_address() {
         for (text, complaint) in [
-            ("mail.example.org", "is no IP address"),
-            ("192.0.2", "is no IP address"),
+            ("mail.example.org", "is not an IP address"),
+            ("192.0.2", "is not an IP address"),
             ("192.0.2.10/33", "from 1 to 32"),
             ("192.0.2.10/", "from 1 to 32"),
             ("2001:db8::10/0", "from 1 to 128"),
             ("127.0.0.1", "loopback"),
-            ("0.0.0.0", "no address of a machine"),
+            ("0.0.0.0", "unspecified"),
             ("224.0.0.18", "multicast"),
             ("255.255.255.255", "broadcast"),
             ("169.254.1.1", "link-local"),

@@ -1,4 +1,5 @@
-//! `mailrook vip check`: whether this node may have an address that moves. keepalived and others run it every second.
+//! `mailrook vip check`: tests whether this node may hold a virtual IP. keepalived and similar
+//! tools run it every second.
 
 use std::time::Duration;
 
@@ -7,10 +8,11 @@ use tokio::time::timeout;
 
 use crate::{CliError, Context, unexpected_reply};
 
-/// Time for the answer, which takes a millisecond. A server that needs more hangs.
+/// Response timeout. A response normally takes a millisecond, so a slower server is hung.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// Asks the server. The exit status says whether the node may have an address, or with `must_be_ready` whether it is ready.
+/// Queries the server's health. The exit status shows whether the node may hold a virtual IP or,
+/// with `must_be_ready`, whether it is ready.
 pub fn run(must_be_ready: bool, context: &Context) -> Result<(), CliError> {
     let health = context.ask_all(|client| async move {
         match timeout(ANSWER_MAX, client.call(&AdminRequest::Health)).await {
@@ -18,7 +20,7 @@ pub fn run(must_be_ready: bool, context: &Context) -> Result<(), CliError> {
             Ok(Ok(other)) => Err(unexpected_reply(&other)),
             Ok(Err(error)) => Err(error.into()),
             Err(_) => Err(CliError::Unreachable(format!(
-                "the server does not answer within {} seconds",
+                "the server did not respond within {} seconds",
                 ANSWER_MAX.as_secs()
             ))),
         }
@@ -35,14 +37,14 @@ fn judge(health: &ServerHealth, must_be_ready: bool) -> Result<String, String> {
     let why = health.not_ready_because.join(", ");
     match health {
         ServerHealth { ready: true, .. } => {
-            Ok("The server is ready: this node may have an address.".to_owned())
+            Ok("The server is ready: this node may hold a virtual IP.".to_owned())
         }
         ServerHealth { usable: false, .. } => {
-            Err(format!("this node should have no address: {why}"))
+            Err(format!("this node should not hold a virtual IP: {why}"))
         }
         _ if must_be_ready => Err(format!("the server is not ready: {why}")),
         _ => Ok(format!(
-            "This node may have an address if no other node is ready: {why}."
+            "This node may hold a virtual IP only if no other node is ready: {why}."
         )),
     }
 }

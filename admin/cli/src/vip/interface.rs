@@ -1,15 +1,15 @@
-//! Network interface that an address belongs to, by the kernel's routes.
+//! Finds the network interface for an address from the kernel's routing table.
 
 use std::{
     fs,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
-/// Files of proc(5) with the routes of this process's network.
+/// proc(5) files with the routing tables of this process's network namespace.
 const ROUTES_IPV4: &str = "/proc/net/route";
 const ROUTES_IPV6: &str = "/proc/net/ipv6_route";
 
-/// A route of the kernel.
+/// An entry of the kernel's routing table.
 #[derive(Debug, PartialEq, Eq)]
 struct Route {
     network: u128,
@@ -17,15 +17,15 @@ struct Route {
     interface: String,
 }
 
-/// Longest name of an interface: IFNAMSIZ is 16 with the final zero.
+/// Maximum length of an interface name: IFNAMSIZ is 16, including the terminating NUL.
 const NAME_BYTES_MAX: usize = 15;
 
-/// Takes the name of an interface.
+/// Validates an interface name.
 pub fn parse_name(name: &str) -> Result<String, String> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-:@".contains(c);
     match !name.is_empty() && name.len() <= NAME_BYTES_MAX && name.chars().all(plain) {
         true => Ok(name.to_owned()),
-        false => Err("write the name of an interface, as in eth0; `ip link` lists them".to_owned()),
+        false => Err("expected an interface name such as eth0; `ip link` lists them".to_owned()),
     }
 }
 
@@ -52,13 +52,13 @@ pub fn interface_for(ip: IpAddr) -> Option<String> {
     best(routes, bits, address)
 }
 
-/// Chooses the route with the longest prefix that holds the address.
+/// Chooses the longest-prefix route that matches the address.
 fn best(routes: Vec<Route>, bits: u32, address: u128) -> Option<String> {
     let head = |value: u128, prefix: u32| value.checked_shr(bits - prefix).unwrap_or(0);
     let fitting = routes.into_iter().filter(|route| {
         route.prefix <= bits && head(route.network, route.prefix) == head(address, route.prefix)
     });
-    // The loopback has the addresses of this machine; one that moves may be among them.
+    // Skip `lo`: it routes this machine's own addresses, which may include a virtual IP.
     let fitting = fitting.filter(|route| route.interface != "lo");
     let best = fitting.reduce(|best, route| {
         if route.prefix > best.prefix {
@@ -70,7 +70,7 @@ fn best(routes: Vec<Route>, bits: u32, address: u128) -> Option<String> {
     Some(best?.interface)
 }
 
-/// Reads `eth0 0000000A 00000000 0001 0 0 0 00FFFFFF …`: numbers in the byte order of the machine.
+/// Parses `eth0 0000000A 00000000 0001 0 0 0 00FFFFFF …`, whose numbers are in host byte order.
 fn ipv4_route(line: &str) -> Option<Route> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let number = |at: usize| u32::from_str_radix(fields.get(at)?, 16).ok();
@@ -82,12 +82,13 @@ fn ipv4_route(line: &str) -> Option<Route> {
     })
 }
 
-/// Reads `fd00…0000 40 0000…0000 00 … eth0`: destination, its prefix, and last the interface.
+/// Parses `fd00…0000 40 0000…0000 00 … eth0`: destination, prefix length, and the interface in the
+/// last field.
 fn ipv6_route(line: &str) -> Option<Route> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let network = u128::from_str_radix(fields.first()?, 16).ok()?;
     let prefix = u32::from_str_radix(fields.get(1)?, 16).ok()?;
-    // A route for one address alone is that of a node, or of one that moves.
+    // Skip host routes: they belong to a node's own address or to a virtual IP.
     (prefix < 128 && !Ipv6Addr::from(network).is_multicast()).then_some(Route {
         network,
         prefix,

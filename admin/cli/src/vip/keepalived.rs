@@ -1,4 +1,5 @@
-//! Configuration for keepalived, which speaks VRRP (RFC 5798). keepalived.conf(5) describes the words.
+//! Configuration for keepalived, which implements VRRP (RFC 5798). See keepalived.conf(5) for the
+//! keywords.
 
 use std::fmt::Write;
 
@@ -8,26 +9,27 @@ use super::{
     program::HealthCheck,
 };
 
-/// Priority of an address's first node; 255 is for a router that owns the address (RFC 5798 §5.2.4). The higher the priorities are, the sooner
-/// a node takes over from one that lets go: (256 - priority) / 256 seconds later.
+/// Priority of an address's preferred node; 255 is reserved for the address owner
+/// (RFC 5798 §5.2.4). Higher priorities fail over sooner: a node takes over (256 - priority) / 256
+/// seconds after the master resigns.
 const HIGHEST: usize = 250;
-/// A node that is not ready comes after all that are.
+/// Priority penalty for a node that is not ready, which ranks it below all ready nodes.
 const NOT_READY: usize = 100;
-/// Difference between two nodes: enough for the first to take over before the second tries.
+/// Priority gap between two nodes: enough for the first to take over before the second tries.
 const STEP_MAX: usize = 20;
 
-/// Writes the configuration of the plan's own node.
+/// Generates the keepalived configuration for this node.
 pub fn configuration(plan: &AddressPlan, interfaces: &Interfaces, check: &HealthCheck) -> String {
     let mut text = format!(
         "\
 global_defs {{
     script_user root
     enable_script_security
-    # Adverts leave in time on a busy machine, too.
+    # Send adverts on time even on a busy machine.
     max_auto_priority 50
 }}
 
-# Without an answer, or cut off from the other nodes: the node lets go of its addresses at once.
+# Server not responding, or cut off from the other nodes: the node releases its virtual IPs at once.
 vrrp_script mailrook_answers {{
     script \"{answers}\"
     interval 1
@@ -37,8 +39,8 @@ vrrp_script mailrook_answers {{
     init_fail
 }}
 
-# Not ready, or drained: any node that is ready comes first. If none is, clients are told to try later.
-# A node gets its addresses back when it has been ready for {seconds} seconds.
+# Not ready, or drained: any ready node has priority. If no node is ready, clients get temporary failures.
+# Virtual IPs fail back to a node once it has been ready for {seconds} seconds.
 vrrp_script mailrook_ready {{
     script \"{ready}\"
     interval 1
@@ -59,23 +61,23 @@ vrrp_script mailrook_ready {{
     text
 }
 
-/// Interfaces of the node.
+/// Network interfaces of this node.
 pub struct Interfaces {
-    /// That of the moving addresses.
+    /// Interface of the virtual IPs.
     pub clients: String,
-    /// That of the node's own address.
+    /// Interface of the node's own address.
     pub nodes: String,
 }
 
 fn priority(rank: usize, nodes: usize) -> usize {
-    // So that the last one that is ready comes before the first one that is not.
+    // The lowest-ranked ready node must outrank the highest-ranked node that is not ready.
     let step = (NOT_READY - 1) / nodes.saturating_sub(1).max(1);
     HIGHEST - rank * step.min(STEP_MAX)
 }
 
 fn instance(plan: &AddressPlan, group: &AddressGroup, interfaces: &Interfaces) -> String {
     let Interfaces { clients, nodes } = interfaces;
-    // Only packets of this network: the others' routers count the TTL down.
+    // Accept only packets from the local network: routers decrement the TTL.
     let peers = plan
         .peers()
         .map(|peer| format!("{} min_ttl 255 max_ttl 255", peer.ip));

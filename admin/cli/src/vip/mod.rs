@@ -1,5 +1,5 @@
-//! `mailrook vip …`: addresses that move to a node that is ready. The moving is done by keepalived or ucarp, which many sites know; this
-//! writes their configuration, and is their health check.
+//! `mailrook vip …`: virtual IPs that fail over to a ready node. keepalived or ucarp performs the
+//! failover; this module generates their configuration and provides their health check.
 
 mod address;
 mod check;
@@ -26,8 +26,8 @@ use self::{
 };
 use crate::{CliError, Context};
 
-/// Services that clients reach by a moving address.
-const FOR_CLIENTS: [&str; 7] = [
+/// Services that clients reach through a virtual IP.
+const FOR_CLIENTS: [&str; 8] = [
     "smtp",
     "submission",
     "submissions",
@@ -35,63 +35,71 @@ const FOR_CLIENTS: [&str; 7] = [
     "imaps",
     "pop3",
     "pop3s",
+    "managesieve",
 ];
-/// Time that keepalived needs to see that a server stops, and the next node to take over.
+/// Time for keepalived to detect a stopping server, and for the next node to take over.
 const NOTICED_WITHIN: Duration = Duration::from_secs(2);
 
-/// Addresses that move between nodes.
+/// Subcommands of `mailrook vip`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Write a configuration that keeps addresses at nodes that are ready
+    /// Generate a keepalived or ucarp configuration that keeps virtual IPs on ready nodes
     #[command(
-        after_help = "Examples:\n  mailrook vip config keepalived 192.0.2.10\n  mailrook vip config keepalived 192.0.2.10 192.0.2.11 192.0.2.12 --output /etc/keepalived/keepalived.conf\n  mailrook vip config ucarp 192.0.2.10 | sh\n\nRun it on each node, with the same addresses. What it writes says how to start it. Several addresses are spread evenly over\nthe nodes, and stay so when one fails. Run it again on each node when a node joins or leaves."
+        after_help = "Examples:\n  mailrook vip config keepalived 192.0.2.10\n  mailrook vip config keepalived \
+         192.0.2.10 192.0.2.11 192.0.2.12 --output /etc/keepalived/keepalived.conf\n  mailrook \
+         vip config ucarp 192.0.2.10 | sh\n\nRun this on each node with the same addresses, and \
+         again whenever a node joins or leaves. The output includes the command\nthat starts the \
+         service. Multiple addresses are spread evenly over the nodes, even after a node fails."
     )]
     Config(ConfigArguments),
-    /// Say by the exit status whether this node may have an address
+    /// Health check: exit with status 0 if this node may hold a virtual IP
     #[command(
-        after_help = "Examples:\n  mailrook vip check\n  mailrook vip check --ready\n\nExit status: 0 yes, 1 no (the server stops, or is cut off from the other nodes), 3 the server does not answer."
+        after_help = "Examples:\n  mailrook vip check\n  mailrook vip check --ready\n\nExit status: 0 yes, 1 \
+         no (the server is stopping, or is cut off from the other nodes), 3 the server does not \
+         respond."
     )]
     Check {
-        /// Also end with 1 if the server is not ready, and could only tell clients to try later
+        /// Also exit with status 1 if the server is not ready, that is, if it can only return
+        /// temporary failures
         #[arg(long)]
         ready: bool,
     },
 }
 
-/// Program that moves addresses.
+/// Failover daemon that manages the virtual IPs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum MovedBy {
-    /// VRRP, for IPv4 and IPv6; notices a sick server within a second
+    /// VRRP, for IPv4 and IPv6; detects an unhealthy server within a second
     Keepalived,
-    /// CARP, for IPv4; needs three seconds more
+    /// CARP, for IPv4 only; fails over three seconds slower
     Ucarp,
 }
 
 /// Arguments of `mailrook vip config`.
 #[derive(Debug, Args)]
 pub struct ConfigArguments {
-    /// Program that moves the addresses
+    /// Failover daemon to configure
     #[arg(value_enum)]
     program: MovedBy,
-    /// Free addresses of the network that nodes and clients share
+    /// Virtual IPs: unused addresses in the network that nodes and clients share
     #[arg(required = true, value_name = "ADDRESS[/PREFIX]", value_parser = VirtualAddress::parse)]
     addresses: Vec<VirtualAddress>,
-    /// Own address of this node, if the running server is not to be asked
+    /// IP address of this node; by default queried from the running server
     #[arg(long, value_name = "ADDRESS", requires = "peer")]
     node: Option<IpAddr>,
-    /// Own address of another node, for each of them
+    /// IP address of another node; repeat for each node
     #[arg(long, value_name = "ADDRESS", requires = "node")]
     peer: Vec<IpAddr>,
-    /// Interface for the addresses [default: that of their network]
+    /// Interface for the virtual IPs [default: the interface of their network]
     #[arg(long, value_name = "NAME", value_parser = interface::parse_name)]
     interface: Option<String>,
     /// First virtual router ID, from 1 to 255 [default: the last byte of the address]
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u8).range(1..))]
     router_id: Option<u8>,
-    /// Time for which a node must have been ready to get its addresses back, from 1s to 1h
+    /// Time a node must stay ready before its virtual IPs fail back to it, from 1s to 1h
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_return_after)]
     return_after: TimeSpan,
-    /// File or folder to write to, in place of standard output
+    /// File or directory to write to instead of standard output
     #[arg(long, value_name = "PATH")]
     output: Option<PathBuf>,
 }
@@ -100,7 +108,7 @@ fn parse_return_after(text: &str) -> Result<TimeSpan, String> {
     let time = TimeSpan::parse(text)?;
     match time.0.as_secs() {
         1..=3_600 => Ok(time),
-        _ => Err("write a time from 1s to 1h".to_owned()),
+        _ => Err("expected a duration from 1s to 1h".to_owned()),
     }
 }
 
@@ -128,7 +136,7 @@ fn write_config(arguments: &ConfigArguments, context: &Context) -> Result<(), Cl
     };
     if let Ok(config) = context.config() {
         if !has_client_ports(&config) {
-            let text = "this node has no port for clients, so it must not have the address";
+            let text = "this node has no client listeners, so it must not hold a virtual IP";
             return Err(CliError::Refused(text.to_owned()));
         }
         warnings(&config, addresses)
@@ -185,7 +193,8 @@ fn interfaces(arguments: &ConfigArguments, plan: &AddressPlan) -> Result<Interfa
     let find = |ip: IpAddr| {
         interface::interface_for(ip).ok_or_else(|| {
             CliError::Refused(format!(
-                "no route says at which interface {ip} is; name it with --interface, as in --interface eth0"
+                "no route to {ip}, so its interface is unknown; specify it with --interface, as \
+                 in --interface eth0"
             ))
         })
     };
@@ -204,7 +213,9 @@ fn interfaces(arguments: &ConfigArguments, plan: &AddressPlan) -> Result<Interfa
 fn health_check(arguments: &ConfigArguments, context: &Context) -> Result<HealthCheck, CliError> {
     let program = env::current_exe();
     let program = program.map_err(|error| {
-        CliError::Refused(format!("where this program lies is not known: {error}"))
+        CliError::Refused(format!(
+            "cannot determine the path of this executable: {error}"
+        ))
     })?;
     let config = std::path::absolute(context.config_path());
     let config = config.unwrap_or_else(|_| context.config_path().to_owned());
@@ -217,7 +228,7 @@ fn has_client_ports(config: &Config) -> bool {
     services.any(|(service, at)| FOR_CLIENTS.contains(&service) && !at.is_empty())
 }
 
-/// Settings of the server that would keep clients from an address.
+/// Warns of server settings that would refuse clients on a virtual IP.
 fn warnings(config: &Config, addresses: &[VirtualAddress]) -> Vec<String> {
     let refuses = |service: &(&str, &Vec<ListenAddress>)| {
         let hears = |address: &VirtualAddress| service.1.iter().any(|at| takes(at, address.ip));
@@ -235,13 +246,15 @@ fn warnings(config: &Config, addresses: &[VirtualAddress]) -> Vec<String> {
     let mut warnings = Vec::new();
     if !better.is_empty() {
         warnings.push(format!(
-            "the server does not listen at all addresses, and would refuse clients; set in [listen]: {}",
+            "the server does not listen on all addresses, so connections to a virtual IP would be \
+             refused; set in [listen]: {}",
             better.join(", ")
         ));
     }
     if config.cluster.stop_pause.0 < NOTICED_WITHIN {
         warnings.push(
-            "clients are refused for a second or two when this server stops, until the address has moved; to avoid that, set stop_pause = \"3s\" in [cluster]"
+            "when this server stops, connections are refused for a second or two until the \
+             virtual IP fails over; to avoid that, set stop_pause = \"3s\" in [cluster]"
                 .to_owned(),
         );
     }

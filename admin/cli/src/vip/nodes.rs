@@ -1,4 +1,4 @@
-//! Nodes that an address may move between, as the running server knows them.
+//! Failover candidates for a virtual IP, taken from the running server's cluster status.
 
 use std::net::{IpAddr, ToSocketAddrs};
 
@@ -7,13 +7,14 @@ use mailrook_admin_api::{AdminReply, AdminRequest, ClusterNodeStatus, ServerStat
 use super::plan::FrontEnd;
 use crate::{CliError, Context, unexpected_reply};
 
-const BY_HAND: &str = "name this node's address with --node, and each other one's with --peer";
+const BY_HAND: &str = "specify this node's address with --node, and each other node's with --peer";
 
-/// Asks the server for its cluster. Returns this node and the others.
+/// Queries the server for the cluster's nodes. Returns this node and its peers.
 pub fn of_cluster(context: &Context) -> Result<(FrontEnd, Vec<FrontEnd>), CliError> {
     let config = context.config()?.cluster;
     if config.witness {
-        let text = "this node is a witness and serves no clients: run this on the other nodes";
+        let text =
+            "this node is a witness and serves no clients: run this command on the other nodes";
         return Err(CliError::Refused(text.to_owned()));
     }
     let own = config.name;
@@ -22,7 +23,7 @@ pub fn of_cluster(context: &Context) -> Result<(FrontEnd, Vec<FrontEnd>), CliErr
         Ok(other) => return Err(unexpected_reply(&other)),
         Err(CliError::Unreachable(why)) => {
             return Err(CliError::Unreachable(format!(
-                "{why}\nIt would say which nodes there are. Without it, {BY_HAND}."
+                "{why}\nThe list of nodes comes from the running server. Without it, {BY_HAND}."
             )));
         }
         Err(error) => return Err(error),
@@ -33,7 +34,7 @@ pub fn of_cluster(context: &Context) -> Result<(FrontEnd, Vec<FrontEnd>), CliErr
     match own_node.into_iter().next() {
         Some(own) => Ok((own, others)),
         None => Err(CliError::Refused(format!(
-            "the cluster has no node with the name {own}, which this one has in the configuration; {BY_HAND}"
+            "the cluster has no node named {own}, which is this node's configured name; {BY_HAND}"
         ))),
     }
 }
@@ -43,13 +44,14 @@ fn front_ends(status: ServerStatus) -> Result<Vec<FrontEnd>, CliError> {
         (Some(cluster), _) => cluster,
         (None, Some(unreached)) => {
             return Err(CliError::Unreachable(format!(
-                "the cluster does not say which nodes it has: {}\nTry again, or {BY_HAND}.",
+                "cannot get the list of nodes from the cluster: {}\nTry again, or {BY_HAND}.",
                 unreached.error
             )));
         }
         (None, None) => {
             return Err(CliError::Refused(format!(
-                "this server is alone, and an address needs another node to move to. If there is one, {BY_HAND}."
+                "this server is standalone, and a virtual IP needs another node to fail over to. \
+                 If there is one, {BY_HAND}."
             )));
         }
     };
@@ -69,21 +71,23 @@ fn front_end(node: &ClusterNodeStatus) -> Result<FrontEnd, CliError> {
     };
     let found = match node.address.to_socket_addrs() {
         Ok(found) => found.map(|address| address.ip()),
-        Err(error) => return refuse(format!("cannot be looked up: {error}")),
+        Err(error) => return refuse(format!("cannot be resolved: {error}")),
     };
-    // The lowest one, so that all nodes choose the same.
+    // Pick the lowest address, so that all nodes choose the same one.
     match found.min() {
-        // Debian gives a machine's own name an address that only itself understands.
-        Some(ip) if ip.is_loopback() => refuse(format!("is {ip} on this machine")),
+        // Debian maps a machine's own name to a loopback address, which peers cannot use.
+        Some(ip) if ip.is_loopback() => refuse(format!(
+            "resolves to the loopback address {ip} on this machine"
+        )),
         Some(ip) => Ok(FrontEnd {
             ip,
             name: Some(node.name.clone()),
         }),
-        None => refuse("is none of a machine".to_owned()),
+        None => refuse("resolves to no IP address".to_owned()),
     }
 }
 
-/// Nodes that were named on the command line.
+/// Returns the nodes specified on the command line.
 pub fn by_hand(own: IpAddr, peers: &[IpAddr]) -> (FrontEnd, Vec<FrontEnd>) {
     let nameless = |ip: &IpAddr| FrontEnd {
         ip: *ip,

@@ -1,4 +1,4 @@
-//! Files that a command writes for another program, or prints.
+//! Generated configuration files, written to disk or printed.
 
 use std::{fmt::Write, fs, os::unix::fs::PermissionsExt, path::Path};
 
@@ -7,33 +7,35 @@ use serde::Serialize;
 use super::plan::AddressPlan;
 use crate::{CliError, Context};
 
-/// Words in each file by which a later run knows that it may replace it.
+/// Marker in each generated file, which allows a later run to overwrite it.
 const MARK: &str = "Written by `mailrook vip config`";
 
-/// A file for another program.
+/// A generated file.
 #[derive(Debug, Serialize)]
 pub struct OutputFile {
-    /// Its place.
+    /// Installation path.
     pub path: &'static str,
-    /// Its text.
+    /// File contents.
     pub text: String,
-    /// True if it is executed.
+    /// True if the file is executable.
     pub is_program: bool,
 }
 
-/// Files with what to do once they are in their places.
+/// Generated files, with the commands to run once they are installed.
 #[derive(Debug, Serialize)]
 pub struct OutputFiles {
     /// The files.
     pub files: Vec<OutputFile>,
-    /// Commands that start what they are for.
+    /// Shell commands that start the service.
     pub start: &'static str,
 }
 
-/// Comment that opens each file: what it does, for whom, and where each address goes.
+/// Returns the header comment of each file: its origin, its node, and the failover order of each
+/// address.
 pub fn about(plan: &AddressPlan, start: &str) -> String {
     let mut text = format!(
-        "# {MARK} for {own}. The other nodes need one each:\n# say the same there.\n#\n# Each address is at the first of its nodes that is ready:\n",
+        "# {MARK} for {own}. Each node needs its own file:\n# run the same command on the other \
+         nodes.\n#\n# Each virtual IP is held by the first ready node in its list:\n",
         own = plan.own_node().in_words(),
     );
     for group in &plan.groups {
@@ -50,7 +52,7 @@ pub fn about(plan: &AddressPlan, start: &str) -> String {
     }
     let _ = writeln!(
         text,
-        "#\n# Firewalls have to let IP protocol 112 pass between the nodes. To start it:\n#   {start}"
+        "#\n# Firewalls must allow IP protocol 112 between the nodes. To start the service:\n#   {start}"
     );
     text
 }
@@ -78,11 +80,15 @@ pub fn write(output: &OutputFiles, to: Option<&Path>, context: &Context) -> Resu
         || {
             let lines = output.files.iter().zip(&written).map(|(file, path)| {
                 match Path::new(path) == Path::new(file.path) {
-                    true => format!("Written: {path}\n"),
-                    false => format!("Written: {path}, which belongs at {}\n", file.path),
+                    true => format!("Wrote {path}\n"),
+                    false => format!("Wrote {path}; install it as {}\n", file.path),
                 }
             });
-            format!("{}To start it: {}", lines.collect::<String>(), output.start)
+            format!(
+                "{}To start the service: {}",
+                lines.collect::<String>(),
+                output.start
+            )
         },
     );
     Ok(())
@@ -92,7 +98,8 @@ fn save(file: &OutputFile, path: &Path) -> Result<(), String> {
     let failed = |error| format!("cannot write {}: {error}", path.display());
     if fs::read(path).is_ok_and(|old| !String::from_utf8_lossy(&old).contains(MARK)) {
         return Err(format!(
-            "{} is there, and not by this command; move it away, or print to standard output and add what it lacks",
+            "{} already exists, and was not written by this command; move it away, or print to \
+             standard output and merge by hand",
             path.display()
         ));
     }
@@ -107,7 +114,7 @@ fn save(file: &OutputFile, path: &Path) -> Result<(), String> {
     fs::set_permissions(path, fs::Permissions::from_mode(mode)).map_err(failed)
 }
 
-/// A single file as it is, or a shell script that writes several.
+/// Returns a single file verbatim, or a shell script that writes several files.
 fn printed(files: &[OutputFile]) -> String {
     if let [file] = files {
         return file.text.clone();
@@ -119,7 +126,7 @@ fn printed(files: &[OutputFile]) -> String {
     };
     let all: Vec<String> = files.iter().map(write).collect();
     format!(
-        "# Run by a shell as root, this writes {} files.\nset -e\n\n{}",
+        "# Run this script as root to write {} files.\nset -e\n\n{}",
         files.len(),
         all.join("\n")
     )
@@ -151,7 +158,7 @@ mod tests {
         assert!(
             save(&file("three"), &path)
                 .unwrap_err()
-                .contains("is there")
+                .contains("already exists")
         );
         assert_eq!(fs::read_to_string(&path).unwrap(), "of somebody else");
     }

@@ -1,24 +1,26 @@
-//! Distribution of addresses over nodes. Every node works out the same one, whatever the order of its arguments.
+//! Assignment of virtual IPs to nodes. Every node computes the same plan, regardless of argument
+//! order.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
 use super::{address::VirtualAddress, spread::takeover_orders};
 
-/// Largest number of nodes and of addresses. Each node tells each other of each address once a second.
+/// Maximum numbers of nodes and addresses. Each node sends each peer one advertisement per address
+/// per second.
 const NODES_MAX: usize = 16;
 const ADDRESSES_MAX: usize = 32;
 
-/// A front end.
+/// A node that serves clients.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FrontEnd {
-    /// Address at which the others reach it.
+    /// Address at which peers reach the node.
     pub ip: IpAddr,
-    /// Its name, where it is known.
+    /// Node name, if known.
     pub name: Option<String>,
 }
 
 impl FrontEnd {
-    /// `10.0.0.1 (node1)`
+    /// Formats the node as `10.0.0.1 (node1)`.
     pub fn in_words(&self) -> String {
         match &self.name {
             Some(name) => format!("{} ({name})", self.ip),
@@ -27,45 +29,45 @@ impl FrontEnd {
     }
 }
 
-/// Addresses that are always at the same node.
+/// Virtual IPs that always fail over together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddressGroup {
-    /// Address of the same family as those of the nodes.
+    /// Virtual IP in the same address family as the nodes' own addresses.
     pub main: VirtualAddress,
-    /// Addresses of the other family.
+    /// Virtual IPs in the other address family.
     pub others: Vec<VirtualAddress>,
-    /// Virtual router or host ID: 1 to 255, a different one for each group.
+    /// Virtual router ID or virtual host ID: 1 to 255, unique per group.
     pub router_id: u8,
-    /// Indices of the nodes, the first choice first.
+    /// Node indices in failover order, the preferred node first.
     pub order: Vec<usize>,
 }
 
 impl AddressGroup {
-    /// All its addresses.
+    /// Returns all virtual IPs of the group.
     pub fn addresses(&self) -> impl Iterator<Item = &VirtualAddress> {
         std::iter::once(&self.main).chain(&self.others)
     }
 
-    /// Position of a node in the order.
+    /// Returns a node's position in the failover order.
     pub fn rank(&self, node: usize) -> usize {
         let position = self.order.iter().position(|other| *other == node);
         position.unwrap_or(self.order.len())
     }
 }
 
-/// Distribution of addresses over nodes.
+/// Assignment of virtual IPs to nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddressPlan {
-    /// All nodes, by address.
+    /// All nodes, sorted by address.
     pub nodes: Vec<FrontEnd>,
     /// Index of the node that the configuration is for.
     pub own: usize,
-    /// The addresses.
+    /// Groups of virtual IPs.
     pub groups: Vec<AddressGroup>,
 }
 
 impl AddressPlan {
-    /// Distributes the addresses. The error says what would be right.
+    /// Assigns the virtual IPs to the nodes. The error explains how to correct the arguments.
     pub fn new(
         own: &FrontEnd,
         others: &[FrontEnd],
@@ -85,8 +87,9 @@ impl AddressPlan {
                 false => ("IPv4", "IPv6"),
             };
             return Err(format!(
-                "only {wanted} addresses are to move, and the nodes speak {known} with each other. Add an {known} address that moves with them, or \
-                 name the nodes' {wanted} addresses: --node for this one, --peer for each other"
+                "all virtual IPs are {wanted}, but the nodes communicate over {known}. Add an \
+                 {known} virtual IP to the list, or specify the nodes' {wanted} addresses: --node \
+                 for this node, --peer for each other node"
             ));
         }
         let orders = takeover_orders(main.len(), nodes.len());
@@ -124,13 +127,14 @@ impl AddressPlan {
 fn check_nodes(nodes: &[FrontEnd]) -> Result<(), String> {
     if nodes.len() < 2 {
         return Err(
-            "there is no other node that an address could move to; name them with --peer"
+            "there is no other node to fail over to; specify the other nodes with --peer"
                 .to_owned(),
         );
     }
     if nodes.len() > NODES_MAX {
         return Err(format!(
-            "these are {} nodes, and an address can move between {NODES_MAX}: name this one with --node, and the others with --peer",
+            "too many nodes ({}; the limit is {NODES_MAX}): specify this node with --node, and a \
+             subset of the others with --peer",
             nodes.len()
         ));
     }
@@ -145,14 +149,15 @@ fn check_nodes(nodes: &[FrontEnd]) -> Result<(), String> {
         .find(|node| node.ip.is_ipv4() != first.is_ipv4())
     {
         Some(other) => Err(format!(
-            "{first} and {} cannot speak with each other: name addresses of one kind with --node and --peer, IPv4 or IPv6",
+            "{first} and {} are in different address families: use only IPv4 or only IPv6 \
+             addresses with --node and --peer",
             other.ip
         )),
         None => Ok(()),
     }
 }
 
-/// Sorts the addresses, and refuses one that is there twice or that a node has for itself.
+/// Sorts the virtual IPs, and rejects duplicates and the nodes' own addresses.
 fn distinct(
     nodes: &[FrontEnd],
     addresses: &[VirtualAddress],
@@ -160,18 +165,18 @@ fn distinct(
     let mut seen = BTreeSet::new();
     for address in addresses {
         if !seen.insert(address.ip) {
-            return Err(format!("{} is named twice", address.ip));
+            return Err(format!("{} is specified twice", address.ip));
         }
         if let Some(node) = nodes.iter().find(|node| node.ip == address.ip) {
             return Err(format!(
-                "{} is the own address of a node, which keeps it; name a free address of the same network",
+                "{} is a node's own address; specify an unused address in the same network",
                 node.in_words()
             ));
         }
     }
     if addresses.len() > ADDRESSES_MAX {
         return Err(format!(
-            "these are {} addresses, and {ADDRESSES_MAX} can move",
+            "too many virtual IPs ({}; the limit is {ADDRESSES_MAX})",
             addresses.len()
         ));
     }
@@ -180,7 +185,8 @@ fn distinct(
     Ok(sorted)
 }
 
-/// Gives each address an ID: from `first` on, or the last byte of the address, or the next free one.
+/// Assigns each address a router ID, counting from `first` or else using the address's last byte;
+/// on a collision, the next free ID.
 fn router_ids(addresses: &[VirtualAddress], first: Option<u8>) -> Vec<u8> {
     let mut taken = BTreeSet::new();
     let mut next = |wanted: u8| {
@@ -252,10 +258,14 @@ mod tests {
         for (others, addresses, complaint) in [
             (&[][..], &["10.0.0.50"][..], "--peer"),
             (&["10.0.0.1"], &["10.0.0.50"], "two nodes have the address"),
-            (&["fd00::1"], &["10.0.0.50"], "one kind"),
-            (&["10.0.0.2"], &["10.0.0.50", "10.0.0.50/24"], "named twice"),
-            (&["10.0.0.2"], &["10.0.0.2"], "own address of a node"),
-            (&["10.0.0.2"], &["fd00::50"], "speak IPv4"),
+            (&["fd00::1"], &["10.0.0.50"], "different address families"),
+            (
+                &["10.0.0.2"],
+                &["10.0.0.50", "10.0.0.50/24"],
+                "specified twice",
+            ),
+            (&["10.0.0.2"], &["10.0.0.2"], "node's own address"),
+            (&["10.0.0.2"], &["fd00::50"], "communicate over IPv4"),
         ] {
             let error = plan("10.0.0.1", others, addresses).unwrap_err();
             assert!(error.contains(complaint), "{addresses:?}: {error}");

@@ -1,4 +1,4 @@
-//! The health check as a command line, and its words as other programs read them.
+//! Command line of the health check, quoted for the programs that run it.
 
 use std::{
     fs,
@@ -8,18 +8,18 @@ use std::{
 
 use mailrook_config::DEFAULT_PATH;
 
-/// Health check that another program runs.
+/// Health check that keepalived or the ucarp script runs.
 pub struct HealthCheck {
-    /// This program.
+    /// Path of this executable.
     program: PathBuf,
-    /// The configuration file, absolute.
+    /// Absolute path of the configuration file.
     config: PathBuf,
-    /// Time for which a node must have been ready to get its addresses back.
+    /// Time a node must stay ready before its virtual IPs fail back to it.
     pub return_after_seconds: u64,
 }
 
 impl HealthCheck {
-    /// Takes a check whose paths can be written down for all programs.
+    /// Creates the health check, provided that its paths can be quoted in every output format.
     pub fn new(
         program: PathBuf,
         config: PathBuf,
@@ -31,7 +31,8 @@ impl HealthCheck {
         };
         if let Some(path) = [&program, &config].into_iter().find(is_odd) {
             return Err(format!(
-                "{} has quotes or other characters in its name that a configuration cannot hold; give it a plain name",
+                "the path {} contains quotes or other characters that cannot be written to the \
+                 configuration; rename it",
                 path.display()
             ));
         }
@@ -42,7 +43,7 @@ impl HealthCheck {
         })
     }
 
-    /// The command, for a shell or for keepalived.
+    /// Returns the command line, for a shell or for keepalived.
     pub fn command(&self, options: &[&str]) -> String {
         let mut words = vec![quoted(&self.program.to_string_lossy())];
         if self.config != Path::new(DEFAULT_PATH) {
@@ -54,21 +55,23 @@ impl HealthCheck {
         words.join(" ")
     }
 
-    /// Reason why keepalived would not run the program as root: others than root may replace it.
+    /// Returns a warning if users other than root can replace the executable, because keepalived
+    /// would refuse to run it as root.
     pub fn replaceable(&self) -> Option<String> {
         let can_change = |path: &&Path| {
             fs::metadata(path).is_ok_and(|found| found.uid() != 0 || found.mode() & 0o022 != 0)
         };
         let found = self.program.ancestors().find(can_change)?;
         Some(format!(
-            "{} can be changed by others than root, so keepalived will not run {} as its health check; install the program in /usr/local/bin",
+            "{} is writable by users other than root, so keepalived will not run {} as its health \
+             check; install the program in /usr/local/bin",
             found.display(),
             self.program.display()
         ))
     }
 }
 
-/// Quotes a word in the way that a shell and keepalived.conf(5) share.
+/// Quotes a word in a way that is valid both in a shell and in keepalived.conf(5).
 pub fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%,=".contains(c);
     match !word.is_empty() && word.chars().all(plain) {

@@ -1,15 +1,19 @@
-//! Order in which nodes take an address over, so that addresses stay spread evenly when nodes fail.
+//! Failover order of each virtual IP, chosen to keep the addresses evenly spread when nodes fail.
 //!
-//! VRRP and CARP elect the living node with the best rank, for each address on its own. So evenness is a matter of the ranks alone.
-//! With up to four nodes, no node has two addresses more than another, whichever fail. With more, that holds for one failure; after
-//! two at once, the difference is two at most.
+//! VRRP and CARP elect the best-ranked live node for each address independently, so the balance
+//! depends only on the ranks. With up to four nodes, the address counts of any two nodes differ by
+//! at most one, whichever nodes fail. With more nodes, that holds for one failure; after two
+//! simultaneous failures, they differ by at most two.
 
-/// Failures at the same time that the order allows for. More than that leaves most clusters without a majority.
+/// Number of simultaneous failures that the order is optimised for. More would leave most clusters
+/// without a quorum.
 const FAILURES: usize = 2;
-/// Improvements of the first choice: three at most were needed for up to 32 addresses and 12 nodes.
+/// Maximum rounds of improving the initial assignment. Three suffice for up to 32 addresses and 12
+/// nodes.
 const ROUNDS_MAX: usize = 20;
 
-/// Returns for each address the indices of the nodes, the first choice first. The same numbers give the same order on every node.
+/// Returns the node indices in failover order for each address. The result is deterministic, so all
+/// nodes agree on it.
 pub fn takeover_orders(addresses: usize, nodes: usize) -> Vec<Vec<usize>> {
     let mut spread = Spread::new(nodes);
     let mut chosen: Vec<usize> = Vec::new();
@@ -36,17 +40,17 @@ pub fn takeover_orders(addresses: usize, nodes: usize) -> Vec<Vec<usize>> {
     chosen.into_iter().map(whole).collect()
 }
 
-/// First choices of an address.
+/// One possible choice of the first nodes in a virtual IP's failover order.
 struct Candidate {
     order: Vec<usize>,
-    /// Node that has the address in each failure.
+    /// Node that holds the address in each failure scenario.
     holders: Vec<usize>,
 }
 
-/// Number of addresses that each node has, for each set of failed nodes.
+/// Number of addresses that each node holds, for each set of failed nodes.
 struct Spread {
     candidates: Vec<Candidate>,
-    /// Weights of the failures: that one node fails counts more than that two do.
+    /// Weights of the failure scenarios: a single failure counts more than a double failure.
     weights: Vec<u64>,
     loads: Vec<Vec<u64>>,
 }
@@ -57,13 +61,13 @@ impl Spread {
         let candidate = |order: Vec<usize>| {
             let holder = |failed: &Vec<usize>| {
                 let mut living = order.iter().filter(|node| !failed.contains(node));
-                // The order is longer than the list of failed nodes.
+                // The order is longer than the list of failed nodes, so a live node exists.
                 living.next().copied().unwrap_or(0)
             };
             let holders = failures.iter().map(holder).collect();
             Candidate { order, holders }
         };
-        // Evenness with one node less counts little beside that with all nodes, and so on.
+        // Each additional failed node makes the balance count much less.
         let weight =
             |failed: &Vec<usize>| (failed.len()..FAILURES).fold(1, |weight, _| weight * 12);
         Spread {
@@ -73,7 +77,7 @@ impl Spread {
         }
     }
 
-    /// Growth of the sum of squared loads, which is smallest where loads are even.
+    /// Returns the increase in the sum of squared loads, which is smallest when loads are even.
     fn cost(&self, candidate: usize) -> u64 {
         let holders = self.candidates[candidate].holders.iter().enumerate();
         holders
@@ -81,7 +85,7 @@ impl Spread {
             .sum()
     }
 
-    /// The first one of the cheapest candidates.
+    /// Returns the first candidate with the lowest cost.
     fn cheapest(&self) -> usize {
         let all = 0..self.candidates.len();
         all.min_by_key(|candidate| self.cost(*candidate))
@@ -101,7 +105,7 @@ impl Spread {
     }
 }
 
-/// Sets of nodes that fail together and leave one.
+/// Returns the sets of nodes that can fail together while at least one node survives.
 fn failures(nodes: usize) -> Vec<Vec<usize>> {
     let mut all = vec![Vec::new()];
     let mut grown = all.clone();
@@ -117,7 +121,7 @@ fn failures(nodes: usize) -> Vec<Vec<usize>> {
     all
 }
 
-/// Ordered choices of one node more than may fail.
+/// Returns every ordered choice of N + 1 nodes, where N is the number of nodes that may fail.
 fn first_choices(nodes: usize) -> Vec<Vec<usize>> {
     let mut orders = vec![Vec::new()];
     for _ in 0..=FAILURES.min(nodes.saturating_sub(1)) {
@@ -131,7 +135,7 @@ fn first_choices(nodes: usize) -> Vec<Vec<usize>> {
     orders
 }
 
-/// Adds the other nodes, in a circle from the last choice on.
+/// Appends the remaining nodes in cyclic order, starting after the last chosen node.
 fn complete(order: &[usize], nodes: usize) -> Vec<usize> {
     let last = order.last().copied().unwrap_or(0);
     let circle = (1..nodes).map(|step| (last + step) % nodes);
@@ -143,7 +147,7 @@ fn complete(order: &[usize], nodes: usize) -> Vec<usize> {
 mod tests {
     use super::*;
 
-    /// Largest difference between living nodes in their number of addresses.
+    /// Largest difference in address count between live nodes.
     fn difference(orders: &[Vec<usize>], nodes: usize, failed: u32) -> usize {
         let lives = |node: &usize| failed >> node & 1 == 0;
         let mut loads = vec![0; nodes];

@@ -1,4 +1,4 @@
-//! The programs themselves read what is written for them.
+//! Checks the generated files with the programs that consume them.
 
 use std::{fs, net::IpAddr, process::Command};
 
@@ -26,8 +26,11 @@ fn check() -> HealthCheck {
     HealthCheck::new("/usr/bin/env".into(), "/srv/my mail/m.toml".into(), 30).unwrap()
 }
 
-/// Runs a shell command in a network with two interfaces that nobody else sees.
+/// Runs a shell command in a private network namespace with two interfaces.
 fn in_a_network(command: &str) -> (bool, String) {
+    let process = fs::metadata("/proc/self").unwrap();
+    let user = std::os::unix::fs::MetadataExt::uid(&process);
+    assert!(user == 0, "[skip: needs root]");
     let script = format!(
         "for name in eth0 eth1; do ip link add $name type bridge && ip link set $name up || exit 9; done; {command} 2>&1"
     );
@@ -113,7 +116,7 @@ fn ucarp_is_not_asked_for_what_it_cannot_do() {
     let plan = plan(0, &NODES[..2], &["10.0.0.50", "fd00::50"]);
     let error = for_ucarp(&plan, &interfaces(), &check()).unwrap_err();
     assert!(
-        error.to_string().contains("keepalived moves both"),
+        error.to_string().contains("keepalived supports both"),
         "{error}"
     );
 }

@@ -1,15 +1,16 @@
-//! Script and systemd unit for ucarp, which speaks CARP. ucarp(8) describes its options.
+//! Script and systemd unit for ucarp, which implements CARP. See ucarp(8) for the options.
 
 use super::{
     plan::AddressPlan,
     program::{HealthCheck, quoted},
 };
 
-/// Part of the script that is the same everywhere.
+/// Part of the script that is the same on every node.
 const BODY: &str = include_str!("ucarp.sh");
 /// Largest `--advskew`, in 256ths of a second.
 const SKEW_MAX: usize = 240;
-/// Difference between two nodes. ucarp may read a packet a second late, so small ones would count for nothing.
+/// Skew gap between two nodes. ucarp may read a packet a second late, so a small gap would have no
+/// effect.
 const STEP_MAX: usize = 100;
 
 /// Path of the script.
@@ -17,19 +18,19 @@ pub const SCRIPT: &str = "/usr/local/sbin/mailrook-vip";
 /// Path of the unit.
 pub const UNIT: &str = "/etc/systemd/system/mailrook-vip.service";
 
-/// Refuses what ucarp cannot do.
+/// Rejects plans that ucarp does not support.
 pub fn check_plan(plan: &AddressPlan) -> Result<(), String> {
     let mut addresses = plan.groups.iter().flat_map(|group| group.addresses());
     match addresses.find(|address| address.ip.is_ipv6()) {
         Some(address) => Err(format!(
-            "ucarp moves IPv4 addresses only, and {} is none; keepalived moves both",
+            "ucarp supports only IPv4, and {} is an IPv6 address; keepalived supports both",
             address.ip
         )),
         None => Ok(()),
     }
 }
 
-/// Writes the script of the plan's own node.
+/// Generates the ucarp script for this node.
 pub fn script(plan: &AddressPlan, interface: &str, check: &HealthCheck, about: &str) -> String {
     let step = (SKEW_MAX / plan.nodes.len().saturating_sub(1).max(1)).min(STEP_MAX);
     let entry = |group: &super::plan::AddressGroup| {
@@ -46,7 +47,7 @@ pub fn script(plan: &AddressPlan, interface: &str, check: &HealthCheck, about: &
         "\
 #!/bin/sh
 {about}
-# Address, virtual host ID, and delay by which this node lets better ones go first.
+# Virtual IP, virtual host ID, and advertisement skew (the node with the lowest skew wins).
 addresses='{entries}'
 interface={interface}
 own={own}
@@ -68,12 +69,12 @@ prefix_of() {{
     )
 }
 
-/// Writes the systemd unit that runs the script.
+/// Generates the systemd unit that runs the script.
 pub fn unit() -> String {
     format!(
         "\
 [Unit]
-Description=Addresses that move between Mailrook's nodes
+Description=Virtual IP failover for Mailrook
 After=network-online.target
 Wants=network-online.target
 

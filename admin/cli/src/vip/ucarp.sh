@@ -1,6 +1,6 @@
 
-# ucarp knows nothing of the mail server. This script runs it where the server can have clients, with a rank that follows the server's
-# health, and it is what ucarp calls to add and remove an address.
+# ucarp has no health checks. This script runs it while the server can serve clients, with a rank that follows the server's
+# health. ucarp also calls this script to add and remove a virtual IP.
 # shellcheck disable=SC2086 # lists of words
 
 case ${0##*/} in
@@ -27,14 +27,14 @@ has_an_address() {
     return 1
 }
 
-# Each ucarp removes its address when it ends.
+# Each ucarp removes its address when it exits.
 stop_all() {
     [ -z "$processes" ] || kill $processes 2>/dev/null
     for process in $processes; do wait "$process"; done
     processes=
 }
 
-# start_all SECONDS: the shorter the interval of its adverts, the better is a node's rank.
+# start_all SECONDS: a shorter advertisement interval gives the node a better rank.
 start_all() {
     for entry in $addresses; do
         rest=${entry#*,}
@@ -58,7 +58,7 @@ ln -sf "$(readlink -f "$0")" "$run/address-down"
 trap 'stop_all; exit 0' TERM INT
 remove_addresses
 
-# away: no address. last: only if no node is ready, to tell clients to try later. first: ready.
+# away: holds no address. last: holds one only if no node is ready, to return temporary failures. first: ready.
 rank=away
 seconds_ready=$return_after
 while :; do
@@ -70,7 +70,7 @@ while :; do
         seconds_ready=$((seconds_ready + 1))
         wanted=$rank
         [ "$rank" = away ] && wanted=last
-        # A better rank costs a new election, which a node that has an address does not begin.
+        # Raising the rank restarts the election, so a node that holds an address keeps its rank.
         [ "$seconds_ready" -gt "$return_after" ] && ! has_an_address && wanted=first
     fi
     if [ "$wanted" != "$rank" ] || one_has_ended; then

@@ -8,7 +8,7 @@ use mailrook_types::{AccountId, Domain, ReversePath, Timestamp};
 
 use super::queue_info::state_of;
 
-/// A filter whose user is known.
+/// A queue filter with its user resolved to an account.
 #[derive(Debug)]
 pub(super) struct Selection {
     pub filter: QueueFilter,
@@ -18,7 +18,7 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    /// Destination by which a shard can leave jobs out by itself.
+    /// Returns the destination domain, if the shard can apply that filter itself.
     pub fn destination(&self) -> Option<Domain> {
         match &self.filter.to {
             Some(QueueAddressFilter::Domain(domain)) => Some(domain.clone()),
@@ -27,7 +27,7 @@ impl Selection {
         }
     }
 
-    /// True if the job is selected. The shard has looked at its destination.
+    /// True if the job matches the filter. The shard has already checked the destination.
     pub fn takes(&self, job: &DeliveryJobInfo) -> bool {
         let QueueFilter {
             to,

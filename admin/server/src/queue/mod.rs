@@ -1,7 +1,7 @@
-//! Requests about mail under way to other systems.
+//! Handlers for outbound queue requests.
 //!
-//! Each looks at a bounded part of the queue: lists come in pages, changes name at most [`CHANGED_MAX`] jobs, messages are read in
-//! pieces. Who wants more asks again.
+//! Each request does a bounded amount of work: lists are paginated, changes cover at most
+//! [`CHANGED_MAX`] jobs, and messages are read in chunks. Clients send further requests for more.
 
 mod filter;
 mod overview;
@@ -18,7 +18,6 @@ use mailrook_admin_api::{
 use mailrook_sender::{GiveUpResult, give_up_jobs};
 use mailrook_store_api::{
     StoreError, decompress_chunk,
-    meta::{MetaAnswer, MetaQuery},
     shard::{
         DeliveryJobAction, DeliveryJobId, QueuedMessageId, QueuedMessageInfo,
         limits::{JOBS_CHANGED_MAX, JOBS_LISTED_MAX},
@@ -28,17 +27,18 @@ use mailrook_types::{AccountId, ShardId, Timestamp};
 use overview::{add_oldest_failures, queue_overview, with_timeout};
 use queue_info::{queued_job, queued_message};
 
-use super::request_handler::{AdminError, AdminResult, RequestHandler, unexpected_answer};
+use super::request_handler::{AdminError, AdminResult, RequestHandler};
 
 pub use overview::{ShardQueueSummaries, queue_status};
 
-/// The store takes as many jobs in one change as the API promises.
+/// The store must accept as many jobs per change as the API allows.
 const _: () = assert!(CHANGED_MAX <= JOBS_CHANGED_MAX);
 
-/// Questions to shards for one page, each of which may look at thousands of jobs: some tenths of a second.
+/// Maximum shard queries per page. Each may scan thousands of jobs, so a page takes a few tenths of
+/// a second.
 const READS_PER_PAGE: usize = 20;
 
-/// Chunks of 256 KiB in one piece of a message: a mebibyte.
+/// Number of 256 KiB chunks returned per read request (1 MiB).
 const CHUNKS_PER_PIECE: u32 = 4;
 
 impl RequestHandler {
@@ -58,7 +58,7 @@ impl RequestHandler {
                 add_oldest_failures(&mut overview, queue, &shards, now).await;
                 Ok(AdminReply::QueueOverview(overview))
             }
-            other => Err(AdminError::Internal(format!("nobody handles {other:?}"))),
+            other => Err(AdminError::Internal(format!("no handler for {other:?}"))),
         }
     }
 
@@ -105,7 +105,8 @@ impl RequestHandler {
                             shard: Some(shard.0),
                             why,
                         });
-                        // Others may not answer either: they are the next page's, which has its own time.
+                        // Other shards may time out too, so leave them to the next page, which has
+                        // its own deadline.
                         reads = READS_PER_PAGE;
                         after = None;
                     }
@@ -118,7 +119,7 @@ impl RequestHandler {
         Ok(AdminReply::QueuePage(page))
     }
 
-    /// Has jobs of a shard carry their messages' names in the log. A list is worth something without them, too.
+    /// Adds log IDs to a shard's jobs. This is best effort: the list is still useful without them.
     async fn with_log_ids(
         &self,
         shard: ShardId,
@@ -138,13 +139,13 @@ impl RequestHandler {
                 }
             }
             Err(why) => {
-                tracing::debug!(%shard, why, "the log's names of queued mail are not known")
+                tracing::debug!(%shard, why, "cannot look up the log IDs of queued mail")
             }
         }
         jobs
     }
 
-    /// The messages that the log calls so, in all shards.
+    /// Finds the messages with this log ID in all shards.
     async fn find_queued(&self, log_id: &str) -> AdminResult {
         let found = self.queue.find_by_log_id(log_id).await?.into_iter();
         let messages = found
@@ -174,7 +175,7 @@ impl RequestHandler {
         if !shards.contains(&id.shard) {
             let names: Vec<String> = shards.iter().map(ToString::to_string).collect();
             let text = format!(
-                "{id} would be in shard {}, and there are only: {}",
+                "{id} refers to shard {}, but the existing shards are: {}",
                 id.shard,
                 names.join(", ")
             );
@@ -183,26 +184,19 @@ impl RequestHandler {
         let shown = self.queue.queued_message(id.shard, id.id).await?;
         let gone = || {
             AdminError::Refused(format!(
-                "{id} is not in the queue: it was sent, given up or deleted, or never was"
+                "{id} is not in the queue: it was delivered, bounced or deleted, or never existed"
             ))
         };
         shown.map(|shown| *shown).ok_or_else(gone)
     }
 
     async fn name_of(&self, account: AccountId) -> Result<String, AdminError> {
-        match self
-            .directory
-            .query(MetaQuery::AccountById(account))
-            .await?
-        {
-            MetaAnswer::Account(record) => {
-                Ok(record.map_or(account.to_string(), |record| record.address.to_string()))
-            }
-            other => Err(unexpected_answer(&other)),
-        }
+        let record = self.directory.account_by_id(account).await?;
+        Ok(record.map_or(account.to_string(), |record| record.address.to_string()))
     }
 
-    /// The first piece is what stands before the message's own bytes.
+    /// Reads one piece of a queued message. The first piece is the data prepended to the original
+    /// message.
     async fn read_queued(&self, id: QueuedMessageName, piece: u32) -> AdminResult {
         let shown = self.queued(id).await?;
         let Some(number) = piece.checked_sub(1) else {
@@ -216,7 +210,7 @@ impl RequestHandler {
             .queue
             .read_body_chunks(id.shard, shown.hash, first, CHUNKS_PER_PIECE)
             .await?;
-        let gone = || AdminError::Refused(format!("{id} left the queue while it was read"));
+        let gone = || AdminError::Refused(format!("{id} left the queue while it was being read"));
         let chunks = chunks.ok_or_else(gone)?;
         let ends = chunks.len() < CHUNKS_PER_PIECE as usize;
         let mut octets = Vec::new();
@@ -229,11 +223,12 @@ impl RequestHandler {
         })
     }
 
-    /// Shard by shard; in one that cannot be reached they may be changed or not, and to say it again does no harm.
+    /// Applies the action shard by shard. Jobs in an unreachable shard may or may not have been
+    /// changed; the request is safe to retry.
     async fn change_queued(&self, jobs: &[QueuedJobName], change: QueueAction) -> AdminResult {
         if jobs.len() > CHANGED_MAX {
             let text = format!(
-                "{} jobs are too many for one request, which takes {CHANGED_MAX}",
+                "too many jobs in one request: {} (the maximum is {CHANGED_MAX})",
                 jobs.len()
             );
             return Err(AdminError::Invalid(text));
@@ -265,7 +260,8 @@ impl RequestHandler {
         })
     }
 
-    /// Changes jobs of one shard, and counts them; all but giving up has nothing more to tell.
+    /// Applies the action to jobs of one shard and returns the number changed. Only `Bounce` also
+    /// counts bounced and in-flight jobs.
     async fn change_in(
         &self,
         shard: ShardId,

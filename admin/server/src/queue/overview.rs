@@ -1,4 +1,4 @@
-//! Sums up the queue of all shards, and its destinations.
+//! Summary of the queue across all shards, by destination.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,27 +16,28 @@ use tokio::time::timeout;
 
 use super::queue_info::millis;
 
-/// Time limit for a shard's summary: as long as another node is waited for.
+/// Timeout for a shard's summary, the same as for requests to another node.
 const SUMMARY_WITHIN: Duration = Duration::from_secs(2);
 
-/// Of so many destinations it is looked what their oldest mail met: what fits a screen.
+/// Number of destinations whose last delivery error is looked up: one screenful.
 const LOOKED_INTO_MAX: usize = 25;
-/// Shards that are asked at the same time for that.
+/// Number of shards queried concurrently for those errors.
 const LOOKED_AT_ONCE: usize = 8;
-/// The oldest job of a destination may not have been tried yet; one of the first ten has.
+/// Number of oldest jobs read per destination to find its last error. The oldest may not have been
+/// attempted yet, but one of the first ten has.
 const OLDEST_JOBS: u32 = 10;
 
 /// Summaries of the shards.
 #[derive(Debug, Default)]
 pub struct ShardQueueSummaries {
-    /// Of those that answered.
+    /// Summaries of the shards that responded.
     pub shards: Vec<(ShardId, QueueSummary)>,
-    /// The others.
+    /// Shards that did not respond.
     pub unreached: Vec<UnreachedShard>,
 }
 
 impl ShardQueueSummaries {
-    /// Asks all shards at once.
+    /// Queries all shards concurrently.
     pub async fn of_all(queue: &dyn MailQueue) -> ShardQueueSummaries {
         match with_timeout(queue.shards()).await {
             Ok(shards) => ShardQueueSummaries::of(queue, shards).await,
@@ -47,7 +48,7 @@ impl ShardQueueSummaries {
         }
     }
 
-    /// Asks these shards at once.
+    /// Queries these shards concurrently.
     pub async fn of(queue: &dyn MailQueue, shards: Vec<ShardId>) -> ShardQueueSummaries {
         let asked = shards
             .iter()
@@ -66,17 +67,17 @@ impl ShardQueueSummaries {
     }
 }
 
-/// An answer, or why there is none.
+/// Returns the response, or a description of the error or timeout.
 pub(super) async fn with_timeout<T>(
     call: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, String> {
     match timeout(SUMMARY_WITHIN, call).await {
         Ok(answer) => answer.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("no answer in {} s", SUMMARY_WITHIN.as_secs())),
+        Err(_) => Err(format!("no response in {} s", SUMMARY_WITHIN.as_secs())),
     }
 }
 
-/// Adds up what the shards say.
+/// Combines the shards' summaries.
 pub(super) fn queue_overview(summaries: ShardQueueSummaries, now: Timestamp) -> QueueOverview {
     let ShardQueueSummaries { shards, unreached } = summaries;
     let sum =
@@ -98,8 +99,8 @@ pub(super) fn queue_overview(summaries: ShardQueueSummaries, now: Timestamp) -> 
     }
 }
 
-/// Overview for `status`. Once the oldest message is `late_after` old, it also has the last delivery
-/// errors, which tell deferred mail from scheduled mail.
+/// Overview for `status`. Once the oldest message is older than `late_after`, it includes the last
+/// delivery errors, which distinguish deferred mail from scheduled mail.
 pub async fn queue_status(queue: &dyn MailQueue, late_after: Duration) -> QueueOverview {
     let summaries = ShardQueueSummaries::of_all(queue).await;
     let now = Timestamp::now();
@@ -110,13 +111,13 @@ pub async fn queue_status(queue: &dyn MailQueue, late_after: Duration) -> QueueO
         .collect();
     let mut overview = queue_overview(summaries, now);
     overview.late_after_ms = Some(millis(late_after));
-    // `status` must answer even if a shard hangs; what was read until then stays.
+    // `status` must respond even if a shard hangs; results read before the timeout are kept.
     let failures = add_oldest_failures(&mut overview, queue, &late_shards, now);
     let _ = timeout(SUMMARY_WITHIN, failures).await;
     overview
 }
 
-/// Looks what the oldest mail of the first destinations met.
+/// Adds the last delivery error of the oldest mail to each of the largest destinations.
 pub(super) async fn add_oldest_failures(
     overview: &mut QueueOverview,
     queue: &dyn MailQueue,
@@ -142,7 +143,7 @@ pub(super) async fn add_oldest_failures(
     }
 }
 
-/// Those of all shards added up, the largest first.
+/// Merges the destinations of all shards, largest first.
 fn destinations(shards: &[(ShardId, QueueSummary)], now: Timestamp) -> Vec<DestinationBacklog> {
     let mut all: BTreeMap<&Domain, DestinationSummary> = BTreeMap::new();
     for told in shards.iter().flat_map(|(_, summary)| &summary.destinations) {
@@ -156,7 +157,7 @@ fn destinations(shards: &[(ShardId, QueueSummary)], now: Timestamp) -> Vec<Desti
             });
         sum.jobs += told.jobs;
         sum.claimed += told.claimed;
-        // Each shard leaves it alone for itself.
+        // Each shard tracks its own backoff for the destination.
         sum.backoff_until = sum
             .backoff_until
             .max(told.backoff_until.filter(|until| *until > now));

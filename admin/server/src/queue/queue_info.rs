@@ -24,9 +24,9 @@ fn sender(path: ReversePath) -> Option<Address> {
 fn origin(origin: QueuedMessageOrigin) -> &'static str {
     match origin {
         QueuedMessageOrigin::Submission => "submission",
-        QueuedMessageOrigin::Inbound(_) => "inbound",
-        QueuedMessageOrigin::Forward => "forward",
-        QueuedMessageOrigin::Dsn => "notice",
+        QueuedMessageOrigin::Inbound(_) | QueuedMessageOrigin::Deferred(..) => "inbound",
+        QueuedMessageOrigin::Forward | QueuedMessageOrigin::LocalRedirect(_) => "forward",
+        QueuedMessageOrigin::Dsn | QueuedMessageOrigin::Automatic => "notice",
         QueuedMessageOrigin::Report => "report",
     }
 }
@@ -52,7 +52,7 @@ pub(super) fn state_of(standing: DeliveryJobState) -> DeliveryState {
     }
 }
 
-/// A job as it is told of.
+/// Converts a job to its API representation.
 pub(super) fn queued_job(shard: ShardId, job: DeliveryJobInfo, now: Timestamp) -> QueuedJobInfo {
     let state = state_of(job.state);
     let waits = state == DeliveryState::Waiting;
@@ -78,7 +78,7 @@ pub(super) fn queued_job(shard: ShardId, job: DeliveryJobInfo, now: Timestamp) -
     }
 }
 
-/// A message as it is told of.
+/// Converts a queued message to its API representation.
 pub(super) fn queued_message(
     id: QueuedMessageName,
     shown: StoredMessageInfo,

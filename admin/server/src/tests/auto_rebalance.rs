@@ -13,13 +13,16 @@ use mailrook_types::{AccountId, Address, ShardId};
 use serde_json::json;
 
 use super::StillHost;
-use crate::{AutoRebalancer, RequestHandler, account_pins::PlacedBy};
+use crate::{
+    AutoRebalancer, RequestHandler, account_pins::PlacedBy, auto_rebalance::fetch_auto_rebalance,
+};
 
 const RATE: u64 = 1_000;
 
 async fn uneven_cluster() -> (RequestHandler, Vec<AccountId>) {
     let twin = MemoryCluster::new();
     let admin = RequestHandler {
+        sieve: super::sieve_store(&twin),
         directory: Arc::new(twin.clone()),
         mailstore: Arc::new(twin.clone()),
         tables: Arc::new(twin.clone()),
@@ -78,7 +81,7 @@ async fn nothing_moves_during_a_failure_or_an_upgrade() {
     let faults: [(Fault, &str); 8] = [
         (
             |cluster| cluster.nodes[0].reachable = false,
-            "n1 cannot be reached",
+            "n1 is unreachable",
         ),
         (
             |cluster| cluster.nodes[0].disk_full = true,
@@ -139,7 +142,7 @@ async fn pinned_accounts_and_cancelled_moves_are_left_alone() {
     let asked = moves(&admin).await;
     let moving: BTreeSet<AccountId> = asked.iter().map(|asked| asked.account).collect();
     assert_eq!(moving, free.iter().copied().collect());
-    assert!(step().await.contains("under way"));
+    assert!(step().await.contains("pending moves"));
     for asked in &asked {
         let (id, cause) = (asked.id, "it was cancelled".to_owned());
         let cancel = MetaCommand::AbandonMove { id, cause };
@@ -149,25 +152,64 @@ async fn pinned_accounts_and_cancelled_moves_are_left_alone() {
     assert_eq!(moves(&admin).await.len(), 2);
 }
 
+async fn put(admin: &RequestHandler, name: &str, value: &str) {
+    let (name, value) = (name.to_owned(), Some(value.into()));
+    let command = MetaCommand::PutSetting { name, value };
+    admin.change(command).await.unwrap();
+}
+
 #[tokio::test]
 async fn the_stored_pin_is_read_and_goes_with_its_account() {
     let (admin, accounts) = uneven_cluster().await;
-    let name = format!("placed-by-{}", accounts[0].0);
-    for (value, may_move) in [("balancer", true), ("administrator", false)] {
-        let (name, value) = (name.clone(), Some(value.into()));
-        admin
-            .change(MetaCommand::PutSetting { name, value })
-            .await
-            .unwrap();
-        assert_eq!(
-            admin.may_move_automatically(accounts[0]).await.unwrap(),
-            may_move
-        );
+    let names = ["released", "pinned"].map(|kind| format!("{kind}-{}", accounts[0].0));
+    for (name, expected) in names.iter().zip([true, false]) {
+        put(&admin, name, "1").await;
+        let may_move = admin.may_move_automatically(accounts[0]).await;
+        assert_eq!(may_move.unwrap(), expected);
     }
     let remove = json!({"command": "account-remove", "address": "user0@example.test"});
     admin
         .handle(serde_json::from_value(remove).unwrap())
         .await
         .unwrap();
-    assert_eq!(admin.setting(&name).await.unwrap(), None);
+    for name in &names {
+        assert_eq!(admin.directory.setting(name).await.unwrap(), None);
+    }
+}
+
+#[tokio::test]
+async fn only_an_accepted_move_pins_and_the_balancer_never_unpins() {
+    let (admin, accounts) = uneven_cluster().await;
+    let place = async |user: usize, shard, placed_by| {
+        let address = Address::parse(&format!("user{user}@example.test")).unwrap();
+        let record = *admin.known_account(&address).await.unwrap();
+        admin.place(vec![record], ShardId(shard), placed_by).await
+    };
+    let is_pinned = async |user: usize| {
+        let name = format!("pinned-{}", accounts[user].0);
+        admin.directory.setting(&name).await.unwrap().is_some()
+    };
+    place(0, 9, PlacedBy::Administrator).await.unwrap_err();
+    place(0, 2, PlacedBy::AutoRebalance).await.unwrap();
+    place(0, 3, PlacedBy::Administrator).await.unwrap();
+    assert!(!is_pinned(0).await);
+
+    place(1, 1, PlacedBy::Administrator).await.unwrap();
+    place(1, 2, PlacedBy::AutoRebalance).await.unwrap();
+    assert!(is_pinned(1).await);
+    place(1, 2, PlacedBy::Rebalance).await.unwrap();
+    assert!(!is_pinned(1).await);
+}
+
+#[tokio::test]
+async fn stored_rate_and_activity_are_read() {
+    let (admin, _) = uneven_cluster().await;
+    put(&admin, "auto-rebalance-rate", "10000000").await;
+    put(&admin, "auto-rebalance-activity", "planned 3 moves").await;
+    let status = fetch_auto_rebalance(&*admin.directory).await.unwrap();
+    let status = status.unwrap();
+    assert_eq!(
+        (status.bytes_per_second, &*status.activity),
+        (10_000_000, "planned 3 moves")
+    );
 }

@@ -21,7 +21,7 @@ async fn a_domain_has_keys_from_its_beginning_to_its_end() {
     let none = server.ask(domain("dkim-list")).await;
     assert_eq!(
         none,
-        json!({"refused": "example.test is not one of the domains here"})
+        json!({"refused": "example.test is not a local domain"})
     );
     assert_eq!(server.ask(domain("domain-add")).await, done);
     let first = keys(&server).await;
@@ -38,7 +38,7 @@ async fn a_domain_has_keys_from_its_beginning_to_its_end() {
     let again = server.ask(make).await;
     assert_eq!(
         again,
-        json!({"refused": "there is a key with the selector next already"})
+        json!({"refused": "a key with selector next already exists"})
     );
     let change = |command: &str, selector: &str| json!({"command": command, "domain": "example.test", "selector": selector});
     // Nobody knows whether it is.

@@ -31,6 +31,8 @@ fn site(server: &Server) -> Arc<BrowserLogins> {
         tokens: None,
         default_domain: None,
         app_password_uses: Arc::default(),
+        foreign_passwords: Arc::default(),
+        masters: Vec::new(),
     };
     let twin = Arc::new(server.twin.clone());
     BrowserLogins::new(services, Arc::clone(&twin) as _, twin, Arc::default())
@@ -133,6 +135,14 @@ async fn lockout_leaves_the_intruder_nothing() {
     enqueue(&server.twin, USER, &["a@far.test"], 0, b"spam").await;
     enqueue(&server.twin, "two@example.test", &["b@far.test"], 0, b"ham").await;
 
+    for request in [
+        json!({"command": "forward-set", "address": USER, "targets": ["spy@else.test"], "keep_copy": true}),
+        json!({"command": "sieve-put", "owner": USER, "name": "hide", "script": "ZGlzY2FyZDs="}),
+        json!({"command": "sieve-activate", "address": USER, "name": "hide"}),
+        json!({"command": "vacation-set", "address": USER, "vacation": {"enabled": true}}),
+    ] {
+        server.ask(request).await;
+    }
     let request = json!({"command": "account-lockout", "address": USER, "password": "brand new"});
     let reply = server.ask(request).await;
     let lockout = &reply["lockout"];
@@ -142,6 +152,20 @@ async fn lockout_leaves_the_intruder_nothing() {
     assert_eq!(lockout["sessions"]["ended"], 2);
     assert_eq!(lockout["account"]["enabled"], true);
     assert_eq!(lockout["held_jobs"], 1);
+    assert_eq!(
+        lockout["turned_off"],
+        json!([
+            "forwarding to spy@else.test, keeping a copy",
+            "Sieve script \"hide\"",
+            "vacation reply"
+        ])
+    );
+    let shown = server
+        .ask(json!({"command": "sieve-show", "address": USER}))
+        .await;
+    assert_eq!(shown["sieve"]["forwarding"]["targets"], json!([]));
+    assert_eq!(shown["sieve"]["scripts"][0]["active"], false);
+    assert_eq!(shown["sieve"]["vacation"]["enabled"], false);
     let held = server
         .ask(json!({"command": "queue-list", "filter": {"state": "held"}}))
         .await;

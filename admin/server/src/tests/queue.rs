@@ -263,7 +263,7 @@ async fn what_cannot_be_meant_is_refused_with_what_can() {
         .await;
     assert_eq!(
         nowhere,
-        json!({"refused": "9-1 would be in shard 9, and there are only: 1"})
+        json!({"refused": "9-1 refers to shard 9, but the existing shards are: 1"})
     );
     for bad in [
         json!({"command": "queue-show", "id": "17"}),
@@ -280,7 +280,10 @@ async fn what_cannot_be_meant_is_refused_with_what_can() {
         .ask(json!({"command": "queue-change", "jobs": many, "change": "hold"}))
         .await;
     assert!(
-        said["refused"].as_str().unwrap().contains("takes 1000"),
+        said["refused"]
+            .as_str()
+            .unwrap()
+            .contains("the maximum is 1000"),
         "{said}"
     );
     server.twin.set_reachable(false);
@@ -306,6 +309,7 @@ async fn a_shard_that_does_not_answer_is_named_and_the_others_are_shown() {
     let (twin, host) = (MemoryCluster::new(), Arc::new(StillHost));
     let message = enqueue(&twin, "s@else.test", &["a@x.test"], 1, b"A: 1\r\n\r\n").await;
     let admin = RequestHandler {
+        sieve: sieve_store(&twin),
         directory: Arc::new(twin.clone()),
         mailstore: Arc::new(twin.clone()),
         tables: Arc::new(twin.clone()),

@@ -151,7 +151,7 @@ async fn messages_that_are_not_what_they_are_said_to_be_are_refused() {
     let server = with_account().await;
     let refused = restore(&server, "INBOX", &[1], Vec::new()).await;
     let text = refused.unwrap_err().to_string();
-    assert!(text.contains("0 messages have 1 UIDs"), "{text}");
+    assert!(text.contains("0 messages but 1 UIDs"), "{text}");
     let prepared = PreparedMessage::new(MESSAGE).unwrap();
     let other = PreparedMessage::new(b"Subject: other\r\n\r\n").unwrap();
     let message = NewMessage {
@@ -162,7 +162,7 @@ async fn messages_that_are_not_what_they_are_said_to_be_are_refused() {
     };
     let refused = restore(&server, "INBOX", &[1], vec![message]).await;
     let text = refused.unwrap_err().to_string();
-    assert!(text.contains("has another body"), "{text}");
+    assert!(text.contains("does not match its digest"), "{text}");
 }
 
 #[tokio::test]
@@ -178,7 +178,7 @@ async fn a_removed_account_has_its_passwords_again() {
     };
     assert_eq!(
         server.ask(add("?")).await,
-        json!({"refused": "a verifier is no Base64"})
+        json!({"refused": "a password verifier is not valid Base64"})
     );
     assert_eq!(server.ask(add("AQID")).await, json!({"restored": "done"}));
     let shown = json!({"command": "account-show", "address": USER});

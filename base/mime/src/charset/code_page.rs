@@ -1,14 +1,15 @@
-//! Code pages of DOS and old Macs, which the web does not know and old mail programs still write.
+//! DOS and classic Mac code pages, which are not web encodings but are still used by old mail
+//! clients.
 //!
-//! They have the numbers of Windows; ASCII is the same in all. The tables follow the mappings of
-//! <https://www.unicode.org/Public/MAPPINGS/VENDORS/>.
+//! They are identified by their Windows numbers, and all extend ASCII. The tables follow the
+//! mappings at <https://www.unicode.org/Public/MAPPINGS/VENDORS/>.
 
 use std::sync::LazyLock;
 
-/// Characters of the bytes from 0x80 on.
+/// Characters for the bytes 0x80 to 0xff.
 pub(super) type UpperHalf = [char; 128];
 
-/// Finds the page with this number.
+/// Returns the code page with this number.
 pub(super) fn code_page(number: u16) -> Option<&'static UpperHalf> {
     static TABLES: LazyLock<Vec<(u16, UpperHalf)>> = LazyLock::new(|| {
         let table = |(number, characters): &(u16, &str)| {

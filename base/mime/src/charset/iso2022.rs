@@ -1,12 +1,12 @@
-//! Charsets of seven bits that switch between tables: ISO-2022-JP with its extensions (RFC 1468, RFC 1554, RFC 2237),
+//! Stateful 7-bit charsets: ISO-2022-JP with its extensions (RFC 1468, RFC 1554, RFC 2237),
 //! ISO-2022-KR (RFC 1557), ISO-2022-CN (RFC 1922) without its rare planes, and HZ (RFC 1843).
 //!
-//! Each table is that of a charset with eight bits, which encoding_rs decodes. Misplaced sequences are tolerated: an
-//! escape sequence right behind another one is no error, nor is a line that ends in mid-table.
+//! Each character table maps to an 8-bit charset that encoding_rs decodes. The decoder tolerates
+//! consecutive escape sequences, and lines that end without switching back to ASCII.
 
 use encoding_rs::{EUC_JP, EUC_KR, Encoding, GBK};
 
-/// Table in which bytes are looked up.
+/// Character set that an ISO-2022 escape sequence selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CharacterTable {
     Ascii,
@@ -25,10 +25,10 @@ enum CharacterTable {
     Greek,
 }
 
-/// Escape sequences without the escape, with the table that they select, and its use.
+/// Escape sequences (without the ESC byte), with the shift state and table that each one selects.
 const ESCAPES: [(&[u8], EscapeTarget, CharacterTable); 19] = [
     (b"(B", EscapeTarget::Plain, CharacterTable::Ascii),
-    // JIS X 0201, its Latin half: ASCII but for the yen sign and the overline.
+    // Latin half of JIS X 0201: ASCII except for the yen sign and the overline.
     (b"(J", EscapeTarget::Plain, CharacterTable::Ascii),
     (b"(I", EscapeTarget::Plain, CharacterTable::Katakana),
     (b"$@", EscapeTarget::Plain, CharacterTable::Kanji),
@@ -52,36 +52,36 @@ const ESCAPES: [(&[u8], EscapeTarget, CharacterTable); 19] = [
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EscapeTarget {
-    /// Used at once.
+    /// Takes effect immediately.
     Plain,
     /// Used between SO and SI.
     Shifted,
-    /// Used for the character behind `ESC N`.
+    /// Used for the single character after `ESC N`.
     Single,
 }
 
-/// Length of the longest escape sequence, without the escape.
+/// Length of the longest escape sequence, excluding the ESC byte.
 const ESCAPE_BYTES_MAX: usize = 3;
 
 const ESC: u8 = 0x1b;
 const SHIFT_OUT: u8 = 0x0e;
 const SHIFT_IN: u8 = 0x0f;
 
-/// Decoder of one text, which may come in chunks.
+/// Streaming decoder for one text.
 pub(crate) struct Iso2022Decoder {
     plain: CharacterTable,
     shifted: CharacterTable,
     single: CharacterTable,
-    /// Table for bytes of eight bits, which are not allowed here and are sent all the same.
+    /// Table for 8-bit bytes, which are invalid in these charsets but occur in practice.
     eight_bits: CharacterTable,
     is_shifted: bool,
-    /// True for HZ, where `~{` and `~}` switch.
+    /// True for HZ, which switches tables with `~{` and `~}`.
     is_hz: bool,
-    /// Bytes of a sequence that has begun, with its escape or tilde.
+    /// Bytes of an incomplete sequence, including its ESC or tilde.
     sequence: Vec<u8>,
-    /// First byte of a character of two.
+    /// Lead byte of a two-byte character.
     lead: Option<u8>,
-    /// Bytes that are decoded together later, by `pending_encoding`.
+    /// Bytes buffered for decoding with `pending_encoding`.
     pending: Vec<u8>,
     pending_encoding: &'static Encoding,
 }
@@ -118,8 +118,8 @@ impl Iso2022Decoder {
         Self::new(CharacterTable::Chinese, true)
     }
 
-    /// Returns to ASCII, in which each encoded word begins (RFC 2047 §3). A character that the last one cut in two
-    /// goes on in the next.
+    /// Resets to ASCII, in which each encoded word starts (RFC 2047 §3). A character split at the
+    /// end of the previous word is continued instead.
     pub(super) fn begin_encoded_word(&mut self) {
         if self.lead.is_none() {
             self.plain = CharacterTable::Ascii;
@@ -134,7 +134,7 @@ impl Iso2022Decoder {
                 && self.lead.is_none()
                 && self.table() == CharacterTable::Ascii
             {
-                // The longest run of plain bytes, all at once.
+                // Process the longest run of plain bytes in one step.
                 let special = |byte: &u8| {
                     !byte.is_ascii()
                         || matches!(*byte, ESC | SHIFT_OUT | SHIFT_IN)
@@ -180,7 +180,7 @@ impl Iso2022Decoder {
             b'~' if self.is_hz && self.lead.is_none() => self.sequence.push(byte),
             SHIFT_OUT => self.is_shifted = true,
             SHIFT_IN => self.is_shifted = false,
-            // Spaces and line ends are in no table.
+            // Spaces and line endings are independent of the table.
             0..=0x20 | 0x7f => {
                 self.lead = None;
                 self.pending.push(byte);
@@ -232,7 +232,7 @@ impl Iso2022Decoder {
                 b'{' => self.is_shifted = true,
                 b'}' => self.is_shifted = false,
                 b'~' => self.pending.push(b'~'),
-                // RFC 1843: the line goes on.
+                // RFC 1843: line continuation.
                 b'\n' => {}
                 byte => self.pending.extend([b'~', byte]),
             }
@@ -258,7 +258,8 @@ impl Iso2022Decoder {
                 .iter()
                 .any(|(known, ..)| known.starts_with(sequence))
         {
-            // The sequence is unknown: its bytes stand for themselves, the escape for a broken character.
+            // Unknown sequence: emit a replacement character for the ESC, and the other bytes
+            // literally.
             self.flush(out);
             out.push(char::REPLACEMENT_CHARACTER);
             let bytes = std::mem::take(&mut self.sequence);
@@ -267,7 +268,7 @@ impl Iso2022Decoder {
         }
     }
 
-    /// Decodes the pending bytes, if they are of another encoding.
+    /// Flushes the pending bytes if their encoding differs from `encoding`.
     fn switch_encoding(&mut self, encoding: &'static Encoding, out: &mut String) {
         if self.pending_encoding != encoding {
             self.flush(out);

@@ -1,4 +1,4 @@
-//! Facts in a server's own certificate.
+//! Extracts fields from a server's leaf certificate.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256, Sha384, Sha512};
 
 use super::SELF_MADE_ISSUER;
 
-/// Names in lower case; a wildcard as in `*.example.org`.
+/// Returns the DNS names in lower case, including wildcards such as `*.example.org`.
 pub(super) fn dns_names(leaf: &CertificateDer<'_>) -> Vec<String> {
     match webpki::EndEntityCert::try_from(leaf) {
         Ok(cert) => cert
@@ -21,12 +21,13 @@ pub(super) fn dns_names(leaf: &CertificateDer<'_>) -> Vec<String> {
     }
 }
 
-/// Time within which a certificate is valid, since 1970. `None` if it never expires, or cannot be read.
+/// Returns the validity period, since the Unix epoch. `None` if the certificate never expires or
+/// cannot be parsed.
 pub(super) fn validity(leaf: &CertificateDer<'_>) -> Option<(Duration, Duration)> {
-    /// Last second that a certificate can name, which means that it does not expire (RFC 5280 §4.1.2.5).
+    /// Latest possible `notAfter`, which denotes a certificate without expiry (RFC 5280 §4.1.2.5).
     const NO_EXPIRATION: Duration = Duration::from_secs(253_402_300_799);
     let certificate = webpki::EndEntityCert::try_from(leaf).ok()?;
-    // The certificate's own time is checked before its chain, and the error states it.
+    // The validity period is checked before the chain, and the error contains the violated bound.
     let checked_at = |time| {
         certificate.verify_for_usage(
             ring::default_provider()
@@ -53,7 +54,8 @@ pub(super) fn validity(leaf: &CertificateDer<'_>) -> Option<(Duration, Duration)
     }
 }
 
-/// True if the server or its setup made the certificate, so that nobody else trusts it.
+/// True if the server or `mailrook setup` generated the certificate, so that clients do not trust
+/// it.
 pub(super) fn is_self_made(leaf: &CertificateDer<'_>) -> bool {
     let certificate = webpki::EndEntityCert::try_from(leaf);
     certificate.is_ok_and(|certificate| {
@@ -62,13 +64,13 @@ pub(super) fn is_self_made(leaf: &CertificateDer<'_>) -> bool {
     })
 }
 
-/// Hash of the certificate for channel binding (RFC 5929 §4.1), by the hash function of its signature; MD5 and SHA-1
-/// are replaced by SHA-256. `None` where the signature's algorithm names no single hash (Ed25519, RSASSA-PSS with
-/// parameters): then the binding is undefined.
+/// Hashes the certificate for channel binding (RFC 5929 §4.1) with its signature's hash function,
+/// substituting SHA-256 for MD5 and SHA-1. Returns `None` if the algorithm specifies no single hash
+/// (Ed25519, RSASSA-PSS with parameters), in which case the binding is undefined.
 pub(super) fn server_end_point(leaf: &CertificateDer<'_>) -> Option<Arc<[u8]>> {
-    /// 1.2.840.113549.1.1: RSA with PKCS #1 v1.5.
+    /// OID prefix 1.2.840.113549.1.1: RSA with PKCS #1 v1.5.
     const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01];
-    /// 1.2.840.10045.4.3: ECDSA with SHA-2.
+    /// OID prefix 1.2.840.10045.4.3: ECDSA with SHA-2.
     const ECDSA: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x04, 0x03];
     let oid = signature_algorithm(leaf)?;
     let (family, last) = (oid.get(..oid.len() - 1)?, *oid.last()?);
@@ -89,7 +91,7 @@ fn signature_algorithm(certificate: &[u8]) -> Option<&[u8]> {
     (!oid.is_empty()).then_some(oid)
 }
 
-/// Splits off a DER value with that tag: its content, and the bytes behind it.
+/// Splits off a DER value with this tag. Returns its content and the remaining bytes.
 fn der_value(bytes: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     let (&[found, first], rest) = bytes.split_first_chunk::<2>()?;
     if found != tag {

@@ -1,4 +1,4 @@
-//! Connections with other processes of the cluster, by their reports.
+//! Connection counts reported by other processes in the cluster.
 
 use std::{
     collections::HashMap,
@@ -8,13 +8,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Lifetime of a report. If its process ends, its clients' connections count no longer than this.
+/// Lifetime of another process's connection counts. Bounds how long the connections of a dead
+/// process are still counted.
 const REPORT_LIFETIME: Duration = Duration::from_secs(10);
 
-/// Function that says if another process is reached at this moment. It must not block.
+/// Returns whether another process is currently reachable. Must not block.
 pub type ProcessReachability = Arc<dyn Fn(u64) -> bool + Send + Sync>;
 
-/// Latest report of each process: numbers of connections by address, or by user.
+/// Latest report from each process: connection counts by address or by user.
 pub(super) struct RemoteCounts<K> {
     reports: HashMap<u64, ConnectionReport<K>>,
     is_reached: Option<ProcessReachability>,
@@ -46,7 +47,8 @@ impl<K: Eq + Hash> RemoteCounts<K> {
         }
     }
 
-    /// Counts only processes that are reached: the clients of one that has died come to the others at once.
+    /// Excludes unreachable processes from the counts, because the clients of a dead process
+    /// reconnect to the others immediately.
     pub(super) fn set_reachability(&mut self, is_reached: ProcessReachability) {
         self.is_reached = Some(is_reached);
     }

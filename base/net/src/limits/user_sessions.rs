@@ -1,4 +1,4 @@
-//! Limit for the sessions of one user, with all services together.
+//! Per-user session limit across all services.
 
 use std::{collections::HashMap, fmt, net::IpAddr, sync::Arc, time::Instant};
 
@@ -11,8 +11,9 @@ use super::{
 };
 use crate::IpNetwork;
 
-/// Counter of the sessions of each user. Like a [`ConnectionLimiter`](crate::ConnectionLimiter), it may hold for several
-/// processes that report to each other.
+/// Counts and limits the sessions of each user. Like a
+/// [`ConnectionLimiter`](crate::ConnectionLimiter), it can span several processes that exchange
+/// reports.
 #[derive(Debug)]
 pub struct UserSessionLimiter {
     sessions_max: usize,
@@ -26,16 +27,16 @@ struct UserSessions {
     remote: RemoteCounts<AccountId>,
 }
 
-/// Count of one session, taken back when it is dropped.
+/// Permit for one session, released on drop.
 pub struct UserSessionPermit {
     limiter: Arc<UserSessionLimiter>,
-    /// `None` if the session does not count.
+    /// Account that the session is counted against; `None` if the session is exempt.
     account: Option<AccountId>,
 }
 
 impl UserSessionLimiter {
-    /// Counter that permits so many sessions of a user. Sessions from `exempt` networks do not count: a webmail opens
-    /// one for each click.
+    /// Creates a limiter that allows `sessions_max` sessions per user. Sessions from `exempt`
+    /// networks are not counted, because a webmail server opens one per click.
     pub fn new(sessions_max: usize, exempt: Vec<IpNetwork>) -> Arc<UserSessionLimiter> {
         Arc::new(UserSessionLimiter {
             sessions_max,
@@ -44,7 +45,7 @@ impl UserSessionLimiter {
         })
     }
 
-    /// Largest number of sessions of a user.
+    /// Maximum sessions per user.
     pub fn sessions_max(&self) -> usize {
         self.sessions_max
     }
@@ -73,7 +74,8 @@ impl UserSessionLimiter {
         })
     }
 
-    /// Users with at least `from` sessions, at most `most` of them, the busiest first: the report for other processes.
+    /// Returns up to `most` users with at least `from` sessions, busiest first, for reporting to
+    /// other processes.
     pub fn busiest_users(&self, from: usize, most: usize) -> Vec<(AccountId, usize)> {
         let counted = self.counted.lock();
         let counts = counted
@@ -83,7 +85,7 @@ impl UserSessionLimiter {
         busiest(counts, from, most)
     }
 
-    /// Replaces the report of another process. It counts for ten seconds.
+    /// Replaces the counts reported by another process. They expire after ten seconds.
     pub fn set_remote_counts(
         &self,
         process: u64,
@@ -94,7 +96,8 @@ impl UserSessionLimiter {
         counted.remote.update(process, busiest, Instant::now());
     }
 
-    /// Counts sessions elsewhere only while their process is reached.
+    /// Sets the callback that reports whether another process is reachable. Sessions of unreachable
+    /// processes are not counted.
     pub fn set_reachability(&self, is_reached: ProcessReachability) {
         self.counted.lock().remote.set_reachability(is_reached);
     }

@@ -21,7 +21,7 @@ pub(crate) struct SessionRecord {
     peer: PeerAddress,
     since: SystemTime,
     traffic: Arc<ByteCounters>,
-    /// Locked for a few stores at a time, by the session itself as a rule.
+    /// Mutable session state. Locked only briefly, and usually by the session itself.
     state: Mutex<State>,
     ended: OnceLock<AdminEnd>,
     end_notify: Notify,
@@ -34,20 +34,22 @@ struct State {
     /// Name of the password that was used.
     password: Option<Box<str>>,
     credentials_version: Option<u64>,
+    master: Option<(AccountId, u64)>,
+    backend: Option<Box<str>>,
     mailbox: Option<Box<str>>,
     /// Current command.
     command: Option<&'static str>,
     /// Time at which the current command began, or the last one ended.
     command_changed_at: Instant,
     stalls: Option<Box<StallHistory>>,
-    /// Count of the session among its user's.
+    /// Permit from the per-user session limiter.
     user_permit: Option<UserSessionPermit>,
 }
 
-/// End of a session by an administrator.
+/// Termination of a session by an administrator.
 pub(super) struct AdminEnd {
     pub(super) reason: SessionEndMessage,
-    /// Time at which the session is closed if it goes on.
+    /// Deadline after which the session is closed forcibly.
     pub(super) deadline: Instant,
 }
 
@@ -56,7 +58,7 @@ pub(super) struct AdminEnd {
 pub struct SessionEntry {
     /// Id, as in the log.
     pub id: SessionId,
-    /// Service that the client connected to: `imaps`.
+    /// Service that the client connected to, such as `imaps`.
     pub protocol: &'static str,
     /// Address of the client.
     pub peer: PeerAddress,
@@ -66,12 +68,17 @@ pub struct SessionEntry {
     pub started_at: SystemTime,
     /// Name of the user who has logged in.
     pub user: Option<String>,
-    /// Account of the user, whose name may change.
+    /// Account id of the user; stable across renames.
     pub account: Option<AccountId>,
-    /// Name of the password that the user has logged in with; `None` for a token.
+    /// Name of the password used to log in; `None` for a token.
     pub password: Option<String>,
-    /// Version of the account's credentials at the login; `None` where each request is authenticated by itself.
+    /// Credentials version of the account at login; `None` if each request is authenticated
+    /// separately.
     pub credentials_version: Option<u64>,
+    /// Account and credentials version of the master who logged in for the user.
+    pub master: Option<(AccountId, u64)>,
+    /// External back end to which the session is proxied.
+    pub backend: Option<String>,
     /// Selected mailbox.
     pub mailbox: Option<String>,
     /// Current command.
@@ -82,11 +89,11 @@ pub struct SessionEntry {
     pub received: u64,
     /// Number of bytes sent to the client.
     pub sent: u64,
-    /// Number of stalled commands that were answered in the end.
+    /// Number of stalled commands that eventually completed.
     pub stalled_commands: u32,
-    /// Number of store calls that were sent again.
+    /// Number of store calls that were retried.
     pub retried_calls: u32,
-    /// Message of the administrator who ended the session; it is about to close.
+    /// Administrator's message, if the session is being terminated.
     pub end_message: Option<SessionEndMessage>,
 }
 
@@ -101,6 +108,8 @@ impl SessionRecord {
             account: None,
             password: None,
             credentials_version: None,
+            master: None,
+            backend: None,
             mailbox: None,
             command: None,
             command_changed_at: Instant::now(),
@@ -153,10 +162,18 @@ impl SessionRecord {
         self.state.lock().credentials_version = Some(version);
     }
 
+    pub(super) fn set_master(&self, master: Option<(AccountId, u64)>) {
+        self.state.lock().master = master;
+    }
+
+    pub(super) fn set_backend(&self, backend: &str) {
+        self.state.lock().backend = Some(backend.into());
+    }
+
     pub(super) fn clear_user(&self) {
         let mut state = self.state.lock();
         (state.user, state.account, state.password) = (None, None, None);
-        state.credentials_version = None;
+        (state.credentials_version, state.master, state.backend) = (None, None, None);
     }
 
     pub(super) fn set_mailbox(&self, mailbox: Option<&str>) {
@@ -189,7 +206,7 @@ impl SessionRecord {
             .record_stall(stall, now);
     }
 
-    /// Takes the stall of the current command, which goes on.
+    /// Takes the stall recorded so far for the running command.
     pub(super) fn take_command_stall(&self) -> Option<StalledCommand> {
         let mut state = self.state.lock();
         let command = state.command;
@@ -205,7 +222,7 @@ impl SessionRecord {
             .collect()
     }
 
-    /// Asks the session to end. Returns false if it was asked before.
+    /// Requests termination of the session. Returns false if it was already requested.
     pub(super) fn request_end(&self, reason: SessionEndMessage, time_limit: Duration) -> bool {
         let deadline = Instant::now() + time_limit;
         let is_first = self.ended.set(AdminEnd { reason, deadline }).is_ok();
@@ -242,6 +259,8 @@ impl SessionRecord {
             account: state.account,
             password: state.password.as_deref().map(str::to_owned),
             credentials_version: state.credentials_version,
+            master: state.master,
+            backend: state.backend.as_deref().map(str::to_owned),
             mailbox: state.mailbox.as_deref().map(str::to_owned),
             command: state.command,
             command_duration: state.command_changed_at.elapsed(),

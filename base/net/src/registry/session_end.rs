@@ -1,4 +1,4 @@
-//! Requests for a session to end: with the process, or by an administrator.
+//! Session termination, at shutdown or by an administrator.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -8,32 +8,34 @@ use tokio::time::sleep_until;
 use super::record::SessionRecord;
 use crate::ShutdownSignal;
 
-/// Time that a session has to end. It says goodbye once its current command is answered. If that takes longer, for
-/// example because its client does not read, it is closed at once. A client that reads at all takes a goodbye within
-/// that time.
+/// Grace period for a terminated session to finish its current command and send a closing response.
+/// After that, for example if the client is not reading, the connection is closed immediately. Any
+/// client that is reading receives the response in this time.
 pub const SESSION_END_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Message to the client of a session that an administrator ends: a line of text in each of the protocols.
+/// Message sent to the client when an administrator terminates a session. It is a valid line of
+/// text in all supported protocols.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionEndMessage(Arc<str>);
 
-/// Error of a text that cannot be sent to a client.
+/// Error for a message that cannot be sent to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error(
-    "a reason has 1 to {max} printable ASCII characters, and does not begin with a bracket",
+    "the reason must be 1 to {max} printable ASCII characters and must not begin with a bracket",
     max = SessionEndMessage::CHARACTERS_MAX
 )]
 pub struct SessionEndMessageError;
 
 impl SessionEndMessage {
-    /// Longest message. It is well within a line of SMTP, the shortest of the three protocols: 512 bytes with all
-    /// that stands around it (RFC 5321 §4.5.3.1.5).
+    /// Maximum message length. Fits easily in an SMTP reply line (512 bytes, RFC 5321 §4.5.3.1.5),
+    /// the tightest limit of the three protocols.
     pub const CHARACTERS_MAX: usize = 200;
 
-    /// Checks a text. A bracket in front would be taken for a response code (RFC 9051 §9, `resp-text`; RFC 2449 §8).
+    /// Validates a message. A leading bracket would be mistaken for a response code (RFC 9051 §9,
+    /// `resp-text`; RFC 2449 §8).
     ///
     /// # Errors
-    /// The text is empty, too long, begins with a bracket, or holds something else than printable ASCII.
+    /// Fails if the text is empty, is too long, begins with a bracket, or is not printable ASCII.
     pub fn parse(text: &str) -> Result<SessionEndMessage, SessionEndMessageError> {
         let printable = text.bytes().all(|byte| matches!(byte, b' '..=b'~'));
         let fits = (1..=SessionEndMessage::CHARACTERS_MAX).contains(&text.len());
@@ -64,9 +66,9 @@ impl fmt::Display for SessionEndMessage {
 /// Reason for the end of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionEndReason {
-    /// The process is about to stop.
+    /// The process is shutting down.
     ServerShutdown,
-    /// An administrator ends the session.
+    /// An administrator terminated the session.
     EndedByAdmin(SessionEndMessage),
 }
 
@@ -82,7 +84,7 @@ impl SessionEndSignal {
         SessionEndSignal { shutdown, record }
     }
 
-    /// Reason, if the session was asked to end.
+    /// Returns the reason if termination has been requested.
     pub fn reason(&self) -> Option<SessionEndReason> {
         match self.record.admin_end() {
             Some(end) => Some(SessionEndReason::EndedByAdmin(end.reason.clone())),
@@ -90,7 +92,7 @@ impl SessionEndSignal {
         }
     }
 
-    /// Waits until the session is asked to end. Cancel-safe.
+    /// Waits until termination is requested. Cancel-safe.
     pub async fn wait_for_request(&mut self) -> SessionEndReason {
         tokio::select! {
             biased;
@@ -99,10 +101,10 @@ impl SessionEndSignal {
         }
     }
 
-    /// Waits until the time is up that a session has since an administrator ended it.
+    /// Waits until an administrator has terminated the session and its grace period has expired.
     pub async fn wait_until_overdue(self) {
         let deadline = self.record.wait_for_admin_end().await.deadline;
-        // Boxed, as hardly any session ends this way.
+        // Boxed to keep the future small; few sessions end this way.
         Box::pin(sleep_until(deadline)).await;
     }
 }

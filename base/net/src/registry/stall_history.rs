@@ -1,6 +1,7 @@
-//! History of a session's stalled commands: the store was slow to answer, and answered in the end.
+//! History of a session's stalled commands, which were delayed by a slow store.
 //!
-//! Several stalled calls of one command count as one: a client waits for its command, and not for calls.
+//! Several stalled store calls of one command count as one stall, because the client sees only the
+//! command.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -10,23 +11,23 @@ use tokio::time::Instant;
 /// Command that had to wait for the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StalledCommand {
-    /// Time at which it went on, or was given up.
+    /// Time at which the command resumed or failed.
     pub at: Timestamp,
-    /// Name, `UID FETCH`; `None` if it was between two commands.
+    /// Command name, such as `UID FETCH`; `None` for a stall between commands.
     pub command: Option<&'static str>,
     /// Cause of the first stalled call.
     pub cause: StalledCallCause,
     /// Shard of the first stalled call.
     pub shard: ShardId,
-    /// Leader before the call, where known.
+    /// Leader of the shard before the call, if known.
     pub leader_before: Option<NodeId>,
-    /// Node that answered the last call; `None` if none did.
+    /// Node that responded to the last call; `None` if none did.
     pub leader_after: Option<NodeId>,
-    /// Time of all stalled calls together.
+    /// Total time spent in stalled calls.
     pub duration: Duration,
-    /// Number of times that calls were sent again.
+    /// Number of retries.
     pub retries: u32,
-    /// True if the last call was answered.
+    /// True if the last call got a response.
     pub is_answered: bool,
 }
 
@@ -41,7 +42,7 @@ pub(super) struct StallHistory {
     current: Option<CurrentStall>,
 }
 
-/// Number of stalled commands that are kept. A session with more has other troubles, and the log has all.
+/// Maximum number of stalled commands kept per session. The log has all of them.
 pub const STALLED_COMMANDS_KEPT_MAX: usize = 8;
 
 #[derive(Clone, Debug)]
@@ -51,10 +52,10 @@ struct CurrentStall {
     stalled: Duration,
     replays: u32,
     done: bool,
-    /// Bounds of the time that `stalled` counts.
+    /// Start of the period covered by `stalled`; the next field is its end.
     since: Instant,
     until: Instant,
-    /// Beginning of the call whose end counts.
+    /// Start time of the most recent stalled call, which determines the outcome.
     last_began: Instant,
 }
 
@@ -75,13 +76,13 @@ impl StallHistory {
             });
             return;
         };
-        // Calls may have waited at the same time.
+        // Calls may overlap; count the time only once.
         held.stalled += now.saturating_duration_since(began.max(held.until));
         held.stalled += held.since.saturating_duration_since(began);
         held.since = held.since.min(began);
         held.until = now;
         held.replays = held.replays.saturating_add(stall.retries);
-        // One call may be a part of another; the one that began last shows the outcome.
+        // Calls may be nested; the one that started last determines the outcome.
         if began >= held.last_began {
             held.last_began = began;
             held.done = stall.is_answered;
@@ -89,8 +90,8 @@ impl StallHistory {
         }
     }
 
-    /// Ends the stall of the current command, if there is one, because the command is over, or goes on after an
-    /// answer.
+    /// Finalises the current command's stall, if any, when the command completes or resumes after a
+    /// response.
     pub(super) fn finish_command(
         &mut self,
         command: Option<&'static str>,

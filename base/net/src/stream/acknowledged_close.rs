@@ -1,9 +1,9 @@
-//! Closing of a connection with a proof that its last bytes arrived.
+//! Closes a connection and confirms that the peer received all data.
 //!
-//! No socket option that can be read without `unsafe` tells the acknowledged bytes, but the connection's state does:
-//! our FIN is the last that we send, so once it is acknowledged all before it is, too (RFC 9293 §3.6). Then the
-//! kernel is done with the connection, without an error, and it has no peer any more. A peer that went away earlier
-//! answers with a reset, which is an error.
+//! The count of acknowledged bytes cannot be read without `unsafe`, but the connection state gives
+//! the same information. The FIN is sent last, so its acknowledgement covers all earlier data
+//! (RFC 9293 §3.6). The kernel then closes the connection without an error, and the socket no
+//! longer has a peer. A peer that disconnected earlier sends a reset, which is an error.
 
 use std::{io, net::Shutdown, time::Duration};
 
@@ -16,18 +16,18 @@ use tokio::{
 
 use super::{Inner, Stream, Transport};
 
-/// Time that a peer under TLS has to close first. Most do, and would answer a later close with a reset, which proves
-/// nothing. A peer that waits for ours gets it after this time.
+/// Time allowed for a TLS peer to close first. Most peers do, and would answer a later close with a
+/// reset, which confirms nothing. If the peer waits instead, this side closes after the timeout.
 const PEER_CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Longest pause between checks of the connection's state; the first follow faster.
+/// Maximum interval between polls of the connection state; the first polls are more frequent.
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
 impl Stream {
-    /// Closes the connection. Returns true if the peer's system has acknowledged all that was written to it. `false`
-    /// means "not known": the connection broke, or no answer came within `patience`.
+    /// Closes the connection. Returns true if the peer's kernel acknowledged all data written.
+    /// `false` means unknown: the connection failed, or the timeout `patience` expired.
     ///
-    /// Behind a balancer that ends connections itself, the peer is the balancer.
+    /// Behind a load balancer that terminates TCP, the peer is the load balancer.
     pub async fn close_acknowledged(mut self, patience: Duration) -> bool {
         timeout(patience, self.close()).await.unwrap_or(false)
     }
@@ -43,36 +43,37 @@ impl Stream {
                         {
                             Ok(Ok(())) => false,
                             Ok(Err(_)) => return false,
-                            // RFC 8446 §6.1: the peer may wait for our close. Our FIN goes with it.
+                            // RFC 8446 §6.1: the peer may be waiting for our close_notify. This
+                            // also sends the FIN.
                             Err(_) => tls.stream.shutdown().await.is_ok(),
                         };
                     (tls.stream.get_mut().0, is_ended)
                 }
             };
         match transport {
-            // After a reset there is no connection to end.
+            // After a reset, there is no connection left to shut down.
             Transport::Tcp(tcp) => {
                 let is_ended = is_ended || SockRef::from(&*tcp).shutdown(Shutdown::Write).is_ok();
                 is_ended && wait_until_acknowledged(tcp).await
             }
             Transport::Unix(unix) => wait_until_read(unix).await,
-            // Nothing tells how much the other end has read.
+            // There is no way to tell how much the other end has read.
             Transport::Duplex(_) => false,
         }
     }
 }
 
-/// Reads and drops all input, to the end.
+/// Reads and discards input until EOF.
 async fn discard_input(transport: &mut Transport) -> io::Result<()> {
     let mut unwanted = [0; 512];
     while transport.read(&mut unwanted).await? > 0 {}
     Ok(())
 }
 
-/// Waits until the kernel is done with a connection whose end was sent.
+/// Waits until the kernel has fully closed a connection after sending the FIN.
 async fn wait_until_acknowledged(tcp: &TcpStream) -> bool {
     let mut pause = Duration::from_millis(1);
-    // `peer_addr` fails with `ENOTCONN` then.
+    // `peer_addr` fails with `ENOTCONN` once the connection is closed.
     while tcp.peer_addr().is_ok() {
         sleep(pause).await;
         pause = (pause * 2).min(POLL_INTERVAL_MAX);
@@ -80,10 +81,10 @@ async fn wait_until_acknowledged(tcp: &TcpStream) -> bool {
     matches!(tcp.take_error(), Ok(None))
 }
 
-/// Waits until the peer has read all. The bytes written to a unix socket are with the peer; if that closes without
-/// having read them, our next read fails.
+/// Waits until the peer has read all data. If the peer closes a Unix socket with unread data, the
+/// next read on this side fails.
 async fn wait_until_read(unix: &mut UnixStream) -> bool {
-    // A failure to send the end shows in the reading.
+    // A failed shutdown shows up in the following read.
     let _ = unix.shutdown().await;
     let mut unwanted = [0; 512];
     loop {

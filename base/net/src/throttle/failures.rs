@@ -18,7 +18,7 @@ pub(super) struct FailureCounts<K> {
 struct FailureCount {
     count: u32,
     last_at: Instant,
-    /// True once [`FailureCounts::take_above`] has returned it.
+    /// True once [`FailureCounts::take_above`] has returned this key.
     is_taken: bool,
 }
 
@@ -31,7 +31,8 @@ impl<K: Copy + Eq + Hash> FailureCounts<K> {
         }
     }
 
-    /// Adds failures, or takes them back, and returns the new count. A count that has expired begins anew.
+    /// Adds `failures`, which may be negative, and returns the new count. An expired count restarts
+    /// from zero.
     pub(super) fn add(&mut self, key: K, failures: i32, now: Instant) -> u32 {
         if failures <= 0 && !self.by_key.contains_key(&key) {
             return 0;
@@ -68,7 +69,7 @@ impl<K: Copy + Eq + Hash> FailureCounts<K> {
         counts.filter(|count| *count > free).count()
     }
 
-    /// Number of failures that are not expired.
+    /// Returns the number of unexpired failures.
     pub(super) fn count(&self, key: &K, now: Instant) -> u32 {
         match self.by_key.get(key) {
             Some(failed) if now.duration_since(failed.last_at) < self.forget_after => failed.count,
@@ -76,7 +77,7 @@ impl<K: Copy + Eq + Hash> FailureCounts<K> {
         }
     }
 
-    /// Keys with at least `from` failures, each once.
+    /// Returns the keys with at least `from` failures that have not been returned before.
     pub(super) fn take_above(&mut self, from: u32, now: Instant) -> Vec<K> {
         let forget_after = self.forget_after;
         let those = self.by_key.iter_mut().filter(|(_, failed)| {
@@ -90,7 +91,7 @@ impl<K: Copy + Eq + Hash> FailureCounts<K> {
         those.map(take).collect()
     }
 
-    /// Removes a quarter, the oldest first, so that a scan is paid for by many insertions.
+    /// Evicts the oldest quarter of the entries, to amortise the scan over many insertions.
     fn evict_oldest(&mut self, now: Instant) {
         let ages = self.by_key.values();
         let mut ages: Vec<_> = ages.map(|f| now.duration_since(f.last_at)).collect();

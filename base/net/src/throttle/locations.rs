@@ -9,20 +9,20 @@ use std::{
 use super::LoginNameHash;
 use crate::network::mask;
 
-/// Most locations that are remembered: some 15 MB. With more, all are forgotten, and looked up again as they are
-/// needed.
+/// Maximum number of cached user and network pairs: about 15 MB. On overflow the cache is cleared
+/// and refilled on demand.
 const LOCATIONS_MAX: usize = 200_000;
 
-/// Time after which a location is reported again, so that the table, which outlives this process, knows that it is
-/// still in use.
+/// Interval at which a known login network is reported again, to keep its entry in the persistent
+/// table fresh.
 const REPORT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// Users with their networks, and the time at which each was reported.
+/// Known user and network pairs, with the time each was last reported.
 #[derive(Debug, Default)]
 pub(super) struct LoginLocations(HashMap<(LoginNameHash, IpAddr), Instant>);
 
 impl LoginLocations {
-    /// Records a login. Returns the location if other processes should know of it.
+    /// Records a login. Returns its network if that should be reported to other processes.
     pub(super) fn record_login(
         &mut self,
         account: LoginNameHash,
@@ -39,7 +39,7 @@ impl LoginLocations {
         Some(location)
     }
 
-    /// Adds a location that another process has seen.
+    /// Adds a user's login network that another process has reported.
     pub(super) fn insert(&mut self, account: LoginNameHash, location: IpAddr, now: Instant) {
         if self.0.len() >= LOCATIONS_MAX {
             self.0.clear();
@@ -52,8 +52,8 @@ impl LoginLocations {
     }
 }
 
-/// Network that stands for all addresses that a person's provider may assign: the /24 of IPv4, the /48 of IPv6 (RFC
-/// 6177 §2).
+/// Returns the prefix that approximates an ISP's address pool: the /24 for IPv4, the /48 for IPv6
+/// (RFC 6177 §2).
 pub(super) fn provider_prefix_of(address: IpAddr) -> IpAddr {
     let address = address.to_canonical();
     let prefix_len = if address.is_ipv4() { 24 } else { 48 };

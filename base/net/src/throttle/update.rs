@@ -1,25 +1,25 @@
-//! Failed logins and locations that the processes of a cluster send to each other.
+//! Failed logins and known login networks, as exchanged between the processes of a cluster.
 
 use std::{collections::HashMap, net::IpAddr};
 
 use sha2::{Digest, Sha256};
 
-/// Most addresses in one update, and as many users and locations; more are left out. They take 300 KB, which an entry
-/// of the cluster's tables holds.
+/// Maximum addresses, users and login networks (each) per update; the rest are dropped. A full
+/// update is 300 KB, which fits in one entry of the cluster's shared tables.
 const ENTRIES_MAX: usize = 4_096;
 
-/// Hash of the name that a client wants to log in by, whether or not there is such a user; or of that name at one
+/// Hash of a login name, whether or not the user exists, or of a login name combined with an
 /// address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LoginNameHash(pub [u8; 16]);
 
 impl LoginNameHash {
-    /// Hashes a name as it was given, without regard to case.
+    /// Hashes a login name case-insensitively.
     pub fn from_name(name: &str) -> LoginNameHash {
         LoginNameHash::digest(name.to_lowercase().as_bytes())
     }
 
-    /// Hashes the same name at one address, so that it is counted and sent as users are.
+    /// Combines the hash with an address, so that the pair can be counted and sent like a user.
     pub(super) fn at_address(self, site: IpAddr) -> LoginNameHash {
         let site = match site {
             IpAddr::V4(site) => site.to_ipv6_mapped(),
@@ -36,7 +36,7 @@ impl LoginNameHash {
     }
 }
 
-/// Failures since the last update, less those that were taken back, and locations from which users have logged in.
+/// Net change in failure counts since the last update, and the networks of successful logins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LoginThrottleUpdate {
     addresses: HashMap<IpAddr, i32>,
@@ -73,7 +73,7 @@ impl LoginThrottleUpdate {
         }
     }
 
-    /// Adds failures to log in as a user.
+    /// Adds failures for a user.
     pub fn add_account(&mut self, account: LoginNameHash, failures: i32) {
         if self.accounts.len() < ENTRIES_MAX || self.accounts.contains_key(&account) {
             let known = self.accounts.entry(account).or_default();
@@ -81,14 +81,14 @@ impl LoginThrottleUpdate {
         }
     }
 
-    /// Adds a location.
+    /// Adds a network from which a user has logged in.
     pub fn add_location(&mut self, account: LoginNameHash, location: IpAddr) {
         if self.locations.len() < ENTRIES_MAX {
             self.locations.push((account, location));
         }
     }
 
-    /// Adds all of another update.
+    /// Merges another update into this one.
     pub fn merge(&mut self, other: &LoginThrottleUpdate) {
         for (address, failures) in other.addresses() {
             self.add_address(address, failures);

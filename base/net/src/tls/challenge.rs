@@ -1,4 +1,4 @@
-//! Handshakes by which a certificate authority checks that a name leads here (`tls-alpn-01`, RFC 8737).
+//! ACME `tls-alpn-01` challenges (RFC 8737), by which a CA verifies control of a name.
 
 use std::{future::Future, io, pin::Pin, sync::Arc};
 
@@ -12,34 +12,34 @@ use rustls::{
 
 use crate::CertificatePem;
 
-/// Protocol that only such an authority asks for (RFC 8737 §4).
+/// ALPN protocol name of ACME validation (RFC 8737 §4).
 const ACME_TLS: &[u8] = b"acme-tls/1";
 
-/// Source of the certificates that answer an authority.
+/// Source of challenge certificates.
 pub trait TlsChallenges: Send + Sync + 'static {
-    /// Self-signed certificate for the order of `name` that is under way; `None` if there is none.
+    /// Returns the self-signed challenge certificate for a pending order of `name`, if any.
     fn certificate(
         &self,
         name: String,
     ) -> Pin<Box<dyn Future<Output = Option<CertificatePem>> + Send + '_>>;
 }
 
-/// Name that is checked, if the client is an authority that checks one.
+/// Returns the name being validated if the ClientHello is an ACME challenge.
 pub(super) fn challenged_name(hello: &ClientHello<'_>) -> Option<String> {
-    // RFC 8737 §3: it offers this protocol alone.
+    // RFC 8737 §3: the CA offers only this protocol.
     let mut protocols = hello.alpn()?;
     let is_challenge = protocols.next() == Some(ACME_TLS) && protocols.next().is_none();
     is_challenge.then(|| hello.server_name().map(str::to_ascii_lowercase))?
 }
 
-/// Configuration for such a handshake, which ends the connection.
+/// Builds the configuration for a challenge handshake, after which the connection is closed.
 pub(super) async fn config(
     challenges: &dyn TlsChallenges,
     name: String,
 ) -> io::Result<Arc<ServerConfig>> {
     let certificate = challenges.certificate(name).await;
-    let certificate =
-        certificate.ok_or_else(|| io::Error::other("no certificate is ordered for this name"))?;
+    let certificate = certificate
+        .ok_or_else(|| io::Error::other("no ACME challenge is pending for this name"))?;
     let resolver: Arc<dyn ResolvesServerCert> = Arc::new(certified_key(&certificate)?);
     let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
@@ -51,7 +51,8 @@ pub(super) async fn config(
     Ok(Arc::new(config))
 }
 
-/// Reads a certificate that `CertifiedKey::from_der` refuses: it has a critical extension for authorities alone.
+/// Loads a challenge certificate, which `CertifiedKey::from_der` refuses because of its critical
+/// ACME extension.
 fn certified_key(certificate: &CertificatePem) -> io::Result<SingleCertAndKey> {
     let chain = CertificateDer::pem_slice_iter(&certificate.chain).collect::<Result<_, _>>();
     let key = PrivateKeyDer::from_pem_slice(&certificate.key).map_err(io::Error::other)?;

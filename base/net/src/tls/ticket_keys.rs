@@ -1,15 +1,17 @@
-//! Keys of TLS session tickets (RFC 5077, RFC 8446 §4.6.1). The nodes of a cluster share them, so that a client that
-//! comes back to another node resumes its session there.
+//! TLS session ticket keys (RFC 5077, RFC 8446 §4.6.1). All nodes share them, so that a client can
+//! resume its session on any node.
 //!
-//! Keys are in memory alone, and go from node to node over encrypted connections ([`TicketKeys::export`]). No disk, log
-//! or backup ever holds one: with a ticket's key, recorded TLS 1.2 connections could be read. TLS 1.3 makes new keys
-//! for each connection (`psk_dhe_ke`), and as there is no early data, nothing can be replayed (RFC 8446 §8).
+//! Keys exist only in memory and travel between nodes over encrypted connections
+//! ([`TicketKeys::export`]). They are never written to disk, logs or backups, because a ticket key
+//! can decrypt recorded TLS 1.2 connections. TLS 1.3 derives fresh keys for each connection
+//! (`psk_dhe_ke`), and early data is disabled, so nothing can be replayed (RFC 8446 §8).
 //!
-//! Nothing here depends on clocks that agree: nodes tell each other how long a key has left, and count that by
-//! their monotonic clocks. Nothing waits for other nodes either: a node without a key makes one. A ticket whose key is
-//! unknown costs the client a full handshake.
+//! Clocks need not be synchronised: nodes exchange each key's remaining lifetime and track it with
+//! their monotonic clocks. No node waits for another: a node without a key generates one. A ticket
+//! with an unknown key only costs the client a full handshake.
 //!
-//! A ticket is a key's name (16 bytes), a nonce (12), the encrypted session and its tag (16), like those of rustls.
+//! As in rustls, a ticket consists of the key name (16 bytes), a nonce (12), the encrypted session
+//! and its tag (16).
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -22,26 +24,28 @@ use rustls::server::ProducesTickets;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-/// Time after which a key is forgotten, and its tickets with it: a day, as RFC 5077 §5.5 recommends.
+/// Lifetime of a key and its tickets: one day, as RFC 5077 §5.5 recommends.
 const LIFETIME: Duration = Duration::from_secs(24 * 3_600);
-/// Time for which a key makes tickets. It decrypts them until it is forgotten.
+/// Time for which a key encrypts new tickets. It decrypts existing ones until it expires.
 const ISSUING_PERIOD: Duration = Duration::from_secs(12 * 3_600);
-/// Time by which a key's successor is made before it is used, so that all nodes know it by then. Each process takes a
-/// time of its own in this range, so that one makes the key and the others get to know it.
+/// Lower bound on how far in advance a successor key is generated, so that all nodes have it before
+/// use. Each process picks a random lead time, so that one generates the key and the others import
+/// it.
 const SUCCESSOR_LEAD_MIN: Duration = Duration::from_secs(10 * 60);
 const SUCCESSOR_LEAD_MAX: Duration = Duration::from_secs(60 * 60);
-/// Keys with less time left are not taken from other nodes, so that none lives on by going round.
+/// Minimum remaining lifetime of an imported key, so that keys cannot survive by circulating
+/// between nodes.
 const IMPORTED_LIFE_MIN: Duration = Duration::from_secs(60);
-/// Most keys that are kept. There are two or three; more, if nodes that do not reach each other make their own.
+/// Maximum number of keys. Normally there are two or three; partitioned nodes may generate more.
 const KEYS_MAX: usize = 256;
 
 const NAME_LEN: usize = 16;
 const SECRET_LEN: usize = 32;
-/// Longest ticket: a session is a host name, a secret of 48 bytes, and some numbers.
+/// Maximum ticket length. A session holds a host name, a 48-byte secret and a few numbers.
 const TICKET_LEN_MAX: usize = 1_024;
 
-/// Version of the exported form, which is its first byte. A name, a secret, and the seconds that are left (`u32`,
-/// big-endian) follow for each key.
+/// Version byte that starts the export format. Each key follows as its name, secret and remaining
+/// seconds (`u32`, big-endian).
 const EXPORT_VERSION: u8 = 1;
 const EXPORTED_KEY_LEN: usize = NAME_LEN + SECRET_LEN + 4;
 
@@ -60,7 +64,8 @@ struct TicketKey {
     name: KeyName,
     secret: Zeroizing<[u8; SECRET_LEN]>,
     expires: Instant,
-    /// False for a key that this node has made for itself: other nodes are not told, unless there is no better one.
+    /// True if the key is shared with other nodes. A key that this node generated for its own use
+    /// is exported only if there is no better one.
     is_shared: bool,
 }
 
@@ -83,7 +88,7 @@ impl TicketKey {
         self.expires.saturating_duration_since(now)
     }
 
-    /// True if the key makes tickets now, and will for `period`.
+    /// True if the key issues tickets now and for at least `period`.
     fn issues_for(&self, period: Duration, now: Instant) -> bool {
         self.remaining(now) > LIFETIME - ISSUING_PERIOD + period
     }
@@ -95,10 +100,10 @@ impl TicketKey {
 }
 
 impl TicketKeys {
-    /// Makes a set without keys. The first ticket makes the first key.
+    /// Creates an empty key set. The first key is generated for the first ticket.
     pub fn new() -> TicketKeys {
         let mut random = [0];
-        // Without random bytes there are no tickets, and the time does not matter.
+        // Without randomness no tickets can be issued, so the lead time is irrelevant.
         let _ = SystemRandom::new().fill(&mut random);
         let range = SUCCESSOR_LEAD_MAX - SUCCESSOR_LEAD_MIN;
         TicketKeys(Arc::new(KeyRing {
@@ -107,8 +112,8 @@ impl TicketKeys {
         }))
     }
 
-    /// Forgets keys that have expired, and makes the next one when it is due. Called once a minute, after an exchange
-    /// with other nodes. Returns true if there is a key that others should hear of soon.
+    /// Removes expired keys and generates the next one when it is due. Called once a minute, after
+    /// exchanging keys with other nodes. Returns true if there is a new key to distribute.
     pub fn renew(&self) -> bool {
         let now = Instant::now();
         let mut keys = self.0.keys.write();
@@ -131,7 +136,7 @@ impl TicketKeys {
         true
     }
 
-    /// Keys for other nodes of the cluster, and for nobody else.
+    /// Exports the keys. The result must be sent only to other nodes of the cluster.
     pub fn export(&self) -> Zeroizing<Vec<u8>> {
         let now = Instant::now();
         let keys = self.0.keys.read();
@@ -146,7 +151,7 @@ impl TicketKeys {
         exported
     }
 
-    /// Takes over the keys that another node has exported. Those of a later version are ignored.
+    /// Imports keys exported by another node. A newer export format is ignored.
     pub fn import(&self, exported: &[u8]) {
         let Some((&EXPORT_VERSION, exported)) = exported.split_first() else {
             return;
@@ -158,8 +163,8 @@ impl TicketKeys {
                 continue;
             };
             match keys.iter_mut().find(|known| known.name == key.name) {
-                // This machine may have been asleep, and its clock with it. Smaller differences are the time
-                // under way, and would add up.
+                // This host's clock may have stopped during suspend. Ignore smaller differences:
+                // they are transit time and would accumulate.
                 Some(known) if key.expires + IMPORTED_LIFE_MIN < known.expires => {
                     known.expires = key.expires;
                 }
@@ -169,10 +174,10 @@ impl TicketKeys {
         }
     }
 
-    /// Tickets for sessions that began with this certificate, named by its hash.
+    /// Returns the ticketer for sessions established with the certificate that has this hash.
     ///
-    /// A client goes by the certificate of its first handshake for as long as it resumes. One that binds its login to
-    /// the certificate (RFC 5929 §4) would fail at a server that has another.
+    /// A resuming client keeps the certificate of its first handshake. If it binds its login to
+    /// that certificate (RFC 5929 §4), the login would fail on a server with a different one.
     pub(super) fn for_certificate(&self, certificate_hash: [u8; 32]) -> Arc<dyn ProducesTickets> {
         Arc::new(CertificateTickets {
             keys: self.clone(),
@@ -180,14 +185,14 @@ impl TicketKeys {
         })
     }
 
-    /// Calls `use_key` with the key for new tickets, which is made if there is none.
+    /// Calls `use_key` with the key that issues new tickets, generating one if necessary.
     fn with_issuing_key<T>(&self, use_key: impl FnOnce(&TicketKey) -> Option<T>) -> Option<T> {
         let now = Instant::now();
         if let Some(key) = issuing_key(&self.0.keys.read(), now) {
             return use_key(key);
         }
         let mut keys = self.0.keys.write();
-        // Another handshake may have made one meanwhile.
+        // Another handshake may have generated a key in the meantime.
         if issuing_key(&keys, now).is_none() {
             add(&mut keys, TicketKey::generate(now)?);
         }
@@ -210,7 +215,7 @@ impl fmt::Debug for TicketKeys {
     }
 }
 
-/// Oldest key that still makes tickets; one that other nodes know, if there is any.
+/// Returns the oldest key that still issues tickets, preferring one shared with other nodes.
 fn issuing_key(keys: &[TicketKey], now: Instant) -> Option<&TicketKey> {
     let issuing = keys
         .iter()
@@ -218,7 +223,7 @@ fn issuing_key(keys: &[TicketKey], now: Instant) -> Option<&TicketKey> {
     issuing.min_by_key(|key| (!key.is_shared, key.expires))
 }
 
-/// Adds a key, in place of the one that expires first if there are too many.
+/// Adds a key, evicting the one that expires first if the set is full.
 fn add(keys: &mut Vec<TicketKey>, key: TicketKey) {
     if keys.len() >= KEYS_MAX
         && let Some(first) = (0..keys.len()).min_by_key(|index| keys[*index].expires)
@@ -242,7 +247,7 @@ fn imported(entry: &[u8], now: Instant) -> Option<TicketKey> {
     })
 }
 
-/// Tickets of one certificate.
+/// Session ticket encrypter for one certificate.
 struct CertificateTickets {
     keys: TicketKeys,
     certificate_hash: [u8; 32],
@@ -268,7 +273,7 @@ impl ProducesTickets for CertificateTickets {
     }
 
     fn encrypt(&self, session: &[u8]) -> Option<Vec<u8>> {
-        // A counter would tell how many tickets there were before.
+        // Use a random nonce, because a counter would reveal the number of tickets issued.
         let mut nonce = [0; NONCE_LEN];
         SystemRandom::new().fill(&mut nonce).ok()?;
         self.keys.with_issuing_key(|key| {
@@ -291,7 +296,7 @@ impl ProducesTickets for CertificateTickets {
         let (nonce, encrypted) = rest.split_first_chunk::<NONCE_LEN>()?;
         let now = Instant::now();
         let keys = self.keys.0.keys.read();
-        // Names are no secret: each ticket shows one.
+        // Key names are not secret: each ticket contains one.
         let key = keys
             .iter()
             .find(|key| key.name == *name && !key.remaining(now).is_zero())?;

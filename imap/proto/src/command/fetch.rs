@@ -11,20 +11,22 @@ use super::{ResultRange, SequenceSet};
 pub struct FetchCommand {
     /// Messages to fetch.
     pub set: SequenceSet,
-    /// True if the set counts UIDs. The response must then contain the UID, requested or not.
+    /// True if the set contains UIDs. The response must then include the UID, even if it was not
+    /// requested.
     pub by_uid: bool,
     /// Requested items, with macros expanded and without duplicates; at least one.
     pub items: Vec<FetchItem>,
-    /// `CHANGEDSINCE`: only messages that changed since; the response must then contain the MODSEQ,
-    /// requested or not.
+    /// `CHANGEDSINCE`: only messages modified after this MODSEQ. The response must then include the
+    /// MODSEQ, even if it was not requested.
     pub changed_since: Option<ModSeq>,
-    /// `VANISHED`: return also what was expunged since; only with `UID FETCH` and `CHANGEDSINCE`.
+    /// `VANISHED`: also report messages expunged since that MODSEQ. Requires `UID FETCH` and
+    /// `CHANGEDSINCE`.
     pub vanished: bool,
     /// `PARTIAL` (RFC 9394 §3.3): only this range of the existing messages; only with `UID FETCH`.
     pub partial: Option<ResultRange>,
 }
 
-/// Item of a message that FETCH can return.
+/// Message data item that FETCH can return.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum FetchItem {
     /// `FLAGS`
@@ -41,7 +43,7 @@ pub enum FetchItem {
     Size,
     /// `PREVIEW`: the beginning of the message's text.
     Preview {
-        /// `LAZY`: `NIL` is permitted if the preview would take long.
+        /// `LAZY`: the server may return `NIL` if generating the preview would be slow.
         lazy: bool,
     },
     /// `ENVELOPE`
@@ -54,33 +56,33 @@ pub enum FetchItem {
     EmailId,
     /// `THREADID`
     ThreadId,
-    /// `RFC822`: as `BODY[]`, under another name (RFC 3501). Sets `\Seen`.
+    /// `RFC822`: equivalent to `BODY[]` (RFC 3501). Sets `\Seen`.
     Rfc822,
-    /// `RFC822.HEADER`: as `BODY.PEEK[HEADER]`.
+    /// `RFC822.HEADER`: equivalent to `BODY.PEEK[HEADER]`.
     Rfc822Header,
-    /// `RFC822.TEXT`: as `BODY[TEXT]`. Sets `\Seen`.
+    /// `RFC822.TEXT`: equivalent to `BODY[TEXT]`. Sets `\Seen`.
     Rfc822Text,
     /// `BODY[…]` and `BODY.PEEK[…]`
     Section {
         /// Section of the message.
         section: BodySection,
-        /// Range of the section's bytes; all of them if `None`.
+        /// Byte range within the section; `None` for the whole section.
         partial: Option<ByteRange>,
-        /// True if `\Seen` is not set.
+        /// True if the fetch must not set `\Seen`.
         peek: bool,
     },
-    /// `BINARY[…]` and `BINARY.PEEK[…]`: a part without its transfer encoding (RFC 3516).
+    /// `BINARY[…]` and `BINARY.PEEK[…]`: a part with its transfer encoding decoded (RFC 3516).
     Binary {
-        /// The part's numbers; empty for the whole message.
+        /// MIME part number; empty for the whole message.
         part: Vec<NonZeroU32>,
-        /// Range of the decoded bytes; all of them if `None`.
+        /// Byte range within the decoded data; `None` for all of it.
         partial: Option<ByteRange>,
-        /// True if `\Seen` is not set.
+        /// True if the fetch must not set `\Seen`.
         peek: bool,
     },
     /// `BINARY.SIZE[…]`
     BinarySize {
-        /// The part's numbers; empty for the whole message.
+        /// MIME part number; empty for the whole message.
         part: Vec<NonZeroU32>,
     },
 }
@@ -95,8 +97,7 @@ impl FetchItem {
         }
     }
 
-    /// True if the item is read from the message's bytes, and not only from its index entry and
-    /// stored details.
+    /// True if the item needs the raw message, not just its index entry and stored details.
     pub fn needs_bytes(&self) -> bool {
         matches!(
             self,
@@ -113,35 +114,35 @@ impl FetchItem {
 /// Section specification between the brackets of `BODY[…]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct BodySection {
-    /// The part's numbers; empty for the message itself.
+    /// MIME part number; empty for the message itself.
     pub part: Vec<NonZeroU32>,
-    /// Text of the part.
+    /// Portion of the part to return.
     pub text: SectionText,
 }
 
-/// Text of a part (RFC 9051 §6.4.5.1). All variants but `Full` and `Mime` need a part that is a
-/// message.
+/// Portion of a part that a section selects (RFC 9051 §6.4.5.1). All variants except `Full` and
+/// `Mime` require a part that is a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub enum SectionText {
-    /// Whole text: header and body of the message itself, or the body of a part.
+    /// The entire message including its header, or the body of a part.
     #[default]
     Full,
     /// `HEADER`
     Header,
-    /// `HEADER.FIELDS (…)`: names as the client spelt them.
+    /// `HEADER.FIELDS (…)`: field names in the client's spelling.
     HeaderFields(Vec<String>),
     /// `HEADER.FIELDS.NOT (…)`
     HeaderFieldsNot(Vec<String>),
     /// `TEXT`
     Text,
-    /// `MIME`: a part's own header; never without part numbers.
+    /// `MIME`: the MIME header of a part. Requires a part number.
     Mime,
 }
 
 /// `<start.length>`
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ByteRange {
-    /// The first byte, from 0. The response repeats it.
+    /// Zero-based offset of the first byte. Echoed in the response.
     pub start: u64,
     /// Maximum number of bytes; never zero.
     pub length: u64,

@@ -7,8 +7,8 @@ use super::MetadataEntryName;
 pub struct ListCommand {
     /// The reference name.
     pub reference: String,
-    /// The patterns, with `*` and `%` as wildcards; at least one. A single empty one requests the
-    /// hierarchy separator (only if [`ListCommand::extended`] is not set).
+    /// The patterns, with `*` and `%` as wildcards; at least one. A single empty pattern requests
+    /// the hierarchy separator, unless [`ListCommand::extended`] is set.
     pub patterns: Vec<String>,
     /// Selection options: the kinds of mailboxes to list.
     pub select: ListSelectionOptions,
@@ -23,9 +23,9 @@ pub struct ListCommand {
 pub struct ListSelectionOptions {
     /// `SUBSCRIBED`
     pub subscribed: bool,
-    /// `REMOTE`: Mailrook has no remote mailboxes, so that it adds none.
+    /// `REMOTE`: has no effect, because Mailrook has no remote mailboxes.
     pub remote: bool,
-    /// `RECURSIVEMATCH`; never alone.
+    /// `RECURSIVEMATCH`; only valid with another selection option.
     pub recursive_match: bool,
     /// `SPECIAL-USE`
     pub special_use: bool,
@@ -48,7 +48,7 @@ pub struct ListReturnOptions {
     pub metadata: Vec<MetadataEntryName>,
 }
 
-/// Item of a mailbox's status that STATUS can return (RFC 9051 §6.3.11).
+/// Status data item that STATUS can return (RFC 9051 §6.3.11).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum StatusItem {
     /// `MESSAGES`
@@ -91,7 +91,7 @@ impl StatusItem {
         (StatusItem::DeletedStorage, "DELETED-STORAGE"),
     ];
 
-    /// Item of this name, in any case.
+    /// Parses an item name, ignoring case.
     pub fn parse(name: &str) -> Option<StatusItem> {
         let matching = |(_, known): &&(StatusItem, &str)| known.eq_ignore_ascii_case(name);
         StatusItem::ALL.iter().find(matching).map(|(item, _)| *item)

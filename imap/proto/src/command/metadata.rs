@@ -2,17 +2,16 @@
 
 use std::fmt;
 
-/// Name of an annotation, as the client spelt it. Names are compared without regard to case (RFC
-/// 5464 §3.2).
+/// Annotation name in the client's spelling. Names are case-insensitive (RFC 5464 §3.2).
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct MetadataEntryName(Box<str>);
 
 impl MetadataEntryName {
-    /// 1,000 bytes, as names of mailboxes may have.
+    /// Maximum length in bytes; the same as for mailbox names.
     pub const LEN_MAX: usize = 1_000;
 
-    /// Checks the syntax of RFC 5464 §3.2: a name below `/private` or `/shared`, or one of these
-    /// two, which stand for all names below them.
+    /// Checks the syntax of RFC 5464 §3.2: a name under `/private` or `/shared`, or one of those
+    /// two roots, which stands for all names under it.
     pub fn parse(name: &str) -> Option<MetadataEntryName> {
         let in_name = |b: u8| b == b' ' || (b.is_ascii_graphic() && b != b'*' && b != b'%');
         let scope = name.strip_prefix('/')?.split('/').next()?;
@@ -23,22 +22,22 @@ impl MetadataEntryName {
         (is_known && is_whole && fits).then(|| MetadataEntryName(name.into()))
     }
 
-    /// The name as the client spelt it.
+    /// The name in the client's spelling.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The name in lower case, by which entries are compared and stored.
+    /// The name in lower case, as used to compare and store entries.
     pub fn to_lowercase(&self) -> String {
         self.0.to_ascii_lowercase()
     }
 
-    /// True if other users do not see the value (RFC 5464 §3.2).
+    /// True if the value is hidden from other users (RFC 5464 §3.2).
     pub fn is_private(&self) -> bool {
         self.to_lowercase().starts_with("/private")
     }
 
-    /// True if the name is `/private` or `/shared` alone, which have no value.
+    /// True if the name is exactly `/private` or `/shared`, which cannot have a value.
     pub fn is_scope(&self) -> bool {
         self.0.bytes().filter(|b| *b == b'/').count() == 1
     }
@@ -53,34 +52,34 @@ impl fmt::Debug for MetadataEntryName {
 /// `GETMETADATA` (RFC 5464 §4.2).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GetMetadataCommand {
-    /// The mailbox's name; empty for the annotations of the server.
+    /// The mailbox name; empty for server annotations.
     pub mailbox: String,
     /// Names of the requested annotations, without duplicates.
     pub entries: Vec<MetadataEntryName>,
     /// Number of levels below the named entries to return.
     pub depth: MetadataDepth,
-    /// `MAXSIZE`: longer values are left out.
+    /// `MAXSIZE`: longer values are omitted.
     pub max_size: Option<u64>,
 }
 
 /// `DEPTH` (RFC 5464 §4.2.2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MetadataDepth {
-    /// `0`: the named ones alone.
+    /// `0`: only the named entries.
     #[default]
     Zero,
-    /// `1`: and those immediately below.
+    /// `1`: the named entries and their direct children.
     One,
-    /// `infinity`: and all that are below.
+    /// `infinity`: the named entries and all their descendants.
     Infinity,
 }
 
 /// `SETMETADATA` (RFC 5464 §4.3).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SetMetadataCommand {
-    /// The mailbox's name; empty for the annotations of the server.
+    /// The mailbox name; empty for server annotations.
     pub mailbox: String,
-    /// Annotations with their values; `None` (`NIL`) removes.
+    /// Annotations with their new values; `None` (`NIL`) removes the annotation.
     pub values: Vec<(MetadataEntryName, Option<Vec<u8>>)>,
 }
 

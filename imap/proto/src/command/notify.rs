@@ -5,29 +5,29 @@ use super::FetchItem;
 /// `NOTIFY SET`: the notifications that the client requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NotifySetCommand {
-    /// `STATUS`: the status of all these mailboxes is requested at once.
+    /// `STATUS`: send the current status of all matching mailboxes immediately.
     pub status: bool,
-    /// `selected` or `selected-delayed`; `None` for no notifications of the selected mailbox.
+    /// `selected` or `selected-delayed`; `None` disables notifications for the selected mailbox.
     pub selected: Option<SelectedMailboxEvents>,
-    /// Events of other mailboxes. Several groups may name the same one.
+    /// Events for mailboxes other than the selected one. A mailbox may match several event groups.
     pub groups: Vec<NotifyEventGroup>,
 }
 
 /// Requested events of the selected mailbox (RFC 5465 §6.1).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SelectedMailboxEvents {
-    /// Expunges are reported only where a command permits it.
+    /// True for `selected-delayed`: expunges are reported only during commands that permit it.
     pub delayed: bool,
-    /// Events on messages; `MessageNew` and `MessageExpunge` only together.
+    /// Message events. `MessageNew` and `MessageExpunge` always occur together.
     pub events: NotifyEventSet,
-    /// Items to fetch of each new message.
+    /// Items to fetch for each new message.
     pub fetch: Vec<FetchItem>,
 }
 
 /// Requested events of a group of mailboxes (RFC 5465 §8, `event-group`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotifyEventGroup {
-    /// Mailboxes of the group.
+    /// Mailboxes that the event group applies to.
     pub mailboxes: NotifyMailboxFilter,
     /// Requested events; empty for `NONE`.
     pub events: NotifyEventSet,
@@ -42,9 +42,9 @@ pub enum NotifyMailboxFilter {
     Personal,
     /// `subscribed`
     Subscribed,
-    /// `subtree`: these mailboxes and those below them.
+    /// `subtree`: the named mailboxes and their descendants.
     Subtree(Vec<String>),
-    /// `mailboxes`: these mailboxes.
+    /// `mailboxes`: exactly the named mailboxes.
     Mailboxes(Vec<String>),
 }
 
@@ -90,7 +90,7 @@ impl NotifyEventSet {
         ),
     ];
 
-    /// Event of this name, in any case.
+    /// Parses an event name, ignoring case.
     pub fn parse(name: &str) -> Option<NotifyEventSet> {
         let matching = |(_, known): &&(NotifyEventSet, &str)| known.eq_ignore_ascii_case(name);
         NotifyEventSet::ALL

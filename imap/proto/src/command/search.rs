@@ -3,7 +3,7 @@
 
 use std::{fmt, num::NonZeroU32, ops::Range};
 
-pub use mailrook_order::{SortCriterion, SortField};
+pub use mailrook_search::{SortCriterion, SortField};
 use mailrook_types::{Keyword, ModSeq, SystemFlags};
 
 use super::{Date, SequenceSet};
@@ -11,7 +11,7 @@ use super::{Date, SequenceSet};
 /// `SEARCH` and `UID SEARCH`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SearchCommand {
-    /// True if the response counts UIDs. Each set inside `key` has its own kind.
+    /// True if the response contains UIDs. Each set inside `key` specifies its own number type.
     pub by_uid: bool,
     /// Result options; `None` if there was no `RETURN`.
     pub returns: Option<SearchReturnOptions>,
@@ -65,14 +65,14 @@ pub struct SearchReturnOptions {
 }
 
 impl SearchReturnOptions {
-    /// True if the command has no response, as with `SAVE` alone (RFC 9051 §6.4.4).
+    /// True if the search produces no untagged response, as with `SAVE` alone (RFC 9051 §6.4.4).
     pub fn has_no_response(&self) -> bool {
         !(self.min || self.max || self.all || self.count || self.partial.is_some())
     }
 }
 
-/// Range of positions in a result (RFC 9394 §3.1): `1:500` are the first ones, `-1:-100` the last
-/// ones.
+/// Range of positions in a result (RFC 9394 §3.1): `1:500` selects the first 500, `-1:-100` the
+/// last 100.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResultRange {
     /// First bound, counted from 1.
@@ -89,8 +89,7 @@ impl ResultRange {
         self.start.max(self.end).get()
     }
 
-    /// Range of indices, counted from 0, in a result of `len`. Those beyond the result are left
-    /// out.
+    /// Zero-based index range in a result of length `len`, clamped to that length.
     pub fn indices(self, len: usize) -> Range<usize> {
         let place = |number: NonZeroU32| usize::try_from(number.get()).unwrap_or(usize::MAX);
         let near = (place(self.start.min(self.end)) - 1).min(len);
@@ -114,9 +113,9 @@ impl fmt::Display for ResultRange {
 pub enum SearchKey {
     /// `ALL`
     All,
-    /// Several keys in a row or in parentheses, which must all match. Never empty.
+    /// Sequence of keys, optionally in parentheses, that must all match. Never empty.
     And(Vec<SearchKey>),
-    /// `OR` with those nested in it, of which one key must match. It has at least two keys, none of
+    /// `OR`, with nested ORs flattened: at least one key must match. Has two or more keys, none of
     /// them an `Or`.
     Or(Vec<SearchKey>),
     /// `NOT`
@@ -153,7 +152,8 @@ pub enum SearchKey {
     Body(String),
     /// `TEXT`
     Text(String),
-    /// `HEADER`: the field's name and a text in it; an empty text only requires the field to exist.
+    /// `HEADER`: field name and substring. An empty substring matches any message that has the
+    /// field.
     Header(String, String),
     /// `BEFORE`: the internal date is earlier than this day.
     Before(Date),
@@ -161,14 +161,14 @@ pub enum SearchKey {
     On(Date),
     /// `SINCE`: the internal date is this day or later.
     Since(Date),
-    /// `SENTBEFORE`: as `BEFORE`, by the Date field.
+    /// `SENTBEFORE`: like `BEFORE`, but compares the Date field.
     SentBefore(Date),
     /// `SENTON`
     SentOn(Date),
     /// `SENTSINCE`
     SentSince(Date),
-    /// `SAVEDBEFORE` (RFC 8514 §4.3): as `BEFORE`, by the date at which the message was added to
-    /// its mailbox.
+    /// `SAVEDBEFORE` (RFC 8514 §4.3): like `BEFORE`, but compares the date on which the message was
+    /// added to its mailbox.
     SavedBefore(Date),
     /// `SAVEDON`
     SavedOn(Date),
@@ -180,10 +180,11 @@ pub enum SearchKey {
     Smaller(u64),
     /// `OLDER` (RFC 5032): the internal date is this many seconds ago or more.
     Older(u32),
-    /// `YOUNGER`: this many seconds ago or less.
+    /// `YOUNGER`: the internal date is this many seconds ago or less.
     Younger(u32),
-    /// `MODSEQ` (RFC 7162 §3.1.5): at least this. The entry's name is checked and dropped: Mailrook
-    /// has one MODSEQ for all of a message's flags, which the RFC permits.
+    /// `MODSEQ` (RFC 7162 §3.1.5): the message's MODSEQ is at least this value. The entry name is
+    /// validated and ignored: Mailrook keeps one MODSEQ for all of a message's flags, which the RFC
+    /// permits.
     ModSeq(ModSeq),
     /// `EMAILID` (RFC 8474 §7)
     EmailId(String),
@@ -192,8 +193,8 @@ pub enum SearchKey {
 }
 
 impl SearchCommand {
-    /// True if the command or its response uses sequence numbers, so that no expunge may be
-    /// reported meanwhile (RFC 9051 §7.5.1, RFC 7162 §3.2.10.2).
+    /// True if the command or its response uses sequence numbers, in which case no expunge may be
+    /// reported while it runs (RFC 9051 §7.5.1, RFC 7162 §3.2.10.2).
     pub fn uses_sequence_numbers(&self) -> bool {
         !self.by_uid || self.key.uses_sequence_numbers()
     }

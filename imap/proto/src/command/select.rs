@@ -26,7 +26,7 @@ pub struct QresyncParameters {
     pub mod_seq: ModSeq,
     /// UIDs that the client knows; all up to UIDNEXT if `None`. Never with `*` or `$`.
     pub known_uids: Option<SequenceSet>,
-    /// Sequence numbers and their UIDs, by which already known expunges are recognised. Both
-    /// without `*` and `$`.
+    /// Sequence match data: sequence numbers and their UIDs, used to identify expunges that the
+    /// client already knows about. Neither set contains `*` or `$`.
     pub match_data: Option<(SequenceSet, SequenceSet)>,
 }

@@ -13,8 +13,8 @@ pub enum SequenceSet {
     Ranges(Vec<SequenceRange>),
 }
 
-/// Range of numbers. Its bounds may stand in either order (RFC 9051 §9, `seq-range`); a single
-/// number is a range of one.
+/// Range of numbers. The bounds may be in either order (RFC 9051 §9, `seq-range`); a single number
+/// is a range of one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SequenceRange {
     /// Bound before the colon.
@@ -33,8 +33,7 @@ pub enum SequenceBound {
 }
 
 impl SequenceBound {
-    /// Number that the bound stands for, if `largest` is the highest in use; `None` for `*` in an
-    /// empty mailbox.
+    /// Resolves the bound, given the highest number in use; `None` for `*` in an empty mailbox.
     fn resolve(self, largest: u32) -> Option<NonZeroU32> {
         match self {
             SequenceBound::Number(number) => Some(number),
@@ -47,12 +46,11 @@ impl SequenceSet {
     /// Maximum number of ranges in a set: as many as fit a command line of 64 KiB.
     pub const RANGES_MAX: usize = 32_768;
 
-    /// Numbers of the set in ascending order, if `largest` is the highest in use (0 in an empty
-    /// mailbox). They are returned as a [`UidSet`], which serves for sequence numbers as well.
-    /// `None` for `$`.
+    /// Resolves the set to ascending numbers, given the highest number in use (0 in an empty
+    /// mailbox). The result is a [`UidSet`] even for sequence numbers. Returns `None` for `$`.
     ///
-    /// Numbers beyond `largest` are not removed. They name no messages, and for sequence numbers
-    /// are an error of the client, see [`SequenceSet::exceeds`].
+    /// Numbers above `largest` are kept. They refer to no message, and are a client error if they
+    /// are sequence numbers; see [`SequenceSet::exceeds`].
     pub fn resolve(&self, largest: u32) -> Option<UidSet> {
         let SequenceSet::Ranges(ranges) = self else {
             return None;
@@ -62,7 +60,7 @@ impl SequenceSet {
             Some((a.min(b).get(), a.max(b).get()))
         };
         let mut sorted: Vec<(u32, u32)> = ranges.iter().filter_map(ends).collect();
-        // In ascending order every insertion is at the end, so that they cost no more than the
+        // Sort first: every insertion then appends, so the total cost is no more than that of the
         // sort.
         sorted.sort_unstable();
         let mut set = UidSet::new();

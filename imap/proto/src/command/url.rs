@@ -2,17 +2,17 @@
 
 use std::num::NonZeroU32;
 
-use mailrook_types::Uid;
+use mailrook_types::{Uid, percent_decode};
 
 use super::{BodySection, ByteRange};
 use crate::parse;
 
-/// URL of a message on this server, or of a part of one, that the logged-in user can read.
+/// URL of a message or message part on this server that the logged-in user can read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MessageUrl {
-    /// Name of the mailbox; the selected one if `None`.
+    /// Mailbox name; `None` for the selected mailbox.
     pub mailbox: Option<String>,
-    /// `;UIDVALIDITY=`: the required value.
+    /// `;UIDVALIDITY=`: the value that the mailbox must have.
     pub uid_validity: Option<NonZeroU32>,
     /// `;UID=`
     pub uid: Uid,
@@ -24,10 +24,10 @@ pub struct MessageUrl {
 
 impl MessageUrl {
     /// Parses `/mailbox;UIDVALIDITY=1/;UID=2/;SECTION=3/;PARTIAL=4.5`. Returns `None` for a URL
-    /// that names a server or needs an authorization of its own.
+    /// that names a server or carries its own authorization.
     pub fn parse(text: &str) -> Option<MessageUrl> {
         let (place, message) = split(text, ";UID=")?;
-        // `//` or a scheme would precede a server's name.
+        // `//` or a scheme introduces a server name.
         if place.starts_with("//") || place.contains("://") {
             return None;
         }
@@ -77,18 +77,6 @@ fn partial(range: &str) -> Option<ByteRange> {
         start: start.parse().ok()?,
         length,
     })
-}
-
-/// Decodes percent-encoding (RFC 3986 §2.1).
-fn percent_decode(text: &str) -> Option<String> {
-    let mut pieces = text.split('%');
-    let mut bytes = pieces.next()?.as_bytes().to_vec();
-    for piece in pieces {
-        let (digits, rest) = piece.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
 }
 
 #[cfg(test)]

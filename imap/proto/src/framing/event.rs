@@ -7,55 +7,56 @@ use crate::{
     error::ParseError,
 };
 
-/// Event that a client's bytes result in.
+/// Event parsed from client input.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ImapFramerEvent<'i> {
-    /// A command. The session answers it.
+    /// A complete command, for the session to execute.
     Command(TaggedCommand),
-    /// Bytes that are no valid command, or a command that is refused. The session answers with
-    /// [`crate::writer::ImapResponseWriter::parse_error`]; in AUTHENTICATE and IDLE, whose lines
-    /// have no tag, with the tag of that command. It ends an APPEND in progress.
+    /// Invalid input or a rejected command. The session responds with
+    /// [`crate::writer::ImapResponseWriter::parse_error`]. During AUTHENTICATE and IDLE, whose
+    /// lines are untagged, it uses that command's tag. This event also ends an APPEND in progress.
     Bad {
         /// The tag, if it could be read.
         tag: Option<Tag>,
-        /// Reason why the bytes are no valid command.
+        /// Reason why the input was rejected.
         error: ParseError,
     },
-    /// The client waits to send a literal, and the session prints a continuation.
+    /// The client is waiting to send a literal; the session must send a continuation request.
     Continue,
-    /// An APPEND begins. The session calls [`super::ImapFramer::accept_message`] (and prints a
-    /// continuation if the message is synchronising), or answers with `NO` and calls
+    /// Start of an APPEND. The session either calls [`super::ImapFramer::accept_message`] (and
+    /// sends a continuation request for a synchronising literal), or responds with `NO` and calls
     /// [`super::ImapFramer::refuse_append`].
     Append {
         /// The command.
         head: AppendCommandHead,
-        /// Its first message.
+        /// The first message of the APPEND.
         message: AppendMessage,
     },
-    /// Bytes of the message or piece accepted last; never empty. There are as many as it announced.
+    /// Data of the most recently accepted message or piece; never empty. The chunks add up to the
+    /// announced size.
     AppendBytes(&'i [u8]),
-    /// The message is complete and another one follows: as with [`ImapFramerEvent::Append`].
+    /// The message is complete and another follows. Handle like [`ImapFramerEvent::Append`].
     AppendNext(AppendMessage),
-    /// The last literal is complete, and the message continues (RFC 4469): as with
+    /// The previous literal is complete and the message continues (RFC 4469). Handle like
     /// [`ImapFramerEvent::Append`].
     AppendPiece(AppendPiece),
-    /// The last message is complete. The session stores all of them or none, and answers.
+    /// The last message is complete. The session stores all messages atomically and responds.
     AppendEnd {
         /// The command's tag.
         tag: Tag,
     },
     /// IDLE has ended.
     Done,
-    /// Answer to a SASL challenge; `None` if the client cancels (`*`).
+    /// SASL response; `None` if the client cancels (`*`).
     AuthResponse(Option<SecretBytes>),
-    /// The stream is out of step: the session prints `BYE` and closes.
+    /// The stream is out of sync: the session sends `BYE` and closes the connection.
     Close(ImapCloseReason),
 }
 
 /// Reason why the connection has to be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ImapCloseReason {
-    /// The rest of a refused command is too large to be read and discarded.
-    #[error("what was refused is too large to skip")]
+    /// The rest of a rejected command is too large to read and discard.
+    #[error("rejected command is too large to discard")]
     RefusedTooLarge,
 }

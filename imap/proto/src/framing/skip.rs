@@ -1,14 +1,13 @@
-//! Skipping of the rest of a refused command: its line, and literals that the client sends without
-//! waiting.
+//! Discards the rest of a rejected command: its line and any non-synchronising literals.
 
 use crate::parse::{LITERAL_HEAD_LEN_MAX, LiteralHead};
 
-/// State of skipping the rest of a refused command.
+/// State for discarding the rest of a rejected command.
 #[derive(Debug)]
 pub(super) struct SkipState {
-    /// Bytes left of a literal.
+    /// Remaining bytes of the current literal.
     literal_left: u64,
-    /// End of the line so far, long enough to recognise a literal's head.
+    /// Last bytes of the line so far, enough to recognise a literal prefix.
     tail: [u8; LITERAL_HEAD_LEN_MAX],
     tail_len: usize,
     /// Bytes that may still be skipped.
@@ -20,9 +19,9 @@ pub(super) struct SkipState {
 pub(super) enum SkipProgress {
     /// More input is needed.
     More,
-    /// The command is at its end.
+    /// The whole command has been discarded.
     All,
-    /// More than the budget would have to be skipped.
+    /// The input to discard exceeds the budget.
     TooMuch,
 }
 
@@ -50,7 +49,7 @@ impl SkipState {
         skip
     }
 
-    /// Skips bytes of `input`. Returns their number and the progress.
+    /// Discards bytes from `input`. Returns the number consumed and the progress.
     pub(super) fn next(&mut self, input: &[u8]) -> (usize, SkipProgress) {
         let mut used = 0;
         loop {
@@ -78,8 +77,8 @@ impl SkipState {
             }
             let literal = LiteralHead::at_end_of(&self.tail[..self.tail_len]);
             self.tail_len = 0;
-            // A client that waits before its literal has the response already, and continues with
-            // the next command.
+            // With a synchronising literal, the client sees the error response and sends its next
+            // command instead.
             let Some(literal) = literal.filter(|literal| !literal.synchronising) else {
                 return (used, SkipProgress::All);
             };

@@ -142,7 +142,7 @@ fn commands_come_line_by_line() {
         .c(" XYZZY\r\n\r\ne NOOP\r\n")
         .s(&[
             "Some(\"d\") bad: unknown command",
-            "None bad: a command starts with a tag of at most 128 bytes, then a space and its name",
+            "None bad: expected a tag of at most 128 bytes, a space and a command name",
             "e NOOP",
         ]);
 }
@@ -214,7 +214,7 @@ fn authentication_goes_to_and_fro() {
         .c("b AUTHENTICATE PLAIN\r\n*\r\n")
         .s(&["b AUTHENTICATE", "gave up"])
         .c("c AUTHENTICATE PLAIN\r\n!!\r\nd NOOP\r\n")
-        .s(&["c AUTHENTICATE", "None bad: this is not base64", "d NOOP"])
+        .s(&["c AUTHENTICATE", "None bad: invalid base64", "d NOOP"])
         .c("e AUTHENTICATE PLAIN\r\n")
         .c("A".repeat(20_000))
         .c("\r\nf NOOP\r\n")
@@ -254,7 +254,7 @@ fn a_replacement_is_one_message() {
             "c NOOP",
         ])
         .c("d REPLACE 1:2 Drafts {3+}\r\nabc\r\n")
-        .s(&["Some(\"d\") bad: expected one message's number"])
+        .s(&["Some(\"d\") bad: expected a single message number"])
         .c("e REPLACE 1 Drafts\r\nf UID REPLACE 1 Drafts\r\n")
         .s(&[
             "Some(\"e\") bad: expected a message as a literal",
@@ -367,7 +367,7 @@ fn a_refused_message_leaves_the_stream_in_step() {
         .s(&[
             "a APPEND Full 1073741824",
             "refused",
-            "close: what was refused is too large to skip",
+            "close: rejected command is too large to discard",
         ])
         .c("b NOOP\r\n")
         .s(&[]);
@@ -401,7 +401,7 @@ fn a_bad_append_is_skipped() {
         .c("e APPEND x\r\n")
         .s(&["Some(\"e\") bad: expected a message as a literal"])
         .c("f APPEND x \"1-Feb-1994 25:00:00 +0000\" {5}\r\n")
-        .s(&["Some(\"f\") bad: no such date or time"]);
+        .s(&["Some(\"f\") bad: invalid date or time"]);
     // Before login a message is a literal like any other.
     let mut session = Session::new(false);
     session.c("a APPEND x {3+}\r\nabc\r\n");
@@ -409,14 +409,14 @@ fn a_bad_append_is_skipped() {
     session.heard.clear();
     session.c("a APPEND x {10000000}\r\nb NOOP\r\n");
     session.s(&[
-        "Some(\"a\") bad: a literal here may have at most 8192 bytes",
+        "Some(\"a\") bad: literal exceeds the limit of 8192 bytes",
         "b NOOP",
     ]);
 }
 
 #[test]
 fn large_literals_are_refused_in_step() {
-    let refused = "Some(\"a\") bad: a literal here may have at most 8192 bytes";
+    let refused = "Some(\"a\") bad: literal exceeds the limit of 8192 bytes";
     Session::new(false)
         .c("a LOGIN {1073741824}\r\nb NOOP\r\n")
         .s(&[refused, "b NOOP"])
@@ -433,7 +433,7 @@ fn large_literals_are_refused_in_step() {
         .c("\r\nb NOOP\r\n")
         .s(&[refused, "b NOOP"])
         .c("a LOGIN {1073741824+}\r\n")
-        .s(&[refused, "close: what was refused is too large to skip"]);
+        .s(&[refused, "close: rejected command is too large to discard"]);
     // Ten thousand small literals exceed the limit together.
     let mut session = Session::new(true);
     for _ in 0..10_000 {
@@ -462,7 +462,7 @@ fn long_lines_are_refused_in_step() {
         session.c("x".repeat(100_000));
     }
     session
-        .s(&["close: what was refused is too large to skip"])
+        .s(&["close: rejected command is too large to discard"])
         .c("\r\na NOOP\r\n")
         .s(&[]);
     // The longest line that is accepted.

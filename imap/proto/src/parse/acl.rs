@@ -1,4 +1,4 @@
-//! Commands of access lists (RFC 4314 §7).
+//! ACL commands (RFC 4314 §7).
 
 use mailrook_types::{Rights, RightsUpdate};
 

@@ -1,4 +1,5 @@
-//! APPEND and REPLACE, up to the bytes of a message (RFC 9051 §6.3.12, RFC 3502, RFC 4469, RFC 8508).
+//! Parses APPEND and REPLACE up to the message data (RFC 9051 §6.3.12, RFC 3502, RFC 4469,
+//! RFC 8508).
 
 use mailrook_types::Flags;
 
@@ -8,7 +9,7 @@ use crate::{
     error::ParseError,
 };
 
-/// Parentheses that a line of an APPEND opens before its literal, and that must be closed after it.
+/// Parentheses opened before an APPEND literal, which must be closed after it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OpenGroups {
     /// `CATENATE (`
@@ -29,24 +30,24 @@ pub(crate) struct ParsedToLiteral<T> {
 /// Result of parsing the first line of a possible APPEND or REPLACE.
 #[derive(Debug)]
 pub(crate) enum AppendParse {
-    /// Another command, or one whose mailbox is the literal, so that the whole command must be read
+    /// Either another command, or the literal is the mailbox name. More of the command must be read
     /// first.
     NotYetAppend,
-    /// An APPEND or REPLACE, whose literal belongs to its first message.
+    /// An APPEND or REPLACE whose literal is part of its first message.
     Message(AppendCommandHead, ParsedToLiteral<AppendMessage>),
     /// An APPEND or REPLACE that is not well formed.
     Bad(Tag, ParseError),
 }
 
-/// Error for a URL sent as a literal, which no client needs, as URLs are ASCII. In the command's
-/// first line it is accepted all the same.
+/// Error for a URL sent as a literal, which is unnecessary because URLs are ASCII. Such a URL is
+/// still accepted in the command's first line.
 const URL_AS_LITERAL: ParseError = ParseError::Expected("a URL in quotes");
 
-/// Maximum number of URLs sent as literals: the command is parsed again from its beginning after
-/// each of them.
+/// Maximum number of URLs sent as literals, because the command is reparsed from the start after
+/// each one.
 const URL_LITERALS_MAX: usize = 100;
 
-/// Parses a line that ends with a literal's head, if it is an APPEND or REPLACE.
+/// Parses a line that ends with a literal prefix, if the command is APPEND or REPLACE.
 pub(crate) fn append_start(bytes: &[u8], utf8: bool) -> AppendParse {
     let mut input = Input::new(bytes, utf8);
     let Some(tag) = input.tag() else {
@@ -85,9 +86,9 @@ pub(crate) fn append_start(bytes: &[u8], utf8: bool) -> AppendParse {
 }
 
 impl Input<'_> {
-    /// Parses the single message that REPLACE names, and the space after it.
+    /// Parses the message number argument of REPLACE and the following space.
     fn replaced(&mut self, by_uid: bool) -> ParseResult<ReplacedMessage> {
-        const EXPECTED: &str = "one message's number";
+        const EXPECTED: &str = "a single message number";
         let set = self.sequence_set()?;
         let is_one = match &set {
             SequenceSet::Ranges(ranges) => {
@@ -108,8 +109,8 @@ pub(crate) fn append_next(bytes: &[u8], utf8: bool) -> ParseResult<ParsedToLiter
     message(&mut Input::new(bytes, utf8))
 }
 
-/// Parses the text after a literal with open parentheses. The result has neither a literal nor URLs
-/// if they were only closed.
+/// Parses the text after a literal inside open parentheses. If the text only closes them, the
+/// result has neither a literal nor URLs.
 pub(crate) fn append_piece(
     bytes: &[u8],
     mut open: OpenGroups,
@@ -221,7 +222,7 @@ fn piece(input: &mut Input<'_>) -> ParseResult<ParsedToLiteral<AppendPiece>> {
     }
 }
 
-/// Parses a literal's head at the end of the line, also in RFC 6855's `UTF8 (~{n}`.
+/// Parses a literal prefix at the end of the line, including the `UTF8 (~{n}` form of RFC 6855.
 fn literal(input: &mut Input<'_>, catenate: bool) -> ParseResult<ParsedToLiteral<AppendPiece>> {
     const EXPECTED: ParseError = ParseError::Expected("a message as a literal");
     let utf8 = input.eat_word_and_space("UTF8");

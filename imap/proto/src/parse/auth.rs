@@ -8,7 +8,7 @@ use crate::{
     error::ParseError,
 };
 
-/// Maximum number of capabilities in one ENABLE: more than exist.
+/// Maximum number of capabilities in one ENABLE; more than are defined.
 const ENABLE_MAX: usize = 64;
 /// Maximum number of fields in ID. RFC 2971 §3.3: at most 30 pairs, names of at most 30 bytes,
 /// values of at most 1,024.
@@ -30,7 +30,7 @@ pub(super) fn authenticate(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
     })
 }
 
-/// Decodes a well-formed initial response, which may be no valid base64.
+/// Parses and decodes an initial response, which may be syntactically valid but not valid base64.
 fn initial_response_of(input: &mut Input<'_>) -> ParseResult<Result<SecretBytes, ParseError>> {
     // RFC 4959 §3: a single `=` is the empty response.
     Ok(match input.atom("an initial response in base64")? {
@@ -45,7 +45,7 @@ fn initial_response_of(input: &mut Input<'_>) -> ParseResult<Result<SecretBytes,
 // RFC 9051 §6.2.3
 pub(super) fn login(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
     input.expect_space("a user's name")?;
-    let user = input.text("a user's name")?;
+    let user = input.login_name()?;
     input.expect_space("a password")?;
     let password = SecretBytes::new(input.astring("a password")?.into_owned());
     Ok(ImapCommand::Login { user, password })
@@ -82,7 +82,7 @@ pub(super) fn id(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
                 max: ID_FIELDS_MAX,
             });
         }
-        let name = input.text("a field's name")?;
+        let name = input.text("a field name")?;
         // The grammar has no commas, but some clients send them.
         input.eat(b',');
         input.expect_space("a field's value")?;
@@ -92,7 +92,7 @@ pub(super) fn id(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
             .transpose()?;
         input.eat(b',');
         if name.len().max(value.as_ref().map_or(0, String::len)) > ID_VALUE_LEN_MAX {
-            return Err(ParseError::OutOfRange("length of a field"));
+            return Err(ParseError::OutOfRange("field length"));
         }
         Ok((name, value))
     })?;

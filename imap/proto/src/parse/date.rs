@@ -16,7 +16,7 @@ impl Input<'_> {
         Ok(date)
     }
 
-    /// Parses `"17-Jul-1996 02:44:25 -0700"`; a day of one digit may have a space before it.
+    /// Parses `"17-Jul-1996 02:44:25 -0700"`; a single-digit day may be padded with a space.
     pub(super) fn date_time(&mut self) -> ParseResult<Timestamp> {
         self.expect_byte(b'"', "a date and time in quotes")?;
         self.eat(b' ');
@@ -59,7 +59,7 @@ impl Input<'_> {
             .ok_or(ParseError::NoSuchDate)
     }
 
-    /// Parses exactly `count` digits, whose number is at most `max`.
+    /// Parses exactly `count` digits with a value of at most `max`.
     fn digits(&mut self, count: usize, max: u32) -> ParseResult<u32> {
         let mut number = 0;
         for _ in 0..count {

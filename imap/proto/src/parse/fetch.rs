@@ -11,11 +11,11 @@ use crate::{
     error::ParseError,
 };
 
-/// Maximum number of items, each of which adds to the response for every message.
+/// Maximum number of FETCH items, each of which adds to the response for every message.
 const ITEMS_MAX: usize = 256;
 /// Maximum number of header fields, each of which is compared with every field of a header.
 const HEADER_FIELDS_MAX: usize = 256;
-/// Maximum depth of part numbers: more than a message may have.
+/// Maximum depth of a MIME part number; deeper than any message may be nested.
 const PART_DEPTH_MAX: usize = 128;
 
 const EXPECTED_ITEM: &str = "a fetch item";
@@ -152,7 +152,7 @@ fn item(input: &mut Input<'_>) -> ParseResult<FetchItem> {
 
 /// Parses the modifiers of PREVIEW, of which LAZY is the only one (RFC 8970 §6).
 fn preview_is_lazy(input: &mut Input<'_>) -> ParseResult<bool> {
-    // After the last item, the modifiers of FETCH itself look alike.
+    // Look ahead: after the last item, the parentheses may hold the FETCH modifiers instead.
     let mut ahead = *input;
     if !(ahead.eat_spaces() && ahead.eat(b'(') && ahead.eat_word("LAZY")) {
         return Ok(false);
@@ -215,10 +215,10 @@ fn header_fields(input: &mut Input<'_>) -> ParseResult<Vec<String>> {
                 max: HEADER_FIELDS_MAX,
             });
         }
-        let field = into_text(input.astring("a header field's name")?)?;
-        // The response repeats the name where some clients accept no literal.
+        let field = into_text(input.astring("a header field name")?)?;
+        // The response echoes the name in a position where some clients do not accept a literal.
         if field.chars().any(char::is_control) {
-            return Err(ParseError::Expected("a header field's name"));
+            return Err(ParseError::Expected("a header field name"));
         }
         Ok(field)
     })
@@ -228,7 +228,7 @@ fn binary_part(input: &mut Input<'_>) -> ParseResult<Vec<NonZeroU32>> {
     input.expect_byte(b'[', "a part in brackets")?;
     let (part, more) = part_numbers(input)?;
     if more {
-        return Err(ParseError::Expected("a part's number"));
+        return Err(ParseError::Expected("a part number"));
     }
     input.expect_byte(b']', "']'")?;
     Ok(part)
@@ -240,11 +240,11 @@ fn part_numbers(input: &mut Input<'_>) -> ParseResult<(Vec<NonZeroU32>, bool)> {
     while input.peek().is_some_and(|b| b.is_ascii_digit()) {
         if part.len() == PART_DEPTH_MAX {
             return Err(ParseError::TooMany {
-                what: "levels of parts",
+                what: "levels of MIME parts",
                 max: PART_DEPTH_MAX,
             });
         }
-        part.push(input.nz_number("part's number")?);
+        part.push(input.nz_number("part number")?);
         if !input.eat(b'.') {
             return Ok((part, false));
         }
@@ -258,8 +258,8 @@ fn partial(input: &mut Input<'_>) -> ParseResult<Option<ByteRange>> {
     if !input.eat(b'<') {
         return Ok(None);
     }
-    let start = input.number64("first byte")?;
-    input.expect_byte(b'.', "how many bytes")?;
+    let start = input.number64("start offset")?;
+    input.expect_byte(b'.', "a byte count")?;
     let length = input.number64("number of bytes")?;
     input.expect_byte(b'>', "'>'")?;
     if length == 0 {

@@ -17,8 +17,8 @@ impl Input<'_> {
         Ok(flags)
     }
 
-    /// Parses one flag into `flags`. `\Recent` is dropped: clients that copy a message send the
-    /// flags that they received.
+    /// Parses one flag into `flags`. `\Recent` is ignored, because clients that copy a message send
+    /// back the flags that they received.
     pub(super) fn flag(&mut self, flags: &mut Flags) -> ParseResult<()> {
         if self.eat(b'\\') {
             let name = format!("\\{}", self.atom("a flag")?);

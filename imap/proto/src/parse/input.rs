@@ -6,7 +6,7 @@ use crate::{command::Tag, error::ParseError, utf7};
 
 pub(super) type ParseResult<T> = Result<T, ParseError>;
 
-/// Unparsed rest of a command.
+/// Unparsed remainder of a command.
 #[derive(Clone, Copy)]
 pub(super) struct Input<'i> {
     rest: &'i [u8],
@@ -14,7 +14,7 @@ pub(super) struct Input<'i> {
     utf8: bool,
 }
 
-/// Head of a literal: `{n}`, `{n+}`, `~{n}` or `~{n+}`.
+/// Literal prefix: `{n}`, `{n+}`, `~{n}` or `~{n+}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LiteralHead {
     /// Length in bytes; `u64::MAX` if the number does not fit.
@@ -25,15 +25,15 @@ pub(crate) struct LiteralHead {
     pub(crate) binary: bool,
 }
 
-/// Maximum number of digits in a literal's head, enough for `u64::MAX`. Text with more is no
-/// literal, for the framer as well.
+/// Maximum number of digits in a literal prefix, enough for `u64::MAX`. With more digits, neither
+/// the parser nor the framer treats it as a literal.
 const LITERAL_DIGITS_MAX: usize = 20;
 
-/// Maximum length of a literal's head: `~{`, the digits, `+}` and the line's end.
+/// Maximum length of a literal prefix: `~{`, the digits, `+}` and the line ending.
 pub(crate) const LITERAL_HEAD_LEN_MAX: usize = LITERAL_DIGITS_MAX + 6;
 
 impl LiteralHead {
-    /// Parses the literal's head at the very end of a line, whose end is included.
+    /// Parses the literal prefix at the very end of `line`, which includes its line ending.
     pub(crate) fn at_end_of(line: &[u8]) -> Option<LiteralHead> {
         let line = without_line_end(line).strip_suffix(b"}")?;
         let (line, synchronising) = match line.strip_suffix(b"+") {
@@ -83,7 +83,7 @@ impl<'i> Input<'i> {
 
     /// Parses the tag, if there is a valid one.
     pub(super) fn tag(&mut self) -> Option<Tag> {
-        // One byte beyond the limit is enough to see that it is too long.
+        // One byte beyond the limit is enough to detect an overlong tag.
         let window = &self.rest[..self.rest.len().min(Tag::LEN_MAX + 1)];
         let len = memchr::memchr2(b' ', b'\r', window).unwrap_or(window.len());
         let tag = Tag::parse(&self.rest[..len])?;
@@ -137,7 +137,7 @@ impl<'i> Input<'i> {
         !self.take_while(|b| b == b' ').is_empty()
     }
 
-    /// Consumes `word`, in any case, and the spaces after it, if both are next.
+    /// Consumes `word`, ignoring case, and the spaces after it, if both are present.
     pub(super) fn eat_word_and_space(&mut self, word: &str) -> bool {
         let mut ahead = *self;
         let found = ahead.eat_word(word) && ahead.eat_spaces();
@@ -147,7 +147,7 @@ impl<'i> Input<'i> {
         found
     }
 
-    /// Consumes `word` if it is next, in any case.
+    /// Consumes `word` if it is next, ignoring case.
     pub(super) fn eat_word(&mut self, word: &str) -> bool {
         let next = self.rest.get(..word.len());
         let matches = next.is_some_and(|next| next.eq_ignore_ascii_case(word.as_bytes()));
@@ -166,7 +166,7 @@ impl<'i> Input<'i> {
         }
     }
 
-    /// True if nothing is left but spaces, which some clients send at the end.
+    /// True if only spaces remain. Some clients send trailing spaces.
     pub(super) fn is_at_end(&self) -> bool {
         self.rest.iter().all(|b| *b == b' ')
     }
@@ -182,8 +182,8 @@ impl<'i> Input<'i> {
         taken
     }
 
-    /// Parses a keyword of the protocol, and returns it in capitals: letters, digits and `.-=/`,
-    /// without brackets.
+    /// Parses a protocol keyword (letters, digits and `.-=/`, no brackets) and returns it in upper
+    /// case.
     pub(super) fn word(&mut self, expected: &'static str) -> ParseResult<String> {
         let word = self.take_while(|b| b.is_ascii_alphanumeric() || b".-=/".contains(&b));
         if word.is_empty() {
@@ -243,8 +243,8 @@ impl<'i> Input<'i> {
         if matches!(self.peek(), Some(b'"' | b'{' | b'~')) && self.starts_string() {
             return self.string(expected);
         }
-        // Names in bare UTF-8 are no atoms, yet some clients send them, and they have only one
-        // meaning.
+        // Unquoted UTF-8 names are not valid atoms, but some clients send them, and they are
+        // unambiguous.
         let atom = self.take_while(|b| in_atom(b) || b >= 0x80);
         if atom.is_empty() {
             return Err(ParseError::Expected(expected));
@@ -252,7 +252,7 @@ impl<'i> Input<'i> {
         Ok(Cow::Borrowed(atom))
     }
 
-    /// True if a string follows. A tilde begins a literal8, but also a name such as `~user`.
+    /// True if a string follows. A tilde can start either a literal8 or a name such as `~user`.
     fn starts_string(&self) -> bool {
         !matches!(self.rest, [b'~', next, ..] if *next != b'{') && self.rest != b"~"
     }
@@ -321,7 +321,7 @@ impl<'i> Input<'i> {
 
     fn any_literal(&mut self) -> ParseResult<&'i [u8]> {
         let head = self.literal_head()?;
-        // The framer has read all of it, unless this is the literal that it will stream.
+        // The framer has buffered the whole literal, unless it is the one to be streamed.
         let size = usize::try_from(head.size).unwrap_or(usize::MAX);
         if size > self.rest.len() {
             return Err(ParseError::Expected("the bytes of a literal"));
@@ -331,7 +331,7 @@ impl<'i> Input<'i> {
         Ok(literal)
     }
 
-    /// Parses a literal's head with its line end, which may be missing at the end of the input.
+    /// Parses a literal prefix and its line ending, which may be missing at the end of the input.
     pub(super) fn literal_head(&mut self) -> ParseResult<LiteralHead> {
         const EXPECTED: &str = "a literal";
         let binary = self.eat(b'~');
@@ -356,6 +356,11 @@ impl<'i> Input<'i> {
         into_text(self.astring(expected)?)
     }
 
+    /// Parses the user of LOGIN. Python's imaplib does not quote it, not even `user*master`.
+    pub(super) fn login_name(&mut self) -> ParseResult<String> {
+        into_text(self.pattern("a user's name")?)
+    }
+
     /// Parses a mailbox name, and decodes it.
     pub(super) fn mailbox(&mut self) -> ParseResult<String> {
         let name = self.astring("a mailbox's name")?;
@@ -372,8 +377,8 @@ impl<'i> Input<'i> {
         utf7::decode(&name).ok_or(ParseError::MailboxEncoding)
     }
 
-    /// Parses a pattern of mailbox names, and decodes it. A pattern that is no modified UTF-7 is
-    /// used as it is, since any text can be compared with names.
+    /// Parses and decodes a mailbox pattern. A pattern that is not valid modified UTF-7 is used
+    /// unchanged, since any text can be matched against names.
     pub(super) fn mailbox_pattern(&mut self, expected: &'static str) -> ParseResult<String> {
         let pattern = self.pattern(expected)?;
         match self.decode_mailbox(pattern.clone()) {

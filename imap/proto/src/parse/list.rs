@@ -10,7 +10,7 @@ use crate::{
     error::ParseError,
 };
 
-/// Maximum number of patterns, each of which is matched with every mailbox.
+/// Maximum number of LIST patterns; each is matched against every mailbox.
 const PATTERNS_MAX: usize = 64;
 
 pub(super) fn list(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
@@ -76,7 +76,7 @@ fn selection(input: &mut Input<'_>) -> ParseResult<ListSelectionOptions> {
         }
         Ok(())
     })?;
-    // RFC 5258 §3.1: it modifies the other options, and has no meaning alone.
+    // RFC 5258 §3.1: RECURSIVEMATCH modifies the other options and is meaningless by itself.
     if select.recursive_match && !select.subscribed && !select.special_use {
         return Err(ParseError::Combination(
             "RECURSIVEMATCH needs another selection option",

@@ -8,7 +8,8 @@ use crate::{
     error::ParseError,
 };
 
-/// Maximum number of resources. RFC 9208 §5 defines four; clients may name others.
+/// Maximum number of quota resources in one command. RFC 9208 §5 defines four; clients may name
+/// others.
 const QUOTA_RESOURCES_MAX: usize = 16;
 
 fn mailbox_argument(input: &mut Input<'_>) -> ParseResult<String> {

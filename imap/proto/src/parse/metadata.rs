@@ -8,10 +8,11 @@ use crate::{
     error::ParseError,
 };
 
-/// Maximum number of entries, each of which is compared with every annotation of a mailbox.
+/// Maximum number of metadata entries in one command, each of which is compared with every
+/// annotation of a mailbox.
 const ENTRIES_MAX: usize = 256;
 
-const ENTRY: &str = "an entry's name";
+const ENTRY: &str = "an entry name";
 
 pub(super) fn get(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
     let mut get = GetMetadataCommand::default();
@@ -23,8 +24,8 @@ pub(super) fn get(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
     get.mailbox = input.mailbox()?;
     input.expect_space(ENTRY)?;
     if starts_options(input) {
-        // The grammar has the options before the mailbox, the examples of §4.2.1 and §4.2.2 after
-        // it.
+        // The grammar puts the options before the mailbox; the examples in §4.2.1 and §4.2.2 put
+        // them after it.
         options(input, &mut get)?;
         input.expect_space(ENTRY)?;
     }
@@ -97,11 +98,12 @@ fn count_entry(count: &mut usize) -> ParseResult<()> {
 fn entry(input: &mut Input<'_>) -> ParseResult<MetadataEntryName> {
     let name = into_text(input.astring(ENTRY)?)?;
     MetadataEntryName::parse(&name).ok_or(ParseError::Expected(
-        "an entry's name below /private or /shared",
+        "an entry name under /private or /shared",
     ))
 }
 
-/// True if options follow: they begin with a letter, entries with `/` or as a string.
+/// True if options follow. Options start with a letter, whereas entries start with `/` or are
+/// strings.
 fn starts_options(input: &Input<'_>) -> bool {
     let mut ahead = *input;
     ahead.eat(b'(') && {

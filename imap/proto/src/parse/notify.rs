@@ -12,8 +12,8 @@ use crate::{
     error::ParseError,
 };
 
-/// Maximum numbers of groups in one command, and of mailboxes in one group: each is compared with
-/// every mailbox that changes.
+/// Maximum numbers of event groups in one NOTIFY, and of mailboxes in one event group: each is
+/// compared with every mailbox that changes.
 const GROUPS_MAX: usize = 64;
 const MAILBOXES_MAX: usize = 1_000;
 
@@ -46,7 +46,7 @@ pub(super) fn notify(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
 }
 
 fn group(input: &mut Input<'_>, set: &mut NotifySetCommand) -> ParseResult<()> {
-    const FILTER: &str = "which mailboxes";
+    const FILTER: &str = "a mailbox filter";
     input.expect_byte(b'(', "mailboxes with events in parentheses")?;
     input.eat_spaces();
     let filter = input.word(FILTER)?;
@@ -57,7 +57,7 @@ fn group(input: &mut Input<'_>, set: &mut NotifySetCommand) -> ParseResult<()> {
             // RFC 5465 §6.1
             if set.selected.replace(selected).is_some() {
                 return Err(ParseError::Combination(
-                    "the selected mailbox is named twice",
+                    "the selected mailbox is specified twice",
                 ));
             }
             return end_of_group(input);
@@ -73,7 +73,7 @@ fn group(input: &mut Input<'_>, set: &mut NotifySetCommand) -> ParseResult<()> {
     let events = events(input, &mut fetch)?;
     if !fetch.is_empty() {
         return Err(ParseError::Combination(
-            "only of the selected mailbox messages can be fetched",
+            "fetch items are only allowed for the selected mailbox",
         ));
     }
     set.groups.push(NotifyEventGroup { mailboxes, events });
@@ -89,12 +89,12 @@ fn selected(input: &mut Input<'_>, delayed: bool) -> ParseResult<SelectedMailbox
     let mut fetch = Vec::new();
     let events = events(input, &mut fetch)?;
     let has = |event| events.has_any(event);
-    // RFC 5465 §5. For other mailboxes its own examples have MessageNew alone.
+    // RFC 5465 §5. For other mailboxes, the RFC's own examples use MessageNew by itself.
     let together = has(NotifyEventSet::MESSAGE_NEW) == has(NotifyEventSet::MESSAGE_EXPUNGE)
         && (has(NotifyEventSet::MESSAGE_NEW) || !has(NotifyEventSet::FLAG_CHANGE));
     if !together {
         return Err(ParseError::Combination(
-            "MessageNew and MessageExpunge are needed together, and with FlagChange",
+            "MessageNew and MessageExpunge must be specified together, and FlagChange requires both",
         ));
     }
     // RFC 5465 §6.1
@@ -103,7 +103,7 @@ fn selected(input: &mut Input<'_>, delayed: bool) -> ParseResult<SelectedMailbox
         .any(|(event, _)| !NotifyEventSet::MESSAGES.has_any(*event) && has(*event))
     {
         return Err(ParseError::Combination(
-            "the selected mailbox has events of messages alone",
+            "only message events are allowed for the selected mailbox",
         ));
     }
     Ok(SelectedMailboxEvents {
@@ -117,7 +117,7 @@ fn selected(input: &mut Input<'_>, delayed: bool) -> ParseResult<SelectedMailbox
 fn mailboxes(input: &mut Input<'_>) -> ParseResult<Vec<String>> {
     let mut names = Vec::new();
     if input.peek() == Some(b'(') {
-        input.list("names of mailboxes in parentheses", false, |input| {
+        input.list("mailbox names in parentheses", false, |input| {
             if names.len() == MAILBOXES_MAX {
                 return Err(ParseError::NotificationOverflow);
             }

@@ -12,13 +12,13 @@ use crate::{
     error::ParseError,
 };
 
-/// Maximum depth of nested keys after nested ORs are flattened. It is far beyond what clients
-/// build, and bounds the recursion of the search.
+/// Maximum nesting depth of search keys, after flattening nested ORs. Far above what clients send;
+/// it bounds the recursion when the search runs.
 const DEPTH_MAX: usize = 50;
-/// Maximum number of keys, as each may be tested on each message. Clients search for a long thread
-/// with 2,000 keys, which Dovecot accepts as well.
+/// Maximum number of search keys, since each may be evaluated for every message. Clients use 2,000
+/// keys to search for a long thread, which Dovecot also accepts.
 const KEYS_MAX: usize = 2048;
-/// Maximum number of pending operators and groups: two for each key.
+/// Maximum number of pending operators and open parentheses: two for each search key.
 const OPEN_MAX: usize = 2 * KEYS_MAX;
 
 pub(super) fn search(input: &mut Input<'_>, by_uid: bool) -> ParseResult<ImapCommand> {
@@ -76,7 +76,7 @@ fn returns(input: &mut Input<'_>, next: &'static str) -> ParseResult<Option<Sear
     Ok(Some(returns))
 }
 
-/// Marks an error as one of a search that was to save its result.
+/// Wraps a parse error if the search has the `SAVE` option.
 fn unsaved<T>(returns: Option<SearchReturnOptions>, parsed: ParseResult<T>) -> ParseResult<T> {
     match parsed {
         Err(error) if returns.is_some_and(|returns| returns.save) => {
@@ -126,7 +126,7 @@ fn keys_or_charset(input: &mut Input<'_>) -> ParseResult<SearchKey> {
 
 fn keys_in_charset(input: &mut Input<'_>) -> ParseResult<SearchKey> {
     let label = input.text("a charset")?;
-    // Decoding any text shows whether the charset is known.
+    // Decode an empty string to test whether the charset is supported.
     if mailrook_mime::decode_charset(&label, b"").is_none() {
         return Err(ParseError::BadCharset);
     }
@@ -169,7 +169,7 @@ fn result_options(input: &mut Input<'_>) -> ParseResult<SearchReturnOptions> {
     // RFC 9394 §3.1
     if returns.all && returns.partial.is_some() {
         return Err(ParseError::Combination(
-            "ALL and PARTIAL exclude each other",
+            "ALL and PARTIAL are mutually exclusive",
         ));
     }
     // RFC 9051 §6.4.4: an empty list means ALL.
@@ -187,7 +187,9 @@ pub(super) fn result_range(input: &mut Input<'_>) -> ParseResult<ResultRange> {
     let start = input.nz_number(EXPECTED)?;
     input.expect_byte(b':', EXPECTED)?;
     if input.eat(b'-') != from_last {
-        return Err(ParseError::Expected("both ends to count the same way"));
+        return Err(ParseError::Expected(
+            "the same sign on both ends of the range",
+        ));
     }
     Ok(ResultRange {
         start,
@@ -202,14 +204,14 @@ struct ParsedKey {
     depth: usize,
 }
 
-/// Operator or group that still lacks keys. It is kept on the heap, so that deep nesting needs no
-/// deep recursion.
+/// Search operator or parenthesized list that is still waiting for keys. Kept on the heap, so that
+/// deep nesting does not cause deep recursion.
 enum PendingOperator {
     /// `(`
     Group(Vec<ParsedKey>),
     /// `NOT`
     Not,
-    /// `OR` with those nested in it, which are flattened into one list.
+    /// `OR`, with nested ORs flattened into one list.
     Or {
         keys: Vec<SearchKey>,
         depth: usize,
@@ -251,7 +253,8 @@ impl KeyParser<'_, '_> {
         }
     }
 
-    /// Parses a key that needs no other keys, or begins an operator or group and returns `None`.
+    /// Parses a search key without operands, or opens an operator or parenthesized list and returns
+    /// `None`.
     fn simple_or_open(
         &mut self,
         open: &mut Vec<PendingOperator>,
@@ -279,7 +282,7 @@ impl KeyParser<'_, '_> {
         match name.as_str() {
             "NOT" => open.push(PendingOperator::Not),
             "OR" => match open.last_mut() {
-                // It replaces one missing key by two.
+                // A nested OR replaces one missing key with two.
                 Some(PendingOperator::Or { missing, .. }) => *missing += 1,
                 _ => open.push(PendingOperator::Or {
                     keys: Vec::new(),
@@ -310,7 +313,7 @@ impl KeyParser<'_, '_> {
         Ok(())
     }
 
-    /// Adds a key to the innermost pending operator, and completes operators that lack no more
+    /// Adds a key to the innermost pending operator, and closes every operator that now has all its
     /// keys. Returns the outermost key once it is complete.
     fn complete_operators(
         &mut self,
@@ -388,7 +391,7 @@ impl KeyParser<'_, '_> {
             "TEXT" => SearchKey::Text,
             "HEADER" => {
                 let field = self.string()?;
-                self.input.expect_space("a string to look for")?;
+                self.input.expect_space("a search string")?;
                 return Ok(SearchKey::Header(field, self.string()?));
             }
             _ => return key_with_typed_argument(name, self.input),
@@ -396,10 +399,10 @@ impl KeyParser<'_, '_> {
         self.string().map(to_key)
     }
 
-    /// Parses a string in the charset that was named, or else in UTF-8. If it is no valid UTF-8
-    /// then, some other charset was meant.
+    /// Parses a string in the specified charset, or UTF-8 by default. Invalid UTF-8 in the default
+    /// case means that the client used some other charset.
     fn string(&mut self) -> ParseResult<String> {
-        const EXPECTED: &str = "a string to look for";
+        const EXPECTED: &str = "a search string";
         if let Some(charset) = &self.charset {
             let bytes = self.input.astring(EXPECTED)?;
             return mailrook_mime::decode_charset(charset, &bytes).ok_or(ParseError::BadCharset);
@@ -490,15 +493,15 @@ fn takes_argument(name: &str) -> bool {
     NAMES.contains(&name)
 }
 
-/// Parses `MODSEQ`, which an entry's name and type may precede (RFC 7162 §3.1.5).
+/// Parses the `MODSEQ` key, with its optional entry name and type (RFC 7162 §3.1.5).
 fn mod_seq(input: &mut Input<'_>) -> ParseResult<SearchKey> {
     if input.peek() == Some(b'"') {
-        let entry = input.text("an entry's name")?;
+        let entry = input.text("an entry name")?;
         if !entry.to_ascii_lowercase().starts_with("/flags/") {
             return Err(ParseError::Unknown("entry"));
         }
-        input.expect_space("an entry's type")?;
-        if !["ALL", "PRIV", "SHARED"].contains(&input.word("an entry's type")?.as_str()) {
+        input.expect_space("an entry type")?;
+        if !["ALL", "PRIV", "SHARED"].contains(&input.word("an entry type")?.as_str()) {
             return Err(ParseError::Unknown("entry's type"));
         }
         input.expect_space("a MODSEQ")?;

@@ -18,7 +18,7 @@ impl Input<'_> {
         loop {
             if ranges.len() == SequenceSet::RANGES_MAX {
                 return Err(ParseError::TooMany {
-                    what: "ranges of messages",
+                    what: "message ranges",
                     max: SequenceSet::RANGES_MAX,
                 });
             }

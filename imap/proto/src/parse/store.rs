@@ -49,7 +49,7 @@ pub(super) fn store(input: &mut Input<'_>, by_uid: bool) -> ParseResult<ImapComm
     }))
 }
 
-/// Parses flags in parentheses, or one or more without.
+/// Parses a parenthesized flag list, or one or more bare flags.
 fn store_flags(input: &mut Input<'_>) -> ParseResult<Flags> {
     if input.peek() == Some(b'(') {
         return input.flag_list();

@@ -12,15 +12,15 @@ use crate::command::SecretBytes;
 pub enum Pop3Command {
     /// `USER name`
     User(String),
-    /// `PASS password`: all text after the first space, further spaces included (RFC 1939 §7).
+    /// `PASS password`: everything after the first space, including further spaces (RFC 1939 §7).
     Pass(SecretBytes),
     /// `APOP`, which is always refused.
     Apop,
     /// `STLS` (RFC 2595 §4)
     Stls,
-    /// `AUTH` (RFC 5034 §4). Some clients send it without a mechanism to get the list of them.
+    /// `AUTH` (RFC 5034 §4). Some clients send it without an argument to list the mechanisms.
     Auth {
-        /// The SASL mechanism, in capitals.
+        /// The SASL mechanism, in upper case.
         mechanism: Option<String>,
         /// The decoded initial response; empty if the client sent `=`.
         initial_response: Option<SecretBytes>,
@@ -39,7 +39,7 @@ pub enum Pop3Command {
     Top {
         /// The message's number.
         message: NonZeroU32,
-        /// Number of lines of its body.
+        /// Number of body lines to return.
         lines: u32,
     },
     /// `DELE message`
@@ -56,8 +56,8 @@ pub enum Pop3Command {
     Lang,
 }
 
-/// State of a session (RFC 1939 §3). The third one, UPDATE, accepts no commands: QUIT enters and
-/// ends it.
+/// State of a POP3 session (RFC 1939 §3). UPDATE is omitted because it accepts no commands: QUIT
+/// enters and ends it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pop3State {
     /// Login is required.
@@ -66,20 +66,20 @@ pub enum Pop3State {
     Transaction,
 }
 
-/// Error that makes a line no valid command. Its text is for the client's user.
+/// Reason why a line is not a valid POP3 command. The text is shown to the user.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Pop3ParseError {
-    /// A command that is not announced.
+    /// The command is not supported.
     #[error("unknown command")]
     UnknownCommand,
-    /// Missing, superfluous or malformed arguments. The text names the expected ones.
+    /// Missing, extra or malformed arguments. The string names what was expected.
     #[error("expected {0}")]
     Expected(&'static str),
     /// The argument is not UTF-8.
-    #[error("a name is not UTF-8")]
+    #[error("the name is not valid UTF-8")]
     NotUtf8,
-    /// An initial response or an answer to a challenge that is not base64.
-    #[error("this is not base64")]
+    /// An initial response or SASL response is not valid base64.
+    #[error("invalid base64")]
     BadBase64,
     /// A line that is too long: RFC 2449 §4 permits 255 bytes.
     #[error("the line is longer than {0} bytes")]
@@ -124,11 +124,11 @@ impl Pop3Command {
         }
     }
 
-    /// Parses a line without its end.
+    /// Parses a line without its line ending.
     pub fn parse(line: &[u8]) -> Result<Pop3Command, Pop3ParseError> {
         let name_len = memchr::memchr(b' ', line).unwrap_or(line.len());
         let (name, rest) = line.split_at(name_len);
-        // `None` without a space; spaces at the end are harmless except for PASS.
+        // `None` if there is no space. Trailing spaces are significant only for PASS.
         let argument = rest.get(1..);
         let name = name.to_ascii_uppercase();
         match (name.as_slice(), argument) {
@@ -147,7 +147,7 @@ impl Pop3Command {
 }
 
 fn with_numbers(name: &[u8], argument: &[u8]) -> Result<Pop3Command, Pop3ParseError> {
-    const MESSAGE: &str = "a message's number";
+    const MESSAGE: &str = "a message number";
     let mut words = argument
         .split(|b| *b == b' ')
         .filter(|word| !word.is_empty());
@@ -208,7 +208,7 @@ fn initial_response(encoded: &[u8]) -> Result<SecretBytes, Pop3ParseError> {
     auth_response(encoded)
 }
 
-/// Decodes the answer to a SASL challenge.
+/// Decodes a SASL response.
 pub(super) fn auth_response(encoded: &[u8]) -> Result<SecretBytes, Pop3ParseError> {
     STANDARD
         .decode(encoded)
@@ -224,14 +224,14 @@ fn text(bytes: &[u8]) -> Result<String, Pop3ParseError> {
 
 fn message(word: &[u8]) -> Result<NonZeroU32, Pop3ParseError> {
     let number = number(word).and_then(NonZeroU32::new);
-    number.ok_or(Pop3ParseError::Expected("a message's number"))
+    number.ok_or(Pop3ParseError::Expected("a message number"))
 }
 
 fn lines(word: &[u8]) -> Result<u32, Pop3ParseError> {
     number(word).ok_or(Pop3ParseError::Expected("a number of lines"))
 }
 
-/// Parses a number of digits alone, without a sign.
+/// Parses an unsigned decimal number.
 fn number(word: &[u8]) -> Option<u32> {
     let digits = word.iter().all(u8::is_ascii_digit);
     digits

@@ -1,15 +1,15 @@
-//! Encoding of a message's bytes as the lines of a reply (RFC 1939 §3).
+//! Dot-stuffing of message data for multi-line replies (RFC 1939 §3).
 
-/// Encoder that writes a message in pieces. It doubles dots at the start of lines, and ends lines
-/// with CRLF where the message has a bare LF, because clients disagree on whether that ends a line,
-/// and so on where the message ends.
+/// Streaming dot-stuffing encoder. It doubles a dot at the start of a line and converts bare LF to
+/// CRLF, because clients disagree on whether a bare LF ends a line, and hence on where the message
+/// ends.
 #[derive(Debug)]
 pub struct DotStuffer {
     /// Last byte written; LF before the first one, as at the start of a line.
     last: u8,
 }
 
-/// Limiter of a message's body to some lines, for TOP.
+/// Truncates a message body to a number of lines, for TOP.
 #[derive(Debug)]
 pub struct TopLineLimiter {
     left: u32,
@@ -22,7 +22,7 @@ impl Default for DotStuffer {
 }
 
 impl DotStuffer {
-    /// Returns a stuffer at the start of a message.
+    /// Creates an encoder positioned at the start of a message.
     pub const fn new() -> DotStuffer {
         DotStuffer { last: b'\n' }
     }
@@ -34,7 +34,7 @@ impl DotStuffer {
         if self.last == b'\n' && piece[0] == b'.' {
             out.push(b'.');
         }
-        // Runs are copied up to the next inserted byte, which usually is the whole piece.
+        // Copy in runs up to the next inserted byte; usually one run covers the whole piece.
         let mut copied = 0;
         for at in memchr::memchr_iter(b'\n', piece) {
             let before = if at == 0 { self.last } else { piece[at - 1] };
@@ -53,7 +53,7 @@ impl DotStuffer {
         self.last = last;
     }
 
-    /// Ends the message, which need not end with a line end, and the reply.
+    /// Terminates the reply, adding a line ending if the message lacks one.
     pub fn finish(self, out: &mut Vec<u8>) {
         match self.last {
             b'\n' => {}
@@ -70,7 +70,7 @@ impl TopLineLimiter {
         TopLineLimiter { left: lines }
     }
 
-    /// Number of bytes of the next piece that belong to the wanted lines.
+    /// Returns how many bytes of the piece fall within the requested lines.
     pub fn wanted_len(&mut self, piece: &[u8]) -> usize {
         if self.left == 0 {
             return 0;
@@ -84,7 +84,7 @@ impl TopLineLimiter {
         piece.len()
     }
 
-    /// True if all wanted lines were taken.
+    /// True once all requested lines have been consumed.
     pub const fn is_reached(&self) -> bool {
         self.left == 0
     }

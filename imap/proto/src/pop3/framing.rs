@@ -1,16 +1,16 @@
-//! Splitting of a client's bytes into lines, and their parsing.
+//! Splits POP3 client input into lines and parses them.
 
 use super::command::{Pop3Command, Pop3ParseError, auth_response};
 use crate::command::SecretBytes;
 
-/// Maximum length of a line: 255 bytes with its end (RFC 2449 §4).
+/// Maximum line length: 255 bytes including the line ending (RFC 2449 §4).
 pub const LINE_LEN_MAX: usize = 255;
-/// Maximum length of a line for AUTH and the answers to its challenges: 12,288 bytes (RFC 5034 §4).
+/// Maximum line length for AUTH and SASL responses: 12,288 bytes (RFC 5034 §4).
 pub const AUTH_LINE_LEN_MAX: usize = 12_288;
-/// Maximum number of bytes to skip of a line that is too long, before the connection is closed.
+/// Maximum number of bytes of an overlong line to discard before closing the connection.
 pub const SKIP_MAX: usize = 64 * 1024;
 
-/// Framer of a client's bytes. Between two lines it keeps no buffer.
+/// Splits POP3 client input into lines. Holds no buffer between lines.
 #[derive(Debug, Default)]
 pub struct Pop3Framer {
     buffer: Vec<u8>,
@@ -22,22 +22,22 @@ enum Expect {
     #[default]
     Command,
     AuthResponse,
-    /// The end of a line that is too long, within this number of bytes.
+    /// Discarding an overlong line, which must end within this many bytes.
     LineEnd(usize),
     /// No more input.
     Nothing,
 }
 
-/// Event that a client's bytes result in.
+/// Event parsed from client input.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Pop3FramerEvent {
     /// A command.
     Command(Pop3Command),
-    /// Answer to a SASL challenge; `None` if the client cancels (`*`).
+    /// SASL response; `None` if the client cancels (`*`).
     AuthResponse(Option<SecretBytes>),
-    /// A line that is no valid command or response; it ends an AUTH exchange.
+    /// An invalid command or response. This also ends an AUTH exchange.
     Bad(Pop3ParseError),
-    /// A line that does not end, after which the session closes.
+    /// An overlong line exceeded the discard limit; the session must close the connection.
     Close,
 }
 
@@ -50,18 +50,18 @@ impl Pop3Framer {
         }
     }
 
-    /// Expects the answer to a SASL challenge as the next line.
+    /// Expects a SASL response as the next line.
     pub fn expect_auth_response(&mut self) {
         self.state = Expect::AuthResponse;
     }
 
-    /// True if no bytes of a next line were consumed.
+    /// True if no bytes of the next line have been consumed.
     pub fn is_between_commands(&self) -> bool {
         self.state == Expect::Command && self.buffer.is_empty()
     }
 
-    /// Reads from `input`. Returns the number of bytes used, and the event that they complete.
-    /// Without an event more input is needed.
+    /// Reads from `input`. Returns the number of bytes consumed and the event that they complete.
+    /// No event means that more input is needed.
     pub fn next(&mut self, input: &[u8]) -> (usize, Option<Pop3FramerEvent>) {
         let mut used = 0;
         if let Expect::LineEnd(left) = self.state {
@@ -113,7 +113,8 @@ impl Pop3Framer {
         (end + 1, Some(event))
     }
 
-    /// Maximum length of this line, whose start may stand in the buffer, in `rest`, or in both.
+    /// Length limit for the current line, whose start may be in the buffer, in `rest`, or split
+    /// across both.
     fn len_max(&self, rest: &[u8]) -> usize {
         let start = self
             .buffer

@@ -4,21 +4,17 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 
 use crate::writer::{push_number, push_text};
 
-/// Response code of an error, for programs (RFC 2449 §8.1, RFC 3206 §4, RFC 6856 §4).
+/// Machine-readable response code of an error (RFC 2449 §8.1, RFC 3206 §4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pop3ResponseCode {
-    /// `IN-USE`: another session holds the mailbox.
+    /// `IN-USE`: the maildrop is locked by another session.
     InUse,
-    /// `LOGIN-DELAY`: too soon after the last login.
-    LoginDelay,
     /// `SYS/TEMP`: try again later.
     SysTemp,
     /// `SYS/PERM`: a permanent error, which the administrator has to fix.
     SysPerm,
-    /// `AUTH`: the credentials are wrong, or do not permit this.
+    /// `AUTH`: the credentials are wrong or insufficient.
     Auth,
-    /// `UTF8`: the UTF8 command is required first.
-    Utf8,
 }
 
 impl Pop3ResponseCode {
@@ -26,42 +22,40 @@ impl Pop3ResponseCode {
     pub fn as_str(self) -> &'static str {
         match self {
             Pop3ResponseCode::InUse => "IN-USE",
-            Pop3ResponseCode::LoginDelay => "LOGIN-DELAY",
             Pop3ResponseCode::SysTemp => "SYS/TEMP",
             Pop3ResponseCode::SysPerm => "SYS/PERM",
             Pop3ResponseCode::Auth => "AUTH",
-            Pop3ResponseCode::Utf8 => "UTF8",
         }
     }
 }
 
-/// Capabilities that depend on the session's state. CAPA also lists those that always hold: TOP,
+/// Capabilities that depend on the session state. CAPA also lists the unconditional ones: TOP,
 /// UIDL, RESP-CODES, AUTH-RESP-CODE, PIPELINING, EXPIRE NEVER and UTF8.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pop3Capabilities<'a> {
-    /// `USER`: user names and passwords are accepted in the present state.
+    /// `USER`: user names and passwords are accepted in the current state.
     pub user: bool,
     /// `STLS`: TLS can be started.
     pub stls: bool,
-    /// `SASL`: the mechanisms; left out if empty.
+    /// `SASL`: the mechanisms; omitted if empty.
     pub sasl: &'a [&'a str],
-    /// `IMPLEMENTATION`: the name of the server; left out if empty.
+    /// `IMPLEMENTATION`: the server name; omitted if empty.
     pub implementation: &'a str,
 }
 
-/// Printer of replies, into a buffer.
+/// Serializes POP3 replies into a buffer.
 #[derive(Debug)]
 pub struct Pop3ReplyWriter<'b> {
     out: &'b mut Vec<u8>,
 }
 
 impl<'b> Pop3ReplyWriter<'b> {
-    /// Prints into `out`.
+    /// Creates a writer that appends to `out`.
     pub fn new(out: &'b mut Vec<u8>) -> Pop3ReplyWriter<'b> {
         Pop3ReplyWriter { out }
     }
 
-    /// Buffer, to which a message's bytes are appended after `+OK`.
+    /// Output buffer, to which message data is appended after `+OK`.
     pub fn buffer(&mut self) -> &mut Vec<u8> {
         self.out
     }
@@ -97,29 +91,30 @@ impl<'b> Pop3ReplyWriter<'b> {
         self.end_line();
     }
 
-    /// `+OK count bytes`: the answer to STAT.
+    /// `+OK count bytes`: the reply to STAT.
     pub fn stat(&mut self, messages: u32, bytes: u64) {
         self.out.extend_from_slice(b"+OK ");
         self.pair(messages, bytes);
     }
 
-    /// `+OK number bytes`: the answer to LIST with a number.
+    /// `+OK number bytes`: the reply to LIST with a message number.
     pub fn list_one(&mut self, message: u32, bytes: u64) {
         self.stat(message, bytes);
     }
 
-    /// `number bytes`: a line of the answer to LIST.
+    /// `number bytes`: one line of the reply to LIST.
     pub fn list_line(&mut self, message: u32, bytes: u64) {
         self.pair(message, bytes);
     }
 
-    /// `+OK number id`: the answer to UIDL with a number.
+    /// `+OK number id`: the reply to UIDL with a message number.
     pub fn uidl_one(&mut self, message: u32, id: &str) {
         self.out.extend_from_slice(b"+OK ");
         self.uidl_line(message, id);
     }
 
-    /// `number id`: a line of the answer to UIDL. The id has 1 to 70 characters from `!` to `~` (RFC 1939 §7).
+    /// `number id`: one line of the reply to UIDL. The id has 1 to 70 characters from `!` to `~`
+    /// (RFC 1939 §7).
     pub fn uidl_line(&mut self, message: u32, id: &str) {
         push_number(self.out, u64::from(message));
         self.out.push(b' ');
@@ -132,7 +127,7 @@ impl<'b> Pop3ReplyWriter<'b> {
         self.out.extend_from_slice(b".\r\n");
     }
 
-    /// The whole answer to CAPA.
+    /// Writes the complete reply to CAPA.
     pub fn capabilities(&mut self, capabilities: &Pop3Capabilities<'_>) {
         self.ok("Capability list follows");
         self.out

@@ -4,7 +4,7 @@ use mailrook_types::{Flags, MailboxId, ModSeq, UidSet, UidValidity};
 
 use crate::command::Tag;
 
-/// Response code of a status response, between its brackets, for programs.
+/// Machine-readable response code, sent in brackets in a status response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ImapResponseCode {
     /// `ALERT`: the text must be shown to the user.
@@ -15,8 +15,6 @@ pub enum ImapResponseCode {
     AppendUid(UidValidity, UidSet),
     /// `AUTHENTICATIONFAILED`
     AuthenticationFailed,
-    /// `AUTHORIZATIONFAILED`
-    AuthorizationFailed,
     /// `BADCHARSET`, with the charsets that SEARCH supports.
     BadCharset,
     /// `BADEVENT`, with the events that NOTIFY supports (RFC 5465 §3.1).
@@ -27,27 +25,19 @@ pub enum ImapResponseCode {
     Cannot,
     /// `CAPABILITY`, with the capabilities separated by spaces.
     Capability(String),
-    /// `CLIENTBUG`
-    ClientBug,
-    /// `CLOSED`: the mailbox selected before is closed (RFC 7162 §3.2.11).
+    /// `CLOSED`: the previously selected mailbox has been closed (RFC 7162 §3.2.11).
     Closed,
     /// `COMPRESSIONACTIVE` (RFC 4978)
     CompressionActive,
-    /// `CONTACTADMIN`
-    ContactAdmin,
     /// `COPYUID`: UIDs in the source and, in the same order, in the destination.
     CopyUid(UidValidity, UidSet, UidSet),
     /// `CORRUPTION`
     Corruption,
-    /// `EXPIRED`
-    Expired,
     /// `EXPUNGEISSUED`
     ExpungeIssued,
-    /// `HASCHILDREN`
-    HasChildren,
     /// `HIGHESTMODSEQ`
     HighestModSeq(ModSeq),
-    /// `INPROGRESS` (RFC 9585): a command takes long.
+    /// `INPROGRESS` (RFC 9585): progress of a long-running command.
     InProgress {
         /// Tag of the command.
         tag: Tag,
@@ -60,30 +50,24 @@ pub enum ImapResponseCode {
     Limit,
     /// `MAILBOXID` (RFC 8474)
     MailboxId(super::ObjectId<MailboxId>),
-    /// `METADATA LONGENTRIES` (RFC 5464 §4.2.1): the size of the largest value that was left out.
+    /// `METADATA LONGENTRIES` (RFC 5464 §4.2.1): the size of the largest omitted value.
     MetadataLongEntries(u64),
     /// `METADATA MAXSIZE` (RFC 5464 §4.3): the largest permitted value.
     MetadataMaxSize(u64),
-    /// `METADATA NOPRIVATE`: others' mailboxes have no private annotations.
+    /// `METADATA NOPRIVATE`: other users' mailboxes have no private annotations.
     MetadataNoPrivate,
     /// `METADATA TOOMANY`
     MetadataTooMany,
     /// `MODIFIED` (RFC 7162): sequence numbers or UIDs, depending on the command.
     Modified(UidSet),
-    /// `NOMODSEQ`
-    NoModSeq,
     /// `NONEXISTENT`
     NonExistent,
     /// `NOPERM`
     NoPerm,
     /// `NOTIFICATIONOVERFLOW` (RFC 5465 §5.8): no more notifications are sent.
     NotificationOverflow,
-    /// `NOTSAVED`: the saved search result is empty (RFC 9051 §7.1).
-    NotSaved,
     /// `OVERQUOTA`
     OverQuota,
-    /// `PARSE`
-    Parse,
     /// `PERMANENTFLAGS`
     PermanentFlags {
         /// Flags that can be changed permanently.
@@ -107,15 +91,13 @@ pub enum ImapResponseCode {
     UidNext(u32),
     /// `UIDREQUIRED` (RFC 9586 §3): sequence numbers must not be used.
     UidRequired,
-    /// `UIDNOTSTICKY`
-    UidNotSticky,
     /// `UIDVALIDITY`
     UidValidity(UidValidity),
     /// `UNAVAILABLE`: try again later.
     Unavailable,
     /// `UNKNOWN-CTE` (RFC 3516)
     UnknownCte,
-    /// `UNSEEN` (RFC 3501): the first message that is not seen.
+    /// `UNSEEN` (RFC 3501): the first unseen message.
     Unseen(u32),
     /// `USEATTR` (RFC 6154)
     UseAttr,
@@ -129,21 +111,16 @@ impl ImapResponseCode {
             ImapResponseCode::AlreadyExists => "ALREADYEXISTS",
             ImapResponseCode::AppendUid(..) => "APPENDUID",
             ImapResponseCode::AuthenticationFailed => "AUTHENTICATIONFAILED",
-            ImapResponseCode::AuthorizationFailed => "AUTHORIZATIONFAILED",
             ImapResponseCode::BadCharset => "BADCHARSET",
             ImapResponseCode::BadEvent => "BADEVENT",
             ImapResponseCode::BadUrl(_) => "BADURL",
             ImapResponseCode::Cannot => "CANNOT",
             ImapResponseCode::Capability(_) => "CAPABILITY",
-            ImapResponseCode::ClientBug => "CLIENTBUG",
             ImapResponseCode::Closed => "CLOSED",
             ImapResponseCode::CompressionActive => "COMPRESSIONACTIVE",
-            ImapResponseCode::ContactAdmin => "CONTACTADMIN",
             ImapResponseCode::CopyUid(..) => "COPYUID",
             ImapResponseCode::Corruption => "CORRUPTION",
-            ImapResponseCode::Expired => "EXPIRED",
             ImapResponseCode::ExpungeIssued => "EXPUNGEISSUED",
-            ImapResponseCode::HasChildren => "HASCHILDREN",
             ImapResponseCode::HighestModSeq(_) => "HIGHESTMODSEQ",
             ImapResponseCode::InProgress { .. } => "INPROGRESS",
             ImapResponseCode::InUse => "INUSE",
@@ -154,13 +131,10 @@ impl ImapResponseCode {
             ImapResponseCode::MetadataNoPrivate => "METADATA NOPRIVATE",
             ImapResponseCode::MetadataTooMany => "METADATA TOOMANY",
             ImapResponseCode::Modified(_) => "MODIFIED",
-            ImapResponseCode::NoModSeq => "NOMODSEQ",
             ImapResponseCode::NonExistent => "NONEXISTENT",
             ImapResponseCode::NoPerm => "NOPERM",
             ImapResponseCode::NotificationOverflow => "NOTIFICATIONOVERFLOW",
-            ImapResponseCode::NotSaved => "NOTSAVED",
             ImapResponseCode::OverQuota => "OVERQUOTA",
-            ImapResponseCode::Parse => "PARSE",
             ImapResponseCode::PermanentFlags { .. } => "PERMANENTFLAGS",
             ImapResponseCode::PrivacyRequired => "PRIVACYREQUIRED",
             ImapResponseCode::ReadOnly => "READ-ONLY",
@@ -169,7 +143,6 @@ impl ImapResponseCode {
             ImapResponseCode::TooBig => "TOOBIG",
             ImapResponseCode::TryCreate => "TRYCREATE",
             ImapResponseCode::UidNext(_) => "UIDNEXT",
-            ImapResponseCode::UidNotSticky => "UIDNOTSTICKY",
             ImapResponseCode::UidRequired => "UIDREQUIRED",
             ImapResponseCode::UidValidity(_) => "UIDVALIDITY",
             ImapResponseCode::Unavailable => "UNAVAILABLE",

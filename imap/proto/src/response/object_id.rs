@@ -4,18 +4,18 @@ use std::fmt;
 
 use mailrook_types::AccountId;
 
-/// Id as a session shows it. Ids are unique within an account, so those of another user's mail are
-/// prefixed with the owner: `m1`, but `a7-m1` (RFC 8474 §4, §5.1).
+/// Object id as sent to the client. Ids are unique only within an account, so ids in another user's
+/// account are prefixed with the owner: `a7-m1` instead of `m1` (RFC 8474 §4, §5.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ObjectId<T> {
-    /// Account that the object belongs to; `None` for the user's own.
+    /// Account that owns the object; `None` for the user's own account.
     pub owner: Option<AccountId>,
     /// Id within that account.
     pub id: T,
 }
 
 impl<'t> ObjectId<&'t str> {
-    /// Splits the owner off an id that a client sends.
+    /// Splits a client-supplied id into its owner prefix and the rest.
     pub fn split(text: &'t str) -> ObjectId<&'t str> {
         let parts = text.split_once('-');
         match parts.map(|(owner, id)| (AccountId::parse(owner), id)) {

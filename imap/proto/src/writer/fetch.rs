@@ -15,16 +15,16 @@ use crate::{
     response::ObjectId,
 };
 
-/// Printer of the items of one FETCH response; [`FetchResponseWriter::finish`] ends it.
+/// Writes the items of one FETCH response. End the response with [`FetchResponseWriter::finish`].
 ///
-/// The writer prints only the head of a literal. The caller then appends exactly as many bytes through
-/// [`FetchResponseWriter::buffer`], which it may send and empty meanwhile.
+/// For a literal, the writer emits only the prefix. The caller must then append exactly that many
+/// bytes through [`FetchResponseWriter::buffer`], and may flush the buffer in between.
 #[derive(Debug)]
 #[must_use = "the response must be finished"]
 pub struct FetchResponseWriter<'b> {
     out: &'b mut Vec<u8>,
     utf8: bool,
-    /// True if an item was printed, so that the next one needs a space before it.
+    /// True once an item has been written, so that the next one needs a leading space.
     any: bool,
 }
 
@@ -63,7 +63,7 @@ impl<'b> FetchResponseWriter<'b> {
         }
     }
 
-    /// Buffer, to which the bytes of a literal are appended.
+    /// Output buffer, to which literal data is appended.
     pub fn buffer(&mut self) -> &mut Vec<u8> {
         self.out
     }
@@ -121,7 +121,7 @@ impl<'b> FetchResponseWriter<'b> {
         self.out.push(b'"');
     }
 
-    /// `PREVIEW "…"` (RFC 8970 §3.2); `NIL` if it would take long.
+    /// `PREVIEW "…"` (RFC 8970 §3.2); `NIL` if the preview is not readily available.
     pub fn preview(&mut self, text: Option<&str>) {
         self.name(b"PREVIEW ");
         push_nstring(self.out, text.map(str::as_bytes), self.utf8);

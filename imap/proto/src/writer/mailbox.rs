@@ -106,7 +106,7 @@ impl ImapResponseWriter<'_> {
     }
 
     /// `* LISTRIGHTS name identifier required optional…` (RFC 4314 §3.7): the rights that the user
-    /// always has, and those that can be given one by one.
+    /// always has, followed by the rights that can be granted individually.
     pub fn list_rights(
         &mut self,
         mailbox: &str,
@@ -138,8 +138,8 @@ impl ImapResponseWriter<'_> {
         push_astring(self.out, rights.to_letters_with_rfc2086().as_bytes(), false);
     }
 
-    /// `* METADATA mailbox (entry value …)` (RFC 5464 §4.4.1), with at least one annotation; the
-    /// mailbox is empty for those of the server.
+    /// `* METADATA mailbox (entry value …)` (RFC 5464 §4.4.1), with at least one annotation. The
+    /// mailbox name is empty for server annotations.
     pub fn metadata<'a>(
         &mut self,
         mailbox: &str,
@@ -247,7 +247,7 @@ impl ImapResponseWriter<'_> {
 
     /// Appends a mailbox name as an `astring`.
     fn mailbox(&mut self, name: &str) {
-        // RFC 3501 §5.1.3: all but these characters are encoded.
+        // RFC 3501 §5.1.3: only these characters represent themselves.
         let is_plain = |b: u8| matches!(b, b' '..=b'~') && b != b'&';
         if self.utf8 || name.bytes().all(is_plain) {
             return push_astring(self.out, name.as_bytes(), self.utf8);

@@ -1,8 +1,8 @@
-//! Numbers, strings, sets and flags on the wire (RFC 9051 §4).
+//! Wire encoding of numbers, strings, sets and flags (RFC 9051 §4).
 
 use mailrook_types::{SystemFlags, UidSet};
 
-/// Decimal digits of 0 to 99, two bytes each, which halve the number of divisions.
+/// Lookup table of the two-digit numbers 00 to 99, which halves the number of divisions.
 const PAIRS: &[u8; 200] = b"\
 0001020304050607080910111213141516171819\
 2021222324252627282930313233343536373839\
@@ -91,7 +91,8 @@ pub(crate) fn push_nstring(out: &mut Vec<u8>, bytes: Option<&[u8]>, utf8: bool) 
     }
 }
 
-/// Appends a string of any bytes: as a `literal8` if it contains a NUL (RFC 5464 §5, `value`).
+/// Appends arbitrary bytes as a string, using a `literal8` if they contain a NUL (RFC 5464 §5,
+/// `value`).
 pub(crate) fn push_string8(out: &mut Vec<u8>, bytes: &[u8], utf8: bool) {
     if memchr::memchr(0, bytes).is_none() {
         return push_string(out, bytes, utf8);
@@ -113,15 +114,15 @@ pub(crate) fn push_astring(out: &mut Vec<u8>, bytes: &[u8], utf8: bool) {
     }
 }
 
-/// Appends `{n}` and the line's end, which `n` bytes must follow.
+/// Appends `{n}` and the line ending. The caller must then append `n` bytes.
 pub(crate) fn push_literal_head(out: &mut Vec<u8>, len: u64) {
     out.push(b'{');
     push_number(out, len);
     out.extend_from_slice(b"}\r\n");
 }
 
-/// Appends free text. Characters that would end the line become `?`, as do those that are not ASCII
-/// in a session without UTF-8.
+/// Appends human-readable text. Characters that would end the line are replaced with `?`, as are
+/// non-ASCII characters unless the session uses UTF-8.
 pub(crate) fn push_text(out: &mut Vec<u8>, text: &str, utf8: bool) {
     for c in text.chars() {
         if c.is_control() || !(utf8 || c.is_ascii()) {

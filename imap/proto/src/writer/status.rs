@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl ImapResponseWriter<'_> {
-    /// `tag OK [CODE] text`: the end of a command.
+    /// `tag OK [CODE] text`: the tagged response that completes a command.
     pub fn tagged(
         &mut self,
         tag: &Tag,
@@ -36,7 +36,7 @@ impl ImapResponseWriter<'_> {
         self.status(status, code, text);
     }
 
-    /// Prints the response to invalid bytes, with a tag if it could be read.
+    /// Writes the response to a parse error, tagged if the tag could be parsed.
     pub fn parse_error(&mut self, tag: Option<&Tag>, error: &ParseError) {
         let text = error.to_string();
         match tag {
@@ -46,8 +46,8 @@ impl ImapResponseWriter<'_> {
                 error.response_code().as_ref(),
                 &text,
             ),
-            // Without a tag NO would only be a warning; BAD reports that a command was not
-            // understood.
+            // An untagged NO is only a warning, whereas an untagged BAD reports a command that was
+            // not understood.
             None => self.untagged(ResponseStatus::Bad, error.response_code().as_ref(), &text),
         }
     }
@@ -78,8 +78,8 @@ impl ImapResponseWriter<'_> {
         self.end_line();
     }
 
-    /// Prints the code in its brackets and a space; nothing for a code with an empty set, which the
-    /// grammar lacks.
+    /// Writes the response code in brackets, followed by a space. Writes nothing for a code with an
+    /// empty set, which the grammar does not allow.
     fn code(&mut self, code: &ImapResponseCode) {
         let empty = match code {
             ImapResponseCode::AppendUid(_, set) | ImapResponseCode::Modified(set) => set.is_empty(),
@@ -291,9 +291,9 @@ mod tests {
         assert_eq!(lines[0], "a1 BAD unknown command");
         assert_eq!(
             lines[1],
-            "a1 NO [TOOBIG] a literal here may have at most 8192 bytes"
+            "a1 NO [TOOBIG] literal exceeds the limit of 8192 bytes"
         );
-        assert!(lines[2].starts_with("* BAD a command starts with a tag"));
+        assert!(lines[2].starts_with("* BAD expected a tag of at most"));
     }
 
     #[test]

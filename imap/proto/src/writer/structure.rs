@@ -5,8 +5,8 @@ use mailrook_types::{BodyPart, Envelope, HeaderAddress, PartContent, PartFields}
 
 use super::primitive::{push_nstring, push_number, push_string};
 
-/// Maximum depth of parts that are printed; deeper ones are shown as opaque data. It bounds the
-/// recursion independently of the message parser's limit.
+/// Maximum nesting depth of MIME parts in a response; deeper parts are reported as opaque data.
+/// This bounds the recursion independently of the message parser's limit.
 const DEPTH_MAX: usize = 128;
 
 /// Appends an envelope.
@@ -118,7 +118,7 @@ impl StructurePrinter<'_> {
         self.out.push(b')');
     }
 
-    /// Prints type, subtype and `body-fields`.
+    /// Writes the type, subtype and `body-fields`.
     fn single(&mut self, part: &BodyPart) {
         let fields = &part.fields;
         self.string(fields.media_type.as_bytes());
@@ -133,7 +133,7 @@ impl StructurePrinter<'_> {
         self.number(u64::from(part.body_end.saturating_sub(part.body_start)));
     }
 
-    /// Prints disposition, language and location, each after a space.
+    /// Writes the disposition, language and location, each preceded by a space.
     fn extension(&mut self, fields: &PartFields) {
         match &fields.disposition {
             Some((kind, parameters)) => {

@@ -9,13 +9,14 @@ const STEP: usize = 16 * 1024;
 
 /// State of both directions of a compressed connection.
 pub(super) struct Deflate {
-    /// Created when there is output. After a sync flush a new compressor can continue the stream,
-    /// as it refers to nothing before, so that an idle session need not keep one.
+    /// Compressor, created on demand. After a sync flush, a new compressor can continue the stream
+    /// because it references no earlier data, so an idle session need not keep one.
     compressor: Option<Compress>,
     decompressor: Decompress,
     compressed: Vec<u8>,
     used: usize,
-    /// True if the last step filled its buffer, so that more output may follow from the same input.
+    /// True if the last decompression step filled its buffer, so that more output may follow from
+    /// the same input.
     more: bool,
 }
 
@@ -74,7 +75,8 @@ impl Deflate {
         Ok(false)
     }
 
-    /// Compresses `output`. With `last` the client can decompress all of it.
+    /// Compresses `output`. If `last` is set, flushes so that the client can decompress everything
+    /// sent so far.
     pub(super) fn deflate(&mut self, output: &[u8], last: bool) -> io::Result<Vec<u8>> {
         let compressor = self
             .compressor
@@ -99,8 +101,7 @@ impl Deflate {
         }
     }
 
-    /// Frees buffers that an idle session does not need. To be called only after everything was
-    /// flushed with `last`.
+    /// Frees buffers that an idle session does not need. Call only after flushing with `last`.
     pub(super) fn release(&mut self) {
         self.compressor = None;
         if self.compressed.is_empty() {
@@ -110,7 +111,7 @@ impl Deflate {
 }
 
 fn damaged() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "broken DEFLATE stream")
+    io::Error::new(io::ErrorKind::InvalidData, "corrupt DEFLATE stream")
 }
 
 #[cfg(test)]

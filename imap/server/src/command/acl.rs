@@ -1,8 +1,8 @@
 //! SETACL, DELETEACL, GETACL, LISTRIGHTS and MYRIGHTS (RFC 4314 §3).
 //!
-//! The owner always has all rights. `anyone` stands for all users of the owner's domain. Only the
-//! administrator can give it rights, as in Dovecot: otherwise one user could add mailboxes to
-//! everybody's list.
+//! The owner always has all rights. `anyone` means all users in the owner's domain. As in Dovecot,
+//! only the administrator can grant rights to `anyone`; otherwise one user could add mailboxes to
+//! everyone's list.
 
 use std::sync::Arc;
 
@@ -16,13 +16,13 @@ use mailrook_types::{Address, Rights, RightsUpdate};
 use crate::{
     command_result::{CommandError, CommandResult, TaggedResponse},
     session::ImapSession,
-    shared_mailboxes::{MailboxTarget, VISIBILITY_RIGHTS, account_by_id, no_such_mailbox},
+    shared_mailboxes::{MailboxTarget, VISIBILITY_RIGHTS, no_such_mailbox},
 };
 
-/// Identifiers for all users: that of RFC 4314 §2, and Dovecot's for all who are logged in.
+/// Identifiers that mean all users: `anyone` from RFC 4314 §2, and Dovecot's `authenticated`.
 const ANYONE: [&str; 2] = ["anyone", "authenticated"];
 
-/// User or group that an identifier of an access list names.
+/// User or group that an ACL identifier refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AclIdentifier {
     Owner,
@@ -39,12 +39,12 @@ pub(crate) async fn set(
     let target = find_administered_mailbox(session, mailbox).await?;
     let subject = match resolve_identifier(session, &target, identifier).await? {
         AclIdentifier::Other(subject) => subject,
-        // RFC 4314 §3.4: a right that a user always has is included in each change.
+        // RFC 4314 §3.4: rights that a user always has are implied in every change.
         AclIdentifier::Owner if Rights::ALL.with_update(update, rights) == Rights::ALL => {
             return Ok(TaggedResponse::ok("SETACL completed"));
         }
         AclIdentifier::Owner => {
-            let reply = TaggedResponse::no("the owner of a mailbox has all rights to it, always");
+            let reply = TaggedResponse::no("the owner of a mailbox always has all rights");
             return Err(reply.with_code(ImapResponseCode::Cannot).into());
         }
     };
@@ -52,7 +52,7 @@ pub(crate) async fn set(
     match subject {
         AclGrantee::Anyone if gives => {
             let reply =
-                TaggedResponse::no("only the administrator can share a mailbox with everybody");
+                TaggedResponse::no("only the administrator can share a mailbox with all users");
             return Err(reply.with_code(ImapResponseCode::NoPerm).into());
         }
         AclGrantee::Account(user) if gives => {
@@ -61,7 +61,8 @@ pub(crate) async fn set(
             if !SharingOwners::record_owner(tables, &ShareAudience::Account(user), target.owner)
                 .await?
             {
-                let reply = TaggedResponse::no("too many others share mailboxes with this user");
+                let reply =
+                    TaggedResponse::no("too many accounts already share mailboxes with this user");
                 return Err(reply.with_code(ImapResponseCode::Limit).into());
             }
         }
@@ -79,7 +80,7 @@ pub(crate) async fn delete(
     let target = find_administered_mailbox(session, mailbox).await?;
     match resolve_identifier(session, &target, identifier).await? {
         AclIdentifier::Owner => {
-            let reply = TaggedResponse::no("the owner of a mailbox has all rights to it, always");
+            let reply = TaggedResponse::no("the owner of a mailbox always has all rights");
             return Err(reply.with_code(ImapResponseCode::Cannot).into());
         }
         AclIdentifier::Other(subject) => {
@@ -104,18 +105,18 @@ pub(crate) async fn get(session: &mut ImapSession, mailbox: &str) -> CommandResu
         .access_list(target.owner, MailboxRef::Name(target.name.clone()));
     let list = list.await?.ok_or_else(no_such_mailbox)?;
     let mut entries = Vec::with_capacity(list.len() + 1);
-    if let Some(owner) = account_by_id(&*context.directory, target.owner).await? {
+    if let Some(owner) = context.directory.account_by_id(target.owner).await? {
         entries.push((owner.address.to_string(), Rights::ALL));
     }
     for entry in list {
         let name = match entry.grantee {
             AclGrantee::Anyone => Some(ANYONE[0].to_owned()),
             AclGrantee::Account(id) => {
-                let account = account_by_id(&*context.directory, id).await?;
+                let account = context.directory.account_by_id(id).await?;
                 account.map(|account| account.address.to_string())
             }
         };
-        // A removed account has no name, and no use of its rights.
+        // Skip removed accounts, which have no name and cannot use their rights.
         entries.extend(name.map(|name| (name, entry.rights)));
     }
     let shown = target.client_name()?;
@@ -134,7 +135,7 @@ pub(crate) async fn list_rights(
     let target = find_administered_mailbox(session, mailbox).await?;
     let (required, optional) = match resolve_identifier(session, &target, identifier).await? {
         AclIdentifier::Owner => (Rights::ALL, Rights::NONE),
-        // Only the administrator can change these.
+        // Only the administrator can change the rights of `anyone`.
         AclIdentifier::Other(AclGrantee::Anyone) => (Rights::NONE, Rights::NONE),
         AclIdentifier::Other(AclGrantee::Account(_)) => (Rights::NONE, Rights::ALL),
     };
@@ -156,7 +157,7 @@ pub(crate) async fn my_rights(session: &mut ImapSession, mailbox: &str) -> Comma
     Ok(TaggedResponse::ok("MYRIGHTS completed"))
 }
 
-/// Finds a mailbox whose access list the user may read and change.
+/// Finds a mailbox whose ACL the user may read and change.
 async fn find_administered_mailbox(
     session: &mut ImapSession,
     mailbox: &str,
@@ -199,7 +200,7 @@ async fn change(
     Ok(())
 }
 
-/// Resolves an identifier: an address, or the local part of one in the user's own domain.
+/// Resolves an ACL identifier: a full address, or a local part in the user's own domain.
 async fn resolve_identifier(
     session: &mut ImapSession,
     target: &MailboxTarget,
@@ -213,7 +214,9 @@ async fn resolve_identifier(
     }
     if identifier.starts_with('-') {
         // RFC 4314 §2: negative rights are optional.
-        let reply = TaggedResponse::no("rights can be given, and not forbidden: leave out the '-'");
+        let reply = TaggedResponse::no(
+            "negative rights are not supported: remove the '-' from the identifier",
+        );
         return Err(reply.with_code(ImapResponseCode::Cannot).into());
     }
     let address = match identifier.contains('@') {
@@ -228,12 +231,12 @@ async fn resolve_identifier(
     match account {
         Some(account) if account.id == target.owner => Ok(AclIdentifier::Owner),
         Some(account) => Ok(AclIdentifier::Other(AclGrantee::Account(account.id))),
-        None => Err(TaggedResponse::no("there is no such user")
+        None => Err(TaggedResponse::no("no such user")
             .with_code(ImapResponseCode::NonExistent)
             .into()),
     }
 }
 
 fn sharing_unavailable() -> TaggedResponse {
-    TaggedResponse::no("mailboxes cannot be shared here").with_code(ImapResponseCode::Cannot)
+    TaggedResponse::no("mailbox sharing is not available").with_code(ImapResponseCode::Cannot)
 }

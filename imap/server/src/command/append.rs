@@ -24,17 +24,17 @@ use crate::{
     shared_mailboxes::{REMOVAL_RIGHTS, permitted_flags, require_rights},
 };
 
-/// Minimum growth of a message's buffer, which otherwise grows by half.
+/// Minimum growth step of a message buffer, which otherwise grows by 50%.
 const GROWTH_MIN: usize = 16 << 10;
 
-/// Maximum number of messages in one APPEND (RFC 3502): they are not acknowledged while they are in
-/// memory, and an import can continue with another APPEND.
+/// Maximum number of messages in one APPEND (RFC 3502). They stay in memory, unacknowledged, until
+/// the command ends; an import can continue with another APPEND.
 const MESSAGES_MAX: usize = 1_000;
 
-/// Maximum time to wait for memory that other sessions use.
+/// Timeout for acquiring memory from the budget shared by all sessions.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Maximum size of a message that is prepared on a thread that serves sockets: 64 KiB takes about a
+/// Maximum size of a message that is prepared inline on an I/O thread: 64 KiB takes about a
 /// millisecond.
 const PREPARE_INLINE_MAX: usize = 64 << 10;
 
@@ -42,19 +42,19 @@ const PREPARE_INLINE_MAX: usize = 64 << 10;
 pub(crate) struct AppendInProgress {
     tag: Tag,
     mailbox: String,
-    /// Message that REPLACE removes, as the client named it.
+    /// Message that REPLACE removes, as specified by the client.
     replaced: Option<ReplacedMessage>,
     replaced_location: Option<MessageLocation>,
     memory: Arc<Semaphore>,
     /// Maximum size of a message in bytes.
     limit: u32,
-    /// Messages that were received completely.
+    /// Fully received messages of this APPEND.
     ready: Vec<CompleteMessage>,
     /// Message that is being received.
     incoming: Option<IncomingMessage>,
     /// Announced size of all messages so far.
     announced: u64,
-    /// Size of the metadata of `ready`, which has a limit of its own.
+    /// Total metadata size of `ready`, which is limited separately.
     metadata_len: usize,
 }
 
@@ -63,7 +63,7 @@ struct CompleteMessage {
     message: Arc<PreparedMessage>,
     flags: Flags,
     internal_date: Option<Timestamp>,
-    /// Memory that the prepared message takes until the store has answered.
+    /// Memory permit for the prepared message, held until the store responds.
     _room: Option<OwnedSemaphorePermit>,
 }
 
@@ -76,7 +76,7 @@ struct IncomingMessage {
     binary: bool,
     flags: Flags,
     internal_date: Option<Timestamp>,
-    /// Memory that `raw` takes of [`MailAccessContext::append_memory`], in KiB.
+    /// Permit from [`MailAccessContext::append_memory`] for the size of `raw`, in KiB.
     permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -100,15 +100,15 @@ impl AppendInProgress {
         &self.tag
     }
 
-    /// Appends bytes to the message that is being received. Waits for memory if there is none.
+    /// Appends bytes to the incoming message, waiting for memory if necessary.
     pub(crate) async fn push(&mut self, bytes: &[u8]) -> Result<(), TaggedResponse> {
         let Some(message) = &mut self.incoming else {
             return Ok(());
         };
         let (needed, capacity) = (message.raw.len() + bytes.len(), message.raw.capacity());
         if needed > capacity {
-            // Memory is not reserved for the announced size, as clients may announce anything.
-            // Growing by half still avoids repeated copies.
+            // Do not reserve the announced size, because clients can announce anything. Growing by
+            // 50% still amortizes the copying.
             let grown_capacity = (capacity + (capacity / 2).max(GROWTH_MIN)).min(message.announced);
             Box::pin(grow(message, &self.memory, needed.max(grown_capacity))).await?;
         }
@@ -120,14 +120,16 @@ impl AppendInProgress {
         if message.piece.size == 0 && !message.is_catenated {
             return Err(cancelled());
         }
-        // RFC 3502 has no rule for it. It is checked before the message is sent, so that none is
-        // sent in vain.
+        // RFC 3502 specifies no limit. Check before the client sends the message, to avoid a wasted
+        // upload.
         if self.ready.len() >= MESSAGES_MAX
             || self.metadata_len + AppendRequest::MESSAGE_METADATA_LEN_MAX
                 > AppendRequest::METADATA_LEN_MAX
         {
             let count = self.ready.len();
-            let text = format!("more than {count} such messages at once; append them in parts");
+            let text = format!(
+                "more than {count} messages in one APPEND; split them into smaller batches"
+            );
             return Err(TaggedResponse::no(text).with_code(ImapResponseCode::Limit));
         }
         self.incoming = Some(IncomingMessage {
@@ -151,14 +153,14 @@ impl AppendInProgress {
         self.announced = self.announced.saturating_add(size);
         let of_message = size.saturating_add(message.announced as u64);
         if of_message > limit || self.announced > limit * APPEND_TOTAL_FACTOR {
-            let text = format!("a message here may have at most {limit} bytes");
+            let text = format!("message exceeds the size limit of {limit} bytes");
             return Err(TaggedResponse::no(text).with_code(ImapResponseCode::TooBig));
         }
         message.announced = usize::try_from(of_message).unwrap_or(usize::MAX);
         Ok(())
     }
 
-    /// Prepares the message that was received completely.
+    /// Prepares the fully received message for storage.
     async fn complete(&mut self, context: &MailAccessContext) -> Result<(), CommandError> {
         let Some(incoming) = self.incoming.take() else {
             return Ok(());
@@ -195,7 +197,8 @@ async fn grow(
     Ok(())
 }
 
-/// Resizes `room` to `bytes`: waits for more of the shared memory, or returns what is not needed.
+/// Resizes the permit `room` to `bytes`, waiting for more of the shared memory budget or releasing
+/// the excess.
 async fn resize_memory_permit(
     room: &mut Option<OwnedSemaphorePermit>,
     memory: &Arc<Semaphore>,
@@ -210,7 +213,7 @@ async fn resize_memory_permit(
     let more = u32::try_from(needed - held).unwrap_or(u32::MAX);
     let acquired = timeout(MEMORY_TIMEOUT, Arc::clone(memory).acquire_many_owned(more)).await;
     let Ok(Ok(permit)) = acquired else {
-        let reply = TaggedResponse::no("too many messages are being received, try again later");
+        let reply = TaggedResponse::no("too many concurrent uploads, try again later");
         return Err(reply.with_code(ImapResponseCode::Unavailable));
     };
     match room {
@@ -232,13 +235,13 @@ pub(crate) async fn begin(
         append.replaced_location = Some(replace::locate_replaced(session, replaced)?);
     }
     let name = MailboxName::parse(&append.mailbox)?;
-    // A client that waits is spared sending a message in vain.
+    // If the client is waiting for a continuation, an early rejection saves it the upload.
     let client_waits = message.piece.synchronising || message.is_catenated;
     if client_waits || !name.as_str().is_ascii() {
         let (target, found) = session.find_target(&append.mailbox).await?;
         if client_waits {
-            // The right is checked first, lest the client learn whether another user's mailbox
-            // exists.
+            // Check the rights first, so that the response does not reveal whether another user's
+            // mailbox exists.
             let store = Arc::clone(&session.context.store);
             target.require_rights(&*store, Rights::INSERT).await?;
             found.ok_or_else(no_such_destination)?;
@@ -260,8 +263,7 @@ pub(crate) async fn next(
     accept_piece(session, append, message.piece).await
 }
 
-/// Accepts a piece of the message that is being received: stored octets, and the literal that
-/// follows them.
+/// Accepts a piece of the incoming message: data referenced by URLs, and the literal that follows.
 pub(crate) async fn accept_piece(
     session: &mut ImapSession,
     append: &mut AppendInProgress,
@@ -285,7 +287,7 @@ pub(crate) async fn accept_piece(
 pub(crate) async fn end(session: &mut ImapSession, mut append: AppendInProgress) -> CommandResult {
     append.complete(&session.context).await?;
     let replaced = append.replaced_location;
-    // Receiving the messages may have taken long.
+    // The upload may have taken a long time, so recheck the rights.
     session.refresh_rights().await?;
     if replaced.is_some() {
         require_rights(session.selected()?.rights, REMOVAL_RIGHTS)?;
@@ -340,7 +342,7 @@ pub(crate) async fn end(session: &mut ImapSession, mut append: AppendInProgress)
         return Ok(TaggedResponse::ok("APPEND completed").with_code(code));
     }
     // RFC 8508 §4.3: before the expunge of the replaced message.
-    session.send_untagged(ResponseStatus::Ok, Some(code), "the new message is there");
+    session.send_untagged(ResponseStatus::Ok, Some(code), "replacement message stored");
     let done = TaggedResponse::ok("REPLACE completed");
     Ok(match session.enabled.condstore {
         // RFC 8508 §4.5, RFC 7162 §3.2.8
@@ -362,7 +364,7 @@ async fn prepare(
     match context.blocking_pool.run(prepare).await {
         Ok(prepared) => Ok(prepared?),
         Err(_) => {
-            let reply = TaggedResponse::no("too many messages are being received, try again later");
+            let reply = TaggedResponse::no("too many concurrent uploads, try again later");
             Err(reply.with_code(ImapResponseCode::Unavailable).into())
         }
     }
@@ -397,5 +399,5 @@ fn normalize_message(raw: Vec<u8>, binary: bool) -> Vec<u8> {
 
 /// Response for a missing destination, which the client may create (RFC 9051 §6.3.12).
 pub(crate) fn no_such_destination() -> TaggedResponse {
-    TaggedResponse::no("there is no such mailbox").with_code(ImapResponseCode::TryCreate)
+    TaggedResponse::no("no such mailbox").with_code(ImapResponseCode::TryCreate)
 }

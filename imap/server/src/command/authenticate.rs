@@ -5,7 +5,11 @@ use std::{sync::Arc, time::Duration};
 use mailrook_auth::{
     self as auth, FailedLoginAction, LoginContext, LoginDriver, LoginFailure, LoginStep,
 };
-use mailrook_imap_proto::{command::SecretBytes, error::ParseError, response::ImapResponseCode};
+use mailrook_imap_proto::{
+    command::{SecretBytes, Tag},
+    error::ParseError,
+    response::ImapResponseCode,
+};
 use mailrook_store_api::{
     meta::{CredentialScope, LoginAccount},
     shard::LEVEL_SHARING,
@@ -13,17 +17,18 @@ use mailrook_store_api::{
 
 use super::capability::{capabilities, password_permitted};
 use crate::{
-    MailAccessContext,
+    MailAccessContext, ProxiedProtocol,
     account::LoggedInAccount,
     command_result::{CommandError, CommandResult, TaggedResponse},
     session::{ClientLine, ImapSession},
 };
 
-/// Maximum time between the lines of an exchange. The deadline of the whole login applies as well.
+/// Timeout for each client response in a SASL exchange. The overall login deadline also applies.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) async fn login(
     session: &mut ImapSession,
+    tag: &Tag,
     user: &str,
     password: &SecretBytes,
 ) -> CommandResult {
@@ -32,11 +37,12 @@ pub(crate) async fn login(
     let login_context = login_context(session, &context);
     let step =
         LoginDriver::with_password(user.as_bytes(), password.as_bytes(), login_context).await;
-    finish_login(session, step).await
+    finish_login(session, tag, step).await
 }
 
 pub(crate) async fn authenticate(
     session: &mut ImapSession,
+    tag: &Tag,
     mechanism: &str,
     initial: Result<Option<SecretBytes>, ParseError>,
 ) -> CommandResult {
@@ -57,7 +63,7 @@ pub(crate) async fn authenticate(
         session.framer.expect_auth_response();
         let line = response(session).await?;
         if login.has_failed() && !matches!(line, ClientLine::AuthResponse(Some(_))) {
-            // A client that does not wait for the rejection of its token has still made an attempt.
+            // Count the attempt even if the client does not acknowledge the rejection of its token.
             count_failure(session).await?;
         }
         step = match line {
@@ -72,7 +78,7 @@ pub(crate) async fn authenticate(
             ClientLine::Done => return Err(CommandError::CloseSession("internal error")),
         };
     }
-    finish_login(session, step).await
+    finish_login(session, tag, step).await
 }
 
 fn login_context<'c>(session: &ImapSession, context: &'c MailAccessContext) -> LoginContext<'c> {
@@ -94,7 +100,7 @@ async fn response(session: &mut ImapSession) -> Result<ClientLine, CommandError>
 
 fn require_permission(session: &ImapSession, user: Option<&str>) -> Result<(), TaggedResponse> {
     if session.account.is_some() {
-        return Err(TaggedResponse::bad("you have logged in already"));
+        return Err(TaggedResponse::bad("already logged in"));
     }
     if !password_permitted(session) {
         auth::log_refused_login(
@@ -104,13 +110,27 @@ fn require_permission(session: &ImapSession, user: Option<&str>) -> Result<(), T
             "needs TLS",
         );
         // RFC 9051 §6.2.3, RFC 5530
-        return Err(TaggedResponse::no("passwords need TLS here")
+        return Err(TaggedResponse::no("authentication requires TLS")
             .with_code(ImapResponseCode::PrivacyRequired));
     }
     Ok(())
 }
 
-async fn finish_login(session: &mut ImapSession, step: LoginStep) -> CommandResult {
+async fn finish_login(session: &mut ImapSession, tag: &Tag, mut step: LoginStep) -> CommandResult {
+    if let LoginStep::Forward(login) = step {
+        let (context, ttl) = (Arc::clone(&session.context), session.proxy_ttl);
+        let (client, services) = (&session.client_info, context.forwarding());
+        let forwarded = client.forward_login(login, ProxiedProtocol::Imap, ttl, services);
+        match forwarded.await {
+            Ok(backend) => {
+                // RFC 9051 §6.2.2: from here on, the back end's capabilities apply.
+                let code = ImapResponseCode::Capability(backend.capabilities().to_owned());
+                session.send_tagged(tag, &TaggedResponse::ok("logged in").with_code(code));
+                return Err(CommandError::Proxied(backend));
+            }
+            Err(failure) => step = LoginStep::Failed(failure),
+        }
+    }
     let directory = Arc::clone(&session.context.directory);
     match auth::confirm_login(step, &session.client_info.registration, &*directory).await {
         LoginStep::Done(user) => {
@@ -122,11 +142,15 @@ async fn finish_login(session: &mut ImapSession, step: LoginStep) -> CommandResu
             let code = ImapResponseCode::Capability(capabilities(session));
             Ok(TaggedResponse::ok("logged in").with_code(code))
         }
-        // As Dovecot says it of too many connections: clients do not ask for another password.
+        // Respond as Dovecot does to too many connections, so that clients do not prompt for a new
+        // password.
         LoginStep::Failed(
-            failure @ (LoginFailure::Unavailable | LoginFailure::TooManySessions),
+            failure @ (LoginFailure::Unavailable
+            | LoginFailure::TooManySessions
+            | LoginFailure::HomeElsewhere),
         ) => {
-            // The failure may not be the client's, but another service had to be asked.
+            // Count the failure even if the client is not at fault, because it cost a request to
+            // another service.
             count_failure(session).await?;
             Err(TaggedResponse::no(failure.text())
                 .with_code(ImapResponseCode::Unavailable)
@@ -141,7 +165,8 @@ async fn finish_login(session: &mut ImapSession, step: LoginStep) -> CommandResu
                 .with_code(ImapResponseCode::Cannot)
                 .into())
         }
-        // The client's user has to read this one; a code for wrong passwords would have the client ask for another.
+        // The user must see this text. With a wrong-password code, the client would just prompt for
+        // another password.
         LoginStep::Failed(LoginFailure::AppPasswordNeeded) => {
             count_failure(session).await?;
             Err(TaggedResponse::no(LoginFailure::AppPasswordNeeded.text())
@@ -154,7 +179,9 @@ async fn finish_login(session: &mut ImapSession, step: LoginStep) -> CommandResu
                 .with_code(ImapResponseCode::AuthenticationFailed)
                 .into())
         }
-        LoginStep::Challenge(_) => Err(CommandError::CloseSession("internal error")),
+        LoginStep::Challenge(_) | LoginStep::Forward(_) => {
+            Err(CommandError::CloseSession("internal error"))
+        }
     }
 }
 

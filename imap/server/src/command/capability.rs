@@ -17,8 +17,8 @@ const AUTHENTICATED_CAPABILITIES: &str = "NAMESPACE IDLE UIDPLUS UNSELECT MOVE C
                            BINARY QUOTA QUOTA=RES-STORAGE QUOTA=RES-MESSAGE OBJECTID PREVIEW REPLACE SAVEDATE \
                            UTF8=ACCEPT UNAUTHENTICATE INPROGRESS UIDONLY";
 
-/// Capabilities after the login from [`LEVEL_SHARING`](mailrook_store_api::shard::LEVEL_SHARING)
-/// on.
+/// Additional capabilities after login, at feature level
+/// [`LEVEL_SHARING`](mailrook_store_api::shard::LEVEL_SHARING) or higher.
 const SHARING_CAPABILITIES: &str = "ACL RIGHTS=kxte LIST-MYRIGHTS METADATA LIST-METADATA NOTIFY";
 
 pub(crate) fn run(session: &mut ImapSession) -> CommandResult {
@@ -33,7 +33,7 @@ pub(crate) fn greet(session: &mut ImapSession) {
     session.send_untagged(ResponseStatus::Ok, Some(code), "Mailrook ready");
 }
 
-/// Capabilities in the session's present state.
+/// Capabilities in the session's current state.
 pub(crate) fn capabilities(session: &ImapSession) -> String {
     let mut capabilities = BASE_CAPABILITIES.to_owned();
     let limit = session.context.settings.append_limit;
@@ -66,7 +66,7 @@ pub(crate) fn capabilities(session: &ImapSession) -> String {
     capabilities
 }
 
-/// True if STARTTLS is offered in the present state.
+/// True if STARTTLS is offered in the current state.
 pub(crate) fn may_start_tls(session: &ImapSession) -> bool {
     session.client_info.starttls.is_some() && !session.stream.is_tls() && session.account.is_none()
 }

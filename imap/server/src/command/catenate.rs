@@ -1,4 +1,5 @@
-//! CATENATE (RFC 4469): composes messages of parts of others, which need not be sent again.
+//! CATENATE (RFC 4469): builds a message from parts of stored messages, so that the client need not
+//! upload them again.
 
 use std::sync::Arc;
 
@@ -15,14 +16,16 @@ use crate::{
     session::ImapSession,
 };
 
-/// Appends the octets that a URL names, as FETCH would return them.
+/// Appends the data that a URL refers to, as FETCH would return it.
 pub(super) async fn append_url(
     session: &mut ImapSession,
     append: &mut AppendInProgress,
     url: &str,
 ) -> Result<(), CommandError> {
     let bad_url = || {
-        let reply = TaggedResponse::no("the URL names no message here, or no part of one");
+        let reply = TaggedResponse::no(
+            "the URL does not refer to a message or message part on this server",
+        );
         CommandError::from(reply.with_code(ImapResponseCode::BadUrl(url.to_owned())))
     };
     let parsed = MessageUrl::parse(url).ok_or_else(bad_url)?;
@@ -55,8 +58,8 @@ pub(super) async fn append_url(
     }
 }
 
-/// Finds the mailbox that a URL names, and its owner; `None` if it does not exist or has another
-/// UIDVALIDITY.
+/// Finds the mailbox that a URL refers to, and its owner; `None` if the mailbox does not exist or
+/// its UIDVALIDITY differs.
 async fn mailbox_of(
     session: &mut ImapSession,
     url: &MessageUrl,
@@ -77,7 +80,7 @@ async fn mailbox_of(
         }
         // RFC 4469 §3: URLs are relative to the selected mailbox.
         None => {
-            // Receiving the pieces before this one may have taken long.
+            // Uploading the earlier pieces may have taken a long time, so recheck the rights.
             session.refresh_rights().await?;
             match &session.selected {
                 Some(selected) => (selected.account, selected.id, selected.uid_validity),

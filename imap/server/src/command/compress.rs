@@ -10,7 +10,7 @@ use crate::{
 pub(crate) async fn run(session: &mut ImapSession, tag: &Tag) -> CommandResult {
     session.account()?;
     if session.stream.is_compressed() {
-        let reply = TaggedResponse::no("compression is active already")
+        let reply = TaggedResponse::no("compression is already active")
             .with_code(ImapResponseCode::CompressionActive);
         return Err(reply.into());
     }

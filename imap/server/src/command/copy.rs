@@ -121,7 +121,7 @@ async fn copy_across_accounts(
     }
 }
 
-/// Copies or moves messages within an account, as one operation of the store.
+/// Copies or moves messages within an account, as a single store operation.
 async fn copy_within_account(
     session: &mut ImapSession,
     tag: &Tag,
@@ -145,7 +145,7 @@ async fn copy_within_account(
     let Some(own) = &mut session.account else {
         return Err(TaggedResponse::bad("log in first").into());
     };
-    // The store does all of it or nothing.
+    // The store applies the operation atomically.
     let change = own.apply_operation_to(&*store, account, copy);
     let copied = Progress::new(&session.context)
         .report_while(&mut session.stream, tag, change)

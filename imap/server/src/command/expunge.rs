@@ -35,7 +35,7 @@ pub(crate) async fn run(session: &mut ImapSession, uids: Option<&SequenceSet>) -
     })
 }
 
-/// Response to a change of a mailbox that is open for reading only.
+/// Response to an attempt to modify a read-only mailbox.
 pub(super) fn read_only_reply() -> TaggedResponse {
-    TaggedResponse::no("the mailbox is open for reading only").with_code(ImapResponseCode::ReadOnly)
+    TaggedResponse::no("the mailbox is read-only").with_code(ImapResponseCode::ReadOnly)
 }

@@ -1,8 +1,8 @@
 //! FETCH (RFC 9051 §6.4.5, RFC 7162 §3.1.4 and §3.2.6).
 //!
-//! Messages are read in pages: only index entries if they suffice, else with envelope and
-//! structure. Bodies are read in pieces and sent at once, so that no response is held in memory;
-//! only those from another node are read ahead.
+//! Messages are read in pages: index entries only if they suffice, otherwise also envelope and
+//! structure. Bodies are streamed in chunks, so a response is never held in memory. Only bodies on
+//! another node are read ahead.
 
 mod binary;
 mod body;
@@ -45,12 +45,11 @@ use crate::{
 /// never more than the store returns at once. Each page costs four round trips between nodes.
 const DETAIL_PAGE: u32 = 1024;
 
-/// Number of messages that are marked as seen before they are sent. They stay marked if the
+/// Number of messages marked `\Seen` in one batch before they are sent. They remain marked if the
 /// connection breaks.
 const SEEN_PAGE: u32 = 128;
 
-/// Number of messages of which only flags are read at a time: sixteen of the store's records, and
-/// half a megabyte here.
+/// Page size when only flags are read: sixteen store records, and half a megabyte of memory.
 const FLAGS_PAGE: u32 = 16_384;
 
 pub(crate) async fn run(session: &mut ImapSession, fetch: &FetchCommand) -> CommandResult {
@@ -92,14 +91,15 @@ pub(crate) async fn run(session: &mut ImapSession, fetch: &FetchCommand) -> Comm
     };
     let fetched = fetcher.run(&uids).await;
     let (out, problem) = (fetcher.out, fetcher.problem);
-    // The output of `stream` was written after all of `out` that was sent before.
+    // The buffered output of `stream` follows everything already sent from `out`, so the order is
+    // preserved.
     session.stream.output().extend_from_slice(&out);
     let missing = fetched?;
     match problem {
         Some(reply) => Err(reply.into()),
         // RFC 5530 §3, RFC 2180 §4.1.3
         None if missing && !fetch.by_uid => {
-            Ok(TaggedResponse::ok("some messages are gone")
+            Ok(TaggedResponse::ok("some messages have been expunged")
                 .with_code(ImapResponseCode::ExpungeIssued))
         }
         None => Ok(TaggedResponse::ok("FETCH completed")),
@@ -113,8 +113,8 @@ async fn send_vanished(
 ) -> Result<(), CommandError> {
     let selected = session.selected()?;
     let account = selected.account;
-    // All messages at the mailbox's end may be expunged, so that the assigned UIDs count, and not
-    // the existing ones.
+    // The last messages of the mailbox may all have been expunged, so use the highest assigned UID
+    // rather than the highest existing one.
     let Some(last) = Uid::new(selected.uid_next.get() - 1) else {
         return Ok(());
     };
@@ -141,11 +141,12 @@ struct FetchPlan<'f> {
     uid_only: bool,
     tell_mod_seq: bool,
     needs_detail: bool,
-    /// True if more of the details is needed than the location of the message's bytes.
+    /// True if the FETCH items need the stored envelope or structure, not just the location of the
+    /// message data.
     needs_structure: bool,
     sets_seen: bool,
-    /// True if only flags and UIDs are requested, as most clients do for a whole mailbox at each
-    /// connection.
+    /// True if only flags and UIDs are requested. Most clients do this for the whole mailbox on
+    /// every connection.
     flags_alone: bool,
 }
 
@@ -200,9 +201,9 @@ struct Fetcher<'s> {
     utf8: bool,
     condstore: bool,
     plan: FetchPlan<'s>,
-    /// Threads of the page's messages, if they are requested.
+    /// Thread id of each message in the current page, if THREADID is requested.
     threads: HashMap<MessageId, ThreadId>,
-    /// Response for the end of the command instead of OK.
+    /// Error response to send instead of OK when the command completes.
     problem: Option<TaggedResponse>,
 }
 
@@ -241,8 +242,8 @@ impl Fetcher<'_> {
         }
     }
 
-    /// Fetches those of the messages that changed after `since`, in the order of their changes. The
-    /// client does not know all of `uids`.
+    /// Fetches the messages in `uids` that changed after `since`, in MODSEQ order. `uids` may
+    /// include messages that the client does not know about.
     async fn changed(&mut self, uids: &UidSet, since: ModSeq) -> Result<(), CommandError> {
         let page_len = self.page_len() as usize;
         let (account, mailbox) = (self.selected.account, self.selected.id);
@@ -258,7 +259,7 @@ impl Fetcher<'_> {
         Ok(())
     }
 
-    /// Fetches messages of which only flags and UIDs are requested.
+    /// Fetches messages when only flags and UIDs are requested.
     async fn flags(&mut self, uids: &UidSet) -> Result<bool, CommandError> {
         let mut missing = false;
         for page in uid_pages(uids, FLAGS_PAGE) {
@@ -311,14 +312,14 @@ impl Fetcher<'_> {
             self.read_threads(&entries).await?;
         }
         let missing = self.print(&entries, marked.as_ref()).await?;
-        // Only after the client was sent the new flags.
+        // Record the change only after the new flags have been sent to the client.
         if let Some(marked) = marked {
             self.selected.own_changes.push(marked.modseq);
         }
         Ok(missing)
     }
 
-    /// Reads the threads of messages. They have none below feature level 12.
+    /// Reads the thread ids of the messages. Threads are not available below feature level 12.
     async fn read_threads(&mut self, entries: &[MessageIndexEntry]) -> Result<(), CommandError> {
         if !self.store.has_feature_level(LEVEL_EMAILS).await? {
             return Ok(());
@@ -349,7 +350,8 @@ impl Fetcher<'_> {
         let uids: UidSet = entries.iter().map(|entry| entry.uid).collect();
         let mut pages =
             DetailPages::new(self.selected.account, self.selected.id, uids, DETAIL_PAGE);
-        // Both ascend. A message expunged between the two reads is treated as if expunged before.
+        // Both lists are in ascending order. A message expunged between the two reads is treated as
+        // already expunged.
         let mut entries = entries.iter().peekable();
         let mut missing = false;
         while let Some(details) = pages.next(self.store).await? {
@@ -369,7 +371,7 @@ impl Fetcher<'_> {
                 messages.push((entry, message));
             }
             for (entry, message) in messages {
-                // A page of large messages takes long.
+                // A page of large messages can take a long time, so recheck the rights.
                 self.selected.refresh_rights(self.store).await?;
                 let marked = marked.is_some_and(|marked| marked.changed.contains(entry.uid));
                 self.print_detail_response(entry, message, marked).await?;
@@ -379,8 +381,8 @@ impl Fetcher<'_> {
         Ok(missing || entries.next().is_some())
     }
 
-    /// Marks messages as seen whose body is read (RFC 9051 §6.4.5). Returns those that were not
-    /// marked before, if any.
+    /// Sets `\Seen` on messages whose body is being fetched (RFC 9051 §6.4.5). Returns the newly
+    /// marked messages, if any.
     async fn mark_seen(
         &mut self,
         entries: &mut [MessageIndexEntry],
@@ -406,21 +408,22 @@ impl Fetcher<'_> {
             .await
         {
             Ok(AccountOperationReply::FlagsStored(stored)) => stored,
-            // It is unknown if they are marked; a repeated command will show it.
+            // It is unknown whether the flags were set; a retry of the command will show.
             Err(CommandError::Store(error @ StoreError::Unavailable(_))) => {
                 return Err(CommandError::Store(error));
             }
             other => {
-                // The message can still be read, for example if the disk is full.
-                tracing::warn!(?other, "messages could not be marked as seen");
+                // Reading can still succeed, for example if the write failed because the disk is
+                // full.
+                tracing::warn!(?other, "cannot mark messages as seen");
                 return Ok(None);
             }
         };
         if stored.changed.is_empty() {
             return Ok(None);
         }
-        // Changes by others since the entries were read would otherwise be hidden by that of this
-        // session.
+        // Re-read the entries; otherwise this session's change would mask concurrent changes by
+        // other sessions.
         let again = self
             .store
             .index(
@@ -433,7 +436,8 @@ impl Fetcher<'_> {
             .ok_or(MAILBOX_GONE)?;
         let mut again = again.into_iter().peekable();
         for entry in entries {
-            // Both ascend. A message that is missing was expunged, with its details.
+            // Both lists are in ascending order. A missing message has been expunged, along with
+            // its details.
             if let Some(now) = again.next_if(|now| now.uid == entry.uid) {
                 *entry = now;
             }
@@ -441,7 +445,7 @@ impl Fetcher<'_> {
         Ok(Some(stored))
     }
 
-    /// Sends new keywords before the first message that has them.
+    /// Announces new keywords to the client before the first message that has them.
     #[inline]
     fn send_new_keywords(&mut self, flags: &Flags) {
         if !flags.keywords.is_empty() {
@@ -451,7 +455,7 @@ impl Fetcher<'_> {
         }
     }
 
-    /// Prints the response for a message whose index entry has all that is requested.
+    /// Writes the response for a message when all requested items are in its index entry.
     fn print_index_response(&mut self, entry: &MessageIndexEntry) {
         self.send_new_keywords(&entry.flags);
         let thread = self.threads.get(&entry.message).copied();
@@ -464,7 +468,7 @@ impl Fetcher<'_> {
         });
     }
 
-    /// Prints the response for a message; nothing if the client does not know it yet.
+    /// Writes the response for a message, unless the client does not know about the message yet.
     fn print_response(
         &mut self,
         uid: Uid,
@@ -479,8 +483,8 @@ impl Fetcher<'_> {
         fetch.finish();
     }
 
-    /// Prints the response for a message whose details or bytes are requested. `marked` says that
-    /// it was just marked as seen, so that its flags are included.
+    /// Writes the response for a message whose details or content are requested. `marked` means
+    /// that it has just been marked as seen, so its flags are included.
     async fn print_detail_response(
         &mut self,
         entry: &MessageIndexEntry,
@@ -493,7 +497,7 @@ impl Fetcher<'_> {
         if self.plan.needs_structure
             && let Err(failure) = message.detail()
         {
-            // Checked before the response is begun.
+            // Detect the error before starting the response.
             return item::record_problem(&mut self.problem, failure);
         }
         self.send_new_keywords(&entry.flags);
@@ -540,7 +544,7 @@ impl Fetcher<'_> {
 }
 
 impl FetchPlan<'_> {
-    /// Prints items that the client did not request, but that the response must have.
+    /// Writes items that the client did not request but that the response must include.
     fn print_implied_items(&self, entry: &MessageIndexEntry, fetch: &mut FetchResponseWriter<'_>) {
         if self.tell_uid {
             fetch.uid(entry.uid);

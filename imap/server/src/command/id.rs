@@ -5,9 +5,20 @@ use crate::{
     session::ImapSession,
 };
 
-pub(crate) fn run(session: &mut ImapSession) -> CommandResult {
+pub(crate) fn run(
+    session: &mut ImapSession,
+    of_client: &[(String, Option<String>)],
+) -> CommandResult {
+    // Dovecot's guard against proxy loops. Any client may lower it; its other fields are ignored.
+    for (name, value) in of_client {
+        if name.eq_ignore_ascii_case("x-proxy-ttl")
+            && let Some(Ok(ttl)) = value.as_deref().map(str::parse::<u8>)
+        {
+            session.proxy_ttl = session.proxy_ttl.min(ttl);
+        }
+    }
     let mut fields = vec![("name", Some("Mailrook"))];
-    // Before the login the version is not revealed.
+    // Do not reveal the version before login.
     if session.account.is_some() {
         fields.push(("version", Some(env!("CARGO_PKG_VERSION"))));
     }

@@ -10,14 +10,14 @@ use crate::{
     session::{ClientLine, ImapSession},
 };
 
-/// Interval of responses that keep the connection alive in address translators, and detect broken
-/// ones. Half of the shortest common timeout (RFC 5382 §5 asks for two hours; many have five
-/// minutes).
+/// Interval of keepalive responses, which keep NAT mappings alive and detect broken connections.
+/// Half of the shortest common NAT timeout (RFC 5382 §5 requires two hours, but many devices use
+/// five minutes).
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(150);
 
 pub(crate) async fn run(session: &mut ImapSession) -> CommandResult {
     session.account()?;
-    // First, as clients take any response before it for a refusal.
+    // Send the continuation first, because clients treat any earlier response as a rejection.
     session.writer().continuation("idling");
     send_changes(session).await?;
     session.framer.expect_done();
@@ -50,12 +50,12 @@ pub(crate) async fn run(session: &mut ImapSession) -> CommandResult {
 
 async fn send_changes(session: &mut ImapSession) -> Result<(), CommandError> {
     let result = Box::pin(session.send_all_changes(ExpungeReporting::Immediate)).await;
-    // IDLE may continue for days, so that stalls are reported meanwhile.
+    // IDLE can last for days, so report stalls while it runs.
     session.client_info.registration.report_stall_so_far();
     match result {
-        // IDLE continues: the watch is opened again, and missed changes are sent then.
+        // Stay in IDLE: the watch will be reopened, and missed changes are sent then.
         Err(CommandError::Store(error)) => {
-            tracing::debug!(%error, "mailbox changes could not be read; trying again");
+            tracing::debug!(%error, "cannot read mailbox changes; retrying");
             Ok(())
         }
         result => result,

@@ -29,11 +29,11 @@ use crate::{
 /// Maximum number of patterns: each mailbox is compared with each of them. RFC 5258 sets no limit.
 const PATTERNS_MAX: usize = 100;
 
-/// Maximum time to read others' mailboxes: an election takes a few hundred milliseconds.
+/// Timeout for reading other users' mailboxes. A leader election takes a few hundred milliseconds.
 const SHARED_MAILBOXES_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Number of names that are matched before other tasks may run: less than a millisecond, however
-/// long names and patterns are.
+/// Number of mailbox names matched before yielding to other tasks: less than a millisecond,
+/// regardless of name and pattern length.
 const MATCHES_AT_ONCE: usize = 64;
 
 pub(crate) async fn list(session: &mut ImapSession, list: &ListCommand) -> CommandResult {
@@ -108,8 +108,8 @@ pub(crate) async fn lsub(
     };
     for (index, _) in choose(&tree, &patterns, select).await {
         let node = tree.node(index);
-        // RFC 3501 §6.3.9: a level that is not subscribed itself, but has a subscribed name below
-        // it.
+        // RFC 3501 §6.3.9: a hierarchy level that is not subscribed itself but has a subscribed
+        // descendant.
         let attributes = match node.subscribed {
             true => ListAttributes::NONE,
             false => ListAttributes::NO_SELECT,
@@ -132,21 +132,21 @@ fn patterns(reference: &str, patterns: &[String]) -> Result<Vec<ListPattern>, Ta
         .collect())
 }
 
-/// Text with which all names begin that match any of the patterns.
+/// Common prefix of all mailbox names that can match any of the patterns.
 fn common_prefix(reference: &str, patterns: &[String]) -> String {
     let prefixes = patterns
         .iter()
         .map(|pattern| name_prefix(&to_nfc(&format!("{reference}{pattern}"))));
     let common = prefixes.reduce(|one, other| {
         let pairs = one.bytes().zip(other.bytes());
-        // Both are ASCII.
+        // Both strings are ASCII.
         let len = pairs.take_while(|(a, b)| a == b).count();
         one[..len].to_owned()
     });
     common.unwrap_or_default()
 }
 
-/// Text with which all names begin that match a pattern.
+/// Common prefix of all mailbox names that can match the pattern.
 fn name_prefix(pattern: &str) -> String {
     let literal = pattern.split(['*', '%']).next().unwrap_or_default();
     let level = literal
@@ -154,7 +154,7 @@ fn name_prefix(pattern: &str) -> String {
         .next()
         .unwrap_or_default();
     let is_whole_level = literal.len() > level.len() || literal.len() == pattern.len();
-    // INBOX matches in any case.
+    // INBOX is case-insensitive.
     match is_whole_level {
         true if level.eq_ignore_ascii_case("INBOX") => {
             format!("INBOX{}", stored_prefix(&literal[level.len()..]))
@@ -169,7 +169,7 @@ struct ListableMailboxes {
     mailboxes: MailboxList,
     /// Account of the user.
     own: AccountId,
-    /// Owner and the user's rights of each mailbox of another user.
+    /// Owner and the user's rights for each mailbox shared by another user.
     others: BTreeMap<MailboxName, (AccountId, Rights)>,
 }
 
@@ -186,7 +186,7 @@ impl ListableMailboxes {
     }
 }
 
-/// True if a pattern may match others' mailboxes, or the level above them.
+/// True if a pattern can match other users' mailboxes or the hierarchy level above them.
 fn may_match_shared(reference: &str, patterns: &[String]) -> bool {
     patterns.iter().any(|pattern| {
         let whole = format!("{reference}{pattern}");
@@ -196,7 +196,7 @@ fn may_match_shared(reference: &str, patterns: &[String]) -> bool {
 }
 
 fn mailboxes_unavailable() -> TaggedResponse {
-    TaggedResponse::no("the mailboxes cannot be reached now")
+    TaggedResponse::no("the mailbox list is temporarily unavailable")
         .with_code(mailrook_imap_proto::response::ImapResponseCode::Unavailable)
 }
 
@@ -207,7 +207,7 @@ async fn mailboxes(
 ) -> Result<ListableMailboxes, CommandError> {
     let own = session.account()?.id;
     let store = Arc::clone(&session.context.store);
-    // If the account has no list it is being moved, or was removed after the login.
+    // An account without a mailbox list is being moved, or was removed after login.
     let mut mailboxes = store
         .mailboxes_by_prefix(own, prefix)
         .await?
@@ -232,16 +232,16 @@ async fn mailboxes(
             Ok(Err(end @ (CommandError::CloseSession(_) | CommandError::Terminated(_)))) => {
                 return Err(end);
             }
-            // Unknown is not absent: a client would delete its cache of them.
+            // Fail rather than omit the mailboxes: a client would delete its cached copy of them.
             _ if mailboxes.subscriptions.iter().any(follows) => {
                 return Err(mailboxes_unavailable().into());
             }
-            // Without subscriptions to them, an unavailable shard of another user must not prevent
-            // the listing of the own mailboxes.
+            // If the user has no subscriptions to shared mailboxes, another user's unavailable
+            // shard must not prevent listing the user's own mailboxes.
             _ => Vec::new(),
         };
         for other in found {
-            // Names that exceed the limit with the owner's prefix cannot be used.
+            // Skip names that exceed the length limit once the owner's prefix is added.
             let Ok(name) = other.target.client_name() else {
                 continue;
             };
@@ -250,7 +250,7 @@ async fn mailboxes(
             }
             mailboxes.mailboxes.push(MailboxInfo {
                 name: name.clone(),
-                // A special use applies to the owner only.
+                // Special-use attributes apply only to the owner.
                 special_use: None,
                 status: other.status,
             });
@@ -264,7 +264,8 @@ async fn mailboxes(
     })
 }
 
-/// Selects the nodes to list, each with whether a selected one is below it.
+/// Selects the mailbox tree nodes to list, each with a flag that is true if it has a selected
+/// descendant.
 async fn choose(
     tree: &MailboxTree<'_>,
     patterns: &[ListPattern],
@@ -286,7 +287,7 @@ async fn choose(
                 && (!select.special_use || node.info.is_some_and(|info| info.special_use.is_some()))
         }
     };
-    // RFC 5258 §3.5: an ancestor represents selected mailboxes below it that do not match
+    // RFC 5258 §3.5: an ancestor stands in for selected descendants that do not match the pattern
     // themselves.
     let mut selected_below = vec![false; matched.len()];
     let mut hidden_below = vec![false; matched.len()];
@@ -329,8 +330,8 @@ fn send_list_response(
     if node.info.is_none() {
         attributes |= ListAttributes::NON_EXISTENT;
     }
-    // RFC 3348: plain LIST returns it as well, as clients expect of CHILDREN; RFC 6154 §2 permits
-    // the same for special uses.
+    // RFC 3348: clients expect the CHILDREN attributes in plain LIST too. RFC 6154 §2 allows the
+    // same for special-use attributes.
     if children || !list.extended {
         attributes |= match node.has_children {
             true => ListAttributes::HAS_CHILDREN,

@@ -19,7 +19,8 @@ pub(crate) async fn create(
     special_uses: &[SpecialUse],
 ) -> CommandResult {
     session.account()?;
-    // RFC 9051 §6.3.4: the separator at the end only announces that names below will follow.
+    // RFC 9051 §6.3.4: a trailing separator only declares that the client intends to create child
+    // mailboxes.
     let name = mailbox
         .strip_suffix(MailboxName::SEPARATOR)
         .unwrap_or(mailbox);
@@ -27,7 +28,7 @@ pub(crate) async fn create(
         [] => None,
         [only] => Some(*only),
         _ => {
-            let reply = TaggedResponse::no("a mailbox has at most one special use")
+            let reply = TaggedResponse::no("a mailbox can have only one special-use attribute")
                 .with_code(ImapResponseCode::UseAttr);
             return Err(reply.into());
         }
@@ -36,7 +37,7 @@ pub(crate) async fn create(
     let store = Arc::clone(&session.context.store);
     target.require_create_right(&*store).await?;
     if target.guest.is_some() && special_use.is_some() {
-        // The special use would apply to the owner.
+        // The special-use attribute would affect the owner's account.
         return Err(no_permission().into());
     }
     let new = NewMailbox {
@@ -70,9 +71,10 @@ pub(crate) async fn delete(session: &mut ImapSession, mailbox: &str) -> CommandR
     )
     .await?;
     match close_if_gone(session).await {
-        // The mailbox is deleted; the next command will show whether it was the selected one.
+        // The DELETE has succeeded; the next command will detect whether it removed the selected
+        // mailbox.
         Err(CommandError::Store(error)) => {
-            tracing::debug!(%error, "the selected mailbox could not be checked after DELETE")
+            tracing::debug!(%error, "cannot check the selected mailbox after DELETE")
         }
         closed => closed?,
     }
@@ -93,7 +95,7 @@ async fn close_if_gone(session: &mut ImapSession) -> Result<(), CommandError> {
         session.send_untagged(
             ResponseStatus::Ok,
             Some(ImapResponseCode::Closed),
-            "the mailbox is deleted",
+            "mailbox deleted",
         );
     }
     Ok(())
@@ -115,14 +117,14 @@ pub(crate) async fn rename(session: &mut ImapSession, from: &str, to: &str) -> C
     from.require_rights(&*store, needed).await?;
     if from.owner != to.owner {
         let reply = TaggedResponse::no(
-            "a mailbox cannot be renamed into another account; move its messages",
+            "cannot rename a mailbox across accounts; move its messages instead",
         );
         return Err(reply.with_code(ImapResponseCode::Cannot).into());
     }
     to.require_create_right(&*store).await?;
     let owner = from.owner;
     let to = match is_same_in_nfc(&from.name, &to.name) {
-        // The same mailbox, whose name is to be normalised.
+        // Source and destination are the same mailbox; the rename normalises its name.
         true => {
             session
                 .normalize_new_name_except(owner, to.name, &from.name)

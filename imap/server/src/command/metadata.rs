@@ -38,7 +38,7 @@ pub(crate) async fn get(session: &mut ImapSession, get: &GetMetadataCommand) -> 
             special_use::set_annotation(&mut annotations, info);
         }
     }
-    // Private annotations belong to the owner, and others have none here.
+    // Private annotations belong to the owner; other users have none on this mailbox.
     annotations.retain(|annotation| !(of.is_others && is_private(annotation)));
     let values = MetadataValues::new(get, &annotations);
     values.print(session, &of.name).await?;
@@ -57,33 +57,35 @@ pub(crate) async fn set(session: &mut ImapSession, set: SetMetadataCommand) -> C
     let mut use_change = None;
     for (name, mut value) in set.values {
         if of.mailbox == SERVER_MAILBOX_ID && !name.is_private() {
-            // RFC 5464 §3.3: a server may restrict changes of them.
-            let text = "the server's shared annotations are set by its administrator";
+            // RFC 5464 §3.3: a server may restrict changes to server annotations.
+            let text = "only the administrator can set shared server annotations";
             return Err(TaggedResponse::no(text)
                 .with_code(ImapResponseCode::NoPerm)
                 .into());
         }
         if of.is_others && name.is_private() {
-            let text = "others' mailboxes have no private annotations";
+            let text = "private annotations are not supported on other users' mailboxes";
             return Err(TaggedResponse::no(text)
                 .with_code(ImapResponseCode::MetadataNoPrivate)
                 .into());
         }
         if value.as_ref().map_or(0, Vec::len) > ANNOTATION_LEN_MAX {
             let code = ImapResponseCode::MetadataMaxSize(ANNOTATION_LEN_MAX as u64);
-            return Err(TaggedResponse::no("this value is too long")
+            return Err(TaggedResponse::no("annotation value is too long")
                 .with_code(code)
                 .into());
         }
         let entry = name.to_lowercase();
         if entry == special_use::ENTRY {
-            // The mailbox record holds the use. A value that an earlier version stored is removed.
+            // The special-use attribute is stored in the mailbox record. Remove any annotation
+            // value stored by an older version.
             let change = special_use::operation(session, of.mailbox, &of.name, value.take());
             use_change = Some(change.await?);
         }
         annotations.push(AnnotationUpdate { entry, value });
     }
-    // All users of the mailbox see them, so that the right to write is needed.
+    // Shared annotations are visible to all users of the mailbox, so changing them requires the
+    // write right.
     require_rights(of.rights, Rights::WRITE)?;
     let change = AccountOperation::Annotate {
         mailbox: of.mailbox,
@@ -105,7 +107,7 @@ fn wants_special_use(get: &GetMetadataCommand) -> bool {
     entries.any(|name| matches_entry(&name.to_lowercase(), get.depth, special_use::ENTRY))
 }
 
-/// Reader of annotations for LIST (RFC 9590). It reads those of an account once.
+/// Reads annotations for LIST (RFC 9590), fetching each account's annotations only once.
 pub(super) struct ListAnnotations {
     get: GetMetadataCommand,
     account: Option<AccountId>,
@@ -113,7 +115,7 @@ pub(super) struct ListAnnotations {
 }
 
 impl ListAnnotations {
-    /// Returns a reader of these entries; without any it reads and sends nothing.
+    /// Creates a reader for these metadata entries. With no entries, it reads and sends nothing.
     pub(super) fn new(entries: &[MetadataEntryName]) -> ListAnnotations {
         ListAnnotations {
             get: GetMetadataCommand {
@@ -158,11 +160,11 @@ impl ListAnnotations {
     }
 }
 
-/// Object of annotations: a mailbox, or the server.
+/// Target of an annotation command: a mailbox or the server.
 struct AnnotationTarget {
     owner: AccountId,
     mailbox: MailboxId,
-    /// Name of the mailbox for the client; empty for the server.
+    /// Mailbox name as the client sees it; empty for the server.
     name: String,
     /// True if the mailbox is another user's.
     is_others: bool,
@@ -199,7 +201,8 @@ impl AnnotationTarget {
     }
 }
 
-/// Fails unless the user may see the mailbox, and do something in it (RFC 5464 §3.3).
+/// Fails unless the user has the lookup right and at least one access right on the mailbox
+/// (RFC 5464 §3.3).
 fn require_access(rights: Rights) -> Result<(), TaggedResponse> {
     let access_rights = Rights::READ
         .union(Rights::SEEN)
@@ -216,10 +219,10 @@ fn is_private(annotation: &Annotation) -> bool {
     annotation.entry.starts_with("/private/")
 }
 
-/// Annotations that the administrator gives the server (RFC 5464 §3.2.1.1).
+/// Server annotations provided by the administrator (RFC 5464 §3.2.1.1).
 fn server_annotations(session: &mut ImapSession) -> Result<Vec<Annotation>, TaggedResponse> {
     let comment = session.context.settings.server_comment.clone();
-    // Every domain has one (RFC 5321 §4.5.1).
+    // Every domain has a postmaster address (RFC 5321 §4.5.1).
     let postmaster = format!("mailto:postmaster@{}", session.account()?.domain());
     let annotation = |entry: &str, value: String| Annotation {
         mailbox: SERVER_MAILBOX_ID,
@@ -235,7 +238,7 @@ fn server_annotations(session: &mut ImapSession) -> Result<Vec<Annotation>, Tagg
 /// Requested annotations with their values.
 struct MetadataValues<'a> {
     values: Vec<(&'a str, Option<&'a [u8]>)>,
-    /// Size of the largest value that was too long.
+    /// Size of the largest value omitted for exceeding MAXSIZE.
     left_out: Option<u64>,
 }
 
@@ -262,7 +265,8 @@ impl<'a> MetadataValues<'a> {
                     values.left_out = values.left_out.max(Some(size));
                     continue;
                 }
-                // As the client spelt it, since it may compare names by their case.
+                // Echo the client's spelling, because the client may compare names
+                // case-sensitively.
                 let entry = match annotation.entry == wanted {
                     true => name.as_str(),
                     false => &annotation.entry,
@@ -276,7 +280,8 @@ impl<'a> MetadataValues<'a> {
         values
     }
 
-    /// Prints the annotations, in several responses if they are long, as RFC 5464 §4.4 permits.
+    /// Writes the annotations, split over several responses if they are long, as RFC 5464 §4.4
+    /// permits.
     async fn print(&self, session: &mut ImapSession, mailbox: &str) -> Result<(), CommandError> {
         let mut rest = &*self.values;
         while !rest.is_empty() {

@@ -1,5 +1,5 @@
-//! NAMESPACE (RFC 9051 §6.3.10): the user's own mailboxes, and those of others if sharing is
-//! supported.
+//! NAMESPACE (RFC 9051 §6.3.10): the personal namespace, and the other users' namespace if sharing
+//! is supported.
 
 use crate::{
     command_result::{CommandResult, TaggedResponse},

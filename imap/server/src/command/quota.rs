@@ -1,5 +1,5 @@
-//! GETQUOTA, GETQUOTAROOT and SETQUOTA (RFC 9208). An account has one quota root, with an empty
-//! name; that of another user is named by the prefix of the mailboxes.
+//! GETQUOTA, GETQUOTAROOT and SETQUOTA (RFC 9208). Each account has one quota root. The user's own
+//! has an empty name; another user's is named after that user's mailbox prefix.
 
 use std::sync::Arc;
 
@@ -22,8 +22,7 @@ const STORAGE_UNIT: u64 = 1024;
 pub(crate) async fn get(session: &mut ImapSession, root: &str) -> CommandResult {
     session.account()?;
     let owner = owner_of(session, root).await?;
-    let reply =
-        TaggedResponse::no("there is no such quota root").with_code(ImapResponseCode::NonExistent);
+    let reply = TaggedResponse::no("no such quota root").with_code(ImapResponseCode::NonExistent);
     send_quota(session, root, owner.ok_or(reply)?).await?;
     Ok(TaggedResponse::ok("GETQUOTA completed"))
 }
@@ -85,7 +84,7 @@ async fn send_quota(
     Ok(())
 }
 
-/// Resources that have a limit; the response has no place for others.
+/// Resources that have a limit. The response syntax cannot express unlimited resources.
 fn resources(usage: &QuotaUsage) -> Vec<QuotaResource<'static>> {
     let storage = usage.limit.storage_bytes.map(|limit| QuotaResource {
         name: "STORAGE",

@@ -1,9 +1,9 @@
 //! Removal of the message that REPLACE (RFC 8508) replaces.
 //!
-//! Within an account the store appends and removes in one step, once all nodes support it.
-//! Otherwise the new message is appended first, so that neither is lost; if the old one cannot be
-//! removed then, the client is told to try again, and a repeated command does not append a second
-//! time.
+//! Within an account, the store appends and removes atomically, once all nodes support that.
+//! Otherwise the new message is appended first, so that a failure cannot lose both. If the old
+//! message then cannot be removed, the client gets a temporary failure, and its retry does not
+//! append a duplicate.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,8 +22,8 @@ use crate::{
     shared_mailboxes::{MailboxTarget, REMOVAL_RIGHTS, require_rights},
 };
 
-/// Time for which a replacement whose old message could not be removed can be continued: clients
-/// that are told to try again later do so soon.
+/// Time for which a REPLACE whose old message could not be removed can be resumed. Clients retry
+/// soon after a temporary failure.
 const UNFINISHED_KEPT: Duration = Duration::from_secs(600);
 
 /// REPLACE whose new message was appended, but whose old one still exists.
@@ -33,7 +33,7 @@ pub(crate) struct UnfinishedReplacement {
     since: Instant,
 }
 
-/// Identity of a REPLACE, by which a repeated one is recognised.
+/// Identifies a REPLACE, so that a retry can be recognised.
 #[derive(PartialEq, Eq)]
 pub(super) struct ReplacementRequest {
     replaced: (AccountId, MessageLocation),
@@ -65,9 +65,9 @@ pub(super) fn locate_replaced(
     }
 }
 
-/// RFC 5530 §3
+/// Response for a message that has been expunged (RFC 5530 §3).
 fn message_gone() -> TaggedResponse {
-    TaggedResponse::no("the message is gone").with_code(ImapResponseCode::ExpungeIssued)
+    TaggedResponse::no("the message has been expunged").with_code(ImapResponseCode::ExpungeIssued)
 }
 
 /// Appends a message, then removes the one that it replaces. The returned MODSEQ is that of the
@@ -125,11 +125,11 @@ async fn remove(
     let removal = AccountOperation::Remove { mailbox, uids };
     match session.apply_to_selected(removal).await? {
         AccountOperationReply::Expunged { modseq, .. } => Ok(modseq),
-        _ => Err(StoreError::Internal("no reply to a removal".to_owned()).into()),
+        _ => Err(StoreError::Internal("unexpected reply to a message removal".to_owned()).into()),
     }
 }
 
-/// Finds the new message of an earlier attempt, if it still exists in the same mailbox.
+/// Finds the message appended by an earlier attempt, if it still exists in the same mailbox.
 async fn appended_before(
     session: &mut ImapSession,
     store: &dyn Mailstore,

@@ -1,10 +1,10 @@
 //! SEARCH and UID SEARCH (RFC 9051 §6.4.4, RFC 3501 §6.4.4, RFC 4731, RFC 5032, RFC 5182, RFC 7162
 //! §3.1.5, RFC 8474, RFC 9394).
 //!
-//! `program` compiles the search keys into tests, ordered by cost. `bounds` finds the messages that
-//! can match by flags and dates, without reading the others. `scan` reads the mailbox in
-//! pages and runs the cheapest tests first: on index entries, then on search signatures, on
-//! details, and on the text itself. `verify` reads the bytes of a message that are still needed.
+//! `program` compiles the search keys into tests, ordered by cost. `bounds` narrows the candidates
+//! by flags and dates without reading the other messages. `scan` reads the mailbox in pages and
+//! runs the cheapest tests first: on index entries, then on search signatures, details, and finally
+//! the text. `verify` reads whatever message data is still needed.
 
 mod bounds;
 mod program;
@@ -61,14 +61,14 @@ pub(crate) async fn run(
     Ok(TaggedResponse::ok("SEARCH completed"))
 }
 
-/// Valid search, ready to run. Errors from here on are not the client's.
+/// Validated search, ready to run. Any later error is a server error.
 pub(crate) struct PreparedSearch {
     scan: MailboxScan,
     bounds: SearchBounds,
 }
 
 impl PreparedSearch {
-    /// Prepares a search among the messages that the client knows.
+    /// Prepares a search over the messages known to the client.
     pub(crate) async fn new(
         session: &mut ImapSession,
         key: &SearchKey,
@@ -135,8 +135,8 @@ fn result_limit(returns: Option<SearchReturnOptions>) -> ResultLimit {
     }
 }
 
-/// Positions of a result that are returned and saved; `None` for all of it (RFC 9051 §6.4.4.1, RFC
-/// 9394 §3.2).
+/// Positions in the search result to return and save; `None` for the whole result
+/// (RFC 9051 §6.4.4.1, RFC 9394 §3.2).
 pub(crate) fn returned_indices(
     returns: Option<SearchReturnOptions>,
     len: usize,
@@ -245,8 +245,8 @@ async fn respond(
     Ok(())
 }
 
-/// Converts UIDs to the numbers of the response: UIDs, or sequence numbers, for which a [`UidSet`]
-/// serves as well.
+/// Converts UIDs to the numbers used in the response, either UIDs or sequence numbers. Both are
+/// represented as a [`UidSet`].
 fn numbers(selected: &SelectedMailbox, uids: &UidSet, by_uid: bool) -> UidSet {
     match by_uid {
         true => uids.clone(),
@@ -254,7 +254,7 @@ fn numbers(selected: &SelectedMailbox, uids: &UidSet, by_uid: bool) -> UidSet {
     }
 }
 
-/// Sends `* SEARCH` or `* SORT` in pieces, as a million numbers take seven megabytes.
+/// Sends `* SEARCH` or `* SORT` in chunks, because a million numbers take seven megabytes.
 pub(crate) async fn send_number_list(
     session: &mut ImapSession,
     name: &str,

@@ -17,7 +17,8 @@ use crate::{
     shared_mailboxes::{MailboxTarget, no_such_mailbox, permitted_system_flags},
 };
 
-/// Rights of which any makes the mailbox writable (RFC 4314 §5.2). `\Seen` is shared as well.
+/// Any of these rights makes the mailbox read-write (RFC 4314 §5.2). `\Seen` counts too, because it
+/// is shared between users.
 const MODIFYING_RIGHTS: Rights = Rights::INSERT
     .union(Rights::EXPUNGE)
     .union(Rights::SEEN)
@@ -41,14 +42,14 @@ pub(crate) async fn run(session: &mut ImapSession, select: &SelectCommand) -> Co
         session.send_untagged(
             ResponseStatus::Ok,
             Some(ImapResponseCode::Closed),
-            "the mailbox before is closed",
+            "previous mailbox closed",
         );
     }
     MailboxName::parse(&select.mailbox).map_err(|_| no_such_mailbox())?;
     let target = session.resolve_target(&select.mailbox).await?;
     let account = target.owner;
     let store = Arc::clone(&session.context.store);
-    // Opened first, so that no change is missed before the UIDs are read.
+    // Open the watch before reading the UIDs, so that no change is missed.
     let watch = store.watch_account(account).await?;
     let found = session.find_mailbox_in(account, &target.name).await?;
     let (name, status) = found.ok_or_else(no_such_mailbox)?;
@@ -135,7 +136,7 @@ fn send_mailbox_state(
         new_keywords: !selected.read_only && may_write,
     };
     for (code, text) in [
-        (permanent, "flags that stay"),
+        (permanent, "permanent flags"),
         (
             ImapResponseCode::UidValidity(status.uid_validity),
             "UIDs are valid",
@@ -196,7 +197,7 @@ async fn resynchronise(
     };
     let vanished = vanished_since(store, account, selected, client.mod_seq, uncertain).await?;
     session.writer().vanished(true, &vanished);
-    // Messages that arrived since are not in the map, and are left out below.
+    // Messages that arrived in the meantime are not in the sequence map, and are skipped below.
     let mut pages = ChangedMessagePages::new(account, selected.id, client.mod_seq, Some(known));
     let uid_only = session.enabled.uid_only;
     while let Some(changed) = pages.next(store).await? {
@@ -218,8 +219,9 @@ async fn resynchronise(
     Ok(())
 }
 
-/// Returns those of `uids` that were expunged after `since`; all that do not exist if the history
-/// does not go back that far. Messages that are still in the session's map are left out.
+/// Returns the UIDs in `uids` that were expunged after `since`. If the expunge history does not go
+/// back that far, returns all that no longer exist. Excludes messages still in the session's
+/// sequence map.
 pub(super) async fn vanished_since(
     store: &dyn Mailstore,
     account: mailrook_types::AccountId,
@@ -231,7 +233,7 @@ pub(super) async fn vanished_since(
         return Ok(uids);
     }
     let restricted = Some(uids.clone());
-    // A limit of zero asks for expunged messages alone.
+    // A limit of zero requests only the expunged messages.
     let changes = store.changes(account, selected.id, since, restricted, (None, 0));
     let vanished = changes.await?.and_then(|changes| changes.vanished);
     Ok(match vanished {
@@ -240,12 +242,12 @@ pub(super) async fn vanished_since(
     })
 }
 
-/// Last UID up to which the client's sequence numbers are right, so that it knows all expunges
-/// before (RFC 7162 §3.2.5.2).
+/// Highest UID up to which the client's sequence numbers match ours, which means that it knows all
+/// earlier expunges (RFC 7162 §3.2.5.2).
 fn agreed_up_to(selected: &SelectedMailbox, client: &QresyncParameters) -> Option<Uid> {
     let (sequences, uids) = client.match_data.as_ref()?;
     let (sequences, uids) = (sequences.resolve(0)?, uids.resolve(0)?);
-    // The number of steps is bounded by the mailbox's messages, whatever the sets contain.
+    // The number of iterations is bounded by the mailbox size, regardless of what the sets contain.
     sequences
         .iter()
         .zip(uids.iter())

@@ -20,7 +20,7 @@ use crate::{
     session::{ImapSession, SelectedMailbox},
 };
 
-/// Number of sorted numbers that are printed before they are sent.
+/// Number of sorted results written between flushes.
 const NUMBERS_PER_PIECE: usize = 4_096;
 
 pub(crate) async fn run(session: &mut ImapSession, tag: &Tag, sort: &SortCommand) -> CommandResult {
@@ -54,7 +54,7 @@ impl SortResult {
             }
             None => self.uids.clone(),
         };
-        // In ascending order the set is only extended at its end.
+        // Insert in ascending order, so that the set is only appended to.
         returned.sort_unstable();
         returned.into_iter().collect()
     }
@@ -73,7 +73,7 @@ async fn find(
     });
     let uids = match is_in_order {
         true => sort_messages(session, tag, &sort.criteria, &found.uids).await?,
-        // The order is not requested.
+        // The requested result options do not depend on the order.
         false => found.uids.iter().collect(),
     };
     let mut sorted = SortResult {

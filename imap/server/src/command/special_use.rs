@@ -1,4 +1,5 @@
-//! The annotation `/private/specialuse`, which is the special use of a mailbox (RFC 6154 §4).
+//! The `/private/specialuse` annotation, which exposes a mailbox's special-use attribute
+//! (RFC 6154 §4).
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::{
 
 pub(super) const ENTRY: &str = "/private/specialuse";
 
-/// Makes the annotations of a mailbox show its special use.
+/// Adds the mailbox's special-use attribute to its annotations.
 pub(super) fn set_annotation(annotations: &mut Vec<Annotation>, mailbox: &MailboxInfo) {
     annotations.retain(|annotation| annotation.entry != ENTRY);
     annotations.extend(mailbox.special_use.map(|special_use| Annotation {
@@ -26,8 +27,8 @@ pub(super) fn set_annotation(annotations: &mut Vec<Annotation>, mailbox: &Mailbo
     }));
 }
 
-/// Operation for a value of SETMETADATA. All checks are made here, so that a refused command changes no
-/// other annotation either.
+/// Builds the operation for a SETMETADATA value. All checks happen here, so that a refused command
+/// changes no other annotation either.
 pub(super) async fn operation(
     session: &mut ImapSession,
     mailbox: MailboxId,
@@ -39,18 +40,21 @@ pub(super) async fn operation(
     let special_use = match String::from_utf8_lossy(&value).trim() {
         "" => None,
         attribute => Some(SpecialUse::parse(attribute).ok_or_else(|| {
-            refuse("expected one of Archive, Drafts, Junk, Sent and Trash, after a backslash")
+            refuse("expected a backslash followed by Archive, Drafts, Junk, Sent or Trash")
         })?),
     };
     if mailbox == SERVER_MAILBOX_ID {
-        return Err(refuse("only a mailbox can have a special use").into());
+        return Err(refuse("only a mailbox can have a special-use attribute").into());
     }
     if special_use.is_some() && name == MailboxName::inbox().as_str() {
-        return Err(refuse("INBOX cannot have a special use").into());
+        return Err(refuse("INBOX cannot have a special-use attribute").into());
     }
     let store = Arc::clone(&session.context.store);
     if !store.has_feature_level(LEVEL_SPECIAL_USE).await? {
-        return Err(refuse("a special use can be changed once all nodes are upgraded").into());
+        return Err(refuse(
+            "special-use attributes cannot be changed until all nodes are upgraded",
+        )
+        .into());
     }
     Ok(AccountOperation::SetSpecialUse {
         mailbox,

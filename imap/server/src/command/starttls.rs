@@ -15,7 +15,7 @@ pub(crate) async fn run(session: &mut ImapSession, tag: &Tag) -> CommandResult {
     };
     session.send_tagged(tag, &TaggedResponse::ok("begin TLS negotiation"));
     session.stream.flush().await?;
-    // Input that followed the command in the clear is dropped and not executed (CVE-2011-0411).
+    // Plaintext input pipelined after the command is discarded, not executed (CVE-2011-0411).
     session.stream.start_tls(&acceptor).await?;
     session.framer = ImapFramer::new();
     session.client_info.registration.mark_tls();

@@ -39,7 +39,7 @@ pub(crate) async fn run(
     Ok(TaggedResponse::ok("STATUS completed"))
 }
 
-/// Prints a STATUS response.
+/// Writes a STATUS response.
 pub(super) async fn send_status(
     session: &mut ImapSession,
     account: AccountId,
@@ -83,8 +83,8 @@ pub(super) async fn send_status(
     Ok(())
 }
 
-/// Sums up the sizes of deleted messages (RFC 9208 §5). They are counted on request, as clients
-/// rarely ask.
+/// Sums the sizes of messages flagged `\Deleted` (RFC 9208 §5). Computed on demand, because clients
+/// rarely request it.
 async fn deleted_bytes(
     store: &dyn Mailstore,
     account: AccountId,
@@ -107,7 +107,7 @@ async fn deleted_bytes(
     Ok(bytes)
 }
 
-/// Converts a counter of a mailbox, which has at most 10,000,000 messages.
+/// Converts a mailbox counter to `u32`. A mailbox has at most 10,000,000 messages.
 pub(crate) fn saturating_u32(number: u64) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }

@@ -33,7 +33,8 @@ pub(crate) async fn run(session: &mut ImapSession, store: &StoreCommand) -> Comm
         return Err(read_only_reply().into());
     }
     if store.silent {
-        // Changes of others must not be taken for those of this command, which returns no flags.
+        // Send other sessions' changes first, so that they are not mistaken for this command's,
+        // which returns no flags.
         session.send_changes(ExpungeReporting::Deferred).await?;
     }
     let selected = session.selected()?;
@@ -59,7 +60,7 @@ pub(crate) async fn run(session: &mut ImapSession, store: &StoreCommand) -> Comm
     // A committed change is answered with OK, even if the new flags cannot be sent now.
     match send_changes(session, store, &uids, &stored).await {
         Err(CommandError::Store(error)) => {
-            tracing::warn!(%error, "flags are stored, but could not be read again for the response");
+            tracing::warn!(%error, "flags were stored, but cannot be read back for the response");
             if !stored.changed.is_empty() {
                 session.selected()?.repeat_changes_from(stored.modseq);
             }
@@ -77,8 +78,10 @@ pub(crate) async fn run(session: &mut ImapSession, store: &StoreCommand) -> Comm
             .sequence_map
             .sequence_numbers(&stored.modified),
     };
-    Ok(TaggedResponse::ok("STORE completed but for some")
-        .with_code(ImapResponseCode::Modified(modified)))
+    Ok(
+        TaggedResponse::ok("conditional STORE failed for some messages")
+            .with_code(ImapResponseCode::Modified(modified)),
+    )
 }
 
 async fn change(
@@ -95,7 +98,7 @@ async fn change(
         FlagUpdate::Replace => !names_deleted,
     };
     let mailstore = Arc::clone(&session.context.store);
-    // STORE must not wait for the meta group, which knows the level.
+    // STORE must not block on the meta group to learn the feature level.
     let tracks_undelete = may_undelete
         && mailstore
             .has_known_feature_level(LEVEL_UNDELETE)
@@ -125,8 +128,8 @@ async fn change(
     }
 }
 
-/// Changes those flags in another user's mailbox for which the user has the right, and leaves the
-/// others as they are. It fails only if no flag can be changed (RFC 4314 §4).
+/// In another user's mailbox, changes the flags that the user's rights allow and leaves the rest
+/// unchanged. Fails only if no flag may be changed (RFC 4314 §4).
 async fn change_permitted(
     session: &mut ImapSession,
     uids: &UidSet,
@@ -164,7 +167,8 @@ async fn change_permitted(
     };
     let first = change(session, uids, &clearing).await?;
     permitted.update = FlagUpdate::Add;
-    // Messages that changed since are excluded already, and the first step has changed the others.
+    // Messages that failed UNCHANGEDSINCE are already excluded, and the first step has modified the
+    // rest.
     permitted.unchanged_since = None;
     let rest = uids.difference(&first.modified);
     let second = change(session, &rest, &permitted).await?;
@@ -192,8 +196,8 @@ async fn send_changes(
     send_fetch_responses(session, store, uids, stored).await
 }
 
-/// Sends FETCH responses with the new flags; after `.SILENT` only with the new MODSEQ, if CONDSTORE
-/// is enabled.
+/// Sends FETCH responses with the new flags. With `.SILENT`, sends only the new MODSEQ, and only if
+/// CONDSTORE is enabled.
 async fn send_fetch_responses(
     session: &mut ImapSession,
     store: &StoreCommand,

@@ -1,6 +1,6 @@
 //! THREAD and UID THREAD (RFC 5256 §3).
 //!
-//! The matches are found as for SEARCH. `messages` reads their references, and `mailrook_order`
+//! The matches are found as for SEARCH. `messages` reads their references, and `mailrook_search`
 //! builds the threads.
 
 mod messages;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use mailrook_imap_proto::command::{Tag, ThreadAlgorithm, ThreadCommand};
 use mailrook_mime::limits::REFERENCES_MAX;
-use mailrook_order::{MessageThreads, ThreadNode, ThreadableMessage};
+use mailrook_search::{MessageThreads, ThreadNode, ThreadableMessage};
 use mailrook_types::{Uid, UidSet};
 
 pub(crate) use self::messages::ThreadCache;
@@ -20,8 +20,7 @@ use crate::{
     session::ImapSession,
 };
 
-/// Maximum number of messages that are threaded on a thread that serves sockets: less than a
-/// millisecond.
+/// Maximum number of messages threaded inline on an I/O thread: less than a millisecond.
 const INLINE_MAX: u64 = 1_000;
 
 /// Memory that threading needs for a message, without its references.
@@ -43,7 +42,7 @@ pub(crate) async fn run(
     Ok(TaggedResponse::ok("THREAD completed"))
 }
 
-/// Builds threads. The shared memory of searches is released afterwards, and not held while a slow
+/// Builds the threads. The search memory is released afterwards, so it is not held while a slow
 /// client reads the response.
 async fn build_threads(
     session: &mut ImapSession,
@@ -91,20 +90,20 @@ impl ThreadingInput {
         let known = known.map(|(uid, message)| (*uid, &**message));
         let (uids, messages): (Vec<Uid>, Vec<&ThreadableMessage>) = known.unzip();
         let threads = match self.algorithm {
-            ThreadAlgorithm::OrderedSubject => mailrook_order::build_threads_by_subject(&messages),
-            ThreadAlgorithm::References => mailrook_order::build_threads_by_references(&messages),
+            ThreadAlgorithm::OrderedSubject => mailrook_search::build_threads_by_subject(&messages),
+            ThreadAlgorithm::References => mailrook_search::build_threads_by_references(&messages),
         };
         ThreadResult { uids, threads }
     }
 }
 
-/// Step of printing that is still to be done.
+/// Pending step in writing the THREAD response.
 enum PrintStep {
     Thread(ThreadNode),
     End,
 }
 
-/// Prints `* THREAD (2)(3 6 (4 23)(44 7 96))` without recursion, and sends it in pieces.
+/// Writes `* THREAD (2)(3 6 (4 23)(44 7 96))` without recursion, and sends it in chunks.
 async fn print(
     session: &mut ImapSession,
     threaded: &ThreadResult,

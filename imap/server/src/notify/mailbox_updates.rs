@@ -14,21 +14,21 @@ use crate::{
     session::SelectedMailbox,
 };
 
-/// Changes that the client does not know yet.
+/// Changes not yet reported to the client.
 pub(super) struct MailboxUpdates {
     pub(super) status: MailboxStatus,
-    /// Messages in the map that no longer exist.
+    /// Messages in the sequence map that no longer exist.
     pub(super) expunged: UidSet,
-    /// Messages that are not in the map yet.
+    /// Messages not yet in the sequence map.
     pub(super) arrived: UidSet,
     /// First page of the changed messages, including new ones.
     changed: Option<Vec<MessageIndexEntry>>,
-    /// Reader of the following pages.
+    /// Reader for the remaining pages of changed messages.
     more: ChangedMessagePages,
 }
 
 impl MailboxUpdates {
-    /// Reads the changes from the store; many are read in pages.
+    /// Reads the changes from the store, in pages if there are many.
     pub(super) async fn read(
         store: &dyn Mailstore,
         selected: &SelectedMailbox,
@@ -42,9 +42,9 @@ impl MailboxUpdates {
             (Some(vanished), None) => {
                 (view.intersection(vanished), unknown(view, &changes.changed))
             }
-            // The history does not go back far enough, or more changes follow: the UIDs are
-            // compared. They are read after the counters, so that changes between the two reads are
-            // reported later and not missed.
+            // The history does not go back far enough, or more changes follow, so compare the UID
+            // sets. UIDs are read after the counters, so a change between the two reads is reported
+            // later rather than missed.
             (_, next) => {
                 let uids = store
                     .uids(account, selected.id)
@@ -67,8 +67,7 @@ impl MailboxUpdates {
         })
     }
 
-    /// Reads the next page of changed messages, in the order of their changes; `None` after the
-    /// last.
+    /// Reads the next page of changed messages, in MODSEQ order; `None` after the last.
     pub(super) async fn next_page(
         &mut self,
         store: &dyn Mailstore,
@@ -80,7 +79,7 @@ impl MailboxUpdates {
     }
 }
 
-/// Selects the changed messages that are not in the map.
+/// Returns the changed messages that are not in the sequence map.
 fn unknown(view: &SequenceMap, changed: &[MessageIndexEntry]) -> UidSet {
     let uids = changed.iter().map(|entry| entry.uid);
     uids.filter(|uid| view.sequence_number(*uid).is_none())

@@ -1,5 +1,5 @@
-//! Notifications by NOTIFY (RFC 5465), in IDLE and between commands: of the selected mailbox, and
-//! of others that the client watches.
+//! NOTIFY notifications (RFC 5465) for the selected mailbox and other watched mailboxes, sent
+//! during IDLE and between commands.
 
 use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc, time::Duration};
 
@@ -25,19 +25,18 @@ use crate::{
     session::{ImapSession, SelectedMailbox},
 };
 
-/// Pause between two checks, for each name. The store reads two or three records for each mailbox
-/// and one for each subscription, which takes some microseconds, so that checks take at most a
-/// hundredth of a core. Changes in an account of a hundred mailboxes, all subscribed, are reported
-/// within 100 ms.
+/// Delay between NOTIFY checks, per mailbox name. A check reads two or three records per mailbox
+/// and one per subscription, taking a few microseconds, so checks use at most 1% of a core. In an
+/// account with 100 subscribed mailboxes, changes are reported within 100 ms.
 const PAUSE_PER_NAME: Duration = Duration::from_micros(500);
 
-/// Maximum number of updates at once: 1,000. Then somebody changes the whole account, and one LIST
-/// with STATUS serves the client better.
+/// Maximum number of updates in one NOTIFY check. More than that indicates a bulk change to the
+/// account, for which the client is better served by one LIST with STATUS.
 const UPDATES_MAX: usize = 1_000;
 
 /// Notifications that the client has requested.
 pub(crate) struct Notifications {
-    /// Requested events of the selected mailbox; `None` for none.
+    /// Events requested for the selected mailbox, if any.
     selected: Option<SelectedMailboxEvents>,
     /// New messages of the selected mailbox whose requested items were not sent yet.
     unfetched: UidSet,
@@ -47,11 +46,11 @@ pub(crate) struct Notifications {
 /// State of the watched mailboxes.
 struct WatchState {
     mailboxes: WatchedMailboxes,
-    /// Watch on the account. `None` after its back end has gone.
+    /// Watch on the account; `None` after its back end has failed.
     watch: Option<AccountWatch>,
     /// True if something may have changed since the last check.
     is_stale: bool,
-    /// Earliest time of the next check.
+    /// Earliest time at which the watched mailboxes are checked again.
     next_look: Instant,
 }
 
@@ -65,7 +64,8 @@ impl Notifications {
         }
     }
 
-    /// Known state of the watched mailboxes, to which the client's own changes are added.
+    /// The client's known state of the watched mailboxes, which is updated with the client's own
+    /// changes.
     pub(crate) fn watched(&mut self) -> Option<&mut WatchedMailboxes> {
         self.watch_state
             .as_mut()
@@ -80,7 +80,7 @@ impl Notifications {
         }
     }
 
-    /// Drops new messages when another mailbox is selected, or none.
+    /// Discards the pending new messages when the selected mailbox changes or is closed.
     pub(crate) fn clear_new_messages(&mut self) {
         self.unfetched = UidSet::new();
     }
@@ -96,7 +96,7 @@ impl Notifications {
         selected.is_some_and(|selected| !selected.events.is_empty())
     }
 
-    /// True if expunges are reported between commands.
+    /// Returns whether expunges are reported between commands.
     fn expunge_reporting(&self) -> ExpungeReporting {
         match &self.selected {
             Some(selected) if !selected.delayed => ExpungeReporting::Immediate,
@@ -118,7 +118,7 @@ impl WatchState {
         (self.is_stale || self.watch.is_none()) && Instant::now() >= self.next_look
     }
 
-    /// Waits until a check is due. Cancel-safe.
+    /// Waits until the watched mailboxes are due to be checked. Cancel-safe.
     async fn changed(&mut self) {
         if !self.is_stale {
             match &mut self.watch {
@@ -136,7 +136,8 @@ impl WatchState {
 }
 
 impl ImapSession {
-    /// True if changes by others in the selected mailbox are requested, as they are without NOTIFY.
+    /// True if the client wants other sessions' changes in the selected mailbox, which is the
+    /// default without NOTIFY.
     pub(crate) fn wants_selected_changes(&self) -> bool {
         let notifications = self.notifications();
         notifications.is_none_or(Notifications::wants_selected)
@@ -152,9 +153,9 @@ impl ImapSession {
     }
 }
 
-/// Sending of changes in other mailboxes, and of new messages in the selected one.
+/// Notifications about other mailboxes, and about new messages in the selected mailbox.
 impl ImapSession {
-    /// Sets the requested notifications; `None` for none.
+    /// Sets the requested notifications; `None` turns them off.
     pub(crate) async fn set_notifications(
         &mut self,
         set: Option<&NotifySetCommand>,
@@ -177,7 +178,7 @@ impl ImapSession {
     ) -> Result<WatchState, CommandError> {
         let account = self.account()?.id;
         let store = Arc::clone(&self.context.store);
-        // In this order, so that changes meanwhile are reported later and not missed.
+        // Open the watch first, so that concurrent changes are reported later rather than missed.
         let watch = store.watch_account(account).await?;
         let changes = store.account_changes(account, ModSeq::MAX).await?;
         let changes = changes.unwrap_or_default();
@@ -233,7 +234,7 @@ impl ImapSession {
         let Some(notifications) = notifications else {
             return Ok(());
         };
-        // Taken out during the check: if that fails, it is repeated.
+        // Take the state out during the check; a failed check is retried.
         let Some(mut others) = notifications.watch_state.take_if(WatchState::is_due) else {
             return Ok(());
         };
@@ -249,7 +250,7 @@ impl ImapSession {
         if is_too_much {
             // RFC 5465 §5.8: the same as after NOTIFY NONE.
             account.notifications = Some(Box::new(Notifications::none()));
-            let text = "too many changes: notifications are off, as after NOTIFY NONE";
+            let text = "too many changes: notifications disabled, as if by NOTIFY NONE";
             self.send_untagged(
                 ResponseStatus::Ok,
                 Some(ImapResponseCode::NotificationOverflow),
@@ -283,7 +284,7 @@ impl ImapSession {
             true => store.annotations(account, None, false).await?,
             false => None,
         };
-        // After this only the connection can fail.
+        // From here on, only the connection can fail.
         let names = names.map_or_else(Vec::new, |list| mailboxes.update_names(list));
         let selected = self.selected_of(account);
         let condstore = self.enabled.condstore;
@@ -341,8 +342,8 @@ impl ImapSession {
         self.writer().mailbox_status(update.name.as_str(), &values);
     }
 
-    /// Sends the items that the client requested with `MessageNew` of new messages in the selected
-    /// mailbox.
+    /// For new messages in the selected mailbox, sends the fetch items that the client requested
+    /// with `MessageNew`.
     pub(super) async fn fetch_new_messages(&mut self) -> Result<(), CommandError> {
         let notifications = self
             .account
@@ -357,7 +358,7 @@ impl ImapSession {
             .map(|selected| selected.fetch.clone());
         let fetch = fetch_of(&notifications.unfetched, items.unwrap_or_default());
         match Box::pin(fetch::run(self, &fetch)).await {
-            // A message that cannot be read is no reason to try again.
+            // Do not retry because of an unreadable message.
             Ok(_) | Err(CommandError::Refused(_)) => {}
             Err(failure) => return Err(failure),
         }
@@ -367,7 +368,7 @@ impl ImapSession {
         Ok(())
     }
 
-    /// Waits for a command, at most for `max_wait`, and sends the requested notifications meanwhile
+    /// Waits up to `max_wait` for a command, sending the requested notifications in the meantime
     /// (RFC 5465 §3.1).
     pub(crate) async fn await_command(&mut self, max_wait: Duration) -> Result<(), CommandError> {
         let expunges = match self.notifications() {
@@ -381,11 +382,11 @@ impl ImapSession {
             false => Ok(()),
         };
         loop {
-            // A failed store does not end the session: the watch is opened again, and missed
+            // A store failure does not end the session: the watch will be reopened, and missed
             // changes are sent then.
             match result {
                 Err(CommandError::Store(error)) => {
-                    tracing::debug!(%error, "mailbox changes could not be read; trying again")
+                    tracing::debug!(%error, "cannot read mailbox changes; retrying")
                 }
                 result => result?,
             }

@@ -1,5 +1,5 @@
-//! Mailboxes that a client watches beside the selected one (RFC 5465), the state of them that it
-//! knows, and the changes to report. This module does no I/O.
+//! Tracks the mailboxes that a client watches besides the selected one (RFC 5465), and computes the
+//! changes to report relative to the state that the client knows. This module does no I/O.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +15,7 @@ use mailrook_types::{MailboxId, MailboxName, ModSeq, SpecialUse};
 
 use crate::mailbox_normalization::to_nfc;
 
-/// Watched mailboxes, and the state of them that the client knows.
+/// Watched mailboxes and their state as known to the client.
 pub(crate) struct WatchedMailboxes {
     wanted: WantedEvents,
     /// MODSEQ up to which all changes are known.
@@ -27,22 +27,22 @@ pub(crate) struct WatchedMailboxes {
     annotations: BTreeMap<(MailboxId, String), ModSeq>,
 }
 
-/// Requested events of all groups together. A name is looked up once at each of its levels, however
-/// many groups there are.
+/// Requested NOTIFY events, merged across all event groups. A mailbox name needs one lookup per
+/// hierarchy level, regardless of the number of event groups.
 #[derive(Default)]
 struct WantedEvents {
-    /// Events requested of any mailbox or of the server.
+    /// Union of the events requested for any mailbox or for the server.
     anywhere: NotifyEventSet,
-    /// Events requested of all mailboxes.
+    /// Events requested for all mailboxes.
     of_all: NotifyEventSet,
     of_subscribed: NotifyEventSet,
-    /// Events by normalised name.
+    /// Events for individual mailboxes, by normalised mailbox name.
     of_named: BTreeMap<String, NotifyEventSet>,
-    /// Events by normalised name, for the mailbox and all below it.
+    /// Events for a mailbox and its descendants, by normalised name.
     of_subtrees: BTreeMap<String, NotifyEventSet>,
 }
 
-/// State of a mailbox that the client knows.
+/// State of a mailbox as known to the client.
 struct KnownMailbox {
     name: MailboxName,
     special_use: Option<SpecialUse>,
@@ -50,13 +50,14 @@ struct KnownMailbox {
     numbers: MailboxCounters,
 }
 
-/// Counters of a mailbox. UIDVALIDITY is zero for a new one.
+/// Counters of a mailbox. UIDVALIDITY is zero for a newly created mailbox.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct MailboxCounters {
     uid_validity: u32,
     uid_next: u32,
     messages: u64,
-    /// `None` after a change of the client's own, whose reply does not contain it.
+    /// Number of unseen messages; `None` after a change by this client, because the store's reply
+    /// does not include it.
     unseen: Option<u64>,
     highest_modseq: ModSeq,
 }
@@ -84,11 +85,11 @@ pub(super) struct StatusUpdate {
     pub(super) unseen: bool,
 }
 
-/// Name whose LIST response is to be sent.
+/// Mailbox name to report in an unsolicited LIST response.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct NameUpdate {
     pub(super) name: MailboxName,
-    /// Previous name.
+    /// Previous name, if the mailbox was renamed.
     pub(super) old_name: Option<MailboxName>,
     pub(super) exists: bool,
     pub(super) has_children: bool,
@@ -97,7 +98,7 @@ pub(super) struct NameUpdate {
 }
 
 impl WatchedMailboxes {
-    /// Returns the state for the requested groups; `None` if no event is requested.
+    /// Returns the state for the requested event groups; `None` if no event is requested.
     pub(crate) fn new(groups: &[NotifyEventGroup]) -> Option<WatchedMailboxes> {
         let wanted = WantedEvents::new(groups);
         (!wanted.anywhere.is_empty()).then(|| WatchedMailboxes {
@@ -111,7 +112,7 @@ impl WatchedMailboxes {
         })
     }
 
-    /// Number of names that a check reads: those of all mailboxes, watched or not, and of
+    /// Number of mailbox names that a NOTIFY check reads: all mailboxes, watched or not, and all
     /// subscriptions.
     pub(super) fn names(&self) -> u32 {
         let names = self.mailboxes.len() + self.subscriptions.len();
@@ -125,8 +126,8 @@ impl WatchedMailboxes {
         )
     }
 
-    /// Sets the state from which on changes are reported. `names` was read after `changes`, and
-    /// `annotations` after that.
+    /// Sets the baseline from which changes are reported. The arguments must have been read in this
+    /// order: `changes`, `names`, `annotations`.
     pub(super) fn begin(
         &mut self,
         changes: &AccountChanges,
@@ -161,7 +162,7 @@ impl WatchedMailboxes {
         watched.map(|(id, known)| (*id, known.events))
     }
 
-    /// True if the names have changed, and must be read again.
+    /// True if the mailbox list has changed and must be read again.
     pub(super) fn has_other_names(&self, changes: &AccountChanges) -> bool {
         changes.names_digest != self.names
     }
@@ -171,8 +172,8 @@ impl WatchedMailboxes {
         self.wants_annotations() && changes.annotations_modseq != self.annotated
     }
 
-    /// Updates the counters of mailboxes, and returns the changes to report. The selected mailbox
-    /// is left out, as its changes are reported by themselves.
+    /// Updates the mailbox counters and returns the changes to report. Excludes the selected
+    /// mailbox, whose changes are reported separately.
     pub(super) fn update_counters(
         &mut self,
         changes: AccountChanges,
@@ -186,7 +187,7 @@ impl WatchedMailboxes {
         );
         let mut updates = Vec::new();
         for status in changes.changed {
-            // The mailbox was deleted or created since.
+            // The mailbox has been created or deleted in the meantime.
             let Some(known) = self.mailboxes.get_mut(&status.id) else {
                 continue;
             };
@@ -200,7 +201,7 @@ impl WatchedMailboxes {
         updates
     }
 
-    /// Updates names and subscriptions, and returns the changes to report.
+    /// Updates mailbox names and subscriptions, and returns the changes to report.
     pub(super) fn update_names(&mut self, list: MailboxList) -> Vec<NameUpdate> {
         let subscriptions: BTreeSet<_> = list.subscriptions.into_iter().collect();
         let subscribed_before = std::mem::replace(&mut self.subscriptions, subscriptions);
@@ -221,8 +222,8 @@ impl WatchedMailboxes {
             from.next()
                 .is_some_and(|(name, _)| name.starts_with(&below))
         };
-        // RFC 5465 §5.4: a new or deleted mailbox affects its parent, if that has its first child,
-        // or none any more.
+        // RFC 5465 §5.4: creating or deleting a mailbox affects its parent if the parent gains its
+        // first child or loses its last.
         let above: BTreeSet<_> = affected.iter().filter_map(MailboxName::parent).collect();
         let is_other = |name: &MailboxName| parents.contains(name) != has_children(name);
         affected.extend(above.into_iter().filter(is_other));
@@ -233,7 +234,7 @@ impl WatchedMailboxes {
             }
         }
         for name in subscribed_before.symmetric_difference(&self.subscriptions) {
-            // It is subscribed, or was before.
+            // The mailbox is or was subscribed.
             if self
                 .wanted
                 .events_for(name, true)
@@ -294,8 +295,8 @@ impl WatchedMailboxes {
         (renamed, affected)
     }
 
-    /// Renames to report, by new name with the old one. A mailbox that left the watched ones is
-    /// reported by its old name alone, and a renamed parent stands for its children.
+    /// Renames to report, as a map from new name to old name. A mailbox that has left the watched
+    /// set is reported only by its old name, and the rename of a parent covers its children.
     fn reported_renames(
         &self,
         renamed: &BTreeMap<MailboxName, MailboxName>,
@@ -315,8 +316,8 @@ impl WatchedMailboxes {
         reported
     }
 
-    /// Updates the annotations, and returns the changed entries to report by the mailbox's name,
-    /// which is empty for the server.
+    /// Updates the annotations and returns the changed entries to report, keyed by mailbox name
+    /// (empty for the server).
     pub(super) fn update_annotations(
         &mut self,
         annotations: &[Annotation],
@@ -352,8 +353,8 @@ impl WatchedMailboxes {
         updates
     }
 
-    /// Adds a change of the client's own to the known state, so that it is not reported (RFC 5465
-    /// §5).
+    /// Applies the client's own change to the known state, so that it is not reported back
+    /// (RFC 5465 §5).
     pub(crate) fn note_own(&mut self, change: &AccountOperation, reply: &AccountOperationReply) {
         match (change, reply) {
             (AccountOperation::CreateMailbox(new), AccountOperationReply::Created(id)) => {
@@ -406,7 +407,7 @@ impl WatchedMailboxes {
         }
     }
 
-    /// Adds messages that the client itself put into a mailbox to the known state.
+    /// Updates the known state for messages that the client itself added to a mailbox.
     pub(crate) fn note_arrived(&mut self, mailbox: MailboxId, count: u64) {
         if let Some(known) = self.mailboxes.get_mut(&mailbox) {
             let numbers = &mut known.numbers;
@@ -432,7 +433,7 @@ impl KnownMailbox {
         condstore: bool,
     ) -> Option<StatusUpdate> {
         let now = MailboxCounters::from_status(&status);
-        // The client may have added messages since it was created.
+        // The client may have added messages since the mailbox was created.
         let is_new = before.uid_validity == 0;
         let arrived = match is_new {
             true => now.messages.saturating_sub(before.messages),
@@ -443,7 +444,7 @@ impl KnownMailbox {
         let has_flags = !is_new && arrived == 0 && !went && before.unseen.is_some();
         let is_reported = (arrived > 0 && self.events.has_any(NotifyEventSet::MESSAGE_NEW))
             || (went && self.events.has_any(NotifyEventSet::MESSAGE_EXPUNGE))
-            // RFC 5465 §5.1: without either there would be nothing to send.
+            // RFC 5465 §5.1: without an unseen count change or CONDSTORE, there is nothing to send.
             || (has_flags && (unseen || condstore) && self.events.has_any(NotifyEventSet::FLAG_CHANGE));
         is_reported.then(|| StatusUpdate {
             name: self.name.clone(),
@@ -475,7 +476,7 @@ impl WantedEvents {
         wanted
     }
 
-    /// Events requested of a mailbox.
+    /// Events requested for a mailbox.
     fn events_for(&self, name: &MailboxName, is_subscribed: bool) -> NotifyEventSet {
         let mut events = self.of_all;
         if is_subscribed {
@@ -508,7 +509,7 @@ fn add(wanted: &mut BTreeMap<String, NotifyEventSet>, names: &[String], events: 
     }
 }
 
-/// Names of the levels above a name.
+/// Ancestors of a mailbox name.
 fn ancestor_names(name: &str) -> impl Iterator<Item = &str> {
     name.match_indices(MailboxName::SEPARATOR)
         .map(|(at, _)| &name[..at])

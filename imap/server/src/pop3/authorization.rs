@@ -12,9 +12,9 @@ use mailrook_imap_proto::{
 use mailrook_store_api::meta::{CredentialScope, LoginAccount};
 
 use super::{ErrorReply, Pop3Session, SessionEnd, TransactionState, maildrop::Maildrop};
-use crate::{MailAccessContext, account::LoggedInAccount};
+use crate::{MailAccessContext, PROXY_TTL, ProxiedProtocol, account::LoggedInAccount};
 
-/// Maximum time between the lines of an exchange. The deadline of the whole login applies as well.
+/// Timeout for each client response in a SASL exchange. The overall login deadline also applies.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Pop3Session {
@@ -51,11 +51,11 @@ impl Pop3Session {
         self.writer().capabilities(&capabilities);
     }
 
-    /// Lists the mechanisms, for AUTH without one.
+    /// Lists the SASL mechanisms, in reply to AUTH without an argument.
     pub(super) fn mechanisms(&mut self) {
         let mechanisms = self.offered_mechanisms();
         let mut writer = self.writer();
-        writer.ok("these mechanisms:");
+        writer.ok("mechanism list follows");
         for mechanism in mechanisms {
             writer.buffer().extend_from_slice(mechanism.as_bytes());
             writer.buffer().extend_from_slice(b"\r\n");
@@ -71,8 +71,8 @@ impl Pop3Session {
         };
         self.writer().ok("begin TLS negotiation");
         self.stream.flush().await?;
-        // Input that followed the command in the clear is dropped and not executed (CVE-2011-0411),
-        // and so is the client's earlier state (RFC 2595 §4).
+        // Plaintext input pipelined after the command is discarded, not executed (CVE-2011-0411).
+        // The client's earlier state is discarded too (RFC 2595 §4).
         self.stream.start_tls(&acceptor).await?;
         self.framer = Pop3Framer::new();
         self.user = None;
@@ -84,9 +84,9 @@ impl Pop3Session {
         if let Err(refused) = self.require_permission(Some(&user)) {
             return self.refuse(&refused);
         }
-        // True if the user exists shows only with the password.
+        // Accept any name, so that USER does not reveal whether the user exists.
         self.user = Some(user);
-        self.writer().ok("now the password");
+        self.writer().ok("send PASS");
     }
 
     pub(super) async fn pass(&mut self, password: &SecretBytes) -> Result<(), SessionEnd> {
@@ -95,7 +95,7 @@ impl Pop3Session {
             return Ok(());
         }
         let Some(user) = self.user.take() else {
-            self.writer().err(None, "USER comes first");
+            self.writer().err(None, "send USER first");
             return Ok(());
         };
         let context = self.context.clone();
@@ -125,7 +125,7 @@ impl Pop3Session {
                 Pop3FramerEvent::AuthResponse(Some(response)) => {
                     context.continue_login(login, response.as_bytes()).await
                 }
-                // A rejected token stays rejected, whatever the client answers.
+                // A rejected token counts as a failure regardless of the client's response.
                 Pop3FramerEvent::AuthResponse(None) | Pop3FramerEvent::Bad(_)
                     if login.has_failed() =>
                 {
@@ -142,7 +142,7 @@ impl Pop3Session {
                 Pop3FramerEvent::Command(_) | Pop3FramerEvent::Close => {
                     return Err(SessionEnd::Refused(
                         Pop3ResponseCode::SysPerm,
-                        "this line does not end",
+                        "line too long",
                     ));
                 }
             };
@@ -160,7 +160,7 @@ impl Pop3Session {
             user,
             "needs TLS",
         );
-        Err(ErrorReply::new("passwords need TLS here"))
+        Err(ErrorReply::new("authentication requires TLS"))
     }
 
     fn login_context<'c>(&self, context: &'c MailAccessContext) -> LoginContext<'c> {
@@ -178,11 +178,23 @@ impl Pop3Session {
             LoginStep::Done(user) => {
                 return self.open_maildrop(&user.account).await;
             }
+            LoginStep::Forward(login) => {
+                let (client, services) = (&self.client_info, self.context.forwarding());
+                let forwarded =
+                    client.forward_login(login, ProxiedProtocol::Pop3, PROXY_TTL, services);
+                match forwarded.await {
+                    Ok(backend) => {
+                        self.writer().ok("logged in");
+                        return Err(SessionEnd::Proxied(backend));
+                    }
+                    Err(failure) => failure,
+                }
+            }
             LoginStep::Failed(failure) => failure,
-            // The loop above ends only without a challenge.
+            // Not reached: the loop above never exits with a challenge.
             LoginStep::Challenge(_) => LoginFailure::Unavailable,
         };
-        // Checks that failed count as well, as another service had to be asked.
+        // Temporary failures count too, because they cost a request to another service.
         if failure != LoginFailure::NotOffered {
             self.count_failure().await?;
         }
@@ -191,9 +203,9 @@ impl Pop3Session {
             LoginFailure::Credentials | LoginFailure::AppPasswordNeeded => {
                 Some(Pop3ResponseCode::Auth)
             }
-            LoginFailure::Unavailable | LoginFailure::TooManySessions => {
-                Some(Pop3ResponseCode::SysTemp)
-            }
+            LoginFailure::Unavailable
+            | LoginFailure::TooManySessions
+            | LoginFailure::HomeElsewhere => Some(Pop3ResponseCode::SysTemp),
             LoginFailure::Malformed | LoginFailure::NotOffered => None,
         };
         self.writer().err(code, failure.text());
@@ -217,7 +229,7 @@ impl Pop3Session {
         let account = login.record.id;
         let opened = tokio::select! {
             biased;
-            // Another session may have it locked.
+            // Opening may block while another session holds the lock.
             end_reason = self.client_info.end_signal.wait_for_request() => return Err(SessionEnd::Terminated(end_reason)),
             opened = Maildrop::open(&self.context, account) => opened,
         };
@@ -238,11 +250,7 @@ impl Pop3Session {
             }
             Err(refused) => {
                 let user = login.record.address.to_string();
-                tracing::info!(
-                    user,
-                    reason = refused.text,
-                    "a maildrop could not be opened"
-                );
+                tracing::info!(user, reason = refused.text, "cannot open the maildrop");
                 self.client_info.registration.clear_user();
                 self.refuse(&refused);
             }

@@ -1,9 +1,9 @@
-//! Lock that gives one session exclusive access to a maildrop (RFC 1939 §4): within this process,
-//! which costs nothing, and in the account's shard, for the whole cluster.
+//! Exclusive maildrop lock (RFC 1939 §4). It has two levels: a cheap in-process lock, and a
+//! cluster-wide lock in the account's shard.
 //!
-//! The shard's lock has a lease, which is renewed while the session lives. An unavailable store
-//! does not end the session: the renewal is repeated, and the lock is still held unless another
-//! session took it meanwhile. The shard checks that at QUIT.
+//! The shard's lock is a lease that is renewed for the lifetime of the session. An unavailable
+//! store does not end the session: the renewal is retried, and the lock remains held unless another
+//! session has taken it in the meantime. The shard verifies the lock at QUIT.
 
 use std::{mem, sync::Arc, time::Duration};
 
@@ -22,23 +22,24 @@ use tokio::{
 use super::ErrorReply;
 use crate::{MailAccessContext, MailAccessSettings};
 
-/// First pause between attempts to lock a maildrop that another session has: one that ends releases
-/// it soon.
+/// Initial delay between attempts to lock a maildrop held by another session. Short, because a
+/// session that is ending releases it soon.
 const WAIT_MIN: Duration = Duration::from_millis(250);
-/// Maximum pause between attempts, each of which is a command in the shard's log. The last attempt
-/// of a login comes after the whole notice.
+/// Maximum delay between lock attempts, each of which is an entry in the shard's Raft log. A
+/// login's last attempt comes after the full grace period.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Pause between renewals while the store does not answer.
+/// Retry interval for renewals while the store is unavailable.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(1);
 
-/// Maximum time that the end of a session waits for the release of the lock, which continues in the
-/// background after that.
+/// Time that a closing session waits for its lock to be released. After that, the release continues
+/// in the background.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Lock of one session on a maildrop.
 pub(super) struct MaildropGuard {
-    /// First, so that it is released before the next session of this process asks for it.
+    /// Cluster-wide lock. Declared first, so that it is dropped before the next session in this
+    /// process can request it.
     cluster_lock: Option<ClusterLock>,
     _process_lock: ProcessLock,
 }
@@ -60,7 +61,7 @@ struct ClusterLock {
 }
 
 impl MaildropGuard {
-    /// Locks the maildrop. Waits for some time if another session has it.
+    /// Locks the maildrop, waiting for a limited time if another session holds the lock.
     pub(super) async fn acquire(
         context: &Arc<MailAccessContext>,
         account: AccountId,
@@ -74,7 +75,7 @@ impl MaildropGuard {
             if Instant::now() + wait > deadline {
                 return Err(ErrorReply::with_code(
                     Pop3ResponseCode::InUse,
-                    "another session has this mailbox",
+                    "the mailbox is locked by another session",
                 ));
             }
             sleep(wait).await;
@@ -82,7 +83,7 @@ impl MaildropGuard {
         }
     }
 
-    /// Tries to lock the maildrop; `None` if another session has it.
+    /// Tries to lock the maildrop; `None` if another session holds the lock.
     async fn try_acquire(
         context: &Arc<MailAccessContext>,
         account: AccountId,
@@ -91,8 +92,8 @@ impl MaildropGuard {
             return Ok(None);
         };
         let store = &context.store;
-        // Of this process's sessions with the local lock, the later one has the higher operation
-        // sequence.
+        // Open the sequence while holding the local lock, so that a later session in this process
+        // gets a higher operation sequence.
         let sequence = store.open_operation_sequence().await;
         let holder = sequence
             .map_err(|error| ErrorReply::from_store_error(&error))?
@@ -122,13 +123,13 @@ impl MaildropGuard {
             }
             Ok(Err(refusal)) => {
                 cluster_lock.is_ours = false;
-                tracing::info!(%refusal, "a maildrop could not be locked");
+                tracing::info!(%refusal, "cannot lock the maildrop");
                 return Err(ErrorReply::with_code(
                     Pop3ResponseCode::SysTemp,
-                    "the mailbox cannot be reached now",
+                    "the mailbox is temporarily unavailable",
                 ));
             }
-            // The lock may have been taken all the same, and is released.
+            // The lock may have been acquired despite the error; dropping the guard releases it.
             Err(error) => return Err(ErrorReply::from_store_error(&error)),
         };
         Ok(Some(MaildropGuard {
@@ -137,7 +138,7 @@ impl MaildropGuard {
         }))
     }
 
-    /// Holder of the lock in the cluster; `None` if the maildrop is locked in this process alone.
+    /// Holder of the cluster-wide lock; `None` if the maildrop is locked only within this process.
     pub(super) fn holder(&self) -> Option<MaildropLockHolder> {
         self.cluster_lock
             .as_ref()
@@ -198,11 +199,11 @@ impl ClusterLock {
                 pause = match store.update_maildrop_lock(renewal).await {
                     Ok(Ok(_)) => every,
                     Ok(Err(refusal)) => {
-                        tracing::info!(%refusal, account = %renewal.account, "the lock of a maildrop is lost");
+                        tracing::info!(%refusal, account = %renewal.account, "lost the maildrop lock");
                         return;
                     }
                     Err(error) => {
-                        tracing::debug!(%error, "the lock of a maildrop could not be renewed");
+                        tracing::debug!(%error, "cannot renew the maildrop lock");
                         RENEWAL_PAUSE.min(every)
                     }
                 };
@@ -210,7 +211,8 @@ impl ClusterLock {
         }));
     }
 
-    /// Releases the lock once, in a task of its own, as sessions may end at any moment.
+    /// Releases the lock at most once. Runs in a separate task, because the session may be dropped
+    /// at any moment.
     fn release(&mut self) -> Option<JoinHandle<()>> {
         if let Some(renewals) = self.renewals.take() {
             renewals.abort();
@@ -220,11 +222,11 @@ impl ClusterLock {
         }
         let store = Arc::clone(&self.store);
         let command = self.command(MaildropLockAction::Release);
-        // Without a runtime the process is about to end, and the lease expires soon.
+        // Without a runtime the process is exiting, and the lease will expire shortly.
         let release = Handle::try_current().ok()?.spawn(async move {
             let released: Result<_, StoreError> = store.update_maildrop_lock(command).await;
             if let Err(error) = released {
-                tracing::debug!(%error, "the lock of a maildrop could not be released; it expires");
+                tracing::debug!(%error, "cannot release the maildrop lock; it will expire");
             }
         });
         Some(release)
@@ -233,7 +235,7 @@ impl ClusterLock {
 
 impl Drop for ClusterLock {
     fn drop(&mut self) {
-        // The task continues by itself.
+        // The release task runs detached.
         drop(self.release());
     }
 }

@@ -1,33 +1,33 @@
-//! Messages of INBOX as a session sees them: a list made at login, which only the session itself
-//! changes.
+//! A POP3 session's view of INBOX: a snapshot taken at login, which only that session changes.
 //!
-//! Clients that leave mail on the server log in every few minutes. So long lists are cached, and a
-//! login reads the sizes of new messages only.
+//! Clients that leave mail on the server log in every few minutes, so large lists are cached and a
+//! login reads only the sizes of new messages.
 
 use std::{num::NonZeroU32, sync::Arc, time::Duration};
 
 use mailrook_imap_proto::pop3::Pop3ResponseCode;
 use mailrook_store_api::{
     StoreError,
-    shard::{AccountOperation, MailboxRef, MailboxStatus},
+    shard::{AccountOperation, MailboxStatus, Uidl},
 };
-use mailrook_types::{AccountId, MailboxId, MailboxName, ModSeq, Uid, UidSet, UidValidity};
+use mailrook_types::{AccountId, MailboxId, ModSeq, Uid, UidSet, UidValidity};
 use moka::sync::Cache;
 
-use super::{ErrorReply, lock::MaildropGuard};
+use super::{ErrorReply, lock::MaildropGuard, uidls::StoredUidls};
 use crate::{MailAccessContext, uid_pages::uid_pages};
 
 /// Number of index entries to read at a time.
 const INDEX_PAGE: u32 = 4_096;
 
-/// Maximum memory of all cached lists: those of eight million messages.
+/// Maximum total memory of cached maildrop listings: about eight million messages.
 const CACHE_LEN_MAX: u64 = 64 << 20;
 
-/// Time for which an unused list is kept: longer than clients wait between two logins.
+/// Idle time after which a maildrop listing is evicted; longer than typical client polling
+/// intervals.
 const CACHE_IDLE: Duration = Duration::from_secs(60 * 60);
 
-/// Minimum number of messages of a cached list: reading the sizes of fewer takes less than a
-/// millisecond. Small in tests.
+/// Minimum number of messages for a maildrop listing to be cached. Reading fewer message sizes
+/// takes less than a millisecond. Small in tests.
 const CACHED_MIN: usize = if cfg!(test) { 4 } else { 1_000 };
 
 /// INBOX of an account as it was at login.
@@ -36,7 +36,7 @@ pub(super) struct Maildrop {
     uid_validity: UidValidity,
     list: Arc<MaildropList>,
     deleted: UidSet,
-    /// Number of messages and their size in bytes, without the deleted ones.
+    /// Number of messages and their total size in bytes, excluding those marked as deleted.
     total: (u32, u64),
     lock: MaildropGuard,
 }
@@ -46,22 +46,28 @@ pub(super) struct Maildrop {
 struct MaildropList {
     /// MODSEQ up to which all changes are in the list.
     mod_seq: ModSeq,
-    /// In ascending order. Eight bytes for each message, so that the largest mailbox of 10,000,000
-    /// takes 80 MB.
+    /// Messages in ascending order. At eight bytes each, the largest possible mailbox (10,000,000
+    /// messages) takes 80 MB.
     messages: Vec<MaildropMessage>,
     uids: UidSet,
     /// Total size of the messages.
     bytes: u64,
+    uidls: Arc<StoredUidls>,
+    /// Positions in `messages` by message number; empty if they are numbered by UID.
+    order: Vec<u32>,
 }
 
-/// Cache of the process's long lists. The size of a message never changes.
+/// Per-process cache of large maildrop lists. Entries stay valid because a message's size never
+/// changes.
 #[derive(Debug)]
 pub(crate) struct MaildropCache(Cache<(AccountId, MailboxId), Arc<MaildropList>>);
 
 impl Default for MaildropCache {
     fn default() -> MaildropCache {
         let len = |_: &_, list: &Arc<MaildropList>| {
-            let bytes = list.messages.len() * size_of::<MaildropMessage>();
+            let bytes = list.messages.len() * size_of::<MaildropMessage>()
+                + size_of_val(&*list.order)
+                + list.uidls.len_bytes();
             u32::try_from(bytes).unwrap_or(u32::MAX)
         };
         let cache = Cache::builder().max_capacity(CACHE_LEN_MAX).weigher(len);
@@ -85,7 +91,7 @@ impl MaildropList {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct MaildropMessage {
     pub(super) uid: Uid,
-    /// Size as sent, with lines ended by CRLF, but before dots are doubled (RFC 1939 §11).
+    /// Size as transmitted, with CRLF line endings but before dot-stuffing (RFC 1939 §11).
     pub(super) size: u32,
 }
 
@@ -97,17 +103,16 @@ impl Maildrop {
         let missing = || {
             ErrorReply::with_code(
                 Pop3ResponseCode::SysTemp,
-                "the mailbox cannot be reached now",
+                "the mailbox is temporarily unavailable",
             )
         };
-        // First, so that no other session removes messages of the list.
+        // Lock first, so that no other session removes messages from the list.
         let lock = MaildropGuard::acquire(context, account).await?;
         let store = &*context.store;
         let refused = |error| ErrorReply::from_store_error(&error);
-        let inbox = MailboxRef::Name(MailboxName::inbox());
-        let status = store.status(account, inbox).await.map_err(refused)?;
-        let status = status.ok_or_else(missing)?;
-        let list = read_list(context, account, &status);
+        let status = store.maildrop_status(account).await.map_err(refused)?;
+        let (status, uidls_mod_seq) = status.ok_or_else(missing)?;
+        let list = read_list(context, account, &status, uidls_mod_seq);
         let list = list.await.map_err(refused)?.ok_or_else(missing)?;
         let mut maildrop = Maildrop {
             mailbox: status.id,
@@ -125,12 +130,12 @@ impl Maildrop {
         self.mailbox
     }
 
-    /// Number of messages without the deleted ones.
+    /// Number of messages not marked as deleted.
     pub(super) fn count(&self) -> u32 {
         self.total.0
     }
 
-    /// Total size in bytes without the deleted messages.
+    /// Total size in bytes of the messages not marked as deleted.
     pub(super) fn bytes(&self) -> u64 {
         self.total.1
     }
@@ -143,6 +148,7 @@ impl Maildrop {
     /// Finds a message that is not deleted.
     pub(super) fn message(&self, number: u32) -> Option<MaildropMessage> {
         let index = usize::try_from(number.checked_sub(1)?).ok()?;
+        let index = self.list.order.get(index).map_or(index, |at| *at as usize);
         let message = self.list.messages.get(index)?;
         (!self.deleted.contains(message.uid)).then_some(*message)
     }
@@ -153,9 +159,12 @@ impl Maildrop {
             .ok_or(ErrorReply::new("no such message"))
     }
 
-    /// Unique id of a message (RFC 1939 §7): UIDVALIDITY and UID are never given to another one.
+    /// Unique id of a message (RFC 1939 §7).
     pub(super) fn unique_id(&self, message: MaildropMessage) -> String {
-        format!("{:08x}{:08x}", self.uid_validity.get(), message.uid.get())
+        match self.list.uidls.get(message.uid) {
+            Some(stored) => stored.uidl.to_string(),
+            None => Uidl::derived(self.uid_validity, message.uid).into(),
+        }
     }
 
     /// Marks a message as deleted.
@@ -165,7 +174,7 @@ impl Maildrop {
         self.total.1 -= u64::from(message.size);
     }
 
-    /// Operation that removes all messages marked as deleted at once; `None` if there are none.
+    /// Operation that atomically removes all messages marked as deleted; `None` if there are none.
     pub(super) fn removal(&self) -> Option<AccountOperation> {
         if self.deleted.is_empty() {
             return None;
@@ -203,13 +212,22 @@ async fn read_list(
     context: &MailAccessContext,
     account: AccountId,
     status: &MailboxStatus,
+    uidls_mod_seq: ModSeq,
 ) -> Result<Option<Arc<MaildropList>>, StoreError> {
     let store = &*context.store;
     let name = (account, status.id);
     let known = context.maildrops.0.get(&name).unwrap_or_default();
-    if !known.messages.is_empty() && known.mod_seq >= status.highest_modseq {
+    let knows_uidls = known.uidls.mod_seq >= uidls_mod_seq;
+    if !known.messages.is_empty() && known.mod_seq >= status.highest_modseq && knows_uidls {
         return Ok(Some(known));
     }
+    let uidls = match knows_uidls {
+        true => Arc::clone(&known.uidls),
+        false => match StoredUidls::read(store, name, uidls_mod_seq).await? {
+            Some(uidls) => Arc::new(uidls),
+            None => return Ok(None),
+        },
+    };
     let Some(map) = context.sequence_maps.read(store, account, status).await? else {
         return Ok(None);
     };
@@ -225,11 +243,14 @@ async fn read_list(
             size: entry.size.saturating_add(entry.crlf_growth),
         }));
     }
-    // New messages come last.
+    // New messages come last, unless a migration has filled a gap.
+    messages.sort_by_key(|message| message.uid);
     let sizes = messages.iter().map(|message| u64::from(message.size));
     let list = Arc::new(MaildropList {
         mod_seq: status.highest_modseq,
         bytes: sizes.sum(),
+        order: uidls.order(messages.iter().map(|message| message.uid)),
+        uidls,
         messages,
         uids,
     });

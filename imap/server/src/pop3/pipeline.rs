@@ -1,6 +1,7 @@
-//! Read-ahead for RETR and TOP commands that the client has sent at once (RFC 2449 §6.6).
+//! Read-ahead for pipelined RETR and TOP commands (RFC 2449 §6.6).
 //!
-//! Only commands that have arrived count, so each still sees all changes from before it was sent.
+//! Read-ahead covers only commands that have already arrived, so each command still sees all
+//! changes made before it was sent.
 
 use std::{num::NonZeroU32, sync::Arc};
 
@@ -13,7 +14,7 @@ use mailrook_types::{AccountId, Uid, UidSet};
 
 use super::maildrop::Maildrop;
 
-/// Maximum number of commands whose messages' details are read at once.
+/// Maximum number of pipelined commands whose message details are read in one batch.
 const COMMANDS_MAX: usize = 512;
 
 /// RETR or TOP.
@@ -23,18 +24,19 @@ pub(super) struct Retrieval {
     pub(super) is_top: bool,
 }
 
-/// Messages of the present RETR or TOP and of those behind it.
+/// Read-ahead state for the current RETR or TOP and the commands pipelined after it.
 #[derive(Default)]
 pub(super) struct Pipeline {
-    /// Number of commands that are covered and not yet answered.
+    /// Number of commands in the current batch that have not been answered yet.
     left: usize,
-    /// Ascending by UID.
+    /// Message details in ascending UID order.
     details: Vec<MessageDetail>,
     pub(super) bodies: Arc<BodyReadAhead>,
 }
 
 impl Pipeline {
-    /// Begins a command, and covers those in `input` with it unless it is covered itself.
+    /// Starts a command. Unless it belongs to the current batch, starts a new batch with the
+    /// pipelined commands in `input`.
     pub(super) async fn begin_command(
         &mut self,
         store: &dyn Mailstore,
@@ -65,13 +67,13 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Details of a message; `None` if it was removed, or did not fit the store's answer.
+    /// Details of a message; `None` if it was removed or did not fit in the store's response.
     pub(super) fn detail(&self, uid: Uid) -> Option<&MessageDetail> {
         let at = self.details.binary_search_by_key(&uid, |detail| detail.uid);
         self.details.get(at.ok()?)
     }
 
-    /// Ends a command. After the last one nothing is kept.
+    /// Finishes a command. The batch is freed after its last command.
     pub(super) fn end_command(&mut self) {
         self.left = self.left.saturating_sub(1);
         if self.left == 0 {
@@ -80,7 +82,7 @@ impl Pipeline {
     }
 }
 
-/// `first`, and the complete RETR and TOP commands in `input`.
+/// Returns `first`, followed by the complete RETR and TOP commands in `input`.
 fn with_following(first: Retrieval, mut input: &[u8]) -> Vec<Retrieval> {
     let (mut commands, mut framer) = (vec![first], Pop3Framer::new());
     while commands.len() < COMMANDS_MAX {

@@ -1,5 +1,5 @@
-//! RETR and TOP (RFC 1939 §5, §7): each piece of the message is read while the previous one is
-//! sent.
+//! RETR and TOP (RFC 1939 §5, §7). Each chunk of the message is read while the previous one is
+//! being sent.
 
 use std::{num::NonZeroU32, ops::Range, sync::Arc, time::Duration};
 
@@ -17,8 +17,8 @@ use crate::{
     stored_body::{StoredBody, replace_nul},
 };
 
-/// Number of bytes to read at a time: a stored chunk. Together with the piece being sent this
-/// bounds the memory of a slow client.
+/// Read size: one stored chunk. Together with the chunk being sent, this bounds the memory used by
+/// a slow client.
 const STEP: u32 = BodyChunk::RAW_LEN as u32;
 
 /// Message that is being sent.
@@ -29,11 +29,11 @@ struct MessageTransmission {
     stuffer: DotStuffer,
 }
 
-/// Header and some lines of the text.
+/// Limit for TOP: the header and a number of body lines.
 struct TopLimit {
-    /// Offset at which the text begins.
+    /// Offset at which the body begins.
     header_end: u32,
-    /// Limiter of the text's lines.
+    /// Limits the number of body lines.
     lines: TopLineLimiter,
 }
 
@@ -69,7 +69,7 @@ impl Pop3Session {
         });
         self.writer().ok(&match lines {
             None => format!("{size} octets"),
-            Some(_) => "the top of it follows".to_owned(),
+            Some(_) => "top of message follows".to_owned(),
         });
         let mut outgoing = MessageTransmission {
             top,
@@ -181,7 +181,7 @@ impl Pop3Session {
 fn header_end(detail: &MessageDetail) -> u32 {
     match ParsedMessageDetail::decode(&detail.detail) {
         Ok(decoded) => decoded.structure.body_start,
-        // Then the whole message is sent, which is more than TOP requests.
+        // Fall back to sending the whole message, although that is more than TOP requested.
         Err(error) => {
             tracing::error!(%error, hash = %detail.hash, "the stored details of a message are invalid");
             detail.body_size
@@ -190,7 +190,7 @@ fn header_end(detail: &MessageDetail) -> u32 {
 }
 
 impl MessageTransmission {
-    /// Number of bytes to send of the piece that begins at `at`.
+    /// Number of bytes to send from the chunk that starts at offset `at`.
     fn wanted_len(&mut self, at: u32, piece: &[u8]) -> usize {
         let Some(top) = &mut self.top else {
             return piece.len();

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::command_result::CommandError;
 
-/// Function that prints a message's line with its size or unique id.
+/// Function that writes one line of a LIST or UIDL reply.
 type PrintLine =
     fn(&mut Pop3ReplyWriter<'_>, number: u32, maildrop: &Maildrop, message: MaildropMessage);
 
@@ -45,7 +45,7 @@ impl Pop3Session {
         .await
     }
 
-    /// Sends the listing of one message, or of all.
+    /// Sends the listing of one message or of all messages.
     async fn send_listing(
         &mut self,
         number: Option<NonZeroU32>,
@@ -106,8 +106,8 @@ impl Pop3Session {
         self.writer().ok(&text);
     }
 
-    /// Removes the messages marked as deleted, all at once or none. The response follows the
-    /// commit, after which other sessions can lock the maildrop.
+    /// Atomically removes the messages marked as deleted. The reply is sent after the commit, at
+    /// which point other sessions can lock the maildrop.
     pub(super) async fn quit(&mut self) -> SessionEnd {
         let Some(mut open) = self.transaction.take() else {
             self.writer().ok("goodbye");
@@ -127,11 +127,11 @@ impl Pop3Session {
         }
         open.maildrop.close().await;
         match removed {
-            Ok(_) => self.writer().ok("goodbye, the deleted messages are gone"),
+            Ok(_) => self.writer().ok("goodbye, deleted messages removed"),
             Err(failure) => {
                 tracing::warn!(
                     ?failure,
-                    "deleted messages were not removed, or it is not known"
+                    "removal of deleted messages failed, or its outcome is unknown"
                 );
                 let code = match &failure {
                     CommandError::Store(StoreError::Internal(_) | StoreError::Damaged(_)) => {
@@ -139,11 +139,13 @@ impl Pop3Session {
                     }
                     _ => Pop3ResponseCode::SysTemp,
                 };
-                // RFC 1939 §6 has one text for it. A refusal means that nothing was removed; any
-                // other error leaves it unknown.
+                // RFC 1939 §6 has a single text for this failure. A refusal means that nothing was
+                // removed; after any other error, the outcome is unknown.
                 let reason = match &failure {
-                    CommandError::Refused(reply) => Cow::from(format!("none is: {}", reply.text)),
-                    _ => Cow::from("perhaps they are: the mail store did not answer"),
+                    CommandError::Refused(reply) => {
+                        Cow::from(format!("all were kept: {}", reply.text))
+                    }
+                    _ => Cow::from("outcome unknown: the mail store did not respond"),
                 };
                 let text = format!("some deleted messages not removed, {reason}");
                 self.writer().err(Some(code), &text);

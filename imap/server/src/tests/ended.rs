@@ -258,6 +258,15 @@ impl Mailstore for Stalling {
         self.twin.deliver(sequence, delivery)
     }
 
+    fn deliver_with_sieve<'a>(
+        &'a self,
+        sequence: &'a mut OperationTracker,
+        delivery: DeliveryRequest,
+        actions: Vec<Option<mailrook_store_api::PreparedActions>>,
+    ) -> StoreFuture<'a, Vec<Result<DeliveryOutcome, StoreError>>> {
+        self.twin.deliver_with_sieve(sequence, delivery, actions)
+    }
+
     fn confirm_delivery_acks(
         &self,
         confirmations: Vec<DeliveryAckConfirmation>,

@@ -1,8 +1,9 @@
 //! Input that only an attacker sends.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proptest::prelude::*;
+use rustix::time::{ClockId, clock_gettime};
 
 use crate::{command, session::ImapSession};
 
@@ -103,7 +104,9 @@ async fn a_fragmented_mailbox_costs_no_more_than_another() {
     rig.add_numbered(6_000).await;
     let mut client = rig.selected().await;
     let odd: Vec<String> = (1..=6_000).step_by(2).map(|n| n.to_string()).collect();
-    let begin = Instant::now();
+    // The session and its store run on this thread.
+    let cpu_seconds = || clock_gettime(ClockId::ThreadCPUTime).tv_sec;
+    let begin = cpu_seconds();
     let store = format!(
         "a1 STORE {} +FLAGS.SILENT (\\Deleted)\r\na2 EXPUNGE\r\n",
         odd.join(",")
@@ -114,7 +117,7 @@ async fn a_fragmented_mailbox_costs_no_more_than_another() {
     client.send(b"a3 FETCH 1:* (UID FLAGS)\r\n").await;
     let lines = client.lines_until("a3 ").await;
     assert_eq!(lines.len(), 3_001);
-    assert!(begin.elapsed() < Duration::from_secs(20));
+    assert!(cpu_seconds() - begin < 20);
 }
 
 proptest! {
@@ -136,7 +139,7 @@ proptest! {
             use tokio::io::{AsyncReadExt, AsyncWriteExt};
             let _ = client.stream.shutdown().await;
             let mut answer = Vec::new();
-            let read = tokio::time::timeout(Duration::from_secs(20), client.stream.read_to_end(&mut answer));
+            let read = tokio::time::timeout(Duration::from_secs(60), client.stream.read_to_end(&mut answer));
             read.await.expect("the session hangs").ok();
             (&mut client.session).await.expect("the session panics");
             rig.selected().await.play("C: a1 NOOP\nS: a1 OK ...").await;

@@ -18,7 +18,7 @@ async fn learnt(rig: &Rig, model: &JunkClassifier, junk: u32, good: u32) {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    let within = timeout(Duration::from_secs(20), reached).await;
+    let within = timeout(Duration::from_secs(60), reached).await;
     let stats = model.stats(Some(rig.account)).await.unwrap();
     within.unwrap_or_else(|_| panic!("{junk} and {good} expected, and it stays at {stats:?}"));
 }

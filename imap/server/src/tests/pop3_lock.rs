@@ -134,7 +134,7 @@ async fn a_front_end_that_died_is_taken_over_from() {
     one.twin.set_reachable(true);
     sleep(A_WHILE).await;
     first
-        .play("C: QUIT\nS: -ERR [SYS/TEMP] some deleted messages not removed, none is: ...another session...\nEND")
+        .play("C: QUIT\nS: -ERR [SYS/TEMP] some deleted messages not removed, all were kept: another session has taken over the maildrop\nEND")
         .await;
     login(&one, IN_USE).await;
     expect_messages(&two, 3).await;

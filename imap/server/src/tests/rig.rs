@@ -42,7 +42,7 @@ pub(crate) const USER: &str = "user1@example.test";
 pub(crate) const PASSWORD: &str = "secret";
 
 /// Maximum time for the server to send a line.
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(crate) struct Rig {
     pub(crate) twin: MemoryCluster,
@@ -127,6 +127,8 @@ impl Rig {
             tokens,
             default_domain: None,
             app_password_uses: Arc::default(),
+            foreign_passwords: Arc::default(),
+            masters: Vec::new(),
         };
         let mut settings = MailAccessSettings {
             // Sessions that wait report it.

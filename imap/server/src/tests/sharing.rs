@@ -271,9 +271,9 @@ async fn a_right_that_was_taken_away_ends_the_session_in_the_mailbox() {
     owner
         .play("C: a1 DELETEACL Projects user2\nS~ a1 OK ...")
         .await;
-    idle.play("S: * BYE the selected mailbox is not shared with you any more\nEND")
+    idle.play("S: * BYE the selected mailbox is no longer shared with you\nEND")
         .await;
-    bob.play("C: a2 FETCH 1 BODY[]\nS: * BYE the selected mailbox is not shared ...\nEND")
+    bob.play("C: a2 FETCH 1 BODY[]\nS: * BYE the selected mailbox is no longer shared ...\nEND")
         .await;
     let mut bob = rig.logged_in_as(BOB).await;
     bob.play(
@@ -377,7 +377,7 @@ async fn messages_are_appended_and_replaced_with_the_rights_of_that_time() {
         .await;
     bob.play(
         r#"C- a4 APPEND INBOX CATENATE (URL "/;UID=1")\r\n
-           S: * BYE the selected mailbox is not shared ...
+           S: * BYE the selected mailbox is no longer shared ...
            END"#,
     )
     .await;
@@ -406,7 +406,7 @@ async fn a_message_is_put_together_with_the_rights_of_that_time() {
         .await;
     bob.play(
         r#"C- one URL "/;UID=1")\r\n
-           S: * BYE the selected mailbox is not shared ...
+           S: * BYE the selected mailbox is no longer shared ...
            END"#,
     )
     .await;
@@ -495,7 +495,7 @@ async fn what_a_domain_may_see_is_not_for_those_who_left_it() {
         rig.twin.command(command).await.unwrap();
     }
     wait_for_rights().await;
-    bob.play("C: a2 NOOP\nS: * BYE the selected mailbox is not shared ...\nEND")
+    bob.play("C: a2 NOOP\nS: * BYE the selected mailbox is no longer shared ...\nEND")
         .await;
     other
         .play(

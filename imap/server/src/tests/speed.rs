@@ -40,7 +40,7 @@ async fn timed(client: &mut Wire, command: &str) -> (usize, f64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "figures"]
+#[ignore = "a measurement"]
 async fn speed() {
     let rig = Rig::new().await;
     for _ in 0..100 {

@@ -37,7 +37,7 @@ impl End {
             (End::In, true) => "+OK ...",
             (End::Refused, true) => "-ERR [AUTH] ...",
             (End::Later, true) => "-ERR [SYS/TEMP] ...",
-            (End::Malformed, true) => "-ERR the response does not fit the mechanism",
+            (End::Malformed, true) => "-ERR malformed response for this SASL mechanism",
         }
     }
 }

@@ -1,25 +1,32 @@
-//! Status that a node knows without asking another.
+//! Status that a node can determine without contacting other nodes.
 
 use std::path::Path;
 
 use mailrook_admin_api::{Finding, ServerStatus, Severity, Subsystem};
+use mailrook_health::{
+    catch_ups, failing_catch_up, forgotten_quarantine, garbage_problems, link_problems,
+};
 use mailrook_hooks::HookStatus;
+use mailrook_sendmail::SpoolHealth;
+use mailrook_sieve_delivery::SharedScriptFailure;
 use mailrook_types::{Domain, Timestamp};
 
-use super::catch_up::{catch_ups, failing_catch_up};
-use super::quarantine::forgotten_quarantine;
 use crate::{
     logging::LoggedError,
-    server::{
-        acme, certificates, clock, garbage_health, partial_partition::link_problems,
-        running_server::RunningServer, store_dir,
-    },
-    spool::SpoolHealth,
+    server::{acme, certificates, clock, running_server::RunningServer},
 };
 
 impl RunningServer {
+    /// Like [`RunningServer::local_status`], without the failure of a script that has been changed.
+    pub(in crate::server) async fn refreshed_local_status(&self) -> ServerStatus {
+        if let Some(sieve) = &self.sieve_delivery {
+            sieve.forget_outdated_failure().await;
+        }
+        self.local_status()
+    }
+
     /// Status without the parts that other nodes provide.
-    pub(super) fn local_status(&self) -> ServerStatus {
+    pub(in crate::server) fn local_status(&self) -> ServerStatus {
         let node = self.node_status();
         let mut status = self.shell.status(self.not_ready_because(), node.as_ref());
         status.draining = self.client_drain.read().is_some();
@@ -40,14 +47,17 @@ impl RunningServer {
                 .flat_map(|node| clock::problems(self, host, node)),
         );
         if let Some(node) = &node {
-            problems.extend(garbage_health::problems(host, &node.garbage));
+            problems.extend(garbage_problems(host, &node.garbage));
         }
+        let sieve = self.sieve_delivery.as_ref();
+        let failure = sieve.and_then(|sieve| sieve.shared_script_failure());
+        problems.extend(failure.map(|failure| failing_script(host, &failure)));
+        problems.extend(self.acceptors.backends.problems(host));
         let spool = self.config.read().local.spool.clone();
         problems.extend(spool_problems(host, &spool, &self.spool_health.read()));
-        let store_dir = store_dir(&self.config.read());
+        let store_dir = self.config.read().store_dir();
         problems.extend(forgotten_quarantine(host, &store_dir, Timestamp::now()));
-        let store = self.store.read().clone();
-        problems.extend(store.iter().flat_map(|store| link_problems(store)));
+        problems.extend(self.local_node().iter().flat_map(link_problems));
         problems.extend(status.catch_ups.iter().filter_map(failing_catch_up));
         let errors = self.log.errors.list();
         problems.extend(errors.iter().map(|error| logged_error(host, error)));
@@ -67,11 +77,21 @@ fn failing_filter(host: &Domain, status: &HookStatus) -> Option<Finding> {
         let reason = status.last_failure.as_ref()?;
         (
             format!("The last call to the filter {name} failed: {reason}."),
-            "Check that it runs at the address in [[hook]], and read its log. While it fails, mail passes without it or is deferred, as on_failure says.",
+            "Check that the filter is running at the address in [[hook]], and read its log. While \
+             it fails, mail is accepted unfiltered or deferred, depending on on_failure.",
         )
     };
     let finding = Finding::new(Severity::Warning, "node", host, found);
     Some(finding.with_advice(advice).in_subsystem(Subsystem::Filter))
+}
+
+fn failing_script(host: &Domain, failure: &SharedScriptFailure) -> Finding {
+    let SharedScriptFailure { script, error } = failure;
+    let found = format!("The Sieve script {script} failed within the last hour: {error}.");
+    let advice = "Correct it with `mailrook sieve put`, or remove it. \
+                  The affected mail is kept, but later scripts may not have run.";
+    let finding = Finding::new(Severity::Warning, "node", host, found);
+    finding.with_advice(advice).in_subsystem(Subsystem::Filter)
 }
 
 fn spool_problems(host: &Domain, spool: &Path, health: &SpoolHealth) -> Vec<Finding> {
@@ -90,7 +110,8 @@ fn spool_problems(host: &Domain, spool: &Path, health: &SpoolHealth) -> Vec<Find
     if let Some(error) = unreadable {
         add(
             format!("cannot be read: {error}"),
-            "Mail in it is not delivered. The spool must belong to the server's user and group, with mode 3733, and everything in it to that group.",
+            "Mail in the spool is not delivered. The spool must be owned by the server's user and \
+             group with mode 3733, and its files must belong to that group.",
         );
     }
     if *overdue > 0 {
@@ -118,6 +139,9 @@ fn logged_error(host: &Domain, error: &LoggedError) -> Finding {
         count => format!("An error was logged {count} times, last at {last}: {message}."),
     };
     Finding::new(Severity::Warning, "node", host, found)
-        .with_advice("That node's log has the details. `mailrook status --clear-errors` there clears this notice.")
+        .with_advice(
+            "See that node's log for details. Run `mailrook status --clear-errors` on that node to \
+         clear this notice.",
+        )
         .in_subsystem(Subsystem::Log)
 }

@@ -1,20 +1,21 @@
-//! The verdict of `mailrook status` as metrics.
+//! Exports the problems that `mailrook status` reports as metrics.
 
 use std::time::Duration;
 
 use mailrook_admin_api::{ClusterStatus, Finding, ServerStatus, Severity, Subsystem};
+use mailrook_health::QueueOverviewCache;
+use mailrook_metrics::{MetricKind, MetricsPage};
+use mailrook_migrate_service::add_summary_metrics;
 use tokio::{
     sync::Mutex,
     time::{Instant, timeout},
 };
 
-use super::{Freshness, queue::QueueOverviewCache};
-use crate::{
-    metrics::{MetricKind, MetricsPage},
-    server::running_server::RunningServer,
-};
+use super::Freshness;
+use crate::server::running_server::RunningServer;
 
-/// Lifetime of the cached status: however often it is scraped, a node asks the others this seldom.
+/// Lifetime of the cached status. A node queries the others at most this often, regardless of the
+/// scrape interval.
 const CACHED_FOR: Duration = Duration::from_secs(5);
 
 /// Timeout of gathering the status, well within Prometheus's default scrape timeout of 10 s.
@@ -44,16 +45,18 @@ impl HealthMetrics {
         };
         let (_, status) = last.insert(entry);
         add_problems(page, &mailrook_doctor::problems(status));
+        running.acceptors.backends.add_metrics(page);
+        add_summary_metrics(page, status.migrations.as_ref());
         if let Some(cluster) = &status.cluster {
             add_cluster(page, cluster);
         }
     }
 }
 
-/// An unknown state must not read as a good one.
+/// Returns the status to report when gathering it timed out, which must not look healthy.
 fn timed_out(running: &RunningServer) -> ServerStatus {
     let mut status = running.local_status();
-    let found = "The status of the cluster timed out.";
+    let found = "The cluster status request timed out.";
     let problem = Finding::new(Severity::Warning, "node", &status.hostname, found);
     status
         .reported_problems
@@ -92,7 +95,7 @@ fn add_cluster(page: &mut MetricsPage, cluster: &ClusterStatus) {
     page.add(
         MetricKind::Gauge,
         "cluster_node_up",
-        "1 if this node reaches that member of the cluster.",
+        "1 if this node can reach the cluster member.",
         members.map(|node| (vec![("node", node.name.clone())], u8::from(node.reachable))),
     );
     page.one(

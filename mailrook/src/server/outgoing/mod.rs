@@ -1,36 +1,36 @@
 //! Outbound mail. Each node that accepts mail runs the queue, and any of them can send any message.
 
-mod dkim_signing;
 mod settings;
 
 use std::{sync::Arc, time::Duration};
 
 use mailrook_config::Config;
-use mailrook_dns::{
-    Resolve,
-    mta_sts::{HttpsPolicyFetcher, MtaStsPolicyCache},
-};
+use mailrook_dns::Resolve;
+use mailrook_routing::mta_sts::{HttpsPolicyFetcher, MtaStsPolicyCache};
 use mailrook_sender::{
-    LocalTransport, QueueRunner, QueueRunnerHandle, RoutingTransport, SmtpTransport,
-    SmtpTransportDependencies, SrsRewriter, TlsReportCollector,
+    BackendTransport, LocalTransport, QueueRunner, QueueRunnerHandle, RoutingTransport,
+    SmtpTransport, SmtpTransportDependencies, SrsRewriter, TlsReportCollector,
 };
+use mailrook_sieve_delivery::{SieveDelivery, SieveDependencies};
+use mailrook_sieve_store::SieveStore;
+use mailrook_smtp_server::{DomainSigners, SieveOutbound};
 use mailrook_store_client::StoreClient;
 use mailrook_types::StoreClientId;
 use tokio::{task::JoinHandle, time::timeout};
 use tracing::info;
 
-pub use self::dkim_signing::DomainSigners;
-
-/// Time at the end to write the counts since the last write.
+/// Timeout for flushing the remaining TLS report counters at shutdown.
 const LAST_REPORTS_MAX: Duration = Duration::from_secs(5);
 
 /// Outbound queue of a front end.
 pub struct OutgoingMail {
     runner: QueueRunner,
     reports: Option<TlsReportCounter>,
+    sieve: Arc<SieveDelivery>,
+    backends: BackendTransport,
 }
 
-/// Counts TLS results with other systems.
+/// Counts the results of TLS connections to remote hosts.
 struct TlsReportCounter {
     counted: Arc<TlsReportCollector>,
     table: StoreClient,
@@ -38,10 +38,10 @@ struct TlsReportCounter {
 }
 
 impl OutgoingMail {
-    /// Starts to send the queued mail.
+    /// Starts delivering queued mail.
     ///
     /// # Errors
-    /// A mistake in the configuration, or an error of the directory.
+    /// Fails if the configuration is invalid or the account directory returns an error.
     pub async fn start(
         config: &Config,
         client: &StoreClient,
@@ -53,23 +53,30 @@ impl OutgoingMail {
             .await
             .map_err(|error| error.to_string())?;
         let wants_reports = config.outgoing.send && config.outgoing.tls_reports;
-        // Without a sender for reports, nobody would read the counts.
+        // Without a sender address, no reports are sent, so the counts would be unused.
         let wants_reports = wants_reports && config.reports.from.is_some();
         let reports = wants_reports.then(|| TlsReportCounter::start(client, &resolver, id));
         let counted = reports.as_ref().map(|reports| Arc::clone(&reports.counted));
         let directory = Arc::new(client.cached_directory());
         let returns = SrsRewriter::new(Arc::clone(&directory) as _, Arc::clone(&store) as _);
-        let local = LocalTransport::new(Arc::clone(&directory) as _, Arc::clone(&store) as _);
+        let local = LocalTransport::new(Arc::clone(&store) as _, Arc::clone(&store) as _);
+        let local = local.with_cached_directory(Arc::clone(&directory) as _);
         let local = local.with_system_mail_to(config.local.mail_to.clone());
+        let sieve = Arc::new(sieve_delivery(config, client));
+        let local = local.with_sieve(Arc::clone(&sieve));
+        let remote = match config.outgoing.send {
+            true => Some(remote(config, resolver, counted)?),
+            false => None,
+        };
+        let hostname = config.hostname.clone();
+        let backends = BackendTransport::new(Arc::clone(&directory) as _, hostname, remote.clone());
+        let local = local.with_backends(backends.clone());
         let courier = RoutingTransport {
             local: local.with_forwarding(Arc::clone(&store) as _, Arc::new(returns)),
-            remote: match config.outgoing.send {
-                true => Some(remote(config, resolver, counted)?),
-                false => None,
-            },
+            remote,
         };
         if courier.remote.is_none() {
-            info!("mail for other systems stays in the queue: outgoing.send = false");
+            info!("mail for remote recipients stays in the queue: outgoing.send = false");
         }
         let mut settings = settings::sender(config)?;
         let signers = DomainSigners::new(directory, config.hostname.clone());
@@ -77,10 +84,12 @@ impl OutgoingMail {
         Ok(OutgoingMail {
             runner: QueueRunner::start(store, Arc::new(courier), id, settings),
             reports,
+            sieve,
+            backends,
         })
     }
 
-    /// Queue entrance for sessions.
+    /// Handle through which sessions enqueue mail.
     pub fn entrance(
         &self,
         config: &Config,
@@ -95,17 +104,23 @@ impl OutgoingMail {
                 Arc::new(client.cached_directory()),
                 config.hostname.clone(),
             ))),
+            backends: Some(self.backends.clone()),
             tables: store,
         }
     }
 
-    /// Handle of the queue runner, for programs' mail and metrics.
+    /// Delivery through Sieve scripts, which sessions share with the queue.
+    pub fn sieve(&self) -> Arc<SieveDelivery> {
+        Arc::clone(&self.sieve)
+    }
+
+    /// Handle of the queue runner, for locally submitted mail and metrics.
     pub fn handle(&self) -> QueueRunnerHandle {
         self.runner.handle()
     }
 
-    /// Stops after this time, or once the outstanding final replies have come. Other front ends, or the next start,
-    /// continue with the rest.
+    /// Stops once all in-flight deliveries have their final reply, or after `grace`. Other front
+    /// ends, or the next start, deliver the remaining mail.
     pub async fn stop(self, grace: Duration) {
         self.runner.stop(grace).await;
         if let Some(TlsReportCounter {
@@ -117,10 +132,38 @@ impl OutgoingMail {
             writing.abort();
             let written = timeout(LAST_REPORTS_MAX, counted.write(&table)).await;
             if written.is_err() {
-                info!("what was counted of TLS since the last time is lost");
+                info!("TLS report counts since the last flush are lost");
             }
         }
     }
+}
+
+fn sieve_delivery(config: &Config, client: &StoreClient) -> SieveDelivery {
+    let (store, directory) = (
+        Arc::new(client.clone()),
+        Arc::new(client.cached_directory()),
+    );
+    let hostname = config.hostname.clone();
+    let signers = DomainSigners::new(Arc::clone(&directory) as _, hostname.clone());
+    let outbound = SieveOutbound::new(
+        Arc::clone(&directory) as _,
+        Arc::clone(&store) as _,
+        Arc::new(signers),
+        hostname.clone(),
+    );
+    let settings = config.sieve.clone();
+    SieveDelivery::new(SieveDependencies {
+        store: SieveStore::new(
+            Arc::clone(&store) as _,
+            Arc::clone(&directory) as _,
+            settings,
+        ),
+        mailstore: store,
+        directory,
+        outbound: Arc::new(outbound),
+        hostname,
+        lifetime: config.outgoing.expire_after.0,
+    })
 }
 
 impl TlsReportCounter {

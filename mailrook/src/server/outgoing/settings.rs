@@ -1,16 +1,16 @@
-//! Settings of outbound mail, made from `[outgoing]`.
+//! Outbound mail settings, built from `[outgoing]`.
 
 use std::{fs, path::Path, time::Duration};
 
 use mailrook_config::{
     self, Config, MailRouteCredentials, MailRouteDomain, MailRouteHost, MailRouteTargetConfig,
 };
-use mailrook_dns::route::{MailRoute, MailRouteTable, MailRouteTarget, MailRouteTls};
+use mailrook_routing::route::{MailRoute, MailRouteTable, MailRouteTarget, MailRouteTls};
 use mailrook_sender::{QueueRunnerSettings, RetrySchedule, SmtpRoute, SmtpTransportSettings};
 use mailrook_smtp_proto::client::SmtpCredentials;
 use zeroize::Zeroizing;
 
-/// Largest password file. A password is a line; a file of another kind would be longer.
+/// Maximum size of a password file. A password is one line, so anything longer is the wrong file.
 const PASSWORD_BYTES_MAX: usize = 4_096;
 
 /// Settings of the queue runner.
@@ -21,10 +21,10 @@ pub fn sender(config: &Config) -> Result<QueueRunnerSettings, String> {
     let delay = outgoing.delay_notice_after.0;
     let count = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
     let defaults = QueueRunnerSettings::new(config.hostname.clone());
-    // After failures a destination is paused no longer than its mail waits for the next attempt.
+    // A destination's backoff must not exceed the delay before its mail's next attempt.
     let first_wait = outgoing.retry.first().map_or(Duration::MAX, |wait| wait.0);
     Ok(QueueRunnerSettings {
-        retry_schedule: schedule.ok_or("outgoing.retry is no schedule")?,
+        retry_schedule: schedule.ok_or("outgoing.retry is not a valid schedule")?,
         delay_notice_after: (delay > Duration::ZERO).then_some(delay),
         notice_lifetime: outgoing.expire_after.0,
         connections_per_destination_max: count(outgoing.connections_per_destination),
@@ -34,7 +34,7 @@ pub fn sender(config: &Config) -> Result<QueueRunnerSettings, String> {
     })
 }
 
-/// Settings of the SMTP transport to other systems.
+/// Settings of the SMTP transport to remote hosts.
 pub fn remote(config: &Config) -> Result<SmtpTransportSettings, String> {
     let outgoing = &config.outgoing;
     let mut settings = SmtpTransportSettings::new(config.hostname.clone());
@@ -109,11 +109,11 @@ fn login(login: &MailRouteCredentials) -> Result<SmtpCredentials, String> {
 fn read_password(path: &Path) -> Result<Zeroizing<String>, String> {
     let text = fs::read_to_string(path).map_err(|error| error.to_string())?;
     let text = Zeroizing::new(text);
-    // Editors end the line.
+    // Editors add a trailing newline.
     let password = text.strip_suffix('\n').unwrap_or(&text);
     let password = password.strip_suffix('\r').unwrap_or(password);
     if password.is_empty() || password.len() > PASSWORD_BYTES_MAX || password.contains('\n') {
-        return Err("one line is expected, with the password alone".to_owned());
+        return Err("expected a single line containing only the password".to_owned());
     }
     Ok(Zeroizing::new(password.to_owned()))
 }
@@ -183,7 +183,7 @@ mod tests {
         for wrong in ["", "\n", "two\nlines\n"] {
             fs::write(folder.path().join("password"), wrong).unwrap();
             let error = remote(&config(text, folder.path())).unwrap_err();
-            assert!(error.contains("one line is expected"), "{error}");
+            assert!(error.contains("expected a single line"), "{error}");
         }
     }
 

@@ -49,7 +49,8 @@ pub(crate) async fn verify(
         dkim::verify_signature(message, last, body_hashes, resolver, now),
         join_all(keys)
     );
-    // Text added below a partly signed body was not seen by the last sealer either, so this is an error, too.
+    // Text appended to a partly signed body was not seen by the last sealer either, so it is also
+    // an error.
     let outcome = signature.and_then(|()| verify_seals(sets, &seals, keys));
     ArcChain {
         result: match outcome.map_err(|problem| problem.result()) {

@@ -1,6 +1,7 @@
 //! ARC (RFC 8617): authentication results reported by earlier hops, each sealed with all that came before.
 //!
-//! A valid chain proves who reported what, not that it is true: the receiver decides whom to trust.
+//! A valid chain proves which hop reported which results, not that the results are true: the
+//! receiver decides which sealers to trust.
 
 mod chain;
 mod set;
@@ -17,9 +18,9 @@ pub enum ArcResult {
     None,
     /// Neither the message nor the earlier results have changed since the last seal.
     Pass,
-    /// The chain is broken, or was when it was last sealed.
+    /// The chain is broken, or was already broken when it was last sealed.
     Fail,
-    /// The lookup of a key failed.
+    /// A key lookup failed.
     TempError,
 }
 
@@ -28,7 +29,7 @@ pub enum ArcResult {
 pub struct ArcChain {
     /// Result of the verification.
     pub result: ArcResult,
-    /// Domains of the sealers, the first one first. Meaningful only if the chain is valid.
+    /// Domains of the sealers, in hop order. Meaningful only if the chain is valid.
     pub sealers: Vec<DnsName>,
     /// Results that the last sealer reported, in the format of `Authentication-Results`.
     pub last_results: Option<Box<str>>,
@@ -45,7 +46,7 @@ impl ArcChain {
 }
 
 impl ArcResult {
-    /// Name in `Authentication-Results`.
+    /// Returns the result keyword used in `Authentication-Results`.
     pub fn name(self) -> &'static str {
         match self {
             ArcResult::None => "none",

@@ -1,4 +1,5 @@
-//! ARC sets of a message, and whether they are complete (RFC 8617 §5.2, steps 1 to 3).
+//! Collects the ARC sets of a message and checks that they are complete (RFC 8617 §5.2, steps 1 to
+//! 3).
 
 use mailrook_mime::HeaderField;
 
@@ -27,12 +28,12 @@ pub(crate) enum ArcSets<'m> {
     None,
     /// The fields do not form a chain, or the last seal reports a broken one.
     Broken,
-    /// Numbered without a gap, and each seal reports a valid chain before it.
+    /// The sets are numbered without gaps, and each seal reports a valid chain before it.
     Complete(Vec<ArcSet<'m>>),
 }
 
 impl<'m> ArcSets<'m> {
-    /// Collects the sets of a message.
+    /// Collects the ARC sets of a message.
     pub(crate) fn find(message: &'m Message<'m>) -> ArcSets<'m> {
         let mut columns = [RESULTS, SIGNATURE, SEAL].map(|name| {
             let fields = message.fields_named(name).take(ARC_SETS_MAX + 1);
@@ -72,7 +73,7 @@ impl<'m> ArcSets<'m> {
         ArcSets::Complete(sets.collect())
     }
 
-    /// Message signature of the last set.
+    /// Returns the `ARC-Message-Signature` of the last ARC set.
     pub(crate) fn last_signature(&self) -> Option<Signature<'m>> {
         match self {
             ArcSets::Complete(sets) => {
@@ -92,7 +93,8 @@ impl ArcSet<'_> {
     }
 }
 
-/// Instance number (`i=`). In `ARC-Authentication-Results` no tag list follows it.
+/// Parses the instance number (`i=`). In `ARC-Authentication-Results`, the rest of the field is not
+/// a tag list.
 fn instance_number(field: &HeaderField<'_>) -> Option<usize> {
     let first = field.value.split(|byte| *byte == b';').next()?;
     let own = if field.has_name(RESULTS) {
@@ -104,7 +106,7 @@ fn instance_number(field: &HeaderField<'_>) -> Option<usize> {
     (1..=ARC_SETS_MAX).contains(&number).then_some(number)
 }
 
-/// Reported results, without the instance number.
+/// Returns the results in an `ARC-Authentication-Results` field, without the instance number.
 pub(crate) fn reported_results(field: &HeaderField<'_>) -> Option<Box<str>> {
     let text = std::str::from_utf8(field.value).ok()?;
     let (_, results) = text.split_once(';')?;

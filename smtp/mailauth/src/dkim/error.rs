@@ -15,26 +15,26 @@ pub enum DkimVerificationError {
     /// Neither RSA nor Ed25519, or with SHA-1 (RFC 8301 §3.1).
     #[error("the signature's algorithm is not supported")]
     UnsupportedAlgorithm,
-    /// `From` is not signed (RFC 6376 §5.4), or not all of several.
+    /// `From` is not signed (RFC 6376 §5.4), or only some of several `From` fields are.
     #[error("the signature does not cover From")]
     FromNotSigned,
     /// The expiration time (`x=`) has passed.
     #[error("the signature has expired")]
     Expired,
     /// The selector has no key.
-    #[error("the selector has no key")]
+    #[error("no key found for the selector")]
     NoKey,
     /// The key is revoked: its record has an empty `p=`.
     #[error("the key is revoked")]
     Revoked,
     /// The record is not a valid key.
-    #[error("the key cannot be read")]
+    #[error("the key record is malformed")]
     InvalidKey,
-    /// The key is for another algorithm, service or user.
-    #[error("the key does not allow such signatures")]
+    /// The key record restricts the key to another algorithm, service or signing identity.
+    #[error("the key record does not permit this signature")]
     KeyNotApplicable,
     /// The key is too short.
-    #[error("a key of {0} bits is too short")]
+    #[error("the key is too short ({0} bits)")]
     WeakKey(usize),
     /// `l=` leaves the end of the body unsigned, where anyone could have added text (RFC 6376 §8.2).
     #[error("the signature does not cover the whole body")]
@@ -42,16 +42,16 @@ pub enum DkimVerificationError {
     /// The body has changed.
     #[error("the body has changed since it was signed")]
     BodyChanged,
-    /// A signed field has changed, or the key is another one.
+    /// A signed header field has changed, or the message was signed with a different key.
     #[error("the signature does not match")]
     SignatureMismatch,
-    /// The lookup of the key failed.
+    /// The key lookup failed.
     #[error("cannot look up the key: {0}")]
     Lookup(LookupError),
 }
 
 impl DkimVerificationError {
-    /// Result name of RFC 8601 §2.7.1.
+    /// Maps the error to a DKIM result (RFC 8601 §2.7.1).
     pub fn result(&self) -> DkimResult {
         match self {
             DkimVerificationError::Malformed(_) => DkimResult::Neutral,

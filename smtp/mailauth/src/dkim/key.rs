@@ -45,7 +45,8 @@ pub(crate) async fn look_up_key(
         Err(error) if error.is_not_found() => return Err(DkimVerificationError::NoKey),
         Err(error) => return Err(DkimVerificationError::Lookup(error)),
     };
-    // There should be one record (RFC 6376 §3.6.2.2). Of several, the first valid one counts.
+    // There should be only one record (RFC 6376 §3.6.2.2). If there are several, use the first
+    // valid one.
     let mut problem = DkimVerificationError::NoKey;
     for text in answer.txt_records() {
         match PublicKey::parse(text, by.algorithm) {

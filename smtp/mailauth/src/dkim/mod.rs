@@ -22,13 +22,13 @@ pub enum DkimResult {
     Pass,
     /// The message has changed since it was signed.
     Fail,
-    /// Valid, but of a kind that is not accepted here.
+    /// The signature is valid, but not acceptable under local policy.
     Policy,
     /// Malformed.
     Neutral,
-    /// The lookup of the key failed.
+    /// The key lookup failed.
     TempError,
-    /// Cannot be verified, now or later.
+    /// The signature cannot be verified, and a retry will not help.
     PermError,
 }
 
@@ -48,7 +48,7 @@ pub struct SigningIdentity {
 pub struct DkimSignature {
     /// Domain and key; `None` if they cannot be parsed.
     pub signer: Option<SigningIdentity>,
-    /// Cause if the signature is not valid.
+    /// Verification error, if the signature is not valid.
     pub error: Option<DkimVerificationError>,
     /// First characters of the signature, which distinguish signatures by the same key (RFC 6008).
     pub signature_prefix: Box<str>,
@@ -65,7 +65,7 @@ impl DkimSignature {
 }
 
 impl DkimResult {
-    /// Name in `Authentication-Results` and reports.
+    /// Returns the result keyword used in `Authentication-Results` and reports.
     pub fn name(self) -> &'static str {
         match self {
             DkimResult::Pass => "pass",

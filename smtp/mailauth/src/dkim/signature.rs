@@ -34,10 +34,10 @@ pub(crate) struct Signature<'a> {
     pub(crate) body_hash: Sha256Digest,
     pub(crate) header_canonicalization: Canonicalization,
     pub(crate) body_canonicalization: Canonicalization,
-    /// Signed length of the body (`l=`); `None` for all of it.
+    /// Number of body octets signed (`l=`); `None` if the entire body is signed.
     pub(crate) body_length: Option<u64>,
     pub(crate) signed_fields: Vec<&'a str>,
-    /// The user's domain (`i=`) is a subdomain of the signing domain.
+    /// The domain of the signing identity (`i=`) is a subdomain of the signing domain.
     pub(crate) is_for_subdomain: bool,
     pub(crate) expires: Option<u64>,
 }
@@ -52,15 +52,15 @@ impl<'a> Signature<'a> {
         if field.value.len() > SIGNATURE_BYTES_MAX {
             return Err(Malformed("length"));
         }
-        let tags = TagList::parse(field.value).ok_or(Malformed("list of tags"))?;
+        let tags = TagList::parse(field.value).ok_or(Malformed("tag list"))?;
         if kind == SignatureKind::Dkim && tags.get("v") != Some("1") {
             return Err(Malformed("version"));
         }
         let by = parse_signer(&tags)?;
         let signed: Vec<_> =
-            split_colon_list(tags.get("h").ok_or(Malformed("list of fields"))?).collect();
+            split_colon_list(tags.get("h").ok_or(Malformed("header list"))?).collect();
         if signed.len() > SIGNED_FIELDS_MAX || signed.contains(&"") {
-            return Err(Malformed("list of fields"));
+            return Err(Malformed("header list"));
         }
         if !signed.iter().any(|name| name.eq_ignore_ascii_case("from")) {
             return Err(DkimVerificationError::FromNotSigned);
@@ -72,7 +72,7 @@ impl<'a> Signature<'a> {
             return Err(Malformed("query method"));
         }
         let body_hash = decode_base64_tag(&tags, "bh").ok_or(Malformed("body hash"))?;
-        // An optional number must be valid if it is there.
+        // A numeric tag is optional, but must be valid if present.
         let number = |name| match tags.get(name) {
             Some(text) => number(text).map(Some),
             None => Some(None),
@@ -101,10 +101,10 @@ impl<'a> Signature<'a> {
     }
 }
 
-/// First characters of a signature, also of a malformed one. Only Base64 characters are kept: a quote or parenthesis
-/// would break `Authentication-Results`.
+/// First characters of a signature, even a malformed one. Only Base64 characters are kept: a quote
+/// or parenthesis would break `Authentication-Results`.
 pub(crate) fn signature_prefix(field: &HeaderField<'_>) -> Box<str> {
-    /// RFC 6008 §4: at least eight.
+    /// Length of the signature prefix. RFC 6008 §4 requires at least eight characters.
     const CHARACTERS: usize = 8;
     let value = &field.value[..field.value.len().min(SIGNATURE_BYTES_MAX)];
     let tags = TagList::parse(value);
@@ -159,7 +159,8 @@ fn parse_canonicalization(text: Option<&str>) -> Option<(Canonicalization, Canon
     ))
 }
 
-/// True if the user's domain is a subdomain of the signing domain. Any other domain is an error (RFC 6376 §6.1.1).
+/// True if the domain of the identity (`i=`) is a subdomain of the signing domain. An unrelated
+/// domain is an error (RFC 6376 §6.1.1).
 fn is_subdomain_identity(user: &str, domain: &DnsName) -> Result<bool, DkimVerificationError> {
     let problem = || DkimVerificationError::Malformed("identity");
     let (_, of_user) = user.rsplit_once('@').ok_or_else(problem)?;

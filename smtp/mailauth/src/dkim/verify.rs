@@ -64,7 +64,7 @@ impl BodyHashes {
     }
 }
 
-/// Parses the message's signatures, from the top.
+/// Parses the message's signatures, in header order.
 pub(crate) fn parse_signatures<'m>(
     message: &'m Message<'m>,
 ) -> Vec<Result<Signature<'m>, DkimSignature>> {
@@ -79,7 +79,7 @@ pub(crate) fn parse_signatures<'m>(
     read.collect()
 }
 
-/// Verifies all signatures at the same time.
+/// Verifies all signatures concurrently.
 pub(crate) async fn verify_signatures(
     message: &Message<'_>,
     signatures: Vec<Result<Signature<'_>, DkimSignature>>,
@@ -100,7 +100,7 @@ pub(crate) async fn verify_signatures(
     join_all(checks).await
 }
 
-/// Verifies a signature: cheap checks first, then the key's lookup, then the cryptography.
+/// Verifies a signature: cheap checks first, then the key lookup, then the cryptography.
 pub(crate) async fn verify_signature(
     message: &Message<'_>,
     signature: &Signature<'_>,

@@ -1,4 +1,4 @@
-//! Domains of the authors that a message names in `From`.
+//! Extracts the author domains from the `From` field.
 
 use mailrook_dns::DnsName;
 use mailrook_mime::{HeaderField, parse_address_list};
@@ -10,8 +10,8 @@ use crate::{
     structured_text::strip_comments_and_quotes,
 };
 
-/// Author domains without duplicates, and whether there were too many to read all. Authors without a domain are
-/// skipped, so that the others are still checked.
+/// Returns the distinct author domains, and whether there were too many to read. Authors without a
+/// domain are skipped, so that the remaining authors are still checked.
 pub(super) fn author_domains(message: &Message<'_>) -> (Vec<DnsName>, bool) {
     let mut fields = message.author_fields();
     let mut is_cut = false;
@@ -40,8 +40,8 @@ pub(super) fn address_domains(field: &HeaderField<'_>) -> impl Iterator<Item = D
     addresses.filter_map(|address| parse_domain(std::str::from_utf8(&address.host?).ok()?))
 }
 
-/// Domains of everything that looks like an address, even where the syntax allows none: some mail programs show it.
-/// Text before `<` is a display name, which careless programs leave unquoted.
+/// Domains of anything that looks like an address, even where the syntax allows none, because some
+/// mail clients display it. Text before `<` is a display name, which some software leaves unquoted.
 fn malformed_address_domains(value: &[u8]) -> Vec<DnsName> {
     let text = strip_comments_and_quotes(&String::from_utf8_lossy(value));
     let mut parts: Vec<&str> = text.split('<').collect();
@@ -56,7 +56,8 @@ fn malformed_address_domains(value: &[u8]) -> Vec<DnsName> {
     hosts.take(2 * AUTHORS_MAX + 1).collect()
 }
 
-/// Parses a domain with at least two labels. White space around it is invisible to readers, and removed.
+/// Parses a domain with at least two labels. Surrounding whitespace is invisible to readers, so it
+/// is trimmed.
 fn parse_domain(text: &str) -> Option<DnsName> {
     let host = DnsName::parse(text.trim()).ok()?;
     host.parent().is_some().then_some(host)

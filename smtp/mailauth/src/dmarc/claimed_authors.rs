@@ -1,5 +1,5 @@
-//! Domains that a message claims as its author's, and whether they are authenticated. Forwarding needs this, so as not
-//! to vouch for a spoofed message.
+//! Author domains that a message claims, and their authentication status. Forwarding checks them to
+//! avoid vouching for a spoofed message.
 
 use std::collections::HashSet;
 
@@ -20,16 +20,16 @@ use crate::{
 pub enum DomainAuthentication {
     /// SPF or a signature authenticates the domain.
     Authenticated,
-    /// Neither does.
+    /// Neither SPF nor DKIM authenticates the domain.
     NotAuthenticated,
-    /// A failed lookup leaves it open.
+    /// The result is unknown because a DNS lookup failed.
     Unknown,
 }
 
-/// Domains that readers may take for the author's.
+/// Domains that a reader could take to be the author's domain.
 ///
-/// Mail programs differ in how they read several authors, or addresses in wrong places. This includes every domain that
-/// any program may show, so that no spoofed one is missed.
+/// Mail clients differ in how they parse multiple authors and misplaced addresses. The set includes
+/// every domain that any client might display, so that no spoofed domain is missed.
 #[derive(Clone, Debug)]
 pub struct ClaimedAuthors {
     organisations: HashSet<DnsName>,
@@ -38,7 +38,7 @@ pub struct ClaimedAuthors {
 }
 
 impl ClaimedAuthors {
-    /// Collects the domains of a message.
+    /// Collects every author domain that a message claims.
     pub fn from_message(octets: &[u8]) -> ClaimedAuthors {
         let message = Message::parse(octets);
         let authors = message.fields_named("From");
@@ -58,15 +58,15 @@ impl ClaimedAuthors {
         }
     }
 
-    /// True if the message claims an author in the domain's organisation. Authentication for one of its domains is
-    /// taken as valid for the others (RFC 9989 §4.4).
+    /// True if the message claims an author with the same organisational domain as `domain`.
+    /// Authenticating one domain of an organisation counts for all of its domains (RFC 9989 §4.4).
     pub fn includes_domain(&self, domain: &DnsName) -> bool {
         self.is_incomplete || self.organisations.contains(&organisational_domain(domain))
     }
 }
 
 impl AuthenticationResults {
-    /// Authentication of the domain's organisation, even without a DMARC policy.
+    /// Authentication status of the domain's organisation, whether or not it has a DMARC policy.
     pub fn domain_authentication(&self, domain: &DnsName) -> DomainAuthentication {
         let organisation = organisational_domain(domain);
         let outcomes = self.dmarc.author_domain.as_ref();

@@ -1,7 +1,8 @@
-//! Organisational domains by the public suffix list.
+//! Finds organisational domains using the Public Suffix List.
 //!
-//! DMARC itself finds them by what domains publish (`tree_walk`). The list needs no lookup, and covers domains that
-//! publish nothing: it serves reputation, and checks of the names that a message shows.
+//! DMARC itself uses the DNS tree walk (`tree_walk`). The list needs no lookups and covers domains
+//! that publish no record, so it is used for reputation and for checking the names that a message
+//! displays.
 
 use mailrook_dns::DnsName;
 

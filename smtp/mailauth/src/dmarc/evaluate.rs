@@ -29,7 +29,8 @@ enum ApplicablePolicy {
     },
     Nothing,
     Unreadable,
-    /// The lookup failed. Holds the policy that the parent organisation requests, or `None`.
+    /// The DMARC lookup failed. Contains the policy that the parent organisation requests, or
+    /// `None`.
     Unknown(DmarcPolicyAction),
 }
 
@@ -46,7 +47,7 @@ pub(super) enum DomainAlignment {
 pub(super) struct AlignedMechanisms {
     pub(super) spf: bool,
     pub(super) dkim: bool,
-    /// A failed lookup leaves the result open.
+    /// The result is uncertain because a DNS lookup failed.
     pub(super) is_uncertain: bool,
 }
 
@@ -54,12 +55,12 @@ pub(super) struct AlignedMechanisms {
 pub(crate) struct AuthorPolicies {
     tree: DmarcTreeWalk,
     found: Vec<(DnsName, ApplicablePolicy)>,
-    /// Some authors were not checked: there are more than [`FROM_DOMAINS_MAX`] domains or [`AUTHORS_MAX`] addresses, or
+    /// Some authors were not checked: there are more than [`FROM_DOMAINS_MAX`] domains or [`AUTHORS_MAX`](crate::limits::AUTHORS_MAX) addresses, or
     /// they need too many queries.
     is_incomplete: bool,
 }
 
-/// Looks up the policies of all author domains at the same time.
+/// Looks up the policies of all author domains concurrently.
 pub(crate) async fn look_up_author_policies(
     message: &Message<'_>,
     resolver: TimedResolver<'_>,
@@ -105,7 +106,7 @@ impl AuthorPolicies {
         let tree = &self.tree;
         let found = self.found.into_iter();
         let outcomes = found.map(|(domain, found)| evaluate_author(tree, domain, found, spf, dkim));
-        // Mail programs may show any of the authors, so the worst result counts.
+        // Mail clients may display any of the authors, so use the worst result.
         let worst = outcomes.max_by_key(|dmarc| {
             let is_pass = dmarc.result == DmarcResult::Pass;
             (
@@ -115,7 +116,7 @@ impl AuthorPolicies {
             )
         });
         match worst {
-            // No honest message has so many authors, and a spoofed one may be among those not checked.
+            // No legitimate message has this many authors, and an unchecked author may be spoofed.
             Some(dmarc)
                 if self.is_incomplete && dmarc.requested_policy < DmarcPolicyAction::Quarantine =>
             {
@@ -129,8 +130,8 @@ impl AuthorPolicies {
         }
     }
 
-    /// Names that must be looked up to decide on alignment. A domain outside of an author's organisation cannot be
-    /// aligned, and needs no query.
+    /// Returns the domains that must be looked up to determine DMARC alignment. A domain outside of
+    /// an author's organisation cannot be aligned, and needs no query.
     fn names_to_align(&self, spf: &SpfOutcome, dkim: &[DkimSignature]) -> Vec<DnsName> {
         let relaxed = self.found.iter().filter_map(|(author, found)| match found {
             ApplicablePolicy::Record { record, .. }
@@ -211,8 +212,8 @@ async fn find_policy(
     }
 }
 
-/// True if the domain does not exist (RFC 9989 §3.2.13). If the lookup fails, the stricter policy applies, as an
-/// attacker can cause that.
+/// True if the domain does not exist (RFC 9989 §3.2.13). If the lookup fails, the stricter policy
+/// applies, because an attacker can make it fail.
 async fn is_nonexistent(
     domain: &DnsName,
     record: &DmarcRecord,
@@ -241,7 +242,7 @@ fn evaluate_author(
         ApplicablePolicy::Nothing => return without_record(DmarcResult::None, Some(from)),
         ApplicablePolicy::Unreadable => return without_record(DmarcResult::PermError, Some(from)),
         ApplicablePolicy::Unknown(wish) => {
-            // An identical domain is aligned whatever the record says.
+            // An identical domain is aligned regardless of the alignment mode.
             let aligned =
                 AlignedMechanisms::evaluate(spf, dkim, |_, domain| match *domain == from {
                     true => DomainAlignment::Yes,

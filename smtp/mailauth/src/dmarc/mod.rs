@@ -1,5 +1,5 @@
-//! DMARC (RFC 9989): whether a message is authenticated for the domain in `From`, and what that domain requests if it
-//! is not.
+//! DMARC (RFC 9989): checks that a message is authenticated for the `From` domain, and finds the
+//! policy that applies if it is not.
 
 mod author_domains;
 mod claimed_authors;
@@ -28,34 +28,37 @@ pub enum DmarcResult {
     Pass,
     /// Neither SPF nor DKIM authenticates the domain.
     Fail,
-    /// A lookup that decides the result failed.
+    /// A DNS lookup needed for the result failed.
     TempError,
     /// The record is malformed, or `From` has no domain.
     PermError,
 }
 
-/// DMARC result of a message, with the policy behind it.
+/// DMARC result of a message, with the policy that was applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DmarcOutcome {
     /// Result of the evaluation.
     pub result: DmarcResult,
-    /// Domain in `From`; of several, the one with the worst result. `None` if there is none.
+    /// The `From` domain; if there are several, the one with the worst result. `None` if `From` has
+    /// no domain.
     pub author_domain: Option<DnsName>,
     /// SPF authenticates the domain.
     pub spf_aligned: bool,
     /// A DKIM signature authenticates the domain.
     pub dkim_aligned: bool,
-    /// DMARC record that applies, and the domain that published it: the author's or one above it.
+    /// Applicable DMARC record and the domain that published it: the author domain or a parent.
     pub record: Option<(DnsName, DmarcRecord)>,
-    /// The author's domain does not exist, and the record has a policy for that (`np=`).
+    /// The author domain does not exist, and the record has a policy for non-existent domains
+    /// (`np=`).
     pub is_nonexistent: bool,
-    /// Action that the domain requests for this message: none if it passes, one step less than the policy in test mode
-    /// (`t=y`). After a temporary error, the request for an unauthenticated message.
+    /// Disposition that the domain requests for this message: none if it passes, and one level
+    /// milder than the policy in test mode (`t=y`). After a temporary error, the disposition for a
+    /// failing message.
     pub requested_policy: DmarcPolicyAction,
 }
 
 impl DmarcResult {
-    /// Name in `Authentication-Results`.
+    /// Returns the result keyword used in `Authentication-Results`.
     pub fn name(self) -> &'static str {
         match self {
             DmarcResult::None => "none",
@@ -78,7 +81,8 @@ impl DmarcOutcome {
         })
     }
 
-    /// Policy for messages that fail: the published one, or one step less in test mode (`t=y`).
+    /// Policy for messages that fail DMARC: the published policy, or one level milder in test mode
+    /// (`t=y`).
     pub fn failure_policy(&self) -> Option<DmarcPolicyAction> {
         let published = self.published_policy()?;
         let is_test = self

@@ -2,7 +2,7 @@
 
 use crate::limits::RECORD_BYTES_MAX;
 
-/// Requested treatment of mail that fails, in ascending strictness.
+/// Requested disposition of mail that fails DMARC, in ascending order of strictness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DmarcPolicyAction {
     /// No special treatment.
@@ -25,9 +25,9 @@ pub enum DmarcAlignment {
 /// Public suffix flag (`psd=`): whether organisations register names below this domain, as below `org` or `co.uk`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PublicSuffixFlag {
-    /// Public suffix: each name right below it belongs to an organisation.
+    /// A public suffix: each direct subdomain is an organisational domain.
     Yes,
-    /// Top domain of an organisation.
+    /// The domain is an organisational domain.
     No,
     /// Not specified, as in most records.
     Unspecified,
@@ -54,7 +54,8 @@ pub struct DmarcRecord {
     pub report_uris: Vec<Box<str>>,
 }
 
-/// Report recipients read per record. RFC 9989 sets no limit, and lets receivers ignore some.
+/// Maximum number of report URIs read per record. RFC 9989 sets no limit, and allows receivers to
+/// ignore some.
 const REPORT_URIS_MAX: usize = 8;
 
 impl DmarcRecord {
@@ -121,7 +122,7 @@ pub fn parse_report_uris(record: &str) -> Vec<Box<str>> {
     uris.take(REPORT_URIS_MAX).map(Box::from).collect()
 }
 
-/// True for `mailto:` with an address. A size may follow.
+/// True for a `mailto:` URI with an address, optionally followed by a size limit.
 fn is_address(uri: &str) -> bool {
     let scheme = uri.get(..7);
     scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case("mailto:"))
@@ -140,7 +141,7 @@ impl DmarcPolicyAction {
         all.find(|policy| policy.name().eq_ignore_ascii_case(text))
     }
 
-    /// Name in records and results.
+    /// Returns the keyword used in DMARC records and results.
     pub fn name(self) -> &'static str {
         match self {
             DmarcPolicyAction::None => "none",

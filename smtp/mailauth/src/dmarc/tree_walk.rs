@@ -22,7 +22,7 @@ pub enum DmarcLookupResult {
         /// The name does not exist (NXDOMAIN).
         is_nxdomain: bool,
     },
-    /// Several records, which count as none.
+    /// Multiple records, which are treated as no record.
     MultipleRecords(usize),
     /// A malformed record.
     InvalidRecord,
@@ -30,7 +30,7 @@ pub enum DmarcLookupResult {
     LookupFailed(LookupError),
 }
 
-/// DMARC records at names and their parents.
+/// DMARC records found for a set of names and their parent domains.
 #[derive(Debug, Default)]
 pub struct DmarcTreeWalk {
     entries: HashMap<DnsName, DmarcLookupResult>,
@@ -39,14 +39,14 @@ pub struct DmarcTreeWalk {
 /// Names to query for a domain: the domain and its parents, at most eight (RFC 9989 §4.10).
 pub fn tree_walk_names(domain: &DnsName) -> impl Iterator<Item = DnsName> + use<> {
     let labels = domain.as_str().split('.').count();
-    // Of a long name only the last seven labels are walked, besides the whole name.
+    // For a long name, query the full name and then only its last seven labels.
     let skipped = labels.saturating_sub(TREE_WALK_QUERIES_MAX - 1).max(1);
     let all = successors(Some(domain.clone()), DnsName::parent);
     let above = all.skip(skipped);
     std::iter::once(domain.clone()).chain(above)
 }
 
-/// Name right below `above` on the way to `domain`.
+/// Direct subdomain of `above` on the path to `domain`.
 fn child_domain(above: &DnsName, domain: &DnsName) -> DnsName {
     let mut all = successors(Some(domain.clone()), DnsName::parent);
     let found = all.find(|name| name.parent().as_ref() == Some(above));
@@ -63,8 +63,8 @@ impl DmarcTreeWalk {
         tree
     }
 
-    /// Looks up the missing names at the same time: an attacker chooses the lowest ones, and may choose one whose
-    /// server never answers.
+    /// Concurrently looks up the DMARC records that are not known yet: an attacker controls the
+    /// deepest names, and may pick one whose DNS server never responds.
     pub(super) async fn look_up_missing(
         &mut self,
         names: impl Iterator<Item = DnsName>,
@@ -83,7 +83,7 @@ impl DmarcTreeWalk {
         self.entries.extend(join_all(lookups).await);
     }
 
-    /// Result for a name, if it was looked up.
+    /// Returns the DMARC lookup result for a DNS name, if it was looked up.
     pub fn entry(&self, name: &DnsName) -> Option<&DmarcLookupResult> {
         self.entries.get(name)
     }
@@ -135,8 +135,9 @@ impl DmarcTreeWalk {
             return DomainAlignment::No;
         }
         let are_one = self.organisational_domain(one) == self.organisational_domain(other);
-        // A failed lookup between the domains may hide that they are separate, one above both that they are one
-        // organisation. The domains' own names are left out: some servers never answer for names with an underscore.
+        // A failed lookup between the two domains may hide that they are separate organisations; a
+        // failed lookup above both may hide that they are the same one. The domains' own names are
+        // excluded, because some DNS servers never respond to names with an underscore.
         let above = tree_walk_names(one)
             .skip(1)
             .chain(tree_walk_names(other).skip(1));
@@ -154,8 +155,8 @@ impl DmarcTreeWalk {
         tree_walk_names(one).any(|name| other.is_within(&name) && self.is_lookup_failed(&name))
     }
 
-    /// True if the lookup of a name failed. Top-level domains are ignored: hardly any has a record, and much mail
-    /// depends on each.
+    /// True if the lookup of a name failed. Top-level domains are ignored: very few have a record,
+    /// and a failure there would affect a lot of mail.
     fn is_lookup_failed(&self, name: &DnsName) -> bool {
         name.parent().is_some()
             && matches!(self.entry(name), Some(DmarcLookupResult::LookupFailed(_)))

@@ -5,8 +5,9 @@
 //! value   `StoredKeys` in postcard; the variant's number is the format's version
 //! ```
 //!
-//! A new key is *next*: its record is published, and it does not sign until all caches can have the record. Then it is
-//! *active*. A *retired* key signs no more, but its record stays for mail that is still on the way.
+//! A new key is *next*: its record is published, but it does not sign until the record has
+//! propagated to DNS caches. It then becomes *active*. A *retired* key no longer signs, but its
+//! record stays published for mail still in transit.
 
 use mailrook_types::{Domain, Timestamp};
 use ring::digest::{SHA256, digest};
@@ -17,7 +18,7 @@ use zeroize::Zeroizing;
 use super::{DkimAlgorithm, PrivateKey};
 use crate::DkimSigner;
 
-/// Keys per domain. A key takes 1.3 KiB, and a setting holds 64 KiB.
+/// Maximum number of keys per domain. A key takes 1.3 KiB, and a setting holds 64 KiB.
 const KEYS_MAX: usize = 16;
 
 /// DKIM keys of a domain.
@@ -30,47 +31,47 @@ pub struct DomainDkimKeys {
 /// DKIM key with its selector.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DkimSelectorKey {
-    /// Name below `_domainkey`.
+    /// Selector: the DNS name under `_domainkey`.
     pub selector: Box<str>,
     /// Signature algorithm.
     pub algorithm: DkimAlgorithm,
-    /// State in the key's life.
+    /// Rotation state of the key.
     pub state: DkimKeyState,
     /// Time of the last change of state.
     pub since: Timestamp,
     private_key: PrivateKey,
 }
 
-/// State of a key. The variant's number is stored.
+/// Rotation state of a key. The variant index is persisted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DkimKeyState {
     /// To be published in the DNS; does not sign yet.
     Next,
     /// Signs mail.
     Active,
-    /// Signs no more. Its record must stay for mail still on the way.
+    /// No longer signs. The DNS record must stay published for mail still in transit.
     Retired,
 }
 
-/// Error in managing keys.
+/// Key management error.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum DkimKeyError {
     /// The selector is not a valid domain name.
     #[error("{0:?} is not a valid selector: use letters, digits and hyphens, separated by dots")]
     InvalidSelector(Box<str>),
-    /// The selector exists. It must not be reused while its record may be cached.
-    #[error("there is a key with the selector {0} already")]
+    /// The selector already exists. It must not be reused while its record may be cached.
+    #[error("a key with selector {0} already exists")]
     Exists(Box<str>),
     /// The domain has no key with this selector.
-    #[error("there is no key with the selector {0}")]
+    #[error("no key with selector {0}")]
     NotFound(Box<str>),
     /// An active key cannot be removed.
-    #[error("{0} signs mail now; retire it first, and remove it after a week")]
+    #[error("{0} is an active signing key; retire it first, and remove it after a week")]
     InUse(Box<str>),
     /// The domain has the maximum number of keys.
-    #[error("a domain has at most {KEYS_MAX} keys; remove those that were retired")]
+    #[error("a domain can have at most {KEYS_MAX} keys; remove retired keys first")]
     TooMany,
-    /// The system has no random numbers.
+    /// The system's random number generator failed.
     #[error("cannot generate a key")]
     Generation,
     /// The stored value is damaged or from a newer version.
@@ -81,7 +82,8 @@ pub enum DkimKeyError {
 #[derive(Serialize, Deserialize)]
 enum StoredKeys {
     V1 {
-        /// Guards against two domains with the same setting name, however unlikely.
+        /// Domain that the keys belong to. Guards against the unlikely case that two domains map to
+        /// the same setting name.
         domain: Domain,
         keys: Vec<DkimSelectorKey>,
     },
@@ -91,13 +93,10 @@ impl DomainDkimKeys {
     /// Name of the setting that holds the domain's keys.
     pub fn setting_name(domain: &Domain) -> String {
         let hash = digest(&SHA256, domain.as_str().as_bytes());
-        let octets = hash.as_ref().iter().take(24);
-        octets.fold("dkim/".to_owned(), |name, octet| {
-            name + &format!("{octet:02x}")
-        })
+        format!("dkim/{}", hex::encode(&hash.as_ref()[..24]))
     }
 
-    /// Decodes the stored keys. Without a stored value there are none.
+    /// Decodes a domain's stored DKIM keys. A missing value yields an empty key set.
     pub fn from_stored(
         domain: &Domain,
         stored: Option<&[u8]>,
@@ -116,7 +115,7 @@ impl DomainDkimKeys {
         })
     }
 
-    /// Encodes the keys for the setting; `None` if there are none.
+    /// Encodes the DKIM keys for storage in the directory; `None` if there are none.
     pub fn to_stored(&self) -> Option<Zeroizing<Vec<u8>>> {
         if self.keys.is_empty() {
             return None;
@@ -152,7 +151,7 @@ impl DomainDkimKeys {
             (1..=63).contains(&label.len()) && label.bytes().all(is_ldh)
         };
         let selector = selector.to_ascii_lowercase();
-        // Selector and domain must fit a domain name.
+        // The selector and domain together must fit in a DNS name.
         if selector.len() > 100 || !selector.split('.').all(is_label) {
             return Err(DkimKeyError::InvalidSelector(selector.into()));
         }
@@ -194,7 +193,7 @@ impl DomainDkimKeys {
         Ok(())
     }
 
-    /// Removes a key that does not sign.
+    /// Removes an inactive key.
     pub fn remove(&mut self, selector: &str) -> Result<(), DkimKeyError> {
         let at = self.find(selector)?;
         if self.keys[at].state == DkimKeyState::Active {
@@ -252,7 +251,7 @@ impl DkimSelectorKey {
 }
 
 impl DkimKeyState {
-    /// Name in commands and their output.
+    /// Returns the key state's name as used in commands and their output.
     pub fn name(self) -> &'static str {
         match self {
             DkimKeyState::Next => "next",

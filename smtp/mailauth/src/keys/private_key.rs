@@ -18,7 +18,8 @@ use zeroize::Zeroizing;
 
 use super::{DkimAlgorithm, DkimKeyError};
 
-/// RFC 8301 §3.2: at least 2,048. Longer keys need more strings in a TXT record, and make signing slower.
+/// Size of generated RSA keys. RFC 8301 §3.2: at least 2,048 bits. Longer keys need more strings in
+/// a TXT record, and make signing slower.
 const RSA_BITS: usize = 2_048;
 
 /// Private key in PKCS #8. Memory is wiped on drop, and `Debug` does not show the key.
@@ -83,7 +84,8 @@ impl SigningKey {
         Ok(STANDARD.encode(octets))
     }
 
-    /// Signs octets, and encodes the signature in Base64. `None` if the system has no random numbers for RSA blinding.
+    /// Signs octets and returns the signature in Base64. Returns `None` if no randomness is
+    /// available for RSA blinding.
     pub(crate) fn sign(&self, octets: &[u8]) -> Option<String> {
         let signature = match self {
             SigningKey::Rsa(pair) => {

@@ -1,4 +1,5 @@
-//! Seals a forwarded message: results of the authentication, a new signature, and a seal over all ARC sets.
+//! Adds an ARC set to a forwarded message: the authentication results, a new message signature, and
+//! a seal over all ARC sets.
 
 use super::{
     DkimSigner, SIGNED_FIELDS, SignedContent, sign_field, unix_now, write_canonical_field,
@@ -12,14 +13,16 @@ use crate::{
     message::Message,
 };
 
-/// Earlier signatures, which the seal shows were there when the message was verified (RFC 8617 §4.1.2).
+/// Adds `DKIM-Signature` to the fields that an ARC message signature covers, to show that existing
+/// signatures were present when the message was verified (RFC 8617 §4.1.2).
 const DKIM_SIGNATURES: (&str, bool) = ("DKIM-Signature", false);
 
 impl DkimSigner {
-    /// Returns an ARC set to be put in front of a forwarded message, with the results that `host` found when it
-    /// arrived. `head` are fields already in front of `octets`.
+    /// Returns an ARC set to prepend to a forwarded message, with the results that `host` recorded
+    /// on arrival. `head` holds fields already prepended to `octets`.
     ///
-    /// `None` if a set would prove nothing: after a broken or unverified chain, or at the maximum length.
+    /// Returns `None` if the existing chain is broken, unverified or at its maximum length, because
+    /// a new set would prove nothing.
     pub fn seal_arc(
         &self,
         head: &[u8],
@@ -31,7 +34,7 @@ impl DkimSigner {
         self.seal_arc_at(&message, results, host, unix_now())
     }
 
-    /// Seals as of a Unix time in seconds.
+    /// Creates an ARC seal with the given Unix time in seconds as its timestamp.
     fn seal_arc_at(
         &self,
         message: &Message<'_>,

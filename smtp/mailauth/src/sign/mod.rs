@@ -18,8 +18,8 @@ pub struct DkimSigner {
     keys: Vec<(Box<str>, SigningKey)>,
 }
 
-/// Fields to sign if present (RFC 6376 §5.4.1), and whether the signature also rules out a further one, which an
-/// attacker could add in front and readers would see first.
+/// Fields to sign if present (RFC 6376 §5.4.1), and whether to oversign each. Oversigning prevents
+/// an attacker from prepending another instance, which readers would see first.
 const SIGNED_FIELDS: [(&str, bool); 22] = [
     ("From", true),
     ("To", true),
@@ -46,7 +46,7 @@ const SIGNED_FIELDS: [(&str, bool); 22] = [
     ("TLS-Report-Submitter", false),
 ];
 
-/// Signed repetitions of a field. Legitimate outgoing mail has fewer.
+/// Maximum number of instances of a field that are signed. Legitimate outgoing mail has fewer.
 const FIELD_REPEATS_MAX: usize = 8;
 
 impl DkimSigner {
@@ -57,13 +57,13 @@ impl DkimSigner {
         })
     }
 
-    /// Returns one signature field per key, to be put in front of the message. `head` are fields already in front of
-    /// `octets`.
+    /// Returns one signature field per key, to prepend to the message. `head` holds fields already
+    /// prepended to `octets`.
     pub fn sign(&self, head: &[u8], octets: &[u8]) -> Vec<u8> {
         self.sign_at(head, octets, unix_now())
     }
 
-    /// Signs as of a Unix time in seconds.
+    /// Signs a message with the given Unix time in seconds as the timestamp.
     pub fn sign_at(&self, head: &[u8], octets: &[u8], now: u64) -> Vec<u8> {
         let message = Message::with_prepended_fields(head, octets);
         let signed = SignedContent::of(&message, &SIGNED_FIELDS);

@@ -39,23 +39,23 @@ pub(crate) struct CheckHostResult {
 enum CheckHostError {
     /// A lookup failed; a later attempt may succeed.
     Temporary(String),
-    /// The record is at fault.
+    /// The record is invalid (`permerror`).
     Permanent(String),
 }
 
-/// Running evaluation, with its cost so far.
+/// State of an evaluation in progress, including its lookup counts.
 struct HostCheck<'a> {
     arguments: CheckHostArguments<'a>,
     resolver: TimedResolver<'a>,
     terms: u32,
-    /// Terms whose lookups found nothing, and the number of the last such term.
+    /// Number of terms with void lookups, and the index of the last such term.
     void_lookups: u32,
     last_void_term: u32,
-    /// Validated names of the client, once they have been looked up.
+    /// Validated PTR names of the client, once they have been looked up.
     validated_names: Option<Vec<DnsName>>,
 }
 
-/// Evaluates whether the client may send mail of the domain.
+/// Evaluates whether the client is authorised to send for the domain.
 pub(crate) async fn check_host(
     arguments: CheckHostArguments<'_>,
     resolver: TimedResolver<'_>,
@@ -72,7 +72,8 @@ pub(crate) async fn check_host(
         last_void_term: 0,
         validated_names: None,
     };
-    // Macros may produce any name, but the domain of a sender or a HELO such as `[192.0.2.1]` must be a host name.
+    // Macros may expand to any name, but the sender's domain or the HELO name must be a host name,
+    // not a literal such as `[192.0.2.1]`.
     if DnsName::parse(arguments.domain).is_err() {
         return CheckHostResult {
             result: SpfResult::None,
@@ -136,11 +137,11 @@ impl HostCheck<'_> {
         };
         if records.next().is_some() {
             return Err(CheckHostError::Permanent(format!(
-                "{name} has several records"
+                "{name} has multiple SPF records"
             )));
         }
         let bad = |term: super::record::InvalidTerm| {
-            CheckHostError::Permanent(format!("{name}: {} cannot be read", term.0))
+            CheckHostError::Permanent(format!("{name}: cannot parse {}", term.0))
         };
         SpfRecord::parse(record).map(Some).map_err(bad)
     }
@@ -194,9 +195,7 @@ impl HostCheck<'_> {
             return Ok(false);
         };
         if answer.mx_records().count() > SPF_HOSTS_MAX {
-            return Err(CheckHostError::Permanent(
-                "there are too many mail hosts".into(),
-            ));
+            return Err(CheckHostError::Permanent("too many MX records".into()));
         }
         for host in answer.mx_records().filter(|host| !host.exchange.is_root()) {
             let found = self
@@ -209,8 +208,9 @@ impl HostCheck<'_> {
         Ok(false)
     }
 
-    /// Validated names of the client (RFC 7208 §5.5); failed lookups count as "no name". The client's owner chooses
-    /// these names, and must not use up the time for the domain's own record: they share [`SPF_NAMES_TIMEOUT`].
+    /// Validated PTR names of the client (RFC 7208 §5.5); a failed lookup counts as "no name". The
+    /// client's operator controls these names and must not be able to exhaust the time for the
+    /// domain's own record, so all these lookups share [`SPF_NAMES_TIMEOUT`].
     async fn validated_names(&mut self) -> Vec<DnsName> {
         if let Some(names) = &self.validated_names {
             return names.clone();
@@ -241,7 +241,8 @@ impl HostCheck<'_> {
         join_all(names).await.into_iter().flatten().collect()
     }
 
-    /// Domain that a term refers to: its argument, or the record's own domain. Counts the term.
+    /// Target domain of a term: its argument, or the record's own domain. Counts the term against
+    /// the lookup limit.
     async fn target_name(
         &mut self,
         macro_string: Option<&MacroString>,
@@ -286,8 +287,8 @@ impl HostCheck<'_> {
         }
     }
 
-    /// Looks up records for a term. Only a few terms may find nothing (RFC 7208 §4.6.4). `mx` counts once, however many
-    /// hosts have no address of the client's family.
+    /// Looks up the records for a term, enforcing the void lookup limit (RFC 7208 §4.6.4). `mx`
+    /// counts once, however many of its hosts have no address in the client's address family.
     async fn look_up(
         &mut self,
         name: Option<DnsName>,
@@ -310,7 +311,7 @@ impl HostCheck<'_> {
         match self.void_lookups {
             ..=SPF_VOID_LOOKUPS_MAX => Ok(None),
             _ => Err(CheckHostError::Permanent(
-                "too many names have nothing".into(),
+                "too many void DNS lookups".into(),
             )),
         }
     }
@@ -319,9 +320,7 @@ impl HostCheck<'_> {
         self.terms += 1;
         match self.terms {
             ..=SPF_TERMS_MAX => Ok(()),
-            _ => Err(CheckHostError::Permanent(
-                "too many terms ask the DNS".into(),
-            )),
+            _ => Err(CheckHostError::Permanent("too many DNS lookups".into())),
         }
     }
 
@@ -335,7 +334,7 @@ impl HostCheck<'_> {
 
 fn missing_record(target: &str) -> CheckHostError {
     let target: String = target.chars().take(80).collect();
-    CheckHostError::Permanent(format!("{target:?} has no record"))
+    CheckHostError::Permanent(format!("{target:?} has no SPF record"))
 }
 
 impl PrefixLengths {
@@ -348,7 +347,7 @@ impl PrefixLengths {
     }
 }
 
-/// True if the first bits are equal. Addresses of different families never match.
+/// True if the first `bits` bits are equal. Addresses of different families never match.
 fn is_in_network(client: IpAddr, network: IpAddr, bits: u8) -> bool {
     let differing = match (client, network) {
         (IpAddr::V4(a), IpAddr::V4(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),

@@ -1,6 +1,8 @@
 //! SPF macros (RFC 7208 §7).
 
-use std::{borrow::Cow, fmt::Write, net::IpAddr};
+use std::{borrow::Cow, net::IpAddr};
+
+use mailrook_types::percent_encode;
 
 use crate::limits::SPF_NAME_BYTES_MAX;
 
@@ -17,7 +19,7 @@ enum MacroStringPart {
         parts: Option<usize>,
         reversed: bool,
         delimiters: Box<str>,
-        /// Percent-encoded: the letter is a capital.
+        /// True if the value is percent-encoded, which an uppercase macro letter requests.
         escaped: bool,
     },
 }
@@ -43,11 +45,12 @@ pub(super) struct MacroValues<'a> {
     /// Domain of the current record.
     pub(super) domain: &'a str,
     pub(super) helo: &'a str,
-    /// Validated name of the client, if a macro needs it.
+    /// Validated PTR name of the client, if a macro needs it.
     pub(super) name: &'a str,
 }
 
-/// Longest expanded name. Longer ones lose labels from the left (RFC 7208 §7.3).
+/// Maximum length of an expanded name. Longer names are truncated by removing labels from the left
+/// (RFC 7208 §7.3).
 const NAME_BYTES_MAX: usize = 253;
 
 impl MacroString {
@@ -109,7 +112,7 @@ impl MacroString {
                     let kept = parts.unwrap_or(split.len()).min(split.len());
                     let joined = split[split.len() - kept..].join(".");
                     match escaped {
-                        true => escape(&joined, &mut out),
+                        true => out.push_str(&percent_encode(&joined)),
                         false => out.push_str(&joined),
                     }
                 }
@@ -169,8 +172,8 @@ fn parse_parts(text: &str) -> Option<Vec<MacroStringPart>> {
     Some(pieces)
 }
 
-/// Parses a macro: `macro-letter transformers *delimiter`. The three letters for explanations are not supported, as
-/// none is fetched.
+/// Parses a macro: `macro-letter transformers *delimiter`. The three letters that are valid only in
+/// explanations are not supported, because explanations are never fetched.
 fn parse_macro(text: &str) -> Option<MacroStringPart> {
     let first = text.chars().next()?;
     let letter = match first.to_ascii_lowercase() {
@@ -189,7 +192,8 @@ fn parse_macro(text: &str) -> Option<MacroStringPart> {
     let (digits, rest) = rest.split_at(digits.unwrap_or(rest.len()));
     let parts = match digits {
         "" => None,
-        // RFC 7208 §7.1: zero is an error, and a number beyond the parts keeps all.
+        // RFC 7208 §7.1: zero is an error, and a number larger than the number of parts keeps them
+        // all.
         _ => Some(digits.parse().unwrap_or(usize::MAX)),
     };
     let (reversed, delimiters) = match rest.strip_prefix(['r', 'R']) {
@@ -238,17 +242,6 @@ fn dotted(ip: IpAddr) -> String {
             let nibbles = nibbles.flat_map(|byte| [byte >> 4, byte & 15]);
             let nibbles: Vec<_> = nibbles.map(|nibble| format!("{nibble:X}")).collect();
             nibbles.join(".")
-        }
-    }
-}
-
-fn escape(text: &str, out: &mut String) {
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-                out.push(char::from(byte));
-            }
-            _ => write!(out, "%{byte:02X}").expect("a String takes all"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! SPF (RFC 7208): whether a client may send mail of a domain.
+//! SPF (RFC 7208): checks whether a client is authorised to send mail for a domain.
 
 mod check_host;
 mod macro_string;
@@ -54,7 +54,7 @@ pub struct SpfOutcome {
 }
 
 impl SpfResult {
-    /// Name in `Authentication-Results` (RFC 8601 §2.7.2).
+    /// Returns the result keyword used in `Authentication-Results` (RFC 8601 §2.7.2).
     pub fn name(self) -> &'static str {
         match self {
             SpfResult::None => "none",

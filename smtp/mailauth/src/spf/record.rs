@@ -13,14 +13,14 @@ pub(super) struct SpfRecord {
     pub(super) has_explanation: bool,
 }
 
-/// Mechanism, and the result if it matches.
+/// SPF directive: a mechanism, and the result if it matches.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Directive {
     pub(super) result: SpfResult,
     pub(super) mechanism: Mechanism,
 }
 
-/// Mechanism. Without an argument it refers to the record's own domain.
+/// SPF mechanism. Without an argument it refers to the record's own domain.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Mechanism {
     All,
@@ -55,7 +55,7 @@ impl SpfRecord {
     /// Parses a record.
     pub(super) fn parse(text: &[u8]) -> Result<SpfRecord, InvalidTerm> {
         let text =
-            std::str::from_utf8(text).map_err(|_| InvalidTerm("an octet beyond ASCII".into()))?;
+            std::str::from_utf8(text).map_err(|_| InvalidTerm("a non-ASCII octet".into()))?;
         let mut record = SpfRecord {
             directives: Vec::new(),
             redirect: None,

@@ -156,7 +156,7 @@ def sign_by_opendkim(message, forms):
         }
         (folder / "conf").write_text("".join(f"{name} {value}\n" for name, value in settings.items()))
         (folder / "message").write_bytes(message)
-        command = ["opendkim", "-x", folder / "conf", "-vv", "-t", folder / "message"]
+        command = ["/usr/sbin/opendkim", "-x", folder / "conf", "-vv", "-t", folder / "message"]
         output = subprocess.run(command, capture_output=True).stdout
         value = re.search(rb"hname='DKIM-Signature' hvalue='(.*?)'", output, re.S).group(1)
         return b"DKIM-Signature: " + value.replace(b"\n", b"\r\n") + b"\r\n"
@@ -207,7 +207,7 @@ def opendkim(zone, messages):
         for number, message in enumerate(messages):
             names.append(str(folder / str(number)))
             (folder / str(number)).write_bytes(message)
-        command = ["opendkim", "-x", folder / "conf", "-vv", "-t", ",".join(names)]
+        command = ["/usr/sbin/opendkim", "-x", folder / "conf", "-vv", "-t", ",".join(names)]
         output = subprocess.run(command, capture_output=True).stdout.decode(errors="replace")
         found = []
         for name in names:

@@ -1,8 +1,8 @@
-//! Extensions that the remote offers in its answer to EHLO or LHLO (RFC 5321 §4.1.1.1).
+//! Extensions that the remote host advertises in its EHLO or LHLO reply (RFC 5321 §4.1.1.1).
 
 use super::reply::RawReply;
 
-/// Upper bound of SASL mechanisms that are read. The registry of RFC 4422 has fewer in use.
+/// Maximum number of SASL mechanisms parsed. Fewer than this are in use in the RFC 4422 registry.
 const MECHANISMS_MAX: usize = 32;
 
 /// Extensions that the remote offers on this connection. Empty after HELO.
@@ -10,7 +10,7 @@ const MECHANISMS_MAX: usize = 32;
 pub struct RemoteCapabilities {
     /// SIZE (RFC 1870).
     pub size: bool,
-    /// Largest message that the remote takes, if it gives one.
+    /// Maximum message size, if the remote host advertises one.
     pub size_max: Option<u64>,
     /// PIPELINING (RFC 2920).
     pub pipelining: bool,
@@ -30,13 +30,15 @@ pub struct RemoteCapabilities {
     pub require_tls: bool,
     /// ENHANCEDSTATUSCODES (RFC 2034).
     pub enhanced_codes: bool,
-    /// Mechanisms of AUTH (RFC 4954), in capitals.
+    /// XCLIENT with the attribute ADDR.
+    pub xclient: bool,
+    /// AUTH mechanisms (RFC 4954), in uppercase.
     pub mechanisms: Vec<String>,
-    /// Messages on one connection: LIMITS MAILMAX (RFC 9422).
+    /// Maximum number of messages per connection: LIMITS MAILMAX (RFC 9422).
     pub mail_max: Option<u32>,
-    /// Recipients of one message: LIMITS RCPTMAX.
+    /// Maximum number of recipients per message: LIMITS RCPTMAX.
     pub rcpt_max: Option<u32>,
-    /// Domains of the recipients of one message: LIMITS RCPTDOMAINMAX.
+    /// Maximum number of recipient domains per message: LIMITS RCPTDOMAINMAX.
     pub rcpt_domain_max: Option<u32>,
 }
 
@@ -54,7 +56,7 @@ impl RemoteCapabilities {
     }
 
     fn add(&mut self, line: &str) {
-        // Some hosts wrote "AUTH=LOGIN" for clients of the nineties.
+        // Some hosts advertise the obsolete form "AUTH=LOGIN" for old clients.
         let mut words = line.split([' ', '=']).filter(|word| !word.is_empty());
         match words.next() {
             Some("SIZE") => {
@@ -72,6 +74,7 @@ impl RemoteCapabilities {
             Some("DSN") => self.dsn = true,
             Some("REQUIRETLS") => self.require_tls = true,
             Some("ENHANCEDSTATUSCODES") => self.enhanced_codes = true,
+            Some("XCLIENT") => self.xclient = words.any(|attribute| attribute == "ADDR"),
             Some("AUTH") => {
                 for word in words {
                     let known = self.mechanisms.iter().any(|known| known == word);
@@ -132,6 +135,7 @@ mod tests {
             "DSN",
             "REQUIRETLS",
             "ENHANCEDSTATUSCODES",
+            "XCLIENT NAME ADDR PORT",
             "AUTH PLAIN LOGIN",
             "AUTH=LOGIN CRAM-MD5",
             "LIMITS MAILMAX=5 rcptmax=7 RCPTDOMAINMAX=1 X=1",
@@ -148,6 +152,7 @@ mod tests {
             dsn: true,
             require_tls: true,
             enhanced_codes: true,
+            xclient: true,
             mechanisms: vec!["PLAIN".into(), "LOGIN".into(), "CRAM-MD5".into()],
             mail_max: Some(5),
             rcpt_max: Some(7),
@@ -162,6 +167,7 @@ mod tests {
             "",
             " ",
             "XYZ 1",
+            "XCLIENT NAME",
             "LIMITS RCPTMAX=0 MAILMAX=1234567 RCPTDOMAINMAX",
             "\u{e9}",
             "PIPELININGX",

@@ -1,6 +1,6 @@
 //! Settings of a client connection: protocol, TLS, login, timeouts.
 
-use std::{fmt, time::Duration};
+use std::{fmt, net::IpAddr, time::Duration};
 
 use mailrook_types::Domain;
 use zeroize::Zeroizing;
@@ -19,9 +19,10 @@ pub enum RemoteProtocol {
 pub enum ConnectionSecurity {
     /// Plaintext.
     Off,
-    /// Encrypted, but the remote has not proved its identity.
+    /// Encrypted, but the remote host is not authenticated.
     Unverified,
-    /// Encrypted, and the remote has proved its identity (DANE, MTA-STS, or a smart host's certificate).
+    /// Encrypted, and the remote host is authenticated (by DANE, MTA-STS, or a relay host's
+    /// certificate).
     Verified,
 }
 
@@ -30,27 +31,17 @@ pub enum ConnectionSecurity {
 pub enum StartTlsPolicy {
     /// Not used.
     Never,
-    /// Used when offered. A remote that offers it and then refuses it gets the mail in plaintext (RFC 7435).
+    /// Used when offered. If the remote host offers STARTTLS and then rejects it, mail is sent in
+    /// plaintext (RFC 7435).
     Opportunistic,
     /// Required: nothing is sent without it.
     Required,
 }
 
-/// Treatment of a message with octets beyond ASCII when the remote does not offer 8BITMIME.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum EightBitFallback {
-    /// Sends it unchanged, without BODY, as Exim and qmail do. Hosts that clear the eighth bit are gone, and re-coding,
-    /// as RFC 6152 §3 and Postfix have it, breaks signatures (RFC 6376).
-    #[default]
-    SendAsIs,
-    /// Fails with [`MissingCapability::EightBitMime`](super::MissingCapability::EightBitMime).
-    Fail,
-}
-
-/// Login at a smart host. It is only used under TLS.
+/// Credentials for a relay host. They are only sent over TLS.
 #[derive(Clone)]
 pub struct SmtpCredentials {
-    /// The user's name.
+    /// User name.
     pub user: String,
     /// Password. It is wiped after use and never logged.
     pub password: Zeroizing<String>,
@@ -67,16 +58,17 @@ impl fmt::Debug for SmtpCredentials {
 pub struct SmtpClientConfig {
     /// Protocol that the remote speaks.
     pub protocol: RemoteProtocol,
-    /// Name for EHLO: this host's own (RFC 5321 §4.1.4).
+    /// HELO name: the name of this host (RFC 5321 §4.1.4).
     pub hostname: Domain,
     /// Security of the connection when it is opened.
     pub tls: ConnectionSecurity,
     /// Use of STARTTLS on a connection that starts in plaintext.
     pub starttls: StartTlsPolicy,
-    /// Login. If set, no message is sent before it has succeeded.
+    /// Credentials. If set, no message is sent until authentication has succeeded.
     pub credentials: Option<SmtpCredentials>,
-    /// Treatment of octets beyond ASCII when the remote does not offer 8BITMIME.
-    pub eight_bit_fallback: EightBitFallback,
+    /// Address of the original client, which is passed on if the remote offers
+    /// [XCLIENT](https://www.postfix.org/XCLIENT_README.html).
+    pub original_client: Option<IpAddr>,
     /// Uses BDAT when the remote offers it.
     pub chunking: bool,
     /// Timeouts for the remote's replies.
@@ -92,7 +84,7 @@ impl SmtpClientConfig {
             tls: ConnectionSecurity::Off,
             starttls: StartTlsPolicy::Opportunistic,
             credentials: None,
-            eight_bit_fallback: EightBitFallback::default(),
+            original_client: None,
             chunking: true,
             timeouts: SmtpClientTimeouts::default(),
         }
@@ -102,21 +94,23 @@ impl SmtpClientConfig {
 /// Timeouts for the remote's replies. The defaults are those of RFC 5321 §4.5.3.2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SmtpClientTimeouts {
-    /// The greeting: 5 minutes (§4.5.3.2.1).
+    /// Timeout for the greeting: 5 minutes (§4.5.3.2.1).
     pub greeting: Duration,
-    /// EHLO, RSET, STARTTLS with its handshake, and AUTH: 5 minutes, as for MAIL. The RFC gives no value for them.
+    /// Timeout for EHLO, RSET, STARTTLS with its handshake, and AUTH: 5 minutes, as for MAIL. The
+    /// RFC gives no value for them.
     pub command: Duration,
-    /// MAIL: 5 minutes (§4.5.3.2.2).
+    /// Timeout for the reply to MAIL: 5 minutes (§4.5.3.2.2).
     pub mail: Duration,
-    /// RCPT: 5 minutes (§4.5.3.2.3).
+    /// Timeout for the reply to RCPT: 5 minutes (§4.5.3.2.3).
     pub rcpt: Duration,
-    /// The 354 after DATA: 2 minutes (§4.5.3.2.4).
+    /// Timeout for the 354 reply to DATA: 2 minutes (§4.5.3.2.4).
     pub data: Duration,
-    /// Progress of the text, or the reply to a BDAT that is not the last: 3 minutes (§4.5.3.2.5).
+    /// Timeout for sending a block of data, or for the reply to a non-final BDAT: 3 minutes
+    /// (§4.5.3.2.5).
     pub data_block: Duration,
-    /// The reply after the final dot or BDAT LAST: 10 minutes (§4.5.3.2.6).
+    /// Timeout for the reply to the final dot or BDAT LAST: 10 minutes (§4.5.3.2.6).
     pub end_of_message: Duration,
-    /// The reply to QUIT: 10 seconds, as nothing depends on it.
+    /// Timeout for the reply to QUIT: 10 seconds, as nothing depends on it.
     pub quit: Duration,
 }
 

@@ -1,14 +1,14 @@
-//! Encoder of a message's text for the wire (RFC 5321 §4.5.2, §2.3.8): it works on a stream, completes line ends and
-//! stuffs dots.
+//! Streaming encoder for message data (RFC 5321 §4.5.2, §2.3.8): normalizes line endings and
+//! applies dot-stuffing.
 //!
-//! A bare CR or LF becomes `<CR><LF>`, and a dot is stuffed at the start of each resulting line. So the text never
-//! contains a line of one dot, whatever another host takes for a line end (SMTP smuggling). Text that does not end in
-//! `<CR><LF>` gets one. Everything else is unchanged, including NUL and lines of more than 998 octets: folding them
-//! would break signatures.
+//! A bare CR or LF becomes `<CR><LF>`, and each resulting line is dot-stuffed. The data therefore
+//! never contains a lone dot, whatever the remote host treats as a line ending (SMTP smuggling). A
+//! missing final `<CR><LF>` is added. Everything else is unchanged, including NUL and lines longer
+//! than 998 octets, because folding them would break signatures.
 
 use memchr::memchr2;
 
-/// Position before the next octet.
+/// Encoder state before the next octet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EncoderState {
     LineStart,
@@ -17,18 +17,18 @@ enum EncoderState {
     Cr,
 }
 
-/// Framing of the text on the wire.
+/// Framing of the message data on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BodyFraming {
     /// DATA: dots are stuffed.
     DotStuffed,
-    /// BDAT: only line ends are completed.
+    /// BDAT: only line endings are normalized.
     Chunked,
     /// BDAT with BINARYMIME: unchanged.
     Binary,
 }
 
-/// Streaming encoder for the text of one message.
+/// Streaming encoder for the data of one message.
 #[derive(Debug)]
 pub(super) struct BodyEncoder {
     state: EncoderState,
@@ -79,7 +79,7 @@ impl BodyEncoder {
         }
     }
 
-    /// Completes the last line if it has no end.
+    /// Terminates the last line if it has no line ending.
     pub(super) fn finish(&mut self, out: &mut Vec<u8>) {
         if self.state != EncoderState::LineStart {
             out.extend_from_slice(b"\r\n");

@@ -5,30 +5,28 @@ use std::fmt::Write;
 
 use mailrook_types::{Address, Domain, ReversePath};
 
-use super::{
-    ConnectionSecurity, EightBitFallback, MissingCapability, RemoteCapabilities, SmtpClientConfig,
-};
+use super::{ConnectionSecurity, MissingCapability, RemoteCapabilities};
 use crate::{BodyType, ForwardPath, NotifyParameter, OriginalRecipient, RetParameter, limits};
 
 /// Sender, recipients and transport requirements of one message.
 #[derive(Clone, Debug)]
 pub struct SmtpEnvelope {
-    /// Address for reports of failure.
+    /// Envelope sender, which receives bounces.
     pub reverse_path: ReversePath,
     /// Recipients, at least one.
     pub recipients: Vec<EnvelopeRecipient>,
     /// Size of the message in octets, as an estimate (RFC 1870 §5).
     pub size: u64,
-    /// Kind of octets in the message. The caller provides it; the client does not inspect the text.
+    /// Body type of the message. The caller provides it; the client does not inspect the data.
     pub body: BodyType,
     /// True if the header contains UTF-8 (RFC 6532). Addresses with UTF-8 are detected without this.
     pub smtputf8: bool,
-    /// True if the sender requires TLS on all hops, or else a failure (RFC 8689). A report, which has no sender, is
-    /// sent without it rather than not at all (§5).
+    /// True if the sender requires TLS on every hop (RFC 8689). A DSN, which has a null sender, is
+    /// sent without REQUIRETLS rather than not at all (§5).
     pub require_tls: bool,
-    /// Part of the message that a report returns.
+    /// Part of the message to return in a DSN (RET).
     pub ret: Option<RetParameter>,
-    /// Envelope id that the sender gave, decoded.
+    /// Decoded envelope id from the sender (ENVID).
     pub envid: Option<String>,
 }
 
@@ -37,9 +35,9 @@ pub struct SmtpEnvelope {
 pub struct EnvelopeRecipient {
     /// Address for RCPT.
     pub path: ForwardPath,
-    /// Reports that the sender wants.
+    /// DSNs that the sender requested (NOTIFY).
     pub notify: Option<NotifyParameter>,
-    /// Address as the sender first gave it.
+    /// Original recipient address (ORCPT).
     pub original: Option<OriginalRecipient>,
 }
 
@@ -62,7 +60,7 @@ impl SmtpEnvelope {
         }
     }
 
-    /// True if the message needs SMTPUTF8 whoever receives it.
+    /// True if the message needs SMTPUTF8 regardless of its recipients.
     fn needs_smtputf8(&self) -> bool {
         let sender = match &self.reverse_path {
             ReversePath::Null => true,
@@ -85,7 +83,6 @@ impl SmtpEnvelope {
         &self,
         offered: &RemoteCapabilities,
         tls: ConnectionSecurity,
-        config: &SmtpClientConfig,
     ) -> Option<MissingCapability> {
         if self.require_tls
             && !can_require_tls(offered, tls)
@@ -96,24 +93,19 @@ impl SmtpEnvelope {
         if self.needs_smtputf8() && !offered.smtputf8 {
             return Some(MissingCapability::SmtpUtf8);
         }
-        match self.body {
-            BodyType::BinaryMime if !(offered.binary_mime && offered.chunking) => {
-                return Some(MissingCapability::BinaryMime);
-            }
-            BodyType::EightBitMime
-                if !offered.eight_bit_mime
-                    && config.eight_bit_fallback == EightBitFallback::Fail =>
-            {
-                return Some(MissingCapability::EightBitMime);
-            }
-            _ => {}
+        // An 8-bit message goes unchanged to a host without 8BITMIME, as with Exim and qmail. Hosts
+        // that strip the eighth bit no longer exist, and downgrading, as in RFC 6152 §3 and Postfix,
+        // breaks DKIM signatures (RFC 6376).
+        if self.body == BodyType::BinaryMime && !(offered.binary_mime && offered.chunking) {
+            return Some(MissingCapability::BinaryMime);
         }
         let size_max = offered.size_max.filter(|size_max| self.size > *size_max)?;
         Some(MissingCapability::Size { size_max })
     }
 
-    /// MAIL with its `<CR><LF>`. Parameters that the remote does not offer are left out; [`Self::missing_capability`]
-    /// has rejected the message if one of them is indispensable.
+    /// Formats the MAIL command, including `<CR><LF>`. Parameters that the remote host does not
+    /// support are omitted; [`Self::missing_capability`] has already rejected the message if one of
+    /// them is required.
     pub(super) fn mail_command(&self, offered: &RemoteCapabilities) -> String {
         let mut line = format!("MAIL FROM:{}", self.reverse_path);
         if offered.size {
@@ -122,7 +114,7 @@ impl SmtpEnvelope {
         let smtputf8 = self.uses_smtputf8(offered);
         match self.body {
             BodyType::BinaryMime => line.push_str(" BODY=BINARYMIME"),
-            // RFC 6531 §3.6: UTF-8 in the header counts as beyond ASCII, too.
+            // RFC 6531 §3.6: UTF-8 in the header also makes the message 8-bit.
             BodyType::SevenBit if !smtputf8 => {}
             _ if offered.eight_bit_mime => line.push_str(" BODY=8BITMIME"),
             _ => {}
@@ -144,7 +136,10 @@ impl SmtpEnvelope {
                 .as_deref()
                 .filter(|id| id.len() <= limits::ENVID_LEN_MAX);
             if let Some(envid) = envid {
-                push(&mut line, format_args!(" ENVID={}", xtext(envid)));
+                push(
+                    &mut line,
+                    format_args!(" ENVID={}", crate::encode_xtext(envid)),
+                );
             }
         }
         line.push_str("\r\n");
@@ -158,7 +153,7 @@ pub(super) fn can_require_tls(offered: &RemoteCapabilities, tls: ConnectionSecur
 }
 
 impl EnvelopeRecipient {
-    /// Creates a recipient without requests for reports.
+    /// Creates a recipient without DSN parameters.
     pub fn new(path: ForwardPath) -> EnvelopeRecipient {
         EnvelopeRecipient {
             path,
@@ -183,7 +178,7 @@ impl EnvelopeRecipient {
         }
     }
 
-    /// RCPT with its `<CR><LF>`.
+    /// Formats the RCPT command, including `<CR><LF>`.
     pub(super) fn rcpt_command(&self, offered: &RemoteCapabilities, smtputf8: bool) -> String {
         let mut line = match &self.path {
             ForwardPath::Postmaster => "RCPT TO:<postmaster>".to_owned(),
@@ -208,7 +203,8 @@ impl EnvelopeRecipient {
 }
 
 fn push(line: &mut String, arguments: std::fmt::Arguments<'_>) {
-    line.write_fmt(arguments).expect("a String takes all");
+    line.write_fmt(arguments)
+        .expect("writing to a String cannot fail");
 }
 
 /// Value of NOTIFY (RFC 3461 §4.1).
@@ -239,27 +235,15 @@ fn orcpt_value(original: &OriginalRecipient, smtputf8: bool) -> Option<String> {
     }
     let address = match kind {
         "utf-8" => unitext(&original.address, smtputf8),
-        _ => xtext(&original.address),
+        _ => crate::encode_xtext(&original.address),
     };
     let value = format!("{kind};{address}");
     (value.len() <= limits::ORCPT_LEN_MAX && !address.is_empty()).then_some(value)
 }
 
-/// Encodes text as `xtext` (RFC 3461 §4).
-fn xtext(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'+' | b'=' => push(&mut encoded, format_args!("+{byte:02X}")),
-            b'!'..=b'~' => encoded.push(char::from(byte)),
-            _ => push(&mut encoded, format_args!("+{byte:02X}")),
-        }
-    }
-    encoded
-}
-
-/// Encodes an address of type `utf-8` (RFC 6533 §3). Existing escapes are kept. Characters that cannot stand in the
-/// line are escaped: UTF-8 if SMTPUTF8 is not used; white space and control characters always.
+/// Encodes an address of type `utf-8` (RFC 6533 §3). Existing escapes are kept. Whitespace and
+/// control characters are always escaped, and non-ASCII characters are escaped unless SMTPUTF8 is
+/// in use.
 fn unitext(text: &str, smtputf8: bool) -> String {
     let mut encoded = String::with_capacity(text.len());
     for c in text.chars() {
@@ -434,13 +418,9 @@ mod tests {
 
     #[test]
     fn says_what_is_lacking() {
-        let config = SmtpClientConfig::new(
-            super::super::RemoteProtocol::Smtp,
-            Domain::parse("a.test").unwrap(),
-        );
         let none = RemoteCapabilities::default();
         let lacks = |envelope: &SmtpEnvelope, offered: &RemoteCapabilities, tls| {
-            envelope.missing_capability(offered, tls, &config)
+            envelope.missing_capability(offered, tls)
         };
         assert_eq!(
             lacks(&envelope("a@b.test"), &none, ConnectionSecurity::Off),
@@ -493,14 +473,6 @@ mod tests {
         };
         assert_eq!(lacks(&eight, &none, ConnectionSecurity::Off), None);
         assert_eq!(eight.mail_command(&none), "MAIL FROM:<>\r\n");
-        let strict = SmtpClientConfig {
-            eight_bit_fallback: EightBitFallback::Fail,
-            ..config.clone()
-        };
-        assert_eq!(
-            eight.missing_capability(&none, ConnectionSecurity::Off, &strict),
-            Some(MissingCapability::EightBitMime)
-        );
         let small = RemoteCapabilities {
             size: true,
             size_max: Some(99),

@@ -17,17 +17,20 @@
 //! }
 //! ```
 //!
-//! Times are a [`Duration`] since any moment that the caller chose, and never decrease. The caller may read while it
-//! writes or collects a body. After a failed write it should read once more: a remote that closes the connection often
-//! gives the reason.
+//! Times are a monotonic [`Duration`] since an epoch of the caller's choice. The caller may read
+//! while it writes or collects a body. After a failed write it should read once more, because a
+//! host that closes the connection often sends the reason first.
 //!
-//! Strict rules, with their reasons:
-//! - each reply belongs to a command. A reply without one, or to a command that is not written yet, ends the connection: a
-//!   `250` that comes before the final dot never counts for it;
-//! - if the connection ends after [`SmtpClient::commit`] and before all final replies, the outcome is
-//!   [`RecipientOutcome::Unknown`]; before, it is [`RecipientOutcome::NotSent`], and the remote cannot have the message: the
-//!   text has no line of one dot (`encoder.rs`), and no BDAT had LAST;
-//! - plaintext behind the reply to STARTTLS ends the connection, and everything said before TLS is forgotten;
+//! The client enforces these rules:
+//! - every reply must match a command. An unsolicited reply, or a reply to a command that has not
+//!   been written yet, ends the connection, so a `250` received before the final dot never counts
+//!   as acceptance of the message;
+//! - if the connection ends after [`SmtpClient::commit`] but before all final replies, the outcome
+//!   is [`RecipientOutcome::Unknown`]. If it ends earlier, the outcome is
+//!   [`RecipientOutcome::NotSent`] and the remote host cannot have the message: the data contains
+//!   no lone dot (`encoder.rs`), and no BDAT had LAST;
+//! - plaintext after the reply to STARTTLS ends the connection, and all state from before the TLS
+//!   handshake is discarded;
 //! - credentials are sent only under TLS, and never appear in `Debug` output.
 
 mod capabilities;
@@ -46,8 +49,8 @@ use std::{collections::VecDeque, fmt, time::Duration};
 
 pub use capabilities::RemoteCapabilities;
 pub use config::{
-    ConnectionSecurity, EightBitFallback, RemoteProtocol, SmtpClientConfig, SmtpClientTimeouts,
-    SmtpCredentials, StartTlsPolicy,
+    ConnectionSecurity, RemoteProtocol, SmtpClientConfig, SmtpClientTimeouts, SmtpCredentials,
+    StartTlsPolicy,
 };
 pub use envelope::{EnvelopeRecipient, SmtpEnvelope};
 pub use outcome::{DisconnectReason, MissingCapability, RecipientOutcome};
@@ -61,14 +64,16 @@ use transaction::ClientTransaction;
 /// Command that a reply answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SentCommand {
-    /// Connection: answered by the greeting.
+    /// The connection itself, whose reply is the greeting.
     Connect,
     /// EHLO, or LHLO.
     Ehlo,
-    /// HELO, after EHLO was refused.
+    /// HELO, after EHLO was rejected.
     Helo,
     /// STARTTLS.
     StartTls,
+    /// XCLIENT.
+    Xclient,
     /// AUTH, and each response of its exchange.
     Auth,
     /// RSET.
@@ -91,7 +96,7 @@ pub enum SentCommand {
     Unsolicited,
 }
 
-/// Names the command as reports do: "in reply to …".
+/// Names the command as in a DSN: "in reply to …".
 impl fmt::Display for SentCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -99,6 +104,7 @@ impl fmt::Display for SentCommand {
             SentCommand::Ehlo => "EHLO",
             SentCommand::Helo => "HELO",
             SentCommand::StartTls => "STARTTLS",
+            SentCommand::Xclient => "XCLIENT",
             SentCommand::Auth => "AUTH",
             SentCommand::Rset => "RSET",
             SentCommand::Mail => "MAIL FROM",
@@ -124,33 +130,34 @@ pub enum SmtpClientAction {
     StartTls,
     /// Send a message with [`SmtpClient::send_envelope`], or end the connection with [`SmtpClient::quit`].
     Ready,
-    /// Provide more text with [`SmtpClient::send_body`], or end it with [`SmtpClient::finish_body`].
+    /// Provide more message data with [`SmtpClient::send_body`], or end it with
+    /// [`SmtpClient::finish_body`].
     NeedBody,
-    /// Decide: everything but the end of the message is written and answered. Call [`SmtpClient::commit`] or
-    /// [`SmtpClient::abandon`].
+    /// Everything except the end of data has been written and acknowledged. Call
+    /// [`SmtpClient::commit`] or [`SmtpClient::abandon`].
     ReadyToCommit,
     /// Take the outcomes of the finished transaction, one for each recipient in the envelope's order.
     TransactionFinished(Vec<RecipientOutcome>),
-    /// Close the connection: it is over for this reason.
+    /// Close the connection, which has ended for the given reason.
     Closed(DisconnectReason),
 }
 
 /// State of the connection, named by what it awaits. The current transaction is in [`SmtpClient::transaction`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// The greeting, or a reply to EHLO, STARTTLS or AUTH.
+    /// Awaits the greeting, or a reply to EHLO, STARTTLS or AUTH.
     ExpectSetupReply,
     ExpectHandshake,
     ExpectEnvelope,
-    /// Replies to MAIL, RCPT and DATA.
+    /// Awaits the replies to MAIL, RCPT and DATA.
     ExpectEnvelopeReplies,
-    /// Text from the caller.
+    /// Awaits message data from the caller.
     ExpectBody,
-    /// The caller's decision to commit.
+    /// Awaits the caller's decision to send the end of data.
     ExpectCommit,
-    /// Replies to the end of the message.
+    /// Awaits the replies to the end of data.
     ExpectFinalReply,
-    /// Replies that no longer change anything.
+    /// Awaits outstanding replies that no longer affect the outcome.
     ExpectDrained,
     ExpectQuitReply,
     Closed,
@@ -162,13 +169,13 @@ pub struct SmtpClient {
     tls: ConnectionSecurity,
     capabilities: RemoteCapabilities,
     state: State,
-    /// Commands without a reply yet, each with the output offset behind its line.
+    /// Commands awaiting a reply, each with the output offset of the end of its line.
     pending: VecDeque<(SentCommand, u64)>,
     reader: ReplyReader,
     output: OutputBuffer,
     /// Outcomes of the last transaction, until the caller has taken them.
     last_outcomes: Option<Vec<RecipientOutcome>>,
-    /// Reason why the connection is over.
+    /// Reason why the connection ended.
     ended: Option<DisconnectReason>,
     transaction: Option<Box<ClientTransaction>>,
     login: Option<mailrook_sasl::SaslClient>,
@@ -204,8 +211,8 @@ impl SmtpClient {
         client
     }
 
-    /// Next action for the caller. [`SmtpClientAction::TransactionFinished`] is returned once, all others until they
-    /// are done.
+    /// Returns the next action for the caller. [`SmtpClientAction::TransactionFinished`] is
+    /// returned once; every other action is returned until the caller has performed it.
     pub fn next_step(&mut self) -> SmtpClientAction {
         if let Some(outcomes) = self.last_outcomes.take() {
             return SmtpClientAction::TransactionFinished(outcomes);
@@ -273,7 +280,7 @@ impl SmtpClient {
         self.end_connection(DisconnectReason::ConnectionLost);
     }
 
-    /// Time at which the remote has been silent for too long. `None` while the client awaits its caller.
+    /// Deadline for the remote host to respond. `None` while the client is waiting for its caller.
     pub fn deadline(&self) -> Option<Duration> {
         self.deadline
     }
@@ -318,7 +325,7 @@ impl SmtpClient {
         assert_eq!(
             self.state,
             State::ExpectEnvelope,
-            "QUIT goes between transactions"
+            "QUIT is only valid between transactions"
         );
         self.send_quit();
         self.reset_deadline(now);
@@ -341,7 +348,7 @@ impl SmtpClient {
 
     /// Processes one complete reply.
     fn on_reply(&mut self, raw: &RawReply) {
-        // A reply to a command that is not written yet is a guess, or comes from somebody else.
+        // A reply to a command that has not been written yet is premature or injected.
         let written = self.output.sent_offset();
         let asked = self
             .pending
@@ -350,7 +357,8 @@ impl SmtpClient {
             return self.on_unsolicited(RemoteReply::new(SentCommand::Unsolicited, raw));
         };
         let reply = RemoteReply::new(command, raw);
-        // RFC 5321 §3.8. In reply to the end of a message it is a 4yz like others, and the connection ends after it.
+        // RFC 5321 §3.8. A 421 in reply to the end of data is handled like any other 4yz, and then
+        // the connection ends.
         if raw.code == 421 {
             match command {
                 SentCommand::EndOfMessage(_) => self.closing = Some(reply.clone()),
@@ -363,6 +371,7 @@ impl SmtpClient {
             | SentCommand::Ehlo
             | SentCommand::Helo
             | SentCommand::StartTls
+            | SentCommand::Xclient
             | SentCommand::Auth => self.on_setup_reply(raw, reply),
             SentCommand::Quit => self.end_connection(DisconnectReason::Quit),
             _ => self.on_transaction_reply(reply),
@@ -375,7 +384,8 @@ impl SmtpClient {
         if reply.code == 421 {
             self.end_connection(DisconnectReason::ServiceClosing(reply));
         } else if in_text && reply.code >= 400 {
-            // The remote refused the message without waiting for its end. How it reads the rest of the text is unknown.
+            // The remote host rejected the message before the end of data. How it will interpret
+            // the remaining data is unknown.
             reply.command = SentCommand::Data;
             self.refuse_all(&reply);
             self.end_connection(DisconnectReason::MessageRefusedEarly(reply));
@@ -427,7 +437,8 @@ impl SmtpClient {
         self.deadline = wait.map(|wait| now + wait);
     }
 
-    /// Number of unanswered BDATs at which more text is still requested. Zero with DATA.
+    /// Number of unacknowledged BDAT commands at which the client stops requesting more data. With
+    /// DATA, no command is unacknowledged at that point.
     fn unanswered_chunks_max(&self) -> usize {
         if self.capabilities.pipelining {
             limits::CHUNKS_MAX
@@ -437,7 +448,7 @@ impl SmtpClient {
     }
 }
 
-/// Leaves out the output, which may contain credentials and mail.
+/// Omits the output buffer, which may contain credentials and mail.
 impl fmt::Debug for SmtpClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Client")

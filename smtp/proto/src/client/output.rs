@@ -11,7 +11,7 @@ pub(super) struct OutputBuffer {
     sent: usize,
     /// Bytes written since the connection's start.
     written: u64,
-    /// True if it contains credentials: it is then wiped, not only freed.
+    /// True if the buffer contains credentials, and must be zeroized before it is freed.
     secret: bool,
 }
 
@@ -37,7 +37,7 @@ impl OutputBuffer {
         &self.bytes[self.sent..]
     }
 
-    /// Offset behind the last byte in the buffer, counted from the connection's start.
+    /// Offset just past the last buffered byte, counted from the start of the connection.
     pub(super) fn end_offset(&self) -> u64 {
         self.written + self.unsent().len() as u64
     }
@@ -52,7 +52,10 @@ impl OutputBuffer {
     }
 
     pub(super) fn mark_sent(&mut self, count: usize) {
-        assert!(count <= self.unsent().len(), "more was sent than waited");
+        assert!(
+            count <= self.unsent().len(),
+            "more bytes were sent than were buffered"
+        );
         self.sent += count;
         self.written += count as u64;
         if self.is_empty() {

@@ -1,4 +1,5 @@
-//! Reader for the remote's replies, with bounds (RFC 5321 §4.2), and the reply as outcomes keep it.
+//! Bounded parser for replies from the remote host (RFC 5321 §4.2), and the sanitized reply stored
+//! in outcomes.
 
 use std::fmt;
 
@@ -8,12 +9,13 @@ use thiserror::Error;
 use super::SentCommand;
 use crate::{EnhancedCode, limits};
 
-/// Reply of the remote, safe for logs and for the Diagnostic-Code of a report (RFC 3464 §2.3.6).
+/// Reply from the remote host, sanitized for logs and for the Diagnostic-Code of a DSN
+/// (RFC 3464 §2.3.6).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteReply {
-    /// Command that it answers.
+    /// Command that the reply answers.
     pub command: SentCommand,
-    /// From 200 to 599.
+    /// Reply code, from 200 to 599.
     pub code: u16,
     /// Subject and detail of the enhanced status code (RFC 3463), if present and of the same class as the code.
     pub enhanced: Option<EnhancedCode>,
@@ -26,22 +28,22 @@ pub struct RemoteReply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ReplyParseError {
     /// A line does not start with a code of three digits from 200 to 599 and a hyphen or space.
-    #[error("the remote's line does not begin with a reply code")]
+    #[error("the remote host's reply does not begin with a reply code")]
     NoCode,
     /// The lines of one reply have different codes.
-    #[error("the lines of the remote's reply have different codes")]
+    #[error("the remote host's multiline reply has inconsistent codes")]
     MixedCodes,
     /// A line exceeds [`limits::REMOTE_LINE_MAX`].
     #[error(
-        "a line of the remote's reply is longer than {} bytes",
+        "the remote host's reply has a line longer than {} bytes",
         limits::REMOTE_LINE_MAX
     )]
     LineTooLong,
     /// The reply exceeds [`limits::REMOTE_LINES_MAX`] lines.
-    #[error("the remote's reply has more than {} lines", limits::REMOTE_LINES_MAX)]
+    #[error("the remote host's reply exceeds {} lines", limits::REMOTE_LINES_MAX)]
     TooManyLines,
     /// The reply exceeds [`limits::REMOTE_REPLY_MAX`] bytes.
-    #[error("the remote's reply has more than {} bytes", limits::REMOTE_REPLY_MAX)]
+    #[error("the remote host's reply exceeds {} bytes", limits::REMOTE_REPLY_MAX)]
     TooLong,
 }
 
@@ -49,13 +51,14 @@ pub enum ReplyParseError {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct RawReply {
     pub(super) code: u16,
-    /// Text of each line, without the code, the hyphen or space behind it, and the line end.
+    /// Text of each line, without the code, the following hyphen or space, and the line ending.
     pub(super) lines: Vec<Vec<u8>>,
 }
 
-/// Collects one reply from bytes in pieces of any size. Its memory is bounded by the limits for lines.
+/// Assembles one reply from input chunks of any size. The line limits bound its memory use.
 ///
-/// A line may end in a bare LF, as some old hosts write. Replies are not passed on, so this cannot mislead anybody.
+/// A line may end in a bare LF, as some old hosts send. This is safe because replies are not
+/// relayed.
 #[derive(Debug, Default)]
 pub(super) struct ReplyReader {
     line: Vec<u8>,
@@ -144,7 +147,7 @@ impl RemoteReply {
             };
             match std::str::from_utf8(rest) {
                 Ok(rest) => text.extend(rest.chars().map(clean)),
-                // Old hosts in Europe write ISO 8859-1.
+                // Some old European hosts send ISO 8859-1.
                 Err(_) => text.extend(rest.iter().map(|byte| clean(char::from(*byte)))),
             }
             if text.len() > limits::REMOTE_TEXT_LEN_MAX {
@@ -160,7 +163,7 @@ impl RemoteReply {
         }
     }
 
-    /// True for 5yz: the same request will be refused again.
+    /// True for 5yz: a retry would be rejected again.
     pub const fn is_permanent(&self) -> bool {
         self.code / 100 == 5
     }
@@ -170,14 +173,15 @@ impl RemoteReply {
         self.code / 100 == 2
     }
 
-    /// Status for a report (RFC 3464 §2.3.4): the enhanced status code, or X.0.0 with the class of the code.
+    /// Status for a DSN (RFC 3464 §2.3.4): the enhanced status code, or X.0.0 with the class of the
+    /// reply code.
     pub fn status(&self) -> String {
         let EnhancedCode { subject, detail } = self.enhanced.unwrap_or(EnhancedCode::OTHER);
         format!("{}.{subject}.{detail}", self.code / 100)
     }
 }
 
-/// Writes the reply as the remote did, in one line.
+/// Formats the remote host's reply on a single line.
 impl fmt::Display for RemoteReply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.code)?;

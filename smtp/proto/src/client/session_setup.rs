@@ -1,6 +1,6 @@
-//! Setup of a connection before its first message: greeting, EHLO, STARTTLS, AUTH.
+//! Setup of a connection before its first message: greeting, EHLO, STARTTLS, XCLIENT, AUTH.
 
-use std::time::Duration;
+use std::{net::IpAddr, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_sasl::{ChannelBindings, Mechanism};
@@ -20,12 +20,13 @@ const MECHANISMS: [(Mechanism, &str); 3] = [
 ];
 
 impl SmtpClient {
-    /// Continues after the handshake that [`SmtpClientAction::StartTls`](super::SmtpClientAction::StartTls) asked for.
-    /// `verified` is true if the remote has proved its identity. What the remote said before is forgotten (RFC 3207
-    /// §4.2).
+    /// Continues after the handshake requested by
+    /// [`SmtpClientAction::StartTls`](super::SmtpClientAction::StartTls). `verified` is true if the
+    /// remote host was authenticated. Everything learned before the handshake is discarded
+    /// (RFC 3207 §4.2).
     ///
     /// # Panics
-    /// Panics if no handshake was due.
+    /// Panics if no handshake was requested.
     pub fn tls_started(&mut self, verified: bool, now: Duration) {
         if self.state == State::Closed {
             return;
@@ -33,7 +34,7 @@ impl SmtpClient {
         assert_eq!(
             self.state,
             State::ExpectHandshake,
-            "STARTTLS was not agreed upon"
+            "STARTTLS was not negotiated"
         );
         self.tls = if verified {
             ConnectionSecurity::Verified
@@ -56,7 +57,8 @@ impl SmtpClient {
                 self.continue_after_hello();
             }
             (SentCommand::Helo, 250) => self.continue_after_hello(),
-            // RFC 5321 §3.2: hosts from before 1995. LMTP has only LHLO, and HELO leads neither to TLS nor to AUTH.
+            // RFC 5321 §3.2: fall back for hosts that predate ESMTP. LMTP has only LHLO, and HELO
+            // supports neither TLS nor AUTH.
             (SentCommand::Ehlo, 500..) if self.can_fall_back_to_helo() => {
                 self.send_command(
                     SentCommand::Helo,
@@ -73,6 +75,10 @@ impl SmtpClient {
                 }
                 _ => self.continue_after_tls(),
             },
+            // The session starts again with a greeting.
+            (SentCommand::Xclient, 220) => self.send_hello(),
+            // The address is only a courtesy: mail is sent without it.
+            (SentCommand::Xclient, 250 | 400..) => self.continue_after_tls(),
             (SentCommand::Auth, 235) => match self.login.take() {
                 Some(login) if login.is_finished() => self.state = State::ExpectEnvelope,
                 _ => self.end_connection(DisconnectReason::LoginProtocolError),
@@ -119,6 +125,15 @@ impl SmtpClient {
     }
 
     fn continue_after_tls(&mut self) {
+        if self.capabilities.xclient
+            && let Some(client) = self.config.original_client.take()
+        {
+            let line = match client {
+                IpAddr::V4(ip) => format!("XCLIENT ADDR={ip}\r\n"),
+                IpAddr::V6(ip) => format!("XCLIENT ADDR=IPV6:{ip}\r\n"),
+            };
+            return self.send_command(SentCommand::Xclient, line.as_bytes());
+        }
         let Some(login) = &self.config.credentials else {
             self.state = State::ExpectEnvelope;
             return;

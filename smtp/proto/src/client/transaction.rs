@@ -1,5 +1,5 @@
-//! Transaction of an outgoing message: MAIL, RCPT and DATA in groups (RFC 2920), the text, its end, and the final
-//! replies.
+//! Outgoing mail transaction: pipelined MAIL, RCPT and DATA (RFC 2920), the message data, the end
+//! of data, and the final replies.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -24,7 +24,7 @@ pub(super) struct ClientTransaction {
     smtputf8: bool,
     /// Uses BDAT instead of DATA.
     chunking: bool,
-    /// True if the remote knows which reports are wanted.
+    /// True if DSN parameters are passed to the remote host.
     dsn: bool,
     mail_sent: bool,
     mail_accepted: bool,
@@ -36,14 +36,14 @@ pub(super) struct ClientTransaction {
     /// True if no further RCPT is sent.
     no_more_recipients: bool,
     data_sent: bool,
-    /// True if part of the text is in the output.
+    /// True once message data has been written to the output buffer.
     body_started: bool,
-    /// True if the caller abandoned the message before any text.
+    /// True if the caller abandoned the message before sending any data.
     abandoned: bool,
-    /// True if the end of the message is in the output.
+    /// True once the end of data has been written to the output buffer.
     committed: bool,
     encoder: BodyEncoder,
-    /// Text that is collected for the next BDAT.
+    /// Data buffered for the next BDAT.
     chunk: Vec<u8>,
 }
 
@@ -113,8 +113,8 @@ impl ClientTransaction {
         self.outcomes[index].get_or_insert(outcome);
     }
 
-    /// Outcomes at the end of the transaction or of its connection (`ended`). Undecided recipients belong in another
-    /// transaction if the connection is still open.
+    /// Returns the outcomes when the transaction or its connection (`ended`) ends. If the
+    /// connection is still open, undecided recipients need another transaction.
     pub(super) fn into_outcomes(self, ended: Option<&DisconnectReason>) -> Vec<RecipientOutcome> {
         let (committed, accepted) = (self.committed, self.accepted);
         let undecided = |index: usize| match ended {
@@ -131,7 +131,7 @@ impl ClientTransaction {
     }
 }
 
-/// Outcome for a refusal with 4yz or 5yz.
+/// Outcome for a 4yz or 5yz reply.
 fn refusal_outcome(reply: &RemoteReply) -> RecipientOutcome {
     if reply.is_permanent() {
         RecipientOutcome::Refused(reply.clone())
@@ -140,8 +140,9 @@ fn refusal_outcome(reply: &RemoteReply) -> RecipientOutcome {
     }
 }
 
-/// True if a refused RCPT means "too many recipients" (RFC 5321 §4.5.3.1.10): 452, or 552 as in RFC 821, with that
-/// enhanced status code or none. The caller checks that another recipient was accepted before.
+/// True if a failure reply to RCPT means "too many recipients" (RFC 5321 §4.5.3.1.10): 452, or 552
+/// as in RFC 821, with the matching enhanced status code or none. The caller checks that an earlier
+/// recipient was accepted.
 fn is_too_many_recipients(reply: &RemoteReply) -> bool {
     let said = reply.enhanced == Some(EnhancedCode::TOO_MANY_RECIPIENTS);
     matches!(reply.code, 452 | 552) && (said || reply.enhanced.is_none())
@@ -152,13 +153,33 @@ impl SmtpClient {
     /// without a command.
     ///
     /// # Panics
-    /// Panics unless [`SmtpClientAction::Ready`](super::SmtpClientAction::Ready) is due, or without a recipient.
-    pub fn send_envelope(&mut self, mut envelope: SmtpEnvelope, now: Duration) {
-        assert!(!envelope.recipients.is_empty(), "mail goes to somebody");
-        let lacking = envelope.missing_capability(&self.capabilities, self.tls, &self.config);
+    /// Panics unless the next action is
+    /// [`SmtpClientAction::Ready`](super::SmtpClientAction::Ready), or if there are no recipients.
+    pub fn send_envelope(&mut self, envelope: SmtpEnvelope, now: Duration) {
+        self.begin_transaction(envelope, false, now);
+    }
+
+    /// Like [`SmtpClient::send_envelope`], but without DATA, to learn whether the remote accepts a
+    /// recipient. If it does, [`SmtpClientAction::NeedBody`](super::SmtpClientAction::NeedBody)
+    /// follows, and the caller must [abandon](SmtpClient::abandon) the transaction.
+    ///
+    /// # Panics
+    /// Panics under the same conditions.
+    pub fn probe_envelope(&mut self, envelope: SmtpEnvelope, now: Duration) {
+        self.begin_transaction(envelope, true, now);
+    }
+
+    fn begin_transaction(&mut self, mut envelope: SmtpEnvelope, is_probe: bool, now: Duration) {
+        assert!(
+            !envelope.recipients.is_empty(),
+            "the envelope has no recipients"
+        );
+        let lacking = envelope.missing_capability(&self.capabilities, self.tls);
         envelope.require_tls &= can_require_tls(&self.capabilities, self.tls);
         let mut transaction =
             ClientTransaction::new(envelope, &self.capabilities, self.config.chunking);
+        // With BDAT, nothing follows RCPT until the caller provides data.
+        transaction.chunking |= is_probe;
         if self.state == State::Closed {
             // The connection ended after Ready was returned.
             self.last_outcomes = Some(transaction.into_outcomes(self.ended.as_ref()));
@@ -167,7 +188,7 @@ impl SmtpClient {
         assert_eq!(
             self.state,
             State::ExpectEnvelope,
-            "one message goes after the other"
+            "a transaction is already in progress"
         );
         for index in 0..transaction.outcomes.len() {
             let utf8 = transaction.envelope.recipients[index].needs_smtputf8();
@@ -188,7 +209,8 @@ impl SmtpClient {
         self.reset_deadline(now);
     }
 
-    /// Adds text of the message, in pieces of any size. Text after the transaction's end is dropped.
+    /// Adds message data, in chunks of any size. Data added after the transaction has ended is
+    /// dropped.
     pub fn send_body(&mut self, text: &[u8], now: Duration) {
         if self.state != State::ExpectBody || text.is_empty() {
             return;
@@ -217,8 +239,9 @@ impl SmtpClient {
         }
     }
 
-    /// Ends the text. [`SmtpClientAction::ReadyToCommit`](super::SmtpClientAction::ReadyToCommit) follows when all of
-    /// it is written.
+    /// Marks the message data as complete.
+    /// [`SmtpClientAction::ReadyToCommit`](super::SmtpClientAction::ReadyToCommit) follows once all
+    /// of it is written.
     pub fn finish_body(&mut self, now: Duration) {
         if self.state != State::ExpectBody {
             return;
@@ -234,18 +257,19 @@ impl SmtpClient {
         }
     }
 
-    /// Sends the end of the message: the final dot, or BDAT LAST with the last of the text, at most
-    /// [`limits::CHUNK_LEN`] and one piece of the caller's. From now on the remote may have the message.
+    /// Sends the end of data: the final dot, or BDAT LAST with the remaining data (at most
+    /// [`limits::CHUNK_LEN`] plus one chunk from the caller). From this point the remote host may
+    /// have accepted the message.
     ///
     /// # Panics
-    /// Panics if the text is not complete, or not all written.
+    /// Panics if the data is incomplete or not fully written.
     pub fn commit(&mut self, now: Duration) {
         if self.state == State::Closed {
             return;
         }
         assert!(
             self.state == State::ExpectCommit && self.output.is_empty() && self.pending.is_empty(),
-            "commit() follows ReadyToCommit"
+            "commit() must follow ReadyToCommit"
         );
         let Some(transaction) = &mut self.transaction else {
             return;
@@ -273,9 +297,10 @@ impl SmtpClient {
         self.reset_deadline(now);
     }
 
-    /// Abandons the message. Before DATA or any BDAT is sent the connection stays open, and RSET precedes the next
-    /// message; later the connection is closed without the end of the message. After [`SmtpClient::commit`] it is too
-    /// late: undecided recipients get [`RecipientOutcome::Unknown`].
+    /// Abandons the message. If neither DATA nor BDAT has been sent, the connection stays open and
+    /// RSET precedes the next message; otherwise the connection is closed without the end of data.
+    /// After [`SmtpClient::commit`] the message cannot be abandoned: undecided recipients get
+    /// [`RecipientOutcome::Unknown`].
     pub fn abandon(&mut self, now: Duration) {
         let in_text = matches!(self.state, State::ExpectBody | State::ExpectCommit);
         match &mut self.transaction {
@@ -295,7 +320,7 @@ impl SmtpClient {
         self.reset_deadline(now);
     }
 
-    /// Sends RSET, MAIL, RCPT and DATA, as many as may be without a reply.
+    /// Sends RSET, MAIL, RCPT and DATA, up to the pipelining limit.
     fn send_next_commands(&mut self) {
         let window = if self.capabilities.pipelining {
             limits::PIPELINE_MAX
@@ -331,7 +356,8 @@ impl SmtpClient {
         }
     }
 
-    /// True if DATA can follow: with the last RCPT, unless no recipient can be accepted any more.
+    /// True if DATA can be sent: it follows the last RCPT, unless no recipient can still be
+    /// accepted.
     fn can_send_data(&self) -> bool {
         let Some(transaction) = &self.transaction else {
             return false;
@@ -366,7 +392,7 @@ impl SmtpClient {
                 self.refuse_all(&reply);
                 self.state = State::ExpectDrained;
             }
-            // The remote accepted a message that it does not have completely.
+            // The remote host accepted a message that it has not fully received.
             SentCommand::EndOfMessage(_) if !failure && !self.output.is_empty() => {
                 return self.end_connection(DisconnectReason::UnexpectedReply(reply));
             }
@@ -385,10 +411,11 @@ impl SmtpClient {
                 transaction.accepted.push(index);
             }
         } else if is_too_many_recipients(reply) && !transaction.accepted.is_empty() {
-            // The recipient stays undecided, as do those behind it.
+            // This recipient and all later ones stay undecided.
             transaction.no_more_recipients = true;
         } else if reply.code == 552 && is_too_many_recipients(reply) && reply.enhanced.is_some() {
-            // The remote has no room for a single recipient: temporary, whatever the code's first digit.
+            // The remote host does not accept even one recipient: treat this as temporary, whatever
+            // the reply class.
             transaction.set_outcome(index, RecipientOutcome::Deferred(reply.clone()));
         } else {
             transaction.set_outcome(index, refusal_outcome(reply));
@@ -401,7 +428,8 @@ impl SmtpClient {
         };
         match reply.code {
             354 if transaction.accepted.is_empty() => {
-                // RFC 2920 §3.1: the message must be ended, and goes to nobody.
+                // RFC 2920 §3.1: the client must still send the final dot; the empty message has no
+                // recipients.
                 self.send_command(SentCommand::EmptyMessage, b".\r\n");
                 self.state = State::ExpectDrained;
             }
@@ -438,12 +466,13 @@ impl SmtpClient {
         }
     }
 
-    /// Applies a refusal to all undecided recipients, and sends no more RCPT.
+    /// Applies a failure reply to all undecided recipients, and stops sending RCPT.
     pub(super) fn refuse_all(&mut self, reply: &RemoteReply) {
         let Some(transaction) = &mut self.transaction else {
             return;
         };
-        // After RCPT the refusal concerns the accepted recipients, not those that wait for another transaction.
+        // After RCPT, the failure applies to the accepted recipients, not to those left for another
+        // transaction.
         let accepted = std::mem::take(&mut transaction.accepted);
         let all = accepted.is_empty() && !transaction.mail_accepted;
         let indices = if all {
@@ -489,8 +518,9 @@ impl SmtpClient {
         let abandoned = transaction.abandoned.then_some(DisconnectReason::Abandoned);
         let outcomes = transaction.into_outcomes(abandoned.as_ref());
         let is_taken = |outcome: &_| matches!(outcome, RecipientOutcome::Delivered { .. });
-        // After the end of a message the remote holds nothing of it (RFC 5321 §4.1.1.4). RFC 3030 does not say so for a
-        // refused BDAT LAST, and a MAIL that comes too early would be refused permanently.
+        // The end of data resets the remote host's transaction state (RFC 5321 §4.1.1.4). RFC 3030
+        // does not guarantee this for a rejected BDAT LAST, and an out-of-sequence MAIL would be
+        // rejected permanently.
         self.needs_reset = !committed || (chunking && !outcomes.iter().any(is_taken));
         self.last_outcomes = Some(outcomes);
         self.state = State::ExpectEnvelope;

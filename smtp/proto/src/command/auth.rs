@@ -5,7 +5,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use super::{ClientCommand, syntax_error};
 use crate::reply::{EnhancedCode, ReplyCode, SmtpReply};
 
-/// Length of a mechanism's name (RFC 4422 §3.1).
+/// Maximum length of a mechanism name (RFC 4422 §3.1).
 const MECHANISM_LEN_MAX: usize = 20;
 
 /// Parses the arguments of AUTH.

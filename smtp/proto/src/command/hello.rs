@@ -17,8 +17,8 @@ pub enum HelloVerb {
     Lhlo,
 }
 
-/// Name that the client gave, in printable ASCII without characters that would break a header comment. Each other
-/// character is replaced by `?`.
+/// The client's HELO name, restricted to printable ASCII that is safe in a header comment. Any
+/// other character is replaced by `?`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HelloName(String);
 
@@ -32,8 +32,8 @@ pub(crate) fn parse_nameless_hello(line: &str) -> Option<(HelloVerb, HelloName)>
 }
 
 impl HelloName {
-    /// Accepts any name that is not empty. A PC sends the name that its owner gave it, `MÜLLER-PC`, and RFC 5321 §4.1.4
-    /// forbids refusing mail because a name cannot be verified.
+    /// Accepts any non-empty name. Desktop machines send names such as `MÜLLER-PC`, and
+    /// RFC 5321 §4.1.4 forbids rejecting mail because the HELO name cannot be verified.
     pub(crate) fn parse(text: &str) -> Result<HelloName, SmtpReply> {
         let is_harmless = |c: char| {
             c.is_ascii_graphic() && !matches!(c, '(' | ')' | '<' | '>' | '\\' | '"' | ';' | ',')

@@ -16,9 +16,11 @@ use crate::{
 /// MAIL: the sender and the parameters of the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MailCommand {
-    /// Address for reports of failure. Null while `local` awaits its domain.
+    /// Envelope sender, which receives bounces. Null until `local` has been qualified with a
+    /// domain.
     pub reverse_path: ReversePath,
-    /// Sender without a domain, as in `<root>`. The driver completes `reverse_path`, or refuses the command.
+    /// Unqualified sender, as in `<root>`. The driver completes `reverse_path` or rejects the
+    /// command.
     pub local: Option<LocalPart>,
     /// SIZE: the client's estimate of the message in octets.
     pub size: Option<u64>,
@@ -32,13 +34,13 @@ pub struct MailCommand {
     pub envid: Option<String>,
     /// AUTH: the original submitter according to the client. `None` if not given.
     pub auth: Option<ReversePath>,
-    /// REQUIRETLS: TLS with a verified server on all hops, or a failure.
+    /// REQUIRETLS: every hop must use TLS with a verified server, or delivery fails.
     pub require_tls: bool,
-    /// True if the path has characters beyond ASCII, which need SMTPUTF8.
+    /// True if the path has non-ASCII characters, which require SMTPUTF8.
     pub(crate) non_ascii: bool,
 }
 
-/// Kind of octets in a message (RFC 6152 §2, RFC 3030 §3).
+/// Body type of a message (RFC 6152 §2, RFC 3030 §3).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BodyType {
     /// ASCII text in lines.
@@ -50,7 +52,7 @@ pub enum BodyType {
     BinaryMime,
 }
 
-/// Part of the message that a delivery report returns: RET (RFC 3461 §4.3).
+/// Part of the message to return in a DSN: RET (RFC 3461 §4.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetParameter {
     /// The whole message.
@@ -75,7 +77,7 @@ pub(super) fn parse(arguments: &str) -> Result<MailCommand, SmtpReply> {
     let rest = prefix
         .map(|prefix| &arguments[prefix.len()..])
         .ok_or_else(|| syntax_error(FORM))?;
-    // RFC 5321 §3.3 forbids white space here, but old programs send it, and it is harmless.
+    // RFC 5321 §3.3 forbids whitespace here, but old clients send it, and it is harmless.
     let (inside, rest) =
         path::split_path(rest.trim_start_matches(' ')).ok_or_else(|| syntax_error(FORM))?;
     let (reverse_path, local) = match inside {
@@ -105,7 +107,8 @@ impl MailCommand {
     fn set(&mut self, keyword: &str, value: Option<&str>) -> Result<(), SmtpReply> {
         match (keyword, value) {
             ("SIZE", Some(value)) => {
-                // RFC 1870 §6: up to 20 digits. A value beyond 64 bits exceeds every limit, too.
+                // RFC 1870 §6: up to 20 digits. A value that overflows 64 bits exceeds any size
+                // limit.
                 let digits = value.len() <= 20 && value.bytes().all(|byte| byte.is_ascii_digit());
                 let size = digits.then(|| parse_number(value).unwrap_or(u64::MAX));
                 self.size = Some(size.ok_or_else(|| syntax_error("SIZE=octets"))?);

@@ -1,7 +1,7 @@
 //! Strict parser for the client's commands (RFC 5321 §4.1.1 and extensions).
 //!
-//! An invalid line becomes the reply that explains the error. The session decides if a command is allowed now and if
-//! its parameters were offered.
+//! An invalid line yields the reply that explains the error. The session decides whether a command
+//! is allowed in the current state and whether its parameters were advertised.
 
 mod auth;
 mod hello;
@@ -9,7 +9,7 @@ mod mail;
 mod parameters;
 mod path;
 mod rcpt;
-mod xtext;
+pub(crate) mod xtext;
 
 pub use hello::{HelloName, HelloVerb};
 pub use mail::{BodyType, MailCommand, RetParameter};
@@ -28,7 +28,7 @@ pub(crate) enum ClientCommand {
     Mail(MailCommand),
     Rcpt(RcptCommand),
     Data,
-    /// RFC 3030 §2.
+    /// BDAT (RFC 3030 §2).
     Bdat {
         octets: u64,
         last: bool,
@@ -45,7 +45,8 @@ pub(crate) enum ClientCommand {
         mechanism: String,
         initial: Option<Vec<u8>>,
     },
-    /// HTTP request: a browser was tricked into sending mail. The session must end before the form is read as commands.
+    /// HTTP request: a browser was tricked into sending mail. The session must end before the form
+    /// data is parsed as commands.
     Http,
 }
 
@@ -54,7 +55,8 @@ pub(crate) enum ClientCommand {
 pub(crate) struct SmtpCommandError {
     /// Reply for the client.
     pub(crate) reply: SmtpReply,
-    /// True if the session must end: octets of a message may follow that cannot be told from commands.
+    /// True if the session must end, because message data may follow that cannot be distinguished
+    /// from commands.
     pub(crate) fatal: bool,
 }
 
@@ -85,7 +87,7 @@ pub(crate) fn parse(line: &str) -> Result<ClientCommand, SmtpCommandError> {
             });
         }
         "RSET" => without_arguments(arguments, ClientCommand::Rset)?,
-        // RFC 5321 §4.1.1.9: the argument has no meaning.
+        // RFC 5321 §4.1.1.9: the argument is ignored.
         "NOOP" => ClientCommand::Noop,
         "QUIT" => without_arguments(arguments, ClientCommand::Quit)?,
         "VRFY" if arguments.is_empty() => return Err(syntax_error("VRFY <user>").into()),
@@ -134,16 +136,16 @@ pub(crate) fn unknown_command() -> SmtpReply {
     SmtpReply::new(
         ReplyCode::SyntaxError500,
         EnhancedCode::INVALID_COMMAND,
-        "no such command",
+        "command not recognized",
     )
 }
 
-/// 501 with the expected form.
+/// Builds a 501 reply that shows the expected syntax.
 fn syntax_error(expected: &'static str) -> SmtpReply {
     SmtpReply::new(
         ReplyCode::ParameterError501,
         EnhancedCode::INVALID_ARGUMENTS,
-        format!("bad arguments, expected: {expected}"),
+        format!("syntax error, expected: {expected}"),
     )
 }
 

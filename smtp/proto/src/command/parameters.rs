@@ -3,11 +3,11 @@
 use super::syntax_error;
 use crate::reply::{EnhancedCode, ReplyCode, SmtpReply};
 
-/// Parameters of one line. No extension adds more than three to a command.
+/// Maximum number of parameters per command. No extension adds more than three to a command.
 const PARAMETERS_MAX: usize = 16;
 
-/// Calls `set` for each `KEYWORD=value`, with the keyword in capitals. A repeated keyword is an error, as is an error
-/// of `set`.
+/// Calls `set` for each `KEYWORD=value`, with the keyword in uppercase. Fails if a keyword is
+/// repeated or `set` fails.
 pub(super) fn for_each(
     text: &str,
     mut set: impl FnMut(&str, Option<&str>) -> Result<(), SmtpReply>,
@@ -32,7 +32,7 @@ pub(super) fn for_each(
         }
         let keyword = keyword.to_ascii_uppercase();
         if seen.contains(&keyword) || seen.len() == PARAMETERS_MAX {
-            return Err(syntax_error("each parameter once"));
+            return Err(syntax_error("each parameter at most once"));
         }
         set(&keyword, value)?;
         seen.push(keyword);

@@ -2,7 +2,8 @@
 
 use mailrook_types::{Address, AddressError, Domain, LocalPart};
 
-/// Length of a path. RFC 5321 §4.5.3.1.3 requires at least 256 octets; a command line has at most 512.
+/// Maximum path length. RFC 5321 §4.5.3.1.3 requires at least 256 octets; a command line has at
+/// most 512.
 const PATH_LEN_MAX: usize = 512;
 
 /// Recipient as given by RCPT.
@@ -12,8 +13,25 @@ pub enum ForwardPath {
     Postmaster,
     /// `<local-part@domain>`. A source route before it is dropped.
     Address(Address),
-    /// `<local-part>` without a domain, as programs on the site's own machines write it. The driver knows the domain.
+    /// `<local-part>` without a domain, as sent by programs on the site's own machines. The driver
+    /// appends the domain.
     Local(LocalPart),
+}
+
+impl ForwardPath {
+    /// Parses a forward-path without its angle brackets.
+    ///
+    /// # Errors
+    /// Fails if the path is neither an address nor a local part.
+    pub fn parse(path: &str) -> Result<ForwardPath, AddressError> {
+        if path.eq_ignore_ascii_case("postmaster") {
+            return Ok(ForwardPath::Postmaster);
+        }
+        Ok(match parse_mailbox(path)? {
+            Mailbox::Address(address) => ForwardPath::Address(address),
+            Mailbox::Local(local) => ForwardPath::Local(local),
+        })
+    }
 }
 
 /// Content of a path, with or without a domain.
@@ -25,8 +43,8 @@ pub(super) enum Mailbox {
     Local(LocalPart),
 }
 
-/// Splits `<path>` from the rest of the line. The path may contain a quoted `>`. Without brackets it ends at the first
-/// space: devices and scripts omit them.
+/// Splits `<path>` from the rest of the line. The path may contain a quoted `>`. Devices and
+/// scripts omit the brackets; such a path ends at the first space.
 pub(super) fn split_path(text: &str) -> Option<(&str, &str)> {
     let Some(inside) = text.strip_prefix('<') else {
         let (inside, _) = text.split_once(' ').unwrap_or((text, ""));

@@ -2,7 +2,7 @@
 
 use super::{
     parameters,
-    path::{self, ForwardPath, Mailbox},
+    path::{self, ForwardPath},
     syntax_error, xtext,
 };
 use crate::{
@@ -19,22 +19,22 @@ pub struct RcptCommand {
     pub notify: Option<NotifyParameter>,
     /// ORCPT, if given.
     pub original: Option<OriginalRecipient>,
-    /// True if the path has characters beyond ASCII, which need SMTPUTF8.
+    /// True if the path has non-ASCII characters, which require SMTPUTF8.
     pub(crate) non_ascii: bool,
 }
 
-/// Reports that the sender wants: NOTIFY (RFC 3461 §4.1). All false means `NEVER`.
+/// DSNs that the sender requests: NOTIFY (RFC 3461 §4.1). All false means `NEVER`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NotifyParameter {
-    /// Report of delivery.
+    /// Send a DSN on successful delivery.
     pub success: bool,
-    /// Report of failure.
+    /// Send a DSN on failure.
     pub failure: bool,
-    /// Report of delay.
+    /// Send a DSN on delay.
     pub delay: bool,
 }
 
-/// Recipient as the sender first gave it: ORCPT (RFC 3461 §4.2).
+/// Original recipient address: ORCPT (RFC 3461 §4.2).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OriginalRecipient {
     /// Registered type of the address in lower case, such as `rfc822`, `utf-8` or `x400`.
@@ -62,16 +62,12 @@ pub(super) fn parse(arguments: &str) -> Result<RcptCommand, SmtpReply> {
     // As in MAIL, white space is forbidden and harmless.
     let (inside, rest) =
         path::split_path(rest.trim_start_matches(' ')).ok_or_else(|| syntax_error(FORM))?;
-    let path = if inside.eq_ignore_ascii_case("postmaster") {
-        ForwardPath::Postmaster
-    } else if inside.is_empty() {
-        return Err(bad_address("the null path <> receives nothing".to_owned()));
-    } else {
-        match path::parse_mailbox(inside).map_err(|error| bad_address(error.to_string()))? {
-            Mailbox::Address(address) => ForwardPath::Address(address),
-            Mailbox::Local(local) => ForwardPath::Local(local),
-        }
-    };
+    if inside.is_empty() {
+        return Err(bad_address(
+            "the null path <> is not a valid recipient".to_owned(),
+        ));
+    }
+    let path = ForwardPath::parse(inside).map_err(|error| bad_address(error.to_string()))?;
     let mut command = RcptCommand {
         path,
         notify: None,
@@ -87,7 +83,7 @@ impl RcptCommand {
         match keyword {
             "NOTIFY" => {
                 let notify = value.and_then(NotifyParameter::parse);
-                let form = "NOTIFY=NEVER, or any of SUCCESS, FAILURE and DELAY with commas";
+                let form = "NOTIFY=NEVER, or a comma-separated list of SUCCESS, FAILURE and DELAY";
                 self.notify = Some(notify.ok_or_else(|| syntax_error(form))?);
             }
             "ORCPT" => {

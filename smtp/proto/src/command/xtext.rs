@@ -1,6 +1,19 @@
 //! `xtext` (RFC 3461 §4): graphic ASCII in which `+` starts a hexadecimal pair.
 
-/// Decodes `xtext`. `None` for invalid text, and for octets that decode to control characters or beyond ASCII.
+/// Encodes a value as `xtext`.
+pub fn encode_xtext(value: &str) -> String {
+    let mut text = String::with_capacity(value.len());
+    for byte in value.bytes() {
+        match byte {
+            b'!'..=b'~' if byte != b'+' && byte != b'=' => text.push(char::from(byte)),
+            _ => text.push_str(&format!("+{byte:02X}")),
+        }
+    }
+    text
+}
+
+/// Decodes `xtext`. Returns `None` if the text is invalid, or decodes to control or non-ASCII
+/// characters.
 pub(super) fn decode(text: &str) -> Option<String> {
     let mut decoded = String::with_capacity(text.len());
     let mut bytes = text.bytes();
@@ -18,7 +31,7 @@ pub(super) fn decode(text: &str) -> Option<String> {
     Some(decoded)
 }
 
-/// Value of a hexadecimal digit; only capitals are valid (RFC 3461 §4).
+/// Value of a hexadecimal digit; only uppercase is valid (RFC 3461 §4).
 fn hex_digit(byte: u8) -> Option<u8> {
     match byte {
         b'0'..=b'9' => Some(byte - b'0'),

@@ -1,4 +1,5 @@
-//! Incoming messages: text up to the final dot, chunks of BDAT (RFC 3030), and octets that are discarded.
+//! Receives message data: DATA up to the final dot, BDAT chunks (RFC 3030), and input that is
+//! discarded.
 
 use super::{
     MessageRefusal, PendingDecision, SmtpCloseReason, SmtpSession, SmtpSessionEvent,
@@ -19,11 +20,11 @@ pub(super) struct SessionTransaction {
     pub(super) smtputf8: bool,
     /// Number of accepted recipients.
     pub(super) accepted: u32,
-    /// Number of refused recipients.
+    /// Number of rejected recipients.
     pub(super) refused: u32,
     /// Octets of the message so far.
     octets: u64,
-    /// Refusal by the session itself, sent at the end of the message.
+    /// Rejection by the session itself, sent after the end of data.
     verdict: Option<SmtpReply>,
     /// Checks line ends across chunks. `None` for BINARYMIME.
     decoder: Option<BodyDecoder>,
@@ -31,7 +32,7 @@ pub(super) struct SessionTransaction {
     pub(super) chunked: bool,
 }
 
-/// Rest of the octets that a BDAT announced.
+/// Progress of the BDAT chunk being received.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BdatChunk {
     pub(super) octets: u64,
@@ -73,12 +74,12 @@ impl SessionTransaction {
         }
     }
 
-    /// True if the session has refused the message. The driver has been told.
+    /// True if the session has rejected the message. The driver has already been notified.
     pub(super) fn is_refused(&self) -> bool {
         self.verdict.is_some()
     }
 
-    /// Counts decoded text, or refuses the message.
+    /// Counts decoded data, or rejects the message.
     fn receive<'a>(
         &mut self,
         piece: &DecodedPart<'a>,
@@ -100,7 +101,7 @@ impl SessionTransaction {
                 self.verdict = Some(SmtpReply::new(
                     ReplyCode::MailboxUnavailable550,
                     EnhancedCode::INVALID_CHARACTERS,
-                    "the message has a bare CR or LF; lines end in CRLF (RFC 5321 section 2.3.8)",
+                    "bare CR or LF in message; lines must end in CRLF (RFC 5321 section 2.3.8)",
                 ));
                 Some(SmtpSessionStep::Event(SmtpSessionEvent::MessageRefused(
                     MessageRefusal::BareNewline,
@@ -122,7 +123,7 @@ fn too_large_reply(size_max: u64) -> SmtpReply {
 }
 
 impl SmtpSession {
-    /// Processes input while text of a message, or octets to discard, are awaited.
+    /// Processes input while message data is being received or discarded.
     pub(super) fn read_body<'a>(
         &mut self,
         input: &'a [u8],
@@ -165,7 +166,7 @@ impl SmtpSession {
         (unwanted, None)
     }
 
-    /// Counts text behind a refusal, and ends the session if there is too much of it.
+    /// Counts data received after a rejection, and ends the session if there is too much.
     fn count_discarded(&mut self, octets: usize) {
         self.counters.discarded_octets += octets as u64;
         if self.counters.discarded_octets
@@ -174,7 +175,7 @@ impl SmtpSession {
                 .size_max
                 .saturating_add(limits::DISCARDED_TEXT_MAX)
         {
-            let text = "too much text after a refusal";
+            let text = "too much data after the message was rejected";
             let reply = SmtpReply::new(
                 ReplyCode::ServiceNotAvailable421,
                 EnhancedCode::MESSAGE_TOO_BIG,
@@ -193,8 +194,8 @@ impl SmtpSession {
         self.state = State::ExpectChunk(transaction, chunk);
     }
 
-    /// Discards the octets of a refused BDAT (RFC 3030 §2). A given `transaction` ends with the last chunk, or can only
-    /// be reset afterwards.
+    /// Discards the octets of a rejected BDAT (RFC 3030 §2). If `transaction` is given, it ends
+    /// with the last chunk; after any other chunk it can only be reset.
     pub(super) fn discard_chunk(
         &mut self,
         chunk: BdatChunk,
@@ -209,7 +210,7 @@ impl SmtpSession {
                 transaction.verdict = Some(SmtpReply::new(
                     ReplyCode::BadSequence503,
                     EnhancedCode::INVALID_COMMAND,
-                    "the message was refused with an earlier chunk; RSET",
+                    "an earlier chunk of this message was rejected; send RSET",
                 ));
                 then = State::ExpectBdat(transaction);
             }
@@ -224,7 +225,7 @@ impl SmtpSession {
         });
     }
 
-    /// Checks if another BDAT is allowed in a transaction. The error is the refusal.
+    /// Checks whether the transaction allows another BDAT. The error is the reply to send.
     pub(super) fn chunk_allowed(
         &self,
         transaction: &SessionTransaction,
@@ -245,7 +246,7 @@ impl SmtpSession {
             return (0, None);
         };
         if chunk.octets == 0 {
-            // A CR at the very end may still turn out to be a bare one.
+            // A trailing CR may still turn out to be bare.
             let held = if chunk.last {
                 transaction.decoder.take()
             } else {
@@ -297,7 +298,8 @@ impl SmtpSession {
         }
     }
 
-    /// Processes the end of a message: the driver decides, unless the session has refused it.
+    /// Handles the end of data: the driver decides, unless the session has already rejected the
+    /// message.
     fn finish_body(&mut self, transaction: SessionTransaction) -> Option<SmtpSessionEvent> {
         if let Some(verdict) = &transaction.verdict {
             (0..transaction.reply_count(self.config.service)).for_each(|_| self.write(verdict));

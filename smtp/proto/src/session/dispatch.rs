@@ -1,4 +1,5 @@
-//! Dispatcher of commands: checks if each is allowed now, and refuses it if not.
+//! Command dispatch: checks that each command is valid in the current state, and rejects it
+//! otherwise.
 
 use super::{
     PendingDecision, SmtpCloseReason, SmtpSession, SmtpSessionEvent, State,
@@ -14,7 +15,7 @@ use crate::{
 };
 
 impl SmtpSession {
-    /// Processes input while a line is awaited.
+    /// Processes input while the session expects a command line.
     pub(super) fn read_line(&mut self, input: &[u8]) -> (usize, Option<SmtpSessionEvent>) {
         let auth = matches!(self.state, State::ExpectAuthResponse);
         let (count, line) = self.line.next(input, auth);
@@ -42,8 +43,9 @@ impl SmtpSession {
             return self.command(ClientCommand::Hello(verb, name));
         }
         match command::parse(line) {
-            // Commands behind STARTTLS in the same segment were not protected, but would be read as if they were. A
-            // refused STARTTLS changes nothing, and the next command follows it.
+            // Commands pipelined after STARTTLS arrived in plaintext, but would be treated as if
+            // protected by TLS. A rejected STARTTLS changes no state, so the next command is
+            // processed normally.
             Ok(ClientCommand::StartTls) if has_more_input && self.starttls_refusal().is_none() => {
                 self.plaintext_after_starttls()
             }
@@ -63,12 +65,12 @@ impl SmtpSession {
             LineError::BareLf => (
                 R::SyntaxError500,
                 E::SYNTAX,
-                "a bare LF was sent; command lines end in CRLF",
+                "bare LF received; command lines must end in CRLF",
             ),
             LineError::Control => (
                 R::SyntaxError500,
                 E::SYNTAX,
-                "a command line must not hold control characters",
+                "a command line must not contain control characters",
             ),
             LineError::NotUtf8 => (
                 R::SyntaxError500,
@@ -101,7 +103,7 @@ impl SmtpSession {
             let reply = SmtpReply::new(
                 R::ServiceNotAvailable421,
                 E::SYSTEM_SHUTTING_DOWN,
-                "this server is stopping",
+                "server shutting down",
             );
             self.close(&reply, SmtpCloseReason::Draining);
             return None;
@@ -139,14 +141,14 @@ impl SmtpSession {
                 self.write_idle_reply(&SmtpReply::new(
                     R::CannotVerify252,
                     E::ADDRESS,
-                    "send the mail and see",
+                    "cannot verify the user, but will attempt delivery",
                 ));
             }
             ClientCommand::Expn => {
                 self.reject_command(&SmtpReply::new(
                     R::NotImplemented502,
                     E::INVALID_COMMAND,
-                    "EXPN is not offered",
+                    "EXPN is not supported",
                 ));
             }
             ClientCommand::Help => self.write_idle_reply(&SmtpReply::new(
@@ -166,7 +168,7 @@ impl SmtpSession {
         None
     }
 
-    /// Runs `handle`. Its error is a reply to a mistake of the client.
+    /// Runs `handle`, and sends any error it returns as the reply to a client error.
     fn run_handler<T>(
         &mut self,
         handle: impl FnOnce(&mut SmtpSession, T) -> Result<SmtpSessionEvent, SmtpReply>,
@@ -207,7 +209,7 @@ impl SmtpSession {
             State::ExpectHello if self.config.hello_optional => {}
             State::ExpectHello => return Err(self.hello_required_reply()),
             State::ExpectMail => {}
-            _ => return Err(bad_sequence_reply("a sender was given already")),
+            _ => return Err(bad_sequence_reply("nested MAIL command")),
         }
         let config = &self.config;
         if config.auth_required && !self.authenticated {
@@ -222,7 +224,8 @@ impl SmtpSession {
         }
         let uses_extension = mail.size.is_some() || mail.body.is_some() || mail.smtputf8;
         let uses_dsn = mail.ret.is_some() || mail.envid.is_some();
-        // AUTH= is ignored, also where AUTH is not offered: RFC 4954 §5 lets a server distrust it.
+        // The AUTH= parameter is ignored, even if AUTH is not advertised: RFC 4954 §5 allows a
+        // server to distrust it.
         if (uses_extension && !self.extended && !config.hello_optional)
             || (uses_dsn && !config.dsn)
             || (mail.require_tls && !self.offers_require_tls())
@@ -242,7 +245,7 @@ impl SmtpSession {
             return Err(SmtpReply::new(
                 R::MailboxUnavailable550,
                 E::NON_ASCII_ADDRESS,
-                "this address needs SMTPUTF8",
+                "this address requires SMTPUTF8",
             ));
         }
         if self.counters.mails >= config.mail_max {
@@ -256,13 +259,13 @@ impl SmtpSession {
 
     fn rcpt(&mut self, rcpt: RcptCommand) -> Result<SmtpSessionEvent, SmtpReply> {
         let State::ExpectRcpt(transaction) = &self.state else {
-            return Err(bad_sequence_reply("MAIL first"));
+            return Err(bad_sequence_reply("need MAIL command"));
         };
         if (rcpt.notify.is_some() || rcpt.original.is_some()) && !self.config.dsn {
             return Err(extension_not_offered_reply());
         }
         if rcpt.non_ascii && !transaction.smtputf8 {
-            let text = "this address needs SMTPUTF8";
+            let text = "this address requires SMTPUTF8";
             return Err(SmtpReply::new(
                 R::MailboxNameNotAllowed553,
                 E::NON_ASCII_ADDRESS,
@@ -277,8 +280,9 @@ impl SmtpSession {
         matches!(&self.state, State::ExpectRcpt(transaction) if transaction.accepted >= self.config.rcpt_max)
     }
 
-    /// Answers a RCPT beyond the limit with 452 (RFC 5321 §4.5.3.1.10): the client sends to the others later. It does
-    /// not count as an error, as the client need not know the limit.
+    /// Defers a RCPT beyond the limit with 452 (RFC 5321 §4.5.3.1.10), so that the client sends to
+    /// the remaining recipients later. This does not count as an error, because the client may not
+    /// know the limit.
     fn defer_recipient(&mut self) {
         let reply = SmtpReply::new(
             R::InsufficientStorage452,
@@ -301,13 +305,13 @@ impl SmtpSession {
                 check_recipients(transaction)?;
                 if transaction.body == BodyType::BinaryMime {
                     // RFC 3030 §3.
-                    return Err(bad_sequence_reply("BODY=BINARYMIME needs BDAT"));
+                    return Err(bad_sequence_reply("BODY=BINARYMIME requires BDAT"));
                 }
             }
             State::ExpectBdat(_) => {
-                return Err(bad_sequence_reply("the message has begun with BDAT"));
+                return Err(bad_sequence_reply("DATA is not allowed after BDAT"));
             }
-            _ => return Err(bad_sequence_reply("MAIL first")),
+            _ => return Err(bad_sequence_reply("need MAIL command")),
         }
         self.pending_decision = Some(PendingDecision::Data);
         Ok(SmtpSessionEvent::MessageStart)
@@ -320,7 +324,7 @@ impl SmtpSession {
                 true,
             ),
             State::ExpectBdat(transaction) => (self.chunk_allowed(transaction, chunk), false),
-            _ => (Err(bad_sequence_reply("MAIL first")), true),
+            _ => (Err(bad_sequence_reply("need MAIL command")), true),
         };
         match allowed {
             Ok(()) if first => {
@@ -337,7 +341,7 @@ impl SmtpSession {
         }
     }
 
-    /// Refuses a BDAT. Its octets follow in any case.
+    /// Rejects a BDAT. The client sends the chunk's octets regardless.
     fn reject_chunk(
         &mut self,
         chunk: BdatChunk,
@@ -362,7 +366,8 @@ impl SmtpSession {
             State::ExpectRcpt(_) | State::ExpectBdat(_) => self.take_transaction(),
             _ => None,
         };
-        // The driver may hold earlier chunks; it knows the other reasons against a further one.
+        // The driver may hold earlier chunks and must be notified, unless it already knows why the
+        // transaction cannot continue.
         let news = !first
             && transaction
                 .as_ref()
@@ -392,7 +397,7 @@ impl SmtpSession {
 
     fn starttls_refusal(&self) -> Option<SmtpReply> {
         if !self.config.starttls {
-            let text = "STARTTLS is not offered";
+            let text = "STARTTLS is not available";
             return Some(SmtpReply::new(
                 R::NotImplemented502,
                 E::INVALID_COMMAND,
@@ -400,22 +405,23 @@ impl SmtpSession {
             ));
         }
         if self.tls {
-            return Some(bad_sequence_reply("TLS is active already"));
+            return Some(bad_sequence_reply("TLS is already active"));
         }
-        // RFC 3207 §4.2: the handshake voids what was said before, and so would void the login. No honest client wants
-        // that, and a kept login would belong to whoever is behind the handshake.
+        // RFC 3207 §4.2: the handshake resets the session state, including authentication. No
+        // legitimate client wants that, and keeping the login would hand it to whoever performs the
+        // handshake.
         if self.authenticated {
-            return Some(bad_sequence_reply("authenticated already"));
+            return Some(bad_sequence_reply("already authenticated"));
         }
         match self.state {
             State::ExpectMail if self.extended => None,
             State::ExpectHello | State::ExpectMail => Some(self.hello_required_reply()),
-            _ => Some(bad_sequence_reply("not within a mail transaction")),
+            _ => Some(bad_sequence_reply("not allowed during a mail transaction")),
         }
     }
 
     fn plaintext_after_starttls(&mut self) -> Option<SmtpSessionEvent> {
-        let text = "nothing may follow STARTTLS before its reply (RFC 3207 section 4.2)";
+        let text = "improper pipelining after STARTTLS (RFC 3207 section 4.2)";
         self.close(
             &SmtpReply::new(R::TransactionFailed554, E::INVALID_COMMAND, text),
             SmtpCloseReason::PlaintextAfterStartTls,
@@ -433,27 +439,27 @@ impl SmtpSession {
             return Err(SmtpReply::new(
                 R::NotImplemented502,
                 E::INVALID_COMMAND,
-                "AUTH is not offered",
+                "AUTH is not available",
             ));
         }
         match self.state {
             State::ExpectMail if self.extended => {}
             State::ExpectHello | State::ExpectMail => return Err(self.hello_required_reply()),
-            _ => return Err(bad_sequence_reply("not within a mail transaction")),
+            _ => return Err(bad_sequence_reply("not allowed during a mail transaction")),
         }
         if self.authenticated {
-            return Err(bad_sequence_reply("authenticated already"));
+            return Err(bad_sequence_reply("already authenticated"));
         }
         if !self.mechanisms().contains(&mechanism) {
             if !self.tls && config.mechanisms_tls.contains(&mechanism) {
-                let text = "this mechanism needs encryption; STARTTLS first";
+                let text = "this mechanism requires encryption; issue STARTTLS first";
                 return Err(SmtpReply::new(
                     R::EncryptionRequired538,
                     E::ENCRYPTION_REQUIRED,
                     text,
                 ));
             }
-            let text = "this mechanism is not offered";
+            let text = "authentication mechanism not supported";
             return Err(SmtpReply::new(
                 R::ParameterNotImplemented504,
                 E::INVALID_ARGUMENTS,
@@ -490,9 +496,9 @@ impl SmtpSession {
 
     fn hello_required_reply(&self) -> SmtpReply {
         bad_sequence_reply(if self.config.service == SmtpServiceKind::Lmtp {
-            "say LHLO first"
+            "send LHLO first"
         } else {
-            "say EHLO first"
+            "send EHLO first"
         })
     }
 }
@@ -506,7 +512,7 @@ fn check_recipients(transaction: &SessionTransaction) -> Result<(), SmtpReply> {
             E::INVALID_COMMAND,
             "no valid recipients",
         )),
-        _ => Err(bad_sequence_reply("RCPT first")),
+        _ => Err(bad_sequence_reply("need RCPT command")),
     }
 }
 
@@ -515,6 +521,6 @@ fn bad_sequence_reply(text: &'static str) -> SmtpReply {
 }
 
 fn extension_not_offered_reply() -> SmtpReply {
-    let text = "a parameter of an extension that is not offered";
+    let text = "parameter requires an extension that was not advertised";
     SmtpReply::new(R::ParametersNotRecognised555, E::INVALID_ARGUMENTS, text)
 }

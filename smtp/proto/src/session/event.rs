@@ -9,7 +9,8 @@ use crate::command::{HelloName, HelloVerb, MailCommand, RcptCommand};
 pub enum SmtpSessionStep<'a> {
     /// Event for the driver.
     Event(SmtpSessionEvent),
-    /// Text of the message: dots unstuffed, and no bare CR or LF unless the body is BINARYMIME.
+    /// Message data with dot-stuffing removed. Contains no bare CR or LF unless the body is
+    /// BINARYMIME.
     Text(&'a [u8]),
     /// All input was consumed: send the output, then read more.
     NeedInput,
@@ -19,14 +20,14 @@ pub enum SmtpSessionStep<'a> {
     Closed,
 }
 
-/// Action of the client. Each variant says if the driver must answer.
+/// Client action. Each variant documents whether the driver must respond.
 #[derive(Debug, PartialEq, Eq)]
 pub enum SmtpSessionEvent {
     /// EHLO, HELO or LHLO, which ends a transaction. Answer: accept or reject.
     Hello {
         /// Command that was used.
         verb: HelloVerb,
-        /// Name that the client gave.
+        /// The client's HELO name.
         name: HelloName,
     },
     /// STARTTLS was accepted. Send the output, do the handshake, and call
@@ -34,14 +35,14 @@ pub enum SmtpSessionEvent {
     StartTls,
     /// AUTH starts. Answer: challenge, accept or reject.
     Auth {
-        /// One of the offered mechanisms, in capitals.
+        /// One of the advertised mechanisms, in uppercase.
         mechanism: String,
         /// The initial response, if the client sent one.
         initial: Option<SecretAuthData>,
     },
     /// The response to a challenge. Answer: challenge, accept or reject.
     AuthResponse(SecretAuthData),
-    /// The client cancelled the exchange and has its reply. No answer.
+    /// The client cancelled the exchange, and the session has replied. No answer.
     AuthCancelled,
     /// MAIL starts a transaction. Answer: accept or reject.
     Mail(MailCommand),
@@ -55,8 +56,8 @@ pub enum SmtpSessionEvent {
         /// Size of the message.
         octets: u64,
     },
-    /// The session refused the message itself, and replies to the client. Discard its text: the transaction is over. No
-    /// answer.
+    /// The session itself rejected the message, and replies to the client. The transaction is over:
+    /// discard the data. No answer.
     MessageRefused(MessageRefusal),
     /// RSET ended the transaction, if any. No answer.
     Reset,
@@ -74,7 +75,7 @@ impl fmt::Debug for SecretAuthData {
     }
 }
 
-/// Reason why the session refused a message.
+/// Reason why the session rejected a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageRefusal {
     /// The message exceeds the size limit.
@@ -86,15 +87,16 @@ pub enum MessageRefusal {
 /// Reason for the end of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SmtpCloseReason {
-    /// The client said QUIT.
+    /// The client sent QUIT.
     Quit,
-    /// The driver refused with 421 or 521.
+    /// The driver replied with 421 or 521.
     Refused,
-    /// Too many errors, refusals, failed logins or commands without mail.
+    /// Too many errors, rejections, failed logins or commands that transfer no mail.
     TooManyErrors,
-    /// The input cannot be told from commands: a line without an end, BDAT of unknown length, or too much refused text.
+    /// The session lost track of command boundaries: an unterminated line, a BDAT of unknown
+    /// length, or too much rejected data.
     OutOfSync,
-    /// The client sent more together with STARTTLS.
+    /// The client pipelined input after STARTTLS.
     PlaintextAfterStartTls,
     /// The client speaks HTTP.
     Http,
@@ -112,12 +114,12 @@ pub enum SmtpSessionWait {
         /// True within a transaction or an AUTH exchange.
         transaction: bool,
     },
-    /// Text of a message.
+    /// Message data.
     Text,
     /// The driver's TLS handshake.
     Tls,
-    /// The driver's answer.
+    /// The driver's decision.
     Decision,
-    /// Nothing: the session is over.
+    /// Waits for nothing, because the session is over.
     Nothing,
 }

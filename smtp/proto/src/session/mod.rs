@@ -1,9 +1,10 @@
-//! Server side of a session: which command is valid when, and how it is answered.
+//! Server side of a session: the valid commands in each state, and their replies.
 //!
-//! States are named by what they await. For a decision of the driver the session stops with a [`PendingDecision`] until
-//! [`SmtpSession::accept`], [`SmtpSession::reject`], [`SmtpSession::finish_message`] or [`SmtpSession::challenge`]
-//! answers it. Replies collect in one buffer, so that a pipelined group of commands is answered by one write (RFC
-//! 2920).
+//! States are named after the input they expect. When the driver must decide something, the session
+//! pauses with a [`PendingDecision`] until the driver calls [`SmtpSession::accept`],
+//! [`SmtpSession::reject`], [`SmtpSession::finish_message`] or [`SmtpSession::challenge`]. Replies
+//! accumulate in one buffer, so a pipelined group of commands is answered with a single write
+//! (RFC 2920).
 
 mod body;
 mod dispatch;
@@ -46,14 +47,16 @@ pub struct SmtpSession {
     tls: bool,
     authenticated: bool,
     draining: bool,
-    /// Mechanisms set by [`SmtpSession::offer_mechanisms`]. `None`: those of the settings.
+    /// Mechanisms set by [`SmtpSession::offer_mechanisms`]. If `None`, the configured mechanisms
+    /// apply.
     offered: Option<Vec<String>>,
     counters: Counters,
-    /// Refusals that the driver has not taken yet.
+    /// Rejected commands that the driver has not collected yet.
     refusals: Vec<RefusedCommand>,
 }
 
-/// Counters that limit a session. All but the first two are reset when a message was accepted.
+/// Counters that enforce a session's limits. All but the first two are reset when a message is
+/// accepted.
 #[derive(Debug, Default)]
 struct Counters {
     lines: u64,
@@ -70,27 +73,27 @@ struct Counters {
 /// State, named by the input that is awaited.
 #[derive(Debug)]
 enum State {
-    /// EHLO: the client has connected, or TLS has just started.
+    /// Awaits EHLO: the client has connected, or TLS has just started.
     ExpectHello,
-    /// MAIL: the client is greeted, without a transaction.
+    /// Awaits MAIL: HELO has been accepted, and no transaction is open.
     ExpectMail,
-    /// RCPT, DATA or BDAT, after MAIL.
+    /// Awaits RCPT, DATA or BDAT, after MAIL.
     ExpectRcpt(SessionTransaction),
-    /// Text up to the final dot, after 354.
+    /// Awaits message data up to the final dot, after 354.
     ExpectText(SessionTransaction, BodyDecoder),
-    /// Octets that BDAT announced.
+    /// Awaits the octets that BDAT announced.
     ExpectChunk(SessionTransaction, BdatChunk),
-    /// The next BDAT, after one that was not the last.
+    /// Awaits the next BDAT, after one without LAST.
     ExpectBdat(SessionTransaction),
-    /// Octets of a refused BDAT.
+    /// Discards the octets of a rejected BDAT.
     ExpectDiscard(DiscardedInput),
-    /// The driver's decision about a complete message.
+    /// Awaits the driver's decision about a complete message.
     ExpectVerdict(SessionTransaction),
-    /// A response of the client, after 334.
+    /// Awaits the client's SASL response, after 334.
     ExpectAuthResponse,
-    /// The driver's handshake, after 220 to STARTTLS.
+    /// Awaits the driver's TLS handshake, after the 220 reply to STARTTLS.
     ExpectTls,
-    /// Nothing: the session is over.
+    /// Waits for nothing, because the session is over.
     Closed,
 }
 
@@ -108,9 +111,9 @@ enum PendingDecision {
 }
 
 impl SmtpSession {
-    /// Creates a session. The first decision is the greeting: [`accept`](SmtpSession::accept) sends 220,
-    /// [`reject`](SmtpSession::reject) refuses the client. `tls` is true if TLS started with the connection (RFC 8314
-    /// §3).
+    /// Creates a session. The first decision is the greeting: [`accept`](SmtpSession::accept) sends
+    /// 220, and [`reject`](SmtpSession::reject) rejects the client. `tls` is true for implicit TLS
+    /// (RFC 8314 §3).
     pub fn new(config: Arc<SmtpSessionConfig>, tls: bool) -> SmtpSession {
         SmtpSession {
             config,
@@ -129,20 +132,20 @@ impl SmtpSession {
         }
     }
 
-    /// Consumes bytes from the start of `input`. Returns their number and the result. Pass the rest again with the next
-    /// call. `input` may be empty, to check if a result is due without it.
+    /// Consumes a prefix of `input`, and returns its length and the result. Pass the remainder to
+    /// the next call. `input` may be empty, to poll for a result that needs no input.
     ///
     /// # Panics
     /// Panics if the last event was not answered, or the handshake was not done.
     pub fn step<'a>(&mut self, input: &'a [u8]) -> (usize, SmtpSessionStep<'a>) {
         assert!(
             self.pending_decision.is_none(),
-            "the session waits for an answer to {:?}",
+            "a decision on {:?} is pending",
             self.pending_decision
         );
         assert!(
             !matches!(self.state, State::ExpectTls),
-            "the session waits for the handshake"
+            "the TLS handshake is pending"
         );
         let mut taken = 0;
         loop {
@@ -182,7 +185,8 @@ impl SmtpSession {
         }
     }
 
-    /// Accepts what the last event asked for: greeting, name, sender, recipient, credentials, or start of a message.
+    /// Accepts the pending request: the connection, HELO name, sender, recipient, credentials, or
+    /// start of a message.
     ///
     /// # Panics
     /// Panics if no such decision is pending. [`SmtpSessionEvent::MessageEnd`] is answered by
@@ -228,17 +232,17 @@ impl SmtpSession {
                 self.write_status(ReplyCode::AuthSucceeded235, E::SECURITY, "authenticated");
             }
             question @ (Some(PendingDecision::Message) | None) => {
-                panic!("accept() does not answer {question:?}")
+                panic!("accept() is not valid for {question:?}")
             }
         }
     }
 
-    /// Refuses what the last event asked for. A reply with code 421 (or 521 to the greeting) also ends the session.
+    /// Rejects the pending request. A 421 reply (or 521 as the greeting) also ends the session.
     ///
     /// # Panics
     /// Panics if no such decision is pending, or the reply is not a failure.
     pub fn reject(&mut self, reply: SmtpReply) {
-        assert!(reply.code.is_failure(), "{reply} rejects nothing");
+        assert!(reply.code.is_failure(), "{reply} is not a failure reply");
         let ends = matches!(
             reply.code,
             ReplyCode::ServiceNotAvailable421 | ReplyCode::NoMail521
@@ -267,7 +271,7 @@ impl SmtpSession {
             }
             Some(PendingDecision::Auth) => self.auth_failed(&reply),
             question @ (Some(PendingDecision::Message) | None) => {
-                panic!("reject() does not answer {question:?}")
+                panic!("reject() is not valid for {question:?}")
             }
         }
         if ends && self.closing.is_none() {
@@ -284,12 +288,12 @@ impl SmtpSession {
         let (Some(PendingDecision::Message), State::ExpectVerdict(transaction)) =
             (self.pending_decision.take(), &self.state)
         else {
-            panic!("finish() answers no question");
+            panic!("finish_message() called without a pending message");
         };
         assert_eq!(
             replies.len(),
             transaction.reply_count(self.config.service),
-            "each recipient has its reply"
+            "one reply per recipient is required"
         );
         self.state = State::ExpectMail;
         replies.iter().for_each(|reply| self.write(reply));
@@ -317,7 +321,7 @@ impl SmtpSession {
         let question = self.pending_decision.take();
         assert!(
             matches!(question, Some(PendingDecision::Auth)),
-            "challenge() does not answer {question:?}"
+            "challenge() is not valid for {question:?}"
         );
         self.state = State::ExpectAuthResponse;
         self.output.extend_from_slice(b"334 ");
@@ -326,11 +330,11 @@ impl SmtpSession {
         self.output.extend_from_slice(b"\r\n");
     }
 
-    /// Continues after the handshake of [`SmtpSessionEvent::StartTls`]. What the client said before is forgotten (RFC
-    /// 3207 §4.2).
+    /// Continues after the handshake for [`SmtpSessionEvent::StartTls`]. All state from before the
+    /// handshake is discarded (RFC 3207 §4.2).
     ///
     /// # Panics
-    /// Panics if no handshake was due.
+    /// Panics if no handshake was requested.
     pub fn tls_started(&mut self) {
         assert!(
             matches!(self.state, State::ExpectTls),
@@ -343,13 +347,13 @@ impl SmtpSession {
         self.state = State::ExpectHello;
     }
 
-    /// Replaces the SASL mechanisms of the settings on this connection, until TLS starts. Channel binding depends on
-    /// the connection (RFC 5802 §6).
+    /// Overrides the configured SASL mechanisms for this connection, until TLS starts. Channel
+    /// binding depends on the connection (RFC 5802 §6).
     pub fn offer_mechanisms(&mut self, mechanisms: impl IntoIterator<Item = impl Into<String>>) {
         self.offered = Some(mechanisms.into_iter().map(Into::into).collect());
     }
 
-    /// Starts no further transaction: the next command outside of one is answered with 421.
+    /// Stops accepting new transactions: the next command outside a transaction gets 421.
     pub fn drain(&mut self) {
         self.draining = true;
     }
@@ -367,10 +371,11 @@ impl SmtpSession {
         &self.output
     }
 
-    /// `count` bytes of the output were sent.
+    /// Marks `count` bytes of the output as sent.
     pub fn output_sent(&mut self, count: usize) {
         self.output.drain(..count);
-        // Between messages a connection may be idle for minutes: free the buffer of a burst.
+        // A connection may be idle for minutes between messages, so free a buffer that grew during
+        // a burst.
         if self.output.is_empty() && self.output.capacity() > limits::COMMAND_LINE_MAX * 2 {
             self.output = Vec::new();
         }
@@ -392,7 +397,7 @@ impl SmtpSession {
         }
     }
 
-    /// Number of lines that the client has sent: commands and responses to challenges, but not text.
+    /// Number of lines received from the client: commands and SASL responses, but not message data.
     pub fn lines_seen(&self) -> u64 {
         self.counters.lines
     }
@@ -440,8 +445,8 @@ impl SmtpSession {
         let config = &self.config;
         let mut text = config.hostname.to_string();
         if self.extended {
-            // BINARYMIME is accepted but not offered: clients that read such mail by IMAP or POP3, and most other
-            // systems, do not support it.
+            // BINARYMIME is accepted but not advertised: IMAP and POP3 clients and most remote
+            // hosts cannot handle such mail.
             text.push_str("\nPIPELINING\n8BITMIME\nSMTPUTF8\nCHUNKING\nENHANCEDSTATUSCODES\nHELP");
             text.push_str(&format!("\nSIZE {}", config.size_max));
             text.push_str(&format!(
@@ -491,7 +496,7 @@ impl SmtpSession {
         self.closing = Some(reason);
     }
 
-    /// Replies to a mistake of the client. Too many of them end the session.
+    /// Replies to a client error. Too many errors end the session.
     fn reject_command(&mut self, reply: &SmtpReply) {
         self.write(reply);
         self.record_refusal(reply);
@@ -501,16 +506,16 @@ impl SmtpSession {
         }
     }
 
-    /// Refuses a sender or recipient for the driver. Too many refusals end the session.
+    /// Rejects a sender or recipient on behalf of the driver. Too many rejections end the session.
     fn refuse_address(&mut self, reply: &SmtpReply) {
         self.write(reply);
         self.counters.refusals += 1;
         if self.counters.refusals >= limits::REFUSALS_MAX {
-            self.close_for_abuse("too many refused addresses");
+            self.close_for_abuse("too many rejected addresses");
         }
     }
 
-    /// Counts a command without mail. Too many of them end the session.
+    /// Counts a command that transfers no mail. Too many such commands end the session.
     fn count_idle_command(&mut self) {
         self.counters.idle_commands += 1;
         if self.counters.idle_commands >= limits::IDLE_COMMANDS_MAX {

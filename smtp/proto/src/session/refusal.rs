@@ -1,4 +1,5 @@
-//! Record of the commands that a session refuses without asking its driver, for the driver's log.
+//! Records the commands that a session rejects without consulting its driver, so that the driver
+//! can log them.
 
 use super::SmtpSession;
 use crate::{
@@ -6,21 +7,22 @@ use crate::{
     reply::{EnhancedCode, SmtpReply},
 };
 
-/// Commands that are recorded with their arguments. Any other line may hold a password.
+/// Commands that are recorded with their arguments. Any other line may contain a password.
 const ENVELOPE_VERBS: [&str; 7] = ["HELO", "EHLO", "LHLO", "MAIL", "RCPT", "DATA", "BDAT"];
 
-/// Command that the session refused.
+/// Command that the session rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusedCommand {
-    /// Command line, if it is a greeting or part of a mail transaction.
+    /// Command line, if it is HELO, EHLO, LHLO or part of a mail transaction.
     pub line: Option<String>,
-    /// Reply that the client got.
+    /// Reply sent to the client.
     pub reply: SmtpReply,
 }
 
 impl SmtpSession {
-    /// Takes the refusals since the last call. Unknown commands and those out of sequence are left out, except MAIL:
-    /// they come from scanners, or were pipelined after the refusal that matters.
+    /// Returns the commands rejected since the last call. Unknown and out-of-sequence commands
+    /// other than MAIL are omitted: they come from scanners, or were pipelined after the relevant
+    /// rejection.
     pub fn take_refusals(&mut self) -> Vec<RefusedCommand> {
         let mut refusals = std::mem::take(&mut self.refusals);
         refusals.retain(|RefusedCommand { line, reply }| {
@@ -37,7 +39,7 @@ impl SmtpSession {
         }
     }
 
-    /// Adds the command line to the refusal at `index`, if the line caused one.
+    /// Attaches the command line to the rejection at `index`, if the line caused one.
     pub(super) fn name_refused_command(&mut self, index: usize, line: &str) {
         if let Some(refusal) = self.refusals.get_mut(index)
             && ENVELOPE_VERBS.iter().any(|verb| has_verb(line, verb))

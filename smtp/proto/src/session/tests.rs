@@ -110,11 +110,11 @@ fn commands_in_the_wrong_order() {
         "
         S: 220 *
         C: MAIL FROM:<a@c.test>
-        S: 503 5.5.1 say EHLO first
+        S: 503 5.5.1 send EHLO first
         C: RCPT TO:<u@example.test>
-        S: 503 5.5.1 MAIL first
+        S: 503 5.5.1 need MAIL command
         C: DATA
-        S: 503 5.5.1 MAIL first
+        S: 503 5.5.1 need MAIL command
         C: EHLO bad.test
         S: 550 5.1.1 no
         C: MAIL FROM:<a@c.test>
@@ -126,9 +126,9 @@ fn commands_in_the_wrong_order() {
         C: MAIL FROM:<a@c.test>
         S: 250 *
         C: MAIL FROM:<a@c.test>
-        S: 503 5.5.1 a sender was given already
+        S: 503 5.5.1 nested MAIL command
         C: DATA
-        S: 503 5.5.1 RCPT first
+        S: 503 5.5.1 need RCPT command
         C: RCPT TO:<unknown@example.test>
         S: 550 *
         C: DATA
@@ -181,9 +181,9 @@ fn small_commands() {
         C: RSET
         S: 250 *
         C: XCLIENT ADDR=192.0.2.1
-        S: 500 5.5.1 no such command
+        S: 500 5.5.1 command not recognized
         C: LHLO c.test
-        S: 500 5.5.1 no such command
+        S: 500 5.5.1 command not recognized
         C: AUTH PLAIN
         S: 502 5.5.1 *
         C: STARTTLS
@@ -277,7 +277,7 @@ fn authentication_under_tls() {
         C: HELO c.test
         S: 250 *
         C: AUTH PLAIN
-        S: 503 5.5.1 say EHLO first
+        S: 503 5.5.1 send EHLO first
         C: EHLO c.test
         S: 250-mx*
         S: 250-P*
@@ -309,7 +309,7 @@ fn authentication_under_tls() {
         C: AUTH PLAIN AHUAc2VjcmV0
         S: 235 2.7.0 authenticated
         C: AUTH PLAIN AHUAc2VjcmV0
-        S: 503 5.5.1 authenticated already
+        S: 503 5.5.1 already authenticated
         C: MAIL FROM:<a@example.test> AUTH=<>
         S: 250 *
     ",
@@ -354,7 +354,7 @@ fn starttls_forgets_the_client() {
         "
         S: 220 *
         C: STARTTLS
-        S: 503 5.5.1 say EHLO first
+        S: 503 5.5.1 send EHLO first
         C: EHLO c.test
         S: 250-mx*
         S: 250-P*
@@ -374,7 +374,7 @@ fn starttls_forgets_the_client() {
         C: STARTTLS
         S: 220 2.0.0 ready to start TLS
         C: MAIL FROM:<a@example.test>
-        S: 503 5.5.1 say EHLO first
+        S: 503 5.5.1 send EHLO first
         C: EHLO c.test
         S: 250-mx*
         S: 250-P*
@@ -388,7 +388,7 @@ fn starttls_forgets_the_client() {
         S: 250-DSN
         S: 250 AUTH*
         C: STARTTLS
-        S: 503 5.5.1 TLS is active already
+        S: 503 5.5.1 TLS is already active
     ",
     );
     assert!(driver.session.is_tls());
@@ -418,7 +418,7 @@ fn a_login_in_the_clear_is_not_carried_into_tls() {
         C: AUTH PLAIN AHUAc2VjcmV0
         S: 235 2.7.0 authenticated
         c: STARTTLS\\r\\nNOOP\\r\\n
-        S: 503 5.5.1 authenticated already
+        S: 503 5.5.1 already authenticated
         S: 250 *
         C: EHLO c.test
         S: 250-mx*
@@ -432,7 +432,7 @@ fn a_login_in_the_clear_is_not_carried_into_tls() {
         S: 250-L*
         S: 250 DSN
         C: STARTTLS
-        S: 503 5.5.1 authenticated already
+        S: 503 5.5.1 already authenticated
         C: MAIL FROM:<a@example.test>
         S: 250 *
     ";
@@ -453,6 +453,6 @@ fn a_draining_server_takes_no_new_message() {
     assert!(
         driver
             .output
-            .ends_with(b"250 2.0.0 stored 3\r\n421 4.3.2 this server is stopping\r\n")
+            .ends_with(b"250 2.0.0 stored 3\r\n421 4.3.2 server shutting down\r\n")
     );
 }

@@ -1,4 +1,4 @@
-//! Counts of messages that are equal in everything that a report contains.
+//! Message counts, grouped by all properties that a DMARC report contains.
 
 use std::net::IpAddr;
 
@@ -10,38 +10,38 @@ use mailrook_mailauth::{
 use rand::seq::IteratorRandom;
 use serde::{Deserialize, Serialize};
 
-/// Signatures reported per message (RFC 9990 §3.1.3).
+/// Maximum number of signatures reported per message (RFC 9990 §3.1.3).
 const SIGNATURES_MAX: usize = 100;
 
-/// Treatment of a message (RFC 9990 appendix A, `ActionDispositionType`).
+/// Disposition of a message (RFC 9990 appendix A, `ActionDispositionType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DmarcDisposition {
     /// Delivered normally.
     None,
-    /// Delivered as junk.
+    /// Delivered as spam.
     Quarantine,
     /// Rejected.
     Reject,
 }
 
-/// Reason why the treatment differs from the domain's policy (`PolicyOverrideType`). The names are stored, and read by
-/// front ends of all versions.
+/// Reason why the disposition differs from the domain's policy (`PolicyOverrideType`). The variant
+/// names are persisted, and read by front ends of all versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PolicyOverride {
     /// A trusted forwarder reported a valid result (ARC).
     TrustedForwarder,
-    /// Rules of this site.
+    /// Local policy of this site.
     LocalPolicy,
     /// The domain's policy is in test mode (`t=y`).
     #[serde(rename = "sampled_out")]
     PolicyTestMode,
-    /// Changed and sent by a mailing list.
+    /// Modified and resent by a mailing list.
     MailingList,
 }
 
-/// Counts of one domain's messages at one front end, over some minutes.
+/// Message counts for one domain on one front end, covering a few minutes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DmarcCounts {
     /// Latest policy of the domain.
@@ -56,10 +56,10 @@ pub(crate) struct PolicyPublished {
     pub(crate) strict_spf: bool,
     pub(crate) policy: String,
     pub(crate) below: String,
-    /// Missing in counts of version 0.1.0 and before.
+    /// The `np=` policy. Absent from counts written by version 0.1.0 and earlier.
     #[serde(default)]
     pub(crate) nonexistent: Option<String>,
-    /// Missing in counts of version 0.1.0 and before.
+    /// True in test mode (`t=y`). Absent from counts written by version 0.1.0 and earlier.
     #[serde(default)]
     pub(crate) is_test: bool,
     /// `pct=` of RFC 7489, always 100. Older front ends cannot read counts without it.
@@ -68,7 +68,7 @@ pub(crate) struct PolicyPublished {
     pub(crate) reports_to: Vec<String>,
 }
 
-/// Properties that messages share.
+/// Properties shared by all messages in a report row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct DmarcRow {
     pub(crate) source: IpAddr,
@@ -77,7 +77,7 @@ pub(crate) struct DmarcRow {
     pub(crate) dkim_aligned: bool,
     pub(crate) spf_aligned: bool,
     pub(crate) from: String,
-    /// `None` for delivery reports.
+    /// Envelope sender's domain; `None` for bounces.
     pub(crate) reverse_path: Option<String>,
     pub(crate) dkim: Vec<ReportedSignature>,
     pub(crate) spf: ReportedSpf,
@@ -118,7 +118,8 @@ impl PolicyPublished {
     }
 }
 
-/// Domain, policy and row of a message for the report; `None` if the domain wants no reports.
+/// Returns the domain, policy and report row for a message, or `None` if the domain does not
+/// request reports.
 pub(crate) fn row_for_message(
     verdict: &AuthenticationResults,
     disposition: DmarcDisposition,
@@ -147,7 +148,7 @@ pub(crate) fn row_for_message(
             dkim.push((signature_rank(signature, &by.domain, from), told));
         }
     }
-    // The order of signatures must not make another row.
+    // Sort, so that signature order does not create distinct rows.
     dkim.sort();
     dkim.dedup();
     dkim.truncate(SIGNATURES_MAX);
@@ -170,8 +171,9 @@ pub(crate) fn row_for_message(
     Some((domain.clone(), PolicyPublished::new(record), row))
 }
 
-/// Order of signatures in a report (RFC 9990 §3.1.3): the author's own first, failed ones last. Organisations are
-/// compared by the public suffix list, which is enough for an order.
+/// Sort rank of a signature in a report (RFC 9990 §3.1.3): the author domain's signatures first,
+/// failed ones last. Organisational domains come from the Public Suffix List, which is accurate
+/// enough for sorting.
 fn signature_rank(signature: &DkimSignature, by: &DnsName, from: &DnsName) -> u8 {
     match signature.result() {
         DkimResult::Pass if by == from => 0,
@@ -198,8 +200,8 @@ impl DmarcCounts {
         self.rows.binary_search_by(|(known, _)| known.cmp(row))
     }
 
-    /// Counts a message by its row. If there is no room, it replaces a random row that was counted once: forged
-    /// messages that all differ must not displace frequent rows.
+    /// Counts a message in its row. If the page is full, a new row replaces a random row with a
+    /// count of one, so that forged messages that all differ cannot evict frequent rows.
     pub(crate) fn add_row(&mut self, row: DmarcRow, rows_max: usize) -> bool {
         let place = self.row_position(&row);
         let has_room = place.is_ok() || self.rows.len() < rows_max;
@@ -233,7 +235,7 @@ impl DmarcRow {
 
 #[cfg(test)]
 impl DmarcRow {
-    /// Unique row with signatures whose names have this length.
+    /// Creates a unique row whose signatures have names of the given length.
     pub(crate) fn made_up(n: usize, name_bytes: usize) -> DmarcRow {
         // Incompressible text.
         let mut noise = vec![0; name_bytes / 2];

@@ -13,7 +13,7 @@ pub(crate) struct DmarcDayTotal {
 }
 
 impl DmarcDayTotal {
-    /// Adds the counts of a page.
+    /// Merges one stored batch of DMARC counts into the day's total.
     pub(crate) fn add(&mut self, page: DmarcCounts) {
         self.published = page.published.or(self.published.take());
         for (row, count) in page.rows {
@@ -24,7 +24,7 @@ impl DmarcDayTotal {
         }
     }
 
-    /// Keeps the most frequent rows, as many as a report may have.
+    /// Keeps only the most frequent rows, up to the limit per report.
     fn drop_rarest(&mut self) {
         let mut rows: Vec<_> = std::mem::take(&mut self.rows).into_iter().collect();
         rows.select_nth_unstable_by_key(ROWS_PER_REPORT_MAX, |(_, count)| Reverse(*count));

@@ -1,4 +1,5 @@
-//! Recipients of DMARC reports (RFC 9990 §4): addresses in the domain's own organisation, or whose domain agrees.
+//! Recipients of DMARC reports (RFC 9990 §4): addresses within the domain's organisation, or at an
+//! external domain that authorises the reports.
 
 use std::sync::Arc;
 
@@ -14,18 +15,20 @@ use tracing::debug;
 
 use crate::settings::DNS_TIMEOUT;
 
-/// Recipients per report. RFC 9990 §3.5 leaves the number to the sender, and more than two are rare.
+/// Maximum number of recipients per report. RFC 9990 §3.5 leaves the number to the sender, and more
+/// than two are rare.
 const RECIPIENTS_MAX: usize = 4;
 
 /// Recipients of a report.
 #[derive(Default)]
 pub(crate) struct ReportRecipients {
     pub(crate) addresses: Vec<Address>,
-    /// Error of a lookup that decides on a further recipient.
+    /// Error from a lookup that might have yielded another recipient.
     pub(crate) lookup_error: Option<LookupError>,
 }
 
-/// Parses `mailto:ADDRESS`. A size after it (`!10m`) is of an older syntax, and ignored (RFC 9989 §4.8).
+/// Parses `mailto:ADDRESS`. A trailing size limit (`!10m`) is obsolete syntax and is ignored
+/// (RFC 9989 §4.8).
 fn parse_mailto(uri: &str) -> Option<Address> {
     let (scheme, rest) = uri.split_once(':')?;
     if !scheme.eq_ignore_ascii_case("mailto") {
@@ -61,7 +64,7 @@ pub(crate) async fn find_recipients(
     for (wanted, agreed) in join_all(asked).await {
         match agreed {
             Ok(addresses) if addresses.is_empty() => {
-                debug!(%domain, address = %wanted, "a domain wants reports sent to an address that does not accept them")
+                debug!(%domain, address = %wanted, "skipping a DMARC report address that has not authorized reports for the domain")
             }
             Ok(addresses) => {
                 for address in addresses {
@@ -77,9 +80,10 @@ pub(crate) async fn find_recipients(
     found
 }
 
-/// Addresses that get the reports on `domain` in place of `wanted`. An address in the same organisation is accepted.
-/// Another domain must accept reports at `DOMAIN._report._dmarc.ITS`, and may name other addresses of its own.
-/// Otherwise anyone could direct reports to someone else.
+/// Returns the authorised addresses for reports on `domain`, given the requested address `wanted`.
+/// An address in the same organisation is accepted. An external domain must authorise the reports
+/// with a record at `DOMAIN._report._dmarc.EXTERNAL`, which may substitute other addresses in that
+/// domain. Without this check, anyone could direct reports at a third party.
 async fn authorised_addresses(
     dns: &Arc<dyn Resolve>,
     domain: &DnsName,
@@ -118,7 +122,7 @@ async fn authorised_addresses(
     let instead: Vec<Address> = instead.iter().filter_map(|uri| parse_mailto(uri)).collect();
     Ok(match instead.is_empty() {
         true => vec![wanted.clone()],
-        // It may only name its own addresses.
+        // The external domain may only substitute its own addresses.
         false
             if instead
                 .iter()

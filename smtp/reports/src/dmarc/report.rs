@@ -1,4 +1,4 @@
-//! Mail with a DMARC report (RFC 9990 §3.5).
+//! Builds the message that carries a DMARC report (RFC 9990 §3.5).
 
 use super::{
     DmarcRow,
@@ -17,21 +17,21 @@ pub(crate) struct DmarcReport {
     pub(crate) settings: ReportSettings,
     pub(crate) due_report: DueReport,
     pub(crate) published: PolicyPublished,
-    /// The most frequent ones first.
+    /// Rows with their counts, most frequent first.
     pub(crate) rows: Vec<(DmarcRow, u64)>,
 }
 
 impl DmarcReport {
-    /// Writes the report as a mail. Large ones take some tenths of a second.
+    /// Builds the report message. A large report takes a few hundred milliseconds.
     pub(crate) fn to_mail(&self) -> ReportMail {
         let (hostname, domain) = (&self.settings.hostname, &self.due_report.domain);
-        // RFC 9990 §3.1.4: the same ID in all places.
+        // RFC 9990 §3.1.4: use the same report ID everywhere.
         let (id, day) = (self.due_report.public_id(), self.due_report.day);
         let (begin, end) = (day.start(), day.last_second());
         let rows_max = self.rows.len().min(ROWS_PER_REPORT_MAX);
         let left_out = self.rows.len() - rows_max;
         let remark =
-            format!("{left_out} more rows or so were left out, as the report would be too large");
+            format!("about {left_out} more rows were omitted to limit the size of the report");
         let xml = xml::write(&DmarcFeedback {
             organization: &self.settings.organization,
             email: &self.settings.sender.to_string(),
@@ -48,7 +48,7 @@ impl DmarcReport {
             header_fields: String::new(),
             multipart_type: "multipart/mixed",
             text: format!(
-                "This is an aggregate DMARC report from {hostname}\r\non mail in the name of {domain}.\r\n"
+                "This is an aggregate DMARC report from {hostname}\r\nfor the domain {domain}.\r\n"
             ),
             file: ReportAttachment {
                 name: format!("{hostname}!{domain}!{begin}!{end}!{id}.xml.gz"),

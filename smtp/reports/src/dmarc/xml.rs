@@ -10,10 +10,10 @@ use super::{
 /// Content of a report.
 pub(crate) struct DmarcFeedback<'a> {
     pub(crate) organization: &'a str,
-    /// Contact of the sender.
+    /// Contact address of the reporting organisation.
     pub(crate) email: &'a str,
     pub(crate) id: &'a str,
-    /// First and last second of the period, since 1970.
+    /// First and last second of the reporting period, as Unix times.
     pub(crate) begin: u64,
     pub(crate) end: u64,
     pub(crate) domain: &'a str,
@@ -93,7 +93,7 @@ impl XmlWriter {
 
     fn line(&mut self, line: std::fmt::Arguments<'_>) {
         let indent = 2 * self.depth;
-        writeln!(self.out, "{:indent$}{line}", "").expect("a String takes all");
+        writeln!(self.out, "{:indent$}{line}", "").expect("writing to a String cannot fail");
     }
 
     fn published(&mut self, domain: &str, published: &PolicyPublished) {
@@ -146,7 +146,8 @@ impl XmlWriter {
             }
             xml.write_element("spf", |xml| {
                 xml.text("domain", &row.spf.domain);
-                // Also for the HELO name in place of a null reverse path (RFC 9989 §3.2.4).
+                // The scope is `mfrom` even if the HELO name replaced a null reverse path
+                // (RFC 9989 §3.2.4).
                 xml.text("scope", "mfrom");
                 xml.text("result", &row.spf.result);
             });
@@ -160,7 +161,8 @@ impl XmlWriter {
     }
 }
 
-/// IPv6 addresses without abbreviation: the schema of older readers accepts no others.
+/// Formats an IP address. IPv6 addresses are not abbreviated, because the schema of older report
+/// parsers requires the full form.
 fn address(ip: IpAddr) -> String {
     match ip {
         IpAddr::V4(v4) => v4.to_string(),

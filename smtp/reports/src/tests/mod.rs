@@ -7,8 +7,8 @@ use std::{io::Write, process::Command, time::Duration};
 use mailrook_dns::{
     DnsName,
     resolve::{LookupError, QueryType, RecordData},
-    tlsrpt::{ReportedTlsPolicy, TlsResultType, TlsSessionResult},
 };
+use mailrook_routing::tlsrpt::{ReportedTlsPolicy, TlsResultType, TlsSessionResult};
 
 use crate::{DmarcDisposition, PolicyOverride};
 use rig::{DAY, Front, Rig, verdict};

@@ -15,15 +15,15 @@ use futures::future::BoxFuture;
 use mailrook_dns::{
     DnsName, Resolve,
     resolve::{FakeResolver, LookupResult, QueryType},
-    tlsrpt::{
-        DomainTlsResults, TlsSessionResult,
-        storage::{TlsResultsKey, day_number},
-    },
 };
 use mailrook_mailauth::{
     ArcChain, ArcResult, AuthenticationResults, DkimAlgorithm, DkimSignature, DmarcOutcome,
     DmarcPolicyAction, DmarcRecord, DmarcResult, SigningIdentity, SpfIdentity, SpfOutcome,
     SpfResult,
+};
+use mailrook_routing::tlsrpt::{
+    DomainTlsResults, TlsSessionResult,
+    storage::{TlsResultsKey, day_number},
 };
 use mailrook_store_api::{
     MailQueue, SharedTables, StoreError, StoreFuture, decompress_chunk,
@@ -214,7 +214,7 @@ impl Front {
 
 /// Uncompressed attachment of a report's mail.
 pub(super) fn attachment(mail: &str) -> String {
-    let (_, file) = mail.rsplit_once("\r\n\r\n").unwrap();
+    let (_, file) = mail.rsplit_once("base64\r\n\r\n").unwrap();
     let encoded: String = file
         .lines()
         .take_while(|line| !line.starts_with('-'))

@@ -1,4 +1,4 @@
-//! TLS reports (RFC 8460): recipients, and the report as a mail or HTTPS request. `mailrook_dns::tlsrpt` counts the
+//! TLS reports (RFC 8460): recipients, and the report as a mail or HTTPS request. `mailrook_routing::tlsrpt` counts the
 //! results and writes the file.
 
 mod post;
@@ -8,10 +8,9 @@ use std::sync::Arc;
 use mailrook_dns::{
     DnsName, Resolve,
     resolve::{LookupError, QueryType},
-    tlsrpt::{
-        DomainTlsResults, ReportUri, TlsAggregateReport, TlsReportFile, TlsReportMetadata,
-        TlsrptRecord,
-    },
+};
+use mailrook_routing::tlsrpt::{
+    DomainTlsResults, ReportUri, TlsAggregateReport, TlsReportFile, TlsReportMetadata, TlsrptRecord,
 };
 use mailrook_types::Address;
 use tokio::time::timeout;
@@ -32,7 +31,7 @@ pub(crate) struct TlsReportMail {
     pub(crate) post_to: Vec<String>,
 }
 
-/// Looks up the recipients of reports on a domain; most have none.
+/// Looks up the TLS report recipients of a domain. Most domains have none.
 ///
 /// # Errors
 /// Fails if the lookup fails.
@@ -74,7 +73,8 @@ pub(crate) fn write_report(
     let file = TlsAggregateReport::new(&meta, results.into_policies()).to_file(&meta, domain);
     let file = file.map_err(|error| error.to_string())?;
     let mail = |uri: &ReportUri| match uri {
-        // An address literal could point to an internal host, and no one receives reports at one.
+        // An address literal could point to an internal host, and no legitimate report recipient
+        // uses one.
         ReportUri::Mail(address) => Address::parse(address)
             .ok()
             .filter(|address| !address.domain.is_literal()),
@@ -90,13 +90,14 @@ pub(crate) fn write_report(
         mail: ReportMail {
             id: due_report.id(),
             subject: file.subject,
-            // RFC 8460 §5.3. `TLS-Required: No` (RFC 8689 §5) lets the report arrive even if TLS is what fails.
+            // RFC 8460 §5.3. `TLS-Required: No` (RFC 8689 §5) lets the report be delivered even
+            // when TLS is broken.
             header_fields: format!(
                 "TLS-Report-Domain: {domain}\r\nTLS-Report-Submitter: {submitter}\r\nTLS-Required: No\r\n"
             ),
             multipart_type: "multipart/report; report-type=\"tlsrpt\"",
             text: format!(
-                "This is an aggregate TLS report from {submitter}\r\non mail to {domain}.\r\n"
+                "This is an aggregate TLS report from {submitter}\r\nfor the domain {domain}.\r\n"
             ),
             file: ReportAttachment {
                 name: file.name,

@@ -9,9 +9,9 @@ use hyper::{Request, Uri, header};
 use mailrook_dns::{
     DnsName, Resolve,
     https::{HTTPS_PORT, HttpsClient},
-    tlsrpt::TlsReportFile,
 };
 use mailrook_net::is_internet_address;
+use mailrook_routing::tlsrpt::TlsReportFile;
 use rustls::RootCertStore;
 use tokio::time::timeout;
 
@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Posts reports to URLs.
 pub(crate) trait ReportPoster: Send + Sync {
-    /// Posts a file.
+    /// Posts a report file to a URL.
     fn post<'a>(&'a self, url: &'a str, file: Bytes) -> BoxFuture<'a, Result<(), String>>;
 }
 
@@ -38,7 +38,7 @@ impl HttpsReportPoster {
 
     async fn send_post(&self, url: &str, file: Bytes) -> Result<(), String> {
         let url: Uri = url.parse().map_err(|error| format!("{error}"))?;
-        let host = url.host().ok_or("it has no host")?;
+        let host = url.host().ok_or("the URL has no host")?;
         let host = DnsName::parse(host).map_err(|error| error.to_string())?;
         let port = url.port_u16().unwrap_or(HTTPS_PORT);
         let path = url.path_and_query().map_or("/", |path| path.as_str());
@@ -47,7 +47,7 @@ impl HttpsReportPoster {
         let status = answer.map_err(|error| error.to_string())?.status();
         match status.is_success() {
             true => Ok(()),
-            false => Err(format!("it answers {status}")),
+            false => Err(format!("the server returned {status}")),
         }
     }
 }
@@ -56,7 +56,7 @@ impl ReportPoster for HttpsReportPoster {
     fn post<'a>(&'a self, url: &'a str, file: Bytes) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
             let posted = timeout(TIMEOUT, self.send_post(url, file)).await;
-            posted.unwrap_or_else(|_| Err("no answer in time".to_owned()))
+            posted.unwrap_or_else(|_| Err("the request timed out".to_owned()))
         })
     }
 }

@@ -5,6 +5,7 @@ use mailrook_store_api::shard::QueuedRecipient;
 use super::*;
 use crate::{
     DeliveryDiagnostic,
+    dsn_message::{HEADER_LEN_MAX, bounded_header},
     testing::{address, domain, job, recipient},
 };
 
@@ -59,15 +60,15 @@ fn a_failure_says_all_that_is_known() {
     for part in [
         "To: <sender@example.test>\r\nSubject: Undelivered: hello\r\n",
         "Your message \"hello\" of Thu, 1 Jan 1970 00:00:00 +0000 could not be\r\ndelivered to:\r\n\r\n  r0@remote.test\r\n    \
-         There is no such address. Please check how it is spelt.\r\n",
+         There is no such address. Please check the spelling.\r\n",
         // The remote's own text, complete, in a part that every system accepts.
         "charset=utf-8\r\nContent-Transfer-Encoding: quoted-printable\r\n",
         "  r0@remote.test: mx.remote.test said: 550 5.1.1 no such=C3=A9 user\r\n",
         "Auto-Submitted: auto-replied\r\n",
-        "Content-Type: message/delivery-status\r\n\r\nReporting-MTA: dns; mx.example.test\r\nOriginal-Envelope-Id: env+1\r\n",
+        "Content-Type: message/delivery-status\r\nContent-Transfer-Encoding: 7bit\r\n\r\nReporting-MTA: dns; mx.example.test\r\nOriginal-Envelope-Id: env+1\r\n",
         "\r\n\r\nOriginal-Recipient: rfc822; Orig@remote.test\r\nFinal-Recipient: rfc822; r0@remote.test\r\nAction: failed\r\n\
          Status: 5.1.1\r\nRemote-MTA: dns; mx.remote.test\r\nDiagnostic-Code: smtp; 550 5.1.1 no  such? user\r\n",
-        "Content-Type: message/rfc822\r\n\r\nReceived: here\r\nSubject: hello\r\n\r\nthe text\r\n\r\n--report-",
+        "Content-Type: message/rfc822\r\nContent-Transfer-Encoding: 7bit\r\n\r\nReceived: here\r\nSubject: hello\r\n\r\nthe text\r\n\r\n--report-",
     ] {
         assert!(text.contains(part), "{part:?} is not in {text}");
     }
@@ -91,6 +92,18 @@ fn it_is_a_well_formed_multipart() {
         );
     }
     assert!(!text.contains("the text"));
+}
+
+#[test]
+fn returned_content_cannot_end_its_part() {
+    let boundary = |header: &str| {
+        let returned = Some(ReturnedContent::Header(header.as_bytes()));
+        let (text, _) = write(&job(1), "sender@example.test", Vec::new(), returned);
+        text.lines().last().unwrap().to_owned()
+    };
+    let guessed = boundary("Subject: x\r\n");
+    assert!(guessed.starts_with("--report-"), "{guessed}");
+    assert_ne!(boundary(&format!("Subject: x\r\n{guessed}\r\n")), guessed);
 }
 
 #[test]
@@ -124,12 +137,13 @@ fn a_report_speaks_of_what_its_reader_knows() {
     let (text, needs) = write(&job, to, vec![failed], None);
     for part in [
         "\r\nTo: <sue@client.test>\r\n",
+        "\r\n  joe@example.test\r\n    This address exists, but forwards its mail",
         "\r\n  joe@example.test: 550 5.1.1 <joe@example.test>, from sue@client.test: no\r\n",
         "\r\nFinal-Recipient: rfc822; joe@example.test\r\n",
     ] {
         assert!(text.contains(part), "{part:?} is not in {text}");
     }
-    for hidden in ["privat", "Privat", "remote.test", "SRS0"] {
+    for hidden in ["privat", "Privat", "remote.test", "SRS0", "spelling"] {
         assert!(!text.contains(hidden), "{hidden} is in {text}");
     }
     assert!(text.is_ascii());
@@ -150,7 +164,7 @@ fn what_was_tried_for_days_is_said_to_be_given_up() {
     expired.tried_for = Some(std::time::Duration::from_secs(5 * 86_400));
     let (text, _) = write(&job(1), "sender@example.test", vec![expired], None);
     let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let said = "The mail server for remote.test could not be reached. It was tried for 5 days, and is given up: the message will not arrive.";
+    let said = "The mail server for remote.test could not be reached. Delivery was retried for 5 days and has been abandoned: the message will not arrive.";
     assert!(words.contains(said), "{text}");
 }
 

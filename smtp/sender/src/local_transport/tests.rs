@@ -6,9 +6,11 @@ use mailrook_store_api::{
     OutgoingMessage,
     memory::MemoryCluster,
     meta::{AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaReply, NewAccount},
-    shard::{JobClaimRequest, MailboxRef, NewDeliveryJob, ShardAnswer, ShardQuery},
+    shard::{
+        JobClaimRequest, MailboxRef, MessageProvenance, NewDeliveryJob, ShardAnswer, ShardQuery,
+    },
 };
-use mailrook_types::{AccountId, MailboxName, ShardId, StoreClientId, Timestamp};
+use mailrook_types::{ShardId, StoreClientId, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use super::*;
@@ -171,18 +173,49 @@ async fn an_answer_that_was_lost_makes_no_second_copy() {
     };
     let transport = LocalTransport::new(Arc::clone(&store) as _, store as _);
     twin.set_loses_replies(true);
-    let lost = transport.deliver(&attempt).await;
+    let lost = transport.deliver(&attempt, None).await;
     assert!(
         matches!(&lost.results[..], [DeliveryResult::Deferred(_)]),
         "{lost:?}"
     );
     twin.set_loses_replies(false);
-    let again = transport.deliver(&attempt).await;
+    let again = transport.deliver(&attempt, None).await;
     assert!(
         matches!(&again.results[..], [DeliveryResult::Delivered { .. }]),
         "{again:?}"
     );
     assert_eq!(messages(&twin, "user@example.test").await, 1);
+}
+
+#[tokio::test]
+async fn a_stale_cache_bounces_nothing() {
+    let twin = twin().await;
+    let request = JobClaimRequest {
+        runner: StoreClientId(100),
+        lease_ms: 60_000,
+        limit: 1,
+        per_destination_max: 1,
+    };
+    let mail = mail(&["user@example.test", "nobody@example.test"]);
+    let queued = twin.enqueue(mail, None, Some(request)).await.unwrap();
+    let job = queued.claimed.unwrap().jobs.remove(0);
+    let store = Arc::new(twin.clone());
+    let cache = Arc::new(MemoryCluster::new());
+    let transport = LocalTransport::new(Arc::clone(&store) as _, store as _)
+        .with_cached_directory(Arc::clone(&cache) as _);
+    // The cache lacks the domain, and then the account.
+    for _ in 0..2 {
+        let resolved = transport.resolve(&job).await;
+        assert!(matches!(
+            &resolved[..],
+            [Ok(_), Err(DeliveryResult::Refused(_))]
+        ));
+        let add = MetaCommand::AddDomain(domain("example.test"));
+        cache.command(add).await.unwrap();
+    }
+    twin.set_reachable(false);
+    let resolved = transport.resolve(&job).await;
+    assert!(matches!(&resolved[0], Err(DeliveryResult::Deferred(_))));
 }
 
 #[tokio::test]
@@ -326,7 +359,7 @@ async fn what_a_stranger_sent_to_an_account_does_not_go_on_from_a_forward() {
         envelope.origin = QueuedMessageOrigin::Inbound(DeduplicationKey([7; 32]));
         envelope.account = by;
         let attempt = errand_of(envelope, b"Subject: x\r\n\r\n", &["gone@example.test"]);
-        let results = transport.deliver(&attempt.await).await;
+        let results = transport.deliver(&attempt.await, None).await;
         match &results.results[..] {
             [DeliveryResult::Delivered { .. }] if goes_on => {}
             [DeliveryResult::Refused(status)] if !goes_on => assert_eq!(status.status, "5.1.6"),
@@ -334,6 +367,34 @@ async fn what_a_stranger_sent_to_an_account_does_not_go_on_from_a_forward() {
         }
         assert_eq!(twin.summary(SHARD).await.unwrap().jobs, u64::from(goes_on));
     }
+}
+
+#[tokio::test]
+async fn script_cannot_reach_a_remote_host_through_an_srs_address() {
+    let twin = twin().await;
+    let transport = courier_of(&twin);
+    let srs = &transport.forwarder.as_ref().unwrap().srs;
+    let (sender, local) = (
+        ReversePath::Address(address("a@remote.test")),
+        domain("example.test"),
+    );
+    let ours = srs.reverse_path(&sender, &local, Timestamp::now()).await;
+    let ReversePath::Address(ours) = ours.unwrap() else {
+        panic!("the sender was not rewritten");
+    };
+    let ours = ours.to_string();
+    let redirect = QueuedMessageOrigin::LocalRedirect(MessageProvenance::default());
+    for origin in [redirect, QueuedMessageOrigin::Automatic] {
+        let mut envelope = envelope();
+        envelope.origin = origin;
+        envelope.reverse_path = ReversePath::Address(address("user@example.test"));
+        let attempt = errand_of(envelope, b"Subject: x\r\n\r\n", &[ours.as_str()]).await;
+        match &transport.deliver(&attempt, None).await.results[..] {
+            [DeliveryResult::Refused(status)] => assert_eq!(status.status, "5.1.1"),
+            other => panic!("{origin:?}: {other:?}"),
+        }
+    }
+    assert_eq!(twin.summary(SHARD).await.unwrap().jobs, 0);
 }
 
 #[tokio::test]

@@ -197,7 +197,7 @@ async fn an_answer_that_is_lost_after_the_dot_is_said_to_be() {
     assert!(
         status
             .to_string()
-            .contains("whether the message arrived is not known"),
+            .contains("the message may have been delivered"),
         "{status}"
     );
     assert!(!smtp.is_open());

@@ -1,9 +1,10 @@
-//! Connection to a destination: sends one message after the other, each over an SMTP connection with suitable TLS.
+//! Connection to a destination: sends messages sequentially, each over an SMTP connection that
+//! meets its TLS requirement.
 
 use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_dns::tls::MessageTlsPreference;
+use mailrook_routing::tls::MessageTlsPreference;
 use mailrook_types::{Domain, ReversePath};
 use tokio::time::Instant;
 
@@ -15,18 +16,19 @@ use super::{
 };
 use crate::{AttemptResults, DeliveryAttempt, TransportConnection, UnreachableDestination};
 
-/// Length of the header that is searched for `TLS-Required` (RFC 8689 §3).
+/// Number of header octets searched for `TLS-Required` (RFC 8689 §3).
 const HEADER_LEN_MAX: usize = 64 << 10;
 
-/// Time for which a destination counts as unreachable without plaintext, while its messages are checked for permission
-/// to use that.
+/// Time for which a failure to get the required TLS is cached. Meanwhile, each message is only
+/// checked for whether it permits plaintext.
 const NO_TLS_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Connection to a destination: one SMTP connection at a time, to one of its hosts.
 ///
-/// It serves all messages that require no more of TLS than it was opened for. The first one is opened for messages
-/// without requirements. If that fails because TLS is not available, this connection still exists, for messages that
-/// prefer plaintext to no delivery.
+/// The SMTP connection serves every message whose TLS requirement is no stricter than the one it
+/// was opened for. The first is opened for messages without a requirement. If that fails because
+/// TLS is unavailable, this object remains usable for messages that prefer plaintext to no
+/// delivery.
 pub(super) struct SmtpTransportConnection {
     dependencies: Arc<SmtpTransportDependencies>,
     destination: ResolvedDestination,
@@ -72,8 +74,8 @@ impl SmtpTransportConnection {
         };
         let is_fresh = session.messages == 0;
         let sent = session.send(attempt).await;
-        // A connection that was closed while idle says nothing about the host. Otherwise try the next host, as this one
-        // may only be busy.
+        // A connection that was closed while idle says nothing about the host. In any other case,
+        // try the next host, because this one may be busy.
         let next = match is_fresh || session.smtp.is_open() {
             true => session.host + 1,
             false => 0,
@@ -89,7 +91,7 @@ impl SmtpTransportConnection {
                 self.session = Some(other);
                 sent.results
             }
-            // The host's reply says more than that there is no other host.
+            // The host's reply is a more useful diagnostic than "no other host".
             Err(_) => {
                 self.session = Some(session);
                 sent.results
@@ -167,9 +169,10 @@ impl TransportConnection for SmtpTransportConnection {
     }
 }
 
-/// TLS preference in the message's envelope. The header is searched only where it matters. A report on a message that
-/// requires TLS is also sent without it (RFC 8689 §5), with the protection that the domain's policies require.
-fn message_tls(attempt: &DeliveryAttempt) -> MessageTlsPreference {
+/// TLS preference from the message's envelope. The header is searched only when needed. A DSN for a
+/// REQUIRETLS message may be sent without REQUIRETLS (RFC 8689 §5), subject to the domain's TLS
+/// policies.
+pub(crate) fn message_tls(attempt: &DeliveryAttempt) -> MessageTlsPreference {
     let envelope = &attempt.job.envelope;
     match envelope.requirements.require_tls && envelope.reverse_path != ReversePath::Null {
         true => MessageTlsPreference::Required,
@@ -177,7 +180,8 @@ fn message_tls(attempt: &DeliveryAttempt) -> MessageTlsPreference {
     }
 }
 
-/// Rank of a preference. A connection serves all messages of the same or a lower rank.
+/// Strictness of a TLS preference. A connection can carry all messages whose preference is equally
+/// or less strict.
 fn tls_strength(message: MessageTlsPreference) -> u8 {
     match message {
         MessageTlsPreference::NotRequired => 0,

@@ -1,10 +1,9 @@
 //! Resolution of a destination: its hosts, and the TLS that each must provide.
 
-use mailrook_dns::{
-    DnsName,
+use mailrook_dns::{DnsName, resolve::LookupError};
+use mailrook_routing::{
     dane::{DaneStatus, look_up_dane_status},
     mta_sts::{MtaStsLookupResult, mta_sts_status},
-    resolve::LookupError,
     route::{
         MailDestination, MailHost, MailRouteError, MailRouteTarget, MailRouteTls, find_destination,
     },
@@ -23,13 +22,13 @@ use crate::{DeliveryDiagnostic, UnreachableDestination};
 /// TLS decision for one host.
 pub(super) struct HostTlsDecision<'a> {
     pub(super) decision: Result<TlsDecision, HostRefusal>,
-    /// True if a policy in testing mode wants reports on hosts that it would exclude.
+    /// True if an MTA-STS policy in testing mode requests reports on hosts that it would exclude.
     pub(super) is_policy_testing: bool,
-    /// Counter for the results of connections.
+    /// Counter for the TLS results of connections to this host.
     pub(super) counter: Option<TlsResultCounter<'a>>,
 }
 
-/// Data about a destination that is known before the first connection.
+/// Information about a destination that is resolved before the first connection.
 pub(super) struct ResolvedDestination {
     pub(super) lookup: MailDestination,
     pub(super) route: Option<SmtpRoute>,
@@ -37,7 +36,7 @@ pub(super) struct ResolvedDestination {
 }
 
 impl ResolvedDestination {
-    /// Looks up everything that is the same for all hosts.
+    /// Performs the lookups that apply to all hosts of the destination.
     pub(super) async fn resolve(
         dependencies: &SmtpTransportDependencies,
         domain: &Domain,
@@ -45,9 +44,18 @@ impl ResolvedDestination {
         let routes = &dependencies.settings.routes;
         let route = match DnsName::parse(domain.as_str()) {
             Ok(name) => routes.find(&name),
-            // An address literal does not bypass the smart host.
+            // An address literal does not bypass the relay host.
             Err(_) => routes.default.as_ref(),
         };
+        ResolvedDestination::resolve_by(dependencies, domain, route).await
+    }
+
+    /// Like [`Self::resolve`], with a route in place of the configured ones.
+    pub(super) async fn resolve_by(
+        dependencies: &SmtpTransportDependencies,
+        domain: &Domain,
+        route: Option<&SmtpRoute>,
+    ) -> Result<ResolvedDestination, UnreachableDestination> {
         let (resolver, finding) = (&*dependencies.resolver, &dependencies.settings.finding);
         let by = route.map(|route| &route.route);
         let destination = find_destination(resolver, domain.as_str(), by, finding)
@@ -75,7 +83,8 @@ impl ResolvedDestination {
         Ok(found)
     }
 
-    /// Collector for TLS reports, and the domain to count for. `None` if the operator chose the hosts.
+    /// Returns the TLS report collector and the domain to attribute results to. `None` if the hosts
+    /// come from a configured route.
     fn reports<'a>(
         &'a self,
         dependencies: &'a SmtpTransportDependencies,
@@ -137,8 +146,8 @@ fn unreachable_destination(domain: &Domain, error: &MailRouteError) -> Unreachab
     }
 }
 
-/// Error for a configured route without hosts. It is temporary: the operator can repair it, and the mail need not be
-/// returned.
+/// Error for a configured route without hosts. It is temporary, because the operator can fix the
+/// route and the mail need not bounce.
 fn broken_route(domain: &Domain, error: &MailRouteError) -> UnreachableDestination {
     if *error == MailRouteError::LookupFailed(LookupError::Bogus) {
         tracing::warn!(%domain, "mail is deferred: the route's host fails DNSSEC validation; add an internal zone to dns.insecure_zones");
@@ -148,6 +157,6 @@ fn broken_route(domain: &Domain, error: &MailRouteError) -> UnreachableDestinati
     }
     tracing::warn!(%domain, %error, "mail is deferred: the configured route has no hosts");
     // RFC 3463 §3.4: system incorrectly configured.
-    let reason = format!("{domain}: its route leads nowhere: {error}");
+    let reason = format!("{domain}: the configured route has no usable host: {error}");
     UnreachableDestination::Temporary(DeliveryDiagnostic::local("4.3.5", reason))
 }

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use mailrook_dns::{
+use mailrook_routing::{
     route::MailHost,
     tls::{MessageTlsPreference, TlsRequirement},
 };
@@ -101,8 +101,8 @@ impl HostDialer<'_> {
     ) -> Option<HostConnection> {
         let destination = self.destination;
         for (number, host) in destination.lookup.hosts.iter().enumerate().skip(first) {
-            // RFC 5321 §5.1: hosts behind this one in the list have a lower preference than we, and would send the mail
-            // back.
+            // RFC 5321 §5.1: the remaining hosts are less preferred than this server, and would
+            // send the mail back.
             if self.attempts >= ADDRESSES_TRIED_MAX || self.failures.has_loop() {
                 break;
             }
@@ -184,7 +184,8 @@ struct AddressDialer<'a> {
 impl AddressDialer<'_> {
     async fn dial(&self, need: &TlsRequirement) -> Result<SmtpConnection, HostFailure> {
         match self.dial_with_tls(need).await {
-            // RFC 7435 §3: plaintext is better than no delivery. It needs a new connection, without a failed handshake.
+            // RFC 7435 §3: plaintext is better than no delivery. Reconnect, because the failed
+            // handshake made this connection unusable.
             Err(HostFailure::Tls(why)) if *need == TlsRequirement::Opportunistic => {
                 tracing::debug!(
                     host = self.remote,
@@ -245,13 +246,13 @@ impl AddressDialer<'_> {
         opened.map_err(|ended| match (secured.failure(), ended) {
             (Some(why), _) => HostFailure::Tls(why),
             (None, DisconnectReason::TimedOut(SentCommand::StartTls)) => {
-                HostFailure::Tls("no answer in time".into())
+                HostFailure::Tls("TLS negotiation timed out".into())
             }
             (None, ended) => HostFailure::Ended(ended),
         })
     }
 
-    /// Starts TLS with the connection.
+    /// Starts implicit TLS.
     async fn start_implicit_tls(
         &self,
         handshake: &PolicyTlsHandshake,
@@ -266,7 +267,7 @@ impl AddressDialer<'_> {
                     why.unwrap_or_else(|| error.to_string().as_str().into()),
                 ))
             }
-            Err(_elapsed) => Err(HostFailure::Tls("no answer in time".into())),
+            Err(_elapsed) => Err(HostFailure::Tls("TLS negotiation timed out".into())),
         }
     }
 
@@ -275,11 +276,12 @@ impl AddressDialer<'_> {
         let stream = match timeout(self.connect_timeout, connecting).await {
             Ok(connected) => connected.map_err(HostFailure::Unreachable)?,
             Err(_elapsed) => {
-                let error = io::Error::new(io::ErrorKind::TimedOut, "no answer in time");
+                let error = io::Error::new(io::ErrorKind::TimedOut, "timed out");
                 return Err(HostFailure::Unreachable(error));
             }
         };
-        // Both ends are on this machine: the DNS leads back to us, under any name (RFC 5321 §5.1).
+        // Both ends are on this machine: the MX resolves to this server, whatever its name
+        // (RFC 5321 §5.1).
         let ends = (stream.local_addr(), stream.peer_addr());
         if let (Ok(here), Ok(there)) = ends
             && self.destination.lookup.is_from_dns
@@ -301,7 +303,7 @@ async fn connect(settings: &SmtpTransportSettings, address: SocketAddr) -> io::R
         socket.bind(SocketAddr::new(source, 0))?;
     }
     let stream = socket.connect(address).await?;
-    // Commands are already written in groups (RFC 2920); none may wait for a TCP acknowledgement.
+    // Commands are already pipelined (RFC 2920), so disable Nagle's algorithm.
     stream.set_nodelay(true)?;
     Ok(stream)
 }

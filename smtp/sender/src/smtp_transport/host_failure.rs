@@ -2,10 +2,8 @@
 
 use std::io;
 
-use mailrook_dns::{
-    resolve::LookupError,
-    tls::{HostCertificateError, HostRefusal},
-};
+use mailrook_dns::resolve::LookupError;
+use mailrook_routing::tls::{HostCertificateError, HostRefusal};
 use mailrook_smtp_proto::client::DisconnectReason;
 
 use crate::{
@@ -15,13 +13,13 @@ use crate::{
 /// Reason why a host, or one of its addresses, was skipped.
 #[derive(Debug)]
 pub(super) enum HostFailure {
-    /// Its addresses cannot be resolved now.
+    /// The host's addresses cannot be resolved at the moment.
     NoAddress(LookupError),
-    /// It cannot provide the required TLS.
+    /// The host cannot meet the TLS requirement.
     Refused(HostRefusal),
     /// The connection failed.
     Unreachable(io::Error),
-    /// The connection led to this machine.
+    /// The connection looped back to this machine.
     Loop,
     /// TLS failed.
     Tls(TlsFailure),
@@ -29,7 +27,7 @@ pub(super) enum HostFailure {
     Ended(DisconnectReason),
 }
 
-/// Reason for a failure of TLS.
+/// Cause of a TLS failure.
 #[derive(Clone, Debug)]
 pub(super) struct TlsFailure {
     /// Error in the host's certificate, if that was the reason.
@@ -59,7 +57,7 @@ pub(super) struct NoUsableHost {
 #[derive(Debug, Default)]
 pub(super) struct HostFailures {
     failures: Vec<(String, HostFailure)>,
-    /// True if there was no time for the remaining hosts.
+    /// True if the timeout expired before the remaining hosts were tried.
     pub(super) timed_out: bool,
 }
 
@@ -73,7 +71,10 @@ impl HostFailure {
             // RFC 3463 §3.5: directory server failure; no answer from host; routing loop.
             HostFailure::NoAddress(error) => here("4.4.3", error),
             HostFailure::Unreachable(error) => here("4.4.1", &format!("no connection: {error}")),
-            HostFailure::Loop => here("5.4.6", &"it is this server, which has no such domain"),
+            HostFailure::Loop => here(
+                "5.4.6",
+                &"mail loops back to this server, which does not host the domain",
+            ),
             HostFailure::Refused(refusal) => here(refusal.enhanced_status(), refusal),
             // RFC 3463 §3.8: cryptographic failure.
             HostFailure::Tls(why) => here("4.7.5", &format!("TLS failed: {}", why.text)),
@@ -81,7 +82,7 @@ impl HostFailure {
         }
     }
 
-    /// Rank of a failure by its value as an explanation. A host's own reply ranks highest.
+    /// Ranks a failure by how useful it is as a diagnostic. A reply from the host ranks highest.
     fn informativeness(&self) -> u8 {
         match self {
             HostFailure::Ended(
@@ -119,7 +120,7 @@ impl HostFailures {
         self.failures.push((host.to_owned(), failure));
     }
 
-    /// True if a host led back to this machine.
+    /// True if a host looped back to this machine.
     pub(super) fn has_loop(&self) -> bool {
         let mut failures = self.failures.iter();
         failures.any(|(_, failure)| matches!(failure, HostFailure::Loop))
@@ -128,14 +129,16 @@ impl HostFailures {
     /// Combines the failures into one error.
     pub(super) fn summarize(&self) -> NoUsableHost {
         let failures = || self.failures.iter().map(|(_, failure)| failure);
-        // Of equally informative failures the first, as it is that of the preferred host.
+        // Among equally informative failures, pick the first, which belongs to the most preferred
+        // host.
         let telling = self.failures.iter().rev();
         let telling = telling.max_by_key(|(_, failure)| failure.informativeness());
         let status = match telling {
             Some((host, failure)) => failure.status(host),
-            None => {
-                DeliveryDiagnostic::local("4.4.1", "no host of the destination was reached in time")
-            }
+            None => DeliveryDiagnostic::local(
+                "4.4.1",
+                "timed out before any host of the destination was reached",
+            ),
         };
         NoUsableHost {
             status,
@@ -206,7 +209,7 @@ mod tests {
 
     #[test]
     fn the_most_telling_failure_is_told() {
-        let tls = || HostFailure::Tls("the certificate is for other names".into());
+        let tls = || HostFailure::Tls("the certificate does not match the host name".into());
         let status = sum(vec![refused(), tls(), tls(), refused()]);
         assert!(status.for_want_of_tls && !sum(vec![refused()]).for_want_of_tls);
         assert!(

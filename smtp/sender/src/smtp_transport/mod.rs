@@ -1,16 +1,16 @@
-//! SMTP transport to other systems: it resolves the hosts of a destination, connects to the first that accepts, with
-//! the TLS that the domain, the operator and the message require, and sends the messages
-//! ([`SmtpConnection`](crate::SmtpConnection)).
+//! SMTP transport to remote hosts. It resolves a destination's hosts, connects to the first that
+//! accepts the connection with the TLS that the domain, the operator and the message require, and
+//! sends the messages ([`SmtpConnection`]).
 //!
-//! - `destination`: the hosts, and their TLS policies (`mailrook_dns`).
+//! - `destination`: the hosts, and their TLS policies (`mailrook_routing`).
 //! - `dial`: the connection to one host.
-//! - `tls_handshake`: TLS on it.
-//! - `connection`: one message after the other, each on a connection with suitable TLS.
-//! - `host_failure`: reasons for the failure of hosts.
-//! - `tls_counter`, `tls_reports`: results of TLS, for the daily reports to other domains.
+//! - `tls_handshake`: the TLS handshake.
+//! - `connection`: sends messages sequentially, each over a connection with suitable TLS.
+//! - `host_failure`: reasons why a host could not be used.
+//! - `tls_counter`, `tls_reports`: TLS results for the daily TLSRPT reports.
 //!
-//! The cost of a hostile remote or DNS is limited: by the number of hosts and addresses that are tried ([`settings`]),
-//! by a timeout for each reply, and by one for all hosts together.
+//! The work that a hostile host or DNS server can cause is bounded by the number of hosts and
+//! addresses tried ([`settings`]), a timeout per reply, and an overall timeout for all hosts.
 
 mod connection;
 mod destination;
@@ -26,17 +26,27 @@ mod tls_reports;
 use std::sync::Arc;
 
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_dns::{Resolve, mta_sts::MtaStsPolicyCache};
+use mailrook_dns::{DnsName, Resolve};
+use mailrook_routing::{
+    mta_sts::MtaStsPolicyCache,
+    route::{MailRoute, MailRouteTarget, MailRouteTls},
+    tls::MessageTlsPreference,
+};
 use mailrook_types::Domain;
 use rustls::RootCertStore;
 
 pub use settings::{SmtpRoute, SmtpTransportSettings};
 pub use tls_reports::TlsReportCollector;
 
-use crate::{MailTransport, TransportConnection, UnreachableDestination};
+use crate::{
+    DeliveryDiagnostic, MailTransport, SmtpConnection, TransportConnection, UnreachableDestination,
+};
 use connection::SmtpTransportConnection;
+pub(crate) use connection::message_tls;
+use destination::ResolvedDestination;
+use dial::dial_hosts;
 
-/// Transport to other systems by SMTP. Clones share all state.
+/// SMTP transport to remote hosts. Clones share all state.
 #[derive(Clone)]
 pub struct SmtpTransport {
     dependencies: Arc<SmtpTransportDependencies>,
@@ -44,7 +54,7 @@ pub struct SmtpTransport {
 
 /// Parts of the node that the transport uses.
 pub struct SmtpTransportDependencies {
-    /// Settings of the operator.
+    /// Configured settings.
     pub settings: SmtpTransportSettings,
     /// DNS resolver.
     pub resolver: Arc<dyn Resolve>,
@@ -62,6 +72,41 @@ impl SmtpTransport {
         SmtpTransport {
             dependencies: Arc::new(dependencies),
         }
+    }
+
+    /// Connects to an MX host of `domain` that is preferred to this cluster, its backup MX.
+    /// Configured routes do not apply: a relay host would send the mail back here.
+    pub(crate) async fn connect_to_primary_mx(
+        &self,
+        domain: &str,
+        port: u16,
+        tls: MessageTlsPreference,
+    ) -> Result<SmtpConnection, DeliveryDiagnostic> {
+        let (Ok(name), Ok(domain)) = (DnsName::parse(domain), Domain::parse(domain)) else {
+            let reason = format!("{domain} is not a mail domain");
+            return Err(DeliveryDiagnostic::local("4.3.5", reason));
+        };
+        let route = SmtpRoute {
+            route: MailRoute {
+                target: MailRouteTarget::PrimaryMx(name),
+                port,
+                tls: MailRouteTls::ByPolicy,
+            },
+            implicit_tls: false,
+            login: None,
+        };
+        let dependencies = &*self.dependencies;
+        let connected = async {
+            let hosts =
+                ResolvedDestination::resolve_by(dependencies, &domain, Some(&route)).await?;
+            let connection = dial_hosts(dependencies, &hosts, tls, 0).await?;
+            Ok::<_, UnreachableDestination>(connection.smtp)
+        };
+        // The mail has been accepted for this domain, so it waits until the DNS is corrected.
+        connected.await.map_err(|unreachable| match unreachable {
+            UnreachableDestination::Temporary(status)
+            | UnreachableDestination::Permanent(status) => status.as_temporary(),
+        })
     }
 }
 

@@ -6,36 +6,37 @@ use std::{
     time::Duration,
 };
 
-use mailrook_dns::route::{MailRoute, MailRouteSettings, MailRouteTable};
+use mailrook_routing::route::{MailRoute, MailRouteSettings, MailRouteTable};
 use mailrook_smtp_proto::client::SmtpCredentials;
 use mailrook_types::Domain;
 
-/// Timeout for a TCP connection. A host that answers at all does so within seconds, even over a satellite; Postfix
-/// waits 30 seconds.
+/// TCP connect timeout. A reachable host responds within seconds, even over a satellite link;
+/// Postfix waits 30 seconds.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Timeout while the host has another address. Four SYNs are sent by then, and most addresses that have not answered
-/// never will, for example if IPv6 is not routed.
+/// Shorter connect timeout, used while the host has more addresses to try. It allows four SYNs;
+/// most addresses that have not responded by then never will, for example if IPv6 is not routed.
 pub(super) const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout for finding a host that accepts the connection: twice the five minutes that RFC 5321 §4.5.3.2.1 allows for a
 /// greeting. A destination with twenty silent hosts would otherwise hold a connection for hours.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Addresses that are tried before a destination is deferred. Postfix tries five.
+/// Maximum number of addresses tried before a destination is deferred. Postfix tries five.
 pub(super) const ADDRESSES_TRIED_MAX: usize = 8;
 
-/// Addresses of one host among them: a host with many dead addresses must not hide the next one.
+/// Maximum number of addresses tried per host, so that a host with many dead addresses does not
+/// keep the next host from being tried.
 pub(super) const ADDRESSES_TRIED_PER_HOST_MAX: usize = 4;
 
-/// Settings for connections to other systems.
+/// Settings for outbound SMTP connections.
 #[derive(Clone, Debug)]
 pub struct SmtpTransportSettings {
-    /// Name for EHLO.
+    /// HELO name.
     pub hostname: Domain,
-    /// Routes that replace those of the DNS.
+    /// Routes that override DNS.
     pub routes: MailRouteTable<SmtpRoute>,
-    /// Own names, and usable address families.
+    /// This cluster's own names, and the usable address families.
     pub finding: MailRouteSettings,
     /// Source address for IPv4. `None`: chosen by the system.
     pub source_ipv4: Option<Ipv4Addr>,
@@ -50,14 +51,14 @@ pub struct SmtpTransportSettings {
 pub struct SmtpRoute {
     /// Target, and required TLS.
     pub route: MailRoute,
-    /// Starts TLS with the connection (RFC 8314 §3.3).
+    /// Uses implicit TLS (RFC 8314 §3.3).
     pub implicit_tls: bool,
-    /// Credentials for a login.
+    /// Credentials for SMTP AUTH.
     pub login: Option<SmtpCredentials>,
 }
 
 impl SmtpTransportSettings {
-    /// Settings that use only the DNS.
+    /// Creates settings without configured routes, so that all mail is routed by DNS.
     pub fn new(hostname: Domain) -> SmtpTransportSettings {
         let own = mailrook_dns::DnsName::parse(hostname.as_str()).ok();
         SmtpTransportSettings {

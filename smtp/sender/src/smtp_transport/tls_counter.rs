@@ -1,12 +1,11 @@
-//! Counter for TLS results, in the terms of the reports (RFC 8460 §4.3).
+//! Counts TLS results by TLSRPT result type (RFC 8460 §4.3).
 
 use std::net::IpAddr;
 
-use mailrook_dns::{
-    DnsName,
+use mailrook_dns::{DnsName, resolve::LookupError};
+use mailrook_routing::{
     dane::DaneStatus,
     mta_sts::{self, MtaStsError},
-    resolve::LookupError,
     route::MailHost,
     tls::{HostCertificateError, HostRefusal, HostRefusalReason},
     tlsrpt::{ReportedTlsPolicy, TlsPolicyType, TlsResultType, TlsSessionResult},
@@ -24,7 +23,8 @@ pub(super) struct TlsResultCounter<'a> {
 }
 
 impl<'a> TlsResultCounter<'a> {
-    /// Counts under the policy that applies to the host: DANE before MTA-STS (RFC 8461 §2).
+    /// Creates a counter for the policy that applies to the host. DANE takes precedence over
+    /// MTA-STS (RFC 8461 §2).
     pub(super) fn new(
         reports: &'a TlsReportCollector,
         domain: &'a DnsName,
@@ -46,7 +46,7 @@ impl<'a> TlsResultCounter<'a> {
         }
     }
 
-    /// Counts a host that was not connected because of its policy.
+    /// Counts a host that was skipped because of its policy.
     pub(super) fn count_refusal(&self, refusal: &HostRefusal) {
         let result = match &refusal.reason {
             HostRefusalReason::DaneLookupFailed(LookupError::Bogus) => TlsResultType::DnssecInvalid,

@@ -7,11 +7,9 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_dns::{
-    DnsName,
-    tls::{
-        HostCertificateError, TlsRequirement, certificate_error, client_config, report_only_config,
-    },
+use mailrook_dns::DnsName;
+use mailrook_routing::tls::{
+    HostCertificateError, TlsRequirement, certificate_error, client_config, report_only_config,
 };
 use mailrook_smtp_proto::client::StartTlsPolicy;
 use parking_lot::Mutex;
@@ -27,15 +25,15 @@ pub(super) struct PolicyTlsHandshake {
     connector: Option<TlsConnector>,
     name: ServerName<'static>,
     verifies: bool,
-    /// Error that a policy in testing mode would have found.
+    /// Certificate error that an MTA-STS policy in testing mode would have raised if enforced.
     tested_fault: Arc<OnceLock<HostCertificateError>>,
     /// Reason for a failure.
     failure: Mutex<Option<TlsFailure>>,
 }
 
 impl PolicyTlsHandshake {
-    /// Prepares the handshake for a host with this name, or at this address. If `watch` is true, the certificate is
-    /// also checked for the name without being rejected.
+    /// Prepares the handshake for a host with this name or address. If `watch` is true, the
+    /// certificate is also verified for the name, but failures are only recorded.
     pub(super) fn new(
         need: &TlsRequirement,
         host: Option<&DnsName>,
@@ -43,7 +41,8 @@ impl PolicyTlsHandshake {
         roots: &Arc<RootCertStore>,
         watch: bool,
     ) -> Result<PolicyTlsHandshake, rustls::Error> {
-        // RFC 7672 §8.1: the name of the TLSA records. A name with an underscore cannot be used in SNI.
+        // RFC 7672 §8.1: send the TLSA base domain as SNI. A name with an underscore is not valid
+        // in SNI.
         let asked = match need {
             TlsRequirement::Dane { names, .. } => names.first(),
             _ => host,
@@ -75,7 +74,7 @@ impl PolicyTlsHandshake {
         self.failure.lock().clone()
     }
 
-    /// Error in a certificate that was accepted nevertheless.
+    /// Verification error of a certificate that was accepted anyway.
     pub(super) fn tested_fault(&self) -> Option<HostCertificateError> {
         self.tested_fault.get().copied()
     }
@@ -85,7 +84,8 @@ impl PolicyTlsHandshake {
         stream: Box<dyn ByteStream>,
     ) -> io::Result<(Box<dyn ByteStream>, bool)> {
         let connector = self.connector.as_ref();
-        let connector = connector.ok_or_else(|| io::Error::other("there is to be no TLS"))?;
+        let connector =
+            connector.ok_or_else(|| io::Error::other("TLS is disabled for this connection"))?;
         let connected = connector.connect(self.name.clone(), stream).await;
         match connected {
             Ok(stream) => Ok((Box::new(stream), self.verifies)),
@@ -117,7 +117,7 @@ pub(super) fn starttls_policy(need: &TlsRequirement) -> StartTlsPolicy {
     }
 }
 
-/// The error in a certificate is more precise than "invalid certificate".
+/// Describes a handshake failure, using the specific certificate error if there is one.
 fn tls_failure(error: &io::Error) -> TlsFailure {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
     let fault = inner.and_then(certificate_error);

@@ -1,5 +1,5 @@
-//! Collector for the results of TLS with other domains' hosts, for daily reports to the domains that want them (RFC
-//! 8460). It writes them to a table where the report sender finds them ([`stored`]).
+//! Collects TLS results for remote MX hosts, for the daily reports to domains that request them
+//! (RFC 8460). The results go into a shared table, which the report sender reads.
 
 use std::{
     collections::{HashMap, hash_map::Entry},
@@ -8,29 +8,27 @@ use std::{
 };
 
 use futures::{StreamExt, stream};
-use mailrook_dns::{
-    DnsName, Resolve,
-    resolve::QueryType,
-    tlsrpt::{
-        DomainTlsResults, TlsSessionResult, TlsrptRecord,
-        storage::{self, TlsResultsKey, WRITE_INTERVAL},
-    },
+use mailrook_dns::{DnsName, Resolve, resolve::QueryType};
+use mailrook_routing::tlsrpt::{
+    DomainTlsResults, TlsSessionResult, TlsrptRecord,
+    storage::{self, TlsResultsKey, WRITE_INTERVAL},
 };
 use mailrook_store_api::{SharedTables, shard::SharedTableOp, table_ids};
 use mailrook_types::{StoreClientId, Timestamp};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-/// Domains that are counted in a day, some kilobytes each. A site that sends to more still reports to most.
+/// Maximum number of domains counted per day, at a few kilobytes each. A site that sends to more
+/// domains still reports to most.
 const DOMAINS_MAX: usize = 10_000;
 
 /// Number of concurrent lookups of TLSRPT records.
 const LOOKUPS_MAX: usize = 16;
 
-/// Entries written in one command: at their largest size 256 KiB.
+/// Number of table entries with TLS results written per store command: at most 256 KiB.
 const ENTRIES_AT_ONCE: usize = 16;
 
-/// Collector of one front end.
+/// Collects one front end's TLS results for TLSRPT reports.
 pub struct TlsReportCollector {
     resolver: Arc<dyn Resolve>,
     writer: StoreClientId,
@@ -40,7 +38,7 @@ pub struct TlsReportCollector {
 #[derive(Default)]
 struct DayResults {
     results: DomainTlsResults,
-    /// True if the table does not have all of the results.
+    /// True if some results have not been written to the table yet.
     is_new: bool,
 }
 
@@ -94,7 +92,7 @@ impl TlsReportCollector {
             match wants {
                 Some(true) => batch.push(key),
                 Some(false) => _ = self.counted.lock().remove(&key),
-                // The lookup is repeated next time.
+                // The lookup is retried on the next write.
                 None => {}
             }
             if batch.len() == ENTRIES_AT_ONCE {
@@ -106,7 +104,7 @@ impl TlsReportCollector {
         }
     }
 
-    /// True if the domain wants reports. `None` if that cannot be looked up now.
+    /// True if the domain requests reports. `None` if the lookup failed.
     async fn wants_reports(&self, domain: &DnsName) -> Option<bool> {
         let Ok(name) = domain.with_prefix("_smtp._tls") else {
             return Some(false);
@@ -143,7 +141,7 @@ impl TlsReportCollector {
             }
         }
         if let Err(error) = table.update(changes).await {
-            tracing::debug!(%error, "cannot write results for TLS reports yet");
+            tracing::debug!(%error, "cannot store TLS report results, will retry");
             let mut counted = self.counted.lock();
             for key in keys {
                 if let Some(one) = counted.get_mut(&key) {

@@ -219,7 +219,7 @@ impl Rig {
                 sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(Duration::from_secs(20), wait)
+        timeout(Duration::from_secs(60), wait)
             .await
             .unwrap_or_else(|_| panic!("never: {what}"));
     }

@@ -8,29 +8,31 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::join_all;
+use mailrook_sieve_delivery::{IncomingMail, IncomingRecipient};
 use mailrook_store_api::{
     DeliveryRequest, MailboxRecipient, OperationTracker, StoreError,
-    shard::{DeduplicationKey, DeliveryAckConfirmation, DeliveryOutcome},
+    shard::{DeliveryAckConfirmation, DeliveryOutcome},
 };
 use mailrook_types::{AccountId, Flags, MailboxName, ReversePath};
 
-use super::DeliveryContext;
+use super::{DeliveryContext, preparation::PreparedDelivery, sieve};
 use crate::{
-    junk_mailbox, message_preparation::DeliverableMessage, metrics::count, server::SmtpServerState,
-    trace::TraceInfo, transaction::AcceptedRecipient,
+    junk_mailbox, metrics::count, server::SmtpServerState, trace::TraceInfo,
+    transaction::AcceptedRecipient,
 };
 
-/// Result of each copy, in the order of the plan.
+/// Result of each mailbox delivery, in the order of the [`DeliveryPlan`].
 pub(crate) type CopyOutcomes = Vec<Result<DeliveryOutcome, StoreError>>;
 
-/// Copies to deliver, and those that each RCPT leads to.
+/// Mailbox copies of a message to deliver, and their mapping to the RCPT commands.
 pub(crate) struct DeliveryPlan {
     pub(crate) recipients: Vec<MailboxRecipient>,
     pub(crate) copies_of_rcpt: Vec<Vec<usize>>,
 }
 
 impl DeliveryPlan {
-    /// Plans one copy for each account. `fields` are the same for all, behind each copy's own.
+    /// Plans one copy per account. `fields` are common to all copies, and follow each copy's own
+    /// fields.
     pub(super) fn new(
         rcpts: &[AcceptedRecipient],
         reverse_path: &ReversePath,
@@ -89,8 +91,7 @@ pub(super) async fn deliver_locally(
     context: &DeliveryContext<'_>,
     sequence: &mut Option<OperationTracker>,
     plan: &DeliveryPlan,
-    message: &DeliverableMessage,
-    key: DeduplicationKey,
+    prepared: &PreparedDelivery,
     confirmed: Vec<DeliveryAckConfirmation>,
 ) -> CopyOutcomes {
     let accounts = plan.recipients.len();
@@ -98,39 +99,59 @@ pub(super) async fn deliver_locally(
         return Vec::new();
     }
     let delivery = DeliveryRequest {
-        message: Arc::clone(&message.prepared),
+        message: Arc::clone(&prepared.message.prepared),
         received: context.trace.at,
-        key: Some(key),
+        key: Some(prepared.key),
         begun: Some(context.begun),
         recipients: plan.recipients.clone(),
         confirmed_acks: confirmed,
     };
-    match send(context.shared, sequence, delivery).await {
+    let mail = sieve::incoming_mail(context, prepared);
+    let recipients = sieve::incoming_recipients(context.trace.service, prepared, plan);
+    match send(context.shared, sequence, delivery, &mail, &recipients).await {
         Ok(outcomes) if outcomes.len() == accounts => outcomes,
-        Ok(_) => vec![Err(StoreError::Internal("answers are missing".to_owned())); accounts],
+        Ok(_) => vec![
+            Err(StoreError::Internal(
+                "the store returned the wrong number of results".to_owned()
+            ));
+            accounts
+        ],
         Err(error) => vec![Err(error); accounts],
     }
 }
 
-/// Outcomes of copies that are left to the queue.
+/// Returns the outcomes for mailbox copies that the queue will deliver later.
 pub(super) fn hold(plan: &DeliveryPlan) -> CopyOutcomes {
-    let held = |_: &_| Err(StoreError::Unavailable("held until its time".to_owned()));
+    let held = |_: &_| {
+        Err(StoreError::Unavailable(
+            "held until its scheduled time".to_owned(),
+        ))
+    };
     plan.recipients.iter().map(held).collect()
 }
 
-/// Delivers within the session's operation sequence.
+/// Delivers through the recipients' scripts, within the session's operation sequence.
 pub(crate) async fn send(
     shared: &SmtpServerState,
     sequence: &mut Option<OperationTracker>,
     delivery: DeliveryRequest,
+    mail: &IncomingMail<'_>,
+    recipients: &[IncomingRecipient<'_>],
 ) -> Result<CopyOutcomes, StoreError> {
     let mailstore = &*shared.dependencies.mailstore;
     let mut session_sequence = match sequence.take() {
         Some(sequence) => sequence,
         None => mailstore.open_operation_sequence().await?,
     };
-    let outcomes = mailstore.deliver(&mut session_sequence, delivery).await?;
-    // An operation without an answer blocks its sequence: the next message uses a new one.
+    let outcomes = match &shared.dependencies.sieve {
+        Some(sieve) => {
+            sieve
+                .deliver(&mut session_sequence, delivery, mail, recipients)
+                .await?
+        }
+        None => mailstore.deliver(&mut session_sequence, delivery).await?,
+    };
+    // An operation without a response blocks its sequence, so the next message uses a new one.
     if outcomes.iter().all(Result::is_ok) {
         *sequence = Some(session_sequence);
     }

@@ -1,6 +1,7 @@
-//! Decision about a message after its local copies were delivered: the replies, and the part that is left to the queue.
+//! Determines the replies, and the part left to the queue, after a message's local copies have been
+//! delivered.
 //!
-//! There is no I/O here: `delivery` carries the decision out, and the tests compare decisions.
+//! This module does no I/O: `delivery` executes the decision, and the tests compare decisions.
 
 use std::collections::HashSet;
 
@@ -15,7 +16,7 @@ use super::{
     CopyOutcomes, DeliveryPlan,
     replies::{reply_to_error, reply_to_refusal, stored_reply, worst_reply},
 };
-use crate::{policy, policy::recipient::RemoteDelivery, transaction::AcceptedRecipient};
+use crate::{policy, transaction::AcceptedRecipient};
 
 /// Conditions of a delivery that do not depend on its results.
 #[derive(Clone, Copy, Debug)]
@@ -25,7 +26,7 @@ pub(crate) struct DeliveryConditions<'a> {
     pub(crate) service: SmtpServiceKind,
     /// True if mail can be queued.
     pub(crate) has_queue: bool,
-    /// True for a client without a queue of its own: a user's mail program, or a device that needs no login.
+    /// True for a client without its own queue: a mail client, or a device with a relay permission.
     pub(crate) is_mail_program: bool,
 }
 
@@ -34,13 +35,14 @@ pub(crate) struct DeliveryConditions<'a> {
 pub(crate) struct DeliveryDecision {
     /// One reply for each recipient. For SMTP they are all the same.
     pub(crate) replies: Vec<SmtpReply>,
-    /// Recipients that the queue serves, at least in part.
+    /// Recipients that are fully or partly left to the queue.
     pub(crate) queued: Vec<QueuedPart>,
     /// True for each recipient that needs nothing from the queue.
     pub(crate) is_fully_delivered: Vec<bool>,
 }
 
-/// Part of a recipient that is left to the queue, besides its addresses on other systems.
+/// Local deliveries of one recipient that are left to the queue, in addition to its remote
+/// addresses.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct QueuedPart {
     /// Index of the recipient.
@@ -50,7 +52,7 @@ pub(crate) struct QueuedPart {
 }
 
 impl DeliveryDecision {
-    /// Decides after the local copies of `plan` have had these `outcomes`.
+    /// Makes the decision from the `outcomes` of the local copies in `plan`.
     pub(crate) fn new(
         conditions: DeliveryConditions<'_>,
         rcpts: &[AcceptedRecipient],
@@ -73,7 +75,7 @@ impl DeliveryDecision {
                 conditions.id,
             );
             decision.replies.push(reply);
-            let is_local = rcpt.resolved.remote == RemoteDelivery::NoRemote;
+            let is_local = rcpt.resolved.is_local();
             let is_fully_delivered = is_local && !copies.iter().any(|copy| is_deferred(&copy));
             decision.is_fully_delivered.push(is_fully_delivered);
         }
@@ -94,7 +96,8 @@ impl DeliveryDecision {
         decision
     }
 
-    /// Indices of the recipients that have all of the message from an earlier transmission, in ascending order.
+    /// Indices, in ascending order, of the recipients that an earlier transmission had already
+    /// fully delivered to.
     pub(crate) fn retried_recipients(
         &self,
         plan: &DeliveryPlan,
@@ -133,17 +136,18 @@ impl DeliveryDecision {
         }
     }
 
-    /// Confirmations for the copies behind positive replies.
+    /// Returns the confirmations for the mailbox deliveries that the positive replies acknowledge.
     ///
-    /// Copies that a repeated message adds stay unconfirmed, so that the store knows them for as long as it keeps keys:
-    /// the first attempt may have left them to the queue, whose copy would otherwise count as a new message.
+    /// Copies added by a retry stay unconfirmed, so that the store keeps their keys for the full
+    /// retention period. The first attempt may have left the same copies to the queue, whose
+    /// delivery would otherwise count as a new message.
     pub(crate) fn acknowledged_copies(
         &self,
         plan: &DeliveryPlan,
         outcomes: &CopyOutcomes,
         key: DeduplicationKey,
     ) -> Vec<DeliveryAckConfirmation> {
-        // The client will ask again for a copy that also belongs to a negative reply.
+        // The client will retry a copy that also belongs to a recipient with a negative reply.
         let behind = |failed: bool| -> HashSet<usize> {
             let those = self.replies.iter().zip(&plan.copies_of_rcpt);
             let those = those.filter(|(reply, _)| reply.code.is_failure() == failed);
@@ -172,7 +176,7 @@ impl DeliveryDecision {
     }
 }
 
-/// Reply for a recipient by the results of its copies.
+/// Derives a recipient's reply from the results of its copies.
 fn reply_for<'a>(
     copies: impl Iterator<Item = &'a usize>,
     outcomes: &CopyOutcomes,
@@ -185,7 +189,7 @@ fn reply_for<'a>(
             Some(Ok(DeliveryOutcome::Refused(refusal))) => Some(reply_to_refusal(refusal, address)),
             Some(Err(error)) => Some(reply_to_error(error)),
             None => Some(policy::store_unreachable(&StoreError::Internal(
-                "an answer is missing".to_owned(),
+                "a delivery result is missing".to_owned(),
             ))),
         })
         .collect();
@@ -202,21 +206,27 @@ fn deferred_copies(
         true => unreachable_copies(outcomes).collect(),
         false => HashSet::new(),
     };
+    // The account has left for a back end since it was resolved. The queue finds its new home.
+    let has_left = |copy: &usize| match outcomes[*copy] {
+        Ok(DeliveryOutcome::Refused(CommandRefusal::AccountMigrating)) => conditions.has_queue,
+        _ => false,
+    };
+    deferred.extend((0..outcomes.len()).filter(has_left));
     if !deferred.is_empty() || has_remote_recipients(rcpts) || outcomes.iter().any(is_delivered) {
         deferred.extend(full_copies(conditions, outcomes));
     }
     deferred
 }
 
-/// True if a recipient is on another system.
+/// True if any recipient is remote, or at a back end.
 pub(crate) fn has_remote_recipients(rcpts: &[AcceptedRecipient]) -> bool {
     let mut rcpts = rcpts.iter();
-    rcpts.any(|rcpt| rcpt.resolved.remote != RemoteDelivery::NoRemote)
+    rcpts.any(|rcpt| !rcpt.resolved.is_local())
 }
 
-/// Parts for the recipients on other systems, without any local copies.
+/// Returns the queue's share of a delivery that covers only the remote recipients.
 pub(crate) fn remote_parts(rcpts: &[AcceptedRecipient]) -> Vec<QueuedPart> {
-    let is_remote = |rcpt: &usize| rcpts[*rcpt].resolved.remote != RemoteDelivery::NoRemote;
+    let is_remote = |rcpt: &usize| !rcpts[*rcpt].resolved.is_local();
     let part = |rcpt| QueuedPart {
         rcpt,
         deferred_copies: Vec::new(),
@@ -235,10 +245,12 @@ pub(crate) fn is_delivered(outcome: &Result<DeliveryOutcome, StoreError>) -> boo
     matches!(outcome, Ok(Delivered(_) | Duplicate(_)))
 }
 
-/// Copies for accounts without room that the queue serves, because others get the message. With one reply for all, the
-/// client would defer the message until the last account has room, and then give it up for all. With LMTP each
-/// recipient has a reply, and the client's queue does as well as ours; what it sends again counts as a repetition for
-/// those who have it. For a mail client, which may never retry, a full disk counts like a full mailbox.
+/// Copies for over-quota accounts that are left to the queue because other recipients get the
+/// message. With a single reply, the client would otherwise retry until the last account has space,
+/// and finally bounce the message for all recipients. With LMTP, each recipient has its own reply
+/// and the client's queue works as well as this one; its retries are deduplicated for recipients
+/// that have the message. For a mail client, which may never retry, a full disk is treated like a
+/// full mailbox.
 fn full_copies<'a>(
     conditions: DeliveryConditions<'_>,
     outcomes: &'a CopyOutcomes,
@@ -254,16 +266,18 @@ fn full_copies<'a>(
     indexed.filter_map(move |(index, outcome)| is_full(outcome).then_some(index))
 }
 
-/// True if the queue serves accounts whose shard cannot be reached, instead of the client's next attempt.
+/// True if copies for unreachable shards are queued, rather than left to the client's retry.
 ///
-/// After a `250` we owe each of them the message, or its sender a report, and the sender may be forged. That is
-/// justified where one reply is for several recipients and some have the message: a `451` would have all of it sent
-/// again, for as long as one shard is away. A user's mail program has no queue and shows an error, so all its messages
-/// wait here. But another system that has nobody served yet can keep its message as well as we can, and tries our other
-/// hosts. With LMTP each recipient has a reply, and only what is missing is sent again.
+/// After a `250`, this server owes each recipient the message or the sender a bounce, and the
+/// sender may be spoofed. That is justified if one reply covers several recipients and some already
+/// have the message, because a `451` would cause retries for as long as one shard is down. A mail
+/// client has no queue and would show an error, so its messages are always queued. But if no
+/// recipient has the message yet, a remote MTA can queue it just as well, and will try this site's
+/// other MX hosts. With LMTP, each recipient has its own reply, and only the missing ones are
+/// retried.
 ///
-/// The shard may have the copy, if only its answer was lost. So the queued message has the transmission's own key
-/// (`QueuedMessageOrigin::Inbound`).
+/// The shard may already have the copy if only its response was lost, so the queued message keeps
+/// the transmission's key (`QueuedMessageOrigin::Inbound`).
 fn queues_unreachable(
     conditions: DeliveryConditions<'_>,
     rcpts: &[AcceptedRecipient],

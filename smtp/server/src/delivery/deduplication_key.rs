@@ -1,8 +1,9 @@
-//! Key by which the store recognises a retry.
+//! Deduplication key by which the store recognises a retry.
 //!
-//! Identical bytes alone prove nothing: a device sends the same alarm twice on purpose. Only a `Message-ID` from the
-//! sender says that they are one message (RFC 5322 §3.6.4). Without it each transmission gets a random key, which still
-//! keeps our own retries, such as those of the queue, from delivering it twice.
+//! Identical bytes alone do not indicate a retry: a device may send the same alarm twice on
+//! purpose. Only a `Message-ID` from the sender identifies two transmissions as one message
+//! (RFC 5322 §3.6.4). Without it, each transmission gets a random key, which still deduplicates
+//! internal retries such as the queue's.
 
 use mailrook_store_api::{StoreError, shard::DeduplicationKey};
 
@@ -19,7 +20,7 @@ pub(super) fn has_message_id(octets: &[u8]) -> bool {
 pub(super) fn random_key() -> Result<DeduplicationKey, StoreError> {
     let mut key = [0; 32];
     getrandom::fill(&mut key)
-        .map_err(|error| StoreError::Internal(format!("no random number: {error}")))?;
+        .map_err(|error| StoreError::Internal(format!("cannot generate random bytes: {error}")))?;
     Ok(DeduplicationKey(key))
 }
 

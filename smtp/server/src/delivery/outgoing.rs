@@ -1,9 +1,14 @@
-//! Part of a delivery for other systems: the checks before it, and its way into the queue.
+//! Outbound part of a delivery: the checks for remote recipients, and enqueueing.
 
-use mailrook_mail_filter::{DeliveryInstructions, SenderAuthentication};
+use std::time::Duration;
+
+use mailrook_filter_api::{DeliveryInstructions, SenderAuthentication};
 use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply, SmtpServiceKind};
-use mailrook_store_api::{MailboxRecipient, StoreError, Transmission, meta::LocalRecipient};
+use mailrook_store_api::{
+    MailboxRecipient, StoreError, Transmission, meta::LocalRecipient, shard::LEVEL_SIEVE,
+};
 use mailrook_types::{Address, LocalPart};
+use tokio::time::timeout;
 
 use super::{
     DeliveryContext, DeliveryPlan, decision::QueuedPart, preparation::PreparedDelivery,
@@ -19,22 +24,32 @@ use crate::{
     transaction::AcceptedRecipient,
 };
 
+/// Timeout for reading the cluster's feature level.
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Separator of a subaddress, as in the directory: `user+mailbox`.
 const SUBADDRESS_SEPARATOR: char = '+';
 
-/// Removes recipients through whose address the message has passed before, and returns their replies. Where one reply
-/// is for all recipients, it is the error.
+/// Removes recipients whose address has already forwarded this message, and returns their replies.
+/// If one reply covers all recipients, that reply is returned as the error.
 pub(crate) fn exclude_looping(
     octets: &[u8],
     rcpts: &mut [AcceptedRecipient],
     service: SmtpServiceKind,
 ) -> Result<Vec<(usize, SmtpReply)>, SmtpReply> {
     let mut looping = Vec::new();
+    let has_own_reply = service == SmtpServiceKind::Lmtp || rcpts.len() == 1;
     for (at, rcpt) in rcpts.iter_mut().enumerate() {
         let route = &rcpt.resolved;
-        if let RemoteDelivery::Forwarded(_) = route.remote
-            && let Err(reply) = policy::check_forward(octets, &route.address)
-        {
+        let checked = match (&route.remote, &route.external[..]) {
+            (RemoteDelivery::Forwarded(_), _) => policy::check_forward(octets, &route.address),
+            // Next to other recipients, the queue ends the loop with a bounce.
+            (_, [only]) if has_own_reply && route.targets.is_empty() => {
+                policy::check_backend(octets, &only.address)
+            }
+            _ => Ok(()),
+        };
+        if let Err(reply) = checked {
             if service != SmtpServiceKind::Lmtp {
                 return Err(reply);
             }
@@ -45,9 +60,9 @@ pub(crate) fn exclude_looping(
     Ok(looping)
 }
 
-/// Refuses a message that the filter does not allow to be forwarded, if a recipient's address forwards. SMTP has one
-/// reply for all, so the others do not get it either; the client can send it to them alone. With LMTP no filter is
-/// asked.
+/// Rejects a message if a recipient forwards and the filter does not allow forwarding. SMTP has one
+/// reply for all recipients, so none of them gets the message; the client can resend it to the rest
+/// separately. LMTP runs no filter.
 pub(crate) fn check_forwarding_allowed(
     context: &DeliveryContext<'_>,
     instructions: &DeliveryInstructions,
@@ -55,14 +70,15 @@ pub(crate) fn check_forwarding_allowed(
 ) -> Result<(), SmtpReply> {
     match &instructions.forwarding_refusal {
         Some(refused) if forwarding_domains(rcpts).next().is_some() => {
-            count(&context.shared.metrics.junk_not_passed_on);
+            count(&context.shared.metrics.spam_not_forwarded);
             Err(refused.clone())
         }
         _ => Ok(()),
     }
 }
 
-/// Finds the reverse paths for an outgoing message, and its signers. `octets` are the outgoing ones.
+/// Finds the reverse paths and signers for an outbound message. `octets` is the message as it will
+/// be sent.
 pub(crate) async fn prepare_outgoing(
     context: &DeliveryContext<'_>,
     mail: &MailCommand,
@@ -73,7 +89,7 @@ pub(crate) async fn prepare_outgoing(
     let reverse_paths = forward_reverse_paths(context, mail, octets, authentication, rcpts).await;
     let reverse_paths = reverse_paths.inspect_err(|refused| {
         if refused.enhanced == Some(EnhancedCode::NOT_AUTHORISED) && !refused.code.is_temporary() {
-            count(&context.shared.metrics.impostors_refused);
+            count(&context.shared.metrics.spoofed_rejected);
         }
     })?;
     let signers = MessageSigners::find_signers(context, mail, octets, authentication, rcpts).await;
@@ -95,7 +111,7 @@ pub(crate) async fn forward_reverse_paths(
         return Ok(ForwardReversePaths::default());
     };
     let selector = ReversePathSelector {
-        outgoing,
+        srs: &outgoing.srs_rewriter,
         sender: &mail.reverse_path,
         octets,
         authentication,
@@ -105,13 +121,13 @@ pub(crate) async fn forward_reverse_paths(
     selector.select(rcpts).await
 }
 
-/// Refuses a binary message for other systems, few of which accept BDAT. Only signed parts remain binary: re-encoding
-/// them would break the signature.
+/// Rejects a binary message for remote recipients, because few hosts accept BDAT. Only signed parts
+/// remain binary, since re-encoding them would break the signature.
 pub(crate) fn check_binary_relay(is_binary: bool, leaves: bool) -> Result<(), SmtpReply> {
     if !(is_binary && leaves) {
         return Ok(());
     }
-    let text = "the message has binary parts: encode them for recipients on other systems";
+    let text = "the message has binary parts, which must be encoded for remote recipients";
     Err(SmtpReply::new(
         ReplyCode::TransactionFailed554,
         EnhancedCode::CONVERSION_UNSUPPORTED,
@@ -119,7 +135,7 @@ pub(crate) fn check_binary_relay(is_binary: bool, leaves: bool) -> Result<(), Sm
     ))
 }
 
-/// Enqueues a message for the recipients that the queue serves.
+/// Enqueues a message for the recipients that are left to the queue.
 pub(super) async fn enqueue(
     context: &DeliveryContext<'_>,
     prepared: &PreparedDelivery,
@@ -134,6 +150,9 @@ pub(super) async fn enqueue(
     else {
         return Ok(Enqueued::default());
     };
+    let is_external = |part: &QueuedPart| !prepared.rcpts[part.rcpt].resolved.external.is_empty();
+    let defers = (queued.iter()).any(|part| !part.deferred_copies.is_empty() || is_external(part));
+    let keeps_provenance = defers && has_sieve(context).await;
     let enqueuer = MessageEnqueuer {
         outgoing,
         builder: OutgoingMessageBuilder {
@@ -146,6 +165,8 @@ pub(super) async fn enqueue(
         },
         fields: &prepared.added_fields,
         reverse_paths: &prepared.reverse_paths,
+        is_junk_for_all: prepared.is_junk_for_all,
+        provenance: keeps_provenance.then_some(prepared.provenance),
     };
     let recipients = queued.iter().map(|part| {
         let rcpt = &prepared.rcpts[part.rcpt];
@@ -153,7 +174,7 @@ pub(super) async fn enqueue(
             let copy = &plan.recipients[*copy];
             let mut accounts = rcpt.resolved.targets.iter();
             let account = accounts.find(|account| account.account == copy.account)?;
-            Some(account_address(account, copy))
+            Some((account_address(account, copy), copy.instead_of.is_some()))
         });
         OutgoingRecipient {
             rcpt,
@@ -168,11 +189,20 @@ pub(super) async fn enqueue(
     enqueuer.enqueue(&recipients, transmission).await
 }
 
-/// Address that leads to this account, and to the mailbox that the copy was for, if one can express that.
+/// True if the cluster has Sieve. Once known, that takes no request; until then, an unavailable
+/// directory must not hold up the queue.
+async fn has_sieve(context: &DeliveryContext<'_>) -> bool {
+    let mailstore = &context.shared.dependencies.mailstore;
+    let level = timeout(LEVEL_TIMEOUT, mailstore.has_feature_level(LEVEL_SIEVE));
+    matches!(level.await, Ok(Ok(true)))
+}
+
+/// Address that resolves to this account and, if a subaddress can express it, to the copy's target
+/// mailbox.
 fn account_address(account: &LocalRecipient, copy: &MailboxRecipient) -> Address {
     let address = &account.address;
     let user = address.local.as_str();
-    // The text behind the first separator would be read as the mailbox.
+    // Text after the first separator would be parsed as the mailbox name.
     let mailbox = copy
         .mailbox
         .as_ref()

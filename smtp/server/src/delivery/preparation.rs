@@ -3,18 +3,21 @@
 use std::mem;
 
 use bytes::Bytes;
-use mailrook_mail_filter::{
+use mailrook_filter_api::{
     DeliveryInstructions, MessageVerdict, ReceivedMessage, SenderAuthentication,
 };
 use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, RetParameter, SmtpReply};
-use mailrook_store_api::{StoreError, shard::DeduplicationKey};
+use mailrook_store_api::{
+    StoreError,
+    shard::{DeduplicationKey, MessageProvenance},
+};
 use mailrook_types::AccountId;
 
 use super::{
     DeliveryContext,
     decision::has_remote_recipients,
     deduplication_key::{has_message_id, random_key},
-    outgoing,
+    homes, outgoing, sieve,
 };
 use crate::{
     envelope_changes::apply_envelope_changes,
@@ -27,7 +30,6 @@ use crate::{
     outgoing::{ForwardReversePaths, MessageSigners, separate_body},
     policy,
     server::SmtpServerState,
-    success_dsn,
     transaction::{AcceptedRecipient, MailTransaction},
 };
 
@@ -47,19 +49,23 @@ pub(super) struct PreparedDelivery {
     pub(super) mail: MailCommand,
     pub(super) rcpts: Vec<AcceptedRecipient>,
     pub(super) message: DeliverableMessage,
-    /// Key that identifies the transmission, also when the client sends the message again.
+    /// Deduplication key of the transmission, which is the same for a retry.
     pub(super) key: DeduplicationKey,
-    /// Header fields that we add to all copies.
+    /// Header fields added to all copies.
     pub(super) added_fields: Vec<u8>,
     pub(super) reverse_paths: ForwardReversePaths,
     pub(super) junk_accounts: Vec<AccountId>,
-    /// Header for a report of success. Empty if none is wanted.
+    /// True if the message is spam for users at back ends.
+    pub(super) is_junk_for_all: bool,
+    pub(super) authentication: SenderAuthentication,
+    pub(super) provenance: MessageProvenance,
+    /// Header to return in a success DSN. Empty if none is requested.
     pub(super) report_header: Vec<u8>,
     pub(super) memory: Option<MemoryReservation>,
 }
 
-/// Has a received message judged by the filter. `None` if it is to be acknowledged and dropped. An error refuses it for
-/// all recipients.
+/// Runs the filter on a received message. Returns `None` if the message is to be acknowledged and
+/// discarded. An error applies to all recipients.
 pub(super) async fn judge(
     context: &DeliveryContext<'_>,
     filter: &mut GuardedFilterSession,
@@ -71,9 +77,11 @@ pub(super) async fn judge(
         recipients: mut rcpts,
         begun: _,
         earliest_begin: _,
+        homes_revision,
         body,
     } = transaction;
     let (octets, memory) = take_body(context.shared, body)?;
+    homes::follow_changes(context, homes_revision, &mut rcpts).await;
     let looping = outgoing::exclude_looping(&octets, &mut rcpts, trace.service)?;
     let recipients = rcpts.iter().map(AcceptedRecipient::to_recipient_info);
     let received = ReceivedMessage {
@@ -102,7 +110,8 @@ pub(super) async fn judge(
     }))
 }
 
-/// Applies the filter's changes, checks the message and prepares it. An error refuses it for all recipients.
+/// Applies the filter's changes, then checks and prepares the message. An error applies to all
+/// recipients.
 pub(super) async fn prepare(
     context: &DeliveryContext<'_>,
     judged: JudgedMessage,
@@ -115,7 +124,7 @@ pub(super) async fn prepare(
         looping: _,
         mut instructions,
     } = judged;
-    // The client repeats the message with the original sender, whatever a filter changed.
+    // A retry carries the original sender, regardless of what a filter changed.
     let sender = mail.reverse_path.clone();
     let has_message_id = has_message_id(&octets);
     apply_envelope_changes(context, &mut mail, &octets, &mut rcpts, &mut instructions).await?;
@@ -123,7 +132,7 @@ pub(super) async fn prepare(
     limit_reports(&mut mail, &mut rcpts, &instructions);
     let wants_report = |rcpt: &AcceptedRecipient| rcpt.notify.is_some_and(|notify| notify.success);
     let report_header = match rcpts.iter().any(wants_report) {
-        true => success_dsn::bounded_header(&octets),
+        true => mailrook_sender::bounded_header(&octets).to_vec(),
         false => Vec::new(),
     };
     let changed = fix_header(context, &octets, instructions.replacement.take());
@@ -155,31 +164,40 @@ pub(super) async fn prepare(
         }
         None => random_key().map_err(|error| policy::store_unreachable(&error))?,
     };
+    let provenance = sieve::provenance(
+        context,
+        &mail.reverse_path,
+        &instructions,
+        message.is_binary,
+    );
     Ok(PreparedDelivery {
         key,
+        provenance,
+        authentication: instructions.authentication,
         mail,
         rcpts,
         message,
         added_fields,
         reverse_paths,
         junk_accounts: instructions.junk_accounts,
+        is_junk_for_all: instructions.is_junk_for_all,
         report_header,
         memory,
     })
 }
 
-/// Takes the text out of the transaction and checks it.
+/// Takes the message data out of the transaction and checks it.
 fn take_body(
     shared: &SmtpServerState,
     body: Option<MessageBuffer>,
 ) -> Result<(Bytes, Option<MemoryReservation>), SmtpReply> {
     let body = body.ok_or_else(|| {
         policy::store_unreachable(&StoreError::Internal(
-            "a message ended that had not begun".to_owned(),
+            "end of data without a message in progress".to_owned(),
         ))
     })?;
     if body.is_out_of_memory() {
-        let text = "too much mail is under way here, try again later";
+        let text = "too much mail in flight, try again later";
         return Err(SmtpReply::new(
             ReplyCode::InsufficientStorage452,
             EnhancedCode::SYSTEM_FULL,
@@ -192,7 +210,7 @@ fn take_body(
     Ok((Bytes::from(octets), memory))
 }
 
-/// Limits reports to a sender who may be forged.
+/// Restricts DSNs to a sender that may be spoofed.
 fn limit_reports(
     mail: &mut MailCommand,
     rcpts: &mut [AcceptedRecipient],
@@ -207,13 +225,13 @@ fn limit_reports(
         rcpts
             .iter_mut()
             .for_each(AcceptedRecipient::report_failures_only);
-        // Otherwise anybody could have us send a text to a stranger, as a message that has failed.
+        // Otherwise anyone could use a bounce to send arbitrary content to a third party.
         mail.ret = Some(RetParameter::Headers);
     }
 }
 
-/// Completes and rewrites addresses in the header, and separates it from the text. `replacement` is the filter's version
-/// of the message. `None` if nothing has changed.
+/// Qualifies and rewrites addresses in the header, and separates the header from the body.
+/// `replacement` is the filter's version of the message. Returns `None` if nothing changed.
 fn fix_header(
     context: &DeliveryContext<'_>,
     octets: &Bytes,
@@ -229,7 +247,7 @@ fn fix_header(
         let rules = &context.shared.settings.rewrite_rules;
         changed = header_addresses::rewrite_senders(current, rules).or(changed);
     }
-    // After the rewrite rules, which may name this machine.
+    // Runs after the rewrite rules, which may refer to this machine's name.
     if let Some(permission) = context.permission {
         let (current, settings) = (changed.as_ref().unwrap_or(octets), &context.shared.settings);
         changed =

@@ -1,12 +1,16 @@
 //! Replies for the results of a delivery.
 
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
-use mailrook_store_api::{StoreError, shard::CommandRefusal};
+use mailrook_store_api::{
+    StoreError,
+    shard::{CommandRefusal, SieveDeliveryRefusal},
+};
 use mailrook_types::Address;
 
 use crate::policy;
 
-/// Failure that represents all: a temporary one if there is any, as the next attempt may then serve the rest.
+/// Picks the failure to report for all recipients. A temporary one takes precedence, because a
+/// retry may then deliver the rest.
 pub(super) fn worst_reply(replies: &[SmtpReply]) -> Option<SmtpReply> {
     let failures = || replies.iter().filter(|reply| reply.code.is_failure());
     failures()
@@ -24,18 +28,24 @@ pub(super) fn stored_reply(id: &str) -> SmtpReply {
     )
 }
 
-/// Reply for a mailbox that refused its copy.
+/// Reply for a mailbox that rejected its copy.
 pub(super) fn reply_to_refusal(refusal: &CommandRefusal, address: &Address) -> SmtpReply {
     match refusal {
         CommandRefusal::OverQuota => policy::quota::mailbox_full_reply(address),
         CommandRefusal::Limit(what) => {
             tracing::warn!(
                 what,
-                "cannot deliver: the mailbox has reached a limit of the store"
+                "cannot deliver: the mailbox has reached a store limit"
             );
             policy::quota::mailbox_full_reply(address)
         }
-        // The account is being moved, created or removed: the next attempt sees the result.
+        // RFC 5429 §2.1.1.
+        CommandRefusal::SieveDelivery(SieveDeliveryRefusal::Rejected(text)) => SmtpReply::new(
+            ReplyCode::MailboxUnavailable550,
+            EnhancedCode::NOT_AUTHORISED,
+            text.clone(),
+        ),
+        // The account is being moved, created or removed; the next attempt sees the outcome.
         other => policy::store_unreachable(&StoreError::Internal(other.to_string())),
     }
 }
@@ -45,7 +55,7 @@ pub(crate) fn reply_to_error(error: &StoreError) -> SmtpReply {
     match error {
         StoreError::Full(_) => {
             tracing::warn!(%error, "cannot accept mail: the store is full");
-            let text = "the mail store has no room now, try again later";
+            let text = "the mail store is full, try again later";
             SmtpReply::new(
                 ReplyCode::InsufficientStorage452,
                 EnhancedCode::SYSTEM_FULL,
@@ -53,7 +63,7 @@ pub(crate) fn reply_to_error(error: &StoreError) -> SmtpReply {
             )
         }
         StoreError::Unacceptable(_) => {
-            let text = "the mail store cannot take this message";
+            let text = "the mail store rejected this message";
             SmtpReply::new(ReplyCode::TransactionFailed554, EnhancedCode::SYSTEM, text)
         }
         StoreError::Unavailable(_) | StoreError::Internal(_) | StoreError::Damaged(_) => {

@@ -1,4 +1,4 @@
-//! Confirmation of received replies: while the session runs, and at its end.
+//! Confirms that the client received its replies, during the session and when it ends.
 
 use mailrook_store_api::shard::EnqueueAckConfirmation;
 use tokio::{io::AsyncWriteExt, time::timeout};
@@ -8,8 +8,8 @@ use super::{FINAL_REPLY_TIMEOUT, SessionDriver};
 use crate::acknowledgements::CLIENT_ACK_TIMEOUT;
 
 impl SessionDriver {
-    /// Registers the session as closing: a message with the same bytes now waits until it is known if this client
-    /// received its `250`.
+    /// Registers the session as closing. A message with identical bytes then waits until it is
+    /// known whether this client received its `250`.
     pub(super) fn register_closing(&mut self) {
         let in_doubt = self.confirmations.unconfirmed_keys();
         if self.closing_session.is_none()
@@ -40,8 +40,8 @@ impl SessionDriver {
         }
     }
 
-    /// True if unconfirmed acknowledgements count as received without proof: they were written to a device that was
-    /// still connected.
+    /// True if pending `250` replies count as received without proof, because they were written to
+    /// a device that was still connected.
     pub(super) fn is_confirmed_by_write(&self) -> bool {
         let permission = self.relay_permission.as_ref();
         permission.is_some_and(|permission| !permission.is_for_programs())
@@ -51,7 +51,7 @@ impl SessionDriver {
             && !self.input.has_ended()
     }
 
-    /// Confirms all acknowledgements that were sent.
+    /// Marks all `250` replies that were sent as received by the client.
     pub(super) fn confirm_all(&mut self) {
         let queued = self.confirmations.confirm_all();
         self.confirm_queued(queued);
@@ -65,12 +65,13 @@ impl SessionDriver {
         }
     }
 
-    /// Waits until the store has the confirmations of queued messages.
+    /// Waits until the store has recorded that the client received the `250` for its queued
+    /// messages.
     pub(super) async fn wait_for_queue_confirmations(&mut self) {
         if let (Some(outgoing), Some(key)) = (&self.shared.outgoing, self.confirmed.take())
             && let Err(error) = outgoing.confirmer.wait_until_stored(&key).await
         {
-            debug!(%error, "confirmations of queued mail are not stored yet");
+            debug!(%error, "cannot yet record that a client received the 250 reply for queued mail");
         }
     }
 
@@ -87,9 +88,9 @@ impl SessionDriver {
         };
         match stored.await {
             Ok(()) => self.confirmations.mark_stored(),
-            // They go along with the next message or the end of the session. At worst, a copy that is sent again on
-            // purpose within a week counts as a repetition.
-            Err(error) => debug!(%error, "confirmations could not be stored"),
+            // The confirmations are resent with the next message or at the end of the session. At
+            // worst, a message that is deliberately resent within a week is treated as a retry.
+            Err(error) => debug!(%error, "cannot record which 250 replies the client received"),
         }
     }
 }

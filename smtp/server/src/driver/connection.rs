@@ -1,4 +1,4 @@
-//! Bytes of a connection: sends replies and reads input, each within its time limit.
+//! Connection I/O: sends replies and reads input, each with a timeout.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use super::{FINAL_REPLY_TIMEOUT, SessionDriver, SmtpSessionEnd};
 use crate::acknowledgements::DEVICE_CONFIRMATION_DELAY;
 
 impl SessionDriver {
-    /// Sends the replies. Before that, new confirmations are passed on, unless the message that is being received will
-    /// carry them.
+    /// Sends the replies. New confirmations are first passed to the store, unless they can be
+    /// piggybacked on the message being received.
     pub(super) async fn flush(&mut self) -> Result<(), SmtpSessionEnd> {
         let goes_on = matches!(
             self.session.waits_for(),
@@ -46,7 +46,7 @@ impl SessionDriver {
                 Ok(())
             }
             Ok(Err(error)) => Err(SmtpSessionEnd::Broken(error)),
-            // The client does not take replies, so a final one is pointless.
+            // The client is not reading replies, so a final reply is pointless.
             Err(_) => Err(SmtpSessionEnd::Closed),
         }
     }

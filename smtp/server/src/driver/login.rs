@@ -1,4 +1,4 @@
-//! Login of a client: offered mechanisms, and the SASL exchange.
+//! Client authentication: the offered mechanisms and the SASL exchange.
 
 use mailrook_auth::{LoginContext, LoginDriver, LoginFailure, LoginGrant, LoginStep};
 use mailrook_smtp_proto::{SecretAuthData, SmtpServiceKind};
@@ -53,7 +53,8 @@ impl SessionDriver {
         self.on_login(step).await;
     }
 
-    /// Reads the user's account again before each message, as its addresses and logins may have changed since AUTH.
+    /// Reloads the user's account before each message, because its addresses and credentials may
+    /// have changed since AUTH.
     pub(super) async fn refresh_user(&mut self) -> Result<(), SmtpSessionEnd> {
         let (Some(grant), Some(user)) = (&self.grant, &mut self.user) else {
             return Ok(());
@@ -66,7 +67,7 @@ impl SessionDriver {
                 return Err(SmtpSessionEnd::Ended(reason));
             }
             // The recipients are deferred for the same reason.
-            Err(error) => debug!(%error, "cannot read the user's account again"),
+            Err(error) => debug!(%error, "cannot reload the user's account"),
         }
         Ok(())
     }
@@ -84,6 +85,12 @@ impl SessionDriver {
                 self.grant = Some(Box::new(LoginGrant::of(&user)));
                 self.user = Some(Box::new(user.account));
                 self.session.accept();
+            }
+            // Not reached: submission is never proxied.
+            LoginStep::Forward(_) => {
+                self.login = None;
+                self.session
+                    .reject(auth::auth_failure_reply(LoginFailure::Unavailable));
             }
             LoginStep::Failed(failure) => {
                 let reply = auth::auth_failure_reply(failure);

@@ -1,4 +1,4 @@
-//! Mail transaction: MAIL, the text of the message, and its result.
+//! Mail transaction: MAIL, the message data, and the result.
 
 use mailrook_net::Stream;
 use mailrook_smtp_proto::{HelloName, MailCommand, MessageRefusal, SmtpReply, SmtpServiceKind};
@@ -127,8 +127,9 @@ impl SessionDriver {
     pub(super) async fn on_end(&mut self, octets: u64) -> Result<(), SmtpSessionEnd> {
         self.messages += 1;
         let mut transaction = self.transaction.take().ok_or(SmtpSessionEnd::Closed)?;
-        // The transaction may have lain in the socket while this process hung, and its client may have sent it through
-        // another node since. A client that is still here may just have been idle, and its message counts as new.
+        // The transaction may have sat in the socket buffer while this process was stalled, and the
+        // client may have retried through another node since. A client that is still connected may
+        // simply have been idle, so its message counts as new.
         if let Some(earliest) = transaction.earliest_begin
             && self.has_client_left().await
         {
@@ -136,7 +137,7 @@ impl SessionDriver {
         }
         let entry = MessageLogEntry::new(&transaction, octets);
         if self.is_abandoned(transaction.begun).await {
-            let why = "it took minutes, and its sender has gone without the answer";
+            let why = "the transaction took minutes, and the client disconnected before the reply";
             self.log().aborted(&entry, why);
             return Err(SmtpSessionEnd::Timeout);
         }
@@ -205,8 +206,9 @@ impl SessionDriver {
         Ok(())
     }
 
-    /// True if the client did not wait for the reply to a message that it began long ago, as when this process hung. It
-    /// has sent the message again, and the store may have forgotten the key of that one.
+    /// True if the client disconnected before the reply to a message that it began long ago, for
+    /// example because this process stalled. The client will have retried, and the store may
+    /// already have dropped the retry's deduplication key.
     async fn is_abandoned(&mut self, begun: TransmissionBegin) -> bool {
         begun.elapsed() >= CONFIRMED_KEY_RETENTION && self.has_client_left().await
     }
@@ -227,7 +229,7 @@ impl SessionDriver {
         }
     }
 
-    /// Logs the commands that the session itself refused.
+    /// Logs the commands that the session itself rejected.
     pub(super) fn log_refused_commands(&mut self) {
         for refusal in self.session.take_refusals() {
             let from = self
@@ -239,11 +241,11 @@ impl SessionDriver {
         }
     }
 
-    /// Logs a message that the session itself refused.
+    /// Logs a message that the session itself rejected.
     pub(super) fn log_aborted(&self, why: MessageRefusal) {
         let why = match why {
-            MessageRefusal::TooLarge => "it is larger than the limit",
-            MessageRefusal::BareNewline => "it has a line that does not end in CR LF",
+            MessageRefusal::TooLarge => "the message exceeds the size limit",
+            MessageRefusal::BareNewline => "the message contains a bare CR or LF",
         };
         if let Some(transaction) = &self.transaction {
             self.log()

@@ -1,11 +1,8 @@
-//! RCPT, and addresses without a domain.
+//! Handles RCPT, and qualifies addresses without a domain.
 
 use std::net::IpAddr;
 
-use mailrook_smtp_proto::{
-    EnhancedCode, ForwardPath, RcptCommand, ReplyCode, SmtpReply, SmtpServiceKind,
-};
-use mailrook_store_api::meta::RecipientResolution;
+use mailrook_smtp_proto::{EnhancedCode, RcptCommand, ReplyCode, SmtpReply, SmtpServiceKind};
 use mailrook_types::{Address, LocalPart};
 
 use super::SessionDriver;
@@ -23,7 +20,7 @@ use crate::{
 impl SessionDriver {
     pub(super) async fn on_rcpt(&mut self, rcpt: RcptCommand) {
         let metrics = &self.shared.metrics;
-        // Before any lookup: the limit is also against guessing of addresses.
+        // Check before any lookup: the limit also protects against address harvesting.
         let permission = match self.endpoint.service {
             SmtpServiceKind::Mx if self.relay_permission.is_none() => {
                 self.check_rate(RateLimiter::check_recipient)
@@ -31,6 +28,11 @@ impl SessionDriver {
             _ => Ok(()),
         };
         let named = rcpt.path.clone();
+        if let Some(transaction) = &mut self.transaction
+            && transaction.recipients.is_empty()
+        {
+            transaction.homes_revision = self.shared.dependencies.directory.homes_revision();
+        }
         let route = match permission {
             Ok(()) => {
                 let route = Box::pin(self.find_recipient(rcpt)).await;
@@ -41,6 +43,17 @@ impl SessionDriver {
                 })
             }
             Err(reply) => Err(reply),
+        };
+        // A message for a recipient that does not exist would bounce. That is no backscatter if the
+        // sender is a user, or passes SPF.
+        let route = match route {
+            Ok(recipient) if recipient.resolved.is_unverified && self.user.is_none() => {
+                match self.filter.is_sender_authorized().await {
+                    true => Ok(recipient),
+                    false => Err(unverified_reply()),
+                }
+            }
+            other => other,
         };
         let route = match route {
             Ok(recipient) => {
@@ -79,7 +92,7 @@ impl SessionDriver {
             return Err(SmtpReply::new(
                 ReplyCode::BadSequence503,
                 EnhancedCode::INVALID_COMMAND,
-                "MAIL first",
+                "need MAIL command",
             ));
         };
         let lookup = RecipientLookup {
@@ -87,15 +100,12 @@ impl SessionDriver {
             is_local_program: self.relay_permission.is_some(),
             ..self
                 .shared
-                .recipient_lookup(self.may_relay(), &transaction.mail)
+                .recipient_lookup(self.may_relay(), &transaction.mail.reverse_path)
         };
-        policy::rewrite::rewrite_recipient(
-            &settings.rewrite_rules,
-            &mut rcpt.path,
-            &mut rcpt.original,
-        );
-        let path = self.without_machine_name(rcpt.path).await?;
-        let route = policy::recipient::resolve_recipient(lookup, path).await?;
+        let is_user = self.user.is_some();
+        let route =
+            policy::recipient::route_rcpt(lookup, settings, is_user, rcpt.path, &mut rcpt.original)
+                .await?;
         if let (Some(outgoing), Some(user)) = (outgoing, &self.user) {
             let others = transaction.recipients.len();
             let permission = self.relay_permission.as_ref();
@@ -116,31 +126,6 @@ impl SessionDriver {
         })
     }
 
-    /// Reduces `root@localhost` from a user or device to `root`, unless that domain is hosted here.
-    async fn without_machine_name(&self, path: ForwardPath) -> Result<ForwardPath, SmtpReply> {
-        let settings = &self.shared.settings;
-        // Relayed, a program's mail for `deploy@HOSTNAME` could only fail, and a bounce would be dropped with the message
-        // in it. System users are known at the hostname anyway.
-        let is_user_at_host = |address: &Address| {
-            self.relay_permission.is_some()
-                && address.domain == settings.hostname
-                && !mailrook_sender::is_system_user(&address.local)
-        };
-        if let ForwardPath::Address(address) = &path
-            && self.user.is_some()
-            && (policy::machine_name::is_short_name(&address.domain, settings)
-                || is_user_at_host(address))
-        {
-            let found = self.shared.dependencies.directory.resolve(address).await;
-            if found.map_err(|error| policy::store_unreachable(&error))?
-                == RecipientResolution::NotLocal
-            {
-                return Ok(ForwardPath::Local(address.local.clone()));
-            }
-        }
-        Ok(path)
-    }
-
     /// Checks the quota of the mailboxes, see [`policy::quota`].
     async fn check_quota(
         &self,
@@ -155,7 +140,8 @@ impl SessionDriver {
         let mailstore = &*self.shared.dependencies.mailstore;
         let size = transaction.mail.size.unwrap_or(1);
         let judged = policy::quota::check_address(mailstore, route, size, has_queue).await;
-        // A user's mail program gives up the whole message if one recipient is refused; the queue waits.
+        // A mail client aborts the entire message if one recipient is rejected, so let the queue
+        // retry instead.
         let is_of_user =
             self.endpoint.service == SmtpServiceKind::Submission || self.relay_permission.is_some();
         let waits = has_queue && is_of_user;
@@ -165,7 +151,8 @@ impl SessionDriver {
         })
     }
 
-    /// Completes a sender without a domain: `root` for a program of the site, or the first half of a user's address.
+    /// Qualifies a sender without a domain, such as `root` from a local program, or the local part
+    /// of a user's address.
     pub(super) async fn qualify_sender(&self, local: LocalPart) -> Result<Address, SmtpReply> {
         if let Some(permission) = &self.relay_permission {
             return Ok(permission.qualify(local));
@@ -201,4 +188,14 @@ impl SessionDriver {
         let checked = check(&self.shared.rate, self.rate_limited_address());
         checked.inspect_err(|_| count(&self.shared.metrics.clients_over_rate))
     }
+}
+
+/// RFC 3463 §3.5: no answer from host.
+fn unverified_reply() -> SmtpReply {
+    let (subject, detail) = (4, 1);
+    SmtpReply::new(
+        ReplyCode::LocalError451,
+        EnhancedCode { subject, detail },
+        "the recipient cannot be verified now, try again later",
+    )
 }

@@ -1,9 +1,10 @@
-//! Passes confirmations of received acknowledgements to the queue, in batches.
+//! Notifies the queue, in batches, that clients have received the `250` for their queued messages.
 //!
-//! A session's next command proves that its client received a `250`, and from then on the same bytes are a new message.
-//! To tell the store of each one at once would cost as much as queueing a message. So the confirmations of all sessions
-//! are collected for a moment. Those on their way count here: a message with the same bytes waits until the store has
-//! them. A shard that is away must not delay the others: failed confirmations are repeated separately.
+//! A session's next command proves that its client received a `250`; from then on, identical bytes
+//! are a new message. Storing each confirmation immediately would cost as much as queueing a
+//! message, so the confirmations of all sessions are briefly batched. A message with identical
+//! bytes waits until the pending confirmations are stored. Failed confirmations are retried
+//! separately, so that an unavailable shard does not delay the other shards.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,26 +18,27 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// Time to collect a batch, as long as confirmations of deliveries wait for a message that carries them.
+/// Batching delay. It equals the time that delivery confirmations wait for a message to piggyback
+/// on.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
 
 /// Delay before failed confirmations are sent again.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Time for which the end of a session, or a message with the same bytes, waits for a confirmation to be stored. The
-/// message is then deferred.
+/// Timeout for a closing session, or a message with identical bytes, to wait for a confirmation to
+/// be stored. On timeout the message is deferred.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Confirmations that are kept while the store cannot be reached: 5 MB. Without the others, at worst a copy that is
-/// sent again on purpose within a week counts as a repetition.
+/// Maximum number of confirmations buffered while the store is unreachable: 5 MB. If one is
+/// dropped, at worst a message that is deliberately resent within a week is treated as a retry.
 const PENDING_MAX: usize = 100_000;
 
-/// Confirmations in one command: 200 KB.
+/// Maximum number of `250` confirmations per store command: 200 KB.
 const BATCH_MAX: usize = 4_000;
 
-/// Receiver of confirmations.
+/// Destination for confirmations that clients have received the `250` for their queued messages.
 pub(crate) trait ConfirmationSink: Send + Sync + 'static {
-    /// Stores all of them. An error may mean that some are missing.
+    /// Stores the confirmations. After an error, some may not have been stored.
     fn store_confirmations(&self, seen: Vec<EnqueueAckConfirmation>) -> StoreFuture<'_, ()>;
 }
 
@@ -46,12 +48,12 @@ impl ConfirmationSink for Arc<dyn MailQueue> {
     }
 }
 
-/// Collects the confirmations of a process and passes them to the store.
+/// Batches this process's confirmations of received `250` replies, and passes them to the store.
 pub(crate) struct QueueConfirmer {
     store: Box<dyn ConfirmationSink>,
     state: Mutex<State>,
     stored: Notify,
-    /// Notified when somebody waits for a confirmation.
+    /// Notified when a caller is waiting for a confirmation.
     hurry: Notify,
 }
 
@@ -60,11 +62,11 @@ struct State {
     waiting: Vec<EnqueueAckConfirmation>,
     /// Confirmations that are being sent.
     under_way: Vec<EnqueueAckConfirmation>,
-    /// True while the task that sends them runs.
+    /// True while the sending task is running.
     is_running: bool,
     /// Confirmations that the store did not accept.
     failed: Vec<EnqueueAckConfirmation>,
-    /// True while the task that repeats them runs.
+    /// True while the retry task is running.
     is_retry_running: bool,
 }
 
@@ -87,7 +89,7 @@ impl QueueConfirmer {
         })
     }
 
-    /// Adds confirmations.
+    /// Queues confirmations of received `250` replies for the next batch.
     pub(crate) fn confirm(self: &Arc<Self>, seen: Vec<EnqueueAckConfirmation>) {
         if seen.is_empty() {
             return;
@@ -101,7 +103,8 @@ impl QueueConfirmer {
         }
     }
 
-    /// Waits until the store has all confirmations of `key`, up to a timeout.
+    /// Waits until the store has all `250` confirmations for the deduplication key `key`, up to a
+    /// timeout.
     pub(crate) async fn wait_until_stored(&self, key: &DeduplicationKey) -> Result<(), StoreError> {
         let done = async {
             loop {
@@ -117,7 +120,7 @@ impl QueueConfirmer {
             .await
             .map_err(|_elapsed| {
                 StoreError::Unavailable(
-                    "the queue could not be told of an earlier message".to_owned(),
+                    "timed out recording that the client received the 250 reply for an earlier message".to_owned(),
                 )
             })
     }
@@ -125,7 +128,7 @@ impl QueueConfirmer {
     /// Sends batches until there are no confirmations left.
     async fn run(self: Arc<Self>) {
         loop {
-            // Usually nobody waits; if somebody does, this is soon enough.
+            // Usually no caller is waiting; if one is, it ends the delay early.
             let _ = timeout(BATCH_DELAY, self.hurry.notified()).await;
             let some = {
                 let mut state = self.state.lock();
@@ -152,7 +155,7 @@ impl QueueConfirmer {
         }
     }
 
-    /// Repeats failed confirmations until the store has all.
+    /// Retries failed confirmations until all are stored.
     async fn run_retries(self: Arc<Self>) {
         loop {
             sleep(RETRY_DELAY).await;
@@ -176,19 +179,20 @@ impl QueueConfirmer {
         }
     }
 
-    /// Sends a batch. Returns true if it need not be repeated.
+    /// Sends a batch. Returns true if it needs no retry.
     async fn store_batch(&self, some: Vec<EnqueueAckConfirmation>) -> bool {
         match self.store.store_confirmations(some).await {
             Ok(()) => true,
             Err(StoreError::Unacceptable(what)) => {
                 tracing::error!(
                     what,
-                    "the store rejected confirmations of queued mail, which are dropped"
+                    "cannot record that clients received the 250 reply for queued mail: the store \
+                     rejected the update"
                 );
                 true
             }
             Err(error) => {
-                tracing::debug!(%error, "cannot store confirmations of queued mail yet");
+                tracing::debug!(%error, "cannot yet record that a client received the 250 reply for queued mail");
                 false
             }
         }

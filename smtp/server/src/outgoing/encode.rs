@@ -1,8 +1,9 @@
-//! Re-encoding of messages that not every system accepts, without a change of their content.
+//! Re-encodes messages that some hosts would not accept, without changing their content.
 //!
-//! RFC 5322 §2.1.1 limits lines to 998 octets, and hosts that enforce it refuse the whole message. But mail programs
-//! write a paragraph as one line, and devices a whole page. Such parts are encoded, as are parts that only BDAT can
-//! carry (RFC 3030 §3): mail clients could not read them by IMAP or POP3. Long header fields are folded.
+//! RFC 5322 §2.1.1 limits lines to 998 octets, and hosts that enforce the limit reject the entire
+//! message. But mail clients may write a paragraph as one line, and devices an entire page. Such
+//! parts are re-encoded, as are binary parts that only BDAT can carry (RFC 3030 §3), which mail
+//! clients could not read over IMAP or POP3. Long header fields are folded.
 //!
 //! Signed parts are never changed.
 
@@ -54,7 +55,7 @@ fn fold(header: &[u8], edits: &mut Vec<ByteEdit>) {
 fn fold_at(line: &[u8], kept: usize) -> Option<usize> {
     let first = kept + line[kept..].iter().position(|byte| !is_blank(*byte))? + 1;
     let is_text = |at: usize| line.get(at).is_some_and(u8::is_ascii_graphic);
-    // A space before another one would leave a line of white space.
+    // Folding at a space that is followed by another could leave a whitespace-only line.
     let at_space = |at: &usize| is_blank(line[*at]) && is_text(at + 1);
     let after_item =
         |at: &usize| matches!(line[at - 1], b',' | b'>') && is_text(*at) && line[*at] != b',';

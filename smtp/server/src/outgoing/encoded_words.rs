@@ -1,11 +1,12 @@
-//! Encoded words (RFC 2047) for raw UTF-8 in the header of a submitted message. Raw UTF-8 needs SMTPUTF8 at every hop
-//! (RFC 6532), which a message with ASCII addresses can do without.
+//! Converts raw UTF-8 in the header of a submitted message to encoded words (RFC 2047). Raw UTF-8
+//! requires SMTPUTF8 at every hop (RFC 6532), which a message with ASCII addresses does not
+//! otherwise need.
 //!
-//! Text in another charset is left alone, as nothing says which it is. So is a signed message.
+//! Text in other charsets is left unchanged, because the charset is unknown. Signed messages are
+//! also left unchanged.
 
 use bytes::Bytes;
-use mailrook_mime::{HeaderField, decode_header, is_signed, parse_address_list};
-use mailrook_sender::header_text;
+use mailrook_mime::{HeaderField, decode_header, header_text, is_signed, parse_address_list};
 
 use super::header;
 use crate::{
@@ -22,7 +23,7 @@ const TEXT_FIELDS: [&str; 5] = [
     "Thread-Topic",
 ];
 
-/// Address fields, where it allows them in display names.
+/// Address fields, where encoded words are allowed in display names.
 const ADDRESS_FIELDS: [&str; 10] = [
     "From",
     "Sender",

@@ -1,10 +1,10 @@
-//! Changes that a submission server makes to a message (RFC 6409 §8): it adds missing fields and removes private
-//! ones. For all mail, it inserts the empty line before the text if it is missing.
+//! Changes that a submission server makes to a message (RFC 6409 §8): adding missing fields and
+//! removing private ones. For all mail, a missing blank line before the body is inserted.
 //!
-//! Added fields stand before the message and are signed with it. Removed fields are missing from all copies, also for
-//! local mailboxes: a reader of `Bcc` would learn the hidden recipients. This breaks a signature by the author's own
-//! program that covers such a field. RFC 6376 §5.4.1 tells programs not to sign fields that may be removed, and a
-//! revealed secret cannot be taken back.
+//! Added fields are prepended to the message and signed with it. Removed fields are removed from
+//! all copies, including local ones, because `Bcc` would reveal the hidden recipients. This breaks
+//! any signature by the author's client that covers such a field, but RFC 6376 §5.4.1 advises
+//! against signing fields that may be removed, and a disclosure cannot be undone.
 
 use std::ops::Range;
 
@@ -14,11 +14,11 @@ use mailrook_types::{Domain, ReversePath, Timestamp};
 /// Fields with hidden recipients (RFC 5322 §3.6.3, §3.6.6).
 const BCC_FIELDS: [&str; 2] = ["Bcc", "Resent-Bcc"];
 
-/// Field that only the final system writes (RFC 5321 §4.4), which we are.
+/// Field that only the final delivery MTA may write (RFC 5321 §4.4).
 const RETURN_PATH: &str = "Return-Path";
 
-/// Fields that show that a header continues behind an invalid line, such as a long subject that was cut without a
-/// space.
+/// Fields that indicate that the header continues after an invalid line, such as a long subject
+/// wrapped without leading whitespace.
 const COMMON_FIELDS: [&str; 9] = [
     "From",
     "To",
@@ -40,8 +40,8 @@ pub(crate) struct MissingFields<'a> {
     pub(crate) at: Timestamp,
 }
 
-/// True if a message begins with a space or tab: behind our fields it would continue the last of them and change its
-/// meaning.
+/// True if a message begins with a space or tab. After the prepended fields, that line would
+/// continue the last field and change its meaning.
 fn begins_folded(octets: &[u8]) -> bool {
     octets.starts_with(b" ") || octets.starts_with(b"\t")
 }
@@ -51,9 +51,10 @@ fn is_field(field: &mailrook_mime::HeaderField<'_>) -> bool {
     !field.name.is_empty() && field.name.iter().all(u8::is_ascii_graphic)
 }
 
-/// Inserts the missing empty line before the text, as devices and scripts write messages without a header or with text
-/// directly behind it. Otherwise the text would be read as part of the header, and stay invisible. In a submitted
-/// message, everything from the first line that is not a field is text, so that no author can hide there.
+/// Inserts a missing blank line before the body. Devices and scripts send messages with no header,
+/// or with the body directly after it; the body would then be parsed as header and be invisible. In
+/// a submitted message, the body starts at the first line that is not a field, so that no author
+/// field can be hidden after it.
 pub fn separate_body(octets: &Bytes, is_submitted: bool) -> Option<Bytes> {
     let text = body_start_in_header(octets, is_submitted)?;
     Some([&octets[..text], b"\r\n", &octets[text..]].concat().into())
@@ -77,8 +78,8 @@ fn body_start_in_header(octets: &[u8], is_submitted: bool) -> Option<usize> {
     (!goes_on).then_some(at)
 }
 
-/// Header of a message, without its empty line. Empty if the message does not begin with a field: then everything is
-/// text.
+/// Returns a message's header, without the blank line. Empty if the message does not begin with a
+/// field, in which case all of it is body.
 pub(crate) fn header(octets: &[u8]) -> &[u8] {
     let mut fields = mailrook_mime::parse_header_fields(octets).peekable();
     match fields.peek() {
@@ -118,14 +119,14 @@ fn is_private_field(field: &mailrook_mime::HeaderField<'_>, is_submitted: bool) 
         || (is_submitted && BCC_FIELDS.iter().any(|name| field.has_name(name)))
 }
 
-/// True if the message has fields to remove: those that only we write, and in submitted messages also hidden
-/// recipients.
+/// True if the message has fields to remove: those that only this server may write and, in
+/// submitted messages, the Bcc fields.
 pub(crate) fn has_private_fields(octets: &[u8], is_submitted: bool) -> bool {
     mailrook_mime::parse_header_fields(header(octets))
         .any(|field| is_private_field(&field, is_submitted))
 }
 
-/// Removes these fields.
+/// Removes the fields that [`has_private_fields`] detects.
 pub(crate) fn without_private_fields(octets: Bytes, is_submitted: bool) -> Bytes {
     let mut at = 0;
     let mut hidden = Vec::new();
@@ -145,7 +146,8 @@ pub(crate) fn without_private_fields(octets: Bytes, is_submitted: bool) -> Bytes
     remove_ranges(octets, &hidden).freeze()
 }
 
-/// Removes ranges by moving the bytes before them, which are part of the header and short, not those behind.
+/// Removes ranges by shifting the preceding bytes, which are only part of the header, rather than
+/// the following ones.
 fn remove_ranges(mut octets: BytesMut, gaps: &[Range<usize>]) -> BytesMut {
     let mut free = 0;
     for (number, gap) in gaps.iter().enumerate().rev() {

@@ -2,10 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_sender::batch_jobs;
 use mailrook_smtp_proto::{MailCommand, OriginalRecipient, RetParameter};
 use mailrook_store_api::{
-    OutgoingMessage,
+    OutgoingMessage, batch_jobs,
     shard::{
         NewDeliveryJob, QueuedDsnNotify, QueuedEnvelope, QueuedMessageOrigin, QueuedRecipient,
         TransportRequirements,
@@ -25,7 +24,7 @@ pub(crate) struct OutgoingMessageBuilder<'a> {
     /// User who submitted it.
     pub(crate) account: Option<AccountId>,
     pub(crate) lifetime: Duration,
-    /// Time of the first attempt; `None` for at once.
+    /// Time of the first attempt; `None` to send immediately.
     pub(crate) release_at: Option<Timestamp>,
 }
 
@@ -33,9 +32,10 @@ pub(crate) struct OutgoingMessageBuilder<'a> {
 pub(crate) struct RecipientGroup {
     pub(crate) origin: QueuedMessageOrigin,
     pub(crate) reverse_path: ReversePath,
-    /// Added fields, behind `Received`.
+    /// Added fields, which follow `Received`.
     pub(crate) fields: Vec<u8>,
-    /// Recipient that `Received` names. `None` if there are several, who must not learn of each other.
+    /// Recipient for the `for` clause of `Received`. `None` if there are several, so that they are
+    /// not disclosed to each other.
     pub(crate) received_for: Option<Address>,
     pub(crate) recipients: Vec<QueuedRecipient>,
 }
@@ -61,12 +61,7 @@ impl OutgoingMessageBuilder<'_> {
             .concat(),
             envid: mail.envid.clone(),
             return_full: mail.ret.map(|ret| ret == RetParameter::Full),
-            requirements: TransportRequirements {
-                eight_bit: self.message.eight_bit,
-                // Each sender determines this for the addresses itself.
-                smtputf8: mail.smtputf8 && self.message.has_utf8_header,
-                require_tls: mail.require_tls,
-            },
+            requirements: transport_requirements(mail, self.message),
             account: self.account,
             origin,
             log_id: trace.id.to_owned(),
@@ -87,17 +82,31 @@ impl OutgoingMessageBuilder<'_> {
     }
 }
 
+/// SMTP extensions that the next hops need for a message.
+pub(crate) fn transport_requirements(
+    mail: &MailCommand,
+    message: &DeliverableMessage,
+) -> TransportRequirements {
+    TransportRequirements {
+        eight_bit: message.eight_bit,
+        // The SMTP client checks the addresses for non-ASCII characters itself.
+        smtputf8: mail.smtputf8 && message.has_utf8_header,
+        require_tls: mail.require_tls,
+    }
+}
+
 /// Recipient in the form that the queue stores.
 pub(crate) fn queued_recipient(rcpt: &AcceptedRecipient, address: Address) -> QueuedRecipient {
     let notify = rcpt.notify.map(|notify| QueuedDsnNotify {
-        // RFC 3461 §5.2.7.3: if several recipients are behind one address, none reports success to a sender who knows
-        // only that one.
+        // RFC 3461 §5.2.7.3: if one address expands to several recipients, none of them requests a
+        // success DSN.
         success: notify.success && rcpt.resolved.delivery_count() == 1,
         failure: notify.failure,
         delay: notify.delay,
     });
     let is_behind = rcpt.resolved.address != address;
-    // Reports name it instead of the address behind ours. If it were invalid, they would reveal that one.
+    // DSNs show the ORCPT instead of the forwarding target. With an invalid ORCPT, they would
+    // disclose the target.
     let is_told = |original: &&OriginalRecipient| {
         !is_behind || Address::parse_lenient(&original.address).is_ok()
     };
@@ -106,7 +115,7 @@ pub(crate) fn queued_recipient(rcpt: &AcceptedRecipient, address: Address) -> Qu
             address_type,
             address,
         }) => Some((address_type.clone(), address.clone())),
-        // RFC 3461 §5.2.7: reports name the address that the sender knows.
+        // RFC 3461 §5.2.7: DSNs name the address that the sender used.
         None if is_behind => {
             let named = rcpt.resolved.address.to_string();
             let kind = if named.is_ascii() { "rfc822" } else { "utf-8" };

@@ -1,14 +1,15 @@
-//! Selection of the recipients that the queue serves, with the sender and header fields for each.
+//! Selects the recipients to queue, with the envelope sender and header fields for each.
 //!
-//! Recipients that a user addresses on other systems get the message from that user. Those behind a local address get
-//! it through that address: with a sender that leads reports back (`srs_rewriter`), and marked, so that it does not
-//! loop forever. Local accounts whose shard cannot be reached get it later.
+//! Remote recipients that a user addresses directly get the message with the user's sender.
+//! Forwarding targets get it with a rewritten sender that routes bounces back (`srs_rewriter`), and
+//! with a marker field against loops. Local accounts on an unreachable shard get it later, and so do
+//! users at back ends: with the original sender, and in a form that can still be delivered here.
 
 use std::collections::HashSet;
 
 use mailrook_store_api::{
     OutgoingMessage, StoreError, Transmission,
-    shard::{DeduplicationKey, QueuedMessageOrigin, QueuedRecipient},
+    shard::{DeduplicationKey, MessageProvenance, QueuedMessageOrigin, QueuedRecipient},
 };
 use mailrook_types::{Address, ReversePath};
 
@@ -21,20 +22,24 @@ use crate::{
     transaction::AcceptedRecipient,
 };
 
-/// Recipient that the queue serves, at least in part.
+/// Recipient that is fully or partly left to the queue.
 pub(crate) struct OutgoingRecipient<'a> {
     pub(crate) rcpt: &'a AcceptedRecipient,
-    /// Local accounts that get the message later.
-    pub(crate) deferred_accounts: Vec<Address>,
+    /// Local accounts that get the message later, each with true if it goes to Junk.
+    pub(crate) deferred_accounts: Vec<(Address, bool)>,
 }
 
 /// Outgoing message that is to be enqueued for its recipients.
 pub(crate) struct MessageEnqueuer<'a> {
     pub(crate) outgoing: &'a OutgoingQueue,
     pub(crate) builder: OutgoingMessageBuilder<'a>,
-    /// Header fields that we add to all copies.
+    /// Header fields added to all copies.
     pub(crate) fields: &'a [u8],
     pub(crate) reverse_paths: &'a ForwardReversePaths,
+    /// True if the message is spam for users at back ends.
+    pub(crate) is_junk_for_all: bool,
+    /// Findings for the scripts of deferred accounts; `None` if not all nodes know Sieve.
+    pub(crate) provenance: Option<MessageProvenance>,
 }
 
 impl MessageEnqueuer<'_> {
@@ -57,9 +62,10 @@ impl MessageEnqueuer<'_> {
         let signatures = &self.builder.message.signatures;
         let abroad = [signatures.dkim.as_slice(), self.fields].concat();
         let mut sent = GroupBuilder::default();
-        let mut held = GroupBuilder::default();
+        let mut held = [false, true].map(|is_junk| (is_junk, GroupBuilder::default()));
+        let mut external = GroupBuilder::default();
         let mut messages = Vec::new();
-        // A recipient behind several addresses gets one copy.
+        // A target that several addresses resolve to gets one copy.
         let mut known = HashSet::new();
         for OutgoingRecipient {
             rcpt,
@@ -67,7 +73,13 @@ impl MessageEnqueuer<'_> {
         } in outgoing_recipients
         {
             let route = &rcpt.resolved;
-            held.add(rcpt, later, &mut known);
+            for (address, is_junk) in later {
+                let (_, group) = &mut held[usize::from(*is_junk)];
+                group.add(rcpt, std::slice::from_ref(address), &mut known);
+            }
+            for to in &route.external {
+                external.add(rcpt, std::slice::from_ref(&to.address), &mut known);
+            }
             match &route.remote {
                 RemoteDelivery::NoRemote => {}
                 RemoteDelivery::Relayed => {
@@ -85,14 +97,24 @@ impl MessageEnqueuer<'_> {
                 }
             }
         }
-        let sent = sent.into_group(QueuedMessageOrigin::Submission, sender.clone(), abroad);
-        let held = held.into_group(
-            QueuedMessageOrigin::Inbound(key),
+        let sent = sent.into_group(
+            QueuedMessageOrigin::Submission,
             sender.clone(),
-            self.fields.to_vec(),
+            abroad.clone(),
         );
         messages.extend(self.builder.build(sent));
-        messages.extend(self.builder.build(held));
+        let held = held.map(|(is_junk, group)| (is_junk, group, self.fields.to_vec()));
+        let external = (self.is_junk_for_all, external, abroad);
+        for (is_junk, held, fields) in held.into_iter().chain([external]) {
+            let origin = match self.provenance {
+                Some(found) => {
+                    QueuedMessageOrigin::Deferred(key, MessageProvenance { is_junk, ..found })
+                }
+                None => QueuedMessageOrigin::Inbound(key),
+            };
+            let held = held.into_group(origin, sender.clone(), fields);
+            messages.extend(self.builder.build(held));
+        }
         messages
     }
 }

@@ -1,11 +1,12 @@
-//! Outgoing mail on its way into the replicated queue.
+//! Puts outbound mail into the replicated queue.
 //!
-//! At RCPT, `policy::relay` decides who may send to other systems. After the text,
-//! `message_builder` writes the queued messages, and [`OutgoingQueue`] enqueues them. Then the client
-//! gets `250`. Like mailboxes, the queue recognises a transmission by its key, for each recipient: a repetition adds
-//! only what is missing.
+//! At RCPT, `policy::relay` decides who may send to remote recipients. After the end of data,
+//! `message_builder` builds the queued messages and [`OutgoingQueue`] enqueues them; only then does
+//! the client get `250`. Like mailboxes, the queue deduplicates a transmission by its key, per
+//! recipient, so a retry adds only what is missing.
 
 mod confirmer;
+mod dkim_signing;
 mod encode;
 mod encoded_words;
 mod header_fixes;
@@ -13,13 +14,14 @@ mod message_builder;
 mod message_enqueuer;
 mod reverse_path;
 mod sending_counters;
+mod sieve_outbound;
 mod sign;
 mod signatures;
 
 use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use mailrook_sender::{QueueRunnerHandle, SrsRewriter};
+use mailrook_sender::{BackendTransport, QueueRunnerHandle, SrsRewriter};
 use mailrook_store_api::{
     AccountDirectory, MailQueue, OutgoingMessage, SharedTables, StoreError, Transmission,
     shard::EnqueueAckConfirmation,
@@ -31,20 +33,22 @@ pub(crate) use self::{
     encode::encode_body_parts,
     encoded_words::encode_header_text,
     header_fixes::{MissingFields, has_private_fields, header, without_private_fields},
-    message_builder::OutgoingMessageBuilder,
+    message_builder::{OutgoingMessageBuilder, transport_requirements},
     message_enqueuer::{MessageEnqueuer, OutgoingRecipient},
     reverse_path::{ForwardReversePaths, ReversePathSelector, forwarding_domains},
     sending_counters::SendingCounters,
     signatures::{MessageSigners, SignatureFields},
 };
 pub use self::{
+    dkim_signing::DomainSigners,
     header_fixes::separate_body,
     sending_counters::SendingLimits,
+    sieve_outbound::SieveOutbound,
     sign::{DomainSigner, SignerLookup},
 };
 
-/// Messages that are enqueued at the same time. One to many forwarding addresses is queued once for each, as its sender
-/// and fields differ.
+/// Maximum number of concurrent enqueue operations. A message to many forwarding addresses is
+/// queued once per address, because the sender and fields differ.
 const CONCURRENT_ENQUEUES_MAX: usize = 8;
 
 /// Parts of the node that outgoing mail needs.
@@ -52,17 +56,20 @@ const CONCURRENT_ENQUEUES_MAX: usize = 8;
 pub struct OutgoingMailDependencies {
     /// Replicated queue of outgoing mail.
     pub queue: Arc<dyn MailQueue>,
-    /// Runner that sends queued messages at once. Without one, another front end finds them.
+    /// Local runner, which sends queued messages immediately. Without one, another front end claims
+    /// them.
     pub runner: Option<QueueRunnerHandle>,
     /// Tables that the front ends share.
     pub tables: Arc<dyn SharedTables>,
-    /// Time for which delivery of a message is tried.
+    /// Queue lifetime of a message.
     pub lifetime: Duration,
     /// Signs messages of users, and seals forwarded ones.
     pub signers: Option<Arc<dyn SignerLookup>>,
+    /// Verifies recipients at back ends. If `None`, all of them are accepted.
+    pub backends: Option<BackendTransport>,
 }
 
-/// Queue for outgoing mail, with what this process knows about it.
+/// Outbound queue, with this process's local state for it.
 pub(crate) struct OutgoingQueue {
     pub(crate) dependencies: OutgoingMailDependencies,
     pub(crate) confirmer: Arc<QueueConfirmer>,
@@ -74,7 +81,7 @@ pub(crate) struct OutgoingQueue {
 #[derive(Default)]
 pub(crate) struct Enqueued {
     pub(crate) confirmations: Vec<EnqueueAckConfirmation>,
-    /// False if the queue had all of it from an earlier transmission.
+    /// False if an earlier transmission had already queued everything.
     pub(crate) has_new_message: bool,
 }
 
@@ -108,7 +115,7 @@ impl OutgoingQueue {
         if messages.is_empty() {
             return Ok(Enqueued::default());
         }
-        // Otherwise the same bytes, sent again on purpose, would count as a repetition.
+        // Otherwise identical bytes that are deliberately resent would be treated as a retry.
         self.confirmer.wait_until_stored(&transmission.key).await?;
         let queued = stream::iter(messages).map(|mail| self.enqueue_one(mail, transmission));
         let queued: Vec<_> = queued
@@ -132,7 +139,7 @@ impl OutgoingQueue {
         if let (Some(runner), Some(claimed)) = (runner, queued.claimed)
             && !runner.accept_jobs_with_message(queued.shard, claimed, asked, message)
         {
-            tracing::debug!(shard = %queued.shard, "the runner did not accept the queued job, which waits until its lease expires");
+            tracing::debug!(shard = %queued.shard, "the queue runner did not accept the job: delivery waits until its lease expires");
         }
         Ok(Enqueued {
             confirmations: queued.confirmations,

@@ -1,33 +1,35 @@
-//! Choice of the reverse path for a message that is forwarded through a local address.
+//! Selects the envelope sender for a message that is forwarded through a local address.
 //!
-//! Usually it is an address in the domain of that local address, through which reports return. A local sender is kept
-//! if authentication supports it. If the path would prove an author that nobody has authenticated
-//! (`policy::from_alignment`), the message keeps the path that it came with, provided that this is not a local one: the
-//! next system then finds what we found. Mail from lists that local users write to needs this, and mail from services
-//! that send in our name without being in our SPF record. A message without a possible path is refused.
+//! The default is an address in the forwarding address's domain, through which bounces return. A
+//! local sender is kept if it is authenticated. If the rewritten sender would make an
+//! unauthenticated author pass DMARC (`policy::from_alignment`), the message keeps its original
+//! sender, provided that sender is not local, so the next host gets the same result as this one.
+//! This is needed for mailing lists that local users post to, and for services that send as a local
+//! domain without being in its SPF record. If no sender qualifies, the message is rejected.
 
 use std::collections::HashMap;
 
-use mailrook_mail_filter::SenderAuthentication;
+use mailrook_filter_api::SenderAuthentication;
 use mailrook_mailauth::ClaimedAuthors;
+use mailrook_sender::SrsRewriter;
 use mailrook_smtp_proto::SmtpReply;
 use mailrook_types::{Domain, ReversePath, Timestamp};
 
-use super::OutgoingQueue;
 use crate::{
     delivery::reply_to_error,
     policy::{self, recipient::RemoteDelivery},
     transaction::AcceptedRecipient,
 };
 
-/// Message that may be forwarded.
+/// Selects the envelope sender for a message that may be forwarded.
 pub(crate) struct ReversePathSelector<'a> {
-    pub(crate) outgoing: &'a OutgoingQueue,
+    pub(crate) srs: &'a SrsRewriter,
     pub(crate) sender: &'a ReversePath,
-    /// Outgoing octets.
+    /// The message as it will be sent.
     pub(crate) octets: &'a [u8],
     pub(crate) authentication: &'a SenderAuthentication,
-    /// Name of our hosts in EHLO, which counts for mail without a sender (RFC 7208 §2.4).
+    /// HELO name of this site's hosts, which SPF checks for mail with a null sender
+    /// (RFC 7208 §2.4).
     pub(crate) hostname: &'a Domain,
     pub(crate) at: Timestamp,
 }
@@ -37,14 +39,15 @@ pub(crate) struct ReversePathSelector<'a> {
 pub(crate) struct ForwardReversePaths(HashMap<Domain, ReversePath>);
 
 impl ForwardReversePaths {
-    /// Reverse path for the domain of a recipient that [`ReversePathSelector::select`] was given.
+    /// Returns the reverse path selected for a forwarding domain. The domain must belong to a
+    /// recipient that was passed to [`ReversePathSelector::select`].
     pub(crate) fn for_domain(&self, domain: &Domain) -> &ReversePath {
         let path = self.0.get(domain);
-        path.expect("there is one for each domain through which the message leaves")
+        path.expect("every forwarding domain has a reverse path")
     }
 }
 
-/// Reverse path that SPF will check.
+/// Choice of envelope sender for a forwarded message, which the next host checks with SPF.
 #[derive(Clone, Copy)]
 enum ReversePathChoice {
     /// The original sender.
@@ -54,7 +57,7 @@ enum ReversePathChoice {
 }
 
 impl ReversePathSelector<'_> {
-    /// Selects a reverse path for each forwarding domain, or refuses the message.
+    /// Selects a reverse path for each forwarding domain, or rejects the message.
     pub(crate) async fn select(
         &self,
         rcpts: &[AcceptedRecipient],
@@ -64,39 +67,42 @@ impl ReversePathSelector<'_> {
             return Ok(ForwardReversePaths(found));
         }
         let claim = ClaimedAuthors::from_message(self.octets);
-        let ways = self.ranked_choices().await?;
         for domain in forwarding_domains(rcpts) {
             if !found.contains_key(domain) {
-                let path = match self.choose(ways, domain, &claim)? {
-                    ReversePathChoice::Original => self.sender.clone(),
-                    ReversePathChoice::Rewritten => {
-                        let returns = &self.outgoing.srs_rewriter;
-                        let path = returns.rewrite(self.sender, domain, self.at).await;
-                        path.map_err(|error| reply_to_error(&error))?
-                    }
-                };
-                found.insert(domain.clone(), path);
+                found.insert(domain.clone(), self.select_for(domain, &claim).await?);
             }
         }
         Ok(ForwardReversePaths(found))
     }
 
-    /// The choice that is best for reports, and an alternative in case it would prove a false author.
+    /// Selects the reverse path for one forwarding domain, or rejects the message.
+    pub(crate) async fn select_for(
+        &self,
+        domain: &Domain,
+        claim: &ClaimedAuthors,
+    ) -> Result<ReversePath, SmtpReply> {
+        match self.choose(self.ranked_choices().await?, domain, claim)? {
+            ReversePathChoice::Original => Ok(self.sender.clone()),
+            ReversePathChoice::Rewritten => {
+                let path = self.srs.rewrite(self.sender, domain, self.at).await;
+                path.map_err(|error| reply_to_error(&error))
+            }
+        }
+    }
+
+    /// Returns the best choice for routing bounces, and a fallback in case that choice would
+    /// authenticate a spoofed author.
     async fn ranked_choices(
         &self,
     ) -> Result<(ReversePathChoice, Option<ReversePathChoice>), SmtpReply> {
-        let is_ours = self
-            .outgoing
-            .srs_rewriter
-            .is_local_sender(self.sender)
-            .await;
+        let is_ours = self.srs.is_local_sender(self.sender).await;
         let is_ours = is_ours.map_err(|error| reply_to_error(&error))?;
         Ok(match is_ours {
             true if policy::is_sender_authenticated(self.sender, self.authentication) => (
                 ReversePathChoice::Original,
                 Some(ReversePathChoice::Rewritten),
             ),
-            // With the original path, SPF would prove that our user has sent it.
+            // With the original sender, SPF would vouch that the local user sent the message.
             true => (ReversePathChoice::Rewritten, None),
             false => (
                 ReversePathChoice::Rewritten,

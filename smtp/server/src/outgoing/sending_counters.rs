@@ -1,9 +1,10 @@
-//! Number of messages and recipients that each user has sent within the hour, at all front ends together.
+//! Cluster-wide counters of the messages and recipients that each user has sent in the current
+//! hour.
 //!
-//! A message costs no round trip: its recipients are counted in memory, and added to the cluster's counters once a
-//! second. The answer contains the total. So a user may exceed a limit by what all front ends accept in a second. If
-//! the counters cannot be reached, each front end continues with what it knows: the limits are against stolen
-//! passwords, not to stop mail.
+//! Counting needs no round trip: recipients are counted in memory and added to the cluster's
+//! counters once a second, and the response returns the total. A user can therefore exceed a limit
+//! by what all front ends accept in one second. If the counters are unreachable, each front end
+//! continues with its local state: the limits exist to contain stolen passwords, not to stop mail.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -17,7 +18,7 @@ use mailrook_types::{AccountId, Timestamp};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-/// Interval at which counts are added to those of the cluster.
+/// Interval at which local counts are added to the cluster's counters.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 const HOUR_MS: i64 = 3_600_000;
@@ -31,8 +32,19 @@ pub struct SendingLimits {
     pub recipients: Option<u64>,
 }
 
-/// A thousand messages an hour, one every four seconds, is more than a person writes and enough for a shop's system.
-/// Spam is sent by the ten thousand. Each message may have ten recipients.
+impl SendingLimits {
+    /// Limits as they are configured: zero means unlimited.
+    pub fn per_hour(messages: u64, recipients: u64) -> SendingLimits {
+        SendingLimits {
+            messages: (messages > 0).then_some(messages),
+            recipients: (recipients > 0).then_some(recipients),
+        }
+    }
+}
+
+/// Default sending limits. A thousand messages an hour, about one every four seconds, is more than
+/// a person writes and enough for an online shop, while spam runs send tens of thousands. The
+/// recipient limit allows ten per message.
 impl Default for SendingLimits {
     fn default() -> SendingLimits {
         SendingLimits {
@@ -42,11 +54,13 @@ impl Default for SendingLimits {
     }
 }
 
-/// Counted unit. The value is part of the counters' keys.
+/// Quantity that a sending limit counts. The value is part of the counters' keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum CountedUnit {
+pub(super) enum CountedUnit {
     Messages = 1,
     Recipients = 2,
+    /// Recipients of the mail that the account's Sieve scripts send.
+    ScriptRecipients = 3,
 }
 
 /// Key of a user's counter for one hour.
@@ -57,16 +71,16 @@ struct HourlyCounterKey {
     hour: i64,
 }
 
-/// Known values of a counter.
+/// Locally known value of a user's hourly sending counter.
 #[derive(Clone, Copy, Debug, Default)]
 struct HourlyCount {
-    /// Total of the cluster at the last exchange.
+    /// Cluster-wide total at the last sync.
     in_cluster: u64,
-    /// Count of this process since then.
+    /// Local count since the last sync.
     not_synced: u64,
 }
 
-/// Counters of a process.
+/// This process's hourly counters for the users' sending limits.
 pub(crate) struct SendingCounters {
     tables: Arc<dyn SharedTables>,
     state: Mutex<State>,
@@ -127,16 +141,15 @@ impl SendingCounters {
                 Err(SmtpReply::new(
                     ReplyCode::MailboxBusy450,
                     EnhancedCode::NOT_AUTHORISED,
-                    format!(
-                        "you have sent {most} messages within the hour, which is the limit here: try again later"
-                    ),
+                    format!("sending limit of {most} messages per hour reached, try again later"),
                 ))
             }
             _ => Ok(()),
         }
     }
 
-    /// Checks if the user may add a recipient to a message that has `others`.
+    /// Checks whether the user may add a recipient to a message that already has `others`
+    /// recipients.
     pub(crate) fn check_recipient(
         &self,
         account: AccountId,
@@ -148,9 +161,7 @@ impl SendingCounters {
             Some(most) if sent() >= most => Err(SmtpReply::new(
                 ReplyCode::InsufficientStorage452,
                 EnhancedCode::TOO_MANY_RECIPIENTS,
-                format!(
-                    "you have written to {most} recipients within the hour, which is the limit here: try again later"
-                ),
+                format!("sending limit of {most} recipients per hour reached, try again later"),
             )),
             _ => Ok(()),
         }
@@ -158,26 +169,26 @@ impl SendingCounters {
 
     /// Counts an accepted message.
     pub(crate) fn count_message(self: &Arc<Self>, account: AccountId, recipients: usize) {
+        self.add(account, CountedUnit::Messages, 1);
+        self.add(account, CountedUnit::Recipients, recipients as u64);
+    }
+
+    pub(super) fn add(self: &Arc<Self>, account: AccountId, what: CountedUnit, more: u64) {
         let mut state = self.state.lock();
-        for (what, more) in [
-            (CountedUnit::Messages, 1),
-            (CountedUnit::Recipients, recipients as u64),
-        ] {
-            let counter = HourlyCounterKey::current(account, what);
-            state.counts.entry(counter).or_default().not_synced += more;
-        }
+        let counter = HourlyCounterKey::current(account, what);
+        state.counts.entry(counter).or_default().not_synced += more;
         if !std::mem::replace(&mut state.is_running, true) {
             tokio::spawn(Arc::clone(self).sync());
         }
     }
 
-    fn count(&self, account: AccountId, what: CountedUnit) -> u64 {
+    pub(super) fn count(&self, account: AccountId, what: CountedUnit) -> u64 {
         let state = self.state.lock();
         let count = state.counts.get(&HourlyCounterKey::current(account, what));
         count.map_or(0, |count| count.in_cluster + count.not_synced)
     }
 
-    /// Adds counts to those of the cluster until none are left.
+    /// Adds local counts to the cluster's counters until none are pending.
     async fn sync(self: Arc<Self>) {
         loop {
             sleep(SYNC_INTERVAL).await;

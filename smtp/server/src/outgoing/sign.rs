@@ -8,8 +8,8 @@ use mailrook_types::Domain;
 
 /// Access to the signing keys of local domains.
 pub trait SignerLookup: Send + Sync + 'static {
-    /// Signer of a domain, or `None` if it has no keys. On an error the message is deferred: without a signature others
-    /// may refuse it permanently.
+    /// Returns a domain's signer, or `None` if it has no keys. An error defers the message, because
+    /// remote hosts may permanently reject unsigned mail.
     fn signer_for<'a>(
         &'a self,
         domain: &'a Domain,
@@ -18,8 +18,8 @@ pub trait SignerLookup: Send + Sync + 'static {
 
 /// Signs messages for one domain.
 pub trait DomainSigner: Send + Sync + 'static {
-    /// `DKIM-Signature` fields, each with its line end, for the message that consists of the fields `head` and of
-    /// `message`. Called on a thread for computations.
+    /// Returns the `DKIM-Signature` fields, including line endings, for the message made up of
+    /// `head` and `message`. Called on a blocking thread.
     fn dkim_signature(&self, head: &[u8], message: &[u8]) -> Vec<u8>;
 
     /// ARC fields (RFC 8617) for a forwarded message, with the authentication results that `hostname` found when it

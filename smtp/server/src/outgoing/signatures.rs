@@ -1,18 +1,19 @@
-//! Signatures that prove the origin of a message to other systems: DKIM for mail of local users, ARC for mail that is
-//! forwarded.
+//! Signatures that authenticate a message to remote hosts: DKIM for mail from local users, and ARC
+//! for forwarded mail.
 
 use std::{collections::HashMap, sync::Arc};
 
-use mailrook_mail_filter::SenderAuthentication;
+use mailrook_filter_api::SenderAuthentication;
 use mailrook_mailauth::AuthenticationResults;
 use mailrook_smtp_proto::MailCommand;
 use mailrook_store_api::StoreError;
 use mailrook_types::{Domain, ReversePath};
 
-use super::{DomainSigner, OutgoingQueue, header, reverse_path::forwarding_domains};
+use super::{DomainSigner, OutgoingQueue, SignerLookup, header, reverse_path::forwarding_domains};
 use crate::{delivery::DeliveryContext, metrics::count, policy, transaction::AcceptedRecipient};
 
-/// Domains that seal one message. Each hashes all of it again, and a client could address many of our domains at once.
+/// Maximum number of domains that seal one message. Each seal hashes the entire message, and a
+/// client could address many local domains at once.
 const ARC_SEALS_MAX: usize = 8;
 
 /// Signers for one outgoing message.
@@ -38,7 +39,7 @@ pub(crate) struct SignatureFields {
 }
 
 impl MessageSigners {
-    /// Finds the signers for an outgoing message. `octets` are the outgoing ones.
+    /// Finds the signers for an outbound message. `octets` is the message as it will be sent.
     pub(crate) async fn find_signers(
         context: &DeliveryContext<'_>,
         mail: &MailCommand,
@@ -49,10 +50,13 @@ impl MessageSigners {
         let Some(outgoing) = &context.shared.outgoing else {
             return Ok(MessageSigners::default());
         };
-        // A forwarded message of other authors is not ours to sign.
+        // Do not DKIM-sign forwarded mail from third-party authors.
         if context.user.is_some() {
             return Ok(MessageSigners {
-                author: author_signer(outgoing, mail, octets).await?,
+                author: match &outgoing.dependencies.signers {
+                    Some(signers) => author_signer(&**signers, &mail.reverse_path, octets).await?,
+                    None => None,
+                },
                 seals: None,
             });
         }
@@ -91,27 +95,26 @@ impl MessageSigners {
 }
 
 impl SignatureFields {
-    /// ARC fields for recipients behind an address in this domain, or nothing.
+    /// ARC fields for recipients forwarded through an address in this domain; empty if there are
+    /// none.
     pub(crate) fn arc_fields(&self, domain: &Domain) -> &[u8] {
         self.arc.get(domain).map_or(&[], Vec::as_slice)
     }
 }
 
-/// Signer for a user's message: that of its author's domain. For a message that the user resends it is that of the
-/// user's domain, as the author may be another local user, who has not sent anything.
-async fn author_signer(
-    outgoing: &OutgoingQueue,
-    mail: &MailCommand,
+/// Returns the signer of the author's domain. For a message that the user resends, returns the
+/// signer of the user's own domain instead, because the author may be another local user who did
+/// not send it.
+pub(super) async fn author_signer(
+    sign: &dyn SignerLookup,
+    sender: &ReversePath,
     octets: &[u8],
 ) -> Result<Option<Arc<dyn DomainSigner>>, StoreError> {
-    let Some(sign) = &outgoing.dependencies.signers else {
-        return Ok(None);
-    };
     let header = header(octets);
     let is_redirected =
         mailrook_mime::parse_header_fields(header).any(|field| field.has_name("Resent-From"));
     let author = policy::author::first_author(header).filter(|_| !is_redirected);
-    let author = author.or_else(|| match &mail.reverse_path {
+    let author = author.or_else(|| match sender {
         ReversePath::Address(address) => Some(address.clone()),
         ReversePath::Null => None,
     });
@@ -121,8 +124,8 @@ async fn author_signer(
     }
 }
 
-/// Signers that seal a forwarded message: those of the domains that forward it. A seal helps its recipients, but does
-/// not justify a delay: if the keys cannot be read now, the message is sent without.
+/// Returns the signers of the domains that forward a message. A seal is useful but not worth a
+/// delay: if the keys cannot be read, the message is sent unsealed.
 async fn arc_signers(
     context: &DeliveryContext<'_>,
     outgoing: &OutgoingQueue,

@@ -1,9 +1,10 @@
-//! Checks the authors of a submitted message. RFC 6409 §6.1 allows a submission server to require that `From` and
-//! `Sender` are the user's own addresses, as readers see nothing else of the sender. The user reads the reply in the
-//! mail program.
+//! Checks the authors of a submitted message. RFC 6409 §6.1 allows a submission server to require
+//! that `From` and `Sender` are the user's own addresses, since these are the only sender details
+//! that readers see. The replies are shown to the user in the mail client.
 //!
-//! A user may resend a message of another author unchanged if `Resent-From` names the user (RFC 5322 §3.6.6). The
-//! exception is a message of another local user, as our domain would sign it.
+//! A user may resend another author's message unchanged if `Resent-From` names the user
+//! (RFC 5322 §3.6.6). Messages from another local user are excluded, because the local domain would
+//! sign them.
 
 use mailrook_mailauth::{PossibleAddress, find_possible_addresses};
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
@@ -12,29 +13,31 @@ use mailrook_types::{Address, Domain, HeaderAddress, LocalPart};
 
 use super::{sender::is_own, store_unreachable};
 
-/// Length of a local part: 64 octets (RFC 5321 §4.5.3.1.1), each of them escaped, and quotes.
+/// Maximum length of a quoted local part: 64 octets (RFC 5321 §4.5.3.1.1), each escaped, plus the
+/// quotes.
 const LOCAL_PART_MAX: usize = 130;
 
-/// Number of domains in the authors of a resent message. Each is looked up.
+/// Maximum number of author domains in a resent message. Each needs a lookup.
 const REDIRECTED_DOMAINS_MAX: usize = 8;
 
-/// Placeholders of a parsed envelope for a missing half of an address.
+/// Placeholders that the envelope parser uses for a missing local part or domain.
 const MISSING_DOMAIN: &[u8] = b"MISSING_DOMAIN";
 const MISSING_MAILBOX: &[u8] = b"MISSING_MAILBOX";
 
-/// Authors that a user's message may have.
+/// Policy for the author addresses in a user's message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AuthorAddressPolicy {
     /// Only the user's own addresses.
     #[default]
     Own,
-    /// Any address, for sites whose programs send in other names.
+    /// Any address, for sites whose applications send on behalf of others.
     Any,
 }
 
 /// Checks the header of a submitted message. `own` are the user's addresses.
 pub(crate) fn check_authors(header: &[u8], own: &[Address]) -> Result<(), SmtpReply> {
-    // Mail programs differ in which of several they show (RFC 5322 §3.6 allows one).
+    // RFC 5322 §3.6 allows only one of each field, and mail clients differ in which duplicate they
+    // display.
     for name in ["From", "Sender"] {
         let several = mailrook_mime::parse_header_fields(header)
             .filter(|field| field.has_name(name))
@@ -48,7 +51,7 @@ pub(crate) fn check_authors(header: &[u8], own: &[Address]) -> Result<(), SmtpRe
     let envelope = mailrook_mime::parse_structure(header).0;
     let has_from = mailrook_mime::parse_header_fields(header).any(|field| field.has_name("From"));
     if has_from && !envelope.from.iter().any(is_mailbox) {
-        let text = format!("the From field names no address{}", advice(own));
+        let text = format!("the From field contains no address{}", advice(own));
         return Err(author_refusal(text));
     }
     let is_redirected = is_redirected(header, own);
@@ -72,7 +75,8 @@ pub(crate) fn check_authors(header: &[u8], own: &[Address]) -> Result<(), SmtpRe
     Ok(())
 }
 
-/// Checks the authors of a resent message after [`check_authors`]: an author in another local domain is refused, too.
+/// Checks the authors of a resent message after [`check_authors`]: an author in any other local
+/// domain is also rejected.
 pub(crate) async fn check_redirected(
     directory: &dyn AccountDirectory,
     header: &[u8],
@@ -91,7 +95,7 @@ pub(crate) async fn check_redirected(
             }
             if elsewhere.len() == REDIRECTED_DOMAINS_MAX {
                 return Err(author_refusal(format!(
-                    "the {name} field names too many authors"
+                    "the {name} field contains too many addresses"
                 )));
             }
             let found = directory.resolve(&author).await;
@@ -116,7 +120,7 @@ fn is_redirected(header: &[u8], own: &[Address]) -> bool {
         && resent.all(|by| envelope_address(&by).is_some_and(|address| is_own(&address, own)))
 }
 
-/// Reply that explains the error in an author.
+/// Builds the rejection for an invalid author address.
 fn wrong_author_reply(
     field: &str,
     author: &HeaderAddress,
@@ -125,7 +129,10 @@ fn wrong_author_reply(
 ) -> SmtpReply {
     let [mailbox, host] = [&author.mailbox, &author.host].map(|part| text(part.as_deref()));
     if author.mailbox.as_deref() == Some(MISSING_MAILBOX) {
-        let text = format!("the {field} field has half an address{}", advice(own));
+        let text = format!(
+            "the {field} field contains an incomplete address{}",
+            advice(own)
+        );
         return author_refusal(text);
     }
     if author.host.as_deref() != Some(MISSING_DOMAIN) {
@@ -135,25 +142,25 @@ fn wrong_author_reply(
     author_refusal(match authors.iter().any(has_address) {
         // "Kock, Arne <arne@example.org>" is read as two authors (RFC 5322 §3.4).
         true => format!(
-            "the {field} field has a comma in a name, which needs quotes: \"{mailbox}, ...\" <address>"
+            "a display name with a comma in the {field} field must be quoted: \"{mailbox}, ...\" <address>"
         ),
         false => format!(
-            "the {field} field says {mailbox}, which is no address{}",
+            "the {field} field contains {mailbox}, which is not an address{}",
             advice(own)
         ),
     })
 }
 
-/// Suggests a valid address.
+/// Returns a hint for the rejection text that suggests one of the user's own addresses.
 fn advice(own: &[Address]) -> String {
     let first = own.first();
     first.map_or_else(String::new, |own| {
-        format!(": write yours there, such as {own}")
+        format!(": use one of your addresses, such as {own}")
     })
 }
 
-/// Finds another address in one of the user's domains anywhere in a field, even in a comment or behind the author: our
-/// domain's signature must not seem to confirm it.
+/// Finds another user's address in one of the user's domains anywhere in a field, even in a comment
+/// or after the author. The domain's signature must not appear to vouch for such an address.
 fn find_colleague(value: &[u8], own: &[Address]) -> Option<String> {
     find_possible_addresses(value).find_map(|PossibleAddress { before, host }| {
         let domain = Domain::parse(host).ok()?;
@@ -167,7 +174,7 @@ fn find_colleague(value: &[u8], own: &[Address]) -> Option<String> {
     })
 }
 
-/// Local part at the end of the text before an `@`. Empty behind a space, as in "Shop @ Home".
+/// Extracts the local part that precedes an `@`. Empty after a space, as in "Shop @ Home".
 fn local_part(before: &[u8]) -> &[u8] {
     let before = &before[before.len().saturating_sub(LOCAL_PART_MAX)..];
     let start = match before.strip_suffix(b"\"") {
@@ -215,7 +222,7 @@ pub(crate) fn envelope_address(author: &HeaderAddress) -> Option<Address> {
 
 fn not_own_address(field: &str, named: &str) -> SmtpReply {
     author_refusal(format!(
-        "the {field} field names {named}, which is not one of your addresses"
+        "the {field} field contains {named}, which is not one of your addresses"
     ))
 }
 
@@ -281,20 +288,20 @@ mod tests {
         }
         assert_eq!(
             judged("From: Boss <boss@example.test>\r\n").unwrap_err(),
-            "the From field names boss@example.test, which is not one of your addresses"
+            "the From field contains boss@example.test, which is not one of your addresses"
         );
         for (header, told) in [
             (
                 "From: Kock, Arne <user1@example.test>\r\n",
-                "the From field has a comma in a name, which needs quotes: \"Kock, ...\" <address>",
+                "a display name with a comma in the From field must be quoted: \"Kock, ...\" <address>",
             ),
             (
                 "From: scanner\r\n",
-                "the From field says scanner, which is no address: write yours there, such as user1@example.test",
+                "the From field contains scanner, which is not an address: use one of your addresses, such as user1@example.test",
             ),
             (
                 "From:\r\n",
-                "the From field names no address: write yours there, such as user1@example.test",
+                "the From field contains no address: use one of your addresses, such as user1@example.test",
             ),
         ] {
             assert_eq!(judged(header).unwrap_err(), told, "{header}");

@@ -1,23 +1,25 @@
 //! Protection against forwarding that would authenticate a forged author.
 //!
-//! Our hosts may send for our domains. A message with a local reverse path passes SPF for it, and DMARC too, if its
-//! author is in the same organisation. So a stranger could write to a local address that forwards, and have us confirm
-//! that the message is from our boss ("Forward Pass", IEEE EuroS&P 2023).
+//! This site's hosts are authorised to send for its domains. A message with a local envelope sender
+//! therefore passes SPF, and also DMARC if its author is in the same organisation. An attacker
+//! could send to a local forwarding address and have this site vouch that the message is from, say,
+//! the CEO ("Forward Pass", IEEE EuroS&P 2023).
 
 use mailrook_dns::DnsName;
 use mailrook_mailauth::{ClaimedAuthors, DomainAuthentication};
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_types::Domain;
 
-use mailrook_mail_filter::SenderAuthentication;
+use mailrook_filter_api::SenderAuthentication;
 
-/// Checks if a host that is authenticated for `domain` may send the message.
+/// Checks that forwarding the message with an envelope sender in `domain` would not authenticate a
+/// forged author.
 pub(crate) fn check(
     claim: &ClaimedAuthors,
     authentication: &SenderAuthentication,
     domain: &Domain,
 ) -> Result<(), SmtpReply> {
-    // Nobody can authenticate a name that is invalid in the DNS.
+    // A name that is invalid in DNS cannot be authenticated.
     let Ok(name) = DnsName::parse(domain.as_str()) else {
         return Ok(());
     };
@@ -36,15 +38,13 @@ pub(crate) fn check(
             ReplyCode::MailboxUnavailable550,
             EnhancedCode::NOT_AUTHORISED,
             format!(
-                "this would be passed on to another system, and neither SPF nor DKIM show that it is from {domain}, as it says"
+                "cannot forward to a remote host: neither SPF nor DKIM authenticates the From domain {domain}"
             ),
         )),
         DomainAuthentication::Unknown => Err(SmtpReply::new(
             ReplyCode::LocalError451,
             EnhancedCode::NOT_AUTHORISED,
-            format!(
-                "whether this is from {domain}, as it says, cannot be asked now, try again later"
-            ),
+            format!("temporary error authenticating the From domain {domain}, try again later"),
         )),
     }
 }

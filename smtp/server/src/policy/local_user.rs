@@ -1,21 +1,23 @@
-//! Mail for this machine's own users: messages of cron to `root`, and reports to `www-data`. They have no mailbox, but
-//! somebody has to read their mail.
+//! Mail for local system users, such as cron output for `root` and bounces for `www-data`. These
+//! users have no mailbox, but someone must read their mail.
 
 use mailrook_sender::is_system_user;
 use mailrook_store_api::meta::RecipientResolution;
 use mailrook_types::{Address, Domain};
 
-/// Form in which an address was given.
+/// Context in which a recipient address was given, which determines whether it can name a system
+/// user.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AddressOrigin {
     /// Given by a local program, without a domain.
     pub(super) is_by_program: bool,
-    /// Given without a domain, or as the addressee of a report.
+    /// Given without a domain, or as the recipient of a DSN.
     pub(super) is_expected: bool,
 }
 
-/// True if an address unknown to the directory is a user of this machine. Only local programs reach all of them; others
-/// reach the names that every machine has, and strangers those only at the machine's own name.
+/// True if an address that is not in the directory is a local system user. Only local programs can
+/// address any such user. Other clients can address only the standard system users, and remote
+/// clients only at the machine's own hostname.
 pub(super) fn is_local_user(
     address: &Address,
     hostname: &Domain,

@@ -1,22 +1,24 @@
-//! Loop detection (RFC 5321 §6.3): refuses a message that has passed too many hosts, or this one too often.
+//! Loop detection (RFC 5321 §6.3): rejects a message that has passed through too many hosts, or
+//! through this host too often.
 
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_types::{Address, Domain};
 
-/// Number of `Received` fields. RFC 5321 §6.3 requires at least 100; the next limit detects most loops earlier.
+/// Maximum number of `Received` fields. RFC 5321 §6.3 requires at least 100; the per-host limit
+/// detects most loops earlier.
 const HOPS_MAX: usize = 100;
 
-/// Number of `Received` fields by this host. A message may return for a good reason (a mailing list, a reader who
-/// resends it), but not ten times.
+/// Maximum number of `Received` fields added by this host. A message may return legitimately
+/// (through a mailing list, or by being resent), but not ten times.
 const OWN_HOPS_MAX: usize = 10;
 
 /// Field with the address that a message was forwarded from, as in Postfix and qmail.
 pub(crate) const FORWARDED_FIELD: &str = "Delivered-To";
 
-/// Octets of the header that are searched. A hundred fields of a kilobyte are far less.
+/// Number of header octets searched: far more than a hundred fields of a kilobyte each.
 const HEADER_LEN_MAX: usize = 256 * 1024;
 
-/// Checks a message as it was received.
+/// Checks a received message for a mail loop.
 pub(crate) fn check(octets: &[u8], hostname: &Domain) -> Result<(), SmtpReply> {
     let header = &octets[..octets.len().min(HEADER_LEN_MAX)];
     let (mut hops, mut own) = (0, 0);
@@ -26,7 +28,7 @@ pub(crate) fn check(octets: &[u8], hostname: &Domain) -> Result<(), SmtpReply> {
         hops += 1;
         own += usize::from(is_received_by(field.value, hostname.as_str()));
         if hops > HOPS_MAX || own > OWN_HOPS_MAX {
-            let text = "the message goes in a loop: it has passed too many hosts";
+            let text = "mail loop detected: too many hops";
             return Err(SmtpReply::new(
                 ReplyCode::TransactionFailed554,
                 EnhancedCode::ROUTING_LOOP,
@@ -37,8 +39,9 @@ pub(crate) fn check(octets: &[u8], hostname: &Domain) -> Result<(), SmtpReply> {
     Ok(())
 }
 
-/// Checks if a message may be forwarded from `address`. It gets a field with that address, so that it is forwarded only
-/// once. Otherwise a message to two groups that contain each other would double with every round.
+/// Checks whether a message may be forwarded from `address`. Forwarding adds a field with that
+/// address, so each address forwards a message only once. Otherwise a message to two groups that
+/// contain each other would double in every round.
 pub(crate) fn check_forward(octets: &[u8], address: &Address) -> Result<(), SmtpReply> {
     let header = &octets[..octets.len().min(HEADER_LEN_MAX)];
     let address = address.to_string();
@@ -46,12 +49,23 @@ pub(crate) fn check_forward(octets: &[u8], address: &Address) -> Result<(), Smtp
     let mut passed =
         mailrook_mime::parse_header_fields(header).filter(|field| field.has_name(FORWARDED_FIELD));
     if passed.any(|field| is_there(field.value)) {
-        let text =
-            format!("the message goes in a loop: it has been forwarded from {address} before");
+        let text = format!("mail loop detected: already forwarded from {address}");
         return Err(SmtpReply::new(
             ReplyCode::TransactionFailed554,
             EnhancedCode::ROUTING_LOOP,
             text,
+        ));
+    }
+    Ok(())
+}
+
+/// Checks whether a message may be sent to the back end of `address`, which may have sent it back.
+pub(crate) fn check_backend(octets: &[u8], address: &Address) -> Result<(), SmtpReply> {
+    if mailrook_sender::was_routed_to(octets, address) {
+        return Err(SmtpReply::new(
+            ReplyCode::TransactionFailed554,
+            EnhancedCode::ROUTING_LOOP,
+            "mail loop detected: the recipient's server sent the message back",
         ));
     }
     Ok(())

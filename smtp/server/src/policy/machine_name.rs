@@ -1,11 +1,13 @@
-//! Names by which programs mean this machine, as in `root@localhost`. Such an address counts as one without a domain.
+//! Names that programs use for this machine, as in `root@localhost`. Such an address is treated as
+//! unqualified.
 
 use mailrook_sender::is_system_user;
 use mailrook_types::{Address, Domain};
 
 use crate::{RelayPermission, SmtpServerSettings};
 
-/// True for `localhost` and the machine's short names, also in `.localdomain`. No other system has such a name.
+/// True for `localhost` and the machine's short names, with or without `.localdomain`. Such a name
+/// never refers to a remote host.
 pub(crate) fn is_short_name(domain: &Domain, settings: &SmtpServerSettings) -> bool {
     let name = domain.as_str();
     let name = name.strip_suffix(".localdomain").unwrap_or(name);
@@ -13,15 +15,17 @@ pub(crate) fn is_short_name(domain: &Domain, settings: &SmtpServerSettings) -> b
     name == "localhost" || own.any(|own| own.as_str().split('.').next() == Some(name))
 }
 
-/// Replacement for a sender at one of the machine's names, unless the client may use it as it is. Full system names
-/// count for senders only: a web server is often named after a domain whose mail is hosted elsewhere.
+/// Returns the replacement for a sender at one of the machine's names, unless the client may use
+/// the sender as is. Fully qualified system names apply to senders only, because a web server is
+/// often named after a domain whose mail is hosted externally.
 pub(crate) fn qualify_sender(
     sender: &Address,
     permission: &RelayPermission,
     settings: &SmtpServerSettings,
 ) -> Option<Address> {
     let domain = &sender.domain;
-    // `/etc/mailname` is often the mail domain itself, where a sender that is not allowed is a colleague's address.
+    // `/etc/mailname` is often the mail domain itself; a disallowed sender in that domain is
+    // another user's address.
     let is_system_name = settings.system_names.contains(domain) && *domain != permission.domain;
     let is_own = is_short_name(domain, settings) || is_system_name;
     (is_own && !permission.is_sender_allowed(sender))

@@ -1,6 +1,6 @@
-//! Rules for messages, senders and recipients, one in each file.
+//! Policy rules for messages, senders and recipients, one per file.
 //!
-//! A rule returns the reply that refuses, so that the text is next to the decision.
+//! A rule returns its own failure reply, so that the text is next to the decision.
 
 pub(crate) mod author;
 mod from_alignment;
@@ -17,14 +17,13 @@ mod sender;
 mod sender_authentication;
 
 pub use author::AuthorAddressPolicy;
-pub use hello::HelloPolicy;
 pub use rate::ClientRateLimits;
 pub use recipient::local_domain;
 pub use rewrite::AddressRewriteRule;
 
 pub(crate) use from_alignment::check as check_name;
 pub(crate) use hello::check as check_hello;
-pub(crate) use loops::{FORWARDED_FIELD, check as check_loop, check_forward};
+pub(crate) use loops::{FORWARDED_FIELD, check as check_loop, check_backend, check_forward};
 pub(crate) use sender::check as check_sender;
 pub(crate) use sender_authentication::is_sender_authenticated;
 
@@ -32,9 +31,11 @@ use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_store_api::StoreError;
 
 /// Text of [`store_unreachable`].
-pub(crate) const STORE_UNREACHABLE: &str = "the mail store cannot be reached now, try again later";
+pub(crate) const STORE_UNREACHABLE: &str =
+    "the mail store is temporarily unavailable, try again later";
 
-/// Defers a request because the store cannot answer. What is unknown is never refused.
+/// Defers a request because the store is unavailable. A failed lookup never causes a permanent
+/// rejection.
 pub(crate) fn store_unreachable(error: &StoreError) -> SmtpReply {
     tracing::warn!(%error, "cannot reach the mail store");
     SmtpReply::new(

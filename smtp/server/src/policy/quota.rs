@@ -1,15 +1,16 @@
-//! Refusal of full mailboxes at RCPT, where that helps the other recipients.
+//! Quota checks at RCPT, where they benefit the other recipients.
 //!
-//! SMTP has one reply for all recipients: one full mailbox found after the text would defer the message for everybody.
-//! So if a message has several mailboxes, the quota of each but the first is checked before it is accepted. If the
-//! first one turns out to be full after the others have the message, it waits in the queue (`delivery::outgoing`). So do
-//! full members of a group, whom the client cannot leave out, and all recipients of a user's message: mail programs
-//! give up the whole message if one recipient is refused. Without a queue, the first mailbox is checked, too. For a
-//! single mailbox, and for LMTP with its reply for each, the store's answer at delivery has the same effect at less
-//! cost.
+//! SMTP has one reply for all recipients, so one full mailbox found after the end of data would
+//! defer the message for everyone. For a message to several mailboxes, the quota of each except the
+//! first is therefore checked at RCPT. If the first turns out to be full after the others have the
+//! message, its copy is queued (`delivery::outgoing`). The queue also takes the copies for full
+//! members of a group, whom the client cannot omit, and for any full recipient of a user's
+//! submission, because mail clients abort the entire message if one recipient is rejected. Without
+//! a queue, the first mailbox is checked too. For a single mailbox, and for LMTP with its
+//! per-recipient replies, the store's response at delivery has the same effect at lower cost.
 //!
-//! The reply is 452, not 552: a full mailbox has room after its owner has deleted mail. Only a message larger than the
-//! account's whole quota is refused permanently.
+//! The reply is 452, not 552, because the owner can free space by deleting mail. Only a message
+//! larger than the account's entire quota is rejected permanently.
 
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_store_api::{Mailstore, meta::LocalRecipient, shard::QuotaUsage};
@@ -35,8 +36,8 @@ async fn check(
     Ok(())
 }
 
-/// Checks the mailboxes behind one address. For a group it is enough if one member has room, provided that there is a
-/// queue for the others.
+/// Checks the mailboxes that one address resolves to. For a group, one member with free space is
+/// enough, provided that there is a queue for the rest.
 pub(crate) async fn check_address(
     mailstore: &dyn Mailstore,
     route: &RecipientRoute,
@@ -61,7 +62,7 @@ pub(crate) async fn check_address(
 fn check_usage(usage: &QuotaUsage, size: u64, address: &Address) -> Result<(), SmtpReply> {
     let limit = &usage.limit;
     if limit.storage_bytes.is_some_and(|max| size > max) {
-        let text = format!("the message is larger than all that the mailbox of {address} may hold");
+        let text = format!("the message is larger than the entire quota of {address}");
         return Err(SmtpReply::new(
             ReplyCode::ExceededStorage552,
             EnhancedCode::MAILBOX_FULL,
@@ -79,14 +80,12 @@ fn check_usage(usage: &QuotaUsage, size: u64, address: &Address) -> Result<(), S
     }
 }
 
-/// Reply for a full mailbox. Users read it in their mail program.
+/// Reply for a full mailbox. Users see it in their mail client.
 pub(crate) fn mailbox_full_reply(address: &Address) -> SmtpReply {
     SmtpReply::new(
         ReplyCode::InsufficientStorage452,
         EnhancedCode::MAILBOX_FULL,
-        format!(
-            "the mailbox is full: {address} can get this message once there is room, try again later"
-        ),
+        format!("the mailbox is full: {address} has no space left, try again later"),
     )
 }
 

@@ -1,9 +1,10 @@
-//! Rate limits for clients of port 25, at all front ends together.
+//! Cluster-wide rate limits for clients on port 25.
 //!
-//! A client is an address as defined by [`mailrook_net::client_prefix_of`]. The check is in memory, without I/O: messages here
-//! are taken out of the client's buckets at once, those at other front ends when these report them (see
-//! [`ClientUsageSync`](crate::ClientUsageSync)). The limits keep one client from using all front ends; they do not
-//! judge mail. Beyond them mail is deferred, never refused.
+//! A client is an address as defined by [`mailrook_net::client_prefix_of`]. The check runs in
+//! memory, without I/O: local messages are deducted from the client's token buckets immediately,
+//! and messages at other front ends when those report them (see
+//! [`ClientUsageSync`](crate::ClientUsageSync)). The limits keep one client from monopolizing the
+//! front ends; they are not a spam filter. Mail over the limit is deferred, never rejected.
 
 mod buckets;
 
@@ -18,8 +19,9 @@ use tokio::sync::Notify;
 
 use buckets::TokenBuckets;
 
-/// Rate limits for one client: messages and recipients in a minute, also as a burst. `None`, the default, is no limit:
-/// a large provider sends thousands of messages a minute from one address.
+/// Rate limits for one client: messages and recipients per minute, which are also the burst sizes.
+/// The default, `None`, is unlimited, because a large provider sends thousands of messages a minute
+/// from one address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientRateLimits {
     /// Messages.
@@ -28,7 +30,7 @@ pub struct ClientRateLimits {
     pub recipients: Option<u32>,
 }
 
-/// Usage by client since the last report: the number of taken tokens, and what is left in the bucket.
+/// Usage per client since the last sync: tokens consumed, and tokens left in the bucket.
 pub(crate) type ClientUsage = Vec<(IpAddr, u32, i32)>;
 
 /// Token buckets of all clients.
@@ -73,7 +75,7 @@ impl RateLimiter {
         ))
     }
 
-    /// Notifies the exchange of usage that a client has connected.
+    /// Notifies the usage sync task that a client has connected.
     pub(crate) fn notify_activity(&self) {
         self.changed.notify_one();
     }
@@ -83,7 +85,7 @@ impl RateLimiter {
         self.changed.notified().await;
     }
 
-    /// Returns usage that other front ends should know, and marks it as reported.
+    /// Returns the usage to share with other front ends, and marks it as shared.
     pub(crate) fn take_unshared_usage(&self) -> [ClientUsage; 2] {
         let now = Instant::now();
         [&self.messages, &self.recipients].map(|buckets| {

@@ -1,37 +1,42 @@
-//! Resolution of recipients at RCPT, by the directory.
+//! Resolves recipients against the directory at RCPT.
 
-use mailrook_smtp_proto::{EnhancedCode, ForwardPath, ReplyCode, SmtpReply};
+use mailrook_sender::VerifiedResolution;
+use mailrook_smtp_proto::{EnhancedCode, ForwardPath, OriginalRecipient, ReplyCode, SmtpReply};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
-    meta::{LocalRecipient, MetaAnswer, MetaQuery, RecipientResolution},
+    meta::{ExternalRecipient, LocalRecipient, MetaAnswer, MetaQuery, RecipientResolution},
 };
 use mailrook_types::{Address, Domain, LocalPart, Timestamp};
 
 use super::{
     local_user::{self, AddressOrigin},
-    relay, store_unreachable,
+    machine_name, relay, rewrite, store_unreachable,
 };
-use crate::outgoing::OutgoingQueue;
+use crate::{SmtpServerSettings, outgoing::OutgoingQueue};
 
 /// Destinations of a recipient.
 #[derive(Clone, Debug)]
 pub(crate) struct RecipientRoute {
     /// Address as given by RCPT.
     pub(crate) address: Address,
-    /// Local accounts behind the address.
+    /// Local accounts that the address resolves to.
     pub(crate) targets: Vec<LocalRecipient>,
-    /// Addresses on other systems. There is at least one account or one address.
+    /// Remote addresses. A route has at least one local account, remote address or external user.
     pub(crate) remote: RemoteDelivery,
+    /// Users at back ends, whose copies are queued.
+    pub(crate) external: Vec<ExternalRecipient>,
+    /// True if the recipient may not exist: only its back end knows, and it gave no answer.
+    pub(crate) is_unverified: bool,
 }
 
-/// Delivery to other systems.
+/// Delivery to remote recipients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RemoteDelivery {
     /// None: all recipients are local.
     NoRemote,
-    /// A user sends to an address on another system.
+    /// A user sends directly to a remote address.
     Relayed,
-    /// A local address forwards to these.
+    /// A local address forwards to these remote addresses.
     Forwarded(Vec<Address>),
 }
 
@@ -43,11 +48,16 @@ impl RecipientRoute {
             RemoteDelivery::Relayed => 1,
             RemoteDelivery::Forwarded(to) => to.len(),
         };
-        self.targets.len() + remote
+        self.targets.len() + self.external.len() + remote
+    }
+
+    /// True if all copies go to mailboxes in this cluster.
+    pub(crate) fn is_local(&self) -> bool {
+        self.remote == RemoteDelivery::NoRemote && self.external.is_empty()
     }
 }
 
-/// Parameters of a lookup: the client, and the services that answer.
+/// Parameters of a recipient lookup: the client's properties, and the services to query.
 #[derive(Clone, Copy)]
 pub(crate) struct RecipientLookup<'a> {
     pub(crate) directory: &'a dyn AccountDirectory,
@@ -55,24 +65,45 @@ pub(crate) struct RecipientLookup<'a> {
     pub(crate) outgoing: Option<&'a OutgoingQueue>,
     /// True if a user has logged in.
     pub(crate) authenticated: bool,
-    /// True for a client of the site, which may omit the domain.
+    /// True for one of the site's own clients (local, trusted or authenticated), which may omit the
+    /// domain.
     pub(crate) is_site_client: bool,
-    /// True for a program that needs no login, and knows the users of its machine.
+    /// True for a local program, which needs no login and may address this machine's users.
     pub(crate) is_local_program: bool,
     /// Address that receives mail for users of this machine, instead of the postmaster.
     pub(crate) local_mail_to: Option<&'a Address>,
-    /// True if the message has no sender (`<>`), like reports (RFC 5321 §4.5.5).
+    /// True if the message has the null sender (`<>`), as DSNs do (RFC 5321 §4.5.5).
     pub(crate) is_report: bool,
 }
 
-/// Resolves a forward-path, or returns the reply that refuses it.
+/// Routes the forward-path of RCPT: rewrites it, drops this machine's name if the client `is_user` (with a login or a
+/// relay permission), and resolves it.
+pub(crate) async fn route_rcpt(
+    lookup: RecipientLookup<'_>,
+    settings: &SmtpServerSettings,
+    is_user: bool,
+    mut path: ForwardPath,
+    original: &mut Option<OriginalRecipient>,
+) -> Result<RecipientRoute, SmtpReply> {
+    rewrite::rewrite_recipient(&settings.rewrite_rules, &mut path, original);
+    if is_user {
+        path = lookup.without_machine_name(settings, path).await?;
+    }
+    resolve_recipient(lookup, path).await
+}
+
+/// Resolves a forward-path, or returns the failure reply.
 pub(crate) async fn resolve_recipient(
     lookup: RecipientLookup<'_>,
     path: ForwardPath,
 ) -> Result<RecipientRoute, SmtpReply> {
-    let (address, resolution) = lookup.resolve_address(path).await?;
-    // Only reports are sent back: whoever has received forwarded mail knows such an address, and could send anything to
-    // the original sender through us.
+    let (address, verified) = lookup.resolve_address(path).await?;
+    let VerifiedResolution {
+        resolution,
+        is_unverified,
+    } = verified;
+    // SRS addresses accept only bounces. Anyone who received forwarded mail knows such an address,
+    // and could otherwise relay arbitrary mail to the original sender.
     let may_return = lookup.is_report && resolution != RecipientResolution::NotLocal;
     if let (Some(outgoing), true) = (lookup.outgoing, may_return)
         && let Some(sender) = srs_original_sender(outgoing, &address).await?
@@ -82,22 +113,52 @@ pub(crate) async fn resolve_recipient(
             address,
             targets: Vec::new(),
             remote: RemoteDelivery::Forwarded(vec![sender]),
+            external: Vec::new(),
+            is_unverified: false,
         });
     }
-    lookup.find_route(address, resolution).await
+    let route = lookup.find_route(address, resolution).await?;
+    Ok(RecipientRoute {
+        is_unverified,
+        ..route
+    })
 }
 
 impl RecipientLookup<'_> {
+    /// Reduces `root@localhost` to `root`, unless that domain is hosted here.
+    async fn without_machine_name(
+        &self,
+        settings: &SmtpServerSettings,
+        path: ForwardPath,
+    ) -> Result<ForwardPath, SmtpReply> {
+        // A program's mail for `deploy@HOSTNAME` would fail if relayed, and the bounce containing
+        // the message would be dropped. System users are recognised at the hostname anyway.
+        let is_user_at_host = |address: &Address| {
+            self.is_local_program
+                && address.domain == settings.hostname
+                && !mailrook_sender::is_system_user(&address.local)
+        };
+        if let ForwardPath::Address(address) = &path
+            && (machine_name::is_short_name(&address.domain, settings) || is_user_at_host(address))
+        {
+            let found = self.directory.resolve(address).await;
+            if found.map_err(|error| store_unreachable(&error))? == RecipientResolution::NotLocal {
+                return Ok(ForwardPath::Local(address.local.clone()));
+            }
+        }
+        Ok(path)
+    }
+
     /// Completes the address of a forward-path, and looks it up.
     async fn resolve_address(
         &self,
         path: ForwardPath,
-    ) -> Result<(Address, RecipientResolution), SmtpReply> {
+    ) -> Result<(Address, VerifiedResolution), SmtpReply> {
         let (directory, hostname) = (self.directory, self.hostname);
         let is_bare = matches!(path, ForwardPath::Local(_));
         let mut address = match path {
             ForwardPath::Address(address) if !is_host_postmaster(&address, hostname) => address,
-            // Our reports come from that address, and people reply to them.
+            // This server's DSNs come from that address, and people reply to them.
             ForwardPath::Address(_) | ForwardPath::Postmaster => {
                 postmaster_address(directory, hostname).await?
             }
@@ -109,45 +170,65 @@ impl RecipientLookup<'_> {
             }
         };
         let resolution = directory.resolve(&address).await;
-        let mut resolution = resolution.map_err(|error| store_unreachable(&error))?;
+        let resolution = resolution.map_err(|error| store_unreachable(&error))?;
+        let mut verified = self.verify(resolution).await;
         let origin = AddressOrigin {
             is_by_program: is_bare && self.is_local_program,
             is_expected: is_bare || self.is_report,
         };
-        if local_user::is_local_user(&address, hostname, &resolution, origin) {
+        if local_user::is_local_user(&address, hostname, &verified.resolution, origin) {
             address = postmaster_address(directory, hostname).await?;
             let reader = self.local_mail_to.unwrap_or(&address);
-            resolution = mailrook_sender::resolve_system_mail_reader(directory, reader)
+            let resolution = mailrook_sender::resolve_system_mail_reader(directory, reader)
                 .await
                 .map_err(|error| store_unreachable(&error))?;
+            verified = self.verify(resolution).await;
         }
-        Ok((address, resolution))
+        Ok((address, verified))
     }
 
-    /// Destinations of an address, or the reply that refuses it.
+    /// Asks the recipient's back end, if it has one, whether it exists.
+    async fn verify(&self, resolution: RecipientResolution) -> VerifiedResolution {
+        let is_external = matches!(&resolution, RecipientResolution::Local { external, .. } if !external.is_empty());
+        let backends = self
+            .outgoing
+            .and_then(|outgoing| outgoing.dependencies.backends.as_ref());
+        match backends.filter(|_| is_external) {
+            Some(backends) => Box::pin(backends.verify(resolution)).await,
+            None => VerifiedResolution {
+                resolution,
+                is_unverified: false,
+            },
+        }
+    }
+
+    /// Returns the destinations of an address, or the failure reply.
     async fn find_route(
         &self,
         address: Address,
         resolution: RecipientResolution,
     ) -> Result<RecipientRoute, SmtpReply> {
-        let (targets, remote) = match resolution {
+        let (targets, remote, external) = match resolution {
             RecipientResolution::Local {
                 accounts,
-                elsewhere: remote,
-            } if remote.is_empty() => (accounts, RemoteDelivery::NoRemote),
-            RecipientResolution::Local {
-                accounts,
-                elsewhere: remote,
+                elsewhere,
+                external,
             } => {
-                relay::check_forward(self.outgoing).await?;
-                (accounts, RemoteDelivery::Forwarded(remote))
+                if !(elsewhere.is_empty() && external.is_empty()) {
+                    relay::check_forward(self.outgoing).await?;
+                }
+                let remote = match elsewhere.is_empty() {
+                    true => RemoteDelivery::NoRemote,
+                    false => RemoteDelivery::Forwarded(elsewhere),
+                };
+                (accounts, remote, external)
             }
             RecipientResolution::NotLocal => {
                 if !self.authenticated {
                     relay::check_domains(self.directory).await?;
                 }
                 relay::check_relay(self.outgoing, self.authenticated, &address.domain).await?;
-                (Vec::new(), RemoteDelivery::Relayed)
+                (Vec::new(), RemoteDelivery::Relayed, Vec::new())
             }
             RecipientResolution::NoSuchUser => {
                 return Err(SmtpReply::new(
@@ -156,10 +237,11 @@ impl RecipientLookup<'_> {
                     format!("no such user here: {address}"),
                 ));
             }
-            // Permanent: the result stays the same until somebody here repairs the alias (RFC 5321 §4.2.1, RFC 3463 §3.3).
+            // Permanent: the result stays the same until an administrator fixes the alias
+            // (RFC 5321 §4.2.1, RFC 3463 §3.3).
             RecipientResolution::TooManyTargets => {
-                tracing::warn!(%address, "refused a recipient: its alias expands to too many addresses");
-                let text = "more recipients stand behind this address than one message can reach";
+                tracing::warn!(%address, "rejected a recipient: its alias expands to too many addresses");
+                let text = "the address expands to too many recipients for one message";
                 return Err(SmtpReply::new(
                     ReplyCode::MailboxUnavailable550,
                     EnhancedCode::MAILING_LIST_EXPANSION,
@@ -171,6 +253,8 @@ impl RecipientLookup<'_> {
             address,
             targets,
             remote,
+            external,
+            is_unverified: false,
         })
     }
 }
@@ -200,10 +284,10 @@ async fn postmaster_address(
     qualify_local_part(directory, hostname, postmaster).await
 }
 
-/// Domain that completes the names that local programs write without one.
+/// Domain appended to unqualified names from local programs.
 ///
 /// # Errors
-/// The directory does not answer now, or has no domain yet.
+/// Fails if the directory is unavailable, or has no domain yet.
 pub async fn local_domain(
     directory: &dyn AccountDirectory,
     hostname: &Domain,
@@ -213,8 +297,8 @@ pub async fn local_domain(
     Ok(postmaster.domain)
 }
 
-/// Completes a local part without a domain, as in `<postmaster>` (RFC 5321 §4.5.1): with the first domain of this
-/// host's name that is local, or else with the first local domain.
+/// Qualifies a bare local part, as in `<postmaster>` (RFC 5321 §4.5.1). Uses the first local domain
+/// found in this host's name, or else the first local domain.
 pub(crate) async fn qualify_local_part(
     directory: &dyn AccountDirectory,
     hostname: &Domain,
@@ -250,18 +334,18 @@ async fn first_domain(directory: &dyn AccountDirectory) -> Result<Domain, SmtpRe
             Ok(domains.pop().ok_or_else(no_domain_configured_reply)?.domain)
         }
         Ok(other) => Err(store_unreachable(&StoreError::Internal(format!(
-            "asked for domains, got {other:?}"
+            "unexpected response to a domain query: {other:?}"
         )))),
         Err(error) => Err(store_unreachable(&error)),
     }
 }
 
-/// Reply to a stranger's address without a domain.
+/// Reply to an unqualified address from an untrusted client.
 pub(crate) fn missing_domain_reply(code: EnhancedCode) -> SmtpReply {
     SmtpReply::new(
         ReplyCode::MailboxNameNotAllowed553,
         code,
-        "an address needs the form local-part@domain",
+        "an address must have the form local-part@domain",
     )
 }
 
@@ -269,7 +353,7 @@ fn no_domain_configured_reply() -> SmtpReply {
     SmtpReply::new(
         ReplyCode::LocalError451,
         EnhancedCode::SYSTEM,
-        "no domain is set up here yet",
+        "no domain is configured yet",
     )
 }
 

@@ -1,7 +1,8 @@
-//! Permission to send to other systems: for users who have logged in, and for mail to a local address that forwards.
+//! Relay control: only authenticated users, and mail to a local forwarding address, may reach
+//! remote recipients.
 //!
-//! Everybody else is refused, whatever the address looks like: there is no third case, and so no open relay. LMTP is
-//! for a local mail system that has its own queue and does not log in.
+//! Everything else is rejected regardless of address syntax, so the server is never an open relay.
+//! LMTP is for a local MTA, which has its own queue and does not authenticate.
 
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_store_api::{
@@ -22,16 +23,13 @@ pub(crate) async fn check_relay(
     if !authenticated {
         return Err(relay_refusal("relaying denied".to_owned()));
     }
-    let text = || {
-        format!(
-            "this server sends no mail to other systems: {domain} is not one of the domains here"
-        )
-    };
+    let text =
+        || format!("outbound mail is disabled on this server, and {domain} is not a local domain");
     can_enqueue(outgoing.ok_or_else(|| relay_refusal(text()))?).await
 }
 
-/// Defers mail to a server without domains: it is not set up yet, or its storage is missing. A permanent refusal would
-/// tell senders that the recipient does not exist.
+/// Defers mail if the server has no domains, which means that it is not configured yet or its
+/// storage is missing. A permanent rejection would tell senders that the recipient does not exist.
 pub(crate) async fn check_domains(directory: &dyn AccountDirectory) -> Result<(), SmtpReply> {
     let query = MetaQuery::Domains {
         after: None,
@@ -51,9 +49,11 @@ pub(crate) async fn check_domains(directory: &dyn AccountDirectory) -> Result<()
     }
 }
 
-/// Checks a local address that forwards. To deliver only the local part and silently drop the rest would lose mail.
+/// Checks that a local forwarding address can be served. Delivering only to its local targets and
+/// silently dropping the rest would lose mail.
 pub(crate) async fn check_forward(outgoing: Option<&OutgoingQueue>) -> Result<(), SmtpReply> {
-    let text = "mail for this address is forwarded, and this server sends no mail to other systems";
+    let text =
+        "this address forwards to a remote recipient, but outbound mail is disabled on this server";
     can_enqueue(outgoing.ok_or_else(|| relay_refusal(text.to_owned()))?).await
 }
 
@@ -62,7 +62,7 @@ async fn can_enqueue(outgoing: &OutgoingQueue) -> Result<(), SmtpReply> {
     match outgoing.dependencies.queue.is_ready().await {
         Ok(true) => Ok(()),
         Ok(false) => {
-            let text = "mail to other systems is taken once all nodes here run a version that knows its queue, try again later";
+            let text = "outbound mail is unavailable until all nodes are upgraded, try again later";
             Err(SmtpReply::new(
                 ReplyCode::LocalError451,
                 EnhancedCode::SYSTEM,

@@ -1,8 +1,9 @@
-//! Rewriting of addresses: a domain's old name, or machines whose programs write mail.
+//! Address rewriting, for example for a domain's former name or for machines whose programs send
+//! mail.
 //!
-//! Recipients are rewritten before the directory is asked, for all mail. Senders are rewritten in submitted mail: in
-//! the envelope, and in the header (`header_addresses`). Mail of other systems keeps its senders, as SPF and DKIM are
-//! for them only.
+//! Recipients are rewritten for all mail, before the directory lookup. Senders are rewritten only
+//! in submitted mail, both in the envelope and in the header (`header_addresses`). Inbound mail
+//! keeps its senders, because SPF and DKIM are valid only for the originals.
 
 use mailrook_smtp_proto::{ForwardPath, OriginalRecipient};
 use mailrook_types::{Address, AddressPattern, ReversePath, RewriteTarget};
@@ -34,7 +35,7 @@ pub(crate) fn rewrite_reverse_path(rules: &[AddressRewriteRule], path: &mut Reve
     }
 }
 
-/// Rewrites the recipient given by RCPT. Reports still name it as the sender does (RFC 3461 §4.2).
+/// Rewrites the recipient given by RCPT. DSNs still show the original address (RFC 3461 §4.2).
 pub(crate) fn rewrite_recipient(
     rules: &[AddressRewriteRule],
     path: &mut ForwardPath,

@@ -1,6 +1,7 @@
-//! Check of the sender of a user's message: one of the user's own addresses, optionally with a subaddress.
+//! Checks that the envelope sender of a user's message is one of the user's own addresses,
+//! optionally with a subaddress.
 //!
-//! `<>` is allowed: receipts are sent with it (RFC 8098 §3).
+//! `<>` is allowed, because read receipts use it (RFC 8098 §3).
 
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_types::{Address, ReversePath};

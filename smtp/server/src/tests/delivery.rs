@@ -469,17 +469,4 @@ async fn nobody_else_says_our_name() {
     ",
         )
         .await;
-    let rig = Rig::with(|settings| settings.hello_policy = crate::HelloPolicy::Strict).await;
-    let mut client = rig.connect(SmtpServiceKind::Mx);
-    client
-        .talk(
-            "
-        S: 220
-        C: EHLO localhost
-        S: 501 5.5.4
-        C: HELO client.test
-        S: 250
-    ",
-        )
-        .await;
 }

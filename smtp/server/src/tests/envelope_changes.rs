@@ -11,7 +11,7 @@ use super::{
     rig::{Client, Rig},
     submission::user,
 };
-use mailrook_mail_filter::{
+use mailrook_filter_api::{
     self as mail_filter, DeliveryInstructions, FilterSession, MessageVerdict, ReceivedMessage,
     RecipientChange, SmtpFilter,
 };
@@ -173,7 +173,7 @@ async fn junk_stays_here() {
     // The client named the forwarding address: nobody gets the message, and the client knows.
     mx.message("away@example.test", "junk", "550 5.7.1 junk")
         .await;
-    assert_eq!(rig.metric("junk_not_passed_on"), 1);
+    assert_eq!(rig.metric("spam_not_forwarded"), 1);
     // It did not: the others get it.
     mx.message(TWO, "junk\n+away@example.test", "250").await;
     // No recipient is left.

@@ -20,7 +20,7 @@ use super::{
     faults::lose_the_reply,
     rig::{Rig, identified},
 };
-use mailrook_mail_filter::{
+use mailrook_filter_api::{
     DeliveryInstructions, EarlyTalk, FilterResult, FilterSession, HelloInfo, MessageVerdict,
     ReceivedMessage, RecipientInfo, SmtpConnectionInfo, SmtpFilter,
 };
@@ -292,12 +292,12 @@ async fn a_broken_judge_lets_mail_through() {
         client.hello().await;
         client.message(TO, breaks, "250").await;
         client.message(TO, &format!("after {n}"), "250").await;
-        assert_eq!(rig.metric("screens_failed"), n as u64 + 1);
+        assert_eq!(rig.metric("filter_errors"), n as u64 + 1);
     }
     let mail = rig.mail(TO, "INBOX").await;
     assert_eq!(mail.len(), 4);
     for (prefix, _) in mail {
-        let mark = "\r\nX-Spam-Status: Unknown, not judged as the filter failed\r\n";
+        let mark = "\r\nX-Spam-Status: Unknown, not scored because the filter failed\r\n";
         assert!(prefix.ends_with(mark), "{prefix}");
     }
     let messages = filter.heard().iter().filter(|h| *h == "message").count();

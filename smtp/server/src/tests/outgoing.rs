@@ -241,7 +241,7 @@ async fn a_full_mailbox_keeps_nobody_else_from_the_mail() {
     // If it is the only recipient, the user can react.
     send(&mut client, &["small@example.test"], &text).await;
     client
-        .talk("S: 452 4.2.2 the mailbox is full: small@example.test can get this message once there is room")
+        .talk("S: 452 4.2.2 the mailbox is full: small@example.test has no space left")
         .await;
 
     // Another system's queue repeats the refused recipients, and the others get their mail at once.
@@ -423,7 +423,7 @@ async fn until_all_nodes_know_the_queue_mail_is_put_off() {
     let mut client = user(&rig).await;
     client
         .talk(&format!(
-            "C: MAIL FROM:<{USER}>\nS: 250\nC: RCPT TO:<a@one.test>\nS: 451 4.3.0 mail to other systems is taken once all nodes"
+            "C: MAIL FROM:<{USER}>\nS: 250\nC: RCPT TO:<a@one.test>\nS: 451 4.3.0 outbound mail is unavailable until all nodes"
         ))
         .await;
     rig.twin.set_has_queue(true);
@@ -447,14 +447,14 @@ async fn a_user_has_an_allowance() {
         C: RCPT TO:<a@one.test>
         S: 250
         C: RCPT TO:<b@one.test>
-        S: 452 4.5.3 you have written to 4 recipients within the hour
+        S: 452 4.5.3 sending limit of 4 recipients per hour reached
         C: DATA
         S: 354
         text
         C: .
         S: 250
         C: MAIL FROM:<{USER}>
-        S: 450 4.7.1 you have sent 2 messages within the hour"
+        S: 450 4.7.1 sending limit of 2 messages per hour reached"
         ))
         .await;
 }

@@ -26,7 +26,7 @@ async fn users_write_in_their_own_name() {
     )
     .await;
     client
-        .talk("S: 550 5.7.1 the From field names boss@example.test, which is not one of your addresses")
+        .talk("S: 550 5.7.1 the From field contains boss@example.test, which is not one of your addresses")
         .await;
     assert_eq!((rig.jobs().await, rig.count(OTHER).await), (0, 0));
     send(
@@ -270,7 +270,7 @@ impl Rig {
 }
 
 /// Signer for any domain, which records its name.
-struct NamingSigner(String);
+pub(super) struct NamingSigner(pub(super) String);
 
 impl SignerLookup for NamingSigner {
     fn signer_for<'a>(

@@ -86,6 +86,7 @@ impl Rig {
     pub(crate) async fn run_queue(&self) {
         let store = Arc::new(self.twin.clone());
         let courier = LocalTransport::new(Arc::clone(&store) as _, Arc::clone(&store) as _);
+        let courier = courier.with_sieve(super::sieve::sieve_delivery(&self.twin));
         let settings = QueueRunnerSettings::new(Domain::parse("mx.example.test").unwrap());
         let _runner = QueueRunner::start(store, Arc::new(courier), StoreClientId(100), settings);
         let emptied = async {
@@ -93,7 +94,7 @@ impl Rig {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        let emptied = tokio::time::timeout(Duration::from_secs(20), emptied).await;
+        let emptied = tokio::time::timeout(Duration::from_secs(60), emptied).await;
         emptied.expect("the queue is emptied in time");
     }
 }

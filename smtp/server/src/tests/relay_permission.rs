@@ -2,10 +2,10 @@
 
 use mailrook_net::IpNetwork;
 use mailrook_smtp_proto::SmtpServiceKind;
-use mailrook_types::{AddressPattern, Domain};
+use mailrook_types::{Address, AddressPattern, Domain, RewriteTarget};
 
 use super::rig::{CLIENT, Rig};
-use crate::{RelayPermission, SendingLimits};
+use crate::{AddressRewriteRule, RelayPermission, SendingLimits};
 
 async fn rig(elsewhere: bool) -> Rig {
     let permission = RelayPermission {
@@ -324,5 +324,38 @@ async fn only_devices_and_users_may_send_bare_newlines() {
     for rig in [rig, without_devices] {
         let mail = rig.mail("user2@example.test", "INBOX").await;
         assert_eq!(mail[0].1, "Subject: x\r\n\r\na\r\nb\r\n.\r\nc\r\n");
+    }
+}
+
+#[tokio::test]
+async fn bounce_of_a_program_is_routed_as_rcpt_is() {
+    let rule = |from, to| AddressRewriteRule {
+        from: AddressPattern::parse(from).unwrap(),
+        to: RewriteTarget::parse(to).unwrap(),
+        recipients: true,
+        senders: false,
+    };
+    let adjust = |settings: &mut crate::SmtpServerSettings| {
+        settings.local_mail_to = Some(Address::parse("user1@example.test").unwrap());
+        settings.rewrite_rules = vec![
+            rule("user2@example.test", "x@elsewhere.test"),
+            rule("@old.test", "@example.test"),
+        ];
+    };
+    let rig = Rig::open_with(adjust, |_| {}).await;
+    for (recipient, is_stored) in [
+        ("user1@example.test", true),
+        ("user1@old.test", true),
+        ("deploy", true),
+        ("deploy@mx.example.test", true),
+        ("root@localhost", true),
+        ("user2@example.test", false),
+        // Forwarded, and also delivered to user1.
+        ("away@example.test", true),
+        ("x@elsewhere.test", false),
+        ("unknown@example.test", false),
+    ] {
+        let found = rig.front.bounce_reaches_mailbox(recipient).await;
+        assert_eq!(found, is_stored, "{recipient}");
     }
 }

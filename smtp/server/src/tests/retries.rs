@@ -189,9 +189,9 @@ async fn a_retry_is_logged_as_not_stored_again() {
         .collect();
     let both = format!("{USER},a@one.test");
     let expected = [
-        ("message taken", &*both),
+        ("message accepted", &*both),
         ("retry not stored again", &both),
-        ("message taken", OTHER),
+        ("message accepted", OTHER),
         ("retry not stored again", &both),
     ];
     assert_eq!(lines.len(), expected.len(), "{lines:#?}");

@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use mailrook_auth::LoginServices;
-use mailrook_mail_filter::{self as mail_filter, FilterSession, SmtpFilter};
+use mailrook_filter_api::{self as mail_filter, FilterSession, SmtpFilter};
 use mailrook_net::{
     BlockingPool, CertificatePem, Certificates, ClientConnection, ConnectionLimiter,
     ConnectionLimits, LoginThrottle, LoginThrottleSettings, PeerAddress, SessionId,
@@ -13,6 +13,7 @@ use mailrook_oauth::TokenVerifier;
 use mailrook_sasl::{
     ChannelBindings, FakeSaltKey, Password, PasswordCache, PasswordSalt, PasswordVerifier,
 };
+use mailrook_sender::BackendTransport;
 use mailrook_smtp_proto::SmtpServiceKind;
 use mailrook_store_api::{
     AccountDirectory, Mailstore,
@@ -163,6 +164,11 @@ impl Rig {
             let mut outgoing = OutgoingMailDependencies {
                 queue: Arc::new(abroad.clone()),
                 runner: None,
+                backends: Some(BackendTransport::new(
+                    Arc::new(twin.clone()),
+                    Domain::parse("mx.example.test").unwrap(),
+                    None,
+                )),
                 tables: Arc::new(abroad.clone()),
                 lifetime: Duration::from_secs(5 * 86_400),
                 signers: None,
@@ -189,10 +195,13 @@ impl Rig {
                 tokens: parts.tokens,
                 default_domain: None,
                 app_password_uses: Arc::default(),
+                foreign_passwords: Arc::default(),
+                masters: Vec::new(),
             },
             blocking_pool: BlockingPool::new(2, 1000),
             sessions: Arc::clone(&sessions),
             filter: parts.filter,
+            sieve: Some(super::sieve::sieve_delivery(&twin)),
             outgoing,
         };
         let made = rcgen::generate_simple_self_signed(vec!["mx.example.test".to_owned()]).unwrap();

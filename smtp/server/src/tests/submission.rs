@@ -161,7 +161,7 @@ async fn a_user_sends_to_a_user() {
         C: MAIL FROM:<USER1+tag@example.test> AUTH=<>
         S: 250
         C: RCPT TO:<x@elsewhere.test>
-        S: 550 5.7.1 this server sends no mail to other systems
+        S: 550 5.7.1 outbound mail is disabled on this server
         C: RCPT TO:<user2@example.test>
         S: 250
         C: DATA
@@ -209,7 +209,7 @@ async fn a_report_of_success_comes_back() {
     for part in [
         "multipart/report; report-type=delivery-status",
         "Original-Envelope-Id: QQ1\r\n",
-        "Original-Recipient: rfc822;two@example.test\r\nFinal-Recipient: rfc822;user2@example.test\r\nAction: delivered\r\n",
+        "Original-Recipient: rfc822; two@example.test\r\nFinal-Recipient: rfc822; user2@example.test\r\nAction: delivered\r\n",
         "Subject: report me\r\n",
     ] {
         assert!(report.contains(part), "{part} is not in {report}");

@@ -1,11 +1,12 @@
-//! Marker of a clean stop: the hard state file knows everything that the log holds.
+//! Clean shutdown marker, which guarantees that the hard state file is up to date with the Raft
+//! log.
 //!
-//! After a crash, the lost part of a damaged log is unknown. After a clean stop the hard state file tells,
-//! because it was updated after the log's last write and holds the votes. A damaged log is then replaced by a
-//! new one, provided that the tables hold all its entries. The marker is removed before anything is written
-//! to the log.
+//! After a crash, there is no way to know what a damaged log has lost. After a clean shutdown, the
+//! hard state file has that information: it was updated after the last log write, and it contains
+//! the votes. A damaged log can then be replaced by a new one, provided that the state stores
+//! contain all of its entries. The marker is removed before the next write to the log.
 //!
-//! On disk: [`StoredCleanStop`] as a versioned record, and the CRC-32 of it, little-endian.
+//! On-disk format: [`StoredCleanStop`] as a versioned record, followed by its little-endian CRC-32.
 
 use std::{fs, io};
 
@@ -24,25 +25,25 @@ enum StoredCleanStop {
     V1 {
         /// Generation of the hard state.
         generation: u64,
-        /// Log files at the clean stop. They differ if a version that does not know the marker has written to
-        /// the log since.
+        /// Log files at the time of the shutdown. A mismatch means that a version without marker
+        /// support has since written to the log.
         log_files: Vec<LogFile>,
-        /// True while the log is being replaced: its present content does not count.
+        /// True while the log is being replaced, in which case its current contents are ignored.
         is_discarding_log: bool,
     },
 }
 
-/// Content of the log directory since a clean stop.
+/// State of the log directory after a clean shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CleanStop {
-    /// Log as it was closed, or damaged since.
+    /// The log has not been written since it was closed, but may be damaged.
     Log,
-    /// Rest of a log that was being replaced.
+    /// Leftovers of a log whose replacement was interrupted.
     DiscardedLog,
 }
 
 impl DataDir {
-    /// Writes the marker after the log is closed. `generation` is that of the hard state.
+    /// Writes the marker, with the hard state's `generation`. The log must already be closed.
     pub(crate) fn record_clean_stop(&self, generation: u64) -> io::Result<()> {
         let log_files = self.log_files()?;
         self.write_clean_stop_file(&StoredCleanStop::V1 {
@@ -52,7 +53,8 @@ impl DataDir {
         })
     }
 
-    /// Reads the marker; `None` if anything was written since the clean stop, or the marker is unreadable.
+    /// Reads the marker. Returns `None` if it is unreadable, or if anything was written after the
+    /// clean shutdown.
     pub(crate) fn read_clean_stop(&self, generation: u64) -> Option<CleanStop> {
         let bytes = fs::read(self.root.join(FILE_NAME)).ok()?;
         let (record, crc) = bytes.split_last_chunk::<4>()?;
@@ -73,8 +75,8 @@ impl DataDir {
         (self.log_files().ok()? == log_files).then_some(CleanStop::Log)
     }
 
-    /// Moves the log to the quarantine, so that a new one is created. After a crash the marker makes the next
-    /// start repeat this.
+    /// Quarantines the log so that a new one is created. If a crash interrupts this, the marker
+    /// makes the next startup retry it.
     pub(crate) fn discard_log(&self, generation: u64) -> Result<(), crate::NodeOpenError> {
         let recorded = self.write_clean_stop_file(&StoredCleanStop::V1 {
             generation,
@@ -86,7 +88,7 @@ impl DataDir {
         self.quarantine_log()
     }
 
-    /// Removes the marker before the log is written to.
+    /// Removes the marker. Must be called before writing to the log.
     pub(crate) fn remove_clean_stop(&self) -> io::Result<()> {
         match fs::remove_file(self.root.join(FILE_NAME)) {
             Ok(()) => sync_dir(&self.root),

@@ -7,11 +7,11 @@ use std::{
     path::Path,
 };
 
-/// Replaces the file at `path` by `bytes`, and returns once the new file survives a power failure. Only the
-/// owner can read it.
+/// Atomically and durably replaces the file at `path` with `bytes`. The file is readable only by
+/// its owner.
 ///
 /// # Errors
-/// Fails with the operating system's error. The file then has its old or its new content.
+/// Returns the I/O error on failure, in which case the file has either its old or its new contents.
 pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".new");

@@ -1,11 +1,12 @@
-//! `FORMAT` file of a data directory, which is readable by people and by every version of Mailrook.
+//! The data directory's `FORMAT` file, which is human-readable and can be parsed by every version
+//! of Mailrook.
 
 use std::{fmt::Write, io, path::Path};
 
 use super::damage_error;
 use crate::NodeOpenError;
 
-/// Format that this version writes, and the highest that it reads.
+/// Format version that this build writes, and the highest that it can read.
 const VERSION: u32 = 1;
 const TITLE: &str = "mailrook data directory";
 
@@ -29,7 +30,8 @@ impl NodeIdentity {
                 .iter()
                 .fold(0u128, |sum, byte| sum << 8 | u128::from(*byte))
         };
-        // 63 bits, so that the id is positive in every language that reads it from JSON. Zero means none.
+        // Use 63 bits, so that the ID is positive in any language that parses it from JSON. Zero is
+        // reserved for "none".
         let node_id = (number(node) as u64 >> 1).max(1);
         Ok(NodeIdentity {
             cluster_id: number(cluster),
@@ -42,7 +44,7 @@ impl NodeIdentity {
         format!("{:032x}", self.cluster_id)
     }
 
-    /// Content of the file.
+    /// Serializes the identity as the contents of the `FORMAT` file.
     pub(crate) fn to_text(&self) -> String {
         let mut text = format!(
             "{TITLE}\nformat {VERSION}\ncluster {}\nnode {}\n",
@@ -62,7 +64,7 @@ impl NodeIdentity {
         root: &Path,
         text: &[u8],
     ) -> Result<NodeIdentity, NodeOpenError> {
-        let unreadable = || damage_error(path, "it is not what was written");
+        let unreadable = || damage_error(path, "the contents are corrupt");
         let text = str::from_utf8(text).map_err(|_| unreadable())?;
         let field = |name: &str| {
             text.lines()

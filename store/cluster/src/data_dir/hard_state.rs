@@ -1,17 +1,19 @@
-//! Small synced file with the least content that the log and the tables must have.
+//! Hard state file: a small, fsynced record of the minimum that the Raft log and the state stores
+//! must contain.
 //!
-//! A log that lost its end looks like a shorter log. This file tells them apart: it holds each group's vote,
-//! and an entry that the log contained about a second ago. Both only increase, ordered by term and index,
-//! because an entry that replaces others has a higher term. The file also lists the node's replicas, and the
-//! votes of replicas that were dropped, which still count if the replica is added again.
+//! A log that has lost its tail is indistinguishable from a shorter log. To detect this, the file
+//! stores each group's vote and the position that its log had reached about a second ago. Both are
+//! monotonic when ordered by term and index, because an entry that overwrites others has a higher
+//! term. The file also lists the node's replicas, and keeps the votes of dropped replicas, which
+//! remain binding if the replica is added again.
 //!
-//! Each write increments the `generation`, which is reported to other nodes. A data directory that was
-//! restored from an old copy has a lower generation than the one they know. The generation also increases at
-//! each start of a node in a cluster, and now and then on an idle node, so that no older copy has the latest
-//! known generation.
+//! Each write increments the `generation`, which is reported to peers. A data directory restored
+//! from an old copy has a lower generation than the peers have seen. The generation is also
+//! incremented whenever a cluster node starts, and periodically on an idle node, so that no older
+//! copy can have the latest reported generation.
 //!
-//! On disk: [`HardState`] as a versioned record, and the CRC-32 of it, little-endian. The file is named
-//! `witness`.
+//! On-disk format: [`HardState`] as a versioned record, followed by its little-endian CRC-32. The
+//! file is named `witness`.
 
 use std::{
     collections::BTreeMap,
@@ -30,7 +32,7 @@ use tokio::time::Instant;
 use super::{damage_error, read_error, replace_file};
 use crate::NodeOpenError;
 
-/// Vote in Raft's order: by term, then node, then committed after uncommitted.
+/// A Raft vote, ordered by term, then by node, with a committed vote above an uncommitted one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct SavedVote {
     pub(crate) term: u64,
@@ -38,7 +40,7 @@ pub(crate) struct SavedVote {
     pub(crate) committed: bool,
 }
 
-/// Position of a log entry in Raft's order.
+/// Position of a log entry, ordered as in Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct LogPosition {
     pub(crate) term: u64,
@@ -52,20 +54,21 @@ pub(crate) struct GroupHardState {
     pub(crate) vote: Option<SavedVote>,
     /// Entry that is known to be durable.
     pub(crate) last_durable: Option<LogPosition>,
-    /// True if the group existed before this replica, which therefore does not start it.
+    /// True if this replica joined an existing group, and therefore must not bootstrap it.
     pub(crate) joined_later: bool,
-    /// Position that the replica's log must reach before it may lead; `None` for the group's first replica.
+    /// Position that the replica's log must reach before it may become leader; `None` for the
+    /// group's first replica.
     pub(crate) leadership_floor: Option<LogPosition>,
 }
 
-/// [`GroupHardState`] in version 1.
+/// Version 1 of the [`GroupHardState`] format.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct GroupHardStateV1 {
     vote: Option<SavedVote>,
     last_durable: Option<LogPosition>,
 }
 
-/// [`HardState`] in version 2.
+/// Version 2 of the [`HardState`] format.
 #[derive(Serialize, Deserialize)]
 struct HardStateV2 {
     generation: u64,
@@ -73,7 +76,7 @@ struct HardStateV2 {
     dropped_votes: BTreeMap<ShardId, Option<SavedVote>>,
 }
 
-/// [`GroupHardState`] in version 3.
+/// Version 3 of the [`GroupHardState`] format.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct GroupHardStateV3 {
     vote: Option<SavedVote>,
@@ -82,7 +85,7 @@ struct GroupHardStateV3 {
     leadership_floor: Option<LogPosition>,
 }
 
-/// [`HardState`] in version 3.
+/// Version 3 of the [`HardState`] format.
 #[derive(Serialize, Deserialize)]
 struct HardStateV3 {
     generation: u64,
@@ -97,14 +100,14 @@ enum StoredHardState {
     V3(HardStateV3),
 }
 
-/// Content of the file.
+/// Contents of the hard state file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HardState {
-    /// Number of writes of the file.
+    /// Number of times that the file has been written.
     pub(crate) generation: u64,
     /// Groups with a replica on this node.
     pub(crate) groups: BTreeMap<ShardId, GroupHardState>,
-    /// Groups whose replica was dropped, with its highest vote.
+    /// Highest vote of each replica that was dropped from this node.
     pub(crate) dropped_votes: BTreeMap<ShardId, Option<SavedVote>>,
 }
 
@@ -164,7 +167,7 @@ impl From<&GroupHardState> for GroupHardStateV3 {
 }
 
 impl HardState {
-    /// Hard state of groups that have not started yet.
+    /// Creates the initial hard state for groups that have not started yet.
     pub(crate) fn for_new_groups(groups: &[ShardId]) -> HardState {
         HardState {
             groups: groups
@@ -191,10 +194,10 @@ impl HardState {
 
     fn decode(path: &Path, bytes: &[u8]) -> Result<HardState, NodeOpenError> {
         let Some((record, crc)) = bytes.split_last_chunk::<4>() else {
-            return Err(damage_error(path, "it is too short"));
+            return Err(damage_error(path, "the file is too short"));
         };
         if crc32fast::hash(record) != u32::from_le_bytes(*crc) {
-            return Err(damage_error(path, "its checksum does not match"));
+            return Err(damage_error(path, "checksum mismatch"));
         }
         let stored: StoredHardState =
             decode(record).map_err(|error| damage_error(path, error.to_string()))?;
@@ -202,17 +205,18 @@ impl HardState {
     }
 }
 
-/// Hard state file, with its content in memory.
+/// The hard state file, with an in-memory copy of its contents.
 #[derive(Debug)]
 pub(crate) struct HardStateGuard {
     path: PathBuf,
-    /// Held while the file is written, so that changes follow one another.
+    /// Serializes writes to the file.
     writing: Mutex<()>,
-    /// Never held during disk access, because the tasks that read connections need the generation.
+    /// In-memory copy of the hard state. The lock is never held across disk I/O, because connection
+    /// reader tasks need the generation.
     content: Mutex<HardState>,
     /// Generation when the file was read.
     generation_at_open: u64,
-    /// Generation that was reported to other nodes last.
+    /// Last generation reported to peers.
     reported_generation: AtomicU64,
     written_at: Mutex<Instant>,
 }
@@ -232,22 +236,22 @@ impl HardStateGuard {
         })
     }
 
-    /// Present content.
+    /// Returns the current hard state.
     pub(crate) fn content(&self) -> HardState {
         self.content.lock().clone()
     }
 
-    /// Present generation.
+    /// Returns the current generation.
     pub(crate) fn generation(&self) -> u64 {
         self.content.lock().generation
     }
 
-    /// Generation when the file was opened. Earlier processes reported at most this.
+    /// Generation when the file was opened. No earlier process has reported a higher one.
     pub(crate) fn generation_at_open(&self) -> u64 {
         self.generation_at_open
     }
 
-    /// Returns the generation for other nodes, and remembers that it was reported.
+    /// Returns the generation to send to peers, and marks it as reported.
     pub(crate) fn report_generation(&self) -> u64 {
         let generation = self.generation();
         self.reported_generation
@@ -255,24 +259,24 @@ impl HardStateGuard {
         generation
     }
 
-    /// True if the present generation was reported and nothing was written for this time.
+    /// True if the current generation has been reported and nothing has been written for `time`.
     pub(crate) fn is_idle_for(&self, time: Duration) -> bool {
         let is_reported = self.reported_generation.load(Ordering::Acquire) == self.generation();
         is_reported && self.written_at.lock().elapsed() >= time
     }
 
-    /// Increments the generation durably without another change.
+    /// Durably increments the generation, without changing anything else.
     pub(crate) fn advance_generation(&self) -> io::Result<()> {
         self.update(|hard_state| hard_state.generation += 1)
     }
 
-    /// Blocks writes while the guard is held, as a hanging disk does.
+    /// Blocks writes while the guard is held, to simulate a hung disk.
     #[cfg(test)]
     pub(crate) fn hold_writes(&self) -> parking_lot::MutexGuard<'_, ()> {
         self.writing.lock()
     }
 
-    /// Raises votes durably. Votes that are not higher than the known ones are ignored.
+    /// Persists `votes`, ignoring any that are not higher than the stored ones.
     pub(crate) fn raise_votes(&self, votes: &[(ShardId, SavedVote)]) -> io::Result<()> {
         self.update(|hard_state| {
             for (shard, vote) in votes {
@@ -288,7 +292,7 @@ impl HardStateGuard {
         })
     }
 
-    /// Raises the last durable entries of groups, durably.
+    /// Persists a higher last durable log position for each of the given groups.
     pub(crate) fn raise_last_durable(&self, last: &[(ShardId, LogPosition)]) -> io::Result<()> {
         self.update(|hard_state| {
             for (shard, position) in last {
@@ -299,8 +303,8 @@ impl HardStateGuard {
         })
     }
 
-    /// Adds an empty replica of a group durably. `joined_later` is true if the group existed before. The vote of an
-    /// earlier replica is kept.
+    /// Durably records a new, empty replica. `joined_later` is true if the group already exists.
+    /// The vote of any previous replica is kept.
     pub(crate) fn add_replica(
         &self,
         shard: ShardId,
@@ -320,7 +324,7 @@ impl HardStateGuard {
         })
     }
 
-    /// Removes the replica of a group durably, and keeps its vote.
+    /// Durably records that a replica was dropped, and keeps its vote.
     pub(crate) fn drop_replica(&self, shard: ShardId) -> io::Result<()> {
         self.update(|hard_state| {
             if let Some(group) = hard_state.groups.remove(&shard) {

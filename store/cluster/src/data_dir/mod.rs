@@ -3,17 +3,17 @@
 //! ```text
 //! LOCK            locked by the process that has the directory open
 //! FORMAT          text: the format's version, the cluster's and the node's identity, a checksum. Written last
-//!                 when a directory is created: without it, the creation was not completed
-//! witness         hard state file: the least that the log and the tables must contain; see `hard_state`
+//!                 during initialization: if it is missing, initialization did not complete
+//! witness         hard state file: the minimum that the log and state stores must contain; see `hard_state`
 //! clean-stop      exists only after a clean stop, when the hard state covers the whole log; see `clean_stop`
 //! log/            the log shared by all groups: raft-engine's files
-//! groups/SHARD/   one group's state: `current` names the folder of its RocksDB, `state-1/` is the first one
+//! groups/SHARD/   one group's state: `current` names its RocksDB directory, `state-1/` is the first one
 //! quarantine/     data that was taken out of use, kept for an administrator; `removed-*` is being deleted
 //! ```
 //!
-//! Every file of our own is replaced atomically: written beside, synced, renamed, and its folder synced. A
-//! directory that cannot be understood is refused and left unchanged. Data is only deleted with a healthy
-//! replica that its group no longer needs.
+//! All files that this module writes are replaced atomically: write a temporary file, fsync it,
+//! rename it, and fsync its directory. An unrecognized data directory is refused and left
+//! unchanged. Data is deleted only when a healthy replica is no longer needed by its group.
 
 mod clean_stop;
 mod durable_file;
@@ -47,30 +47,35 @@ const HARD_STATE: &str = "witness";
 const LOG: &str = "log";
 const GROUPS: &str = "groups";
 const QUARANTINE: &str = "quarantine";
-/// Name prefix of folders that are being deleted.
+/// Name prefix of directories that are being deleted.
 const REMOVED: &str = "removed-";
 
-/// Files that an interrupted initialization may leave, beside the folders, which must be empty.
+/// Returns the quarantine directory under `root`, where repairs keep the data that they replace.
+pub fn quarantine_path(root: &Path) -> PathBuf {
+    root.join(QUARANTINE)
+}
+
+/// Files that an interrupted initialization may leave behind, in addition to empty subdirectories.
 const UNFINISHED_FILES: [&str; 4] = [LOCK, HARD_STATE, "witness.new", "FORMAT.new"];
 
-/// Lock that keeps other processes out of a data directory until its last clone is dropped. A node that is
-/// dropped without a shutdown closes its files a little later.
+/// Exclusive lock on a data directory, held until its last clone is dropped. A node that is dropped
+/// without a shutdown closes its files slightly later.
 #[derive(Clone, Debug)]
 pub(crate) struct DirLock(Arc<File>);
 
 impl DirLock {
-    /// Creates a handle that does not hold the lock by itself.
+    /// Creates a weak handle, which does not keep the lock held.
     pub(crate) fn downgrade(&self) -> WeakDirLock {
         WeakDirLock(Arc::downgrade(&self.0))
     }
 }
 
-/// Handle that can take the lock while another holder exists.
+/// Weak reference to a [`DirLock`], which can be upgraded while the lock is still held.
 #[derive(Clone, Debug)]
 pub(crate) struct WeakDirLock(Weak<File>);
 
 impl WeakDirLock {
-    /// Takes the lock; `None` if it was released.
+    /// Returns the lock, or `None` if it has been released.
     pub(crate) fn upgrade(&self) -> Option<DirLock> {
         self.0.upgrade().map(DirLock)
     }
@@ -81,7 +86,7 @@ impl WeakDirLock {
 pub(crate) struct DataDir {
     root: PathBuf,
     identity: NodeIdentity,
-    /// `None` after the directory was released.
+    /// Lock on the data directory; `None` after it has been released.
     lock: Mutex<Option<DirLock>>,
 }
 
@@ -95,14 +100,14 @@ impl DataDir {
         if is_new {
             let path = root.join(FORMAT);
             let identity = NodeIdentity::generate()
-                .map_err(|source| io_error("drawing an identity for", &path, source))?;
+                .map_err(|source| io_error("generating a node identity for", &path, source))?;
             create_layout(root, first_groups, &identity)?;
         }
         let identity = read_identity(root)?;
         for dir in [LOG, GROUPS] {
             let path = root.join(dir);
             if !path.is_dir() {
-                return Err(damage_error(&path, "the folder is missing"));
+                return Err(damage_error(&path, "the directory is missing"));
             }
         }
         let dir = DataDir {
@@ -147,10 +152,10 @@ impl DataDir {
         &self.identity
     }
 
-    /// Lock for code that opens files in the directory.
+    /// Returns a clone of the lock, to be held while files in the directory are open.
     pub(crate) fn lock(&self) -> DirLock {
         let lock = self.lock.lock().clone();
-        lock.expect("files are opened before the directory is released, which is last")
+        lock.expect("the directory lock is released only after all files have been opened")
     }
 
     /// Releases the directory. Other processes can open it once all its files are closed.
@@ -184,7 +189,8 @@ impl DataDir {
         self.sync(&[GROUPS, QUARANTINE])
     }
 
-    /// Deletes a group's state. After a crash the rest is deleted when the directory is opened.
+    /// Deletes a group's state. If a crash interrupts this, the deletion is finished when the
+    /// directory is next opened.
     pub(crate) fn remove_group(&self, shard: ShardId) -> Result<(), NodeOpenError> {
         let from = self.group_path(shard);
         if !from.exists() {
@@ -196,7 +202,7 @@ impl DataDir {
         remove_all(&to)
     }
 
-    /// Deletes the rest of an interrupted [`DataDir::remove_group`].
+    /// Finishes any interrupted [`DataDir::remove_group`].
     fn remove_leftovers(&self) -> Result<(), NodeOpenError> {
         let quarantine = self.ensure_quarantine()?;
         let reading = |source| io_error("reading", &quarantine, source);
@@ -209,7 +215,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// Moves the log's files to the quarantine. The log must be closed; its folder stays.
+    /// Quarantines the log's files, leaving its directory in place. The log must be closed.
     pub(crate) fn quarantine_log(&self) -> Result<(), NodeOpenError> {
         let log = self.log_path();
         let files = fs::read_dir(&log).map_err(|source| io_error("reading", &log, source))?;
@@ -227,7 +233,7 @@ impl DataDir {
         self.sync(&[LOG, QUARANTINE])
     }
 
-    /// Path of the quarantine, which is created if an administrator has deleted it with its contents.
+    /// Returns the quarantine directory, recreating it if an administrator has deleted it.
     fn ensure_quarantine(&self) -> Result<PathBuf, NodeOpenError> {
         let folder = self.quarantine_path();
         if !folder.is_dir() {
@@ -237,7 +243,7 @@ impl DataDir {
         Ok(folder)
     }
 
-    /// Free name in the quarantine.
+    /// Returns an unused path in the quarantine directory.
     fn free_quarantine_path(&self, what: &str) -> Result<PathBuf, NodeOpenError> {
         let folder = self.ensure_quarantine()?;
         let mut names = (1u32..).map(|number| folder.join(format!("{what}-{number}")));
@@ -255,7 +261,7 @@ impl DataDir {
 
     /// Path of the quarantine.
     pub(crate) fn quarantine_path(&self) -> PathBuf {
-        self.root.join(QUARANTINE)
+        quarantine_path(&self.root)
     }
 
     /// Path of the hard state file.
@@ -264,7 +270,7 @@ impl DataDir {
     }
 }
 
-/// True if the directory must be initialized. Fails if it contains foreign files.
+/// True if the directory needs to be initialized. Fails if it contains unrelated files.
 fn is_uninitialized(root: &Path) -> Result<bool, NodeOpenError> {
     if root.join(FORMAT).exists() {
         return Ok(false);
@@ -310,7 +316,7 @@ fn read_identity(root: &Path) -> Result<NodeIdentity, NodeOpenError> {
     NodeIdentity::parse(&path, root, &text)
 }
 
-/// Creates the content of a new directory. `FORMAT` comes last.
+/// Creates the layout of a new data directory. `FORMAT` is written last.
 fn create_layout(
     root: &Path,
     first_groups: &[ShardId],
@@ -363,10 +369,11 @@ pub(crate) fn io_error(doing: &'static str, path: &Path, source: std::io::Error)
     }
 }
 
-/// Error for an unreadable file: damage if the data is lost, else an I/O error that may pass.
+/// Classifies a read failure as damage if data was lost, and otherwise as a possibly transient I/O
+/// error.
 pub(crate) fn read_error(path: &Path, source: std::io::Error) -> NodeOpenError {
     match is_data_loss(&source) {
-        true => damage_error(path, format!("it cannot be read: {source}")),
+        true => damage_error(path, format!("read error: {source}")),
         false => io_error("reading", path, source),
     }
 }
@@ -379,9 +386,9 @@ pub(crate) fn is_data_loss(error: &std::io::Error) -> bool {
         || Errno::from_io_error(error).is_some_and(|errno| UNREADABLE.contains(&errno))
 }
 
-/// Advice after damage on a node whose groups have no other replicas.
-const RESTORE_ADVICE: &str = "Nothing was changed. Look at the disk's health (dmesg, smartctl), keep a copy of the whole data \
-     directory, and restore the latest backup into a new one";
+/// Advice for the operator when data is damaged and there are no other replicas.
+const RESTORE_ADVICE: &str = "Nothing was changed. Check the disk's health (dmesg, smartctl), keep a copy of the entire data \
+ directory, and restore the latest backup into a new one";
 
 /// Error for damaged data in the directory.
 pub(crate) fn damage_error(path: &Path, what: impl Into<String>) -> NodeOpenError {

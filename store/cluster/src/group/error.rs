@@ -1,24 +1,25 @@
-//! Errors of calls to a group.
+//! Errors returned by calls to a Raft group.
 
 use thiserror::Error;
 
-/// Reason why a call to a group failed. No error says anything about the state: unknown does not mean absent.
+/// Error from a call to a Raft group. No error implies anything about the stored state: unknown
+/// does not mean absent.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum GroupError {
     /// The command is longer than [`COMMAND_BYTES_MAX`](super::COMMAND_BYTES_MAX). It was not proposed.
     #[error(
-        "a command of {len_bytes} bytes is longer than the {max_bytes} that one entry may have"
+        "a command of {len_bytes} bytes exceeds the limit of {max_bytes} bytes per Raft log entry"
     )]
     TooLarge {
         /// Length of the command.
         len_bytes: usize,
-        /// Longest allowed command.
+        /// Maximum command size.
         max_bytes: usize,
     },
     /// The disk is nearly full, and only commands that free space are accepted. The command was not proposed.
     /// Reads continue.
     #[error(
-        "the disk is nearly full: {free_bytes} bytes are free, {reserve_bytes} are the reserve"
+        "the disk is nearly full: {free_bytes} bytes are free, and the reserve is {reserve_bytes} bytes"
     )]
     DiskFull {
         /// Free space at the last sample.
@@ -26,37 +27,45 @@ pub enum GroupError {
         /// Free space below which new data is refused.
         reserve_bytes: u64,
     },
-    /// This node does not lead the group. The command was not proposed, and should go to the leader.
-    #[error("this node does not lead the group")]
+    /// This node is not the leader. The command was not proposed, and should be sent to the leader.
+    #[error("this node is not the leader of the group")]
     NotLeader {
         /// Node id of the leader, if known.
         leader: Option<u64>,
     },
-    /// The group's membership cannot be changed in this way now.
-    #[error("the members of the group cannot be changed so: {cause}")]
+    /// The requested membership change is not possible now.
+    #[error("membership change refused: {cause}")]
     Refused {
-        /// Reason for the operator.
+        /// Human-readable reason.
         cause: String,
     },
-    /// No answer within the deadline. Reads can be repeated.
-    #[error("no answer in time")]
+    /// The request timed out. Reads can safely be retried.
+    #[error("the request timed out")]
     Timeout,
-    /// The command is in the log, but its result was lost: it may or may not be applied. It must be repeated
-    /// with the same operation id.
-    #[error("it is unknown whether the command is carried out")]
+    /// The command was appended to the log, but its result was lost, so it may or may not be
+    /// applied. Retry it with the same operation ID.
+    #[error("the outcome of the command is unknown")]
     OutcomeUnknown,
-    /// Required data is damaged on this disk, and there is no other replica, or the read was a comparison of
-    /// replicas. All intact data is still served. A command was not applied, and never will be.
-    #[error("a part of what is stored is damaged on this node's disk: {cause}")]
+    /// The required data is damaged on this disk, and either there is no other replica or the read
+    /// was for a replica comparison. Intact data is still served. A command that fails this way was
+    /// not applied, and never will be.
+    #[error("data on this node's disk is damaged: {cause}")]
     Damaged {
-        /// Damaged data, for the operator.
+        /// Human-readable description of the damage.
         cause: String,
     },
-    /// This node's replica is stopped, by a shutdown, damage, or a command that cannot be applied. Other
-    /// groups of the node continue.
+    /// The read depends on data that is damaged on this disk. The caller should retry: either the
+    /// scrub repairs the data, or another replica becomes leader.
+    #[error("the replica on this node is damaged and awaiting repair: {cause}")]
+    AwaitsRepair {
+        /// Human-readable description of the damage.
+        cause: String,
+    },
+    /// This node's replica was stopped by a shutdown, by damage, or by a command that cannot be
+    /// applied. The node's other groups are unaffected.
     #[error("the group is stopped on this node: {cause}")]
     Stopped {
-        /// Reason for the operator.
+        /// Human-readable reason.
         cause: String,
     },
 }

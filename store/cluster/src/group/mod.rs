@@ -1,4 +1,4 @@
-//! Raft group: it orders the commands of one state machine, and replicates them to a majority of disks.
+//! Raft group, which orders the commands of one state machine and replicates them to a quorum.
 
 mod error;
 pub(crate) mod raft;
@@ -14,49 +14,50 @@ pub use error::GroupError;
 pub use status::{GroupStatus, RaftRole, ReplicationProgress};
 pub use watch::{GroupChange, GroupWatch};
 
-/// Longest command of a group: two of the largest body chunks of 256 KiB, so that no entry delays the others
+/// Maximum command size: twice the largest body chunk (256 KiB), so that no entry delays the others
 /// for long.
 pub const COMMAND_BYTES_MAX: usize = 512 << 10;
 
-/// Interface of a Raft group. The consensus engine behind it can be replaced or simulated.
+/// Interface to a Raft group, independent of the consensus implementation so that it can be
+/// replaced or simulated.
 pub trait ConsensusGroup: Send + Sync + 'static {
     /// Shard of the group.
     fn shard(&self) -> ShardId;
 
-    /// Proposes `command`, waits until it is durable on a majority and applied on this node, and returns the
-    /// state machine's reply.
+    /// Proposes `command`, waits until it is durable on a quorum and applied locally, and returns
+    /// the state machine's reply.
     ///
-    /// Waits while too many proposals are in flight. Dropping the future does not withdraw the command: as
-    /// with [`GroupError::OutcomeUnknown`], it may still be applied.
+    /// Waits while too many proposals are in flight. Cancelling the call does not withdraw the
+    /// command: as with [`GroupError::OutcomeUnknown`], it may still be applied.
     fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<Bytes, GroupError>>;
 
-    /// Waits until [`ConsensusGroup::visit_state`] shows every command that any leader acknowledged before
-    /// this call. Concurrent callers share one round.
+    /// Waits until [`ConsensusGroup::visit_state`] reflects every command that any leader
+    /// acknowledged before this call. Concurrent callers share one ReadIndex round.
     fn read_barrier(&self) -> BoxFuture<'_, Result<(), GroupError>>;
 
-    /// Calls `visit` once with a snapshot of the applied state and the log's time.
+    /// Calls `visit` once with a snapshot of the applied state and the current log time.
     ///
-    /// The time decides what has expired. It is not earlier than any command in the snapshot, and not later
-    /// than any command proposed afterwards. The call blocks for disk reads, and is linearizable only after
-    /// [`ConsensusGroup::read_barrier`]. [`read`](#method.read) and
-    /// [`read_with_time`](#method.read_with_time) return a result.
+    /// The log time determines what has expired. It is no earlier than any command in the snapshot,
+    /// and no later than any command proposed afterwards. The call blocks on disk reads, and is
+    /// linearizable only after [`ConsensusGroup::read_barrier`]. Use [`read`](#method.read) or
+    /// [`read_with_time`](#method.read_with_time) to return a value.
     fn visit_state(&self, visit: &mut dyn FnMut(&dyn ReadView, i64)) -> Result<(), GroupError>;
 
-    /// Waits a few seconds until entry `index` is applied, and calls `visit` once with a snapshot and its
-    /// last applied entry.
+    /// Waits up to a few seconds for entry `index` to be applied, then calls `visit` once with a
+    /// snapshot and its applied index.
     ///
-    /// The snapshot's last entry is `index`, unless later entries were applied before, or the time was too
-    /// short. Used for comparing replicas. The call blocks. Damage does not stop the replica: the scrub repairs it.
+    /// The snapshot is at `index`, unless later entries had already been applied or the wait timed
+    /// out. This blocking call is used to compare replicas.
     fn visit_state_at_index(
         &self,
         index: u64,
         visit: &mut dyn FnMut(&dyn ReadView, u64),
     ) -> Result<(), GroupError>;
 
-    /// Subscribes to changes from now on.
+    /// Subscribes to the changes that the group applies from now on.
     fn watch(&self) -> GroupWatch;
 
-    /// Present status of the group on this node.
+    /// Returns the current status of this node's replica.
     fn status(&self) -> GroupStatus;
 
     /// True if this node's replica is stopped. The reason is in its status.
@@ -64,18 +65,18 @@ pub trait ConsensusGroup: Send + Sync + 'static {
         matches!(self.status().role, RaftRole::Stopped { .. })
     }
 
-    /// Stops the replica after finishing its proposals and flushing its state. Later calls fail with
-    /// [`GroupError::Stopped`]. A second call waits for the first.
+    /// Drains in-flight proposals, flushes the state and stops the replica. Later calls fail with
+    /// [`GroupError::Stopped`]. A second shutdown waits for the first.
     fn shutdown(&self) -> BoxFuture<'_, ()>;
 }
 
 impl dyn ConsensusGroup {
-    /// Returns the result of `read` on a snapshot. See [`ConsensusGroup::visit_state`].
+    /// Runs `read` on a snapshot and returns its result. See [`ConsensusGroup::visit_state`].
     pub fn read<T>(&self, read: impl FnOnce(&dyn ReadView) -> T) -> Result<T, GroupError> {
         self.read_with_time(|state, _time_ms| read(state))
     }
 
-    /// Returns the result of `read` on a snapshot and the log's time.
+    /// Runs `read` on a snapshot and the current log time, and returns its result.
     pub fn read_with_time<T>(
         &self,
         read: impl FnOnce(&dyn ReadView, i64) -> T,
@@ -89,7 +90,7 @@ impl dyn ConsensusGroup {
         })?;
         // An implementation that succeeds without calling `visit` breaks the contract.
         result.ok_or_else(|| GroupError::Stopped {
-            cause: "its state was not shown".into(),
+            cause: "the store provided no view of the state".into(),
         })
     }
 }

@@ -3,7 +3,7 @@
 use mailrook_types::ShardId;
 use serde::{Deserialize, Serialize};
 
-/// Role of this node's replica.
+/// Raft role of this node's replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RaftRole {
@@ -11,13 +11,13 @@ pub enum RaftRole {
     Leader,
     /// Votes and follows the leader.
     Follower,
-    /// Follows the leader without a vote.
+    /// Replicates the log, but does not vote.
     Learner,
-    /// Holds an election, because there is no leader.
+    /// Is campaigning for leadership.
     Candidate,
-    /// Takes no part in the group.
+    /// Does not participate in the group.
     Stopped {
-        /// Reason for the operator.
+        /// Human-readable reason.
         cause: String,
     },
 }
@@ -27,7 +27,7 @@ pub enum RaftRole {
 pub struct ReplicationProgress {
     /// Node id.
     pub node: u64,
-    /// Last entry that the leader knows to be in its log; 0 for none.
+    /// Highest index that the leader knows to be replicated on the node; 0 for none.
     pub matched_index: u64,
 }
 
@@ -36,21 +36,21 @@ pub struct ReplicationProgress {
 pub struct GroupStatus {
     /// Shard of the group.
     pub shard: ShardId,
-    /// Role of this node's replica.
+    /// Raft role of this node's replica.
     pub role: RaftRole,
     /// Node id of the leader, if known.
     pub leader: Option<u64>,
     /// Term of the replica's vote.
     pub term: u64,
-    /// Duration of this replica's leadership in milliseconds; `None` if it does not lead.
+    /// Milliseconds since this replica became leader; `None` if it is not the leader.
     pub led_for_ms: Option<u64>,
-    /// Committed voters.
+    /// Voters in the committed membership.
     pub voters: Vec<u64>,
-    /// Committed learners.
+    /// Learners in the committed membership.
     pub learners: Vec<u64>,
-    /// True during a change of the membership.
+    /// True during a membership change.
     pub changing: bool,
-    /// Progress of the other replicas, known to the leader only.
+    /// Replication progress of the other replicas. Only available on the leader.
     pub progress: Vec<ReplicationProgress>,
     /// Last entry in this node's log; 0 for none.
     pub last_index: u64,
@@ -58,13 +58,13 @@ pub struct GroupStatus {
     pub committed_index: u64,
     /// Last applied entry.
     pub applied_index: u64,
-    /// Last entry whose changes are flushed. The log is compacted at most up to here.
+    /// Last entry whose changes have been flushed. The log is never compacted beyond it.
     pub flushed_index: u64,
     /// Last entry that was purged from the log.
     pub purged_index: u64,
-    /// Log's time at the last applied entry, in milliseconds since 1970.
+    /// Log time at the last applied entry, in Unix milliseconds.
     pub log_time_ms: i64,
-    /// Proposals in flight, each rounded up to whole KiB.
+    /// Total size of the in-flight proposals, each rounded up to a whole KiB.
     pub in_flight_bytes: usize,
 }
 

@@ -7,20 +7,21 @@ use tokio::sync::broadcast;
 /// Change in a group's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupChange {
-    /// Changed keys, such as accounts, each with its latest number, such as the MODSEQ.
+    /// Keys that changed, such as account IDs, each with its latest version number, such as the
+    /// MODSEQ.
     Keys(Arc<[(u64, u64)]>),
     /// Anything may have changed, because the subscriber was too slow or a snapshot replaced the state.
     Everything,
 }
 
-/// Subscription to a group's changes from its creation on.
+/// Subscription to the changes that a group applies after the subscription is created.
 #[derive(Debug)]
 pub struct GroupWatch {
     receiver: broadcast::Receiver<GroupChange>,
 }
 
 impl GroupWatch {
-    /// Creates a subscription from the receiver of the group's broadcast.
+    /// Wraps a receiver of the group's broadcast channel.
     pub fn new(receiver: broadcast::Receiver<GroupChange>) -> GroupWatch {
         GroupWatch { receiver }
     }

@@ -1,7 +1,7 @@
-//! Encoding of entries, votes and memberships in the log. It is independent of the consensus engine's own
-//! format, which may change with each version.
+//! On-disk encoding of log entries, votes and memberships. It is independent of openraft's own
+//! serialization, which may change between versions.
 //!
-//! An entry has a head of fixed length and a body:
+//! An entry consists of a fixed-length header and a body:
 //!
 //! ```text
 //! 0   version   1
@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use super::{EncodedRaftEntry, RaftLogError};
 use crate::group::raft::{Entry, LogCommand, LogId, StoredMembership, Vote};
 
-/// Length of an entry's head.
+/// Length of an entry's header.
 pub(crate) const HEAD_BYTES: usize = 34;
 
 const VERSION: u8 = 1;
@@ -47,8 +47,8 @@ enum StoredVote {
     },
 }
 
-/// Membership with its voters as joint configurations; all other nodes are learners. Addresses are not
-/// stored.
+/// Stored membership. Voters are listed as joint configurations, and all other nodes are learners.
+/// Addresses are not stored.
 #[derive(Serialize, Deserialize)]
 enum StoredMembers {
     V1 {
@@ -61,7 +61,7 @@ enum StoredMembers {
 
 fn decode_error(what: &str, cause: impl ToString) -> RaftLogError {
     RaftLogError::corruption(
-        "reading what it holds",
+        "decoding a record",
         format!("{what}: {}", cause.to_string()),
     )
 }
@@ -152,7 +152,7 @@ pub(crate) fn decode_membership(bytes: &[u8]) -> Result<StoredMembership, RaftLo
     Ok(StoredMembership::new(log_id, membership))
 }
 
-/// Index in an entry's head.
+/// Reads the index from an entry's header.
 pub(super) fn entry_index(head: &[u8; HEAD_BYTES]) -> u64 {
     u64_at(head, 2)
 }
@@ -193,7 +193,7 @@ pub(crate) fn decode_entry(raw: EncodedRaftEntry) -> Result<Entry, RaftLogError>
     let head = &raw.head;
     if head[0] != VERSION {
         let cause = format!(
-            "version {} is not known, a newer Mailrook may have written it",
+            "unknown version {}, possibly written by a newer version of Mailrook",
             head[0]
         );
         return Err(decode_error("an entry", cause));
@@ -207,10 +207,7 @@ pub(crate) fn decode_entry(raw: EncodedRaftEntry) -> Result<Entry, RaftLogError>
         }),
         MEMBERSHIP => EntryPayload::Membership(decode_membership(&raw.body)?.membership().clone()),
         kind => {
-            return Err(decode_error(
-                "an entry",
-                format!("kind {kind} is not known"),
-            ));
+            return Err(decode_error("an entry", format!("unknown kind {kind}")));
         }
     };
     Ok(Entry {

@@ -1,7 +1,8 @@
-//! Log shared by all groups of a node, which is the only write-ahead log.
+//! Raft log shared by all groups on a node. It is the node's only write-ahead log.
 //!
-//! A [`RaftLogStore`] keeps entries and small records for each group. [`SharedLog`] writes to it: one writer
-//! collects waiting writes and syncs them together. Entries are opaque here except for their index.
+//! A [`RaftLogStore`] stores entries and small records for each group. [`SharedLog`] implements
+//! group commit on top of it: a single writer batches pending writes and fsyncs them together.
+//! Entries are opaque to this module, except for their index.
 
 mod codec;
 mod protobuf_shim;
@@ -26,10 +27,10 @@ use crate::group::raft::Entry;
 /// add latency.
 pub(crate) const WRITE_BYTES_MAX: usize = 8 << 20;
 
-/// Most bytes of a group in flight, which its engine may append at once.
+/// Maximum bytes that a group may have in flight, all of which openraft may append at once.
 pub(crate) const APPEND_BYTES_MAX: usize = 16 << 20;
 
-/// Bytes that [`visit_entries`] reads at once.
+/// Read batch size for [`visit_entries`].
 const VISIT_BYTES: usize = 8 << 20;
 
 /// Entry in the log's encoding.
@@ -37,7 +38,7 @@ const VISIT_BYTES: usize = 8 << 20;
 pub struct EncodedRaftEntry {
     /// Index in the group's log.
     pub index: u64,
-    /// Head of fixed length.
+    /// Fixed-length header.
     pub head: [u8; HEAD_BYTES],
     /// Body, which is shared with other holders of the entry.
     pub body: Bytes,
@@ -53,16 +54,17 @@ impl EncodedRaftEntry {
         }
     }
 
-    /// Length in the log.
+    /// Encoded length of the entry.
     pub(crate) fn len_bytes(&self) -> usize {
         HEAD_BYTES + self.body.len()
     }
 }
 
-/// Write to the log.
+/// A write operation on the log.
 #[derive(Clone, Debug)]
 pub enum RaftLogWrite {
-    /// Appends entries with consecutive indexes, replacing existing ones from the first index on.
+    /// Appends entries with consecutive indexes, overwriting any existing entries at or after the
+    /// first index.
     Append {
         /// Group of the entries.
         group: u64,
@@ -78,7 +80,7 @@ pub enum RaftLogWrite {
         /// New value of the record.
         value: Vec<u8>,
     },
-    /// Deletes the group's entries before `first_kept`, which may be beyond the last one.
+    /// Deletes the group's entries before `first_kept`, which may lie beyond the last entry.
     Compact {
         /// Group to compact.
         group: u64,
@@ -95,7 +97,7 @@ pub enum RaftLogWrite {
 /// Key of a group's record in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RaftLogRecordKey {
-    /// Last vote.
+    /// The replica's latest Raft vote, which may not be durable yet.
     Vote,
     /// Last purged entry.
     LastPurged,
@@ -113,10 +115,10 @@ impl RaftLogRecordKey {
     }
 }
 
-/// Error of the log. After a failed write the log cannot be used any more, unless the disk was full. A failed
-/// read concerns its group only.
+/// Error from the Raft log. A failed write makes the log unusable, unless the cause was a full
+/// disk. A failed read affects only its own group.
 #[derive(Clone, Debug, Error)]
-#[error("the log failed {doing}: {cause}")]
+#[error("Raft log error while {doing}: {cause}")]
 pub struct RaftLogError {
     doing: &'static str,
     cause: String,
@@ -145,8 +147,8 @@ impl RaftLogError {
         }
     }
 
-    /// Creates an error for a write without disk space. The write was undone before its sync, so it can be
-    /// repeated.
+    /// Creates an error for a write that ran out of disk space. The write was rolled back before
+    /// the fsync, so it can be retried.
     pub fn disk_full(doing: &'static str, cause: impl Into<String>) -> RaftLogError {
         RaftLogError {
             doing,
@@ -166,8 +168,8 @@ impl RaftLogError {
 
     pub(crate) fn closed() -> RaftLogError {
         RaftLogError {
-            doing: "using it",
-            cause: "it is closed".to_owned(),
+            doing: "accessing it",
+            cause: "the log is closed".to_owned(),
             kind: RaftLogErrorKind::Closed,
         }
     }
@@ -191,25 +193,25 @@ impl From<RaftLogError> for std::io::Error {
     }
 }
 
-/// Storage of the log.
+/// Storage backend for the Raft log.
 pub trait RaftLogStore: Send + Sync + 'static {
-    /// Returns a delay before the next write. Real disks need none; a simulation, in which nothing may block,
-    /// uses it as the duration of the write.
+    /// Returns a delay to apply before the next write. Real disks return zero; a simulation, which
+    /// must not block, uses it to model write latency.
     fn write_delay(&self, _writes: &[RaftLogWrite]) -> Duration {
         Duration::ZERO
     }
 
-    /// Makes all `writes` durable, in order, with one sync.
+    /// Makes all `writes` durable, in order, with a single fsync.
     ///
     /// # Errors
-    /// After an error the state of the writes is unknown and the log cannot be used any more, except after
-    /// [`RaftLogError::disk_full`].
+    /// After any error other than [`RaftLogError::disk_full`], the outcome of the writes is unknown
+    /// and the log is unusable.
     fn write_synced(&self, writes: &[RaftLogWrite]) -> Result<(), RaftLogError>;
 
     /// First and last entry of the group, if it has any.
     fn entry_bounds(&self, group: u64) -> Option<(u64, u64)>;
 
-    /// Entries of `from..to`, up to `bytes_max` but at least one.
+    /// Reads entries from `from..to`: at least one, and up to `bytes_max`.
     ///
     /// # Errors
     /// Fails if entries are missing or damaged.
@@ -224,15 +226,16 @@ pub trait RaftLogStore: Send + Sync + 'static {
     /// Value of a group's record.
     fn read_record(&self, group: u64, key: RaftLogRecordKey) -> Option<Vec<u8>>;
 
-    /// Deletes files without needed entries once the log is too large, and returns the groups whose old
-    /// entries prevent more. Slow, but may run beside writes.
+    /// If the log is too large, deletes files that contain no live entries, and returns the groups
+    /// whose old entries prevent further deletion. Slow, but may run concurrently with writes.
     ///
     /// # Errors
     /// Fails if files cannot be read or written.
     fn purge_files(&self) -> Result<Vec<u64>, RaftLogError>;
 
-    /// Copies the needed entries and records to new files and deletes the old ones, so that no file holds a
-    /// compacted entry any more. Slow, but may run beside writes. A log without files has nothing to do.
+    /// Rewrites live entries and records into new files and deletes the old files, so that no
+    /// compacted entry remains on disk. Slow, but may run concurrently with writes. Does nothing
+    /// for a log without files.
     ///
     /// # Errors
     /// Fails if files cannot be read or written.

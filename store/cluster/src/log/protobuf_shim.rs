@@ -63,11 +63,11 @@ impl Message for EncodedRaftEntry {
     }
 
     fn get_unknown_fields(&self) -> &UnknownFields {
-        unreachable!("raft-engine asks for no unknown fields")
+        unreachable!("raft-engine never accesses unknown fields")
     }
 
     fn mut_unknown_fields(&mut self) -> &mut UnknownFields {
-        unreachable!("raft-engine asks for no unknown fields")
+        unreachable!("raft-engine never accesses unknown fields")
     }
 
     fn as_any(&self) -> &dyn Any {
@@ -75,7 +75,7 @@ impl Message for EncodedRaftEntry {
     }
 
     fn descriptor(&self) -> &'static MessageDescriptor {
-        unreachable!("raft-engine asks for no reflection")
+        unreachable!("raft-engine never uses reflection")
     }
 
     fn new() -> EncodedRaftEntry {
@@ -83,11 +83,11 @@ impl Message for EncodedRaftEntry {
     }
 
     fn default_instance() -> &'static EncodedRaftEntry {
-        unreachable!("raft-engine asks for no default instance")
+        unreachable!("raft-engine never requests a default instance")
     }
 }
 
-/// Accessor of an entry's index for raft-engine.
+/// Lets raft-engine read an entry's index.
 #[derive(Clone)]
 pub(super) struct RaftEntryIndexer;
 

@@ -1,4 +1,4 @@
-//! Storage of the log in raft-engine's files.
+//! Raft log storage backed by raft-engine.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -19,18 +19,19 @@ use super::{
 };
 use crate::{data_dir, disk_reserve};
 
-/// Largest log file: small enough to free space in useful steps, large enough that a busy node has only a few
-/// dozen.
+/// Maximum log file size: small enough to free space in useful increments, and large enough that a
+/// busy node has only a few dozen files.
 const FILE_BYTES_MAX: u64 = 32 << 20;
 
-/// Smallest log file that is worth its two syncs.
+/// Minimum log file size, below which a file is not worth its two fsyncs.
 const FILE_BYTES_MIN: u64 = 256 << 10;
 
-/// Least number of files in a small log. raft-engine names the groups that prevent purging by the oldest
-/// fifth of the files (`purge.rs`, `FORCE_COMPACT_RATIO`), and with fewer than five files it names none.
+/// Minimum number of files in a small log. raft-engine reports the groups that block purging based
+/// on the oldest fifth of the files (`purge.rs`, `FORCE_COMPACT_RATIO`), so with fewer than five
+/// files it reports none.
 const FILES_MIN: u64 = 16;
 
-/// Size of the files in a log of this size.
+/// Returns the file size for a log of the given maximum size.
 fn file_bytes(log_bytes_max: u64) -> u64 {
     (log_bytes_max / FILES_MIN).clamp(FILE_BYTES_MIN, FILE_BYTES_MAX)
 }
@@ -40,21 +41,22 @@ fn file_bytes(log_bytes_max: u64) -> u64 {
 pub(crate) struct LogFileQueue {
     /// Suffix of the file names.
     pub(crate) suffix: &'static str,
-    /// Most bytes at the end of the last file that a crash may leave unsynced.
+    /// Maximum number of unsynced bytes that a crash can leave at the end of the queue's last file.
     pub(crate) unsynced_bytes_max: u64,
 }
 
-/// Limit for rewritten entries: whole files. raft-engine syncs them every 512 KiB of each group, and starts
-/// to count again for the next group (`purge.rs`, `rewrite_memtables`). Lost rewrites still exist in the old
-/// files, which are deleted after a sync. Otherwise the group's log has a gap.
+/// Unsynced limit for the rewrite queue: entire files. raft-engine syncs after every 512 KiB per
+/// group, and resets the count for each group (`purge.rs`, `rewrite_memtables`). Lost rewrites
+/// still exist in the old files, which are deleted only after a sync; if they do not, the group's
+/// log has a gap.
 const REWRITE_UNSYNCED_BYTES_MAX: u64 = u64::MAX;
 
-/// Limit for appended entries: one synced write, consisting of what the writer collects up to its limit, one
-/// more append that may hold all that a group has in flight, and framing.
+/// Unsynced limit for the append queue: one synced write. That is the writer's batch limit, plus
+/// one more append with everything that a group can have in flight, plus framing.
 const APPEND_UNSYNCED_BYTES_MAX: u64 =
     (super::WRITE_BYTES_MAX + super::APPEND_BYTES_MAX + (4 << 20)) as u64;
 
-/// Queues of appended and of rewritten entries.
+/// The append queue and the rewrite queue.
 pub(crate) const LOG_FILE_QUEUES: [LogFileQueue; 2] = [
     LogFileQueue {
         suffix: ".raftlog",
@@ -69,13 +71,13 @@ pub(crate) const LOG_FILE_QUEUES: [LogFileQueue; 2] = [
 /// Options for opening the log.
 #[derive(Clone, Debug)]
 pub(crate) struct RaftEngineOptions {
-    /// Most bytes of the log. Old files are deleted before it is reached.
+    /// Maximum size of the log. Old files are deleted before it is reached.
     pub(crate) bytes_max: u64,
     /// Size of the files; `None` for the default.
     pub(crate) file_bytes: Option<u64>,
 }
 
-/// Log in a folder, stored by raft-engine.
+/// Raft log that raft-engine stores in a directory.
 pub(crate) struct RaftEngineLog<F: FileSystem> {
     engine: Engine<F>,
     /// Held during a write.
@@ -107,17 +109,17 @@ impl<F: FileSystem> RaftEngineLog<F> {
             .min(options.bytes_max);
         let config = Config {
             dir: dir.to_string_lossy().into_owned(),
-            // Absolute consistency fails after every crash, and any-corruption drops all unreadable data.
-            // This mode drops data after a torn write in the last file, which `startup_check` has examined
-            // before.
+            // `AbsoluteConsistency` fails after every crash, and `TolerateAnyCorruption` drops all
+            // unreadable data. This mode only drops data after a torn write in the last file, which
+            // `startup_check` has already validated.
             recovery_mode: RecoveryMode::TolerateTailCorruption,
             // Recycled files leak after crashes (measured).
             enable_log_recycle: false,
-            // Bodies are compressed by the proposers.
+            // Proposers have already compressed the bodies.
             batch_compression_threshold: ReadableSize(0),
             target_file_size: ReadableSize(file_bytes),
-            // A quarter is left for entries that arrive while groups are flushed and files are deleted, and
-            // for rewritten entries.
+            // Leave a quarter as headroom for rewritten entries, and for entries that arrive while
+            // groups are flushed and files are deleted.
             purge_threshold: ReadableSize((options.bytes_max / 4 * 3).max(file_bytes)),
             ..Config::default()
         };
@@ -163,12 +165,12 @@ fn is_data_loss(error: &raft_engine::Error) -> bool {
     }
 }
 
-/// True if the disk is full. raft-engine then truncates its file to the beginning of the write, before any
-/// sync, and starts another file if there is space.
+/// True if the disk is full. In that case raft-engine truncates the file back to the start of the
+/// write, before any sync, and starts a new file if there is space.
 fn is_disk_full(error: &raft_engine::Error) -> bool {
     match error {
         raft_engine::Error::Io(error) => disk_reserve::is_disk_full(error.kind()),
-        // Its only cause is a full disk after two attempts.
+        // raft-engine returns this only after two attempts have failed on a full disk.
         raft_engine::Error::TryAgain(_) => true,
         _ => false,
     }
@@ -232,8 +234,8 @@ impl<F: FileSystem + 'static> RaftLogStore for RaftEngineLog<F> {
                 .map(|_| entries)
         };
         let entries = catch_engine_errors("reading entries", || match fetch() {
-            // raft-engine looks entries up before it reads them, and reports a file that a rewrite has deleted
-            // in between as damage.
+            // raft-engine locates entries before reading them, and reports corruption if a rewrite
+            // deletes the file in between.
             Err(raft_engine::Error::Corruption(_)) => {
                 let _purging = self.purging.lock();
                 fetch()
@@ -244,7 +246,7 @@ impl<F: FileSystem + 'static> RaftLogStore for RaftEngineLog<F> {
             .zip(&entries)
             .find_map(|(index, entry)| (entry.index != index).then_some(index))
         {
-            let cause = format!("entry {wrong} of group {group} is not where it should be");
+            let cause = format!("entry {wrong} of group {group} is missing or out of order");
             return Err(RaftLogError::corruption("reading entries", cause));
         }
         Ok(entries)
@@ -261,9 +263,9 @@ impl<F: FileSystem + 'static> RaftLogStore for RaftEngineLog<F> {
         catch_engine_errors("purging", || self.engine.purge_expired_files())
     }
 
-    /// raft-engine's forced rewrite (`purge.rs`) does not wait for a write that is in a file but not yet in
-    /// the index, and could delete its file. So writes pause while it changes files and while it deletes
-    /// them, but not while it copies entries.
+    /// Rewrites the log files. raft-engine's forced rewrite (`purge.rs`) does not wait for a write
+    /// that has reached a file but not yet the index, and could delete that file. Writes are
+    /// therefore paused while it rotates and deletes files, but not while it copies entries.
     fn rewrite_files(&self) -> Result<(), RaftLogError> {
         const AFTER_NEW_FILE: Option<u64> = Some(1);
         const AFTER_COPYING: Option<u64> = Some(2);

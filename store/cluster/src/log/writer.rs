@@ -1,7 +1,11 @@
-//! Writer of the log: it collects waiting writes, syncs them together, and notifies the callers.
+//! Group commit for the Raft log: the writer batches pending writes, fsyncs them together, and
+//! notifies the callers.
 
 use std::{
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
     thread::{Builder, JoinHandle},
     time::Duration,
 };
@@ -22,21 +26,22 @@ use crate::{
     simulation,
 };
 
-/// Most writes that wait for the writer. The limit on proposals in flight leaves each group only a few, so
-/// that 64 groups do not reach it. If they do, their tasks wait without blocking a thread.
+/// Capacity of the write queue. The in-flight proposal limit allows each group only a few writes,
+/// so even 64 groups do not fill it. If it does fill, tasks wait without blocking a thread.
 const WAITING_WRITES_MAX: usize = 4096;
 
-/// Delay of acknowledged writes by the injected fault, long enough for a kill in between.
+/// Delay between acknowledging and writing under fault injection, long enough to kill the process
+/// in between.
 const INJECTED_FAULT_DELAY: Duration = Duration::from_millis(50);
 
 /// Callback that is called once, with the result of the write.
 pub(crate) type WriteCallback = Box<dyn FnOnce(Result<(), RaftLogError>) + Send>;
 
-/// Handler for an error after which the log cannot be written any more.
+/// Handler for errors that leave the log unwritable.
 ///
-/// A failed sync is never repeated, because the kernel may have dropped the data and let the next sync
-/// succeed without it. A write without disk space is repeated, because it was undone before any sync; until
-/// there is space all writes wait.
+/// A failed fsync is never retried, because the kernel may have dropped the dirty pages and would
+/// let the next fsync succeed without them. A write that ran out of space is retried, because it
+/// was rolled back before any fsync; all writes wait until there is space.
 #[derive(Clone)]
 pub(crate) struct FatalLogErrorHandler(Arc<dyn Fn(&RaftLogError) + Send + Sync>);
 
@@ -44,12 +49,12 @@ impl FatalLogErrorHandler {
     /// Creates a handler that aborts the process.
     pub(crate) fn abort_process() -> FatalLogErrorHandler {
         FatalLogErrorHandler(Arc::new(|error| {
-            tracing::error!(%error, "the process ends because it can no longer store anything durably");
+            tracing::error!(%error, "exiting: data can no longer be stored durably");
             std::process::abort();
         }))
     }
 
-    /// Creates a handler for tests and simulations, which continue after it.
+    /// Creates a handler for tests and simulations, which keep running after a fatal error.
     pub(crate) fn from_fn(
         call: impl Fn(&RaftLogError) + Send + Sync + 'static,
     ) -> FatalLogErrorHandler {
@@ -66,10 +71,10 @@ pub(crate) struct WriterOptions {
 
 struct WriteJob {
     write: RaftLogWrite,
-    /// Vote that is also saved in the hard state file before the write counts as durable.
+    /// Vote that must also be saved in the hard state file before the write is considered durable.
     vote: Option<(ShardId, SavedVote)>,
     done: WriteCallback,
-    /// Slot in the queue.
+    /// Permit for this job's place in the write queue.
     _slot: Option<OwnedSemaphorePermit>,
 }
 
@@ -93,7 +98,7 @@ enum WriteJobSender {
 }
 
 impl WriteJobSender {
-    /// Sends a job. Returns it if the writer has ended.
+    /// Sends a job to the writer, or returns the job if the writer has exited.
     fn send(&self, job: WriteJob) -> Option<WriteJob> {
         match self {
             WriteJobSender::Thread(queue) => queue.send(job).err().map(|error| error.into_inner()),
@@ -104,7 +109,7 @@ impl WriteJobSender {
 
 /// Shared log with its writer.
 pub(crate) struct SharedLog {
-    /// `None` after the log is closed, as the fields below.
+    /// Log storage. Like the fields below, it is `None` once the log is closed.
     store: RwLock<Option<Arc<dyn RaftLogStore>>>,
     jobs: Mutex<Option<WriteJobSender>>,
     queue_slots: Arc<Semaphore>,
@@ -112,17 +117,20 @@ pub(crate) struct SharedLog {
     writer: Mutex<Option<JoinHandle<()>>>,
     lock: Mutex<Option<DirLock>>,
     write_latency: Arc<Mutex<WriteLatency>>,
+    appends: AtomicU64,
+    is_abandoned: Arc<AtomicBool>,
 }
 
-/// Time for which a slow write counts against the disk, because the next one may be slow again.
+/// Time for which the disk is considered slow after a slow write, because the next write may be
+/// slow too.
 const SLOW_WRITE_MEMORY: Duration = Duration::from_secs(10);
 
 /// Latency of the log's writes.
 #[derive(Default)]
 struct WriteLatency {
-    /// Beginning of the present write.
+    /// Start time of the write in progress.
     started_at: Option<Instant>,
-    /// End and duration of the slowest recent write.
+    /// End time and duration of the slowest recent write.
     slowest: Option<(Instant, Duration)>,
 }
 
@@ -140,7 +148,7 @@ impl WriteLatency {
             .map_or(Duration::ZERO, |started_at| started_at.elapsed())
     }
 
-    /// Longest duration of the present or a recent write.
+    /// Returns the duration of the slowest current or recent write.
     fn slowest(&self) -> Duration {
         let current = self.current();
         let ended = self
@@ -159,13 +167,14 @@ impl SharedLog {
         options: WriterOptions,
         lock: DirLock,
     ) -> std::io::Result<SharedLog> {
-        let write_latency = Arc::default();
+        let (write_latency, is_abandoned) = (Arc::default(), Arc::default());
         let writer = LogWriter {
             store: Arc::clone(&store),
             hard_state,
             reserve: Arc::clone(&reserve),
             options,
             write_latency: Arc::clone(&write_latency),
+            is_abandoned: Arc::clone(&is_abandoned),
         };
         let (jobs, thread) = if simulation::is_active() {
             let (jobs, queue) = mpsc::unbounded_channel();
@@ -186,27 +195,43 @@ impl SharedLog {
             writer: Mutex::new(thread),
             lock: Mutex::new(Some(lock)),
             write_latency,
+            appends: AtomicU64::new(0),
+            is_abandoned,
         })
     }
 
-    /// Duration of the present write.
+    /// Records that the node was dropped. A write error then stops the writer but not the process,
+    /// because the node's owner may already be deleting the data directory.
+    pub(crate) fn abandon(&self) {
+        self.is_abandoned.store(true, Ordering::SeqCst);
+    }
+
+    /// Total number of appends by all groups. It increases while the node is storing mail.
+    pub(crate) fn appends(&self) -> u64 {
+        self.appends.load(Ordering::Relaxed)
+    }
+
+    /// Time for which the current write has been running.
     pub(crate) fn stalled_for(&self) -> Duration {
         self.write_latency.lock().current()
     }
 
-    /// Longest duration of the present or a recent write.
+    /// Returns the duration of the slowest current or recent write.
     pub(crate) fn slowest_write(&self) -> Duration {
         self.write_latency.lock().slowest()
     }
 
-    /// Queues a write, after waiting for a slot. The writes of one caller keep their order. After
-    /// [`SharedLog::close`] `done` gets an error.
+    /// Waits for a queue slot and enqueues a write. Each caller's writes stay in order. After
+    /// [`SharedLog::close`], `done` receives an error.
     pub(crate) async fn write(
         &self,
         write: RaftLogWrite,
         vote: Option<(ShardId, SavedVote)>,
         done: WriteCallback,
     ) {
+        if matches!(write, RaftLogWrite::Append { .. }) {
+            self.appends.fetch_add(1, Ordering::Relaxed);
+        }
         // Cannot fail: the semaphore is never closed.
         let slot = Arc::clone(&self.queue_slots).acquire_owned().await.ok();
         let jobs = self.jobs.lock().clone();
@@ -247,14 +272,14 @@ impl SharedLog {
         self.store.read().clone().ok_or_else(RaftLogError::closed)
     }
 
-    /// Finishes waiting writes if there is space, and stops the writer.
+    /// Completes pending writes if there is disk space, and stops the writer.
     pub(crate) fn close(&self) {
         self.reserve.stop_waiting();
         self.jobs.lock().take();
         if let Some(writer) = self.writer.lock().take()
             && writer.join().is_err()
         {
-            tracing::error!("the log's writer panicked");
+            tracing::error!("the Raft log writer panicked");
         }
         self.store.write().take();
         self.lock.lock().take();
@@ -271,9 +296,10 @@ impl Drop for SharedLog {
 struct LogWriteBatch {
     writes: Vec<RaftLogWrite>,
     votes: Vec<(ShardId, SavedVote)>,
-    /// True if only the votes are still to be saved in the hard state file.
+    /// True if the batch is already in the log, and only its votes remain to be saved in the hard
+    /// state file.
     is_in_log: bool,
-    /// Present while the batch waits for disk space.
+    /// Set while the batch is blocked on disk space.
     disk_space_wait: Option<DiskSpaceWait>,
 }
 
@@ -291,7 +317,7 @@ impl LogWriteBatch {
 /// Outcome of an attempt to write a batch.
 enum WriteOutcome {
     Written,
-    /// The disk is full. The next attempt follows after this delay.
+    /// The disk is full. Retry after this delay.
     DiskFull(Duration),
     Failed(RaftLogError),
 }
@@ -302,6 +328,7 @@ struct LogWriter {
     reserve: Arc<DiskReserve>,
     options: WriterOptions,
     write_latency: Arc<Mutex<WriteLatency>>,
+    is_abandoned: Arc<AtomicBool>,
 }
 
 impl LogWriter {
@@ -367,7 +394,7 @@ impl LogWriter {
         }
     }
 
-    /// Ends the present write, and converts its outcome.
+    /// Marks the current write as finished, and converts its outcome to a result.
     fn finish_write(&self, outcome: WriteOutcome) -> Result<(), RaftLogError> {
         self.write_latency.lock().record_end();
         match outcome {
@@ -388,7 +415,7 @@ impl LogWriter {
             Err(error) if error.is_disk_full() => {
                 let space_wait = || {
                     self.reserve
-                        .wait_for_space("the log".to_owned(), &error.to_string())
+                        .wait_for_space("the Raft log".to_owned(), &error.to_string())
                 };
                 WriteOutcome::DiskFull(
                     batch
@@ -407,7 +434,7 @@ impl LogWriter {
             batch.is_in_log = true;
         }
         if !batch.votes.is_empty() {
-            const DOING: &str = "writing the witness";
+            const DOING: &str = "writing the hard state file (witness)";
             let saved = self.hard_state.raise_votes(&batch.votes);
             // The file is replaced atomically, so a failed attempt leaves nothing behind.
             saved.map_err(|error| match disk_reserve::is_disk_full(error.kind()) {
@@ -418,7 +445,8 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Handles a fatal error. Returns only in tests, and if the node stops while the disk is full.
+    /// Handles a fatal error. Returns only in tests, if the node was dropped, or if it is stopping
+    /// while the disk is full.
     fn fail(
         &self,
         error: &RaftLogError,
@@ -427,8 +455,10 @@ impl LogWriter {
     ) {
         if self.reserve.is_stopped() && error.is_closed() {
             tracing::warn!(
-                "writes that waited for disk space are dropped at the shutdown; none of them was acknowledged"
+                "shutting down: discarding writes that were blocked on disk space; none had been acknowledged"
             );
+        } else if self.is_abandoned.load(Ordering::SeqCst) {
+            tracing::warn!(%error, "cannot write the Raft log of a node that was dropped");
         } else {
             (self.options.on_fatal.0)(error);
         }
@@ -437,7 +467,7 @@ impl LogWriter {
     }
 }
 
-/// Collects the first job and further waiting ones, up to the size of a write.
+/// Batches the first job with other pending jobs, up to the write size limit.
 fn collect_jobs(
     first: WriteJob,
     mut waiting: impl FnMut() -> Option<WriteJob>,

@@ -1,26 +1,29 @@
-//! Time for which a log waits for a backup's archive before it is compacted.
+//! Delays log compaction while the backup archives the log.
 //!
-//! An archive that works is always some seconds behind, and must not lose these entries because the log happens to be
-//! well filled. One that stands still costs moments of the backup, and never the disk.
+//! A healthy archiver is always a few seconds behind, and must not lose those entries just because
+//! the log is fairly full. A stalled archiver may cost the backup some recovery points, but must
+//! never fill the disk.
 
 use std::{collections::HashMap, time::Duration};
 
 use mailrook_types::ShardId;
 use tokio::time::Instant;
 
-/// Time in which an archive that works has come further: it has a round every 15 seconds.
+/// Time within which a healthy archiver makes progress. It runs every 15 seconds.
 const PATIENCE: Duration = Duration::from_secs(45);
 
-/// Groups whose compaction waits for the archive.
+/// Raft groups whose log compaction is waiting for the backup's log archiver.
 #[derive(Debug, Default)]
 pub(super) struct ArchiveWaits {
-    /// Last archived entry, and the time since which the compaction waits at it.
+    /// For each group, the last archived entry and the time since which compaction has been waiting
+    /// at it.
     waiting: HashMap<ShardId, (u64, Instant)>,
 }
 
 impl ArchiveWaits {
-    /// True if a group keeps flushed entries that come after the last archived one: always while the log is less than half
-    /// full, and until it is full as long as the archive comes further.
+    /// True if the group should retain flushed entries that have not been archived yet: always
+    /// while the log is less than half full, and up to a full log as long as the archiver makes
+    /// progress.
     pub(super) fn keeps(
         &mut self,
         shard: ShardId,

@@ -1,9 +1,11 @@
-//! Node with a damaged log, until the groups no longer need its replicas.
+//! Keeps a node with a damaged Raft log out of service until the Raft groups no longer need its
+//! replicas.
 //!
-//! All groups of a node share its log, so none of its replicas can be used. Its votes still count, because
-//! they are in the hard state file too. Nothing is changed until each group has removed its replica on this
-//! node, which takes a quorum without it. A power failure that damages three logs at once therefore deletes
-//! no data. Then log and state go to the quarantine, and the node opens without replicas and gets new ones.
+//! All groups on a node share its log, so none of its replicas is usable. Its votes remain binding,
+//! because they are also in the hard state file. Nothing is changed until every group has removed
+//! its replica on this node, which requires a quorum without the node. A power failure that damages
+//! three logs at once therefore deletes no data. The log and state are then quarantined, and the
+//! node opens without replicas and receives new ones.
 
 use std::path::Path;
 
@@ -17,7 +19,7 @@ use crate::{
     group::raft::wall_clock_ms,
 };
 
-/// Node with a damaged log. It holds the data directory.
+/// A node whose Raft log is damaged. It keeps the data directory locked.
 pub struct DamagedNode {
     dir: DataDir,
     hard_state: HardStateGuard,
@@ -42,7 +44,7 @@ impl DamagedNode {
             return Ok(None);
         }
         let hard_state = HardStateGuard::open(dir.hard_state_path())?;
-        let cause = format!("the log is damaged: {}: {what}", path.display());
+        let cause = format!("the Raft log is damaged: {}: {what}", path.display());
         Ok(Some(DamagedNode {
             dir,
             hard_state,
@@ -83,7 +85,7 @@ impl DamagedNode {
             .unwrap_or_default()
     }
 
-    /// Replicas that their groups still count with. None of them is usable.
+    /// Returns the replicas that their groups still depend on. None of them is usable.
     pub fn replicas(&self) -> Vec<GroupStatus> {
         let groups = self.hard_state.content().groups.into_keys();
         let stopped = |shard| GroupStatus::stopped(shard, self.cause.clone());
@@ -102,16 +104,16 @@ impl DamagedNode {
     /// Moves the log and the state to the quarantine, and releases the directory, which can then be opened
     /// without replicas.
     ///
-    /// After an interruption it must be called again at the next start, which finds the rest of the log
-    /// damaged or without any replica's data.
+    /// If interrupted, it must be called again at the next startup, which finds the remaining log
+    /// either damaged or without data for any replica.
     ///
     /// # Errors
-    /// Fails if groups still count with replicas, or files cannot be moved.
+    /// Fails if any group still depends on a replica here, or if the files cannot be moved.
     pub fn quarantine_data(&self) -> Result<(), NodeOpenError> {
         let known = self.hard_state.content();
         if !known.groups.is_empty() {
             let remaining: Vec<ShardId> = known.groups.into_keys().collect();
-            let text = format!("groups still count with the copies here: {remaining:?}");
+            let text = format!("these groups still depend on this node's replicas: {remaining:?}");
             return Err(NodeOpenError::Options(text));
         }
         for shard in known.dropped_votes.into_keys() {

@@ -1,27 +1,27 @@
-//! Errors of opening a node.
+//! Errors from opening a node.
 
 use std::{io, path::PathBuf};
 
 use mailrook_types::ShardId;
 use thiserror::Error;
 
-/// Reason why a data directory was not opened. Nothing in it was changed or removed. Each message says what
-/// to do.
+/// Error from opening a data directory. Nothing in the directory was changed or removed. Each
+/// message tells the operator what to do.
 #[derive(Debug, Error)]
 pub enum NodeOpenError {
     /// The operating system reported an error.
     #[error("{doing} {path}: {source}")]
     Io {
-        /// Failed action, as in "reading".
+        /// The operation that failed, such as "reading".
         doing: &'static str,
         /// File or directory.
         path: PathBuf,
-        /// Error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// Another process uses the directory.
     #[error(
-        "{path} is in use by another process; stop that one first, or give this one a directory of its own"
+        "{path} is in use by another process; stop that process, or use a different data directory"
     )]
     Locked {
         /// Data directory.
@@ -29,17 +29,19 @@ pub enum NodeOpenError {
     },
     /// The directory contains files that are not Mailrook's.
     #[error(
-        "{path} is not empty and is no data directory of Mailrook ({found} lies there); give an empty or a new directory"
+        "{path} is neither empty nor a Mailrook data directory (it contains {found}); use an \
+         empty or new directory"
     )]
     NotADataDir {
         /// Data directory.
         path: PathBuf,
-        /// Name of a foreign file.
+        /// Name of one of the unrelated files.
         found: String,
     },
     /// The directory belongs to another node.
     #[error(
-        "{path} belongs to node {node} of cluster {cluster} already; give a new directory, or start that node with it"
+        "{path} already belongs to node {node} of cluster {cluster}; use a new directory, or \
+         start that node from this one"
     )]
     OwnedByNode {
         /// Data directory.
@@ -51,7 +53,8 @@ pub enum NodeOpenError {
     },
     /// A newer version wrote the directory.
     #[error(
-        "{path} was written in format {found}, this version knows formats up to {known}; install the newer version of Mailrook that wrote it"
+        "{path} is in format {found}, but this version supports formats up to {known}; install \
+         the newer version of Mailrook that wrote it"
     )]
     NewerFormat {
         /// Data directory.
@@ -71,15 +74,15 @@ pub enum NodeOpenError {
         /// Advice for the operator.
         remedy: &'static str,
     },
-    /// A group did not start.
-    #[error("group {shard} did not start: {cause}")]
+    /// A Raft group failed to start.
+    #[error("cannot start group {shard}: {cause}")]
     Group {
         /// Shard of the group.
         shard: ShardId,
-        /// Reason for the operator.
+        /// Human-readable reason.
         cause: String,
     },
-    /// The options are inconsistent or do not fit this machine.
+    /// The options are inconsistent or unsuitable for this machine.
     #[error("{0}")]
     Options(String),
 }

@@ -1,8 +1,10 @@
-//! Reading a replica for a backup: its state at one entry of the log, and the log from an entry on.
+//! Export of a replica for backups: its state at a given log entry, and the log after a given
+//! entry.
 //!
-//! Neither holds up the group. The state is a snapshot of the tables. The log keeps what a backup still waits for only
-//! [for a while](super::archive_wait): then the entries are purged as they are without a backup, and the backup has a gap until its
-//! next snapshot of the group.
+//! Neither export blocks the group. The state is read from a snapshot of the state store. The log
+//! retains entries that the backup still needs only [for a limited time](super::archive_wait).
+//! After that they are purged as usual, and the backup has a gap until its next snapshot of the
+//! group.
 
 use std::sync::Arc;
 
@@ -23,9 +25,9 @@ use crate::{
 pub struct ExportPosition {
     /// Index of the last applied entry; 0 for none.
     pub index: u64,
-    /// Term of that entry.
+    /// Term of the last applied entry.
     pub term: u64,
-    /// Log's time at that entry, in milliseconds since 1970.
+    /// Log time at the last applied entry, in Unix milliseconds.
     pub time_ms: i64,
 }
 
@@ -46,15 +48,16 @@ pub struct CommittedEntry {
     pub index: u64,
     /// Term of the entry.
     pub term: u64,
-    /// Time that the leader gave to the command, in milliseconds since 1970; without a command, that of a neighbour. The
-    /// log's time is the highest one so far.
+    /// Timestamp that the leader assigned to the command, in Unix milliseconds. An entry without a
+    /// command uses the timestamp of an adjacent entry. Log time is the maximum of all timestamps
+    /// so far.
     pub time_ms: i64,
-    /// Command for the state machine; `None` for an entry of the consensus engine.
+    /// Command for the state machine; `None` for an entry that is internal to Raft.
     pub command: Option<Bytes>,
 }
 
 impl CommittedEntry {
-    /// Decodes consecutive entries. `last_time_ms` is the log's time after them, or later.
+    /// Decodes consecutive entries. `last_time_ms` is the log time at or after the last of them.
     fn read_all(entries: Vec<Entry>, last_time_ms: i64) -> Vec<CommittedEntry> {
         let commands = |entry: &Entry| match &entry.payload {
             EntryPayload::Normal(command) => Some(command.time_ms),
@@ -81,9 +84,9 @@ impl CommittedEntry {
 /// Part of a group's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommittedEntries {
-    /// Consecutive entries; none if there are no later ones.
+    /// Consecutive entries; empty if there are no newer ones.
     Read(Vec<CommittedEntry>),
-    /// The next entries are purged. The state contains them.
+    /// The requested entries have been purged. Their effects are in the state.
     Purged {
         /// Last purged entry.
         last_index: u64,
@@ -93,11 +96,11 @@ pub enum CommittedEntries {
 impl Node {
     /// Calls `visit` once with a snapshot of this node's replica and its position.
     ///
-    /// The replica may be behind its group's leader. The call blocks, and reads leave the caches to others. The snapshot
-    /// keeps removed data on the disk until `visit` returns.
+    /// The replica may lag behind the leader. The call blocks, and its reads do not populate the
+    /// caches. The snapshot keeps deleted data on disk until `visit` returns.
     ///
     /// # Errors
-    /// There is no running replica, or reading it failed.
+    /// Fails if there is no running replica, or if it cannot be read.
     pub fn export_state(
         &self,
         shard: ShardId,
@@ -107,10 +110,10 @@ impl Node {
             .visit_with_applied(&mut |state, applied| visit(state, applied.into()))
     }
 
-    /// Reads committed entries after the one at `after`, up to `bytes_max` but at least one.
+    /// Reads committed entries after index `after`: at least one, and up to `bytes_max`.
     ///
     /// # Errors
-    /// There is no running replica, or its log cannot be read.
+    /// Fails if there is no running replica, or if its log cannot be read.
     pub fn export_log(
         &self,
         shard: ShardId,
@@ -134,8 +137,8 @@ impl Node {
         })
     }
 
-    /// Keeps the log after the entry at `archived` for a backup, as long as the log has room. `None` ends
-    /// that. A replica that is not there needs none.
+    /// Retains the entries after `archived` for a backup, as long as the log has room. `None`
+    /// releases them. Does nothing if there is no replica.
     pub fn keep_log_after(&self, shard: ShardId, archived: Option<u64>) {
         if let Some(group) = self.inner.group(shard) {
             group.set_archived_index(archived);
@@ -145,7 +148,7 @@ impl Node {
     fn exported_replica(&self, shard: ShardId) -> Result<Arc<RaftGroup>, GroupError> {
         let group = self.inner.group(shard).filter(|group| group.is_running());
         group.ok_or_else(|| GroupError::Stopped {
-            cause: "this node has no copy of it that runs".into(),
+            cause: "this node has no running replica of the group".into(),
         })
     }
 }

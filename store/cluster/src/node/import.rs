@@ -1,12 +1,13 @@
-//! New data directory that is filled from a backup.
+//! Builds a new data directory from a backup.
 //!
-//! Each group gets the records of a snapshot ([`GroupImport::write`], [`GroupImport::finish_records`]), then the
-//! commands that followed the snapshot ([`GroupImport::replay`]), and at last it is sealed
-//! ([`GroupImport::seal`]): this node becomes its only member. The position in the group's own tables tells how
-//! far it is, so an interrupted import continues there, and a group with half of its records begins anew.
+//! Each group first receives the records of a snapshot ([`GroupImport::write`],
+//! [`GroupImport::finish_records`]), then replays the commands that followed the snapshot
+//! ([`GroupImport::replay`]), and is finally sealed ([`GroupImport::seal`]), which makes this node
+//! its only member. The applied position in the group's state store tracks progress, so an
+//! interrupted import resumes from there. A group with an incomplete snapshot starts over.
 //!
-//! All of this happens in a folder beside the data directory. [`DataDirImport::finish`] renames it as the last
-//! step, so a node never opens a half-filled directory.
+//! The import runs in a sibling of the data directory. [`DataDirImport::finish`] renames it as the
+//! last step, so a node never opens a partially imported directory.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,13 +35,13 @@ use crate::{
     state::{AppliedState, GroupStateStore, OpenMode, RocksDbEngine, StateStoreEngine},
 };
 
-/// Memory for data that is not flushed yet, in all groups together.
+/// Total write buffer size for all groups.
 const WRITE_BUFFER_BYTES: usize = 256 << 20;
 
-/// Block cache: replayed commands read what earlier ones have written.
+/// Block cache size. Replayed commands read what earlier commands wrote.
 const BLOCK_CACHE_BYTES: usize = 128 << 20;
 
-/// File with the plan that the directory is filled by.
+/// Name of the file that records the import plan.
 const PLAN: &str = "import-plan";
 
 /// Position of a group's state in its log.
@@ -48,9 +49,9 @@ const PLAN: &str = "import-plan";
 pub struct ImportPosition {
     /// Index of the last applied entry; 0 for none.
     pub index: u64,
-    /// Term of that entry.
+    /// Term of the last applied entry.
     pub term: u64,
-    /// Log's time at that entry, in milliseconds since 1970.
+    /// Log time at the last applied entry, in Unix milliseconds.
     pub time_ms: i64,
 }
 
@@ -61,7 +62,7 @@ pub struct ImportedEntry {
     pub index: u64,
     /// Term of the entry.
     pub term: u64,
-    /// Log's time, as stamped by the leader.
+    /// Timestamp assigned by the leader.
     pub time_ms: i64,
     /// Command for the state machine; empty for an entry without one.
     pub command: Bytes,
@@ -70,7 +71,7 @@ pub struct ImportedEntry {
 /// Stage of a group's import.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ImportStage {
-    /// Nothing is kept of it yet: its records are written first.
+    /// Nothing has been imported yet; the snapshot's records come first.
     Records,
     /// The state is complete up to this position, and later commands may follow.
     Replay(ImportPosition),
@@ -78,27 +79,27 @@ pub enum ImportStage {
     Sealed,
 }
 
-/// Failure of an import. What was done is kept, unless the text says otherwise.
+/// Error from an import. Progress is kept, unless the message says otherwise.
 #[derive(Debug, Error)]
 pub enum ImportError {
     /// Files cannot be read or written.
     #[error(transparent)]
     Open(#[from] NodeOpenError),
-    /// The tables cannot be read or written.
+    /// The state store cannot be read or written.
     #[error(transparent)]
     Kv(#[from] KvError),
-    /// A command of the log cannot be applied.
+    /// A logged command cannot be applied.
     #[error("entry {index} of group {shard} cannot be applied: {cause}")]
     Entry {
         /// Shard of the group.
         shard: ShardId,
         /// Index of the entry.
         index: u64,
-        /// Reason.
+        /// Error from the state machine.
         cause: ApplyError,
     },
     /// Entries are missing.
-    #[error("the log of group {shard} has a gap: entry {expected} is missing")]
+    #[error("the Raft log of group {shard} has a gap: entry {expected} is missing")]
     Gap {
         /// Shard of the group.
         shard: ShardId,
@@ -107,13 +108,13 @@ pub enum ImportError {
     },
 }
 
-/// Data directory that is being filled.
+/// Import of a data directory that is in progress.
 pub struct DataDirImport {
     dir: DataDir,
     groups: BTreeMap<ShardId, GroupImport>,
 }
 
-/// Group that is being filled.
+/// Import of one group that is in progress.
 pub struct GroupImport {
     shard: ShardId,
     own: u64,
@@ -121,11 +122,11 @@ pub struct GroupImport {
 }
 
 impl DataDirImport {
-    /// Continues to fill the data directory at `folder`, if it was begun with the same `plan`. Otherwise it begins anew,
-    /// with these groups, for a new cluster: nodes of the old one are refused.
+    /// Resumes the import at `folder` if it was started with the same `plan`. Otherwise starts over
+    /// with the given groups and a new cluster ID, so that nodes of the old cluster are rejected.
     ///
     /// # Errors
-    /// Fails if files cannot be written, or another process uses the folder.
+    /// Fails if files cannot be written, or if another process is using the directory.
     pub fn open(
         folder: &Path,
         shards: &[ShardId],
@@ -135,7 +136,7 @@ impl DataDirImport {
             Some(dir) => dir,
             None => {
                 let identity = NodeIdentity::generate()
-                    .map_err(|source| io_error("drawing an identity for", folder, source))?;
+                    .map_err(|source| io_error("generating a node identity for", folder, source))?;
                 DataDir::initialize(folder, shards, &identity)?;
                 let path = folder.join(PLAN);
                 replace_file(&path, plan.as_bytes())
@@ -149,10 +150,9 @@ impl DataDirImport {
             shards.len(),
             &dir.lock(),
         );
-        let engine: Arc<dyn StateStoreEngine> =
-            Arc::new(engine.map_err(|error| {
-                NodeOpenError::Options(format!("RocksDB did not start: {error}"))
-            })?);
+        let engine: Arc<dyn StateStoreEngine> = Arc::new(engine.map_err(|error| {
+            NodeOpenError::Options(format!("cannot initialize RocksDB: {error}"))
+        })?);
         let mut groups = BTreeMap::new();
         for shard in shards {
             let group = GroupImport::open(&engine, &dir, *shard)?;
@@ -176,7 +176,7 @@ impl DataDirImport {
         self.groups.values()
     }
 
-    /// A group; `None` if the directory has none of this shard.
+    /// Returns the import of `shard`, or `None` if the directory has no such group.
     pub fn group(&self, shard: ShardId) -> Option<&GroupImport> {
         self.groups.get(&shard)
     }
@@ -190,7 +190,7 @@ impl DataDirImport {
         let mut states = Vec::new();
         for (shard, group) in groups {
             if group.stage() != ImportStage::Sealed {
-                let cause = "it is not complete yet".to_owned();
+                let cause = "its import is incomplete".to_owned();
                 return Err(NodeOpenError::Group { shard, cause }.into());
             }
             group.state.close()?;
@@ -199,10 +199,10 @@ impl DataDirImport {
         begin_log(&dir, &states)?;
         drop(states);
         let folder = dir.root().to_owned();
-        // The lock is held until no other import can find the folder.
+        // Hold the lock until after the rename, when no other import can find the directory.
         fs::rename(&folder, target).map_err(|source| io_error("moving", &folder, source))?;
         dir.release();
-        // Nothing minds it if this is interrupted.
+        // It is harmless if this step is interrupted.
         let plan = target.join(PLAN);
         fs::remove_file(&plan).map_err(|source| io_error("removing", &plan, source))?;
         for parent in [folder.parent(), target.parent()].into_iter().flatten() {
@@ -212,12 +212,13 @@ impl DataDirImport {
     }
 }
 
-/// Opens a data directory that was begun with `plan`, and removes one with another plan.
+/// Opens a partial import that was started with `plan`, or deletes one that was started with a
+/// different plan.
 fn open_begun(folder: &Path, plan: &str) -> Result<Option<DataDir>, NodeOpenError> {
     if DataDir::read_identity_of(folder)?.is_none() {
         return Ok(None);
     }
-    // It is locked until it is known to be nobody else's.
+    // Take the lock first, to be sure that no other process is using the directory.
     let dir = DataDir::open(folder, &[])?;
     if fs::read_to_string(folder.join(PLAN)).is_ok_and(|begun| begun == plan) {
         return Ok(Some(dir));
@@ -226,7 +227,8 @@ fn open_begun(folder: &Path, plan: &str) -> Result<Option<DataDir>, NodeOpenErro
     Ok(None)
 }
 
-/// Creates a log that begins after the entries in the tables, with a vote by which each group elects this node.
+/// Creates a log that starts after the last entry in each state store, with votes that let each
+/// group elect this node.
 fn begin_log(dir: &DataDir, states: &[(ShardId, GroupStateStore)]) -> Result<(), NodeOpenError> {
     let hard_state = HardStateGuard::open(dir.hard_state_path())?;
     let (mut votes, mut ends) = (Vec::new(), Vec::new());
@@ -255,7 +257,7 @@ fn begin_log(dir: &DataDir, states: &[(ShardId, GroupStateStore)]) -> Result<(),
     };
     let log = RaftEngineLog::open(&dir.log_path(), &options).map_err(failed)?;
     let writes = initial_log_writes(states, &hard_state).ok_or_else(|| {
-        let cause = "its hard state is of more groups, or of later entries";
+        let cause = "the hard state refers to groups or entries that were not imported";
         NodeOpenError::Options(format!("{}: {cause}", dir.root().display()))
     })?;
     log.write_synced(&writes).map_err(failed)
@@ -272,7 +274,7 @@ impl GroupImport {
         let is_new = !path.exists();
         let mut state = open()?;
         if !is_new && state.applied().log_id.is_none() {
-            // An interrupted import has left a part of the records.
+            // An interrupted import left an incomplete set of records.
             drop(state);
             dir.remove_group(shard)?;
             state = open()?;
@@ -308,17 +310,18 @@ impl GroupImport {
     /// Writes records of the snapshot.
     ///
     /// # Errors
-    /// Fails if the tables cannot be written.
+    /// Fails if the state store cannot be written.
     pub fn write(&self, records: KvWriteBatch) -> Result<(), KvError> {
         self.state.commit(records, AppliedState::default())
     }
 
-    /// Ends the records: they are the state at `position`.
+    /// Marks the snapshot's records as complete, representing the state at `position`.
     ///
     /// # Errors
-    /// Fails if the tables cannot be written.
+    /// Fails if the state store cannot be written.
     pub fn finish_records(&self, position: ImportPosition) -> Result<(), KvError> {
-        // What precedes the position must not be lost without it, but RocksDB keeps the order of writes.
+        // The position must not become durable before the records do. RocksDB guarantees this by
+        // preserving write order.
         self.commit_at(KvWriteBatch::default(), position)?;
         self.state.flush().map(drop)
     }
@@ -326,7 +329,7 @@ impl GroupImport {
     /// Applies entries that follow the group's position.
     ///
     /// # Errors
-    /// Fails without a change if an entry is missing or cannot be applied.
+    /// Fails without changing anything if an entry is missing or cannot be applied.
     pub fn replay(
         &self,
         state_machine: &dyn StateMachine,
@@ -357,20 +360,21 @@ impl GroupImport {
         Ok(self.commit_at(view.into_batch(), position)?)
     }
 
-    /// Calls `read` with the present state.
+    /// Calls `read` with the current state.
     ///
     /// # Errors
-    /// Fails without calling `read` if the tables are closed.
+    /// Fails without calling `read` if the state store is closed.
     pub fn read<T>(&self, read: impl FnOnce(&dyn ReadView) -> T) -> Result<T, KvError> {
         let tables = self.state.store()?;
         Ok(read(&*tables as &dyn ReadView))
     }
 
-    /// Makes this node the group's only member, with the changes of `edit`, which gets the log's time. They are in no
-    /// log: a node that joins later gets them with the group's state.
+    /// Makes this node the group's only member, and applies the changes from `edit`, which is given
+    /// the log time. These changes are not logged: a node that joins later receives them in a
+    /// snapshot.
     ///
     /// # Errors
-    /// Fails without a change if `edit` fails or the tables cannot be written.
+    /// Fails without changing anything if `edit` fails or the state store cannot be written.
     pub fn seal<E: From<KvError>>(
         &self,
         edit: impl FnOnce(&mut StateView<'_>, i64) -> Result<(), E>,
@@ -384,7 +388,8 @@ impl GroupImport {
             BTreeMap::from([(self.own, EmptyNode {})]),
         );
         let sole_member = sole_member.map_err(|error| KvError::Engine(error.to_string()))?;
-        // Replicas that are older than the restore are told by their lower term, as after a recovery.
+        // As after a quorum recovery, replicas that predate the restore are recognized by their
+        // lower term.
         let last = log_id(recovery_term(position.term), self.own, position.index + 1);
         let applied = AppliedState {
             log_id: Some(last),
@@ -413,7 +418,7 @@ impl GroupImport {
     }
 }
 
-/// Folder in which the data directory `target` is filled.
+/// Returns the temporary directory in which the data directory `target` is built.
 pub fn import_folder(target: &Path) -> PathBuf {
     let mut name = target.file_name().unwrap_or_default().to_owned();
     name.push(".restoring");

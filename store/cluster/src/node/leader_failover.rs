@@ -1,14 +1,16 @@
-//! Fast replacement of a failed leader, without waiting for its heartbeat to time out.
+//! Fast leader failover, without waiting for the heartbeat timeout.
 //!
-//! A process that dies closes its connections, and its address refuses new ones, which other nodes notice at
-//! once. A node that notices this about a leader reports it to the other voters, with the end of its own log.
-//! Once a majority of the voters agree, the one with the longest log starts an election as if the leader had
-//! transferred its leadership, so that the others need not wait for the leader's lease to end. A single
-//! broken connection replaces no leader. If several nodes start an election, or the leader is alive after
-//! all, Raft's own rules still hold; only the election comes sooner.
+//! A process that dies closes its connections and refuses new ones, which its peers notice
+//! immediately. A node that sees this happen to a leader reports it to the other voters, along with
+//! its own last log ID. Once a majority of voters agree, the one with the longest log starts an
+//! election as if the leader had transferred leadership to it, so the others need not wait for the
+//! leader's lease to expire. A single broken connection never deposes a leader. If several nodes
+//! start an election, or the leader is still alive, Raft's safety rules still apply; the election
+//! merely happens sooner.
 //!
-//! A leader that restarted before its replacement reports itself, as does a node whose replica has stopped,
-//! or that has lost its quorum. The others accept that, and do the same.
+//! A leader that restarts before it has been replaced reports itself as failed, as does a leader
+//! whose replica has stopped or that has lost its quorum. The other voters accept that report and
+//! send their own.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,39 +38,40 @@ use crate::group::raft::{
     wire::{WireLogId, WireVote},
 };
 
-/// Time for delivering a report.
+/// Timeout for sending a leader failure report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Interval in which open matters are checked again. An election takes some tens of milliseconds.
+/// Interval for rechecking pending failovers. An election takes tens of milliseconds.
 const TICK: Duration = Duration::from_millis(250);
 
-/// Time after which an unreachable node counts as failed for any reason, such as a machine that is switched
-/// off.
+/// Time after which an unreachable node is considered failed regardless of the cause, such as a
+/// powered-off machine.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time to wait for contact with another node before single-voter groups start: one attempt to reach a node,
-/// from the name lookup to its hello.
+/// Time to wait for a peer before starting single-voter groups. It covers one connection attempt,
+/// from DNS lookup to hello.
 const PEER_CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Interval in which a node that should not lead tries to transfer its leaderships.
+/// Interval at which a node that should not be leader retries transferring its leaderships.
 const HAND_OVER_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Time after which an election without a result counts as failed. Usually it takes some tens of
-/// milliseconds.
+/// Time after which an inconclusive election is considered failed. An election usually takes tens
+/// of milliseconds.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(1000);
 
-/// Largest difference of that time between nodes, in milliseconds.
+/// Maximum per-node offset added to the election timeout, in milliseconds.
 const ELECTION_TIMEOUT_SPREAD_MS: u64 = 997;
 
-/// Groups whose last vote has not led to a leader, with that vote and its time.
+/// Groups whose last election has not produced a leader, with the vote and the time at which it was
+/// seen.
 #[derive(Default)]
 struct StalledElections(BTreeMap<ShardId, (WireVote, Instant)>);
 
-/// Unreachable leaders, with the time since when.
+/// Unreachable leaders, and the time at which each became unreachable.
 #[derive(Default)]
 struct UnreachableLeaders(BTreeMap<NodeId, Instant>);
 
-/// Reports to the other voters that this node no longer leads a group, if it led it last.
+/// If this node was the group's last leader, notifies the other voters that it has stepped down.
 pub(crate) fn report_lost_leadership(group: &RaftGroup, network: &Arc<dyn ClusterNetwork>) {
     let own = network.node_id();
     let Some(vote) = group
@@ -86,7 +89,8 @@ pub(crate) fn report_lost_leadership(group: &RaftGroup, network: &Arc<dyn Cluste
         node: own.0,
         groups: vec![leaderless],
     };
-    // A silent connection would deliver the report once the link is back, when it may no longer hold.
+    // Skip unresponsive links, which would deliver the report after recovering, when it may be
+    // stale.
     let hears = |voter: &NodeId| *voter != own && network.link_state(*voter) != LinkState::Silent;
     for voter in group.voters().into_iter().filter(hears) {
         tokio::spawn(send_report(&**network, voter, &report));
@@ -102,7 +106,7 @@ fn send_report(
     let call = network.call(to, TrafficClass::Consensus, report.encode(), deadline);
     async move {
         if let Err(error) = call.await {
-            tracing::debug!(%to, %error, "a report did not arrive");
+            tracing::debug!(%to, %error, "cannot send a leader status report to a peer");
         }
     }
     .boxed()
@@ -141,11 +145,11 @@ pub(super) fn start(inner: &Arc<NodeInner>) -> JoinHandle<()> {
                     reach.check(&inner);
                     inner.retry_stalled_elections(&mut stalled);
                     inner.finish_voter_changes();
-                    // Allows elections for replicas that have reached their leadership floor.
+                    // Enable elections for replicas that have reached their leadership floor.
                     for group in inner.groups() {
                         group.may_lead();
                     }
-                    // A transfer may take longer than the interval, and is not started twice.
+                    // A transfer may outlast the interval, so do not start a second one.
                     if (inner.is_witness || last_hand_over.elapsed() >= HAND_OVER_INTERVAL)
                         && hand_over.as_ref().is_none_or(JoinHandle::is_finished)
                     {
@@ -159,7 +163,7 @@ pub(super) fn start(inner: &Arc<NodeInner>) -> JoinHandle<()> {
 }
 
 impl NodeInner {
-    /// Opens the peer contact gate once another node has accepted this one, or the time is over.
+    /// Opens the peer contact gate once a peer has accepted this node, or on timeout.
     fn wait_for_peer_contact(self: &Arc<Self>, started: Instant) {
         if self.peer_contact.is_open() {
             return;
@@ -171,14 +175,15 @@ impl NodeInner {
         }
         if !has_contact {
             tracing::warn!(
-                "no other node answers: this node leads the groups in which it is the only voter"
+                "no other node is reachable: taking leadership of the groups in which this node \
+                 is the only voter"
             );
         }
         self.peer_contact.open();
         for group in self.groups() {
             self.runtime.spawn(async move {
                 if let Err(error) = group.lead_if_sole_voter().await {
-                    tracing::warn!(shard = %group.shard(), %error, "the only voter of the group did not become its leader");
+                    tracing::warn!(shard = %group.shard(), %error, "the group's only voter failed to become leader");
                 }
             });
         }
@@ -189,12 +194,12 @@ impl NodeInner {
         match link {
             LinkState::Up => self.leader_reports.withdraw(own, node),
             LinkState::Refused | LinkState::Silent => self.report_leader_gone(node),
-            // This may have another cause, such as this machine's network.
+            // The fault may lie elsewhere, for example in the local network.
             LinkState::Down => {}
         }
     }
 
-    /// Reports leaders that cannot be reached, for as long as they count as leaders.
+    /// Keeps reporting unreachable leaders until they have been replaced.
     fn report_unreachable_leaders(self: &Arc<Self>, unreachable: &mut UnreachableLeaders) {
         let leaders = self.groups().into_iter().filter_map(|group| {
             let vote = group.last_vote();
@@ -216,8 +221,8 @@ impl NodeInner {
         }
     }
 
-    /// Reports groups that this node led before a restart. The end of its own log does not matter, because a
-    /// new leader needs a majority anyway.
+    /// Reports that the groups which this node led before its restart have no leader. This node's
+    /// last log ID is irrelevant, because a new leader needs a majority anyway.
     fn disclaim_leaderships(self: &Arc<Self>) {
         let own = self.network.node_id();
         for group in self.groups() {
@@ -238,7 +243,7 @@ impl NodeInner {
     /// Starts another election in groups whose last one failed, for example by a split vote.
     fn retry_stalled_elections(self: &Arc<Self>, stalled: &mut StalledElections) {
         let own = self.network.node_id();
-        // The time differs between nodes, so that their elections do not collide again.
+        // Vary the timeout by node, so that elections do not collide again.
         let timeout = ELECTION_TIMEOUT + Duration::from_millis(own.0 % ELECTION_TIMEOUT_SPREAD_MS);
         let groups = self.groups();
         let is_stalled = |group: &&Arc<RaftGroup>| {
@@ -253,7 +258,7 @@ impl NodeInner {
             let Some(vote) = group.last_vote() else {
                 continue;
             };
-            // Measured for the present vote. A new vote starts again.
+            // The timer applies to the current vote, and restarts with each new vote.
             let now = (WireVote::from(&vote), Instant::now());
             let known = stalled.0.entry(group.shard()).or_insert(now);
             if known.0 != now.0 {
@@ -269,7 +274,7 @@ impl NodeInner {
         }
     }
 
-    /// Finishes voter changes that were left half done.
+    /// Completes interrupted membership changes.
     fn finish_voter_changes(&self) {
         let groups = self.groups().into_iter();
         for group in groups.filter(|group| group.is_in_joint_config()) {
@@ -278,7 +283,7 @@ impl NodeInner {
         }
     }
 
-    /// True if this node votes in the group, and is connected with a majority of its voters.
+    /// True if this node is a voter in the group and is connected to a majority of its voters.
     pub(super) fn reaches_majority(&self, group: &RaftGroup) -> bool {
         let own = self.network.node_id();
         let voters = group.voters();
@@ -287,7 +292,8 @@ impl NodeInner {
         voters.contains(&own) && voters.iter().filter(reached).count() > voters.len() / 2
     }
 
-    /// Reports to the other voters all groups in which `gone` was the leader or a candidate.
+    /// Sends the other voters a failure report for every group in which `gone` was the leader or a
+    /// candidate.
     fn report_leader_gone(self: &Arc<Self>, gone: NodeId) {
         self.report_groups(gone, self.groups());
     }
@@ -331,7 +337,7 @@ impl NodeInner {
         }
     }
 
-    /// Handles a report of another node.
+    /// Handles a leader failure report from a peer.
     pub(super) async fn receive_leader_report(
         self: &Arc<Self>,
         from: NodeId,
@@ -340,12 +346,12 @@ impl NodeInner {
         let LeaderReport::Gone { node, groups } = LeaderReport::decode(request)?;
         let known = groups.into_iter().filter_map(|leaderless| {
             let group = self.group(leaderless.shard)?;
-            // Only voters and the leader itself count.
+            // Accept reports only from voters and from the leader itself.
             let counts = from.0 == node || group.voters().contains(&from);
             counts.then_some((group, leaderless))
         });
         if from.0 == node {
-            // The leader reports itself.
+            // The leader has reported its own failure.
             let groups = known.map(|(group, leaderless)| {
                 self.leader_reports.add(from, &leaderless);
                 group
@@ -365,8 +371,8 @@ impl NodeInner {
         Ok(Bytes::new())
     }
 
-    /// Starts an election if a majority, including this node, report the leader as failed, and this node has
-    /// the longest log.
+    /// Starts an election if a majority, including this node, has reported the leader as failed,
+    /// and this node has the longest log.
     fn take_over_if_agreed(self: &Arc<Self>, group: &Arc<RaftGroup>, vote: Vote) {
         if !group.may_lead() {
             return;

@@ -1,11 +1,12 @@
-//! Leaders in a partial partition that relaying does not bridge.
+//! Leadership handling in partial partitions that relaying cannot bridge.
 //!
-//! A leader that reaches no quorum stops its heartbeats and tells the voters that still hear it, which then help to
-//! elect another (CheckQuorum, Ongaro's thesis §6.2). openraft's `quorum_loss_probe_interval` would do so after six
-//! seconds at the earliest, and keep the leader quiet for twelve even if the quorum is back.
+//! A leader that cannot reach a quorum stops its heartbeats and notifies the voters that it can
+//! still reach, which then help to elect a new leader (CheckQuorum, Ongaro's thesis §6.2).
+//! openraft's `quorum_loss_probe_interval` would take at least six seconds to do this, and would
+//! keep the leader silent for twelve even if the quorum returned.
 //!
-//! A leader with running nodes out of range hands over to a voter that has fewer. No transfer for balance goes the
-//! other way, so leaderships come to rest.
+//! A leader that cannot reach some running nodes transfers leadership to a voter that reaches more
+//! of them. Leader balancing never transfers in the opposite direction, so leadership converges.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -17,17 +18,20 @@ use tokio::{task::JoinHandle, time::Instant};
 use super::{NodeInner, report_lost_leadership};
 use crate::group::raft::{RaftGroup, Vote};
 
-/// Time without a quorum after which a leader steps down. A relay is found sooner, if there is one.
+/// Time without a quorum after which a leader steps down. If a relay is available, it is found
+/// sooner than this.
 const STEP_DOWN_AFTER: Duration = Duration::from_secs(1);
 
-/// Time with nodes out of range after which a leader hands over: the voters report their links every 500 ms.
+/// Time for which running nodes must be unreachable before the leader transfers leadership. Voters
+/// report their links every 500 ms.
 const HAND_OVER_AFTER: Duration = Duration::from_millis(700);
 
-/// Observations of this node's reach as a leader.
+/// Tracks this node's connectivity for the groups that it leads.
 #[derive(Default)]
 pub(super) struct LeaderReach {
     without_quorum_since: BTreeMap<ShardId, Instant>,
-    /// Votes with which this node leads, or led if no successor is known yet.
+    /// This node's vote in each group that it leads, or that it led and whose successor is not yet
+    /// known.
     led: BTreeMap<ShardId, Vote>,
     out_of_range_since: Option<Instant>,
     hand_over: Option<JoinHandle<()>>,
@@ -98,7 +102,7 @@ impl LeaderReach {
 }
 
 impl NodeInner {
-    /// True if more running nodes are out of range for `other` than for this node.
+    /// True if this node can reach more of the running nodes than `other` can.
     pub(super) fn reaches_more_than(&self, other: NodeId) -> bool {
         let theirs = self.network.out_of_range_count(other);
         theirs.is_some_and(|theirs| theirs > self.own_out_of_range_count())
@@ -109,23 +113,24 @@ impl NodeInner {
         self.network.out_of_range_count(own).unwrap_or(0)
     }
 
-    /// Transfers a group to the willing voter with the fewest nodes out of range, if it has fewer than this node.
+    /// Transfers leadership to the best-connected voter that accepts it, if that voter reaches more
+    /// nodes than this node does.
     async fn hand_over_for_reach(&self, group: &RaftGroup) {
         let own = self.own_out_of_range_count();
         let mut better: Vec<(usize, NodeId)> = (group.leadership_candidates().into_iter())
             .filter_map(|voter| Some((self.network.out_of_range_count(voter)?, voter)))
             .filter(|(count, _)| *count < own)
             .collect();
-        // Stable: among equals, the longest log stays first.
+        // The sort is stable, so ties stay ordered by log length.
         better.sort_by_key(|(count, _)| *count);
         let better = better.into_iter().map(|(_, voter)| voter).collect();
         let shard = group.shard();
         let Some(&to) = self.willing_leaders(shard, better).await.first() else {
             return;
         };
-        tracing::info!(%shard, to = %NodeName(to), "transferring the leadership to a node that more others reach");
+        tracing::info!(%shard, to = %NodeName(to), "transferring leadership to a node that more peers can reach");
         if let Err(error) = group.transfer_leader(to).await {
-            tracing::warn!(%shard, %error, "the leadership was not transferred");
+            tracing::warn!(%shard, %error, "leadership transfer failed");
         }
     }
 }

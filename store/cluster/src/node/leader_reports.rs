@@ -1,4 +1,4 @@
-//! Reports about groups that have lost their leader, which voters send each other.
+//! Leader failure reports, which voters exchange.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,16 +11,16 @@ use tokio::time::Instant;
 
 use crate::group::raft::wire::{self, WireLogId, WireVote};
 
-/// Shard number of reports, which concern a node and not a group. No group has it.
+/// Reserved shard ID for reports, which are addressed to a node rather than a group.
 const NO_SHARD: ShardId = ShardId(u32::MAX);
 
-/// Validity of a report, which its sender repeats more often.
+/// Lifetime of a report. The sender resends it before it expires.
 const REPORT_VALIDITY: Duration = Duration::from_secs(1);
 
 /// Message to another voter.
 #[derive(Serialize, Deserialize)]
 pub(super) enum LeaderReport {
-    /// The node no longer leads these groups.
+    /// The reported node is no longer the leader of these Raft groups.
     Gone {
         node: u64,
         groups: Vec<LeaderlessGroup>,
@@ -38,22 +38,22 @@ impl LeaderReport {
     }
 }
 
-/// True if a request is a report.
+/// True if the request is a leader failure report.
 pub(super) fn is_leader_report(request: &Bytes) -> bool {
     wire::split_shard(request.clone()).is_ok_and(|(shard, _)| shard == NO_SHARD)
 }
 
-/// Group without its leader.
+/// A group that has lost its leader.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct LeaderlessGroup {
     pub(super) shard: ShardId,
     /// Vote of the failed leader.
     pub(super) vote: WireVote,
-    /// Last entry of the reporter's log; `None` if the reporter should not lead.
+    /// The reporter's last log ID; `None` if the reporter should not become leader.
     pub(super) last: Option<WireLogId>,
 }
 
-/// Last log entries by node; `None` for a node that should not lead.
+/// Last log ID of each node; `None` for a node that should not become leader.
 type LogEnds = BTreeMap<NodeId, Option<WireLogId>>;
 
 /// Reports about the leader of one group.
@@ -67,8 +67,8 @@ struct GroupLeaderReports {
 /// Reports of failed leaders.
 #[derive(Default)]
 pub(super) struct LeaderReports {
-    /// Reports about groups with a replica on this node, sent by their voters or the leader itself. Others
-    /// are ignored.
+    /// Reports about groups with a replica on this node. Only reports from a group's voters or from
+    /// the leader itself are kept.
     groups: Mutex<BTreeMap<ShardId, GroupLeaderReports>>,
 }
 
@@ -93,7 +93,7 @@ impl LeaderReports {
         }
     }
 
-    /// Last log entries of the nodes with a valid report about this leader.
+    /// Returns the last log ID of each node that has an unexpired report about this leader.
     pub(super) fn log_ends_of_reporters(&self, shard: ShardId, vote: WireVote) -> LogEnds {
         let groups = self.groups.lock();
         let Some(reports) = groups.get(&shard).filter(|reports| reports.vote == vote) else {
@@ -104,7 +104,7 @@ impl LeaderReports {
         valid.map(|(node, (last, _))| (*node, *last)).collect()
     }
 
-    /// Removes the reports of `node` about `leader`.
+    /// Removes the reports that `node` made about `leader`.
     pub(super) fn withdraw(&self, node: NodeId, leader: NodeId) {
         for reports in self.groups.lock().values_mut() {
             if reports.vote.node == leader.0 {

@@ -1,4 +1,4 @@
-//! Fitness of nodes for leading groups, and the transfer of leaderships from a node that is unfit.
+//! Decides whether a node is fit to be leader, and transfers leadership away from one that is not.
 
 use std::{
     sync::{Arc, Weak, atomic::Ordering},
@@ -16,41 +16,49 @@ use crate::{
     group::raft::{RaftGroup, wire},
 };
 
-/// Duration of a write from which on the disk is too slow for a leader. A busy ordinary disk takes 3 ms.
+/// Write latency at which the disk is considered too slow for a leader. A typical busy disk takes 3
+/// ms.
 const SLOW_WRITE_MIN: Duration = Duration::from_millis(1500);
 
-/// Time for asking a node whether it would lead.
+/// Timeout for asking a node whether it would accept leadership.
 const CAN_LEAD_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Most uncommitted entries that the successor of a witness may lack: those that are being written.
+/// Maximum number of uncommitted entries by which a witness's successor may lag, to allow for
+/// writes in flight.
 const SUCCESSOR_LAG_MAX: u64 = 1000;
 
 impl NodeInner {
-    /// Transfers this node's leaderships while its disk is full or too slow, or if it is a witness.
+    /// Transfers all of this node's leaderships if its disk is full or too slow, or if it is a
+    /// witness. Otherwise transfers only those of damaged replicas.
     pub(super) fn hand_over_if_unfit(
         self: &Arc<Self>,
         weak: &Weak<NodeInner>,
     ) -> Option<JoinHandle<()>> {
-        let cause = match (self.reserve.is_full(), self.is_slow()) {
-            (true, _) => "the disk is nearly full",
-            (false, true) => "the disk does not answer",
-            (false, false) if self.is_witness => "this node is a witness",
+        let is_damaged: fn(&RaftGroup) -> bool = |group| group.state().damage.needs_repair();
+        let all: fn(&RaftGroup) -> bool = |_| true;
+        let (cause, is_affected) = match (self.reserve.is_full(), self.is_slow()) {
+            (true, _) => ("the disk is nearly full", all),
+            (false, true) => ("the disk is unresponsive", all),
+            (false, false) if self.is_witness => ("this node is a witness", all),
+            (false, false) if self.groups().iter().any(|group| is_damaged(group)) => {
+                ("the replica is damaged", is_damaged)
+            }
             (false, false) => return None,
         };
         let weak = weak.clone();
         Some(self.runtime.spawn(async move {
             if let Some(inner) = weak.upgrade() {
-                inner.transfer_leaderships(cause).await;
+                inner.transfer_leaderships(cause, is_affected).await;
             }
         }))
     }
 
-    /// Voters that may succeed this node as leader, the best first. A group accepts no commands during a
-    /// transfer, so a witness, which is in no hurry, waits until a voter has caught up, and is reached by as
-    /// many nodes.
+    /// Returns the voters that may succeed this node as leader, best first. A group accepts no
+    /// commands during a transfer, so a witness or a damaged replica, which can still act as
+    /// leader, waits for a voter that has caught up and is equally well connected.
     pub(super) fn successors(&self, group: &RaftGroup) -> Vec<NodeId> {
         let mut candidates = group.leadership_candidates();
-        if self.is_witness && self.can_lead() {
+        if (self.is_witness || group.state().damage.needs_repair()) && self.can_lead() {
             let status = group.status();
             let needed = status.last_index.saturating_sub(SUCCESSOR_LAG_MAX);
             let needed = needed.max(status.committed_index).max(1);
@@ -63,7 +71,7 @@ impl NodeInner {
         candidates
     }
 
-    /// Candidates that would accept the leadership, in the given order.
+    /// Returns the candidates that would accept leadership, in the given order.
     pub(super) async fn willing_leaders(
         &self,
         shard: ShardId,
@@ -86,23 +94,26 @@ impl NodeInner {
         join_all(calls).await.into_iter().flatten().collect()
     }
 
-    /// True if this node would accept the leadership from a running leader.
-    pub(super) fn can_take_over(&self) -> bool {
-        self.can_lead() && !self.is_slow() && !self.is_witness
+    /// True if this node would accept a leadership transfer for the group.
+    pub(super) fn can_take_over(&self, group: &RaftGroup) -> bool {
+        self.can_lead()
+            && !self.is_slow()
+            && !self.is_witness
+            && !group.state().damage.needs_repair()
     }
 
-    /// True if this node may lead.
+    /// True if this node is fit to be leader.
     pub(super) fn can_lead(&self) -> bool {
         !self.is_leaving.load(Ordering::Acquire) && !self.reserve.is_full() && !self.is_stalled()
     }
 
-    /// True if the present write takes too long.
+    /// True if the current log write is taking too long.
     fn is_stalled(&self) -> bool {
         self.log.stalled_for() >= SLOW_WRITE_MIN
     }
 
-    /// True if the present or a recent write took too long. Another node is then the better leader, unless it
-    /// is slow too.
+    /// True if the current or a recent log write took too long. Another node is then a better
+    /// leader, unless it is also slow.
     fn is_slow(&self) -> bool {
         self.log.slowest_write() >= SLOW_WRITE_MIN
     }

@@ -1,47 +1,52 @@
-//! The machine's clock, without jumps that do not last.
+//! The system clock, with transient jumps filtered out.
 //!
-//! A jump ahead is ignored until it has lasted for [`JUMP_BELIEVED_AFTER`]: following it expires data and sends
-//! scheduled mail, which cannot be undone. A jump back is followed at once, as it may be the correction of a wrong
-//! start. The first reading is believed, because a long downtime looks the same as a wrong clock.
+//! A forward jump is ignored until it has persisted for [`JUMP_BELIEVED_AFTER`], because following
+//! it expires data and sends scheduled mail, neither of which can be undone. A backward jump is
+//! followed immediately, as it may correct a clock that was wrong at startup. The first reading is
+//! trusted, because a long downtime is indistinguishable from a wrong clock.
 
 use std::time::Duration;
 
+use mailrook_types::millis;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::group::raft::WallClock;
 
-/// Smallest step of a clock that counts as a jump. NTP's corrections are far smaller.
+/// Smallest clock step that is treated as a jump. NTP corrections are far smaller.
 pub const CLOCK_JUMP_MIN: Duration = Duration::from_secs(300);
 
-/// Time after which a jump is believed: long enough for NTP to find a bad source and step back (its stepout
-/// threshold is 300 to 900 s, RFC 5905 §11.3).
+/// Time after which a jump is accepted: long enough for NTP to detect a bad source and step back
+/// (its stepout threshold is 300 to 900 s, RFC 5905 §11.3).
 pub const JUMP_BELIEVED_AFTER: Duration = Duration::from_secs(900);
 
-/// 2026-01-01T00:00:00Z, before the first release. An earlier clock has lost its time.
+/// 2026-01-01T00:00:00Z, before the first release. A clock that shows an earlier time has been
+/// reset.
 pub const EARLIEST_PLAUSIBLE_MS: i64 = 1_767_225_600_000;
 
-/// Uptime for which a clock that is behind the logs is taken for wrong. Later the logs are rewound to it.
+/// Uptime during which a clock that is behind the log time is assumed to be wrong. After that, the
+/// log time is rewound to the clock.
 const LOG_TRUSTED_FOR: Duration = Duration::from_secs(300);
 
-/// Smallest believed jump that is reported, and the time for which it counts as unconfirmed: a day, in which an
-/// operator sees the report, and queued mail gets dozens of attempts.
+/// Minimum size of an accepted clock jump that is reported, and also the time for which such a jump
+/// is considered unconfirmed. One day lets an operator see the report, and gives queued mail dozens
+/// of delivery attempts.
 const UNCONFIRMED: Duration = Duration::from_secs(24 * 3600);
 
-/// Time of a node, and the jumps of its clock.
+/// A node's current time, and any jumps in its clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockStatus {
-    /// Time by the majority's clock, in milliseconds since 1970.
+    /// Current time according to the majority's clock, in Unix milliseconds.
     pub now_ms: i64,
-    /// Jump ahead of the machine's clock that is being ignored, or zero.
+    /// Forward jump of the local clock that is currently being ignored, or zero.
     pub ignored_jump: Duration,
-    /// Jump ahead that was believed within the last day, at the start or since, or zero.
+    /// Forward jump that was accepted within the last day, at or after startup, or zero.
     pub unconfirmed_jump: Duration,
-    /// Time since the unconfirmed jump.
+    /// Time since the unconfirmed clock jump.
     pub unconfirmed_for: Duration,
 }
 
-/// The machine's clock behind a [`JumpFilter`].
+/// The system clock, filtered by a [`JumpFilter`].
 pub(super) struct MachineClock {
     source: WallClock,
     started: Instant,
@@ -58,28 +63,29 @@ impl MachineClock {
         }
     }
 
-    /// Time in milliseconds since 1970.
+    /// Returns the current time in Unix milliseconds.
     pub(super) fn now_ms(&self) -> i64 {
         let mut filter = self.filter.lock();
         filter.read(self.started.elapsed(), (self.source)())
     }
 
-    /// Status, given the difference to the majority's clock.
+    /// Returns the clock status, given the offset to the majority's clock.
     pub(super) fn status(&self, correction_ms: i64) -> ClockStatus {
         let mut filter = self.filter.lock();
         filter.status(self.started.elapsed(), (self.source)(), correction_ms)
     }
 }
 
-/// Comparison of the wall clock with the uptime. A clock is described by its *origin*: its reading less the uptime,
-/// which stays the same until it jumps.
+/// Detects jumps by comparing the wall clock with the uptime. A clock is characterized by its
+/// *origin*, its reading minus the uptime, which is constant unless the clock jumps.
 struct JumpFilter {
     believed_origin_ms: i64,
-    /// Uptime at which the clock first differed from the believed one.
+    /// Uptime at which the system clock first diverged from the accepted time.
     differs_since: Option<Duration>,
-    /// Latest time in the logs at the start.
+    /// Latest log time at startup.
     log_ms: i64,
-    /// Origin before the last believed jump ahead, and the uptime of that jump.
+    /// Clock origin (wall-clock time minus uptime) before the last accepted forward jump, and the
+    /// uptime at which the jump occurred.
     before_jump: Option<(i64, Duration)>,
 }
 
@@ -97,7 +103,7 @@ impl JumpFilter {
         let origin_ms = wall_ms.saturating_sub(millis(uptime));
         let believed_ms = self.believed_origin_ms.saturating_add(millis(uptime));
         let jump_ms = wall_ms.saturating_sub(believed_ms);
-        // A machine without a battery starts in the past, and NTP sets it right.
+        // A machine without an RTC battery boots with a time in the past, which NTP then corrects.
         let is_correction = jump_ms > 0 && believed_ms < self.floor_ms(uptime);
         if jump_ms.saturating_abs() > millis(CLOCK_JUMP_MIN) && !is_correction {
             let since = *self.differs_since.get_or_insert(uptime);
@@ -106,7 +112,7 @@ impl JumpFilter {
             }
             tracing::warn!(
                 jump_ms,
-                "this machine's clock has jumped and stayed there; following it"
+                "the system clock jumped and did not return; accepting the new time"
             );
             if jump_ms > 0 {
                 let earlier = self.origin_before_jump(uptime).unwrap_or(i64::MAX);
@@ -118,7 +124,7 @@ impl JumpFilter {
         wall_ms
     }
 
-    /// Time before which a clock is taken for wrong.
+    /// Returns the earliest plausible time. An earlier clock is assumed to be wrong.
     fn floor_ms(&self, uptime: Duration) -> i64 {
         let log_ms = self.log_ms.saturating_sub(millis(CLOCK_JUMP_MIN));
         match uptime < LOG_TRUSTED_FOR {
@@ -149,11 +155,7 @@ impl JumpFilter {
     }
 }
 
-fn millis(duration: Duration) -> i64 {
-    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
-}
-
-/// Time from `from_ms` to `to_ms`; zero if that is earlier.
+/// Returns the time from `from_ms` to `to_ms`, or zero if it would be negative.
 fn span(from_ms: i64, to_ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(to_ms.saturating_sub(from_ms)).unwrap_or(0))
 }

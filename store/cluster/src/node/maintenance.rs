@@ -1,12 +1,12 @@
-//! Maintenance beside the groups' work: disk space samples, the hard state, flushes, log compaction and
+//! Background maintenance: disk space sampling, hard state updates, flushes, log compaction and
 //! garbage collection.
 //!
-//! There are three threads for tasks that must not wait for each other: a flush takes as long as a slow disk
-//! needs, and a compaction takes minutes, while the disk may fill up.
+//! Three threads keep these tasks from blocking each other: a flush can be slow on a slow disk, a
+//! compaction takes minutes, and the disk may fill up meanwhile.
 //!
-//! The log is compacted only up to the flushed state, so flushing keeps it small. A group is flushed when all
-//! groups together have much unflushed data, the largest first; when it was not flushed for long; and when
-//! raft-engine reports that its old entries prevent purging.
+//! The log can only be compacted up to the flushed state, so flushing keeps it small. A group is
+//! flushed when the total of unflushed data is high (largest group first), when it has not been
+//! flushed for a long time, and when raft-engine reports that its old entries block purging.
 
 use std::{
     collections::BTreeMap,
@@ -32,23 +32,25 @@ use crate::{
     startup_check::log_group_id,
 };
 
-/// Interval of disk space samples. A fast disk at 1 GB/s writes 200 MB in between, less than the reserve.
+/// Disk space sampling interval. At 1 GB/s, a disk writes 200 MB between samples, which is less
+/// than the reserve.
 const SPACE_TICK: Duration = Duration::from_millis(200);
 
-/// Interval of checks for unflushed data, chosen in the same way.
+/// Interval between checks for unflushed data, chosen by the same reasoning as the disk space
+/// sampling interval.
 const FLUSH_TICK: Duration = Duration::from_millis(200);
 
-/// Interval of updating the hard state and purging the log.
+/// Interval for updating the hard state and purging the log.
 const LOG_TICK: Duration = Duration::from_secs(1);
 
-/// Interval in which an idle node increments its generation, so that older copies of the directory can be
-/// detected. It costs two writes a minute.
+/// Interval at which an idle node increments its generation, so that older copies of the data
+/// directory can be detected. It costs two writes per minute.
 const IDLE_GENERATION_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Age of unflushed data at which a group is flushed. It limits the entries to replay after a crash.
+/// Maximum age of unflushed data. It bounds the number of entries to replay after a crash.
 const FLUSH_AGE_MAX: Duration = Duration::from_secs(300);
 
-/// Maintenance thread, which ends when its sender is dropped.
+/// A maintenance thread, which exits when its sender is dropped.
 pub(super) type MaintenanceThread = (Sender<()>, JoinHandle<()>);
 
 /// Starts the maintenance threads.
@@ -76,7 +78,7 @@ fn sample_disk_space(inner: &NodeInner) {
     if let Err(error) = inner.reserve.sample_free_space()
         && UNKNOWN.is_due()
     {
-        tracing::warn!(%error, "the free disk space cannot be determined");
+        tracing::warn!(%error, "cannot determine the free disk space");
     }
 }
 
@@ -115,7 +117,7 @@ fn spawn(
     Ok((stop, thread))
 }
 
-/// Waits for the time. Returns false if the thread must end.
+/// Sleeps for `time`. Returns false if the thread must exit.
 pub(super) fn wait(stop: &Receiver<()>, time: Duration) -> bool {
     matches!(stop.recv_timeout(time), Err(RecvTimeoutError::Timeout))
 }
@@ -134,7 +136,8 @@ pub(super) fn save_log_positions(inner: &NodeInner, groups: &[Arc<RaftGroup>]) -
             (Some(position) > before).then_some((group.shard(), position))
         })
         .collect();
-    // An older position only proves less. If the disk is failing, the next write of the log shows it.
+    // A stale position only weakens the startup check. If the disk is failing, the next log write
+    // detects it.
     let raised = inner.hard_state.raise_last_durable(&higher);
     if let Err(error) = &raised {
         warn_hard_state_error(error);
@@ -142,7 +145,7 @@ pub(super) fn save_log_positions(inner: &NodeInner, groups: &[Arc<RaftGroup>]) -
     raised.is_ok()
 }
 
-/// Increments the generation of an idle node, if other nodes know the present one.
+/// Increments an idle node's generation, if the current one has been reported to peers.
 fn advance_idle_generation(inner: &NodeInner) {
     if inner.hard_state.is_idle_for(IDLE_GENERATION_INTERVAL)
         && let Err(error) = inner.hard_state.advance_generation()
@@ -151,18 +154,18 @@ fn advance_idle_generation(inner: &NodeInner) {
     }
 }
 
-/// Logs the error, at most once in a while: it is repeated every second, also on a full disk.
+/// Logs the error with a rate limit, because it recurs every second, for example on a full disk.
 fn warn_hard_state_error(error: &io::Error) {
     static NOT_RAISED: WarningRateLimit = WarningRateLimit::new();
     if NOT_RAISED.is_due() {
-        tracing::warn!(%error, "the hard state file (witness) was not updated");
+        tracing::warn!(%error, "cannot update the hard state file (witness)");
     }
 }
 
 struct Maintenance<'a> {
     inner: &'a NodeInner,
     log_tick: Instant,
-    /// Groups whose flush found no disk space, with the time of the next attempt.
+    /// Groups whose flush ran out of disk space, with the time of the next retry.
     delayed_flushes: BTreeMap<ShardId, (DiskSpaceWait, Instant)>,
     archive_waits: ArchiveWaits,
 }
@@ -192,8 +195,11 @@ impl Maintenance<'_> {
             save_log_positions(self.inner, &self.running().collect::<Vec<_>>());
             advance_idle_generation(self.inner);
             self.purge_log();
-            self.running()
-                .for_each(|group| group.discard_needless_transfer());
+            for group in self.running().filter(|group| group.has_needless_transfer()) {
+                // Deleting a large store would delay the flushes.
+                let discard = async move { group.discard_needless_transfer().await };
+                self.inner.runtime.spawn(discard);
+            }
         }
     }
 
@@ -202,7 +208,7 @@ impl Maintenance<'_> {
         groups.into_iter().filter(|group| group.is_running())
     }
 
-    /// Repeats flushes that found no disk space.
+    /// Retries flushes that ran out of disk space.
     fn retry_delayed_flushes(&mut self) {
         let groups: BTreeMap<_, _> = self.running().map(|group| (group.shard(), group)).collect();
         self.delayed_flushes
@@ -221,8 +227,8 @@ impl Maintenance<'_> {
     /// Flushes the largest groups while their unflushed data exceeds half of the write buffers. The other
     /// half is for data that is being flushed.
     fn flush_for_memory(&mut self) {
-        // Groups without disk space are retried separately, and flushing others in their place would never
-        // end.
+        // Groups that are blocked on disk space are retried separately. Flushing other groups in
+        // their place would loop forever.
         let unflushed = |maintenance: &Maintenance<'_>| {
             let groups = maintenance.running();
             let flushable =
@@ -262,7 +268,7 @@ impl Maintenance<'_> {
             Err(error) => {
                 static NOT_PURGED: WarningRateLimit = WarningRateLimit::new();
                 if NOT_PURGED.is_due() {
-                    tracing::warn!(%error, "old log files could not be deleted yet");
+                    tracing::warn!(%error, "cannot delete old Raft log files yet");
                 }
                 return;
             }
@@ -274,15 +280,16 @@ impl Maintenance<'_> {
             .filter(|group| !self.delayed_flushes.contains_key(&group.shard()))
             .collect();
         for group in lagging {
-            tracing::debug!(shard = %group.shard(), "flushing a group whose old entries prevent the deletion of log files");
+            tracing::debug!(shard = %group.shard(), "flushing a group whose old entries prevent the deletion of Raft log files");
             self.flush(&group);
             self.compact_unless_awaited(&group);
         }
         self.compact_logs();
     }
 
-    /// Compacts the logs up to the flushed state. Groups with several replicas keep their log until it is
-    /// half full, so that a replica that was away gets the missing entries and not a whole snapshot.
+    /// Compacts the logs up to the flushed state. Replicated groups retain their entries until the
+    /// log is half full, so that a replica that was offline can catch up from the log instead of a
+    /// snapshot.
     fn compact_logs(&mut self) {
         let keep = self.log_bytes() < self.inner.log_bytes_max / 2;
         let due = self
@@ -293,7 +300,7 @@ impl Maintenance<'_> {
         }
     }
 
-    /// Compacts a group's log, unless it waits for a backup or a transfer.
+    /// Compacts a group's log, unless a backup or a state transfer still needs it.
     fn compact_unless_awaited(&mut self, group: &RaftGroup) {
         let is_awaited = group.archived_before_flushed().is_some_and(|archived| {
             let percent_full = self.log_bytes() / (self.inner.log_bytes_max / 100).max(1);
@@ -304,7 +311,8 @@ impl Maintenance<'_> {
         }
     }
 
-    /// True if a replica needs the group's log after its transfer, and the disk has space for it.
+    /// True if a replica needs the group's log after its state transfer, and there is disk space to
+    /// retain it.
     fn is_log_pinned(&self, group: &RaftGroup) -> bool {
         let inner = self.inner;
         inner.snapshots.log_pins.is_pinned(group.shard())
@@ -322,11 +330,11 @@ impl Maintenance<'_> {
         let started = Instant::now();
         match group.state().flush() {
             Ok(_) => drop(self.delayed_flushes.remove(&group.shard())),
-            // The group was shut down meanwhile, which flushed it.
+            // The group was shut down in the meantime, which flushed it.
             Err(_) if !group.is_running() => return false,
             Err(KvError::Full(cause)) => {
                 let reserve = &self.inner.reserve;
-                let what = || format!("the tables of group {}", group.shard());
+                let what = || format!("the database of group {}", group.shard());
                 let new = || (reserve.wait_for_space(what(), &cause), started);
                 let (space_wait, retry_at) = self
                     .delayed_flushes

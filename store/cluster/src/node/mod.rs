@@ -1,4 +1,4 @@
-//! Back end of a node: its data directory, its log, and its replicas of groups.
+//! A node's storage back end: its data directory, its Raft log and its replicas.
 
 mod archive_wait;
 mod damaged_node;
@@ -49,7 +49,7 @@ pub use import::{
 pub(crate) use leader_failover::report_lost_leadership;
 pub use machine_clock::{CLOCK_JUMP_MIN, ClockStatus, EARLIEST_PLAUSIBLE_MS, JUMP_BELIEVED_AFTER};
 pub use node_environment::NodeEnvironment;
-pub use node_options::{FaultInjection, NodeOptions, SHARDS_MAX};
+pub use node_options::{FaultInjection, NodeOptions};
 pub use quorum_recovery::{QuorumRecovery, ReplicaReport};
 pub use replicas::CommitPosition;
 pub use scrub::{
@@ -68,7 +68,7 @@ use crate::{
     state::StateStoreEngine,
 };
 
-/// Factory of each group's state machine.
+/// Creates the state machine for a group.
 pub type StateMachineFactory = Arc<dyn Fn(ShardId) -> Arc<dyn StateMachine> + Send + Sync>;
 
 /// State shared by the groups and maintenance.
@@ -89,16 +89,16 @@ struct NodeInner {
     clock: Arc<machine_clock::MachineClock>,
     fault_injection: Option<FaultInjection>,
     groups: RwLock<BTreeMap<ShardId, Arc<RaftGroup>>>,
-    /// Replicas with damaged data, which are not in `groups`, with the reason.
+    /// Replicas with damaged data, each with the cause. They are not in `groups`.
     damaged: Mutex<BTreeMap<ShardId, String>>,
     /// Held while a replica is added or dropped.
     replica_changes: tokio::sync::Mutex<()>,
     leader_reports: leader_reports::LeaderReports,
-    /// True while the node transfers its leaderships and takes no new ones.
+    /// True while the node is transferring its leaderships and accepts no new ones.
     is_leaving: AtomicBool,
     /// See [`NodeOptions::is_witness`].
     is_witness: bool,
-    /// Other nodes that were known at the start.
+    /// Peers that were known at startup.
     known_nodes: Vec<NodeId>,
     peer_contact: PeerContactGate,
     /// Reason why the node is fenced.
@@ -116,19 +116,20 @@ impl NodeInner {
     }
 }
 
-/// Opened back end of a node.
+/// A node's open storage back end.
 ///
-/// Dropping it without [`Node::shutdown`] is like a crash: no acknowledged data is lost, and the next start
-/// replays the log. On a runtime from [`NodeOptions::runtime`] the groups run until that runtime ends.
+/// Dropping it without calling [`Node::shutdown`] is equivalent to a crash: no acknowledged data is
+/// lost, and the next startup replays the log. If [`NodeOptions::runtime`] is set, the groups keep
+/// running until that runtime shuts down.
 pub struct Node {
     inner: Arc<NodeInner>,
-    /// Maintenance threads. Dropping a sender ends its thread.
+    /// Maintenance threads. Dropping a sender stops its thread.
     maintenance_threads: Mutex<Vec<maintenance::MaintenanceThread>>,
     /// Task of [`leader_failover`], aborted with the node.
     leader_failover: Task<()>,
     replica_restarts: Task<()>,
-    /// Own runtime, if the options contain none. It must be the last field, because the other fields run on
-    /// it.
+    /// The node's own runtime, unless the options provide one. It must be the last field, because
+    /// the other fields run on it.
     runtime: Mutex<Option<Runtime>>,
 }
 
@@ -139,8 +140,8 @@ impl Node {
     /// [`NodeOptions::known_nodes`].
     ///
     /// # Errors
-    /// Fails with a [`NodeOpenError`], which says what to do. The directory is then unchanged, except that
-    /// unfinished work of a crash may be completed.
+    /// Fails with a [`NodeOpenError`] that tells the operator what to do. The directory is left
+    /// unchanged, except that work interrupted by a crash may have been completed.
     pub async fn open(
         options: NodeOptions,
         machines: StateMachineFactory,
@@ -148,7 +149,7 @@ impl Node {
         Node::open_with_environment(options, machines, NodeEnvironment::default()).await
     }
 
-    /// Opens the data directory with replaced parts of the machine.
+    /// Opens the data directory in a custom environment, for tests and simulations.
     ///
     /// # Errors
     /// See [`NodeOpenError`].
@@ -160,8 +161,8 @@ impl Node {
         opening::open(options, machines, parts).await
     }
 
-    /// Creates the data directory of the first node of a new cluster with `shards` shards, and returns the
-    /// cluster's and the node's id. `data_dir` must be empty or missing.
+    /// Creates the data directory for the first node of a new cluster with `shards` shards, and
+    /// returns the cluster ID and node ID. `data_dir` must be empty or missing.
     ///
     /// # Errors
     /// See [`NodeOpenError`].
@@ -170,7 +171,7 @@ impl Node {
         shards: u32,
     ) -> Result<(u128, NodeId), NodeOpenError> {
         let identity = NodeIdentity::generate().map_err(|source| {
-            crate::data_dir::io_error("drawing an identity for", data_dir, source)
+            crate::data_dir::io_error("generating a node identity for", data_dir, source)
         })?;
         let groups: Vec<ShardId> = (0..=shards).map(ShardId).collect();
         DataDir::initialize(data_dir, &groups, &identity)?;
@@ -227,35 +228,36 @@ impl Node {
         self.inner.dir.identity().cluster_id
     }
 
-    /// This machine's time, in milliseconds since 1970, without jumps ahead that have not lasted yet.
+    /// Returns the local time in Unix milliseconds, ignoring forward jumps that have not yet been
+    /// accepted.
     pub fn wall_clock_ms(&self) -> i64 {
         self.inner.clock.now_ms()
     }
 
-    /// Time by the majority's clock, and the jumps of this machine's.
+    /// Returns the time according to the majority's clock, and any jumps in the local clock.
     pub fn clock_status(&self) -> ClockStatus {
         self.inner.clock.status(self.inner.clock_correction.get())
     }
 
-    /// Sets the difference between the clock of the majority of nodes and this machine's, in milliseconds.
+    /// Sets the offset between the majority's clock and the local clock, in milliseconds.
     pub fn set_clock_correction(&self, ms: i64) {
         self.inner.clock_correction.set(ms);
     }
 
-    /// Generation of the data directory, which increases with each saved vote or log position. If it is lower
-    /// than the one that other nodes know, the directory is an old copy.
+    /// Generation of the data directory, which increases with each saved vote or log position. If
+    /// peers have seen a higher generation, the directory is an old copy.
     pub fn generation(&self) -> u64 {
         self.inner.hard_state.report_generation()
     }
 
-    /// Generation when this process opened the data directory. Earlier processes reported at most this, and
-    /// this process reports more.
+    /// Generation when this process opened the data directory. Earlier processes reported at most
+    /// this value, and this process reports higher ones.
     pub fn generation_at_start(&self) -> u64 {
         self.inner.hard_state.generation_at_open()
     }
 
-    /// Stops all replicas while the node is open, because other nodes know that its data must not be served.
-    /// The data is unchanged.
+    /// Stops all replicas for as long as the node is open, because a peer has determined that its
+    /// data must not be served. The data is left unchanged.
     pub fn fence(&self, cause: &str) {
         let first = self
             .inner
@@ -266,7 +268,7 @@ impl Node {
         if first {
             tracing::error!(
                 cause,
-                "this node must not serve what it holds, and stops its copies"
+                "this node must not serve its data; stopping all replicas"
             );
         }
         for group in self
@@ -279,7 +281,7 @@ impl Node {
         }
     }
 
-    /// Present status of the node.
+    /// Returns the node's current status.
     pub fn status(&self) -> NodeStatus {
         let inner = &self.inner;
         let running = inner.groups();
@@ -304,23 +306,23 @@ impl Node {
         }
     }
 
-    /// Ends the proposals in flight, flushes every group, and closes the directory, so that the next start
-    /// replays nothing. A second call has no effect.
+    /// Drains in-flight proposals, flushes every group and closes the directory, so that the next
+    /// startup has nothing to replay. Idempotent.
     pub async fn shutdown(&self) {
         self.leader_failover.abort();
         self.replica_restarts.abort();
         let upkeep = self.stop_maintenance();
         self.inner.reserve.stop_waiting();
-        // A replica that is being restarted is closed with the others.
+        // Wait for any replica restart to finish, so that the replica is closed with the others.
         drop(self.inner.replica_changes.lock().await);
-        // Closing a group ends its compactions, for which a maintenance thread may be waiting.
+        // Closing a group cancels its compactions, which a maintenance thread may be waiting for.
         let groups = self.inner.groups();
         futures::future::join_all(groups.iter().map(|group| group.shutdown())).await;
         let inner = Arc::clone(&self.inner);
         let closed = run_blocking(move || {
             for thread in upkeep {
                 if thread.join().is_err() {
-                    tracing::error!("an upkeep thread panicked");
+                    tracing::error!("a maintenance thread panicked");
                 }
             }
             let first = inner.log.store().is_ok();
@@ -333,13 +335,13 @@ impl Node {
                     && knows_all
                     && let Err(error) = inner.dir.record_clean_stop(inner.hard_state.generation())
                 {
-                    tracing::warn!(%error, "it is not noted that this was a clean stop");
+                    tracing::warn!(%error, "cannot record the clean shutdown");
                 }
             }
             inner.dir.release();
         });
         if let Err(error) = closed.await {
-            tracing::error!(%error, "closing the log panicked");
+            tracing::error!(%error, "closing the Raft log panicked");
         }
         self.stop_runtime();
     }
@@ -350,7 +352,7 @@ impl Node {
         }
     }
 
-    /// Stops the maintenance threads after their present work, and returns their handles.
+    /// Signals the maintenance threads to exit after their current work, and returns their handles.
     fn stop_maintenance(&self) -> Vec<JoinHandle<()>> {
         let tell = |(stop, thread): maintenance::MaintenanceThread| {
             drop(stop);
@@ -366,8 +368,9 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // Neither the threads nor the runtime are waited for, because the node may be dropped within another
-        // runtime. A thread keeps the directory locked until it has ended.
+        // Do not wait for the threads or the runtime, because the node may be dropped inside
+        // another runtime. Each thread keeps the directory locked until it exits.
+        self.inner.log.abandon();
         drop(self.stop_maintenance());
         self.leader_failover.abort();
         self.replica_restarts.abort();

@@ -1,4 +1,4 @@
-//! Parts of the machine that tests and simulations can replace.
+//! System dependencies that tests and simulations can replace.
 
 use std::{path::Path, sync::Arc};
 
@@ -18,14 +18,14 @@ pub(super) type LogStoreOpener = Box<
 pub struct NodeEnvironment {
     pub(super) log_store_opener: LogStoreOpener,
     pub(super) on_fatal: FatalLogErrorHandler,
-    /// `None` for RocksDB.
+    /// State store engine; `None` for RocksDB.
     pub(super) table_engine: Option<Arc<dyn StateStoreEngine>>,
-    /// `None` for the data directory's file system.
+    /// Source of the free disk space; `None` for the data directory's file system.
     pub(super) disk_space: Option<Box<dyn FreeSpaceSource>>,
     pub(super) wall_clock: WallClock,
     pub(super) log_file_bytes: Option<u64>,
     pub(super) garbage: GarbagePolicy,
-    /// Write rate of tables; `None` for no limit.
+    /// Write rate limit for the state stores; `None` for no limit.
     pub(super) table_bytes_per_second: Option<i64>,
 }
 
@@ -47,7 +47,7 @@ impl Default for NodeEnvironment {
 }
 
 impl NodeEnvironment {
-    /// Stores the log in `log`.
+    /// Uses `log` as the Raft log storage.
     #[must_use]
     pub fn with_log_store(mut self, log: Arc<dyn RaftLogStore>) -> NodeEnvironment {
         self.log_store_opener = Box::new(|_, _| Ok(log));
@@ -61,7 +61,7 @@ impl NodeEnvironment {
         self
     }
 
-    /// Calls `call` once, instead of aborting the process, when the log cannot be written any more.
+    /// Calls `call` once on a fatal log error, instead of aborting the process.
     #[must_use]
     pub fn with_fatal_log_error_handler(
         mut self,
@@ -71,7 +71,7 @@ impl NodeEnvironment {
         self
     }
 
-    /// Uses `clock` as the source of time, in milliseconds since 1970.
+    /// Uses `clock` as the time source, in Unix milliseconds.
     #[must_use]
     pub fn with_wall_clock(
         mut self,

@@ -11,39 +11,40 @@ use tokio::runtime::Handle;
 pub struct NodeOptions {
     /// Data directory, which is created at the first start.
     pub data_dir: PathBuf,
-    /// Number of shards of a new cluster, beside the meta group. Only used at the first start.
+    /// Number of shards in a new cluster, excluding the meta group. Only used at the first start.
     pub first_shards: u32,
-    /// Size of the cache of table blocks, shared by all groups.
+    /// Size of the RocksDB block cache, shared by all groups.
     pub block_cache_bytes: usize,
     /// Memory for unflushed data of all groups.
     pub write_buffer_bytes: usize,
     /// Memory for the latest log entries of all groups, used for replication and applying.
     pub log_cache_bytes: usize,
-    /// Most bytes of the log. Before it is reached, old files are deleted, and groups that need them are
-    /// flushed.
+    /// Maximum size of the Raft log. Before it is reached, groups that still need old files are
+    /// flushed and the files are deleted.
     pub log_bytes_max: u64,
-    /// Most bytes per second that the node sends and receives for replicas that catch up.
+    /// Rate limit for inbound and outbound catch-up traffic, in bytes per second.
     pub catch_up_bytes_per_second: u64,
     /// Free disk space below which new data is refused.
     pub disk_reserve_bytes: u64,
-    /// Mean rate at which garbage collection writes while it works.
+    /// Average write rate of garbage collection while it is active.
     pub garbage_bytes_per_second: u64,
-    /// Time within which deleted data is gone from the files.
+    /// Deadline for erasing deleted data from the files.
     pub erase_within: Duration,
-    /// Runtime for the groups. With `None` the node has its own, which ends with the node, so that dropping
-    /// the node is like a crash. On the sessions' runtime a command wakes fewer threads, which saves a fifth
-    /// of the CPU time of a delivery (measured).
+    /// Runtime for the groups. With `None`, the node creates its own, which shuts down with the
+    /// node, so that dropping the node is equivalent to a crash. Sharing the sessions' runtime
+    /// wakes fewer threads per command, which saves a fifth of the CPU time of a delivery
+    /// (measured).
     pub runtime: Option<Handle>,
     /// Network to the other nodes; `None` for a single node.
     pub network: Option<Arc<dyn ClusterNetwork>>,
-    /// Other known nodes of the cluster. Groups with this node as their only voter wait until one of these
-    /// has accepted its hello, or some seconds have passed, because one of them may know that the data
-    /// directory is an old copy.
+    /// Known peers in the cluster. Groups whose only voter is this node wait a few seconds for one
+    /// of these peers to accept its hello, because a peer may know that the data directory is an
+    /// old copy.
     pub known_nodes: Vec<NodeId>,
-    /// True if the node leads a group only when it wins an election, and only until another voter has its
-    /// log.
+    /// True if the node is a witness: it leads a group only after winning an election, and only
+    /// until another voter has caught up.
     pub is_witness: bool,
-    /// Fault that a test injects, to prove that it would be detected.
+    /// Fault to inject, so that a test can verify that it would be detected.
     pub fault_injection: Option<FaultInjection>,
 }
 
@@ -54,10 +55,6 @@ impl fmt::Debug for NodeOptions {
             .finish_non_exhaustive()
     }
 }
-
-/// Most shards with a replica on a node. With the meta group these are 64 groups, a bound set by the idle
-/// cost of openraft.
-pub const SHARDS_MAX: u32 = 63;
 
 impl NodeOptions {
     /// Default options, for a small server with 2 GB of memory.
@@ -82,17 +79,18 @@ impl NodeOptions {
     }
 }
 
-/// Deliberate fault for tests: a test that cannot fail proves nothing. Never active by default.
+/// Deliberate fault that verifies that a test is able to fail. Never enabled by default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultInjection {
     /// Acknowledges entries 50 ms before they are written, so that a kill in between loses acknowledged data.
     AckBeforeFsync,
-    /// Counts an entry as stored on another replica as soon as it is sent, so that the leader's failure loses
+    /// Treats an entry as replicated as soon as it is sent, so that a leader failure loses
     /// acknowledged data.
     AckBeforeQuorum,
-    /// Reads without checking that this replica still leads, so that a replaced leader returns old data.
+    /// Serves reads without confirming leadership, so that a deposed leader returns stale data.
     ReadWithoutBarrier,
-    /// Compacts the log up to the applied and not the flushed state, so that a crash leaves a gap.
+    /// Compacts the log up to the applied position instead of the flushed one, so that a crash
+    /// leaves a gap.
     CutUnflushed,
     /// Forgets the vote of a dropped replica, so that the node can vote twice in one term.
     ForgetVote,

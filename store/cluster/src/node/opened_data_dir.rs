@@ -1,4 +1,4 @@
-//! Data directory of a node that is opened and checked, before any group starts.
+//! Opens and validates a node's data directory before any group starts.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
@@ -21,13 +21,13 @@ use crate::{
     state::{GroupStateStore, OpenMode, RocksDbEngine, StateStoreEngine},
 };
 
-/// Most groups whose state is opened at the same time.
+/// Maximum number of state stores that are opened concurrently.
 const OPENERS_MAX: usize = 8;
 
-/// Smallest log: two of its files.
+/// Minimum log size: two log files.
 pub(super) const LOG_BYTES_MIN: u64 = 2 << 20;
 
-/// Opened states by group.
+/// Opened state stores, by Raft group.
 type OpenedStates = Vec<(ShardId, GroupStateStore)>;
 
 /// Result of opening a group's state.
@@ -61,7 +61,7 @@ pub(super) fn open_data_dir(
         })
     });
     let reserve = DiskReserve::new(space, options.disk_reserve_bytes)
-        .map_err(|source| io_error("asking for the free space of", dir.root(), source))?;
+        .map_err(|source| io_error("querying the free space of", dir.root(), source))?;
     let reserve = Arc::new(reserve);
     let groups = hard_state.content().groups;
     let state_engine: Arc<dyn StateStoreEngine> = match environment.table_engine {
@@ -88,7 +88,7 @@ pub(super) fn open_data_dir(
     )?;
     save_votes(&dir, &*store, &hard_state)?;
     if options.network.is_some() {
-        // Makes copies of the directory from before this start detectable.
+        // Ensures that copies of the directory made before this startup can be detected.
         let advanced = hard_state.advance_generation();
         advanced.map_err(|source| io_error("writing", &dir.hard_state_path(), source))?;
     }
@@ -105,7 +105,7 @@ pub(super) fn open_data_dir(
         writer,
         dir.lock(),
     )
-    .map_err(|source| io_error("starting the writer of", &dir.log_path(), source))?;
+    .map_err(|source| io_error("starting the writer thread for", &dir.log_path(), source))?;
     Ok(OpenedDataDir {
         dir,
         hard_state,
@@ -120,8 +120,8 @@ pub(super) fn open_data_dir(
     })
 }
 
-/// Separates the replicas with damaged data. Without other nodes, which could replace them, damage is an
-/// error.
+/// Separates out the replicas with damaged data. On a standalone node, damage is an error, because
+/// no peer can replace the data.
 fn separate_damaged(
     opened: Vec<StateOpenResult>,
     has_others: bool,
@@ -136,7 +136,8 @@ fn separate_damaged(
                 tracing::error!(
                     %shard,
                     cause,
-                    "this node's copy of the group cannot be used, and is replaced once the other nodes can do without it"
+                    "this node's replica is unusable, and will be replaced once the group no \
+                     longer depends on it"
                 );
                 damaged.insert(shard, cause);
             }
@@ -146,8 +147,8 @@ fn separate_damaged(
     Ok((states, damaged))
 }
 
-/// Least number of groups for which memory and open files are divided, because a node with few replicas may
-/// get more soon.
+/// Memory and file descriptors are divided among at least this many groups, because a node with few
+/// replicas may soon get more.
 const EXPECTED_GROUPS_MIN: usize = 9;
 
 fn state_engine(
@@ -162,7 +163,7 @@ fn state_engine(
         groups.max(EXPECTED_GROUPS_MIN),
         &dir.lock(),
     )
-    .map_err(|error| NodeOpenError::Options(format!("RocksDB did not start: {error}")))?;
+    .map_err(|error| NodeOpenError::Options(format!("cannot initialize RocksDB: {error}")))?;
     if let Some(bytes_per_second) = table_bytes_per_second {
         engine.limit_write_rate(bytes_per_second);
     }
@@ -175,7 +176,8 @@ fn open_states(
     groups: &BTreeMap<ShardId, GroupHardState>,
 ) -> Result<Vec<StateOpenResult>, NodeOpenError> {
     let groups: Vec<_> = groups.iter().collect();
-    // The first start syncs a dozen files for each group. Several at a time share the disk's latency.
+    // The first startup syncs a dozen files per group. Opening several groups in parallel hides the
+    // disk latency.
     let each = groups.len().div_ceil(OPENERS_MAX).max(1);
     let opened = std::thread::scope(|scope| {
         let openers: Vec<_> = groups
@@ -212,7 +214,8 @@ fn open_states(
     Ok(states)
 }
 
-/// Opens the state of a replica. If it is damaged and there is no other replica, the intact part is opened.
+/// Opens a replica's state. If it is damaged and there is no other replica, opens the part that is
+/// intact.
 pub(super) fn open_state(
     engine: &Arc<dyn StateStoreEngine>,
     dir: &DataDir,
@@ -229,18 +232,18 @@ pub(super) fn open_state(
             let Some(state) = intact.ok().filter(is_sole) else {
                 return Err(error);
             };
-            tracing::error!(%shard, %error, "the group's only copy is damaged: its intact part is served");
+            tracing::error!(%shard, %error, "the group's only replica is damaged; serving the data that is intact");
             state
         }
         opened => opened?,
     };
     if let Err(error) = state.remove_leftovers() {
-        tracing::warn!(%shard, %error, "files of earlier snapshots could not be deleted yet");
+        tracing::warn!(%shard, %error, "cannot delete the files of earlier snapshots yet");
     }
     Ok(state)
 }
 
-/// Opens the log after comparing it with the tables and the hard state.
+/// Opens the log after checking it against the state stores and the hard state.
 fn open_log(
     engine: &RaftEngineOptions,
     dir: &DataDir,
@@ -262,7 +265,7 @@ fn open_log(
         previewed = Some(check(&preview)?);
         tracing::info!(
             torn_bytes = files.torn_bytes,
-            "the log ends in a write that a crash interrupted, and that was never acknowledged: it is removed"
+            "truncating a torn write that a crash left at the end of the Raft log; it was never acknowledged"
         );
         files.truncate_torn_writes()?;
     }
@@ -274,15 +277,15 @@ fn open_log(
         Some(compactions) => compactions,
         None => check(&*log)?,
     };
-    // Only now can no further check fail.
+    // Modify the log only now that all checks have passed.
     if !compactions.is_empty() {
         log.write_synced(&compactions).map_err(failed)?;
     }
     Ok(log)
 }
 
-/// Checks the log's files. A damaged log that is not needed is discarded; the writes that begin the new one
-/// are returned.
+/// Checks the log files. If the log is damaged but not needed, discards it and returns the initial
+/// writes for a new one.
 fn check_log_files(
     dir: &DataDir,
     states: &[(ShardId, GroupStateStore)],
@@ -301,13 +304,14 @@ fn check_log_files(
     let cause = checked.err().map(|error| error.to_string());
     tracing::error!(
         cause,
-        "the log is damaged, but not needed, because the tables contain all of it: a new one is created"
+        "the Raft log is damaged, but the databases contain all of its entries; creating a new log"
     );
     dir.discard_log(hard_state.generation())?;
     Ok((LogFilesReport::default(), initial_writes))
 }
 
-/// Compares the groups' logs with the tables and the hard state, and returns the writes that compact them.
+/// Checks each group's log against its state store and the hard state, and returns the writes
+/// needed to compact it.
 fn check_groups(
     log: &dyn RaftLogStore,
     path: &Path,
@@ -329,9 +333,10 @@ fn check_groups(
     Ok(compactions)
 }
 
-/// First writes of a log that begins after the entries in the tables, as after a restore or in place of a damaged one:
-/// the votes, and the positions that the tables hold. Returns `None` if the hard state knows of more than the tables
-/// hold. In place of a damaged log they are only valid after a clean stop.
+/// Returns the initial writes (votes and applied positions) for a log that starts after the entries
+/// in the state stores, such as after a restore or when replacing a damaged log. Returns `None` if
+/// the hard state is ahead of the state stores. When replacing a damaged log, the writes are valid
+/// only after a clean shutdown.
 pub(super) fn initial_log_writes(
     states: &[(ShardId, GroupStateStore)],
     hard_state: &HardStateGuard,
@@ -368,8 +373,8 @@ pub(super) fn initial_log_writes(
     Some(writes)
 }
 
-/// Saves all votes of the log in the hard state file. A crash may have come between the two writes, and from
-/// now on the vote counts, so it must outlive the replica.
+/// Copies all votes from the log to the hard state file. A crash may have occurred between the two
+/// writes, and the vote is binding from now on, so it must outlive the replica.
 fn save_votes(
     dir: &DataDir,
     log: &dyn RaftLogStore,

@@ -1,4 +1,4 @@
-//! Opening of a node: the data directory is checked first, then the groups start.
+//! Node startup: validates the data directory, then starts the groups.
 
 use std::{
     collections::BTreeMap,
@@ -7,12 +7,12 @@ use std::{
 
 use futures::future::join_all;
 use mailrook_transport::{ClusterNetwork, SingleNodeNetwork};
-use mailrook_types::NodeId;
+use mailrook_types::{NodeId, SHARDS_MAX};
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::{Builder, Runtime};
 
 use super::{
-    Node, NodeEnvironment, NodeInner, NodeOpenError, NodeOptions, SHARDS_MAX, StateMachineFactory,
+    Node, NodeEnvironment, NodeInner, NodeOpenError, NodeOptions, StateMachineFactory,
     garbage::GarbageCollection,
     leader_failover, leader_reports,
     machine_clock::MachineClock,
@@ -26,7 +26,8 @@ use crate::{
     simulation::run_blocking,
 };
 
-/// Least number of threads for the groups, so that one waiting for a disk does not block all.
+/// Minimum number of worker threads, so that one thread that is blocked on the disk does not stall
+/// all groups.
 const WORKERS_MIN: usize = 2;
 
 pub(super) async fn open(
@@ -36,7 +37,7 @@ pub(super) async fn open(
 ) -> Result<Node, NodeOpenError> {
     if options.first_shards > SHARDS_MAX {
         let text = format!(
-            "a node has copies of at most {SHARDS_MAX} shards, {} are asked for",
+            "a node can hold replicas of at most {SHARDS_MAX} shards, but {} were requested",
             options.first_shards
         );
         return Err(NodeOpenError::Options(text));
@@ -53,8 +54,9 @@ pub(super) async fn open(
         open_data_dir(&open_options, environment)
     }));
     let opened = opened.await.map_err(std::io::Error::from).flatten();
-    let opened =
-        opened.map_err(|error| NodeOpenError::Options(format!("opening panicked: {error}")))?;
+    let opened = opened.map_err(|error| {
+        NodeOpenError::Options(format!("opening the data directory panicked: {error}"))
+    })?;
     let started = match opened {
         Ok(data_dir) => {
             let starting = start_groups(options, state_machines, data_dir);
@@ -65,11 +67,18 @@ pub(super) async fn open(
             return Err(error);
         }
     };
-    match started.map_err(|error| NodeOpenError::Options(format!("starting panicked: {error}"))) {
+    match started
+        .map_err(|error| NodeOpenError::Options(format!("starting the node panicked: {error}")))
+    {
         Ok(Ok(inner)) => {
             let inner = Arc::new(inner);
-            let maintenance_threads = maintenance::start(&inner)
-                .map_err(|source| io_error("starting the upkeep of", inner.dir.root(), source))?;
+            let maintenance_threads = maintenance::start(&inner).map_err(|source| {
+                io_error(
+                    "starting the maintenance threads for",
+                    inner.dir.root(),
+                    source,
+                )
+            })?;
             Ok(Node {
                 leader_failover: leader_failover::start(&inner),
                 replica_restarts: replica_restart::start(&inner),
@@ -98,10 +107,13 @@ fn build_runtime() -> Result<Runtime, NodeOpenError> {
         .thread_name("store")
         .enable_all()
         .build()
-        .map_err(|error| NodeOpenError::Options(format!("no threads for the store: {error}")))
+        .map_err(|error| {
+            NodeOpenError::Options(format!("cannot start the store's threads: {error}"))
+        })
 }
 
-/// Creates the node, and starts its groups. With other nodes, a replica that does not start counts as damaged.
+/// Creates the node and starts its groups. In a cluster, a replica that fails to start is treated
+/// as damaged.
 async fn start_groups(
     options: NodeOptions,
     state_machines: StateMachineFactory,
@@ -157,7 +169,7 @@ async fn start_groups(
         match started.map_err(|error| error.to_string()) {
             Ok(group) => drop(inner.groups.get_mut().insert(shard, group)),
             Err(cause) if has_others => {
-                tracing::error!(%shard, cause, "this node's copy of the group did not start");
+                tracing::error!(%shard, cause, "cannot start this node's replica of the group");
                 inner.damaged.get_mut().insert(shard, cause);
             }
             Err(cause) => return Err(NodeOpenError::Group { shard, cause }),
@@ -166,7 +178,7 @@ async fn start_groups(
     Ok(inner)
 }
 
-/// Network of the node, after checking that it was created for this node.
+/// Returns the node's network, after checking that it was created for this node.
 fn network_for(
     options: &NodeOptions,
     dir: &DataDir,
@@ -176,7 +188,7 @@ fn network_for(
         None => Ok(Arc::new(SingleNodeNetwork(node))),
         Some(network) if network.node_id() == node => Ok(Arc::clone(network)),
         Some(network) => Err(NodeOpenError::Options(format!(
-            "the data directory is that of {node}, and not of {}",
+            "the data directory belongs to {node}, not to {}",
             network.node_id()
         ))),
     }

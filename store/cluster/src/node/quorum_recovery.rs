@@ -1,9 +1,10 @@
-//! Recovery of groups that lost their quorum for good, from one replica in a closed data directory.
+//! Offline recovery, from a single replica, of groups that have permanently lost their quorum.
 //!
-//! The log is not edited. A new entry makes this node the only voter. Its term is higher than any that other
-//! replicas may have reached, and marks them as older than the recovery. After the next start this replica
-//! elects itself. Entries that others acknowledged after this replica's last entry are lost, and nobody can
-//! tell which they were. Entries of this replica that were never acknowledged become valid.
+//! Existing log entries are not modified. A new entry makes this node the only voter. Its term is
+//! higher than any that other replicas can have reached, which marks them as predating the
+//! recovery. At the next startup, this replica elects itself. Entries that other replicas
+//! acknowledged after this replica's last entry are lost, and cannot be identified. Entries on this
+//! replica that were never acknowledged become committed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,7 +34,7 @@ use crate::{
     state::GroupStateStore,
 };
 
-/// Content of a replica.
+/// Summary of a replica's contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaReport {
     /// Shard of the group.
@@ -42,7 +43,7 @@ pub struct ReplicaReport {
     pub last_index: u64,
     /// Term of the last entry.
     pub last_term: u64,
-    /// Log's time at the last entry, in milliseconds since 1970; 0 if there is none.
+    /// Log time at the last entry, in Unix milliseconds; 0 if there is none.
     pub log_time_ms: i64,
     /// Voters at the last entry.
     pub voters: BTreeSet<NodeId>,
@@ -57,7 +58,7 @@ impl ReplicaReport {
     }
 }
 
-/// End of a replica's log, including its applied state.
+/// Last position of a replica, considering both its log and its applied state.
 struct ReplicaLog {
     last: LogId,
     time_ms: i64,
@@ -74,10 +75,10 @@ impl QuorumRecovery {
     /// Opens the data directory at `data_dir`, which no other process may use.
     ///
     /// # Errors
-    /// Fails as opening a node does, or if there is no data directory.
+    /// Fails for the same reasons as opening a node, or if there is no data directory.
     pub fn open(data_dir: &Path) -> Result<QuorumRecovery, NodeOpenError> {
         if DataDir::read_identity_of(data_dir)?.is_none() {
-            let text = format!("{} holds nothing to recover", data_dir.display());
+            let text = format!("{} contains no data to recover", data_dir.display());
             return Err(NodeOpenError::Options(text));
         }
         let options = NodeOptions::new(data_dir);
@@ -106,11 +107,11 @@ impl QuorumRecovery {
             .collect()
     }
 
-    /// Makes this node the only voter of a group from its next start on. `first_command` is applied before
-    /// any other.
+    /// Makes this node the group's only voter, effective at its next startup. `first_command` is
+    /// applied before any other command.
     ///
     /// # Errors
-    /// Fails without a change if there is no usable replica.
+    /// Fails without changing anything if there is no usable replica.
     pub fn recover(
         &self,
         shard: ShardId,
@@ -122,15 +123,15 @@ impl QuorumRecovery {
         };
         let mut states = self.data_dir.states.iter();
         let state = states.find(|(known, _)| *known == shard);
-        let (_, state) = state.ok_or_else(|| unusable("this node has no copy of it"))?;
+        let (_, state) = state.ok_or_else(|| unusable("this node has no replica of the group"))?;
         let replica = self.read_replica(shard, state)?;
         if !replica.report(shard).has_content() {
             return Err(unusable(
-                "the copy was still to be filled: it holds nothing",
+                "the replica is empty: it never received the group's data",
             ));
         }
         if state.applied().log_id > Some(replica.last) {
-            let text = "a snapshot was put in place, and the log does not follow it yet: start the server once, and stop it";
+            let text = "a snapshot installation is incomplete in the Raft log: start the server once, then stop it";
             return Err(unusable(text));
         }
         self.append_recovery_entries(shard, &replica, first_command)
@@ -170,7 +171,8 @@ impl QuorumRecovery {
             .collect();
         let last = entries.last().map_or(replica.last, |entry| entry.log_id);
         let group = log_group_id(shard);
-        // Written together: an entry with a higher term than the vote would count as damage.
+        // Write both atomically: an entry with a higher term than the vote would be treated as
+        // damage.
         let writes = vec![
             RaftLogWrite::PutRecord {
                 group,

@@ -1,9 +1,14 @@
-//! Restart of stopped replicas that no other replica can replace.
+//! Restarts stopped replicas on which their Raft group may depend.
 //!
-//! A group with several replicas continues without a stopped one, which is created again from the others. A
-//! group with this node as its only voter would be unavailable until the process ends, although the cause may
-//! have passed: a failed sync, for example, or a quota, after which RocksDB writes nothing until it is opened
-//! again. Such a replica is opened again as at a start, from its flushed state and the log.
+//! A replicated group keeps working without a stopped replica, which is rebuilt from the others.
+//! But a group whose only voter is this node would be unavailable until the process exits, even if
+//! the cause was transient: for example a failed fsync or an exceeded quota, after which RocksDB
+//! refuses writes until it is reopened. Such a replica is reopened as at startup, from its flushed
+//! state and the log.
+//!
+//! A replica is also reopened if RocksDB refuses writes because a compaction encountered damage.
+//! The other replicas may have latent damage too, so the replica keeps serving its intact data, and
+//! the scrub decides whether to replace it.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -21,11 +26,11 @@ use crate::{
     state::{GroupStateStore, OpenMode},
 };
 
-/// Interval of checks for stopped replicas.
+/// Interval between checks for stopped replicas.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Longest delay before a replica that stops repeatedly is restarted. The delay doubles each time, because
-/// each start replays the log.
+/// Maximum backoff for restarting a replica that stops repeatedly. The delay doubles each time,
+/// because each restart replays the log.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
 /// Time of a replica's last restart, and the delay before the next one.
@@ -42,7 +47,7 @@ pub(super) fn start(inner: &Arc<NodeInner>) -> JoinHandle<()> {
         while !simulation::is_active() {
             tokio::time::sleep(TICK).await;
             let Some(inner) = weak.upgrade() else { return };
-            // A replica that ran long enough starts again with the shortest delay.
+            // Reset the backoff for replicas that have run for long enough.
             attempts.retain(|_, attempt| attempt.at.elapsed() < attempt.pause + PAUSE_MAX);
             for group in inner.groups() {
                 let shard = group.shard();
@@ -51,12 +56,13 @@ pub(super) fn start(inner: &Arc<NodeInner>) -> JoinHandle<()> {
                     continue;
                 }
                 let restarted = Arc::clone(&inner);
-                // Runs to its end even if the node is closed meanwhile, which waits for it.
+                // This runs to completion even if the node is closed meanwhile; the shutdown waits
+                // for it.
                 let restarted = inner
                     .runtime
                     .spawn(async move { restarted.restart(shard).await });
                 if let Ok(Err(error)) = restarted.await {
-                    tracing::warn!(%shard, %error, "the group cannot be restarted yet");
+                    tracing::warn!(%shard, %error, "cannot restart the group yet");
                 }
                 let pause = attempts
                     .get(&shard)
@@ -83,9 +89,9 @@ impl NodeInner {
         let Some(stopped) = self.group(shard).filter(|group| group.needs_restart()) else {
             return Ok(());
         };
-        // Closes the state once it is no longer read.
+        // This closes the state store once it has no readers.
         stopped.shutdown().await;
-        // Has no effect, but follows all earlier writes of the replica.
+        // A no-op write that acts as a barrier for all earlier writes of the replica.
         let barrier = RaftLogWrite::Compact {
             group: log_group_id(shard),
             first_kept: 0,
@@ -121,7 +127,8 @@ impl NodeInner {
             .inspect_err(|error| replica.stop(&error.to_string()))
     }
 
-    /// Opens a replica's state, compares the log with it, and returns the writes that compact the log.
+    /// Opens a replica's state, checks the log against it, and returns the writes needed to compact
+    /// the log.
     fn reopen_state(
         &self,
         shard: ShardId,

@@ -1,4 +1,4 @@
-//! Adding and removing replicas of a running node, and changes of a group's membership.
+//! Adding and removing replicas on a running node, and changing a group's membership.
 
 use std::{
     collections::BTreeSet,
@@ -9,10 +9,10 @@ use std::{
 
 use futures::future::join_all;
 use mailrook_transport::NodeName;
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{NodeId, SHARDS_MAX, ShardId};
 use serde::{Deserialize, Serialize};
 
-use super::{Node, NodeInner, SHARDS_MAX};
+use super::{Node, NodeInner, garbage::is_given_up};
 use crate::{
     ConsensusGroup, FaultInjection, GroupError, GroupStatus, RaftRole,
     data_dir::{LogPosition, SavedVote},
@@ -23,7 +23,7 @@ use crate::{
     state::{GroupStateStore, OpenMode},
 };
 
-/// Time for transferring the leaderships of a node that stops leading.
+/// Timeout for a leadership transfer when a node gives up its leaderships.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Commit position of a group: the leader's term and the last committed entry.
@@ -45,11 +45,11 @@ impl From<&GroupStatus> for CommitPosition {
 }
 
 impl Node {
-    /// Adds a replica of a group to this node. It then waits for the group's leader. Does nothing if there is
-    /// a replica already.
+    /// Adds an empty replica to this node, which then waits to hear from the group's leader. Does
+    /// nothing if the replica already exists.
     ///
-    /// `reached` is the position of the group when its leader was last seen. The replica does not lead before
-    /// its log has reached it, even if the entries replayed so far would allow it.
+    /// `reached` is the last known commit position of the group. The replica does not become leader
+    /// until its log has reached that position, even if the entries replayed so far would allow it.
     ///
     /// # Errors
     /// Fails with [`GroupError::Refused`] and the reason.
@@ -72,7 +72,8 @@ impl Node {
         let dropped = self.inner.hard_state.content().dropped_votes;
         if dropped.get(&shard).is_some_and(Option::is_some) {
             return Err(refusal(
-                "this node had a copy of it before: others may have one".into(),
+                "this node previously had a replica of the group, so other replicas may exist"
+                    .into(),
             ));
         }
         self.add_replica_from(shard, ReplicaOrigin::FirstReplica)
@@ -93,21 +94,21 @@ impl Node {
     /// no replica. The caller must know that the group does not need it.
     ///
     /// # Errors
-    /// Fails with [`GroupError::Refused`] and the reason. The call must then be repeated.
+    /// Fails with [`GroupError::Refused`] and the reason, in which case the call must be retried.
     pub async fn quarantine_replica(&self, shard: ShardId) -> Result<(), GroupError> {
         let inner = Arc::clone(&self.inner);
         self.run_to_completion(async move { inner.drop_replica(shard, None).await })
             .await
     }
 
-    /// Removes this node's replica as [`Node::quarantine_replica`] does, but deletes its data if the group
-    /// still has all of it.
+    /// Like [`Node::quarantine_replica`], but deletes the data if the group still has all of it.
     ///
-    /// The data may be deleted if the group has a leader, whose position is `reached`, and was not recovered
-    /// from another replica since. The data of a stopped replica always goes to the quarantine.
+    /// The data can be deleted if the group has a leader, at position `reached`, and has not since
+    /// been recovered from another replica. A stopped replica's data is quarantined, unless it
+    /// stopped to free disk space.
     ///
     /// # Errors
-    /// Fails as [`Node::quarantine_replica`] does.
+    /// Fails for the same reasons as [`Node::quarantine_replica`].
     pub async fn remove_replica(
         &self,
         shard: ShardId,
@@ -118,7 +119,8 @@ impl Node {
             .await
     }
 
-    /// Runs `work` to its end even if the caller gives up, because half a replica is worse than none.
+    /// Runs `work` to completion even if the caller gives up, so that no replica is left half
+    /// created or half removed.
     async fn run_to_completion(
         &self,
         work: impl Future<Output = Result<(), GroupError>> + Send + 'static,
@@ -130,15 +132,16 @@ impl Node {
     /// Adds `node` as a learner to a group that this node leads.
     ///
     /// # Errors
-    /// Fails as any call to a group does.
+    /// Fails with a [`GroupError`], like any call to a group.
     pub async fn add_learner(&self, shard: ShardId, node: NodeId) -> Result<(), GroupError> {
         self.replica(shard)?.add_learner(node).await
     }
 
-    /// Makes exactly `voters` the voters of a group that this node leads. Removed voters become learners.
+    /// Replaces the voters of a group that this node leads with `voters`. Removed voters become
+    /// learners.
     ///
     /// # Errors
-    /// Fails as any call to a group does.
+    /// Fails with a [`GroupError`], like any call to a group.
     pub async fn change_voters(
         &self,
         shard: ShardId,
@@ -150,42 +153,48 @@ impl Node {
     /// Removes a learner from a group that this node leads.
     ///
     /// # Errors
-    /// Fails as any call to a group does.
+    /// Fails with a [`GroupError`], like any call to a group.
     pub async fn remove_learner(&self, shard: ShardId, node: NodeId) -> Result<(), GroupError> {
         self.replica(shard)?.remove_learner(node).await
     }
 
-    /// Transfers the leadership of a group from this node to `to`, and returns once this node no longer
-    /// leads.
+    /// Transfers leadership of a group to `to`, and returns once this node has stepped down.
     ///
     /// # Errors
-    /// Fails as any call to a group does, or with [`GroupError::Refused`] if `to` would not lead now. It is
-    /// asked first, because the group accepts no commands from the transfer until `to` leads.
+    /// Fails like any call to a group, or with [`GroupError::Refused`] if `to` would not accept
+    /// leadership now. The target is queried first, because the group accepts no commands between
+    /// the transfer and the target's election.
     pub async fn transfer_leader(&self, shard: ShardId, to: NodeId) -> Result<(), GroupError> {
         let group = self.replica(shard)?;
         if self.inner.reaches_more_than(to) {
             let cause = format!(
-                "some nodes that reach the leader do not reach {}",
+                "some nodes that can reach the leader cannot reach {}",
                 NodeName(to)
             );
             return Err(refusal(cause));
         }
         if self.inner.willing_leaders(shard, vec![to]).await.is_empty() {
-            return Err(refusal(format!("{} would not lead now", NodeName(to))));
+            return Err(refusal(format!(
+                "{} cannot become leader now",
+                NodeName(to)
+            )));
         }
         group.transfer_leader(to).await
     }
 
-    /// Transfers all leaderships and takes no new ones, so that a following stop or repair does not disturb
-    /// the groups. Returns the groups that this node still leads because no other node can.
+    /// Transfers all leaderships and refuses new ones, so that a subsequent shutdown or repair does
+    /// not disrupt the groups. Returns the groups that this node still leads because no other node
+    /// can take over.
     pub async fn relinquish_leaderships(&self) -> Vec<ShardId> {
         self.inner.is_leaving.store(true, Ordering::Release);
-        self.inner.transfer_leaderships("the node is leaving").await
+        self.inner
+            .transfer_leaderships("the node is leaving", |_| true)
+            .await
     }
 
     fn replica(&self, shard: ShardId) -> Result<Arc<RaftGroup>, GroupError> {
         let missing = || GroupError::Stopped {
-            cause: "this node has no copy of it".into(),
+            cause: "this node has no replica of the group".into(),
         };
         self.inner.group(shard).ok_or_else(missing)
     }
@@ -206,16 +215,16 @@ impl NodeInner {
         match self.group(shard) {
             Some(group) if group.is_running() => return Ok(()),
             None if !self.damaged.lock().contains_key(&shard) => {}
-            // The votes of the damaged replica may still count.
+            // The damaged replica's votes may still be binding.
             _ => {
                 return Err(refusal(
-                    "the copy here is damaged: it is dropped first".into(),
+                    "this node's replica is damaged and must be dropped first".into(),
                 ));
             }
         }
         let count = self.groups.read().len();
         if count > SHARDS_MAX as usize {
-            return Err(refusal(format!("this node has {count} copies already")));
+            return Err(refusal(format!("this node already has {count} replicas")));
         }
         let group = self.create_replica(shard, origin).await?;
         let replica = Arc::clone(&group);
@@ -223,7 +232,7 @@ impl NodeInner {
         // The node may have been fenced meanwhile.
         self.check_fence()
             .inspect_err(|error| replica.stop(&error.to_string()))?;
-        tracing::info!(%shard, "a copy of the group is made");
+        tracing::info!(%shard, "created a replica of the group");
         Ok(())
     }
 
@@ -244,7 +253,9 @@ impl NodeInner {
         self.leader_reports.forget(shard);
         let is_spare = reached.is_some_and(|reached| {
             let replica = group.as_ref();
-            replica.is_some_and(|group| group.is_running() && group.is_same_recovery(reached.term))
+            replica.is_some_and(|group| {
+                (group.is_running() || is_given_up(group)) && group.is_same_recovery(reached.term)
+            })
         });
         if let Some(group) = group {
             group.shutdown().await;
@@ -253,8 +264,8 @@ impl NodeInner {
         {
             return Ok(());
         }
-        // The hard state file comes first: a replica that it lists must have all its data, but one that it
-        // does not list may leave anything behind.
+        // Update the hard state file first: a listed replica must have all of its data, whereas an
+        // unlisted one may leave files behind.
         let inner = Arc::clone(self);
         let dropped = run_blocking(move || {
             inner.hard_state.drop_replica(shard)?;
@@ -268,7 +279,7 @@ impl NodeInner {
         dropped.map_err(|error| refusal(error.to_string()))?;
         self.delete_group_log(shard, None).await?;
         self.damaged.lock().remove(&shard);
-        tracing::info!(%shard, removed = is_spare, "the copy of the group was removed");
+        tracing::info!(%shard, removed = is_spare, "dropped this node's replica of the group");
         Ok(())
     }
 
@@ -307,7 +318,7 @@ impl NodeInner {
         saved.map_err(|error| refusal(error.to_string()))?;
         let count = self.groups.read().len() + 1;
         let options = self.raft_group_options(shard, origin, state, count);
-        // Runs on the groups' runtime, wherever the caller runs.
+        // Spawn on the groups' runtime, regardless of the caller's runtime.
         let started = self.runtime.spawn(RaftGroup::start(options)).await;
         started.map_err(|error| refusal(error.to_string()))?
     }
@@ -341,7 +352,7 @@ impl NodeInner {
         }
     }
 
-    /// Deletes the log of a group without a replica, except its vote.
+    /// Deletes a dropped replica's log, keeping only its vote.
     async fn delete_group_log(
         &self,
         shard: ShardId,
@@ -365,20 +376,25 @@ impl NodeInner {
         self.log.write_durably(record, None).await.map_err(failed)
     }
 
-    /// Transfers this node's leaderships to nodes that accept them, and returns the groups that it still
-    /// leads.
-    pub(super) async fn transfer_leaderships(&self, why: &str) -> Vec<ShardId> {
-        let is_led = |group: &Arc<RaftGroup>| group.status().role == RaftRole::Leader;
+    /// Transfers the leaderships of the affected groups to nodes that accept them, and returns those groups
+    /// that this node still leads.
+    pub(super) async fn transfer_leaderships(
+        &self,
+        why: &str,
+        is_affected: fn(&RaftGroup) -> bool,
+    ) -> Vec<ShardId> {
+        let is_led =
+            |group: &Arc<RaftGroup>| is_affected(group) && group.status().role == RaftRole::Leader;
         let groups: Vec<_> = self.groups().into_iter().filter(is_led).collect();
         let transfers = groups.iter().map(|group| async move {
             let candidates = self.successors(group);
             let to = *self.willing_leaders(group.shard(), candidates).await.first()?;
-            tracing::info!(shard = %group.shard(), to = %NodeName(to), why, "transferring the leadership");
+            tracing::info!(shard = %group.shard(), to = %NodeName(to), why, "transferring leadership");
             let result = tokio::time::timeout(HAND_OVER_TIMEOUT, group.transfer_leader(to)).await;
             match result {
                 Ok(Ok(())) => Some(()),
                 Ok(Err(error)) => {
-                    tracing::warn!(shard = %group.shard(), %error, "the leadership was not transferred");
+                    tracing::warn!(shard = %group.shard(), %error, "leadership transfer failed");
                     None
                 }
                 Err(_) => None,

@@ -1,4 +1,4 @@
-//! Handlers for the requests of other nodes' groups.
+//! Handlers for Raft and snapshot requests from other nodes.
 
 use std::sync::{Arc, Weak};
 
@@ -22,13 +22,13 @@ impl Node {
         Arc::new(ConsensusRequestHandler(Arc::downgrade(&self.inner)))
     }
 
-    /// Handler that receives snapshots.
+    /// Returns the handler for incoming snapshot transfers.
     pub fn bulk_handler(&self) -> Arc<dyn NodeRequestHandler> {
         Arc::new(SnapshotRequestHandler(Arc::downgrade(&self.inner)))
     }
 }
 
-const CLOSED: &str = "the node is closed";
+const CLOSED: &str = "the node has shut down";
 
 impl NodeRequestHandler for ConsensusRequestHandler {
     fn handle_request(
@@ -51,11 +51,11 @@ impl NodeRequestHandler for ConsensusRequestHandler {
                     ) =>
                 {
                     Ok(wire::encode_response(&wire::RaftResponse::CanLead(
-                        inner.can_take_over() && inner.reaches_majority(&group),
+                        inner.can_take_over(&group) && inner.reaches_majority(&group),
                     )))
                 }
                 Some(group) => group.handle_request(from, body).await,
-                None => Err(format!("there is no copy of group {shard} here")),
+                None => Err(format!("this node has no replica of group {shard}")),
             }
         }
         .boxed()
@@ -73,7 +73,7 @@ impl NodeRequestHandler for ConsensusRequestHandler {
                 return;
             };
             let group = inner.group(shard);
-            // The stream may last as long as the leader does, and must not keep the node open.
+            // The stream may last for the leader's entire term, and must not keep the node open.
             drop(inner);
             if let Some(group) = group {
                 group.receive_entries(from, stream).await;

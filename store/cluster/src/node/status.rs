@@ -22,7 +22,7 @@ pub struct NodeStatus {
     /// Progress of garbage collection.
     #[serde(default)]
     pub garbage: GarbageStatus,
-    /// Bytes that the node's replicas have received for catching up, since its start.
+    /// Bytes of catch-up data received by the node's replicas since startup.
     #[serde(default)]
     pub catch_up_received_bytes: u64,
     /// Replicas that are catching up.

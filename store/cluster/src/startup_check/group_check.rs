@@ -1,4 +1,4 @@
-//! Comparison of a group's log with the hard state file and the tables.
+//! Checks a group's log against the hard state file and the state store.
 
 use std::path::Path;
 
@@ -14,27 +14,28 @@ use crate::{
     },
 };
 
-/// Data with which a group's log is compared.
+/// Reference data against which a group's log is checked.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GroupEvidence {
     pub(crate) shard: ShardId,
     /// Content of the hard state file.
     pub(crate) hard_state: GroupHardState,
-    /// Last entry that is applied to the tables.
+    /// Last log entry applied to the state store.
     pub(crate) applied: Option<LogId>,
 }
 
-/// Beginning of a group's log that is not needed and must not be read, because the tables already contain it.
+/// Prefix of a group's log that must not be read, and is not needed because the state store already
+/// contains it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LogCompaction {
     group: u64,
-    /// Last entry in the tables.
+    /// Last entry in the state store.
     upto: LogId,
     first_kept: u64,
 }
 
 impl LogCompaction {
-    /// Writes that compact the log. They must be made together.
+    /// Returns the writes that compact the log. They must be applied atomically.
     pub(crate) fn log_writes(&self) -> [RaftLogWrite; 2] {
         let purged = RaftLogWrite::PutRecord {
             group: self.group,
@@ -49,10 +50,11 @@ impl LogCompaction {
     }
 }
 
-/// Compares a group's log with the evidence, and returns the compaction that must precede the consensus
-/// engine's start.
+/// Checks a group's log against its hard state and state store, and returns any compaction that
+/// must run before openraft starts.
 ///
-/// `dir` is the log's path for error messages. With `reads_all` every entry is read that is still needed.
+/// `dir` is the log's path, for error messages. With `reads_all`, every entry that is still needed
+/// is read.
 pub(crate) fn check_group(
     log: &dyn RaftLogStore,
     dir: &Path,
@@ -78,9 +80,9 @@ struct KeptLog {
     group: u64,
     /// Last compacted entry.
     purged: Option<LogId>,
-    /// First and last index.
+    /// Indexes of the first and last entry.
     entries: Option<(u64, u64)>,
-    /// True if a snapshot was installed, and the crash came before the log was updated.
+    /// True if a crash occurred after a snapshot was installed but before the log was updated.
     snapshot_installed: bool,
 }
 
@@ -104,7 +106,7 @@ impl KeptLog {
         let purged_index = kept.purged_index();
         match kept.entries {
             Some((first, _)) if first > purged_index + 1 => Err(format!(
-                "the log begins at entry {first}, but was cut only up to {purged_index}"
+                "the Raft log starts at entry {first}, but was only purged up to {purged_index}"
             )),
             _ => Ok(kept),
         }
@@ -127,7 +129,8 @@ impl KeptLog {
         visit_entries(log, self.group, first, last, drop).map_err(|error| error.to_string())
     }
 
-    /// Finds the compaction that is needed because the tables contain damaged or different entries.
+    /// Determines the compaction needed to discard damaged or conflicting entries that the state
+    /// store already covers.
     fn find_compaction(
         &self,
         log: &dyn RaftLogStore,
@@ -154,14 +157,14 @@ impl KeptLog {
         };
         match verified.and_then(|()| read_log_id(log, self.group, applied.index)) {
             Ok(found) if found == applied => Ok(None),
-            // Uncommitted entries of a replaced leader, and everything after them.
+            // Discard a deposed leader's uncommitted entries, and everything after them.
             Ok(_) if self.snapshot_installed => compaction(last + 1),
             Ok(_) => Err(format!(
-                "the log's entry {} is not the one that the tables hold",
+                "Raft log entry {} differs from the entry that the database applied",
                 applied.index
             )),
             Err(error) => {
-                tracing::warn!(shard = %evidence.shard, %error, "the log is damaged in a part that the tables contain: that part is removed");
+                tracing::warn!(shard = %evidence.shard, %error, "discarding a damaged part of the Raft log that the database already contains");
                 compaction(applied.index + 1)
             }
         }
@@ -185,12 +188,13 @@ impl KeptLog {
         }
     }
 
-    /// Compares the ends of the log, the hard state file and the tables.
+    /// Checks that the last positions in the log, the hard state file and the state store are
+    /// consistent.
     fn check_end(&self, evidence: &GroupEvidence, last: Option<LogId>) -> Result<(), String> {
         let position = last.map(|id| log_position(&id));
         if position < evidence.hard_state.last_durable {
             return Err(format!(
-                "the log ends at {}, but was known to reach {}",
+                "the Raft log ends at {}, but is known to have reached {}",
                 describe_position(position),
                 describe_position(evidence.hard_state.last_durable)
             ));
@@ -199,12 +203,12 @@ impl KeptLog {
         let purged_index = self.purged_index();
         if applied_index < purged_index {
             return Err(format!(
-                "the tables end at entry {applied_index}, but the log was cut up to {purged_index}"
+                "the database ends at entry {applied_index}, but the Raft log was purged up to {purged_index}"
             ));
         }
         if applied_index > last.map_or(0, |id| id.index) && !self.snapshot_installed {
             return Err(format!(
-                "the log ends at {}, but the tables hold entry {applied_index}",
+                "the Raft log ends at {}, but the database has applied entry {applied_index}",
                 describe_position(position)
             ));
         }
@@ -221,10 +225,12 @@ fn check_vote(log: &dyn RaftLogStore, evidence: &GroupEvidence) -> Result<(), St
     let vote = vote.map(|vote| to_saved_vote(&vote));
     if vote < evidence.hard_state.vote {
         let term = |vote: Option<SavedVote>| {
-            vote.map_or("none".into(), |vote| format!("one of term {}", vote.term))
+            vote.map_or("none".into(), |vote| {
+                format!("a vote in term {}", vote.term)
+            })
         };
         return Err(format!(
-            "the log's vote is {}, but {} was given",
+            "the Raft log's vote is out of date: the log has {}, but the hard state file has {}",
             term(vote),
             term(evidence.hard_state.vote)
         ));

@@ -1,7 +1,8 @@
-//! Parser of raft-engine's files, version 0.4.2, independent of raft-engine.
+//! Standalone parser for the file format of raft-engine 0.4.2.
 //!
-//! It writes files in its format version 2. If a crash destroyed a file's header, the file is written again
-//! in version 1, without the alignment, and without the file's number in the checksums.
+//! raft-engine writes files in its format version 2. If a crash destroys a file's header,
+//! raft-engine rewrites the file in version 1, which has no alignment and does not mix the file
+//! number into the checksums.
 //!
 //! ```text
 //! file   = magic, version u64, alignment u64 (0), batch*
@@ -64,7 +65,7 @@ pub(super) struct LogBatchSpan {
 }
 
 impl LogBatchSpan {
-    /// Batch at `start`, if the bytes there can be the header of a batch.
+    /// Parses the batch at `start`, if the bytes there form a plausible batch header.
     pub(super) fn at(file: &[u8], start: usize) -> Option<LogBatchSpan> {
         let len_and_type = u64_at(file, start)?;
         let footer = u64_at(file, start + 8)?;

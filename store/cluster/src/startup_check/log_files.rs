@@ -1,4 +1,4 @@
-//! Checks of the log's files before they are opened.
+//! Validates the log files before raft-engine opens them.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -18,30 +18,32 @@ use crate::{
     },
 };
 
-/// Most bytes that are read in the search for a valid batch after a torn write. Only crafted content costs
-/// more; the torn write then cannot be told from damage, and is refused.
+/// Maximum bytes to read when searching for a valid batch after a torn write. Only crafted content
+/// exceeds this; the torn write is then indistinguishable from damage, and the log is refused.
 const SEARCH_BYTES_MAX: usize = 1 << 30;
 
-/// Page size. A torn write lacks whole pages, possibly the last one, and a batch may end in zeros.
+/// Page size. A torn write is missing whole pages, possibly including the last one, and a batch may
+/// end in zeros.
 const PAGE_BYTES: usize = 4096;
 
-/// Most bytes that a crash may leave after a torn header in the first file of rewritten entries.
+/// Maximum bytes that a crash can leave after a torn header in the first file of the rewrite queue.
 const TORN_HEADER_BYTES_MAX: usize = 4 << 20;
 
-/// Result of checking files that can be opened.
+/// Findings for log files that passed the check.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogFilesReport {
-    /// First file with damaged or missing entries. If they are still needed, the log is damaged, so that
-    /// every needed entry must be read.
+    /// First file with damaged or missing entries. The log is damaged only if those entries are
+    /// still needed, so every needed entry must then be read.
     pub(crate) damaged_entries: Option<PathBuf>,
-    /// Total length of the unfinished writes at the files' ends.
+    /// Total size of the torn writes at the ends of the files.
     pub(crate) torn_bytes: usize,
-    /// Files with an unfinished write, and its offset.
+    /// Files that end in a torn write, with its offset.
     torn_writes: Vec<(PathBuf, u64)>,
 }
 
 impl LogFilesReport {
-    /// Opens the log in `dir` for reading as if its unfinished writes were removed. The files stay unchanged.
+    /// Opens a read-only view of the log in `dir` with its torn writes hidden. The files are not
+    /// modified.
     pub(crate) fn open_preview(
         &self,
         dir: &Path,
@@ -51,8 +53,8 @@ impl LogFilesReport {
         RaftEngineLog::open_with_file_system(dir, options, PreviewFileSystem { ends })
     }
 
-    /// Removes the unfinished writes, once it is known that they are not needed. raft-engine would do the
-    /// same, but it trusts the length of a torn batch and allocates that much memory.
+    /// Truncates the torn writes, once they are known not to be needed. raft-engine would do the
+    /// same, but it trusts the length field of a torn batch and allocates that much memory.
     pub(crate) fn truncate_torn_writes(&self) -> Result<(), NodeOpenError> {
         for (path, valid_to) in &self.torn_writes {
             let truncate = || {
@@ -60,7 +62,7 @@ impl LogFilesReport {
                 file.set_len(*valid_to)?;
                 file.sync_all()
             };
-            truncate().map_err(|source| data_dir::io_error("cutting", path, source))?;
+            truncate().map_err(|source| data_dir::io_error("truncating", path, source))?;
         }
         Ok(())
     }
@@ -80,7 +82,7 @@ pub(crate) fn check_files(dir: &Path) -> Result<LogFilesReport, NodeOpenError> {
     Ok(report)
 }
 
-/// Files of a queue in order. Fails if one is missing in between.
+/// Lists a queue's files in order. Fails if there is a gap in the numbering.
 fn numbered_files(dir: &Path, queue: LogFileQueue) -> Result<Vec<(u64, PathBuf)>, NodeOpenError> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir).map_err(|source| data_dir::read_error(dir, source))? {
@@ -98,23 +100,26 @@ fn numbered_files(dir: &Path, queue: LogFileQueue) -> Result<Vec<(u64, PathBuf)>
     files.sort();
     for pair in files.windows(2) {
         if pair[0].0 + 1 != pair[1].0 {
-            let what = format!("files are missing between {} and this one", pair[0].0);
+            let what = format!(
+                "log files are missing between number {} and this file",
+                pair[0].0
+            );
             return Err(damage_error(&pair[1].1, what));
         }
     }
     Ok(files)
 }
 
-/// Removes unused files at the end. They remain if there was no space for their header, and the log continued
-/// in the file before, which is therefore the last one. A header is synced before anything is written after
-/// it.
+/// Removes unused trailing files. These are left behind when there was no space for their header
+/// and the log continued in the previous file, which is thus the real last file. A header is always
+/// synced before anything is written after it.
 fn remove_unused_files(dir: &Path, files: &mut Vec<(u64, PathBuf)>) -> Result<(), NodeOpenError> {
     let mut dropped = false;
     while let [.., _before, (number, path)] = &files[..] {
         if has_content(path, *number).map_err(|source| data_dir::read_error(path, source))? {
             break;
         }
-        tracing::warn!(path = %path.display(), "removing an unused log file");
+        tracing::warn!(path = %path.display(), "removing an unused Raft log file");
         fs::remove_file(path).map_err(|source| data_dir::io_error("removing", path, source))?;
         files.pop();
         dropped = true;
@@ -125,7 +130,7 @@ fn remove_unused_files(dir: &Path, files: &mut Vec<(u64, PathBuf)>) -> Result<()
     Ok(())
 }
 
-/// True if the file has a header, or other bytes than zeros after its place.
+/// True if the file has a header, or any nonzero bytes after the header's position.
 fn has_content(path: &Path, number: u64) -> io::Result<bool> {
     let mut file = File::open(path)?;
     let header_len = LogFileFormat::newest(number).first_batch;
@@ -172,7 +177,7 @@ fn check_file(
         Some(start) if is_last => valid_to = start,
         // raft-engine treats the last batch of any file as torn, which would leave a gap here.
         Some(start) => {
-            let what = format!("at offset {start} its last entries are not what was written");
+            let what = format!("the last entries, at offset {start}, are corrupt");
             return Err(damage_error(path, what));
         }
         None => {}
@@ -183,16 +188,16 @@ fn check_file(
     if !is_last {
         return Err(damage_error(
             path,
-            format!("at offset {valid_to} it is not what was written"),
+            format!("corrupt data at offset {valid_to}"),
         ));
     }
     let torn = check_torn_write(path, &file, format, queue, valid_to)?;
     report.torn_bytes += torn;
-    // Each file is synced before the next one, except the first.
+    // Except for the first file, each file is synced before the next one is started.
     if header.is_none() && queue == LOG_FILE_QUEUES[1] && torn > TORN_HEADER_BYTES_MAX {
-        return Err(damage_error(path, "its header is not what was written"));
+        return Err(damage_error(path, "the file header is corrupt"));
     }
-    // A file with a torn header is written from its beginning.
+    // A file with a torn header is rewritten from the beginning.
     if torn > 0 {
         report.torn_writes.push((path.to_owned(), valid_to as u64));
     }
@@ -205,13 +210,13 @@ fn check_file(
 }
 
 fn record_damaged_entries(report: &mut LogFilesReport, path: &Path, offset: usize) {
-    tracing::warn!(path = %path.display(), offset, "the log has damaged entries; checking whether they are still needed");
+    tracing::warn!(path = %path.display(), offset, "the Raft log has damaged entries; checking whether they are still needed");
     report
         .damaged_entries
         .get_or_insert_with(|| path.to_owned());
 }
 
-/// Checks that the bytes after `valid_to` are a single unfinished write, and returns its length.
+/// Checks that the bytes after `valid_to` are a single torn write, and returns its length.
 fn check_torn_write(
     path: &Path,
     file: &[u8],
@@ -220,14 +225,14 @@ fn check_torn_write(
     valid_to: usize,
 ) -> Result<usize, NodeOpenError> {
     let rest = &file[valid_to..];
-    // Space is allocated in advance, filled with zeros.
+    // Preallocated space is filled with zeros.
     let torn = rest
         .iter()
         .rposition(|byte| *byte != 0)
         .map_or(0, |last| last + 1);
     if torn as u64 > queue.unsynced_bytes_max {
         let what = format!(
-            "at offset {valid_to} begins a tear of {torn} bytes, more than one write leaves behind"
+            "{torn} invalid bytes at offset {valid_to}, more than a single torn write can leave"
         );
         return Err(damage_error(path, what));
     }
@@ -235,9 +240,9 @@ fn check_torn_write(
     if queue != LOG_FILE_QUEUES[0] {
         return Ok(torn);
     }
-    // Entries may contain anything, because senders of mail choose the bytes: for example a log file with
-    // valid batches. The span of the torn batch is therefore not searched if its header is intact and nothing
-    // follows it. A damaged header would have to give exactly this end.
+    // Mail senders control the contents of entries, which could for example embed a log file with
+    // valid batches. So do not search inside the torn batch if its header is intact and nothing
+    // follows it. A damaged header would have to yield exactly this end offset.
     let end = valid_to + torn;
     let is_last = |batch: &LogBatchSpan| (end..end + PAGE_BYTES).contains(&batch.end);
     if LogBatchSpan::at(file, valid_to).is_some_and(|batch| is_last(&batch)) {
@@ -251,13 +256,15 @@ fn check_torn_write(
         let Some(remaining_bytes) = search_bytes.checked_sub(batch.footer_bytes()) else {
             return Err(damage_error(
                 path,
-                format!("at offset {valid_to} begins a tear that cannot be told from damage"),
+                format!(
+                    "the invalid data at offset {valid_to} cannot be identified as a torn write"
+                ),
             ));
         };
         search_bytes = remaining_bytes;
         if batch.footer_is_valid(file, format) {
             let what = format!(
-                "at offset {valid_to} it is not what was written, and valid entries follow at {start}"
+                "corrupt data at offset {valid_to}, followed by valid entries at offset {start}"
             );
             return Err(damage_error(path, what));
         }

@@ -1,19 +1,21 @@
-//! Checks of the log and the tables before the consensus engine starts.
+//! Consistency checks on the Raft log and the state stores, run before Raft starts.
 //!
-//! After a crash a log ends in a torn write, and is read up to there. A log that was damaged later may look
-//! the same, and the consensus engine would silently continue without acknowledged entries. The checks before
-//! its start are:
+//! After a crash, the log ends in a torn write and is read up to that point. A log that was damaged
+//! later can look the same, and Raft would silently continue without entries that had been
+//! acknowledged. These checks detect that:
 //!
-//! - The log's files are consecutive, and the checksum of every batch is correct ([`log_files`]). In the last
-//!   file, a valid batch after a torn write, or a torn write larger than one unsynced write, is damage.
-//! - Each group's vote and last entry are at least those of the hard state file. Its entries begin where the
-//!   log was compacted, and reach the last entry in the tables ([`group_check`]). Entries that the tables
-//!   contain are not needed: if they are damaged, the log is compacted.
+//! - The log files are consecutive, and every batch has a valid checksum ([`log_files`]). In the
+//!   last file, a valid batch after a torn write, or a torn write larger than one unsynced write,
+//!   indicates damage.
+//! - Each group's vote and last entry are at least as high as those in the hard state file. Its
+//!   entries start where the log was compacted, and reach the last entry in the state store
+//!   ([`group_check`]). Entries that the state store already contains are not needed: if they are
+//!   damaged, the log is compacted.
 //!
-//! Torn writes at the end of files are removed only if nothing is missing: all checks first run as if they
-//! were removed ([`preview`]). After a failed check the data is refused and left unchanged. A node of
-//! a cluster then waits until the groups no longer need its replicas, and gets new ones
-//! ([`DamagedNode`](crate::DamagedNode)). A single node stops with advice.
+//! Torn writes are truncated only if nothing would be lost: all checks first run on a view that
+//! hides them ([`preview`]). If a check fails, the data is refused and left unchanged. A cluster
+//! node then waits until the groups no longer need its replicas, and receives new ones
+//! ([`DamagedNode`](crate::DamagedNode)). A standalone node exits with advice for the operator.
 
 mod group_check;
 mod log_batch;

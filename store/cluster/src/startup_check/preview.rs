@@ -1,8 +1,8 @@
-//! File system that shows the log's files without their unfinished writes. Changes by `raft-engine` while
-//! opening them are kept in memory or ignored.
+//! File system overlay that hides torn writes at the end of the log files. Changes that
+//! `raft-engine` makes while opening the files are kept in memory or ignored.
 //!
-//! This shows what removing the unfinished writes would lose before it is done. If needed entries would be
-//! missing, the files stay unchanged for analysis.
+//! It shows what truncating the torn writes would lose, before anything is truncated. If needed
+//! entries would be missing, the files are left unchanged for analysis.
 
 use std::{
     fs::File,
@@ -17,14 +17,14 @@ use std::{
 
 use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
 
-/// File system in which some files end earlier.
+/// File system in which some files appear truncated.
 pub(super) struct PreviewFileSystem {
     pub(super) ends: Vec<(PathBuf, u64)>,
 }
 
-/// File with a possibly earlier end.
+/// A file that may appear truncated.
 pub(crate) struct PreviewFile {
-    /// `None` for a file that does not exist.
+    /// The underlying file; `None` if it does not exist.
     file: Option<File>,
     len: AtomicUsize,
 }
@@ -50,7 +50,7 @@ impl Handle for PreviewFile {
     }
 }
 
-/// Cursor that reads a file, and ignores writes, such as a missing header.
+/// Cursor that reads a file and discards writes, such as the repair of a missing header.
 pub(crate) struct PreviewCursor {
     file: Arc<PreviewFile>,
     position: u64,

@@ -1,4 +1,4 @@
-//! Record in the tables of the last applied entry.
+//! The state store's record of the last applied entry.
 
 use mailrook_kv::{decode, encode};
 use serde::{Deserialize, Serialize};
@@ -13,9 +13,9 @@ use crate::{
 pub(crate) struct AppliedState {
     /// Last applied entry.
     pub(crate) log_id: Option<LogId>,
-    /// Membership at that entry.
+    /// Membership at the last applied entry.
     pub(crate) membership: StoredMembership,
-    /// Log's time at that entry.
+    /// Log time at the last applied entry.
     pub(crate) time_ms: i64,
 }
 
@@ -48,7 +48,7 @@ impl AppliedState {
             membership,
             time_ms,
         } = decode(bytes).map_err(|error| {
-            RaftLogError::corruption("reading how far the tables are", error.to_string())
+            RaftLogError::corruption("reading the applied position", error.to_string())
         })?;
         Ok(AppliedState {
             log_id: log_id.map(|bytes| decode_log_id(&bytes)).transpose()?,

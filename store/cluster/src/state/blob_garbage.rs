@@ -1,10 +1,12 @@
 //! Rotation of RocksDB's blob files, which frees deleted bodies and merges small files.
 //!
-//! RocksDB can move live blobs in every compaction. But the keys of bodies are random, so every compaction
-//! touches all of them and would copy all live bodies every few flushes. It is therefore disabled there, and
-//! enabled for one manual compaction at a time: a *step*. RocksDB only offers to move the blobs of the oldest
-//! files (`ComputeBlobGarbageCollectionCutoffFileNumber` in `db/compaction/compaction_iterator.cc`), so the
-//! files form a queue: a step empties its head, and appends the live bodies in full-sized files.
+//! RocksDB can relocate live blobs during every compaction. But body keys are random, so every
+//! compaction spans all of them, and would copy all live bodies every few flushes. Blob garbage
+//! collection is therefore normally disabled, and enabled for one manual compaction at a time,
+//! called a *step*. RocksDB can only relocate blobs from the oldest files
+//! (`ComputeBlobGarbageCollectionCutoffFileNumber` in `db/compaction/compaction_iterator.cc`), so
+//! the files form a queue: a step drains the head, and appends the live bodies to the tail in
+//! full-size files.
 
 use std::ffi::CStr;
 
@@ -17,33 +19,35 @@ use super::{
     table_compaction::check_room,
 };
 
-/// RocksDB properties that its binding does not name.
-const GARBAGE: &CStr = c"rocksdb.live-blob-file-garbage-size";
+/// RocksDB properties for which the Rust binding has no constants.
+pub(super) const GARBAGE: &CStr = c"rocksdb.live-blob-file-garbage-size";
 const TOTAL: &CStr = c"rocksdb.live-blob-file-size";
 const FILES: &CStr = c"rocksdb.num-blob-files";
 const FILE_LIST: &CStr = c"rocksdb.sstables";
 
-/// Least garbage that is worth a step.
+/// Minimum amount of garbage that justifies a blob file rotation step.
 const GARBAGE_BYTES_MIN: u64 = 1 << 20;
 
-/// Range of the number of files that a group may have beyond those that its size needs. Between the limits it
-/// has one for each [`BYTES_PER_SPARE_FILE`], which is what merging costs for each flush.
+/// Bounds on the number of blob files that a group may have beyond what its size requires. Between
+/// the bounds, it may have one extra file per [`BYTES_PER_SPARE_FILE`], which is the merge cost per
+/// flush.
 const SPARE_FILES_MIN: u64 = 256;
 const SPARE_FILES_MAX: u64 = 8_192;
 const BYTES_PER_SPARE_FILE: u64 = 4 << 20;
 
-/// Most steps of a whole rotation. Each one flushes, and so leaves small files of its own.
+/// Maximum number of steps in a full rotation. Each step flushes, and so creates small files
+/// itself.
 const STEPS_MAX: u64 = 64;
 
-/// Bytes of bodies that a step moves for each byte of their index, which it rewrites as a whole.
+/// Body bytes that a step relocates per byte of the body index, which each step rewrites entirely.
 const BODY_BYTES_PER_INDEX_BYTE: u64 = 4;
 
-/// Totals of a group's blob files.
+/// Aggregate statistics for a group's blob files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BlobUsage {
     pub(crate) files: u64,
     pub(crate) bytes: u64,
-    /// Bytes of deleted bodies whose tombstones a compaction has seen.
+    /// Total size of the deleted bodies whose tombstones a compaction has processed.
     pub(crate) garbage_bytes: u64,
 }
 
@@ -57,7 +61,7 @@ impl BlobUsage {
     }
 }
 
-/// Blob file in use.
+/// A live blob file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BlobFile {
     pub(crate) number: u64,
@@ -77,19 +81,20 @@ impl GroupStateStore {
         })
     }
 
-    /// Blob files in use, oldest first.
+    /// Returns the live blob files, oldest first.
     pub(crate) fn blob_files(&self) -> Result<Vec<BlobFile>, KvError> {
         self.with_rocksdb(RocksDbStore::blob_files)
     }
 
-    /// Runs one step of the rotation within `room_bytes` of disk space, on files up to number `last_file`.
-    /// Returns the bytes written. Slow; closing the group ends it early.
+    /// Runs one rotation step on the files up to number `last_file`, using at most `room_bytes` of
+    /// disk space. Returns the bytes written. Slow; closing the group cancels it.
     pub(crate) fn rotate_blob_files(
         &self,
         last_file: u64,
         room_bytes: u64,
     ) -> Result<u64, CompactionError> {
-        // The compaction would flush as well, and add a file after the cutoff is computed.
+        // Flush now. Otherwise the compaction would flush, adding a file after the cutoff has been
+        // computed.
         self.prepare_compaction(room_bytes)?;
         self.with_rocksdb(|tables| {
             let files = tables.blob_files()?;
@@ -113,7 +118,8 @@ impl GroupStateStore {
 }
 
 impl RocksDbStore {
-    /// The binding lists no blob files, so they are read from `Version::DebugString` (`db/version_set.cc`).
+    /// Lists the blob files. The Rust binding cannot do so, so they are parsed from
+    /// `Version::DebugString` (`db/version_set.cc`).
     pub(super) fn blob_files(&self) -> Result<Vec<BlobFile>, KvError> {
         let body = self.space(KeySpace::Body)?;
         let list = self.db.property_value_cf(&body, FILE_LIST);
@@ -127,7 +133,8 @@ impl RocksDbStore {
             .collect()
     }
 
-    /// Compacts the index of the bodies, and moves the live blobs of this fraction of the files.
+    /// Compacts the body index, and relocates the live blobs in the oldest `cutoff` fraction of the
+    /// files.
     fn move_blobs(&self, cutoff: f64) -> Result<(), KvError> {
         let body = self.space(KeySpace::Body)?;
         let set = |on: &str| {
@@ -139,7 +146,8 @@ impl RocksDbStore {
                 .set_options_cf(&body, &options)
                 .map_err(|error| kv_error(&error))
         };
-        // The option may be on despite an error, because it takes effect before it is stored.
+        // The option may be enabled despite an error, because it takes effect before it is
+        // persisted.
         let moved = set("true").and_then(|()| self.compact(KeySpace::Body));
         set("false").and(moved)
     }
@@ -173,7 +181,8 @@ fn oldest_files(files: &[BlobFile], step_bytes: u64, room_bytes: u64) -> &[BlobF
     &files[..taken.count()]
 }
 
-/// Fraction for which RocksDB, rounding down, takes the oldest `taken` files, also if one is added meanwhile.
+/// Returns the fraction at which RocksDB, rounding down, selects the oldest `taken` files, even if
+/// one more file is added meanwhile.
 fn cutoff(taken: usize, files: usize) -> f64 {
     ((taken as f64 + 1e-6) / files as f64).min(1.0)
 }
@@ -218,9 +227,9 @@ mod tests {
             (256, 1, 0, false),
             (257, 1, 0, true),
             (66_000, 260, 0, true),
-            // 1 TiB needs 8,192 files.
-            (16_384, 1 << 20, 0, false),
-            (16_385, 1 << 20, 0, true),
+            // 1 TiB needs 32,768 files.
+            (40_960, 1 << 20, 0, false),
+            (40_961, 1 << 20, 0, true),
         ] {
             let usage = BlobUsage {
                 files,

@@ -1,55 +1,49 @@
-//! Verification of a state's files on disk, one slice at a time, and repair of single body chunks.
+//! Verifies a state store's files on disk, one slice at a time, and repairs individual body chunks.
 //!
-//! Each slice opens the files a second time, read-only and with direct I/O. So it sees what a restart would
-//! see, and not what the block cache or the page cache hold, and it evicts nothing from either. It pins no
-//! snapshot: obsolete files are kept only until the slice ends.
+//! Each slice opens a second, read-only instance with direct I/O. It therefore sees what a restart
+//! would see, rather than the contents of the block cache or page cache, and evicts nothing from
+//! either. It pins no snapshot: obsolete files are retained only until the slice ends.
 
-use std::{any::Any, ops::ControlFlow, path::Path, sync::atomic::Ordering};
+use std::{ops::ControlFlow, path::Path, sync::Arc};
 
 use mailrook_kv::{KeySpace, KvError, KvWriteBatch};
-use rocksdb::{DB, DBRawIteratorWithThreadMode, ErrorKind, Options, ReadOptions};
+use rocksdb::{
+    BoundColumnFamily, DB, DBRawIteratorWithThreadMode, ErrorKind, Options, ReadOptions,
+};
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
 use super::{
-    GroupStateStore,
+    DamagedChunk, GroupStateStore,
     rocksdb_engine::{METADATA_FAMILY, column_family_name},
     rocksdb_store::{RocksDbStore, kv_error},
 };
 
-/// Damaged chunks after which a slice ends.
+/// Number of damaged chunks after which a scrub slice ends.
 pub(crate) const DAMAGED_CHUNKS_MAX: usize = 100;
 
-/// Longest key that is searched for. Those of chunks have 37 bytes.
+/// Maximum key length when searching for an unreadable key. Chunk keys are 37 bytes long.
 const KEY_BYTES_MAX: usize = 64;
 
-/// Callback with the size of each record that was read. It may sleep, and may end the slice.
+/// Callback that receives the size of each record read. It may sleep, or end the slice.
 pub(crate) type ReadObserver<'a> = &'a mut dyn FnMut(usize) -> ControlFlow<()>;
 
-/// Position of a scrub in a state.
+/// Scrub cursor within a state store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ScrubPosition {
-    /// Number of finished column families.
+    /// Number of column families that have been scrubbed completely.
     family: usize,
-    /// Lowest unread key of the next one.
+    /// Lowest unread key in the current column family.
     key: Vec<u8>,
 }
 
-/// Chunk of a body that cannot be read.
-#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
-#[error("{cause}")]
-pub(crate) struct DamagedChunk {
-    pub(crate) key: Vec<u8>,
-    pub(crate) cause: String,
-}
-
-/// Result of a slice.
+/// Result of one scrub slice.
 #[derive(Debug, Default)]
 pub(crate) struct ScrubSlice {
     /// Start of the next slice; `None` after the last.
     pub(crate) next: Option<ScrubPosition>,
     pub(crate) chunks: Vec<DamagedChunk>,
-    /// Damage that rewriting chunks does not remove: in a table or the manifest, a missing file, a bad sector.
+    /// Damage that rewriting chunks cannot repair: a corrupt SST file or manifest, a missing file,
+    /// or a bad sector.
     pub(crate) file_damage: Option<String>,
 }
 
@@ -57,44 +51,43 @@ pub(crate) struct ScrubSlice {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ChunkRewrite {
     Rewritten,
-    /// The chunk was deleted meanwhile.
+    /// The chunk was deleted in the meantime.
     Deleted,
     Unreadable,
 }
 
 impl GroupStateStore {
-    /// Reads the flushed state from `from` on, until `on_read` ends the slice. Damage does not stop the replica.
+    /// Reads the flushed state starting at `from`, until `on_read` ends the slice. Finding damage
+    /// does not stop the replica.
     pub(crate) fn scrub(
         &self,
         from: ScrubPosition,
         on_read: ReadObserver<'_>,
     ) -> Result<ScrubSlice, KvError> {
-        let store = self.store()?;
-        let store: &dyn Any = &*store;
-        let Some(RocksDbStore { db, .. }) = store.downcast_ref::<RocksDbStore>() else {
-            return Ok(ScrubSlice::default());
-        };
-        db.disable_file_deletions()
-            .map_err(|error| kv_error(&error))?;
-        let slice = match open_uncached(db.path()) {
-            Ok(files) => read_slice(&files, from, on_read),
-            Err(KvError::Damaged(cause)) => Ok(ScrubSlice {
-                file_damage: Some(cause),
-                ..ScrubSlice::default()
-            }),
-            Err(error) => Err(error),
-        };
-        db.enable_file_deletions()
-            .map_err(|error| kv_error(&error))?;
-        slice
+        self.with_rocksdb(|RocksDbStore { db, .. }| {
+            db.disable_file_deletions()
+                .map_err(|error| kv_error(&error))?;
+            let slice = match open_uncached(db.path()) {
+                Ok(files) => read_slice(&files, from, on_read),
+                Err(KvError::Damaged(cause)) => Ok(ScrubSlice {
+                    file_damage: Some(cause),
+                    ..ScrubSlice::default()
+                }),
+                Err(error) => Err(error),
+            };
+            db.enable_file_deletions()
+                .map_err(|error| kv_error(&error))?;
+            slice
+        })
     }
 
-    /// Writes a chunk again: its own value if a cache still has that, else `intact`. The state does not change
-    /// logically, so this needs no log entry. It is durable after the next flush.
+    /// Rewrites a chunk, using the local value if it is still cached, and `intact` otherwise. The
+    /// logical state does not change, so no log entry is needed. The repair is durable after the
+    /// next flush.
     ///
-    /// `intact` must be another replica's value at an entry that this one has applied, and that is not before
-    /// the entry at which the chunk was seen to be unreadable. If it is still unreadable, no command has written
-    /// it in between.
+    /// `intact` must be another replica's value at an entry that this replica has applied, and no
+    /// earlier than the entry at which the chunk was found unreadable. If the chunk is still
+    /// unreadable, no command has written it since.
     pub(crate) fn rewrite_chunk(
         &self,
         key: &[u8],
@@ -113,40 +106,20 @@ impl GroupStateStore {
             record.ok_or_else(|| KvError::Damaged("the applied position is missing".into()))?;
         let mut batch = KvWriteBatch::default();
         batch.put(KeySpace::Body, key.to_vec(), value);
-        store.commit(batch, record)?;
+        self.damage.check_write(store.commit(batch, record))?;
         Ok(ChunkRewrite::Rewritten)
-    }
-
-    /// Asks for a scrub, after a read has found damage that it leaves to the scrub.
-    pub(crate) fn request_scrub(&self) {
-        self.needs_scrub.store(true, Ordering::Relaxed);
-    }
-
-    /// Leaves the repair of a chunk to the scrub, whose pass might take days to reach it.
-    pub(crate) fn report_damaged_chunk(&self, chunk: DamagedChunk) {
-        *self.reported_chunk.lock() = Some(chunk);
-    }
-
-    /// Last chunk that was reported since the last call.
-    pub(crate) fn take_reported_chunk(&self) -> Option<DamagedChunk> {
-        self.reported_chunk.lock().take()
-    }
-
-    /// True if a scrub was requested since the last call.
-    pub(crate) fn take_scrub_request(&self) -> bool {
-        self.needs_scrub.swap(false, Ordering::Relaxed)
     }
 }
 
-/// Column families in the order of a pass.
+/// Returns the column families in scrub order.
 fn families() -> impl Iterator<Item = &'static str> {
     std::iter::once(METADATA_FAMILY).chain(KeySpace::ALL.map(column_family_name))
 }
 
-/// Opens the files of a database that is in use. A read-only instance writes and deletes nothing.
+/// Opens a read-only instance of a database that is in use. It neither writes nor deletes files.
 fn open_uncached(folder: &Path) -> Result<DB, KvError> {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    // A sixteenth of the process's limit, and at most 4096.
+    // Use a sixteenth of the process's file descriptor limit, and at most 4096.
     let open_files_max = (limit.unwrap_or(u64::MAX) / 16).clamp(32, 4096) as i32;
     let open = |is_direct| {
         let mut options = Options::default();
@@ -156,7 +129,7 @@ fn open_uncached(folder: &Path) -> Result<DB, KvError> {
         DB::open_cf_for_read_only(&options, folder, families(), false)
     };
     let opened = match open(true) {
-        // The file system has no direct I/O.
+        // The file system does not support direct I/O.
         Err(error) if error.kind() == ErrorKind::InvalidArgument => open(false),
         opened => opened,
     };
@@ -171,17 +144,35 @@ fn read_slice(
     let mut slice = ScrubSlice::default();
     let mut position = from;
     while let Some(name) = families().nth(position.family) {
-        let family = UncachedFamily { files, name };
+        let missing = || KvError::Engine(format!("the column family {name} is not open"));
+        let handle = files.cf_handle(name).ok_or_else(missing)?;
+        let family = UncachedFamily { files, handle };
         let is_finished = match family.read(&mut position.key, on_read) {
             Ok(flow) if flow.is_break() => {
                 slice.next = Some(position);
                 break;
             }
             Ok(_) => true,
-            Err(KvError::Damaged(cause)) => {
-                !family.skip_damage(&mut position.key, cause, &mut slice)
+            Err(error) => {
+                let cause = match kv_error(&error) {
+                    KvError::Damaged(cause) => cause,
+                    other => return Err(other),
+                };
+                let has_blobs = name == column_family_name(KeySpace::Body);
+                let key = has_blobs.then(|| family.damaged_blob_key(&position.key));
+                let key = key.flatten();
+                // A file that cannot be read to its end cannot be copied to another node either.
+                if key.is_none() || error.kind() != ErrorKind::Corruption {
+                    slice.file_damage.get_or_insert_with(|| cause.clone());
+                }
+                // After a damaged SST file, the next key is unknown.
+                let is_finished = key.is_none();
+                if let Some(key) = key {
+                    position.key = successor(&key);
+                    slice.chunks.push(DamagedChunk { key, cause });
+                }
+                is_finished
             }
-            Err(error) => return Err(error),
         };
         if is_finished {
             position.family += 1;
@@ -194,10 +185,15 @@ fn read_slice(
     Ok(slice)
 }
 
+/// Lowest key above `key`.
+fn successor(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}
+
 /// Column family of a read-only instance.
 struct UncachedFamily<'a> {
     files: &'a DB,
-    name: &'static str,
+    handle: Arc<BoundColumnFamily<'a>>,
 }
 
 impl<'a> UncachedFamily<'a> {
@@ -205,26 +201,24 @@ impl<'a> UncachedFamily<'a> {
         &self,
         start: &[u8],
         end: Option<&[u8]>,
-    ) -> Result<DBRawIteratorWithThreadMode<'a, DB>, KvError> {
-        let missing = || KvError::Damaged(format!("the column family {} is missing", self.name));
-        let handle = self.files.cf_handle(self.name).ok_or_else(missing)?;
+    ) -> Result<DBRawIteratorWithThreadMode<'a, DB>, rocksdb::Error> {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
         if let Some(end) = end {
             options.set_iterate_upper_bound(end);
         }
-        let mut iterator = self.files.raw_iterator_cf_opt(&handle, options);
+        let mut iterator = self.files.raw_iterator_cf_opt(&self.handle, options);
         iterator.seek(start);
-        iterator.status().map_err(|error| kv_error(&error))?;
+        iterator.status()?;
         Ok(iterator)
     }
 
-    /// Reads from `next` on, and keeps it just behind the last key that was read.
+    /// Reads from `next`, and keeps `next` just past the last key read.
     fn read(
         &self,
         next: &mut Vec<u8>,
         on_read: ReadObserver<'_>,
-    ) -> Result<ControlFlow<()>, KvError> {
+    ) -> Result<ControlFlow<()>, rocksdb::Error> {
         let mut iterator = self.seek(next, None)?;
         while let Some((key, value)) = iterator.item() {
             key.clone_into(next);
@@ -234,32 +228,24 @@ impl<'a> UncachedFamily<'a> {
             }
             iterator.next();
         }
-        iterator.status().map_err(|error| kv_error(&error))?;
+        iterator.status()?;
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Records the damage at `next`, and moves `next` behind it. Returns false if that is not possible, because
-    /// the keys themselves are damaged.
-    fn skip_damage(&self, next: &mut Vec<u8>, cause: String, slice: &mut ScrubSlice) -> bool {
-        let is_in_blob = self.name == column_family_name(KeySpace::Body) && !cause.contains(".sst");
-        let key = is_in_blob
-            .then(|| self.first_unreadable_key(next))
-            .flatten();
-        // A file that cannot be read to its end cannot be copied to another node either.
-        if key.is_none() || !cause.starts_with("Corruption") {
-            slice.file_damage.get_or_insert_with(|| cause.clone());
-        }
-        let Some(key) = key else { return false };
-        key.clone_into(next);
-        next.push(0);
-        slice.chunks.push(DamagedChunk { key, cause });
-        true
+    /// Returns the key of the damaged blob at which a scan from `start` fails, or `None` if the
+    /// scan fails in an SST file.
+    fn damaged_blob_key(&self, start: &[u8]) -> Option<Vec<u8>> {
+        // Seeking in an empty range reads the SST files at that key, but no blob.
+        let has_intact_tables = |key: &[u8]| self.seek(key, Some(key)).is_ok();
+        let key = self.first_unreadable_key(start)?;
+        (has_intact_tables(&key) && has_intact_tables(&successor(&key))).then_some(key)
     }
 
-    /// Finds the first key from `start` on, whose value cannot be read.
+    /// Finds the first key at or after `start` whose value cannot be read.
     ///
-    /// An iterator that fails to read a value does not tell its key. But it fails only if the key is below its
-    /// upper bound, so a binary search over that bound finds the key byte by byte.
+    /// An iterator that fails to read a value does not expose its key. But it fails only if the key
+    /// is below the iterator's upper bound, so a binary search on that bound recovers the key byte
+    /// by byte.
     fn first_unreadable_key(&self, start: &[u8]) -> Option<Vec<u8>> {
         let bytes: Vec<u8> = (0..=u8::MAX).collect();
         let mut key: Vec<u8> = Vec::new();
@@ -270,7 +256,8 @@ impl<'a> UncachedFamily<'a> {
             });
             match bytes[..readable].last() {
                 Some(byte) => key.push(*byte),
-                // `start` is no stored key: if every bound fails, no value is the cause.
+                // `start` is not a stored key. If the search ends there, every bound fails, so the
+                // cause is not an unreadable value.
                 None => return (key != start).then_some(key),
             }
         }
@@ -408,6 +395,36 @@ mod tests {
     }
 
     #[test]
+    fn damaged_table_of_bodies_is_not_taken_for_a_chunk() {
+        // In the first block and in a later one, of a flushed table and of a compacted one.
+        for (percent, is_compacted) in [(0, false), (50, false), (0, true), (50, true)] {
+            let dir = tempfile::tempdir().unwrap();
+            let state = fresh(dir.path());
+            let mut batch = KvWriteBatch::default();
+            for number in 0..2_000_u32 {
+                let key = blake3::hash(&number.to_be_bytes()).as_bytes().to_vec();
+                batch.put(KeySpace::Body, key, vec![1; 600]);
+            }
+            state.commit(batch, AppliedState::default()).unwrap();
+            state.flush().unwrap();
+            if is_compacted {
+                let compacted = state.with_rocksdb(|tables| tables.compact(KeySpace::Body));
+                compacted.unwrap();
+            }
+            let tables = files(&state, "sst").into_iter();
+            let path = tables.max_by_key(|path| path.metadata().unwrap().len());
+            let path = path.unwrap();
+            let mut bytes = fs::read(&path).unwrap();
+            let at = bytes.len() * percent / 100 + 5;
+            bytes[at] ^= 1;
+            fs::write(path, bytes).unwrap();
+            let slice = full_pass(&state);
+            assert_eq!(slice.chunks, [], "{percent} %, {is_compacted}");
+            assert!(slice.file_damage.is_some(), "{percent} %, {is_compacted}");
+        }
+    }
+
+    #[test]
     fn flushes_and_compactions_during_a_slice_are_no_damage() {
         let dir = tempfile::tempdir().unwrap();
         let state = fresh(dir.path());
@@ -417,8 +434,7 @@ mod tests {
             if std::mem::take(&mut is_first) {
                 write(&state, 0..KEYS + 1);
                 let store = state.store().unwrap();
-                let store: &dyn Any = &*store;
-                let store = store.downcast_ref::<RocksDbStore>().unwrap();
+                let store = RocksDbStore::of(&*store).unwrap();
                 let body = store.space(KeySpace::Body).unwrap();
                 store
                     .db

@@ -1,12 +1,12 @@
-//! Cache of key ranges whose keys were all removed.
+//! Cache of key ranges in which all keys have been deleted.
 //!
-//! A work queue is read from its beginning, where its removed entries remain as tombstones until RocksDB
-//! compacts them. Each check for due entries would skip those of the last minutes again, some hundred
-//! thousand on a busy shard. This cache remembers where many were skipped, and the next read begins after
-//! them.
+//! A work queue is scanned from its start, where deleted entries remain as tombstones until RocksDB
+//! compacts them. Every poll for due entries would skip the last few minutes of tombstones again,
+//! hundreds of thousands on a busy shard. This cache records ranges in which many were skipped, so
+//! that the next scan starts after them.
 //!
-//! The cache only saves work. A range is valid for states read after a certain write, and as long as nothing
-//! is written into it. Readers of an earlier state do not use it.
+//! The cache is purely an optimization. A range is valid for reads after a particular write, until
+//! something is written into it. Readers of an earlier state do not use it.
 
 use std::{
     collections::BTreeMap,
@@ -16,18 +16,19 @@ use std::{
 use mailrook_kv::{KeySpace, KvWriteBatch, WriteOp};
 use parking_lot::Mutex;
 
-/// Skipped tombstones from which on a range is remembered. Skipping fewer is cheap compared to opening an
-/// iterator.
+/// Minimum number of skipped tombstones for caching a range. Skipping fewer is cheap compared to
+/// opening an iterator.
 pub(super) const TOMBSTONES_MIN: u64 = 64;
 
-/// Most remembered ranges. Beyond this all are dropped, and found again when they are read.
+/// Maximum number of cached ranges. Beyond this the cache is cleared, and later scans repopulate
+/// it.
 const RANGES_MAX: usize = 1_024;
 
 /// Key space whose ranges are tracked: the only one with queues.
 pub(super) const TRACKED_SPACE: KeySpace = KeySpace::Index;
 
-/// Number of written batches, which orders states by age. A state with a count contains at least that many
-/// batches.
+/// Count of written batches, used as a logical clock. A state read at a given count contains at
+/// least that many batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WriteCount(u64);
 
@@ -38,9 +39,9 @@ pub(super) struct EmptyRanges(Mutex<EmptyRangeIndex>);
 #[derive(Default)]
 struct EmptyRangeIndex {
     written: u64,
-    /// Batches being written, which only some readers see.
+    /// Number of batches being written, which are visible to only some readers.
     writing: u32,
-    /// Ranges by their start, without overlaps.
+    /// Non-overlapping ranges, keyed by their start.
     ranges: BTreeMap<Vec<u8>, EmptyRange>,
 }
 
@@ -49,16 +50,17 @@ struct EmptyRange {
     since: WriteCount,
 }
 
-/// Batch being written, until dropped.
+/// Guard that marks a batch as being written.
 pub(super) struct WriteInProgress<'a>(&'a EmptyRanges);
 
 impl EmptyRanges {
-    /// Present count. It must be taken before the state is read.
+    /// Returns the current write count. It must be obtained before reading the state.
     pub(super) fn write_count(&self) -> WriteCount {
         WriteCount(self.0.lock().written)
     }
 
-    /// Marks a batch as being written. It must be called before the write, and the result kept until its end.
+    /// Marks a batch as being written. Call it before the write, and hold the guard until the write
+    /// completes.
     pub(super) fn begin_write(&self, batch: &KvWriteBatch) -> WriteInProgress<'_> {
         let mut index = self.0.lock();
         index.writing += 1;
@@ -71,7 +73,8 @@ impl EmptyRanges {
         WriteInProgress(self)
     }
 
-    /// First key to read from `start` on, after a range that was empty at `moment`.
+    /// Returns the key at which a scan from `start` should begin, skipping a range that was empty
+    /// at `moment`.
     pub(super) fn first_after_empty_range(
         &self,
         start: &[u8],
@@ -83,8 +86,8 @@ impl EmptyRanges {
         (*start < *range.end && range.since <= moment).then(|| range.end.clone())
     }
 
-    /// Remembers that a state read at `since` has no keys in `start..end`, unless a batch was written after
-    /// that.
+    /// Caches that the state read at `since` has no keys in `start..end`, unless a batch has been
+    /// written since then.
     pub(super) fn record_empty_range(&self, start: &[u8], end: &[u8], since: WriteCount) {
         let mut index = self.0.lock();
         if index.writing > 0 || index.written != since.0 {

@@ -1,7 +1,8 @@
 //! State of a group in RocksDB.
 //!
-//! Each group has its own RocksDB, so that a snapshot is a checkpoint, and dropping a group deletes a folder.
-//! All groups share one block cache, one limit for unflushed data, and RocksDB's background threads.
+//! Each group has its own RocksDB instance, so a snapshot is a checkpoint, and dropping a group
+//! deletes a directory. All groups share one block cache, one write buffer limit, and RocksDB's
+//! background threads.
 //!
 //! ```text
 //! groups/SHARD/current    the name of the folder in use, and a newline
@@ -11,12 +12,13 @@
 //! groups/SHARD/staging/   the same, while the replica catches up
 //! ```
 //!
-//! RocksDB's own log is disabled, because the shared log is the only one. The last applied entry is written
-//! in the same batch as its changes, and column families are flushed together. After a crash the tables are
-//! therefore consistent, and the log is replayed from that entry.
+//! RocksDB's WAL is disabled, because the shared Raft log serves that purpose. The applied position
+//! is written in the same batch as the changes, and column families are flushed atomically. After a
+//! crash, the store is therefore consistent, and the log is replayed from that position.
 
 mod applied_state;
 mod blob_garbage;
+mod damage;
 mod disk_check;
 mod empty_ranges;
 mod read_at_entry;
@@ -32,7 +34,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
 };
 
@@ -42,9 +44,8 @@ use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
 pub(crate) use applied_state::AppliedState;
-pub(crate) use disk_check::{
-    ChunkRewrite, DAMAGED_CHUNKS_MAX, DamagedChunk, ScrubPosition, ScrubSlice,
-};
+pub(crate) use damage::{Damage, DamageTracker, DamagedChunk};
+pub(crate) use disk_check::{ChunkRewrite, DAMAGED_CHUNKS_MAX, ScrubPosition, ScrubSlice};
 pub(crate) use rocksdb_engine::RocksDbEngine;
 pub(crate) use staging::{StagingBase, StateSize, folder_bytes, read_uncached, state_size};
 pub use state_store::{SnapshotVisitor, StateStore, StateStoreEngine};
@@ -70,8 +71,8 @@ pub(crate) struct GroupStateStore {
     dir: PathBuf,
     shard: ShardId,
     engine: Arc<dyn StateStoreEngine>,
-    /// Replaced as a whole when a snapshot is installed, and `None` after closing. Readers keep the old store
-    /// until they have finished.
+    /// The current store. It is replaced when a snapshot is installed, and is `None` after closing.
+    /// Readers keep the old store until they have finished.
     store: RwLock<Option<Arc<dyn StateStore>>>,
     applied: Mutex<AppliedState>,
     flushed: Mutex<FlushedState>,
@@ -79,19 +80,14 @@ pub(crate) struct GroupStateStore {
     maintenance: Mutex<()>,
     /// Held during a commit, and while a chunk is repaired.
     writing: Mutex<()>,
-    /// True if a read has found damage that it leaves to the scrub.
-    needs_scrub: AtomicBool,
-    /// Damaged chunk that a transfer has found, until the scrub takes it.
-    reported_chunk: Mutex<Option<DamagedChunk>>,
     unflushed_bytes: AtomicU64,
     entry_waiters: read_at_entry::EntryWaiters,
-    /// True if a write found damage, or the damaged state was opened on purpose.
-    damaged: AtomicBool,
-    /// Stores replaced by a snapshot, until nothing reads them.
+    pub(crate) damage: DamageTracker,
+    /// Stores that a snapshot has replaced, kept until they have no readers.
     replaced: Mutex<Vec<snapshot_install::ReplacedStore>>,
 }
 
-/// Mode of opening a group's state.
+/// Mode for opening a group's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OpenMode {
     /// Opens the state of a group that never voted, and creates it if it is missing.
@@ -117,7 +113,8 @@ impl GroupStateStore {
                 sync_dir(parent).map_err(|source| io_error("syncing", parent, source))?;
             }
             let first = dir.join(FIRST);
-            // Left by an interrupted first start: without `current` it never held any data.
+            // Left over from an interrupted first startup. Without a `current` file, it never
+            // contained any data.
             match fs::remove_dir_all(&first) {
                 Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
                     return Err(io_error("removing", &first, source));
@@ -149,26 +146,11 @@ impl GroupStateStore {
             flushed: Mutex::new(flushed),
             maintenance: Mutex::new(()),
             writing: Mutex::new(()),
-            needs_scrub: AtomicBool::new(false),
-            reported_chunk: Mutex::default(),
             unflushed_bytes: AtomicU64::new(0),
             entry_waiters: read_at_entry::EntryWaiters::default(),
-            damaged: AtomicBool::new(mode == OpenMode::Damaged),
+            damage: DamageTracker::new(mode),
             replaced: Mutex::default(),
         })
-    }
-
-    /// True if a part of the state is known to be damaged. Damage found by readers is not recorded here.
-    pub(crate) fn is_damaged(&self) -> bool {
-        self.damaged.load(Ordering::Relaxed)
-    }
-
-    /// Records damage that made a write fail.
-    fn record_damage<T>(&self, written: Result<T, KvError>) -> Result<T, KvError> {
-        if matches!(written, Err(KvError::Damaged(_))) {
-            self.damaged.store(true, Ordering::Relaxed);
-        }
-        written
     }
 
     /// Position of the last applied entry.
@@ -181,7 +163,7 @@ impl GroupStateStore {
         self.applied.lock().index()
     }
 
-    /// Log's time at the last applied entry.
+    /// Log time at the last applied entry.
     pub(crate) fn applied_time_ms(&self) -> i64 {
         self.applied.lock().time_ms
     }
@@ -203,7 +185,8 @@ impl GroupStateStore {
         (applied > flushed.applied.log_id).then_some(flushed.at)
     }
 
-    /// Present store. Reads through it change as commands are applied.
+    /// Returns the current store. Reads through it are not isolated from commands that are being
+    /// applied.
     pub(crate) fn store(&self) -> Result<Arc<dyn StateStore>, KvError> {
         self.store
             .read()
@@ -231,12 +214,14 @@ impl GroupStateStore {
         damage.map_or(Ok(()), Err)
     }
 
-    /// Writes a batch and its position atomically. It is not durable yet, but the log is.
+    /// Writes a batch and its applied position atomically. The write is not yet durable, but its
+    /// log entries are.
     pub(crate) fn commit(&self, batch: KvWriteBatch, applied: AppliedState) -> Result<(), KvError> {
         let bytes = batch.value_bytes() as u64;
         let index = applied.index();
         let writing = self.writing.lock();
-        self.record_damage(self.store()?.commit(batch, applied.encode()))?;
+        self.damage
+            .check_write(self.store()?.commit(batch, applied.encode()))?;
         *self.applied.lock() = applied;
         drop(writing);
         self.unflushed_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -253,7 +238,7 @@ impl GroupStateStore {
     fn flush_locked(&self) -> Result<AppliedState, KvError> {
         let bytes = self.unflushed_bytes();
         let applied = self.applied();
-        self.record_damage(self.store()?.flush())?;
+        self.damage.check_write(self.store()?.flush())?;
         self.unflushed_bytes.fetch_sub(bytes, Ordering::Relaxed);
         *self.flushed.lock() = FlushedState {
             applied: applied.clone(),
@@ -262,20 +247,20 @@ impl GroupStateStore {
         Ok(applied)
     }
 
-    /// Blocks flushes while the guard is held, as a slow disk does.
+    /// Blocks flushes while the guard is held, to simulate a slow disk.
     #[cfg(test)]
     pub(crate) fn hold_flushes(&self) -> parking_lot::MutexGuard<'_, ()> {
         self.maintenance.lock()
     }
 
-    /// Flushes and closes the state, once nothing reads it. Running compactions are cancelled.
+    /// Flushes the state, and closes it once it has no readers. Running compactions are cancelled.
     pub(crate) fn close(&self) -> Result<(), KvError> {
         let flushed = self.flush().map(drop);
         if let Some(tables) = self.store.write().take() {
             tables.close();
         }
         self.remove_replaced();
-        // Readers keep them open. The next start deletes them.
+        // Remaining readers keep these stores open. The next startup deletes them.
         self.replaced.lock().clear();
         flushed
     }
@@ -303,14 +288,15 @@ fn with_applied(
     Ok((tables, applied))
 }
 
-/// Decodes the position in a store's record.
+/// Decodes the applied position from a store's metadata record.
 fn read_record(record: Option<Vec<u8>>) -> Result<AppliedState, KvError> {
-    let record = record
-        .ok_or_else(|| KvError::Damaged("the record of what is applied is missing".into()))?;
+    let record =
+        record.ok_or_else(|| KvError::Damaged("the applied position is missing".into()))?;
     AppliedState::decode(&record).map_err(|error| KvError::Damaged(error.to_string()))
 }
 
-/// Error for a state that cannot be opened: damage, which needs a backup, or another cause.
+/// Classifies a failure to open a state store as either damage, which requires a backup, or some
+/// other error.
 fn open_error(folder: &Path, error: KvError) -> NodeOpenError {
     match error {
         KvError::Damaged(what) => damage_error(folder, what),
@@ -322,12 +308,12 @@ fn open_error(folder: &Path, error: KvError) -> NodeOpenError {
     }
 }
 
-/// Folder of the present store.
+/// Returns the directory of the current store.
 fn read_current(dir: &Path) -> Result<PathBuf, NodeOpenError> {
     let path = dir.join(CURRENT);
     let text = fs::read_to_string(&path).map_err(|source| match source.kind() {
         std::io::ErrorKind::NotFound => {
-            damage_error(&path, "it is missing, and with it the group's state")
+            damage_error(&path, "the file is missing, so the group's state is lost")
         }
         _ => read_error(&path, source),
     })?;
@@ -335,13 +321,13 @@ fn read_current(dir: &Path) -> Result<PathBuf, NodeOpenError> {
         .strip_suffix('\n')
         .filter(|name| name.starts_with("state-") && !name.contains('/'));
     let Some(name) = name else {
-        return Err(damage_error(&path, "it is not what was written"));
+        return Err(damage_error(&path, "the contents are corrupt"));
     };
     let folder = dir.join(name);
     if !folder.is_dir() {
         return Err(damage_error(
             &folder,
-            "the folder is missing, and with it the group's state",
+            "the directory is missing, so the group's state is lost",
         ));
     }
     Ok(folder)

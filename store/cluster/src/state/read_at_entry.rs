@@ -1,8 +1,8 @@
-//! Reads of the state exactly after a given entry.
+//! Reads the state at an exact log index.
 //!
-//! Replicas are compared at the same entry, but each is at another one while commands arrive. A reader
-//! therefore waits for an entry, and the state machine pauses after it until the reader has its snapshot,
-//! which is quick in RocksDB.
+//! Replicas must be compared at the same index, but under load each is at a different one. A reader
+//! therefore waits for a given entry, and after applying it, the state machine pauses until the
+//! reader has taken its snapshot, which is fast in RocksDB.
 
 use std::{
     sync::mpsc::{Receiver, Sender, channel},
@@ -14,7 +14,8 @@ use parking_lot::Mutex;
 
 use super::{GroupStateStore, read_record};
 
-/// Longest pause of the state machine for a reader. A slower reader gets a later state, and is told so.
+/// Maximum time that the state machine pauses for a reader. A slower reader gets a later state,
+/// along with its index.
 const APPLY_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// Readers that wait for an entry.
@@ -24,11 +25,11 @@ pub(super) struct EntryWaiters(Mutex<Vec<EntryWaiter>>);
 struct EntryWaiter {
     index: u64,
     arrived: Sender<()>,
-    /// Closed when the reader has its snapshot or has gone.
+    /// Closed when the reader has taken its snapshot or has given up.
     left: Receiver<()>,
 }
 
-/// Reader's side of the wait. Dropping it lets the state machine continue.
+/// The reader's side of the wait. Dropping it resumes the state machine.
 struct EntryWait {
     arrived: Receiver<()>,
     _left: Sender<()>,
@@ -49,7 +50,8 @@ impl EntryWaiters {
         }
     }
 
-    /// Notifies the readers that wait for an entry up to `index`, and pauses for their snapshots.
+    /// Wakes the readers that are waiting for entries up to `index`, and pauses while they take
+    /// their snapshots.
     pub(super) fn notify_applied(&self, index: u64) {
         let mut waiting = self.0.lock();
         let reached: Vec<EntryWaiter> = waiting
@@ -57,7 +59,7 @@ impl EntryWaiters {
             .collect();
         drop(waiting);
         for waiter in reached {
-            // An error means that the reader has gone.
+            // A send error means that the reader has given up.
             if waiter.arrived.send(()).is_ok() {
                 let _ = waiter.left.recv_timeout(APPLY_PAUSE_MAX);
             }
@@ -72,8 +74,9 @@ impl GroupStateStore {
         waiting.iter().any(|waiter| waiter.index == index)
     }
 
-    /// Waits up to `timeout` until entry `index` is applied, and calls `visit` with a snapshot and its last
-    /// applied entry. This is a later entry if it was applied before, or an earlier one after a timeout.
+    /// Waits up to `timeout` for entry `index` to be applied, then calls `visit` with a snapshot
+    /// and its applied position. That position is later than `index` if the entry had already been
+    /// applied, and earlier after a timeout.
     pub(crate) fn visit_at_entry(
         &self,
         index: u64,

@@ -11,38 +11,42 @@ use crate::data_dir::{DirLock, WeakDirLock};
 /// Size of a column family's write buffer. Usually maintenance flushes earlier.
 const WRITE_BUFFER_BYTES: usize = 64 << 20;
 
-/// Write buffers of a column family: one being written, and those waiting for a slow disk. With the default
-/// of two a write stalled for seconds (measured), with six for 0.2 s.
+/// Maximum write buffers per column family: the active one, plus those waiting to be flushed to a
+/// slow disk. With the default of two, writes stalled for seconds (measured); with six, for 0.2 s.
 const WRITE_BUFFERS_MAX: i32 = 6;
 
-/// Allocation size of a write buffer. With the default of 1 MiB, 64 idle groups would use 256 MiB.
+/// Arena block size for write buffers. With the default of 1 MiB, 64 idle groups would use 256 MiB.
 const ARENA_BLOCK_BYTES: usize = 64 << 10;
 
-/// Length from which on values are stored apart from their keys, so that compactions do not copy them
+/// Minimum size of values that are stored in blob files, so that compactions do not copy them
 /// repeatedly.
 const BLOB_BYTES_MIN: u64 = 512;
 
-/// Size of a blob file, which is freed as a whole once nothing in it is needed.
-pub(super) const BLOB_FILE_BYTES: u64 = 128 << 20;
+/// Blob file size. A file is deleted only when none of its blobs is live. Garbage collection copies
+/// at least one file, which must fit in the 64 MiB of free space at which mail can still be
+/// deleted.
+pub(super) const BLOB_FILE_BYTES: u64 = 32 << 20;
 
-/// Bytes after which written data is passed to the disk, so that a flush does not end in one long sync.
+/// Writeback is started after this many bytes, so that a flush does not end in one long fsync.
 const SYNC_STEP_BYTES: u64 = 1 << 20;
 
-/// Disk space that a `MANIFEST` takes ahead. With the default of 4 MiB, a start would need 256 MiB for 64 groups.
+/// Space preallocated for a `MANIFEST`. With the default of 4 MiB, starting 64 groups would need
+/// 256 MiB.
 const MANIFEST_PREALLOCATION_BYTES: usize = 64 << 10;
 
-/// Bits per key in the Bloom filters: one in a hundred lookups of a missing key reads a block in vain.
+/// Bloom filter bits per key, for a false positive rate of 1 %.
 const BLOOM_BITS: f64 = 10.0;
 
-/// Share of the index's write buffer for its Bloom filter: 640 KiB of 64 MiB, ten bits each for half a
-/// million keys.
+/// Fraction of the index's write buffer used for its Bloom filter: 640 KiB of 64 MiB, or ten bits
+/// each for half a million keys.
 const INDEX_BUFFER_BLOOM_SHARE: f64 = 0.01;
 
 /// Size of each group's RocksDB info log, enough to report an error.
 const INFO_LOG_BYTES: usize = 1 << 20;
 
-/// Size from which on a group's MANIFEST, the history of its files, is rewritten. RocksDB waits longer if the list of
-/// present files is large. Its default lets each group's grow to 1 GiB between restarts.
+/// Size at which a group's MANIFEST, the history of its files, is rewritten. RocksDB waits longer
+/// if there are many live files. By default, each group's MANIFEST could grow to 1 GiB between
+/// restarts.
 const MANIFEST_BYTES: usize = 4 << 20;
 
 /// Name of the column family of a key space.
@@ -54,7 +58,7 @@ pub(super) fn column_family_name(space: KeySpace) -> &'static str {
     }
 }
 
-/// Column family of the record with the last applied entry.
+/// Column family that stores the applied position.
 pub(super) const METADATA_FAMILY: &str = rocksdb::DEFAULT_COLUMN_FAMILY_NAME;
 
 /// RocksDB resources that all groups of a node share.
@@ -69,7 +73,7 @@ pub(crate) struct RocksDbEngine {
 }
 
 impl RocksDbEngine {
-    /// Creates the resources for `groups` groups, with limits for all of them together.
+    /// Creates the shared resources for `groups` groups. The limits apply to all groups combined.
     pub(crate) fn new(
         block_cache_bytes: usize,
         write_buffer_bytes: usize,
@@ -84,7 +88,7 @@ impl RocksDbEngine {
         Ok(RocksDbEngine {
             env,
             block_cache: Cache::new_hyper_clock_cache(block_cache_bytes, 0),
-            // Beyond the limit the writing group is flushed, and does not stall.
+            // Above the limit, the writing group is flushed rather than stalled.
             write_buffers: WriteBufferManager::new_write_buffer_manager(write_buffer_bytes, false),
             open_files_max: open_files_max(groups),
             write_bytes_per_second: None,
@@ -115,7 +119,7 @@ impl RocksDbEngine {
         options.set_max_log_file_size(INFO_LOG_BYTES);
         options.set_keep_log_file_num(2);
         options.set_max_manifest_file_size(MANIFEST_BYTES);
-        // Nobody reads the statistics, which would wake a thread for every group.
+        // The statistics are unused, and dumping them would wake a thread for every group.
         options.set_stats_dump_period_sec(0);
         options.set_stats_persist_period_sec(0);
         if let Some(bytes) = self.write_bytes_per_second {
@@ -143,8 +147,8 @@ impl RocksDbEngine {
         match space {
             KeySpace::Index => {
                 let mut options = self.compressed_table_options(8 << 10);
-                // Half of a delivery's lookups find nothing: its operation sequence, its body, an earlier
-                // delivery.
+                // Half of the lookups in a delivery are misses: the operation sequence, the body,
+                // and any earlier delivery.
                 options.set_memtable_whole_key_filtering(true);
                 options.set_memtable_prefix_bloom_ratio(INDEX_BUFFER_BLOOM_SHARE);
                 options
@@ -155,9 +159,9 @@ impl RocksDbEngine {
                 options.set_enable_blob_files(true);
                 options.set_min_blob_size(BLOB_BYTES_MIN);
                 options.set_blob_file_size(BLOB_FILE_BYTES);
-                // Bodies are compressed by the proposers.
+                // Proposers have already compressed the bodies.
                 options.set_blob_compression_type(DBCompressionType::None);
-                // Not in every compaction: see `blob_garbage`.
+                // Enabled only for manual compactions: see `blob_garbage`.
                 options.set_enable_blob_gc(false);
                 options
             }
@@ -175,7 +179,7 @@ impl RocksDbEngine {
         tables.set_block_cache(&self.block_cache);
         tables.set_block_size(block_bytes);
         tables.set_bloom_filter(BLOOM_BITS, false);
-        // In the cache, so that memory is bounded for any number of tables.
+        // Keep these blocks in the cache, so that memory is bounded for any number of SST files.
         tables.set_cache_index_and_filter_blocks(true);
         tables.set_cache_index_and_filter_blocks_with_high_priority(true);
         tables.set_pin_l0_filter_and_index_blocks_in_cache(true);
@@ -189,7 +193,7 @@ impl RocksDbEngine {
     }
 }
 
-/// Most open files of a group: its share of half of the process's limit.
+/// Returns the open file limit per group: an equal share of half of the process's limit.
 fn open_files_max(groups: usize) -> i32 {
     // Linux's default limit, and the range that is useful for a group.
     const USUAL: u64 = 1024;

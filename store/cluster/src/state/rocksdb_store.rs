@@ -1,6 +1,7 @@
 //! RocksDB database of a group as an ordered key-value store.
 
 use std::{
+    any::Any,
     ops::ControlFlow,
     path::Path,
     sync::{
@@ -29,22 +30,24 @@ use crate::data_dir::DirLock;
 
 const APPLIED: &[u8] = b"applied";
 
-/// Interval of checks for the end of a flush, if RocksDB does not report a failure.
+/// Polling interval for flush completion, when RocksDB does not report failures.
 const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Time in which a flush begins, unless RocksDB has stopped its background work.
+/// Time within which a flush starts, unless RocksDB has stopped its background work.
 const FLUSH_START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// RocksDB database of a group. Reads through it show the data at the time of each read.
+/// A group's RocksDB database. Each read sees the latest data.
 pub(crate) struct RocksDbStore {
     pub(super) db: DB,
     empty_ranges: EmptyRanges,
-    /// Opened without paranoid checks. RocksDB then does not report a failed flush to a waiting caller.
+    /// True if opened without paranoid checks, in which case RocksDB does not report a failed flush
+    /// to the waiting caller.
     hides_errors: bool,
     closed: AtomicBool,
     /// Kept alive because RocksDB does not hold its shared resources itself.
     _engine: Arc<RocksDbEngine>,
-    /// Last field, so that the database is closed before the lock is released.
+    /// Lock on the data directory. It is the last field, so that the database is closed before the
+    /// lock is released.
     _lock: DirLock,
 }
 
@@ -64,11 +67,12 @@ pub(super) fn kv_error(error: &rocksdb::Error) -> KvError {
 /// RocksDB's message if its file `CURRENT` is missing.
 const NO_DATABASE: &str = "does not exist (create_if_missing is false)";
 
-/// True if an I/O error means that stored data is lost: a file is missing, or the disk or file system cannot
-/// read it. Too many open files or missing permissions are temporary, and a failed write says nothing about
-/// stored data.
+/// True if an I/O error means that stored data is lost: a file is missing, or the disk or file
+/// system cannot read it. Running out of file descriptors and permission errors are transient, and
+/// a failed write implies nothing about stored data.
 ///
-/// RocksDB's message ends in the system's error, after the failed action (`env/io_posix.cc`, `IOError`).
+/// RocksDB's message names the failed operation and ends with the system error (`env/io_posix.cc`,
+/// `IOError`).
 fn is_data_loss(text: &str) -> bool {
     const GONE: &str = ": No such file or directory";
     // EIO, EUCLEAN, EBADMSG and ENODATA.
@@ -83,9 +87,10 @@ fn is_data_loss(text: &str) -> bool {
     text.contains(GONE) || is_read() && UNREADABLE.iter().any(|cause| text.contains(cause))
 }
 
-/// True if the message reports a full disk, for which RocksDB has no error code. It resumes by itself some
-/// seconds after 64 MiB, the size of a write buffer, are free. After an exceeded quota, which has another
-/// message, it does not, and the state must be opened again (`node/replica_restart.rs`).
+/// True if the message reports a full disk, for which RocksDB has no error code. RocksDB resumes
+/// automatically a few seconds after 64 MiB, one write buffer, becomes free. It does not resume
+/// after an exceeded quota, which has a different message, so the store must then be reopened
+/// (`node/replica_restart.rs`).
 fn is_disk_full(text: &str) -> bool {
     text.starts_with("IO error: No space left on device")
 }
@@ -101,7 +106,8 @@ impl StateStoreEngine for RocksDbEngine {
         // With paranoid checks, one damaged block found by a compaction stops all writes. Without them only
         // the compaction fails. Reads still verify checksums, and fail if they need a missing file.
         options.set_paranoid_checks(false);
-        // Closing would wait forever for a flush without disk space. The log contains the unflushed data.
+        // On a full disk, a flush at shutdown would block forever. The Raft log contains the
+        // unflushed data.
         let options = options
             .get_options_from_string("avoid_flush_during_shutdown=true")
             .map_err(|error| kv_error(&error))?;
@@ -180,7 +186,8 @@ impl StateStore for RocksDbStore {
     }
 
     fn visit_with_record(&self, visit: SnapshotVisitor<'_>) -> Result<(), KvError> {
-        // Whoever needs the record reads the whole state, and would drive everything else out of the cache.
+        // Callers that need the record scan the entire state, which would evict everything else
+        // from the cache.
         let view = RocksDbSnapshot {
             fills_cache: false,
             ..self.snapshot()
@@ -206,6 +213,11 @@ impl StateStore for RocksDbStore {
 }
 
 impl RocksDbStore {
+    /// Downcasts a store to RocksDB; `None` for a simulated store.
+    pub(super) fn of(store: &dyn StateStore) -> Option<&RocksDbStore> {
+        (store as &dyn Any).downcast_ref()
+    }
+
     fn open(
         engine: Arc<RocksDbEngine>,
         folder: &Path,
@@ -242,8 +254,8 @@ impl RocksDbStore {
         Ok(errors.map_err(|error| kv_error(&error))?.unwrap_or(0))
     }
 
-    /// Waits until the column families are flushed. Fails if a flush has failed since there were `errors`
-    /// failures. RocksDB does not repeat it by itself, but the next flush includes its data.
+    /// Waits until the column families are flushed. Fails if the background error count has risen
+    /// above `errors`. RocksDB does not retry a failed flush, but the next flush includes its data.
     fn wait_flushed(
         &self,
         handles: &[&Arc<BoundColumnFamily<'_>>],
@@ -251,7 +263,7 @@ impl RocksDbStore {
     ) -> Result<(), KvError> {
         let mut idle_since = Instant::now();
         loop {
-            // Read first, so that a flush that ends in between leaves nothing to wait for.
+            // Read this first, so that a flush that finishes in between leaves nothing to wait for.
             let running = self.db.property_int_value(NUM_RUNNING_FLUSHES);
             let running = running.map_err(|error| kv_error(&error))?.unwrap_or(0);
             if running > 0 {
@@ -273,7 +285,7 @@ impl RocksDbStore {
                 return Err(KvError::Full(cause));
             }
             if self.closed.load(Ordering::Acquire) || idle_since.elapsed() >= FLUSH_START_TIMEOUT {
-                return Err(KvError::Engine("RocksDB flushes nothing any more".into()));
+                return Err(KvError::Engine("RocksDB has stopped flushing".into()));
             }
             std::thread::sleep(FLUSH_POLL_INTERVAL);
         }
@@ -292,7 +304,7 @@ impl RocksDbStore {
         }
     }
 
-    /// Calls `visit` for the pairs of a range in a state that was read at `moment`.
+    /// Calls `visit` for each key-value pair in a range, in a state that was read at `moment`.
     fn scan_range<'a>(
         &self,
         range: (KeySpace, &[u8], &[u8]),
@@ -373,7 +385,7 @@ pub(crate) struct RocksDbSnapshot<'a> {
     tables: &'a RocksDbStore,
     moment: WriteCount,
     snapshot: SnapshotWithThreadMode<'a, DB>,
-    /// False if reads leave the block cache as it is.
+    /// False if reads should not populate the block cache.
     fills_cache: bool,
 }
 
@@ -408,7 +420,7 @@ type PairVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
 /// Number of tombstones that RocksDB skips during `read`.
 pub(super) fn count_skipped_tombstones(read: impl FnOnce()) -> u64 {
-    // RocksDB counts for each thread on which this is enabled.
+    // RocksDB's performance counters are enabled per thread.
     set_perf_stats(PerfStatsLevel::EnableCount);
     let counts = PerfContext::default();
     let skipped = || counts.metric(PerfMetric::InternalDeleteSkippedCount);

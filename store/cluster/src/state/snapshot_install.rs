@@ -1,7 +1,7 @@
-//! Creation of checkpoints, and replacement of a state by a received snapshot.
+//! Creates checkpoints, and installs received snapshots.
 //!
-//! The replaced state may still be read, and RocksDB opens files when it needs them. Its folder is therefore
-//! deleted once nothing uses the store any more, or at the next start.
+//! The replaced store may still have readers, and RocksDB opens files lazily. Its directory is
+//! therefore deleted only when the store is no longer in use, or at the next startup.
 
 use std::{
     fs,
@@ -26,23 +26,24 @@ pub(super) struct ReplacedStore {
 impl GroupStateStore {
     /// Creates a checkpoint of the applied state in `folder`, which must not exist, and returns its position.
     ///
-    /// Its files are shared with the group's store, so it must be on the same file system.
+    /// The checkpoint hard-links the store's files, so it must be on the same file system.
     pub(crate) fn checkpoint(&self, folder: &Path) -> Result<AppliedState, KvError> {
         let _one = self.maintenance.lock();
         let made = self.store()?.checkpoint(folder);
-        // Commands are applied meanwhile, so only the checkpoint itself knows its position.
+        // Commands are applied concurrently, so the position must be read from the checkpoint
+        // itself.
         let opened = made.and_then(|()| open_tables(&self.engine, folder));
         match opened {
             Ok((_, applied)) => Ok(applied),
             Err(error) => {
-                // It would keep files that the group no longer needs, just when the disk is full.
+                // A leftover checkpoint would retain obsolete files, just when the disk is full.
                 remove(folder);
                 Err(error)
             }
         }
     }
 
-    /// Replaces the state by the database in `folder`, which is moved into the group's own folder.
+    /// Replaces the state with the database in `folder`, which is moved into the group's directory.
     pub(crate) fn install(&self, folder: &Path) -> Result<AppliedState, KvError> {
         let _one = self.maintenance.lock();
         let broken = |error: std::io::Error| {
@@ -63,8 +64,7 @@ impl GroupStateStore {
             let folder = before;
             self.replaced.lock().push(ReplacedStore { folder, tables });
         }
-        self.damaged
-            .store(false, std::sync::atomic::Ordering::Relaxed);
+        self.damage.state_replaced();
         *self.applied.lock() = applied.clone();
         *self.flushed.lock() = FlushedState {
             applied: applied.clone(),
@@ -75,9 +75,9 @@ impl GroupStateStore {
         Ok(applied)
     }
 
-    /// Deletes replaced states that nothing reads.
+    /// Deletes replaced stores that have no readers.
     pub(crate) fn remove_replaced(&self) {
-        // New readers do not get them, so a store without readers stays unread.
+        // New readers never get a replaced store, so one without readers stays that way.
         let is_unread = |replaced: &mut ReplacedStore| Arc::strong_count(&replaced.tables) == 1;
         let unread: Vec<_> = self.replaced.lock().extract_if(.., is_unread).collect();
         for ReplacedStore { folder, tables } in unread {
@@ -86,7 +86,7 @@ impl GroupStateStore {
         }
     }
 
-    /// Next free name for a state's folder.
+    /// Returns the next unused name for a state directory.
     fn next_name(&self) -> std::io::Result<String> {
         let mut highest = 0;
         for entry in fs::read_dir(&self.dir)? {
@@ -99,30 +99,30 @@ impl GroupStateStore {
         Ok(format!("state-{}", highest + 1))
     }
 
-    /// Folder for a checkpoint of this group.
+    /// Returns the directory for a checkpoint of this group.
     pub(crate) fn checkpoint_folder(&self, name: &str) -> PathBuf {
         self.dir.join(format!("checkpoint-{name}"))
     }
 
-    /// Folder for the files of a snapshot that is being received. It survives a restart, so that the transfer
-    /// can continue.
+    /// Returns the directory for a partially received snapshot. It survives a restart, so that the
+    /// transfer can resume.
     pub(crate) fn incoming_folder(&self) -> PathBuf {
         self.dir.join("incoming")
     }
 
-    /// Folder for a complete snapshot, with the files under their own names.
+    /// Returns the directory for a complete snapshot, with the files under their real names.
     pub(crate) fn complete_snapshot_folder(&self) -> PathBuf {
         self.dir.join(COMPLETE_SNAPSHOT)
     }
 
-    /// Folder of the present store.
+    /// Returns the directory of the current store.
     pub(crate) fn current_folder(&self) -> std::io::Result<PathBuf> {
         let current = fs::read_to_string(self.dir.join(CURRENT))?;
         Ok(self.dir.join(current.trim_end()))
     }
 
-    /// Deletes the rest of earlier installations and checkpoints: states that `current` does not name, and
-    /// checkpoints, which serve one transfer each.
+    /// Deletes leftovers: state directories that `current` does not point to, and checkpoints,
+    /// which are only used for a single transfer.
     pub(crate) fn remove_leftovers(&self) -> std::io::Result<()> {
         let current = fs::read_to_string(self.dir.join(CURRENT))?;
         for entry in fs::read_dir(&self.dir)? {
@@ -141,11 +141,11 @@ impl GroupStateStore {
 fn remove(folder: &Path) {
     match fs::remove_dir_all(folder) {
         Ok(()) => {
-            tracing::info!(folder = %folder.display(), "removed an unused copy of the state")
+            tracing::info!(folder = %folder.display(), "removed an unused state directory")
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
         Err(error) => {
-            tracing::warn!(folder = %folder.display(), %error, "an unused copy of the state could not be deleted, and stays until the next start");
+            tracing::warn!(folder = %folder.display(), %error, "cannot delete an unused state directory; it remains until the next start");
         }
     }
 }

@@ -1,10 +1,9 @@
-//! Stores of a catch-up: the replica's staging store, and the leader's opened checkpoint.
+//! Stores used during a catch-up: the replica's staging store, and the leader's open checkpoint.
 //!
-//! The staging store is the group's folder `staging`. It begins as a checkpoint, which shares its files with the
-//! state, and survives a restart. It is installed like a received snapshot.
+//! The staging store is the group's `staging` directory. It starts as a checkpoint that shares its
+//! files with the live state, and survives a restart. It is installed like a received snapshot.
 
 use std::{
-    any::Any,
     ffi::CStr,
     fs, io,
     path::{Path, PathBuf},
@@ -14,21 +13,20 @@ use std::{
 use mailrook_kv::{KeySpace, KvError, ReadView};
 use serde::{Deserialize, Serialize};
 
-use super::{GroupStateStore, StateStore, rocksdb_store::RocksDbStore};
+use super::{GroupStateStore, StateStore, blob_garbage::GARBAGE, rocksdb_store::RocksDbStore};
 use crate::data_dir::sync_dir;
 
 const STAGING: &str = "staging";
 
-/// RocksDB properties.
+/// RocksDB property for which the Rust binding has no constant.
 const KEYS: &CStr = c"rocksdb.estimate-num-keys";
-const GARBAGE: &CStr = c"rocksdb.live-blob-file-garbage-size";
 
-/// Content that a staging store begins with.
+/// Initial contents of a staging store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StagingBase {
-    /// The store of an earlier attempt, or else the group's state.
+    /// The staging store from an earlier attempt if there is one, and otherwise the group's state.
     OwnState,
-    /// Nothing, even if there was an earlier attempt.
+    /// Start empty, even if there was an earlier attempt.
     Empty,
 }
 
@@ -37,17 +35,18 @@ pub(crate) enum StagingBase {
 pub(crate) struct StateSize {
     /// Records other than bodies.
     pub(crate) records: u64,
-    /// Bytes on the disk, without known garbage.
+    /// Size on disk, excluding known garbage.
     pub(crate) bytes: u64,
 }
 
 impl GroupStateStore {
-    /// Folder of the staging store.
+    /// Returns the directory of the staging store.
     pub(crate) fn staging_folder(&self) -> PathBuf {
         self.dir.join(STAGING)
     }
 
-    /// Opens the staging store, and creates it if necessary. An empty one takes the place of damaged data.
+    /// Opens the staging store, creating it if necessary. Falls back to an empty store if the data
+    /// is damaged.
     pub(crate) fn open_staging(&self, base: StagingBase) -> Result<Arc<dyn StateStore>, KvError> {
         let folder = self.staging_folder();
         let open = || Arc::clone(&self.engine).open(&folder, false);
@@ -58,7 +57,7 @@ impl GroupStateStore {
             };
             match created.and_then(|()| open()) {
                 Err(KvError::Damaged(cause)) => {
-                    tracing::warn!(shard = %self.shard, cause, "the replica's data is damaged, and all of it is fetched from the leader");
+                    tracing::warn!(shard = %self.shard, cause, "the replica's data is damaged; fetching the full state from the leader");
                 }
                 opened => return opened,
             }
@@ -72,7 +71,8 @@ impl GroupStateStore {
         self.create_staging(|new| super::make_tables(&self.engine, new))
     }
 
-    /// Creates the store under a name that a start deletes, so that a crash leaves a whole one or none.
+    /// Creates the store under a temporary name that is deleted at startup, so that a crash leaves
+    /// either a complete store or none.
     fn create_staging(
         &self,
         create: impl FnOnce(&Path) -> Result<(), KvError>,
@@ -85,7 +85,8 @@ impl GroupStateStore {
         sync_dir(&self.dir).map_err(failed)
     }
 
-    /// Renames the store before it deletes it, so that a crash leaves no half of it to resume from.
+    /// Renames the store before deleting it, so that a crash cannot leave a partial store to resume
+    /// from.
     fn remove_staging(&self) -> io::Result<()> {
         let unused = self.checkpoint_folder(STAGING);
         unless_missing(fs::remove_dir_all(&unused))?;
@@ -112,7 +113,7 @@ fn unless_missing(result: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Calls `read` with a view whose scans leave the block cache as it is.
+/// Calls `read` with a view whose scans do not populate the block cache.
 pub(crate) fn read_uncached<T>(
     store: &dyn StateStore,
     read: impl FnOnce(&dyn ReadView) -> Result<T, KvError>,
@@ -125,23 +126,19 @@ pub(crate) fn read_uncached<T>(
 /// Estimates the size of the store in `folder`, without reading it.
 pub(crate) fn state_size(store: &dyn StateStore, folder: &Path) -> io::Result<StateSize> {
     // A simulated store has no properties.
-    let property = |space: KeySpace, name: &CStr| {
-        let tables: &RocksDbStore = (store as &dyn Any).downcast_ref()?;
-        let family = tables.space(space).ok()?;
-        tables.db.property_int_value_cf(&family, name).ok()?
-    };
-    let number = |space: KeySpace, name: &CStr| property(space, name).unwrap_or(0);
+    let tables = RocksDbStore::of(store);
+    let number = |space, name| tables.map_or(0, |tables| tables.number(space, name).unwrap_or(0));
     Ok(StateSize {
         records: number(KeySpace::Index, KEYS) + number(KeySpace::Detail, KEYS),
         bytes: folder_bytes(folder)?.saturating_sub(number(KeySpace::Body, GARBAGE)),
     })
 }
 
-/// Size of the files in a folder.
+/// Returns the total size of the files in a directory.
 pub(crate) fn folder_bytes(folder: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     for entry in fs::read_dir(folder)? {
-        // RocksDB may have removed the file meanwhile.
+        // RocksDB may have removed the file in the meantime.
         bytes += entry?.metadata().map_or(0, |file| file.len());
     }
     Ok(bytes)

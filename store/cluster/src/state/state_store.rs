@@ -12,8 +12,8 @@ pub trait StateStoreEngine: Send + Sync + 'static {
     /// Fails if files cannot be read or written.
     fn open(self: Arc<Self>, folder: &Path, create: bool) -> Result<Arc<dyn StateStore>, KvError>;
 
-    /// Opens a partly damaged store, whose intact data can be read and written. Reads that need damaged data
-    /// fail.
+    /// Opens a partly damaged store, whose intact data can be read and written. Reads of damaged
+    /// data fail.
     ///
     /// # Errors
     /// Fails if files cannot be read or written, or nothing in them is usable.
@@ -21,7 +21,7 @@ pub trait StateStoreEngine: Send + Sync + 'static {
         self.open(folder, false)
     }
 
-    /// Opens a checkpoint that is only read. No background work rewrites its files.
+    /// Opens a checkpoint read-only. No background work rewrites its files.
     ///
     /// # Errors
     /// Fails if files cannot be read.
@@ -30,19 +30,20 @@ pub trait StateStoreEngine: Send + Sync + 'static {
     }
 }
 
-/// Callback of [`StateStore::visit_with_record`], which gets a snapshot and its record.
+/// Callback of [`StateStore::visit_with_record`], which receives a snapshot and the record of its
+/// applied position.
 pub type SnapshotVisitor<'a> = &'a mut dyn FnMut(&dyn ReadView, Option<Vec<u8>>);
 
-/// Key-value store with the state of one group. Reads through it show the data at the time of each read.
+/// Key-value store for the state of one group. Each read sees the latest data.
 pub trait StateStore: ReadView + Any + Send + Sync {
-    /// Record of the last batch.
+    /// Returns the applied-position record that was committed with the last batch.
     ///
     /// # Errors
     /// Fails if files cannot be read.
     fn record(&self) -> Result<Option<Vec<u8>>, KvError>;
 
-    /// Writes `batch` and `record` atomically. Until [`StateStore::flush`] a crash may lose them, but only
-    /// together, and only with all later batches.
+    /// Writes `batch` and `record` atomically. Until [`StateStore::flush`], a crash may lose them,
+    /// but only together with all later batches.
     ///
     /// # Errors
     /// Fails if files cannot be written.
@@ -60,7 +61,7 @@ pub trait StateStore: ReadView + Any + Send + Sync {
     /// Calls `visit` with a snapshot.
     fn visit(&self, visit: &mut dyn FnMut(&dyn ReadView));
 
-    /// Calls `visit` with a snapshot and its record.
+    /// Calls `visit` with a snapshot and the record of its applied position.
     ///
     /// # Errors
     /// Fails without calling `visit` if files cannot be read.

@@ -1,9 +1,10 @@
-//! Manual compaction of a group's tables, and the files that compactions leave behind.
+//! Manual compaction of a group's SST files, and tracking of the obsolete files that compactions
+//! leave behind.
 //!
-//! RocksDB compacts as data is written. On a shard that only deletes, the tombstones never meet the data that
-//! they cover, and nothing is freed.
+//! RocksDB's compactions are driven by writes. On a shard that only deletes, tombstones are never
+//! merged with the data that they cover, so no space is freed.
 
-use std::{any::Any, collections::HashSet, ffi::CStr, fs, os::unix::fs::MetadataExt, path::Path};
+use std::{collections::HashSet, ffi::CStr, fs, os::unix::fs::MetadataExt, path::Path};
 
 use mailrook_kv::{KeySpace, KvError};
 use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile};
@@ -15,25 +16,29 @@ use super::{
     rocksdb_store::{RocksDbStore, kv_error},
 };
 
-/// RocksDB properties that its binding does not name.
+/// RocksDB properties for which the Rust binding has no constants.
 const TABLES: &CStr = c"rocksdb.live-sst-files-size";
 const OLDEST_SNAPSHOT: &CStr = c"rocksdb.oldest-snapshot-sequence";
 
-/// Most disk space that a compaction needs: RocksDB splits it at `max_compaction_bytes`, 1,600 MiB.
+/// Maximum disk space needed by a compaction. RocksDB splits compactions at `max_compaction_bytes`,
+/// 1,600 MiB.
 const COMPACTION_BYTES_MAX: u64 = 2 << 30;
 
-/// Share of tombstones among the entries from which on tables are compacted.
+/// Percentage of tombstones among the entries that triggers a compaction.
 const TOMBSTONE_PERCENT: u64 = 10;
 
 /// Reason why a compaction did not happen, worded for `mailrook status`.
 #[derive(Debug, Error)]
 pub(crate) enum CompactionError {
-    #[error("a compaction needs {} MB of disk space, and {} MB can be spared", .needed_bytes.div_ceil(1_000_000), .room_bytes / 1_000_000)]
+    #[error("compaction needs {} MB of disk space, but only {} MB can be spared", .needed_bytes.div_ceil(1_000_000), .room_bytes / 1_000_000)]
     NoSpace { needed_bytes: u64, room_bytes: u64 },
-    #[error("the replica is damaged, and cannot be compacted")]
+    #[error(
+        "the replica is damaged, and cannot be compacted until the damaged mail is repaired or deleted"
+    )]
     Damaged,
-    /// The binding drops the status of a manual compaction, so a failure only shows in the files.
-    #[error("a compaction failed; the file LOG in the shard's folder has the cause")]
+    /// The compaction failed. The Rust binding discards the status of a manual compaction, so a
+    /// failure can only be detected from the files.
+    #[error("compaction failed; see the LOG file in the shard's directory for the cause")]
     Failed,
     #[error(transparent)]
     Store(#[from] KvError),
@@ -54,8 +59,9 @@ pub(crate) fn check_room(needed_bytes: u64, room_bytes: u64) -> Result<(), Compa
 }
 
 impl GroupStateStore {
-    /// Rewrites all tables of a key space within `room_bytes` of disk space, which drops deleted entries and
-    /// counts deleted bodies as garbage. Returns the bytes written. Slow; closing the group ends it early.
+    /// Rewrites all SST files of a key space, using at most `room_bytes` of disk space. This drops
+    /// deleted entries and counts deleted bodies as garbage. Returns the bytes written. Slow;
+    /// closing the group cancels it.
     pub(crate) fn compact_tables(
         &self,
         space: KeySpace,
@@ -76,22 +82,19 @@ impl GroupStateStore {
         })
     }
 
-    /// Flushes before a compaction, or refuses it.
+    /// Flushes in preparation for a compaction, or returns an error if the compaction cannot run.
     pub(super) fn prepare_compaction(&self, room_bytes: u64) -> Result<(), CompactionError> {
-        if self.is_damaged() {
-            // It would end at the first damaged block each time.
-            return Err(CompactionError::Damaged);
-        }
         check_room(self.unflushed_bytes(), room_bytes)?;
         self.flush()?;
         Ok(())
     }
 
-    /// First key space whose tables have enough tombstones to be worth a compaction.
+    /// Returns the first key space with enough tombstones to justify a compaction.
     pub(crate) fn space_with_tombstones(&self) -> Result<Option<KeySpace>, KvError> {
         self.with_rocksdb(|tables| {
             for space in KeySpace::ALL {
-                // About 1 MiB of data: chunks of bodies have up to 256 KiB, other entries some 100 bytes.
+                // Both correspond to about 1 MiB of data: body chunks are up to 256 KiB, and other
+                // entries about 100 bytes.
                 let tombstones_min = if space == KeySpace::Body { 4 } else { 10_000 };
                 let files = tables.tables(space)?;
                 let tombstones: u64 = files.iter().map(|file| file.num_deletions).sum();
@@ -104,15 +107,23 @@ impl GroupStateStore {
         })
     }
 
+    /// True if the flushed body index has tombstones, whose garbage has not been counted yet.
+    pub(crate) fn has_body_tombstones(&self) -> Result<bool, KvError> {
+        self.with_rocksdb(|tables| {
+            let files = tables.tables(KeySpace::Body)?;
+            Ok(files.iter().any(|file| file.num_deletions > 0))
+        })
+    }
+
     /// RocksDB's sequence number of the last write.
     pub(crate) fn last_sequence(&self) -> Result<u64, KvError> {
         self.with_rocksdb(|tables| Ok(tables.db.latest_sequence_number()))
     }
 
-    /// True if a reader still sees a state before `sequence`, whose data no compaction drops.
+    /// True if a reader holds a snapshot older than `sequence`, whose data compactions cannot drop.
     pub(crate) fn has_reader_before(&self, sequence: u64) -> Result<bool, KvError> {
         let oldest = self.with_rocksdb(|tables| tables.number(KeySpace::Index, OLDEST_SNAPSHOT))?;
-        // Zero stands for none.
+        // Zero means that there is no snapshot.
         Ok(oldest != 0 && oldest < sequence)
     }
 
@@ -122,7 +133,7 @@ impl GroupStateStore {
         Ok(numbers.into_iter().max().unwrap_or(0))
     }
 
-    /// True if a replaced table or blob file up to number `last_file` is still on the disk, for a reader.
+    /// True if a reader is keeping an obsolete SST or blob file, up to number `last_file`, on disk.
     pub(crate) fn has_obsolete_files(&self, last_file: u64) -> Result<bool, CompactionError> {
         self.with_rocksdb(|tables| {
             let listed = tables.db.live_files().map_err(|error| kv_error(&error))?;
@@ -138,11 +149,12 @@ impl GroupStateStore {
         })
     }
 
-    /// Size of the files that only the group's checkpoints and other copies of its state still link to.
+    /// Total size of the files that are retained only by the group's checkpoints and other copies
+    /// of its state.
     pub(crate) fn retained_bytes(&self) -> std::io::Result<u64> {
         let current = self.current_folder()?;
         let folders = fs::read_dir(&self.dir)?.flatten().map(|entry| entry.path());
-        // Entries that are no folders, or are deleted meanwhile, count as empty.
+        // Entries that are not directories, or that are deleted concurrently, count as empty.
         let folders = folders
             .filter(|folder| *folder != current)
             .flat_map(fs::read_dir);
@@ -153,15 +165,14 @@ impl GroupStateStore {
             .sum())
     }
 
-    /// Calls `call` with the RocksDB behind the store. A simulated store has no files, and gives the default.
+    /// Calls `call` with the underlying RocksDB store. Returns the default value for a simulated
+    /// store, which has no files.
     pub(super) fn with_rocksdb<T: Default, E: From<KvError>>(
         &self,
         call: impl FnOnce(&RocksDbStore) -> Result<T, E>,
     ) -> Result<T, E> {
         let store = self.store()?;
-        (&*store as &dyn Any)
-            .downcast_ref::<RocksDbStore>()
-            .map_or_else(|| Ok(T::default()), call)
+        RocksDbStore::of(&*store).map_or_else(|| Ok(T::default()), call)
     }
 
     /// Number of running compactions.
@@ -200,7 +211,7 @@ impl RocksDbStore {
     }
 }
 
-/// Number of a table or blob file, which share one sequence.
+/// Parses the number of an SST or blob file. Both kinds share one sequence.
 fn file_number(name: &str) -> Option<u64> {
     let number = name.strip_suffix(".sst").or(name.strip_suffix(".blob"))?;
     number.parse().ok()

@@ -1,4 +1,4 @@
-//! One account move, claimed by this mover: copy, switch to the target shard, and clean-up.
+//! Executes one claimed account move: copy, cutover to the target shard, and cleanup.
 
 mod copy;
 mod unrecorded_moves;
@@ -19,36 +19,38 @@ use tokio::time::{Instant, timeout};
 use super::AccountMover;
 use crate::cluster_state::unexpected_reply;
 
-/// Size of a copy round after which the account is fenced for the rest.
+/// Size of a copy round below which the account is fenced and the remaining data is copied.
 const LAST_ROUND_BYTES: u64 = 64 << 10;
 
-/// Rounds after which an account is fenced even if it changes faster than it is copied.
+/// Maximum number of copy rounds. After that the account is fenced even if it changes faster than
+/// it can be copied.
 const ROUNDS_MAX: u32 = 10;
 
-/// Maximum duration of a fence; then the account is served on its old shard again. Clients' calls wait for longer.
+/// Maximum time for which an account is fenced, after which the source shard serves it again.
+/// Client requests have a longer timeout.
 const FENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Interval between progress reports to the meta group.
 const NOTE_EVERY: Duration = Duration::from_secs(1);
 
-/// Reason for a mover to stop.
+/// Reason why a mover stops working on a move.
 enum MoveInterruption {
-    /// The move fails for this reason, and the account stays.
+    /// The move failed for the given reason, and the account stays on its source shard.
     Abandon(String),
-    /// Another mover has the move, or the operator cancelled or paused it.
+    /// Another mover has claimed the move, or the operator cancelled or paused it.
     TakenOver,
-    /// The shard has carried out steps of a later move.
+    /// The shard has already executed steps of a newer move.
     Superseded,
-    /// The shard can never accept the step.
+    /// The shard permanently refused the step.
     Refused(String),
-    /// A group could not be reached; the move continues later.
+    /// A group was unreachable. The move is retried later.
     Failed(StoreError),
 }
 
 impl From<StoreError> for MoveInterruption {
     fn from(error: StoreError) -> MoveInterruption {
         match error {
-            // These errors would occur again.
+            // These errors are permanent, so retrying would not help.
             StoreError::Unacceptable(cause)
             | StoreError::Internal(cause)
             | StoreError::Damaged(cause) => MoveInterruption::Abandon(cause),
@@ -68,7 +70,7 @@ pub(super) struct ActiveMove<'m> {
 }
 
 impl<'m> ActiveMove<'m> {
-    /// Claims a move. Returns `None` if another mover has it.
+    /// Claims a move. Returns `None` if another mover has claimed it.
     pub(super) async fn claim(
         mover: &'m AccountMover,
         account_move: &AccountMove,
@@ -99,7 +101,7 @@ impl<'m> ActiveMove<'m> {
         }))
     }
 
-    /// Continues the move as far as possible, and returns its new state.
+    /// Advances the move as far as possible, and returns its new state.
     pub(super) async fn advance(mut self) -> Result<AccountMove, StoreError> {
         match self.run().await {
             Ok(()) | Err(MoveInterruption::TakenOver | MoveInterruption::Superseded) => {
@@ -123,7 +125,7 @@ impl<'m> ActiveMove<'m> {
             let copied = self.copy_and_switch().await;
             copied.map_err(|stopped| match stopped {
                 MoveInterruption::Superseded => {
-                    MoveInterruption::Abandon("a later move of the account has begun".to_owned())
+                    MoveInterruption::Abandon("a newer move of the account has started".to_owned())
                 }
                 MoveInterruption::Refused(cause) => MoveInterruption::Abandon(cause),
                 other => other,
@@ -142,7 +144,7 @@ impl<'m> ActiveMove<'m> {
         let copied = tokio::select! {
             biased;
             copied = self.copy_while_served() => copied?,
-            // Interrupted at any point: the next mover starts again.
+            // It is safe to interrupt the copy at any point, because the next mover starts over.
             () = throttle.wait_until_stopped() => return Err(MoveInterruption::TakenOver),
         };
         match copied {
@@ -151,8 +153,8 @@ impl<'m> ActiveMove<'m> {
         }
     }
 
-    /// Copies the account while it is in use, and returns the number of the last round. `None` means that the account
-    /// was found on the target shard already.
+    /// Copies the account while it remains online, and returns the number of the final round.
+    /// Returns `None` if the account is already on the target shard.
     async fn copy_while_served(&mut self) -> Result<Option<u32>, MoveInterruption> {
         let first = match self.progress(self.account_move.from).await? {
             Some(AccountMoveProgress { token: by, stage })
@@ -164,7 +166,7 @@ impl<'m> ActiveMove<'m> {
                         self.commit(true).await?;
                         return Ok(None);
                     }
-                    // An unknown amount is left to copy, while clients wait.
+                    // Clients are blocked, and the amount left to copy is unknown.
                     _ => return Err(lost_while_fenced()),
                 }
             }
@@ -179,7 +181,7 @@ impl<'m> ActiveMove<'m> {
         self.run_step_to_end(self.account_move.to, AccountMoveStep::Begin)
             .await?;
         self.start_round(first, 1).await?;
-        // The previous mover may have continued until the shard knew of this one.
+        // The previous mover may have kept going until the shard learned of this one.
         let first = match self.progress(self.account_move.from).await? {
             Some(AccountMoveProgress { token: by, stage }) if by == self.fencing_token => {
                 match stage {
@@ -190,12 +192,13 @@ impl<'m> ActiveMove<'m> {
             _ => return Err(MoveInterruption::TakenOver),
         };
         if self.copy_progress.may_be_fenced {
-            // The previous mover was about to fence the account, and did not: it is served, and the move may pause.
+            // The previous mover was about to fence the account but never did. The account is still
+            // online, so the move can be paused.
             self.copy_progress.may_be_fenced = false;
             self.report_progress().await?;
         }
         self.copy(None, true).await?;
-        // Changes noted for the previous mover.
+        // Copy the changes that were tracked for the previous mover.
         for round in 1..first {
             self.copy(Some(round), true).await?;
         }
@@ -217,11 +220,13 @@ impl<'m> ActiveMove<'m> {
         self.run_step_to_end(self.account_move.from, step).await
     }
 
-    /// Fences the account, copies `round`, the last one, and opens the account on the target shard.
+    /// Fences the account, copies the final `round`, and brings the account online on the target
+    /// shard.
     async fn copy_last_round_and_switch(&mut self, round: u32) -> Result<(), MoveInterruption> {
-        // Marks the move as urgent first, so that a successor continues at once even if moves are paused.
+        // Mark the move as urgent first, so that a successor resumes it immediately even if moves
+        // are paused.
         self.copy_progress.may_be_fenced = true;
-        // The move may have been cancelled or paused meanwhile.
+        // The move may have been cancelled or paused in the meantime.
         if let Err(stopped) = self.report_progress().await {
             self.clear_fencing().await?;
             return Err(stopped);
@@ -229,16 +234,18 @@ impl<'m> ActiveMove<'m> {
         if self.mover.throttle.is_stopped() {
             return Err(MoveInterruption::TakenOver);
         }
-        // From here on only the timeout stops the copy: pauses and other controllers would prolong the wait of clients.
+        // From here on, only the timeout can stop the copy. Yielding to a pause or another
+        // controller would block clients for longer.
         let fenced = Instant::now();
         let copied = timeout(FENCE_MAX, self.copy_last_round(round)).await;
         let copied = copied.unwrap_or_else(|_elapsed| {
             let seconds = FENCE_MAX.as_secs();
             Err(MoveInterruption::Abandon(format!(
-                "the rest of it was not copied within {seconds} s"
+                "the remaining data was not copied within {seconds} s"
             )))
         });
-        // Clients are waiting: the account returns to its old shard now, and not after the failure has passed.
+        // Clients are blocked, so return the account to its source shard now instead of waiting for
+        // the failure to clear.
         copied.map_err(|stopped| match stopped {
             MoveInterruption::Failed(error) => MoveInterruption::Abandon(error.to_string()),
             other => other,
@@ -258,18 +265,18 @@ impl<'m> ActiveMove<'m> {
             bytes = self.copy_progress.bytes,
             pause_ms = self.copy_progress.pause_ms,
             elapsed_ms = self.started.elapsed().as_millis(),
-            "an account has moved"
+            "moved an account"
         );
         self.save_progress().await
     }
 
-    /// Notes that the account is served, and that the move is not urgent.
+    /// Records that the account is not fenced, so its move no longer has to be resumed urgently.
     async fn clear_fencing(&mut self) -> Result<(), MoveInterruption> {
         self.copy_progress.may_be_fenced = false;
         self.save_progress().await
     }
 
-    /// Commits the move: the account belongs to the target shard from here on.
+    /// Commits the move, which transfers ownership of the account to the target shard.
     async fn commit(&mut self, found_open: bool) -> Result<(), MoveInterruption> {
         let flip = MetaCommand::CommitMove {
             id: self.account_move.id,
@@ -281,7 +288,7 @@ impl<'m> ActiveMove<'m> {
                 self.account_move = *now;
                 Ok(())
             }
-            // Clients are waiting: the account returns to its old shard at once.
+            // Clients are blocked, so return the account to its source shard immediately.
             MetaReply::Refused(MetaRefusal::MoveDecided { moved: false, .. }) => Err(
                 MoveInterruption::Abandon("the move was cancelled".to_owned()),
             ),
@@ -290,7 +297,7 @@ impl<'m> ActiveMove<'m> {
         }
     }
 
-    /// True if this move has put the account into service on the target shard.
+    /// True if this move has brought the account online on the target shard.
     async fn is_served_at_target(&self) -> Result<bool, MoveInterruption> {
         let progress = self.progress(self.account_move.to).await?;
         Ok(progress.is_some_and(|progress| {
@@ -299,7 +306,7 @@ impl<'m> ActiveMove<'m> {
         }))
     }
 
-    /// Progress of the account's last move, as a shard knows it.
+    /// Queries a shard for the progress of the account's latest move.
     async fn progress(
         &self,
         shard: ShardId,
@@ -326,13 +333,13 @@ impl<'m> ActiveMove<'m> {
         match self.shard_step(self.account_move.to, complete).await? {
             AccountMoveReply::Done => Ok(()),
             AccountMoveReply::Mismatch => Err(MoveInterruption::Abandon(
-                "the copy differs from the account".to_owned(),
+                "the copied data does not match the source account".to_owned(),
             )),
             other => Err(unexpected_reply(&other).into()),
         }
     }
 
-    /// Has both shards follow the committed or abandoned move.
+    /// Applies the outcome of a committed or abandoned move to both shards.
     async fn carry_out_decision(&mut self) -> Result<(), MoveInterruption> {
         let abandoned = matches!(self.account_move.state, AccountMoveState::Abandoned(_));
         if abandoned && self.account_move.doubtful {
@@ -364,7 +371,7 @@ impl<'m> ActiveMove<'m> {
                     id = self.account_move.id,
                     account = self.account().0,
                     cause,
-                    "a move was abandoned; the account stays on its shard"
+                    "abandoned a move; the account stays on its source shard"
                 );
                 self.restore_to_source().await?;
             }
@@ -378,14 +385,16 @@ impl<'m> ActiveMove<'m> {
         Ok(())
     }
 
-    /// Puts the account back into service on its old shard, and removes the copy from the target.
+    /// Brings the account back online on its source shard, and deletes the copied data from the
+    /// target.
     async fn restore_to_source(&self) -> Result<(), MoveInterruption> {
         if let Some(progress) = self.progress(self.account_move.from).await?
             && self.is_from_unrecorded_move(&progress)
         {
             return self.abandon_after_unrecorded_move(progress.stage).await;
         }
-        // The old shard first, as clients wait for it. An account that was removed does not return.
+        // Handle the source shard first, because clients are waiting for it. A deleted account is
+        // not restored.
         match self
             .run_step_to_end(self.account_move.from, AccountMoveStep::Return)
             .await
@@ -399,9 +408,10 @@ impl<'m> ActiveMove<'m> {
         )
     }
 
-    /// Resolves an abandoned move that a recovered directory may have committed before. A late `Open` of an earlier
-    /// mover could still put the account into service on the target shard, and thus on both. So the target discards its
-    /// copy first; if it refuses because the account is in service there, the move is committed.
+    /// Resolves an abandoned move that the directory may have committed before it was recovered. A
+    /// delayed `Open` from an earlier mover could still bring the account online on the target
+    /// shard, and thus on both shards. So the target is first told to discard its data. If it
+    /// refuses because the account is online there, the move is committed.
     async fn resolve_doubt(&mut self) -> Result<(), MoveInterruption> {
         match self
             .shard_step(self.account_move.to, AccountMoveStep::Discard)
@@ -412,7 +422,8 @@ impl<'m> ActiveMove<'m> {
                 tracing::error!(
                     id = self.account_move.id,
                     account = self.account().0,
-                    "found the account on its new shard: the recovered directory did not know that the move was committed"
+                    "found the account on its target shard: the recovered directory had no record \
+                     that the move was committed"
                 );
                 self.commit(true).await
             }
@@ -430,7 +441,7 @@ impl<'m> ActiveMove<'m> {
                 self.account_move = now;
                 Ok(())
             }
-            // The move was decided otherwise, which the next mover follows.
+            // The move had a different outcome, which the next mover applies.
             Err(MoveInterruption::TakenOver | MoveInterruption::Superseded) => Ok(()),
             Err(MoveInterruption::Abandon(cause) | MoveInterruption::Refused(cause)) => {
                 Err(StoreError::Internal(cause))
@@ -439,7 +450,7 @@ impl<'m> ActiveMove<'m> {
         }
     }
 
-    /// Saves the progress, and stops if the move was cancelled or paused meanwhile.
+    /// Saves the progress, and stops if the move has been cancelled or paused.
     async fn report_progress(&mut self) -> Result<(), MoveInterruption> {
         self.save_progress().await?;
         match self.account_move.state {
@@ -468,7 +479,7 @@ impl<'m> ActiveMove<'m> {
         Ok(())
     }
 
-    /// Waits until the speed limit allows more, and watches for cancellation meanwhile.
+    /// Waits for the rate limit, checking for cancellation in the meantime.
     async fn wait_for_throttle(&mut self, bytes: u64) -> Result<(), MoveInterruption> {
         let throttle = Arc::clone(&self.mover.throttle);
         let mut taken = pin!(throttle.wait_for_bytes(bytes));
@@ -478,14 +489,14 @@ impl<'m> ActiveMove<'m> {
         Ok(())
     }
 
-    /// Has a shard carry out a step, part by part.
+    /// Runs a step on a shard, one batch at a time, until it is complete.
     async fn run_step_to_end(
         &self,
         shard: ShardId,
         step: AccountMoveStep,
     ) -> Result<(), MoveInterruption> {
         let mut cursor = Vec::new();
-        // Terminates, as each part removes data and none is added meanwhile.
+        // The loop terminates because each batch deletes data and none is being added.
         while let AccountMoveReply::More { cursor: then } =
             self.shard_step_from(shard, step.clone(), cursor).await?
         {
@@ -522,7 +533,7 @@ impl<'m> ActiveMove<'m> {
             ShardReply::Move(Err(CommandRefusal::StaleAccountMove)) => {
                 Err(self.stale_step_interruption(shard).await?)
             }
-            // The answer to an earlier attempt was lost, which has used up the upload.
+            // An earlier attempt consumed the upload, but its response was lost.
             ShardReply::Move(Err(CommandRefusal::BodyMissing)) => {
                 Ok(AccountMoveReply::BodiesMissing(Vec::new()))
             }
@@ -531,7 +542,7 @@ impl<'m> ActiveMove<'m> {
         }
     }
 
-    /// Finds out why a shard refused a step as outdated.
+    /// Determines why a shard rejected a step as stale.
     async fn stale_step_interruption(
         &self,
         shard: ShardId,
@@ -547,9 +558,11 @@ impl<'m> ActiveMove<'m> {
                 MoveInterruption::TakenOver
             }
             Some(AccountMoveProgress { stage, .. }) => MoveInterruption::Refused(format!(
-                "at shard {shard} the account is {stage:?}, from where this move cannot go on"
+                "cannot continue the move: the account is in stage {stage:?} on shard {shard}"
             )),
-            None => MoveInterruption::Refused(format!("shard {shard} does not know the account")),
+            None => {
+                MoveInterruption::Refused(format!("the account does not exist on shard {shard}"))
+            }
         })
     }
 
@@ -562,7 +575,7 @@ impl<'m> ActiveMove<'m> {
     }
 }
 
-/// Accepts a step that a later move has made unnecessary.
+/// Treats a step as successful if a newer move has made it unnecessary.
 fn ignore_superseded<T>(result: Result<T, MoveInterruption>) -> Result<(), MoveInterruption> {
     match result {
         Ok(_) | Err(MoveInterruption::Superseded) => Ok(()),
@@ -571,5 +584,5 @@ fn ignore_superseded<T>(result: Result<T, MoveInterruption>) -> Result<(), MoveI
 }
 
 fn lost_while_fenced() -> MoveInterruption {
-    MoveInterruption::Abandon("its mover was lost while the account was fenced".to_owned())
+    MoveInterruption::Abandon("the move was interrupted while the account was fenced".to_owned())
 }

@@ -1,7 +1,8 @@
-//! Moves accounts between shards while they are in use.
+//! Online migration of accounts between shards.
 //!
-//! `AccountMove` in `mailrook-meta` and `account_move.rs` in `mailrook-mailbox` describe the steps. All decisions are
-//! in the meta group and all copies in the shards: a mover keeps nothing that its successor needs.
+//! The steps are described by `AccountMove` in `mailrook-meta` and `account_move.rs` in
+//! `mailrook-mailbox`. All decisions are stored in the meta group, and all copied data in the
+//! shards, so a mover has no state that its successor needs.
 
 mod active_move;
 mod throttle;
@@ -11,16 +12,17 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use mailrook_meta::{AccountMove, AccountMoveState, MetaAnswer, MetaQuery};
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_store_client::ShardClient;
-use mailrook_types::{ShardId, Timestamp};
+use mailrook_types::{ShardId, Timestamp, millis};
 
 use self::active_move::ActiveMove;
 pub use self::throttle::AccountMoveThrottle;
 use crate::cluster_state::unexpected_reply;
 
-/// Moves per query.
+/// Page size for listing moves.
 const PAGE: u32 = 1_000;
 
-/// Time for which a moved account's old data is kept: as long as bodies without references.
+/// Retention period for a moved account's data on the source shard; the same as for unreferenced
+/// bodies.
 pub const MOVED_ACCOUNT_RETENTION: Duration = Duration::from_secs(3600);
 
 /// Moves accounts between shards.
@@ -29,13 +31,13 @@ pub struct AccountMover {
     pub directory: Arc<dyn AccountDirectory>,
     /// Access to the shards.
     pub shards: Arc<dyn ShardClient>,
-    /// Time for which the old data is kept: [`MOVED_ACCOUNT_RETENTION`].
+    /// Retention period for the data on the source shard: [`MOVED_ACCOUNT_RETENTION`].
     pub retention: Duration,
-    /// Shared limit on the copying speed.
+    /// Rate limit shared by all moves.
     pub throttle: Arc<AccountMoveThrottle>,
 }
 
-/// True if the account may be out of service until a mover continues.
+/// True if the account may be unavailable until a mover resumes the move.
 fn is_urgent(account_move: &AccountMove) -> bool {
     match account_move.state {
         AccountMoveState::Copying => account_move.copy_progress.may_be_fenced,
@@ -45,15 +47,16 @@ fn is_urgent(account_move: &AccountMove) -> bool {
     }
 }
 
-/// Urgent moves that are continued at a time. There are none in normal operation, and a few after a controller died.
+/// Maximum number of urgent moves that are resumed concurrently. There are none in normal
+/// operation, and a few after a controller failure.
 const URGENT_MAX: usize = 32;
 
 impl AccountMover {
-    /// Moves that need a mover: all urgent ones, and up to `limit` others that are not `resting`. Moves `under_way` are
-    /// left out.
+    /// Returns the moves that need a mover: all urgent ones, and up to `limit` others that are not
+    /// in backoff (`resting`). Moves already in flight (`under_way`) are excluded.
     ///
     /// # Errors
-    /// The meta group cannot be reached.
+    /// Fails if the meta group is unreachable.
     pub async fn due_moves(
         &self,
         under_way: &BTreeSet<u64>,
@@ -62,7 +65,7 @@ impl AccountMover {
     ) -> Result<Vec<AccountMove>, StoreError> {
         let (mut urgent, mut due, mut after) = (Vec::new(), Vec::new(), 0);
         let (mut pending, mut now) = (BTreeSet::new(), None);
-        // There may be many, as finished moves stay until the old data is dropped.
+        // Paginate, because finished moves remain listed until their source data is dropped.
         loop {
             let query = MetaQuery::AccountMoves {
                 pending: true,
@@ -102,14 +105,14 @@ impl AccountMover {
         Ok(urgent)
     }
 
-    /// Log time of the meta group, which stamps the moves.
+    /// Returns the meta group's log time, which is used to timestamp moves.
     async fn meta_log_time(&self) -> Result<Timestamp, StoreError> {
         self.shards.log_time(ShardId::META).await
     }
 
     /// True if the move needs a mover at the time `now`.
     fn is_due(&self, account_move: &AccountMove, now: Timestamp) -> bool {
-        let kept_ms = i64::try_from(self.retention.as_millis()).unwrap_or(i64::MAX);
+        let kept_ms = millis(self.retention);
         let kept = !account_move.is_urgent
             && account_move.state_changed_at.0.saturating_add(kept_ms) > now.0;
         match account_move.state {
@@ -121,14 +124,14 @@ impl AccountMover {
         }
     }
 
-    /// Claims a move, continues it as far as possible, and returns its new state.
+    /// Claims a move, advances it as far as possible, and returns its new state.
     ///
     /// # Errors
-    /// A group cannot be reached: the move continues later.
+    /// Fails if a group is unreachable. The move is then resumed later.
     pub async fn advance(&self, account_move: &AccountMove) -> Result<AccountMove, StoreError> {
         match ActiveMove::claim(self, account_move).await? {
             Some(claimed) => claimed.advance().await,
-            // Another mover has it.
+            // Another mover has claimed the move.
             None => Ok(account_move.clone()),
         }
     }

@@ -1,4 +1,4 @@
-//! Speed limit for account moves.
+//! Rate limit for account moves.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
@@ -11,22 +11,22 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// Pauses, slows down and stops all movers of a controller. Copies of a fenced account are exempt.
+/// Pauses, throttles and stops all of a controller's movers. Copying a fenced account is exempt.
 #[derive(Debug)]
 pub struct AccountMoveThrottle {
     paused: AtomicBool,
-    /// Speed limit; 0 is none.
+    /// Rate limit; 0 for no limit.
     bytes_per_second: AtomicU64,
-    /// End of the time that the copied bytes take at the limit.
+    /// Earliest time at which the bytes copied so far are within the rate limit.
     taken_until: Mutex<Instant>,
-    /// True once the movers must stop for good.
+    /// True once the movers must stop permanently.
     stopped: watch::Sender<bool>,
 }
 
-/// Interval at which waiting movers notice a new limit.
+/// Interval at which waiting movers check for a new limit.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Maximum wait after one batch of some hundred messages, however low the limit is.
+/// Maximum wait after one batch of a few hundred messages, however low the limit is.
 const TAKES_MAX: Duration = Duration::from_secs(3600);
 
 impl Default for AccountMoveThrottle {
@@ -41,7 +41,7 @@ impl Default for AccountMoveThrottle {
 }
 
 impl AccountMoveThrottle {
-    /// Limits the speed; `None` lifts the limit.
+    /// Sets the rate limit; `None` removes it.
     pub fn set_rate(&self, bytes_per_second: Option<u64>) {
         let rate = bytes_per_second.map_or(0, |rate| rate.max(1));
         if self.bytes_per_second.swap(rate, Ordering::Relaxed) != rate {
@@ -59,24 +59,25 @@ impl AccountMoveThrottle {
         self.paused.load(Ordering::Relaxed)
     }
 
-    /// Stops the movers for good, as another controller takes over. A mover with a fenced account finishes first, which
-    /// is fastest for its clients; if the other controller has claimed the move, that has no effect.
+    /// Stops the movers permanently, because another controller is taking over. A mover that has
+    /// fenced an account finishes first, which is fastest for its clients. If the other controller
+    /// has already claimed the move, finishing has no effect.
     pub fn stop(&self) {
         self.stopped.send_replace(true);
     }
 
-    /// True once the movers must stop for good.
+    /// True once the movers must stop permanently.
     pub fn is_stopped(&self) -> bool {
         *self.stopped.borrow()
     }
 
-    /// Returns once the movers must stop for good.
+    /// Waits until the movers must stop permanently.
     pub(super) async fn wait_until_stopped(&self) {
         // Cannot fail, as `self` holds the sender.
         let _ = self.stopped.subscribe().wait_for(|stopped| *stopped).await;
     }
 
-    /// Waits for as long as `bytes` take at the speed limit.
+    /// Waits as long as the rate limit requires for `bytes`.
     pub(super) async fn wait_for_bytes(&self, bytes: u64) {
         let rate = self.bytes_per_second.load(Ordering::Relaxed);
         if rate == 0 {
@@ -88,7 +89,7 @@ impl AccountMoveThrottle {
             *taken = (*taken).max(Instant::now()) + takes.min(TAKES_MAX);
             *taken
         };
-        // A new limit applies to bytes that were copied before, too.
+        // A new limit also applies to bytes that have already been copied.
         while Instant::now() < until && self.bytes_per_second.load(Ordering::Relaxed) == rate {
             sleep_until(until.min(Instant::now() + LOOK_EVERY)).await;
         }

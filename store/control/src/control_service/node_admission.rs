@@ -1,4 +1,4 @@
-//! Admission of machines that join with a token, and certificates for members.
+//! Admits new nodes that present a join token, and issues certificates to members.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -19,11 +19,11 @@ use crate::{
     wire,
 };
 
-/// Handler for requests to join.
+/// Handler for join requests.
 struct JoinService(Arc<ControlService>);
 
 impl ControlService {
-    /// Handler for machines that are no members yet.
+    /// Returns the handler for join requests from machines that are not members yet.
     pub fn join_handler(self: &Arc<Self>) -> Arc<dyn JoinRequestHandler> {
         Arc::new(JoinService(Arc::clone(self)))
     }
@@ -41,7 +41,7 @@ impl JoinRequestHandler for JoinService {
             let name = request.node.name.clone();
             let joined = service.admit_node(peer.ip(), request).await;
             if let Err(cause) = &joined {
-                tracing::warn!(%peer, name, cause, "refused a node's request to join");
+                tracing::warn!(%peer, name, cause, "refused a join request");
             }
             Ok(wire::encode_message(&joined?))
         }
@@ -54,7 +54,8 @@ impl ControlService {
     async fn admit_node(&self, peer: IpAddr, request: JoinRequest) -> Result<JoinResponse, String> {
         self.join_attempts.check(peer)?;
         check_node_id(&request)?;
-        // Anybody can send a request: nothing is signed or written to the log before the token is known to be valid.
+        // The request is unauthenticated, so nothing is signed or written to the log until the
+        // token has been validated.
         let secret_hash = JoinToken::hash_secret(&request.secret);
         if !self.is_token_valid(secret_hash, request.node.id).await? {
             self.join_attempts.record_failure(peer);
@@ -63,7 +64,7 @@ impl ControlService {
         let context = self.context()?;
         let text = |error: StoreError| error.to_string();
         if request.front.is_some() {
-            // Older programs cannot apply the command.
+            // Older versions cannot apply this command.
             let settings = cluster_state::cluster_settings(&*context.directory)
                 .await
                 .map_err(text)?;
@@ -74,7 +75,7 @@ impl ControlService {
         let cluster = self.node()?.cluster_id();
         let ca = self.cluster_ca().await?;
         let id = request.node.id;
-        // Signed before the token is used up.
+        // Sign first, before the token is consumed.
         let signed = sign_certificate(&ca, id, &request.public_key)?;
         let (public_key, node) = (request.public_key, request.node);
         let command = match request.front {
@@ -92,8 +93,8 @@ impl ControlService {
             MetaReply::Refused(refusal) => return Err(refusal.to_string()),
             other => return Err(unexpected_reply(&other).to_string()),
         }
-        // A CA rotation waits for the members at its beginning: a node that became one since must get the new trusted
-        // CAs.
+        // A CA rotation only waits for the nodes that were members when it started, so a node that
+        // joins during one must receive the latest trusted CAs.
         let now = self.cluster_ca().await?;
         let signed = match now.epoch == ca.epoch {
             true => signed,
@@ -129,7 +130,7 @@ impl ControlService {
         }
     }
 
-    /// Signs a new certificate for a member, which its present one has identified.
+    /// Issues a new certificate to a member that has authenticated with its current one.
     pub(crate) async fn renew_certificate(
         &self,
         member: NodeId,
@@ -143,7 +144,7 @@ impl ControlService {
             other => return Err(unexpected_reply(&other).to_string()),
         }
         let signed = sign_certificate(&*self.cluster_ca().await?, member, public_key)?;
-        tracing::info!(node = %member, "a node gets a new certificate");
+        tracing::info!(node = %member, "issuing a new certificate to a node");
         Ok(signed)
     }
 }

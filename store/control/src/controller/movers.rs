@@ -1,4 +1,4 @@
-//! Movers of table slots and accounts, which run beside the controller.
+//! Background tasks of the controller that move table slots and accounts.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,9 +6,7 @@ use std::{
     time::Duration,
 };
 
-use mailrook_meta::{
-    LEVEL_ACCOUNT_MOVES, MetaAnswer, MetaQuery, SETTING_MOVE_RATE, SETTING_MOVES_PAUSED,
-};
+use mailrook_meta::{LEVEL_ACCOUNT_MOVES, SETTING_MOVE_RATE, SETTING_MOVES_PAUSED};
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_types::ShardId;
 use tokio::{task::JoinSet, time::Instant};
@@ -16,38 +14,38 @@ use tokio::{task::JoinSet, time::Instant};
 use super::{ClusterController, leads_meta_group};
 use crate::{
     account_mover::{AccountMoveThrottle, AccountMover, MOVED_ACCOUNT_RETENTION},
-    cluster_state::{ClusterState, unexpected_reply},
+    cluster_state::ClusterState,
     feature_levels::LEVEL_SLOT_MOVES,
     slot_mover::{SLOTS_PER_MOVE, SlotMover},
 };
 
-/// Pause of an account move without progress, in which others go first.
+/// Backoff for an account move that made no progress, which lets other moves go first.
 const MOVE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Accounts that move at a time.
+/// Maximum number of concurrent account moves.
 const MOVES_UNDER_WAY: usize = 2;
 
-/// Movers of this controller.
+/// The controller's slot and account mover tasks.
 #[derive(Default)]
 pub(super) struct Movers {
     /// The slot mover, while it runs.
     slot_movers: JoinSet<()>,
     /// Account movers; each returns its move's id and whether it made progress.
     account_movers: JoinSet<(u64, bool)>,
-    moves_under_way: BTreeSet<u64>,
+    moves_in_flight: BTreeSet<u64>,
     throttle: Arc<AccountMoveThrottle>,
-    /// Moves without progress, and the end of their pause.
+    /// Moves that made no progress, with the time at which their backoff expires.
     postponed_moves: BTreeMap<u64, Instant>,
 }
 
 impl Movers {
-    /// Stops all account movers, as another controller continues the moves.
+    /// Stops all account movers, because another controller takes over the moves.
     pub(super) fn stop_account_movers(&mut self) {
         self.throttle.stop();
         self.throttle = Arc::default();
-        // A mover with a fenced account ends by itself.
+        // Detach instead of aborting: a mover that has fenced an account finishes on its own.
         std::mem::take(&mut self.account_movers).detach_all();
-        self.moves_under_way.clear();
+        self.moves_in_flight.clear();
         self.postponed_moves.clear();
     }
 
@@ -82,7 +80,7 @@ impl Movers {
         while let Some(ended) = self.account_movers.try_join_next() {
             match ended {
                 Ok((id, got_on)) => {
-                    self.moves_under_way.remove(&id);
+                    self.moves_in_flight.remove(&id);
                     if !got_on {
                         self.postponed_moves
                             .insert(id, Instant::now() + MOVE_RETRY_DELAY);
@@ -92,7 +90,7 @@ impl Movers {
             }
         }
         if self.account_movers.is_empty() {
-            self.moves_under_way.clear();
+            self.moves_in_flight.clear();
         }
         self.postponed_moves
             .retain(|_, until| *until > Instant::now());
@@ -106,13 +104,13 @@ impl Movers {
             retention: MOVED_ACCOUNT_RETENTION,
             throttle: Arc::clone(&self.throttle),
         });
-        let free = MOVES_UNDER_WAY.saturating_sub(self.moves_under_way.len());
+        let free = MOVES_UNDER_WAY.saturating_sub(self.moves_in_flight.len());
         let resting: BTreeSet<u64> = self.postponed_moves.keys().copied().collect();
         for account_move in mover
-            .due_moves(&self.moves_under_way, &resting, free)
+            .due_moves(&self.moves_in_flight, &resting, free)
             .await?
         {
-            self.moves_under_way.insert(account_move.id);
+            self.moves_in_flight.insert(account_move.id);
             let mover = Arc::clone(&mover);
             let metrics = Arc::clone(&context.move_metrics);
             self.account_movers.spawn(async move {
@@ -121,7 +119,7 @@ impl Movers {
                 match &now {
                     Ok(now) => metrics.record_outcome(&account_move, now),
                     Err(error) => {
-                        tracing::warn!(id = account_move.id, %error, "cannot continue the move of an account; trying again later");
+                        tracing::warn!(id = account_move.id, %error, "cannot continue an account move; will retry later");
                     }
                 }
                 (
@@ -133,11 +131,11 @@ impl Movers {
         Ok(())
     }
 
-    /// Applies the operator's settings for the speed of account moves.
+    /// Applies the operator's pause and rate limit settings for account moves.
     async fn update_throttle(&self, context: &ClusterController) -> Result<(), StoreError> {
-        let rate = numeric_setting(&*context.directory, SETTING_MOVE_RATE).await?;
+        let rate = numeric_setting(&*context.settings, SETTING_MOVE_RATE).await?;
         self.throttle.set_rate(rate);
-        let paused = numeric_setting(&*context.directory, SETTING_MOVES_PAUSED).await?;
+        let paused = numeric_setting(&*context.settings, SETTING_MOVES_PAUSED).await?;
         self.throttle.set_paused(paused.is_some());
         Ok(())
     }
@@ -148,12 +146,6 @@ async fn numeric_setting(
     directory: &dyn AccountDirectory,
     name: &str,
 ) -> Result<Option<u64>, StoreError> {
-    let query = MetaQuery::Setting(name.to_owned());
-    match directory.query(query).await? {
-        MetaAnswer::Setting(value) => {
-            let text = value.and_then(|value| String::from_utf8(value).ok());
-            Ok(text.and_then(|text| text.parse().ok()))
-        }
-        other => Err(unexpected_reply(&other)),
-    }
+    let text = directory.text_setting(name).await?;
+    Ok(text.and_then(|text| text.parse().ok()))
 }

@@ -1,4 +1,4 @@
-//! Registration of this node in the directory, and its own list of the cluster's nodes.
+//! Registers this node in the directory, and maintains its local member list.
 
 use std::sync::Arc;
 
@@ -18,22 +18,22 @@ use crate::{
     site_settings::register_witness,
 };
 
-/// Result of reading the list of nodes.
+/// Result of refreshing the member list.
 pub(super) struct RefreshedMemberList {
-    /// False if this node is registered with another configuration.
+    /// False if the directory has a different configuration for this node.
     pub(super) is_registered: bool,
-    /// Digest of the list, if it is on the disk.
+    /// Digest of the member list, if it has been saved to disk.
     pub(super) digest: Option<MemberListDigest>,
 }
 
 impl ClusterController {
-    /// Registers this node in the directory, with the CA and the groups that it made as a cluster's first node or
-    /// recovered.
+    /// Registers this node in the directory, along with the CA and groups that it created as the
+    /// cluster's first node, and any groups that it recovered.
     pub(super) async fn register_node(&self, node: &Node) -> Result<(), StoreError> {
         match self.announce_self(node.node_id()).await? {
             MetaReply::Node(_) => {}
             MetaReply::Refused(refusal) => {
-                tracing::error!(%refusal, "the cluster refuses this node's configuration");
+                tracing::error!(%refusal, "the cluster rejected this node's configuration");
                 return Err(StoreError::Unacceptable(refusal.to_string()));
             }
             other => return Err(unexpected_reply(&other)),
@@ -51,7 +51,7 @@ impl ClusterController {
         let Some(roles) = member.front else {
             return self.command(MetaCommand::AnnounceNode(node)).await;
         };
-        // Older programs cannot apply the command.
+        // Older versions cannot apply this command.
         let settings = cluster_state::cluster_settings(&*self.directory).await?;
         match settings.check_storeless_nodes() {
             Ok(()) => {
@@ -68,8 +68,9 @@ impl ClusterController {
         let Some(ca) = files.first_ca().map_err(internal)? else {
             return Ok(());
         };
-        // Before there is a CA, no other node can have joined that does not support the level; if one has, the
-        // directory refuses. Joining nodes then find the cluster at its final level.
+        // Until there is a CA, no node that lacks support for this level can have joined; if one
+        // has, the directory refuses. Joining nodes then find the cluster already at its final
+        // level.
         let to = self.node_config.levels.highest;
         self.command(MetaCommand::RaiseFeatureLevel { to }).await?;
         let put = MetaCommand::PutClusterCa {
@@ -78,15 +79,15 @@ impl ClusterController {
             signer: to_ca_key_pair(&ca),
         };
         match self.command(put).await? {
-            // A refusal means that this node has stored it before.
+            // A refusal means that this node has already stored the CA.
             MetaReply::Epoch(_) | MetaReply::Refused(_) => {}
             other => return Err(unexpected_reply(&other)),
         }
         files.forget_first_ca().map_err(internal)
     }
 
-    /// Records the placement of the groups that were made with the cluster: a group without a record may be taken for
-    /// new.
+    /// Records the placement of the groups that were created with the cluster, because a group
+    /// without a record could be mistaken for a new one.
     async fn record_first_groups(&self, node: &Node) -> Result<(), StoreError> {
         let own = node.node_id();
         let records = self.placement_records(None).await?;
@@ -101,7 +102,8 @@ impl ClusterController {
         Ok(())
     }
 
-    /// Records this node as the only one of each group that it recovered alone: replicas on other nodes are outdated.
+    /// Records this node as the sole host of each group that it recovered, because the replicas on
+    /// other nodes are stale.
     async fn record_recovered_groups(&self, node: &Node) -> Result<(), StoreError> {
         let own = node.node_id();
         for shard in self.recovered_groups.shards() {
@@ -118,7 +120,7 @@ impl ClusterController {
             let epoch = self.placement_records(Some(shard)).await?.pop();
             let epoch = epoch.map_or(0, |record| record.epoch);
             self.record_placement(shard, epoch, vec![own]).await?;
-            tracing::warn!(%shard, "recovered the group from this node's copy alone");
+            tracing::warn!(%shard, "recovered the group from this node's replica alone");
             self.forget_recovered_group(shard)?;
         }
         Ok(())
@@ -129,7 +131,7 @@ impl ClusterController {
         forgotten.map_err(|error| StoreError::Internal(error.to_string()))
     }
 
-    /// Updates the list of nodes from the directory.
+    /// Refreshes the member list from the directory.
     pub(super) async fn refresh_member_list(&self) -> Result<RefreshedMemberList, StoreError> {
         let records = cluster_state::node_records(&*self.directory).await?;
         let settings = cluster_state::cluster_settings(&*self.directory).await?;
@@ -138,7 +140,7 @@ impl ClusterController {
         for record in &records {
             let book = self.member_list.address_book();
             if record.is_member() {
-                // A node that has moved may not have registered yet.
+                // A node whose address has changed may not have registered the new one yet.
                 let advertised = book.address(record.id);
                 let address = advertised.as_ref().unwrap_or(&record.address);
                 self.addresses.set(record.id, address);
@@ -147,7 +149,7 @@ impl ClusterController {
                 self.addresses.forget(record.id);
             }
         }
-        // An earlier process may have registered it with another configuration.
+        // An earlier process may have registered this node with a different configuration.
         let own = self.network.node_id();
         let record = records.iter().find(|record| record.id == own);
         let is_saved = self.member_list.is_up_to_date(level, &records);
@@ -157,7 +159,7 @@ impl ClusterController {
         })
     }
 
-    /// Saves the directory's nodes and feature level before anything is based on them.
+    /// Persists the directory's nodes and feature level before they are acted on.
     async fn save_member_list(&self, level: u32, records: Vec<NodeRecord>) -> Vec<NodeRecord> {
         let member_list = Arc::clone(&self.member_list);
         if member_list.is_up_to_date(level, &records) {
@@ -166,16 +168,16 @@ impl ClusterController {
         let saved = run_blocking(move || {
             let saved = member_list.save_feature_level(level);
             let saved = member_list.update_from_records(&records).and(saved);
-            // Limited: a full disk would cause one every second.
+            // Rate-limit the warning, which a full disk would trigger every second.
             static UNSAVED: WarningRateLimit = WarningRateLimit::new();
             if let Err(error) = saved
                 && UNSAVED.is_due()
             {
-                tracing::warn!(%error, "cannot save the list of nodes");
+                tracing::warn!(%error, "cannot save the member list");
             }
             records
         });
-        // Fails when the runtime ends; then there are no nodes.
+        // This fails only when the runtime is shutting down; return no nodes in that case.
         saved.await.unwrap_or_default()
     }
 

@@ -1,4 +1,4 @@
-//! Changes of the groups' replicas: planned steps, and the removal of stray and damaged replicas.
+//! Executes planned placement steps, and removes stray and damaged replicas.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,19 +21,20 @@ use crate::{
     wire::ControlRequest,
 };
 
-/// Steps under way, at most one per group.
+/// Placement steps in flight, at most one per group.
 #[derive(Default)]
 pub(super) struct ReplicaSteps {
     groups_with_step: Arc<Mutex<BTreeSet<ShardId>>>,
     tasks: JoinSet<()>,
-    /// Replicas that were missing at the last look, though their nodes are members of the groups.
+    /// Replicas that were missing in the previous pass, although their nodes are group members.
     missing_replicas: BTreeSet<(ShardId, NodeId)>,
-    /// Reasons that were logged for the present plan, to log each once.
+    /// Reasons for placement steps that were already logged for the current plan, so that each is
+    /// logged once.
     logged_reasons: BTreeSet<String>,
 }
 
 impl ReplicaSteps {
-    /// Has the reasons of later plans logged again.
+    /// Clears the logged reasons, so that later plans log them again.
     pub(super) fn forget_logged_reasons(&mut self) {
         self.logged_reasons.clear();
     }
@@ -53,7 +54,7 @@ impl ReplicaSteps {
         }
     }
 
-    /// Starts a planned step, unless another one is under way in its group.
+    /// Starts a planned step, unless its group already has one in flight.
     fn start_step(
         &mut self,
         context: &ClusterController,
@@ -64,14 +65,15 @@ impl ReplicaSteps {
         if let PlacementAction::AddLearner { shard, node } = step.action
             && cluster.has_stray_replica(shard, node)
         {
-            // The stray replica is dropped first, as it may be older than a recovery of the group.
+            // The stray replica must be dropped first, because it may predate a recovery of the
+            // group.
             return;
         }
         if !self.groups_with_step.lock().insert(shard) {
             return;
         }
         if self.logged_reasons.insert(step.reason.clone()) {
-            tracing::info!(%shard, action = ?step.action, reason = step.reason, "changing the cluster");
+            tracing::info!(%shard, action = ?step.action, reason = step.reason, "executing a placement action");
         }
         let executor = placement_executor(context, cluster, shard);
         self.spawn(
@@ -86,15 +88,16 @@ impl ReplicaSteps {
             match tokio::time::timeout(STEP_MAX, step).await {
                 Ok(Ok(())) => {}
                 Ok(Err(cause)) => {
-                    tracing::warn!(%shard, cause, "a change of the cluster failed; planning it again")
+                    tracing::warn!(%shard, cause, "a placement action failed; replanning")
                 }
-                Err(_) => tracing::warn!(%shard, "a change of the cluster takes too long; planning it again"),
+                Err(_) => tracing::warn!(%shard, "a placement action timed out; replanning"),
             }
             busy.lock().remove(&shard);
         });
     }
 
-    /// Drops replicas that no record names: their nodes were unreachable when the group gave them up.
+    /// Drops replicas that no placement record lists. These remain when a node was unreachable
+    /// while it was removed from a group.
     pub(super) fn drop_stray_replicas(
         &mut self,
         context: &ClusterController,
@@ -115,7 +118,7 @@ impl ReplicaSteps {
                 }
                 let executor = placement_executor(context, cluster, status.shard);
                 let (shard, id) = (status.shard, *id);
-                tracing::info!(%shard, node = %NodeName(id), "dropping a copy that is no longer needed");
+                tracing::info!(%shard, node = %NodeName(id), "dropping a replica that is no longer needed");
                 let dropped = Box::pin(async move { executor.drop_replica(shard, id).await });
                 self.spawn(shard, dropped);
             }
@@ -129,10 +132,11 @@ impl ReplicaSteps {
         cluster: &ClusterState,
     ) {
         let missing = replica_repair::missing_replicas(cluster);
-        // One look may fall between two steps: only what is missing twice counts.
+        // A pass may fall between two steps, so act only on replicas that are missing in two
+        // consecutive passes.
         let missing_twice = missing.intersection(&self.missing_replicas).copied();
         let missing_twice =
-            missing_twice.map(|(shard, id)| (shard, id, "the node has no copy".to_owned()));
+            missing_twice.map(|(shard, id)| (shard, id, "the node has no replica".to_owned()));
         let damaged: Vec<_> = replica_repair::stopped_replicas(cluster)
             .chain(missing_twice)
             .collect();
@@ -144,7 +148,7 @@ impl ReplicaSteps {
             if !self.groups_with_step.lock().insert(shard) {
                 continue;
             }
-            tracing::warn!(%shard, node = %NodeName(id), cause, ?action, "removing a damaged or missing copy from its group, to replace it");
+            tracing::warn!(%shard, node = %NodeName(id), cause, ?action, "removing a damaged or missing replica from its group so that it can be replaced");
             let executor = placement_executor(context, cluster, shard);
             self.spawn(
                 shard,
@@ -157,7 +161,7 @@ impl ReplicaSteps {
             {
                 continue;
             }
-            tracing::warn!(%shard, node = %NodeName(id), "creating a group that an earlier controller had only assigned");
+            tracing::warn!(%shard, node = %NodeName(id), "creating a group that a previous controller assigned but did not create");
             let executor = placement_executor(context, cluster, shard);
             let begun = Box::pin(async move {
                 executor

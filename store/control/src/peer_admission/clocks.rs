@@ -1,27 +1,32 @@
-//! Clocks of the cluster's nodes, and the correction of this one by the majority.
+//! Tracks the clocks of all nodes, and corrects the local clock towards the majority.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use mailrook_types::NodeId;
+use mailrook_types::{NodeId, millis};
 use tokio::time::Instant;
 
 use crate::member_list::MemberList;
 
-/// Clock differences up to this are ignored: log time decides only about expiries, which are minutes away at least.
+/// Clock skew up to this amount is ignored. Log time only governs expiry, which is always at least
+/// minutes away.
 const SKEW_MAX_MS: i64 = 5_000;
 
-/// Interval between corrections. Each compares all clocks, and every node tells its own twice a second.
+/// Minimum interval between corrections. Each correction compares all clocks, and every node
+/// reports its clock twice a second.
 const CORRECTION_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Clocks of the cluster's nodes, in milliseconds.
 pub(super) struct ClusterClocks {
     /// Monotonic reference, independent of changes to this machine's clock.
     begun: Instant,
-    /// Clocks of the other nodes, each converted to the moment `begun`.
+    /// Peer clocks, each normalized to the instant `begun`.
     pub(super) others: BTreeMap<NodeId, i64>,
-    /// Jumps of the other nodes' clocks that these ignore. They are shown, and count for no correction.
+    /// Clock jumps that peers are ignoring. They are only displayed, and do not affect the
+    /// correction.
     pub(super) ignored_jumps: BTreeMap<NodeId, i64>,
-    /// Added to this machine's clock.
+    /// For each peer, false while it has an unconfirmed clock jump.
+    pub(super) is_steady: BTreeMap<NodeId, bool>,
+    /// Offset that is added to the local clock.
     pub(super) correction: i64,
     corrected: Option<Instant>,
 }
@@ -32,12 +37,14 @@ impl ClusterClocks {
             begun: Instant::now(),
             others: BTreeMap::new(),
             ignored_jumps: BTreeMap::new(),
+            is_steady: BTreeMap::new(),
             correction: 0,
             corrected: None,
         }
     }
 
-    /// Notes another node's clock, converted to the moment `begun`. Returns true if a correction is due.
+    /// Records a peer's clock, normalized to the instant `begun`. Returns true if a correction is
+    /// due.
     pub(super) fn record(&mut self, node: NodeId, clock: i64) -> bool {
         let is_new = self.others.insert(node, clock).is_none();
         let is_due = self
@@ -49,15 +56,15 @@ impl ClusterClocks {
         is_new || is_due
     }
 
-    /// Converts a clock reading of this moment to the moment `begun`.
+    /// Normalizes a current clock reading to the instant `begun`.
     pub(super) fn clock_at_start(&self, wall_ms: i64) -> i64 {
-        let passed = i64::try_from(self.begun.elapsed().as_millis()).unwrap_or(i64::MAX);
+        let passed = millis(self.begun.elapsed());
         wall_ms.saturating_sub(passed)
     }
 
-    /// Correction by the majority of the nodes with a store, as they alone stamp log entries: nodes without one may be
-    /// many, all on one machine with a wrong clock. A node that joined a moment ago counts once the directory has
-    /// described it.
+    /// Computes the correction from the majority of nodes with a store, because only they timestamp
+    /// log entries. Nodes without a store could be numerous, and all on one machine with a wrong
+    /// clock. A newly joined node counts once it appears in the member list.
     pub(super) fn correction_ms(&self, here: i64, member_list: &MemberList) -> i64 {
         let own_clock = Some(0).filter(|_| !member_list.is_storeless());
         let others = self.others.iter();
@@ -70,8 +77,8 @@ impl ClusterClocks {
     }
 }
 
-/// Median of the clock differences, or 0 if it is within [`SKEW_MAX_MS`]. With two values in the middle the smaller
-/// correction wins: two nodes cannot tell which of them is wrong.
+/// Returns the median clock offset, or 0 if it is within [`SKEW_MAX_MS`]. If there are two middle
+/// values, the smaller correction wins, because two nodes cannot tell which of them is wrong.
 fn median_correction_ms(ahead: impl Iterator<Item = i64>) -> i64 {
     let mut ahead: Vec<i64> = ahead.collect();
     if ahead.is_empty() {

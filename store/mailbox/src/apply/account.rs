@@ -11,6 +11,7 @@ use crate::{
     mailbox_edit::MailboxEdit,
     mailbox_names,
     record::AccountStatus,
+    sieve_records,
     transaction::{AccountEdit, HandlerResult},
 };
 
@@ -97,6 +98,7 @@ fn delete(account: &mut AccountEdit<'_>) -> HandlerResult<()> {
         mailbox_names::unsubscribe(account, &name)?;
     }
     annotation::purge_server_annotations(account)?;
+    sieve_records::delete_all(account)?;
     account.modseq();
     account.record.status = AccountStatus::Removed;
     account.record.limit = QuotaLimit::default();

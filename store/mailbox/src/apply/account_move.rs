@@ -19,7 +19,7 @@ use crate::{
         AccountRecord, DeduplicationRecord, MaildropLockRecord, MessageRecord, PRESENT,
         ReplyCacheRecord,
     },
-    scan::{self, scan},
+    scan::{self, scan, scan_prefix},
     transaction::{AccountEdit, HandlerResult, ShardTransaction},
 };
 
@@ -43,7 +43,7 @@ pub(crate) fn apply(
         }
         .into());
     }
-    // A mover that takes a step has taken over the move, even if the step was done before.
+    // A mover that sends a step has taken over the move, even if the step was already executed.
     let stage = known.map_or(AccountMoveStage::Served, AccountMoveRecord::stage);
     account.record.last_move = Some(AccountMoveRecord::new(command.token, stage));
     let at = &command.cursor;
@@ -86,7 +86,7 @@ impl AccountEdit<'_> {
     }
 }
 
-/// Starts a copy round, and deletes the change notes of earlier rounds that have been copied.
+/// Starts a copy round, and deletes the change records of earlier rounds that have been copied.
 fn start_copy_round(
     account: &mut AccountEdit<'_>,
     known: Option<AccountMoveRecord>,
@@ -108,7 +108,7 @@ fn start_copy_round(
     delete_change_notes(account, noted_from.min(round), cursor)
 }
 
-/// Deletes some change notes of rounds before `round`.
+/// Deletes a batch of the change records of copy rounds before `round`.
 fn delete_change_notes(
     account: &mut AccountEdit<'_>,
     round: u32,
@@ -127,7 +127,7 @@ fn delete_change_notes(
     Ok(reply)
 }
 
-/// Reply to a step that deletes these keys.
+/// Builds the reply to a move step that deletes these keys.
 fn step_progress(keys: &[Vec<u8>]) -> AccountMoveReply {
     match keys.last() {
         Some(last) if keys.len() >= MOVE_DELETED_KEYS_MAX => AccountMoveReply::More {
@@ -179,7 +179,7 @@ fn fence(
     Ok(AccountMoveReply::Fenced { record })
 }
 
-/// Ends an abandoned move: the account is served where it is.
+/// Ends an abandoned move: this shard resumes serving the account.
 fn return_to_service(
     account: &mut AccountEdit<'_>,
     stage: AccountMoveStage,
@@ -203,8 +203,8 @@ fn open(account: &mut AccountEdit<'_>) -> Result<AccountMoveReply, KvError> {
     Ok(AccountMoveReply::Done)
 }
 
-/// Queues the purges that were suspended while the account was not served. Expired entries were
-/// postponed.
+/// Resumes background cleanup after a move, by queueing the purges that were suspended while the
+/// account was not served. Expired entries were postponed in the meantime.
 fn resume_service(account: &mut AccountEdit<'_>) -> Result<(), KvError> {
     for mailbox in mailboxes_to_purge(account)? {
         account.queue_purge(mailbox)?;
@@ -220,7 +220,7 @@ fn mailboxes_to_purge(account: &AccountEdit<'_>) -> Result<Vec<MailboxId>, KvErr
         let prefix = key::account_table_prefix(account.id, part);
         let end = prefix_end(&prefix);
         let mut start = prefix.clone();
-        // It jumps from mailbox to mailbox, as each may have many records.
+        // Seek from mailbox to mailbox, as each may have many records.
         loop {
             let mut next = None;
             scan(
@@ -291,7 +291,7 @@ fn install(
     if !pairs.iter().all(has_valid_message_detail) {
         return Ok(AccountMoveReply::Mismatch);
     }
-    // Pairs that bring a body come first; others with the same body then need none.
+    // Install pairs that carry a body first, so that other pairs can refer to that body.
     let (bring, others): (Vec<_>, Vec<_>) = pairs.iter().partition(|pair| brings_body(pair));
     for pair in bring.into_iter().chain(others) {
         install_key_value(account, pair)?;
@@ -364,7 +364,8 @@ fn to_new_body(message: &MovedMessageDetail) -> NewMessageBody {
     }
 }
 
-/// Writes or deletes a key-value pair, with the data that belongs to it elsewhere in the shard.
+/// Writes or deletes a key-value pair of a moving account, along with its associated data elsewhere
+/// in the shard.
 fn install_key_value(account: &mut AccountEdit<'_>, pair: &MovedKeyValue) -> Result<(), KvError> {
     let old = account.get(&pair.key)?;
     let Some(value) = &pair.value else {
@@ -376,14 +377,14 @@ fn install_key_value(account: &mut AccountEdit<'_>, pair: &MovedKeyValue) -> Res
     if let Some(message) = &pair.message {
         match &old {
             None => install_message(account, &pair.key, message)?,
-            // Only the number of mailboxes that have it may differ; a message itself never changes.
+            // Only the reference count may differ; a message itself never changes.
             Some(old) if MessageRecord::decode(old)?.hash == message.hash => {}
             Some(_) => return Err(Damage("a message's body has changed").into()),
         }
     }
     delete_expiry(account, &pair.key, old.as_deref())?;
     if let Some((expiring, time_ms)) = expiry_of(account.id, &pair.key, value)? {
-        // Times that the expiry has passed already are not looked at again.
+        // The expiry scan never revisits times that it has already passed.
         let time_ms = time_ms.max(account.expired_until_ms() + 1);
         let queue_key = key::expiry(time_ms, &expiring);
         account
@@ -412,7 +413,7 @@ fn install_message(
 }
 
 fn id_of_message(key: &[u8]) -> Result<u64, Damage> {
-    let id = key.last_chunk().ok_or(Damage("a key is cut short"))?;
+    let id = key.last_chunk().ok_or(Damage("a key is truncated"))?;
     Ok(u64::from_be_bytes(*id))
 }
 
@@ -467,7 +468,8 @@ fn complete(account: &mut AccountEdit<'_>, record: &[u8]) -> HandlerResult<Accou
     Ok(AccountMoveReply::Done)
 }
 
-/// Deletes some of the account's data. Once all is deleted, the account is in stage `then`.
+/// Deletes a batch of the account's data. Once all of it is deleted, the move enters the stage
+/// `then`.
 fn clear(
     account: &mut AccountEdit<'_>,
     meanwhile: AccountMoveStage,
@@ -510,16 +512,15 @@ fn clear(
     Ok(AccountMoveReply::Done)
 }
 
-/// True if nothing but the account's own record is left.
+/// True if the account record is all that remains of the account.
 fn is_empty(account: &AccountEdit<'_>) -> Result<bool, KvError> {
     let prefix = key::account_prefix(account.id);
     let own = key::account(account.id);
     let mut empty = true;
-    scan(
+    scan_prefix(
         account.view.as_read_view(),
         KeySpace::Index,
         &prefix,
-        &prefix_end(&prefix),
         |key, _| {
             if key == own {
                 return Ok(ControlFlow::Continue(()));

@@ -21,7 +21,7 @@ pub(crate) fn apply(
         MailboxEdit::open(account, mailbox)?;
     }
     check_bounds(annotations)?;
-    // The last value of a repeated name counts.
+    // If a name is repeated, the last value wins.
     let by_entry: BTreeMap<&str, Option<&[u8]>> = annotations
         .iter()
         .map(|new| (&*new.entry, new.value.as_deref()))

@@ -11,7 +11,7 @@ use crate::{
     transaction::{AccountEdit, HandlerResult},
 };
 
-/// Quota that the same command frees.
+/// Quota usage that the same command frees.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct FreedQuota {
     pub messages: u64,
@@ -26,7 +26,8 @@ pub(crate) fn apply(
     apply_with_uids(account, append, freed, &UidSet::new())
 }
 
-/// Appends messages with these UIDs, if there are as many, and the mailbox has not reached them.
+/// Appends messages with the given UIDs, provided that there is one per message and the mailbox has
+/// not assigned any of them.
 pub(crate) fn apply_with_uids(
     account: &mut AccountEdit<'_>,
     append: &AppendBatch,
@@ -35,7 +36,7 @@ pub(crate) fn apply_with_uids(
 ) -> HandlerResult<AccountOperationReply> {
     let mut mailbox = mailbox_names::open_mailbox(account, &append.mailbox)?;
     let count = append.messages.len() as u64;
-    mailbox.require_room(count)?;
+    mailbox.make_room(count)?;
     let mut bytes = 0u64;
     let mut planned = Vec::with_capacity(append.messages.len());
     for new in &append.messages {
@@ -94,14 +95,24 @@ pub(crate) fn apply_uploaded_with_uids(
     freed: FreedQuota,
     wanted: &UidSet,
 ) -> HandlerResult<AccountOperationReply> {
+    let batch = read_uploaded_batch(account, upload, digests)?;
+    let reply = apply_with_uids(account, &batch, freed, wanted)?;
+    body::drop_upload(account.view, upload)?;
+    Ok(reply)
+}
+
+/// Reads a batch of messages that was uploaded before.
+pub(crate) fn read_uploaded_batch(
+    account: &AccountEdit<'_>,
+    upload: UploadId,
+    digests: &[[u8; 32]],
+) -> HandlerResult<AppendBatch> {
     if digests.len() > APPEND_CHUNKS_MAX {
         let text = format!("{APPEND_CHUNKS_MAX} chunks of messages in one APPEND");
         return Err(CommandRefusal::Limit(text).into());
     }
     let bytes = body::read_upload(account.view, account.now, upload, digests)?;
-    let reply = apply_with_uids(account, &AppendBatch::decode(&bytes)?, freed, wanted)?;
-    body::drop_upload(account.view, upload)?;
-    Ok(reply)
+    Ok(AppendBatch::decode(&bytes)?)
 }
 
 /// RFC822.SIZE of a message: prefix and body.

@@ -1,5 +1,5 @@
-//! Confirmations: the sender has seen the acknowledgement, so the same bytes sent again are a new
-//! message.
+//! Delivery confirmations. Once the sender has received the acknowledgement, the same bytes count
+//! as a new message rather than a retransmission.
 
 use mailrook_kv::KvError;
 
@@ -12,16 +12,16 @@ use crate::{
     transmission::AcceptedTransmission,
 };
 
-/// Result of some confirmations.
+/// Result of applying a batch of delivery confirmations.
 pub(crate) struct ConfirmResult {
-    /// Confirmations of accounts that are on other shards.
+    /// Confirmations for accounts that are on other shards.
     pub elsewhere: Vec<DeliveryAckConfirmation>,
-    /// Number of deduplication keys that got a new time in the expiry queue.
+    /// Number of deduplication keys that were rescheduled in the expiry queue.
     pub kept: u32,
 }
 
-/// Releases the deduplication keys. Those of transmissions are kept for a while, as earlier attempts
-/// may still arrive; the others are deleted.
+/// Releases the deduplication keys. Keys of client transmissions are kept for a while, because
+/// earlier attempts may still arrive; all other keys are deleted.
 pub(crate) fn apply(
     tx: &mut ShardTransaction<'_>,
     confirmations: &[DeliveryAckConfirmation],
@@ -39,15 +39,15 @@ pub(crate) fn apply(
             continue;
         }
         let stored = StoredDelivery::read(&account, confirmation.mailbox, &confirmation.key)?;
-        // With another UID, the key belongs to a later delivery of the same bytes: this confirmation
-        // of an earlier one is a repetition.
+        // If the UID differs, the key belongs to a later delivery of the same bytes, and this is a
+        // duplicate confirmation of the earlier one.
         let Some(stored) = stored.filter(|stored| stored.record.uid == confirmation.uid.get())
         else {
             continue;
         };
         match stored.record.transmission {
             None => stored.delete(&mut account),
-            // An expired key must not come back because the cleanup has not reached it yet.
+            // Do not revive an expired key just because the cleanup has not reached it yet.
             Some(known) if known.is_confirmed || stored.record.expires_ms <= account.now => {
                 continue;
             }

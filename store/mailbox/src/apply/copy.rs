@@ -17,19 +17,19 @@ use crate::{
     transaction::{AccountEdit, HandlerResult},
 };
 
-/// Quota that copies are charged to.
+/// Quota policy for copied messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CopyQuota {
     /// The originals are expunged, so nothing is charged.
     ReplacesOriginals,
-    /// The same for RENAME of INBOX, which refuses nothing at this point.
+    /// Like `ReplacesOriginals`, for RENAME of INBOX, which must not fail at this point.
     RenamesInbox,
-    /// The quota was checked before.
+    /// The caller has already checked the quota.
     Checked,
     /// The limit of the account applies.
     WithinLimit,
-    /// The same, but copies into the trash may exceed the limit, so that a full account can be
-    /// cleaned up.
+    /// Like `WithinLimit`, but copies into the trash may exceed the limit, so that a full account
+    /// can be cleaned up.
     TrashMayExceedLimit,
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn copy_or_move(
     room: CopyQuota,
 ) -> HandlerResult<CopyResult> {
     require_bulk_limit(wanted)?;
-    target.require_room(count(wanted))?;
+    target.make_room(count(wanted))?;
     let mut entries = Vec::with_capacity(count(wanted) as usize);
     for (block, bits) in wanted {
         let _ = source
@@ -92,7 +92,7 @@ pub(crate) fn copy_or_move(
     let mut modseq = target.record.highest_modseq;
     target.commit(account);
     if remove_originals && !wanted.is_empty() {
-        // It is opened only here because source and target may be the same mailbox.
+        // Open the source only now, because source and target may be the same mailbox.
         let mut source = MailboxEdit::open(account, from)?;
         source.remove(account, wanted)?;
         modseq = source.record.highest_modseq;
@@ -107,7 +107,8 @@ pub(crate) fn copy_or_move(
     })
 }
 
-/// Refuses if a message would have too many copies. Moved ones count until they are purged.
+/// Refuses if a message would exceed the limit on its copies. Copies that were moved away count
+/// until they are purged.
 fn require_few_copies(
     account: &AccountEdit<'_>,
     entries: &[IndexRecord],
@@ -127,7 +128,7 @@ fn require_few_copies(
     Ok(())
 }
 
-/// Translates the keyword numbers of the source to those of the target.
+/// Translates keyword numbers from the source mailbox's numbering to the target mailbox's.
 fn renumber_keywords(
     account: &AccountEdit<'_>,
     mut source: MailboxEdit,
@@ -149,7 +150,7 @@ fn renumber_keywords(
                     let known = interned
                         .first()
                         .copied()
-                        .ok_or(Damage("a keyword got no number"))?;
+                        .ok_or(Damage("a keyword was not assigned a number"))?;
                     numbers.insert(*number, known);
                     known
                 }

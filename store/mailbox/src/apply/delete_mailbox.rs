@@ -1,4 +1,4 @@
-//! DELETE (RFC 9051 §6.3.5). Children and the subscription stay.
+//! DELETE (RFC 9051 §6.3.5). Child mailboxes and the subscription are kept.
 
 use mailrook_types::{MailboxId, MailboxName};
 
@@ -22,7 +22,7 @@ pub(crate) fn apply(
     Ok(AccountOperationReply::Done)
 }
 
-/// Removes a mailbox if it is still the one that the client has seen.
+/// Deletes a mailbox, provided that it is still the mailbox that the client saw.
 pub(crate) fn destroy(
     account: &mut AccountEdit<'_>,
     name: &MailboxName,

@@ -1,4 +1,4 @@
-//! Delivery of one message to accounts of the shard, each transmission once.
+//! Delivery of one message to the shard's accounts, with deduplication of retransmissions.
 
 use std::{collections::BTreeMap, iter};
 
@@ -7,8 +7,13 @@ use mailrook_types::{AccountId, Flags, MailboxId, MailboxName, SpecialUse, Uid};
 
 use crate::{
     CommandRefusal, DeduplicationKey, DeliverCommand, DeliverCommandRecipient,
-    DeliveredMessageLocation, DeliveryOutcome,
-    apply::append::{message_size, require_quota},
+    DeliveredMessageLocation, DeliveryOutcome, NewQueuedMessage, SieveActions,
+    SieveDeliveryRefusal,
+    apply::{
+        append::{message_size, require_quota},
+        queue,
+        sieve_actions::{ScriptedDelivery, refuse},
+    },
     body,
     deduplication::{self, StoredDelivery},
     field_reader::Damage,
@@ -17,15 +22,28 @@ use crate::{
     mailbox_names, message,
     record::{AccountStatus, CachedReply, DeduplicationRecord, IndexRecord},
     reply_cache::{self, OperationLookup},
+    sieve_records,
     transaction::{AccountEdit, HandlerResult, ShardTransaction, split_refusal},
-    transmission::TransmissionTime,
+    transmission::{AcceptedTransmission, TransmissionTime},
 };
+
+/// Role of Sieve in a delivery. The slices have the actions by recipient.
+#[derive(Clone, Copy)]
+pub(crate) enum SieveCheck<'a> {
+    /// The message is not incoming mail, so scripts do not apply.
+    Bypassed,
+    /// Scripts must have run in the account's current Sieve state.
+    Checked(&'a [Option<SieveActions>]),
+    /// See [`ShardCommand::into_salvage`](crate::ShardCommand::into_salvage).
+    Salvaged(&'a [Option<SieveActions>]),
+}
 
 /// Delivers to each recipient independently. Returns the outcomes in the order of the recipients.
 pub(crate) fn apply(
     tx: &mut ShardTransaction<'_>,
     command: &DeliverCommand,
     begun: TransmissionTime,
+    sieve: SieveCheck<'_>,
 ) -> Result<Vec<DeliveryOutcome>, KvError> {
     // Several addresses of one account may be named: together they are one operation on it.
     let mut parts: BTreeMap<AccountId, Vec<usize>> = BTreeMap::new();
@@ -35,7 +53,7 @@ pub(crate) fn apply(
     let mut outcomes =
         vec![DeliveryOutcome::Refused(CommandRefusal::NoSuchAccount); command.recipients.len()];
     for (account, places) in parts {
-        let of_account = deliver_to(tx, command, begun, account, &places)?;
+        let of_account = deliver_to(tx, command, begun, sieve, account, &places)?;
         for (at, outcome) in places.into_iter().zip(of_account) {
             outcomes[at] = outcome;
         }
@@ -43,11 +61,12 @@ pub(crate) fn apply(
     Ok(outcomes)
 }
 
-/// Delivers to one account, once.
+/// Delivers to one account, exactly once.
 fn deliver_to(
     tx: &mut ShardTransaction<'_>,
     command: &DeliverCommand,
     begun: TransmissionTime,
+    sieve: SieveCheck<'_>,
     id: AccountId,
     places: &[usize],
 ) -> Result<Vec<DeliveryOutcome>, KvError> {
@@ -74,13 +93,14 @@ fn deliver_to(
         return refused(CommandRefusal::NoSuchAccount);
     }
     let mut outcomes = Vec::with_capacity(places.len());
+    let mut outgoing = Vec::new();
     for at in places {
-        let recipient = &command.recipients[*at];
-        let outcome = split_refusal(deliver(&mut account, command, begun, recipient))?;
+        let outcome = deliver(&mut account, command, begun, sieve, *at, &mut outgoing);
+        let outcome = split_refusal(outcome)?;
         outcomes.push(outcome.unwrap_or_else(DeliveryOutcome::Refused));
     }
-    // After the proposer has sent what is missing, the same operation must run, so this outcome is
-    // not cached.
+    // The proposer sends what is missing and retries the same operation, so this outcome is not
+    // cached.
     let is_incomplete = |outcome: &DeliveryOutcome| {
         use CommandRefusal::{BodyMissing, TransmissionTimeNeeded};
         matches!(
@@ -96,15 +116,20 @@ fn deliver_to(
         );
     }
     account.commit();
+    queue::add_messages(tx, &outgoing)?;
     Ok(outcomes)
 }
 
+/// Delivers to the recipient with the index `at`. Adds the mail that its scripts send to `outgoing`.
 fn deliver(
     account: &mut AccountEdit<'_>,
     command: &DeliverCommand,
     begun: TransmissionTime,
-    recipient: &DeliverCommandRecipient,
+    sieve: SieveCheck<'_>,
+    at: usize,
+    outgoing: &mut Vec<NewQueuedMessage>,
 ) -> HandlerResult<DeliveryOutcome> {
+    let recipient = &command.recipients[at];
     let mailbox = final_mailbox(account, recipient.mailbox.as_ref())?;
     let mut mailbox = MailboxEdit::open(account, mailbox)?;
     if let Some(key) = &command.key
@@ -112,7 +137,35 @@ fn deliver(
     {
         return accept_again(account, &known, begun).map(DeliveryOutcome::Duplicate);
     }
-    mailbox.require_room(1)?;
+    // The cutover may be among the entries that a replay across a gap lacks.
+    if account.record.adoption.is_exclusive() && !matches!(sieve, SieveCheck::Salvaged(_)) {
+        return Err(CommandRefusal::AccountMigrating.into());
+    }
+    let actions = match sieve {
+        SieveCheck::Bypassed => None,
+        SieveCheck::Checked(all) | SieveCheck::Salvaged(all) => {
+            all.get(at).and_then(Option::as_ref)
+        }
+    };
+    if matches!(sieve, SieveCheck::Checked(_))
+        && sieve_records::delivery_state(account.view.as_read_view(), account.id)?
+            != actions.map_or(0, |actions| actions.state)
+    {
+        return Err(refuse(SieveDeliveryRefusal::StaleState));
+    }
+    if let Some(actions) = actions {
+        let scripted = ScriptedDelivery {
+            command,
+            recipient,
+            actions,
+            begun,
+            is_salvage: matches!(sieve, SieveCheck::Salvaged(_)),
+        };
+        return scripted
+            .apply(account, outgoing)
+            .map(DeliveryOutcome::Delivered);
+    }
+    mailbox.make_room(1)?;
     let size = message_size(&command.body, &recipient.prefix)?;
     require_quota(account, 1, size.into())?;
     body::require_body(account.view, account.now, &command.body)?;
@@ -133,9 +186,20 @@ fn deliver(
         mailbox: mailbox.id,
         uid: added
             .first()
-            .ok_or(Damage("a delivered message got no UID"))?,
+            .ok_or(Damage("a delivered message was not assigned a UID"))?,
     };
     mailbox.commit(account);
+    store_key(account, command, begun, delivered)?;
+    Ok(DeliveryOutcome::Delivered(delivered))
+}
+
+/// Stores the command's deduplication key, if it has one.
+pub(super) fn store_key(
+    account: &mut AccountEdit<'_>,
+    command: &DeliverCommand,
+    begun: TransmissionTime,
+    delivered: DeliveredMessageLocation,
+) -> Result<(), KvError> {
     if let Some(key) = &command.key {
         let record = DeduplicationRecord {
             uid: delivered.uid.get(),
@@ -144,11 +208,11 @@ fn deliver(
         };
         deduplication::store(account, delivered.mailbox, key, record)?;
     }
-    Ok(DeliveryOutcome::Delivered(delivered))
+    Ok(())
 }
 
 /// Returns the requested mailbox if it exists, otherwise INBOX.
-fn final_mailbox(
+pub(super) fn final_mailbox(
     account: &AccountEdit<'_>,
     asked: Option<&MailboxName>,
 ) -> HandlerResult<MailboxId> {
@@ -162,8 +226,9 @@ fn final_mailbox(
     }
 }
 
-/// Finds an earlier delivery of the same transmission: in its mailbox, in the one that it would
-/// have had without a filter, or in Junk, as a filter may have judged it differently then.
+/// Finds an earlier delivery of the same transmission: in the target mailbox, in the mailbox that
+/// would have been used without a filter, or in Junk, because the earlier attempt may have been
+/// scored differently.
 fn find_duplicate(
     account: &AccountEdit<'_>,
     recipient: &DeliverCommandRecipient,
@@ -178,9 +243,11 @@ fn find_duplicate(
     let special_uses = account.record.special_uses.iter();
     let junk = special_uses.filter(|(special_use, _)| *special_use == SpecialUse::Junk);
     let places = iter::once(mailbox).chain(instead_of);
+    let view = account.view.as_read_view();
     for mailbox in places.chain(junk.map(|(_, id)| *id)) {
         let stored = StoredDelivery::read(account, mailbox, key)?;
         if let Some(stored) = stored.filter(|stored| stored.record.expires_ms > account.now)
+            && !AcceptedTransmission::is_stale(stored.record.transmission, view, account.now)?
             && begun.repeats(stored.record.transmission)?
         {
             return Ok(Some(stored));
@@ -189,7 +256,7 @@ fn find_duplicate(
     Ok(None)
 }
 
-/// Notes that a known message was transmitted again. Returns its location.
+/// Records the retransmission of an already delivered message, and returns the message's location.
 fn accept_again(
     account: &mut AccountEdit<'_>,
     known: &StoredDelivery,
@@ -207,8 +274,9 @@ fn accept_again(
     })
 }
 
-/// Keywords beyond the mailbox's limit are dropped, as the message matters more.
-fn keywords_that_fit(
+/// Returns the keywords that fit within the mailbox's limit. The rest are dropped, so that the
+/// delivery does not fail.
+pub(super) fn keywords_that_fit(
     account: &AccountEdit<'_>,
     mailbox: &mut MailboxEdit,
     flags: &Flags,

@@ -25,7 +25,7 @@ pub(crate) fn expunge_deleted(
     remove(account, mailbox, &gone)
 }
 
-/// Removes messages whatever their flags.
+/// Expunges messages regardless of their flags.
 pub(crate) fn expunge_any(
     account: &mut AccountEdit<'_>,
     id: MailboxId,

@@ -1,8 +1,8 @@
-//! Carrying over of emails from before feature level 12, a bounded number with each command.
+//! Indexing of emails stored before feature level 12, a bounded number per command.
 //!
-//! First the copies of all messages are noted, in the order of the mailboxes, then the messages join
-//! their threads in the order in which they came. Commands in between write what belongs to their own
-//! messages, so that nothing is missed and nothing is done twice.
+//! First the copies of all messages are recorded, in mailbox order; then the messages are threaded
+//! in order of arrival. Commands in between index their own messages, so that nothing is missed or
+//! done twice.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ use crate::{
     transaction::{AccountEdit, HandlerResult},
 };
 
-/// Number of emails for each command. Unit tests use a small one.
+/// Number of emails indexed per command. Unit tests use a smaller number.
 const STEP: usize = if cfg!(test) { 5 } else { CARRIED_EMAILS_MAX };
 
 pub(crate) fn apply(
@@ -42,7 +42,7 @@ pub(crate) fn apply(
     })
 }
 
-/// Notes the next index entries in the records of their messages.
+/// Records the mailbox and UID of the next batch of index entries in their message records.
 fn carry_copies(account: &mut AccountEdit<'_>, mut after: Vec<u8>) -> Result<(), KvError> {
     after.push(0);
     let end = prefix_end(&key::account_table_prefix(account.id, account_table::INDEX));
@@ -74,7 +74,8 @@ fn carry_copies(account: &mut AccountEdit<'_>, mut after: Vec<u8>) -> Result<(),
     Ok(())
 }
 
-/// Has the next messages join their threads, as far as their keys are known.
+/// Assigns threads to the next batch of messages, stopping at the first whose thread keys are
+/// unknown.
 fn join_threads(
     account: &mut AccountEdit<'_>,
     emails: &[(MessageId, Vec<u64>)],
@@ -94,7 +95,7 @@ fn join_threads(
         &start,
         &end,
         |key, stored| {
-            let message = key.last_chunk().ok_or(Damage("a key is cut short"))?;
+            let message = key.last_chunk().ok_or(Damage("a key is truncated"))?;
             let message = u64::from_be_bytes(*message);
             match known.get(&message) {
                 Some(thread_keys) if waiting.len() < STEP => {

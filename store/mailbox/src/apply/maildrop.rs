@@ -1,4 +1,4 @@
-//! Execution of steps with the maildrop lock, and of POP3's QUIT (RFC 1939 §4, §6).
+//! Execution of maildrop lock commands and of POP3's QUIT (RFC 1939 §4, §6).
 
 use mailrook_kv::{KeySpace, KvError};
 use mailrook_types::{MailboxId, UidSet};
@@ -59,11 +59,11 @@ pub(crate) fn close(
     Ok(reply)
 }
 
-/// The lock of an account, as stored and as valid.
+/// An account's maildrop lock: the stored record, and the record that is still valid.
 struct StoredMaildropLock {
     /// Stored key and record.
     stored: Option<(Vec<u8>, MaildropLockRecord)>,
-    /// The record, unless it has expired.
+    /// The lock record, unless it has expired.
     known: Option<MaildropLockRecord>,
 }
 
@@ -93,7 +93,7 @@ impl StoredMaildropLock {
     ) -> MaildropLockReply {
         let now = account.now;
         match self.known {
-            // The request is repeated.
+            // This is a retry by the current holder.
             Some(mut known) if known.holder == holder => {
                 known.renew(now, lease_ms);
                 self.put(account, known);
@@ -106,7 +106,7 @@ impl StoredMaildropLock {
                         self.put(account, MaildropLockRecord::new(holder, now, lease_ms))
                     }
                     MaildropClaim::InUse => {
-                        // Stored, so that the lease runs out from here on.
+                        // Store the shortened lease, so that it counts down from now.
                         if is_bounded {
                             self.put(account, known);
                         }

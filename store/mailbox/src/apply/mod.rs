@@ -1,10 +1,11 @@
-//! Execution of commands, one file for each.
+//! Execution of shard commands, with one module per command.
 //!
-//! Each command first checks everything that may be refused and then writes, so that a refusal
-//! leaves no trace.
+//! Each command performs all checks before its first write, so that a refused command changes
+//! nothing.
 
 mod account;
 mod account_move;
+mod adoption;
 mod annotate;
 mod append;
 mod confirm;
@@ -23,6 +24,8 @@ mod restore;
 pub(crate) mod rewind_time;
 mod set_access;
 mod set_special_use;
+mod sieve;
+mod sieve_actions;
 mod skip_numbers;
 mod slot_move;
 mod store_flags;
@@ -32,7 +35,7 @@ mod update_emails;
 use mailrook_kv::KvError;
 use mailrook_types::Timestamp;
 
-use self::append::FreedQuota;
+use self::{append::FreedQuota, deliver::SieveCheck};
 use crate::{
     AccountAdminOperation, AccountCommand, AccountOperation, AccountOperationReply, CommandRefusal,
     DeliverCommand, ShardCommand, ShardReply, SlotMoveStep, body, expiry,
@@ -53,7 +56,7 @@ pub(crate) fn apply(
     let mut tx = ShardTransaction::begin(view, now)?;
     let mut purged_messages = PURGED_MESSAGES_PER_COMMAND;
     // A command removes twice as many expired entries as it can add, so that the expiry queue
-    // cannot grow for ever.
+    // cannot grow without bound.
     let mut expiry_units = EXPIRY_UNITS_PER_COMMAND;
     let reply = match command {
         ShardCommand::Account(command) => ShardReply::Account(account_command(&mut tx, command)?),
@@ -61,14 +64,31 @@ pub(crate) fn apply(
             &mut tx,
             command,
             TransmissionTime::Unknown,
+            SieveCheck::Bypassed,
             &mut expiry_units,
         )?,
         ShardCommand::DeliverTransmission { delivery, begun } => deliver(
             &mut tx,
             delivery,
             TransmissionTime::new(*begun),
+            SieveCheck::Checked(&[]),
             &mut expiry_units,
         )?,
+        ShardCommand::DeliverWithSieve {
+            delivery,
+            begun,
+            actions,
+            is_salvage,
+        } => {
+            let tracked = actions.iter().flatten().map(|of| of.tracked.len() as u32);
+            expiry_units += 2 * tracked.sum::<u32>();
+            let sieve = match is_salvage {
+                true => SieveCheck::Salvaged(actions),
+                false => SieveCheck::Checked(actions),
+            };
+            let begun = TransmissionTime::new(*begun);
+            deliver(&mut tx, delivery, begun, sieve, &mut expiry_units)?
+        }
         ShardCommand::Upload(chunk) => ShardReply::Uploaded(split_refusal(
             body::store_upload_chunk(tx.view, now, chunk),
         )?),
@@ -124,24 +144,25 @@ pub(crate) fn apply(
     Ok((reply, tx.commit()))
 }
 
-/// Delivers a message, after the confirmations that came with it. Adds what the command may remove of
-/// the expiry queue to `expiry_units`.
+/// Applies the piggybacked confirmations, then delivers a message. Adds the command's budget for
+/// removing expired entries to `expiry_units`.
 fn deliver(
     tx: &mut ShardTransaction<'_>,
     command: &DeliverCommand,
     begun: TransmissionTime,
+    sieve: SieveCheck<'_>,
     expiry_units: &mut u32,
 ) -> Result<ShardReply, KvError> {
     let confirmed = confirm::apply(tx, &command.confirmed_acks)?;
     *expiry_units += 4 * command.recipients.len() as u32 + 2 * confirmed.kept;
-    let outcomes = deliver::apply(tx, command, begun)?;
+    let outcomes = deliver::apply(tx, command, begun, sieve)?;
     Ok(match confirmed.elsewhere {
         elsewhere if elsewhere.is_empty() => ShardReply::Deliver(outcomes),
         elsewhere => ShardReply::DeliverAndConfirmationsNotHere(outcomes, elsewhere),
     })
 }
 
-/// Executes an operation on an account, once.
+/// Executes an operation on an account, exactly once.
 fn account_command(
     tx: &mut ShardTransaction<'_>,
     command: &AccountCommand,
@@ -186,8 +207,8 @@ fn account_command(
         _ => return Ok(Err(CommandRefusal::NoSuchAccount)),
     }
     let outcome = split_refusal(execute_operation(&mut account, &command.operation))?;
-    // After a missing body has been sent, the same operation must run. And an account that does not
-    // exist has no reply cache.
+    // Do not cache the reply if a body is missing, because the same operation is retried after the
+    // upload, or if the account does not exist, because it then has no reply cache.
     let forget = match &outcome {
         Err(CommandRefusal::BodyMissing) => true,
         Err(_) => account.record.status != AccountStatus::Live,
@@ -201,7 +222,7 @@ fn account_command(
     Ok(outcome)
 }
 
-/// Returns the reply of the first execution.
+/// Decodes the cached reply from an operation's first execution.
 fn decode_cached_reply(
     kept: CachedReply,
 ) -> Result<Result<AccountOperationReply, CommandRefusal>, KvError> {
@@ -221,7 +242,9 @@ fn execute_operation(
     account: &mut AccountEdit<'_>,
     change: &AccountOperation,
 ) -> HandlerResult<AccountOperationReply> {
+    adoption::require_unfenced(account, change)?;
     match change {
+        AccountOperation::Adopt(operation) => adoption::apply(account, operation),
         AccountOperation::Account(change) => account::apply(account, change),
         AccountOperation::CreateMailbox(new) => create_mailbox::apply(account, new),
         AccountOperation::DeleteMailbox(name) => delete_mailbox::apply(account, name),
@@ -318,6 +341,7 @@ fn execute_operation(
         } => annotate::apply(account, *mailbox, annotations),
         AccountOperation::UpdateEmails(updates) => update_emails::apply(account, updates),
         AccountOperation::ReclaimKeywords => reclaim_keywords::apply(account),
+        AccountOperation::Sieve(operation) => sieve::apply(account, operation),
         AccountOperation::IndexEmails(emails) => index_emails::apply(account, emails),
     }
 }

@@ -1,6 +1,12 @@
-//! Removal of keywords that no message has any more, so that a mailbox does not fill up with them over the years.
+//! Removal of keywords that no message uses any more, so that a mailbox does not reach its keyword
+//! limit over the years.
 //!
-//! Index entries refer to keywords by position, so the remaining ones are renumbered. No flag changes, and no MODSEQ.
+//! Index entries refer to keywords by position, so the remaining keywords are renumbered. No
+//! message's flags or MODSEQ change.
+//!
+//! Expunged messages that await purging keep their old numbers, which are never read. The result
+//! must not depend on these messages, because a replay of a single account purges at different
+//! times.
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
@@ -17,7 +23,6 @@ use crate::{
     record::{IndexRecord, MailboxRecord},
     scan::all_key_values,
     transaction::{AccountEdit, HandlerResult},
-    uid_bitmap::UidBitmap,
 };
 
 /// Compacts the keywords of each mailbox that has used half of its limit, reading at most as many messages as one
@@ -30,9 +35,11 @@ pub(crate) fn apply(account: &mut AccountEdit<'_>) -> HandlerResult<AccountOpera
         if usize::from(MailboxRecord::decode(&stored)?.keywords) < KEYWORDS_MAX / 2 {
             continue;
         }
-        let id = key.last_chunk().ok_or(Damage("a key is cut short"))?;
+        let id = key.last_chunk().ok_or(Damage("a key is truncated"))?;
         let mut mailbox = MailboxEdit::open(account, MailboxId(u64::from_be_bytes(*id)))?;
-        let messages = messages_with_keywords(account, &mailbox)?;
+        let messages = mailbox
+            .source(account)
+            .select(None, |block| block.keyworded)?;
         if let Some(left) = budget.checked_sub(count(&messages)) {
             budget = left;
             compact(account, &mut mailbox, &messages)?;
@@ -40,24 +47,6 @@ pub(crate) fn apply(account: &mut AccountEdit<'_>) -> HandlerResult<AccountOpera
         }
     }
     Ok(AccountOperationReply::Done)
-}
-
-/// Messages with keywords, and expunged ones whose index entries are not purged yet.
-fn messages_with_keywords(
-    account: &AccountEdit<'_>,
-    mailbox: &MailboxEdit,
-) -> Result<UidSelection, KvError> {
-    let existing = mailbox
-        .source(account)
-        .select(None, |block| block.keyworded)?;
-    let mut blocks: BTreeMap<u32, UidBitmap> = existing.into_iter().collect();
-    let prefix = key::mailbox_entry(account.id, account_table::PURGE, mailbox.id);
-    for (key, stored) in all_key_values(account.view.as_read_view(), KeySpace::Index, &prefix)? {
-        let (_, block) = key::modseq_and_block(&key)?;
-        let uids = blocks.entry(block).or_insert(UidBitmap::EMPTY);
-        *uids = uids.or(&UidBitmap::decode(&stored)?);
-    }
-    Ok(blocks.into_iter().collect())
 }
 
 fn compact(
@@ -163,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_that_await_their_purge_are_renumbered() {
+    fn entries_that_await_their_purge_keep_no_keyword() {
         let mut world = World::new();
         let count = 3 * PURGED_MESSAGES_PER_COMMAND;
         let all = format!("1:{count}");
@@ -174,8 +163,7 @@ mod tests {
         world
             .change(AccountOperation::Remove { mailbox, uids })
             .unwrap();
-        // The world checks that the entries which are left have valid numbers.
         world.change(AccountOperation::ReclaimKeywords).unwrap();
-        assert_eq!(world.status(INBOX).keywords, keywords(500..501));
+        assert_eq!(world.status(INBOX).keywords, []);
     }
 }

@@ -44,7 +44,7 @@ pub(crate) fn apply(
         let key = key::name(account.id, name);
         let stored = account
             .get(&key)?
-            .ok_or(Damage("a mailbox has lost its name"))?;
+            .ok_or(Damage("a mailbox's name is missing"))?;
         records.push(NameRecord::decode(&stored)?);
         account.delete(key, &stored);
     }
@@ -59,7 +59,8 @@ pub(crate) fn apply(
     Ok(AccountOperationReply::Done)
 }
 
-/// Returns the new names of the tree, none of which may be too long or in use.
+/// Returns the new names of a renamed mailbox and its descendants. Refuses if any name is too long
+/// or already in use.
 fn new_names(
     account: &AccountEdit<'_>,
     moving: &[(MailboxName, MailboxId)],

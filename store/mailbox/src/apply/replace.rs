@@ -40,7 +40,7 @@ pub(crate) fn apply(
             append::apply_uploaded(account, *upload, digests, freed)?
         }
     };
-    // It is opened only here because the new message may be in the same mailbox.
+    // Open the source only now, because the new message may be in the same mailbox.
     let mut source = MailboxEdit::open(account, from)?;
     source.remove(account, &old)?;
     source.commit(account);

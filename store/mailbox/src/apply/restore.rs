@@ -1,23 +1,29 @@
-//! Messages and numbers from a backup.
+//! Restore of messages, UIDs and MODSEQs from a backup.
 //!
-//! UIDs only grow (RFC 9051 §2.3.1.1), so a message gets its old UID only in a mailbox that is made
-//! anew. There, a client that knows the old mailbox finds the same messages under the same numbers,
-//! and downloads nothing.
+//! UIDs only grow (RFC 9051 §2.3.1.1), so a message gets its old UID only in a newly created
+//! mailbox. There, a client that has cached the old mailbox finds the same messages under the same
+//! UIDs, and downloads nothing.
 
-use mailrook_types::{ModSeq, UidSet};
+use mailrook_kv::KvError;
+use mailrook_types::{ModSeq, UidSet, UidValidity};
 
 use super::append::{self, FreedQuota};
 use crate::{
     AccountOperationReply, AppendResult, CommandRefusal, MailboxRef, ReplacementMessage,
     RestoredNumbers,
     limits::{SKIPPED_MODSEQS, SKIPPED_UIDS},
+    mailbox_edit::MailboxEdit,
     mailbox_names,
     transaction::{AccountEdit, HandlerResult},
 };
 
-/// Largest HIGHESTMODSEQ that a mailbox takes over: half of the 63 bits that clients can read
-/// (RFC 7162 §3.1.1) are left for later changes.
-const RESTORED_MODSEQ_MAX: u64 = 1 << 62;
+/// Largest HIGHESTMODSEQ that a restored mailbox adopts. Half of the 63-bit range that clients
+/// support (RFC 7162 §3.1.1) is left for later changes.
+pub(super) const RESTORED_MODSEQ_MAX: u64 = 1 << 62;
+
+/// Largest foreign UIDVALIDITY that the account's own later ones exceed. Some servers choose theirs
+/// at random, and one near the end of the range would leave none for new mailboxes.
+const FOLLOWED_UID_VALIDITY_MAX: u32 = u32::MAX - (1 << 24);
 
 pub(crate) fn add_messages(
     account: &mut AccountEdit<'_>,
@@ -35,7 +41,8 @@ pub(crate) fn add_messages(
     }
 }
 
-/// Replies as to an APPEND without messages: with the numbers that the mailbox has from then on.
+/// Restores a mailbox's UIDVALIDITY, UIDNEXT or HIGHESTMODSEQ from a backup. The reply is that of
+/// an empty APPEND, with the mailbox's new values.
 pub(crate) fn take_over_numbers(
     account: &mut AccountEdit<'_>,
     mailbox: &MailboxRef,
@@ -51,16 +58,9 @@ pub(crate) fn take_over_numbers(
             uid_validity,
             highest_modseq,
         } => {
-            // A client that knows the old mailbox asks for what changed after that MODSEQ, or after
-            // later ones that the backup lacks.
-            let known = ModSeq(highest_modseq.0 + SKIPPED_MODSEQS);
             if mailbox.record.uid_next == 1 {
-                mailbox.record.uid_validity = uid_validity;
-                let last = &mut account.record.last_uid_validity;
-                *last = (*last).max(uid_validity.get());
-                account.record.modseq = account.record.modseq.max(known);
-                mailbox.record.highest_modseq = account.modseq();
-                mailbox.record.history_floor = mailbox.record.highest_modseq;
+                take_uid_validity(account, &mut mailbox, uid_validity);
+                start_above_modseq(account, &mut mailbox, highest_modseq)?;
             }
         }
         RestoredNumbers::End { uid_next } => {
@@ -80,6 +80,33 @@ pub(crate) fn take_over_numbers(
     };
     mailbox.commit(account);
     Ok(AccountOperationReply::Appended(reply))
+}
+
+/// Gives an unused mailbox a UIDVALIDITY that clients know.
+pub(super) fn take_uid_validity(
+    account: &mut AccountEdit<'_>,
+    mailbox: &mut MailboxEdit,
+    uid_validity: UidValidity,
+) {
+    mailbox.record.uid_validity = uid_validity;
+    if uid_validity.get() <= FOLLOWED_UID_VALIDITY_MAX {
+        let last = &mut account.record.last_uid_validity;
+        *last = (*last).max(uid_validity.get());
+    }
+}
+
+/// Continues a mailbox's MODSEQs far above one that clients know. Such a client asks for what
+/// changed after that MODSEQ, or after a later one of the backed-up or the other server, and must
+/// learn of all flags and of every missing UID.
+pub(super) fn start_above_modseq(
+    account: &mut AccountEdit<'_>,
+    mailbox: &mut MailboxEdit,
+    known: ModSeq,
+) -> Result<(), KvError> {
+    account.end_modseq();
+    account.record.modseq = account.record.modseq.max(ModSeq(known.0 + SKIPPED_MODSEQS));
+    mailbox.record.highest_modseq = account.modseq();
+    mailbox.forget_history(account)
 }
 
 #[cfg(test)]

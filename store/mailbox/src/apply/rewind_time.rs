@@ -1,16 +1,17 @@
 //! Rewinding of the log time after a clock ran ahead.
 //!
-//! Deadlines that were set by the wrong clock would pass much too late: a lock of a minute would
-//! last for days. So they are moved back by as much as the time, a bounded number with each command.
-//! A deadline that is further away than the rewind is long stays: it may be right, and at worst its
-//! remaining time doubles. This also keeps moved entries out of the range that is still to be read.
+//! Deadlines set by the wrong clock would expire far too late: a one-minute lock would last for
+//! days. They are therefore moved back by the same amount as the log time, a bounded number per
+//! command. A deadline that is further away than the length of the rewind is kept: it may be
+//! correct, and at worst its remaining time doubles. This also keeps adjusted entries out of the
+//! range that is still to be scanned.
 //!
 //! Cached replies, uploads and maildrop locks are left alone. The first two are few and only take
 //! space, and locks limit their own leases.
 
 use std::time::Duration;
 
-use mailrook_kv::{KeySpace, KvError, ReadView};
+use mailrook_kv::{KeySpace, KvError, ReadView, StateView};
 use serde::{Deserialize, Serialize};
 
 use super::queue::rewind_time::adjust_messages;
@@ -18,27 +19,29 @@ use crate::{
     QueuedMessageId, body,
     key::{self, ExpiringEntry},
     limits::{EXPIRY_INTERVAL, EXPIRY_UNITS_PER_COMMAND, millis},
-    queue::{TRANSMISSIONS_TABLE, edit, record::TransmissionsRecord},
+    queue::edit,
     record::{DeduplicationRecord, PRESENT, SharedTableRecord, versioned},
+    replay::CLEANED_UNTIL_MS,
     scan::first_keys,
     transaction::ShardTransaction,
-    transmission::AcceptedTransmission,
 };
 
-/// Furthest deadline that is moved: beyond sessions and the greylist. Later ones belong to data that
-/// is costly to lose, such as learned spam, and may stem from before the wrong clock.
+/// Maximum distance of a deadline that a rewind adjusts: long enough for sessions and the greylist.
+/// Later deadlines belong to data that is costly to lose, such as spam training data, and may
+/// predate the wrong clock.
 const HORIZON: Duration = Duration::from_secs(45 * 24 * 3600);
 
 versioned!(TimeRewindRecord);
 
-/// Last rewind. It is kept when it is finished, so that a repeated command is recognised.
+/// Record of the last rewind of the log time. It is kept after the rewind has finished, to detect a
+/// retried command and for [`has_rewound`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct TimeRewindRecord {
     from_ms: i64,
     to_ms: i64,
-    /// Next key of the expiry queue; `None` when that is done.
+    /// Next expiry queue key to adjust; `None` once the expiry queue is done.
     next_expiry: Option<Vec<u8>>,
-    /// Next message of the mail queue; `None` when that is done.
+    /// Next queued message to adjust; `None` once the mail queue is done.
     next_message: Option<QueuedMessageId>,
     /// First message that was queued after the rewind.
     end_message: QueuedMessageId,
@@ -52,24 +55,58 @@ impl TimeRewindRecord {
             .transpose()?)
     }
 
+    /// Encodes a rewind record with no deadlines left to adjust.
+    fn finished() -> Vec<u8> {
+        let record = TimeRewindRecord {
+            from_ms: i64::MIN,
+            to_ms: i64::MIN,
+            next_expiry: None,
+            next_message: None,
+            end_message: QueuedMessageId(0),
+        };
+        record.encode()
+    }
+
     fn is_unfinished(&self) -> bool {
         self.next_expiry.is_some() || self.next_message.is_some()
     }
 }
 
-/// True if deadlines are left to be moved.
+/// True if a rewind of the log time still has deadlines to adjust.
 pub(crate) fn is_unfinished(view: &dyn ReadView) -> Result<bool, KvError> {
     Ok(TimeRewindRecord::read(view)?.is_some_and(|rewind| rewind.is_unfinished()))
 }
 
-/// Begins to move deadlines. The log time has just gone back from `from_ms`.
+/// True if the shard has ever applied a rewind.
+pub(crate) fn has_rewound(view: &dyn ReadView) -> Result<bool, KvError> {
+    Ok(view.get(KeySpace::Index, &[key::TIME_REWIND])?.is_some())
+}
+
+/// Abandons the remaining deadline adjustments, for a partial replay.
+pub(crate) fn abandon(view: &mut StateView<'_>) -> Result<(), KvError> {
+    if is_unfinished(&*view)? {
+        let key = vec![key::TIME_REWIND];
+        view.put(KeySpace::Index, key, TimeRewindRecord::finished());
+    }
+    Ok(())
+}
+
+/// Starts adjusting deadlines, immediately after the log time was rewound from `from_ms`.
 pub(super) fn begin(tx: &mut ShardTransaction<'_>, from_ms: i64) -> Result<(), KvError> {
-    tx.shard.expired_until_ms = tx.shard.expired_until_ms.min(tx.now);
-    let view = tx.view.as_read_view();
-    let is_repeated = TimeRewindRecord::read(view)?.is_some_and(|last| last.from_ms == from_ms);
-    if is_repeated || first_moved_ms(from_ms) <= tx.now {
+    let is_partial_replay = tx.shard.expired_until_ms == CLEANED_UNTIL_MS;
+    if !is_partial_replay {
+        tx.shard.expired_until_ms = tx.shard.expired_until_ms.min(tx.now);
+    }
+    let last = TimeRewindRecord::read(tx.view.as_read_view())?;
+    let is_repeated = last.as_ref().is_some_and(|last| last.from_ms == from_ms);
+    if is_partial_replay || is_repeated || first_moved_ms(from_ms) <= tx.now {
+        if last.is_none() {
+            let (key, record) = (vec![key::TIME_REWIND], TimeRewindRecord::finished());
+            tx.view.put(KeySpace::Index, key, record);
+        }
         return Ok(());
     }
+    let view = tx.view.as_read_view();
     let rewind = TimeRewindRecord {
         from_ms,
         to_ms: tx.now,
@@ -88,7 +125,8 @@ pub(super) fn resume(tx: &mut ShardTransaction<'_>) -> Result<(), KvError> {
     }
 }
 
-/// Earliest deadline that is moved. Entries of the last interval may have expired without being removed.
+/// Returns the earliest deadline that a rewind adjusts. Entries from the last expiry interval may
+/// have expired without being removed yet.
 fn first_moved_ms(from_ms: i64) -> i64 {
     from_ms.saturating_sub(millis(EXPIRY_INTERVAL))
 }
@@ -127,12 +165,6 @@ fn set_deadline(
     old_ms: i64,
     new_ms: i64,
 ) -> Result<bool, KvError> {
-    let now = tx.now;
-    // A message that is sent again on purpose must not pass for a late transmission.
-    let accepted_by_now = |accepted: AcceptedTransmission| AcceptedTransmission {
-        accepted_ms: accepted.accepted_ms.min(now),
-        ..accepted
-    };
     match expiring {
         ExpiringEntry::Entry(slot, table, entry) => {
             let key = key::table_entry(*slot, *table, entry);
@@ -141,13 +173,6 @@ fn set_deadline(
             };
             let mut record = SharedTableRecord::decode(&stored)?;
             record.expires_ms = Some(new_ms);
-            if *table == TRANSMISSIONS_TABLE {
-                let mut transmissions = TransmissionsRecord::decode(&record.value)?;
-                for transmission in &mut transmissions.0 {
-                    transmission.accepted = transmission.accepted.map(accepted_by_now);
-                }
-                record.value = transmissions.encode();
-            }
             tx.view.put(KeySpace::Index, key, record.encode());
         }
         ExpiringEntry::Body(hash) => {
@@ -174,7 +199,6 @@ fn set_deadline(
                 return Ok(false);
             }
             record.expires_ms = new_ms;
-            record.transmission = record.transmission.map(accepted_by_now);
             account.put(key, Some(stored.as_slice()), record.encode());
             account.commit();
         }
@@ -299,6 +323,29 @@ mod tests {
             key: DeduplicationKey([7; 32]),
         }]));
         rewind(&mut world, 2 * DAY_MS);
+        transmit(&mut world);
+        assert_eq!(world.uids(INBOX), "1:2");
+    }
+
+    /// The time goes back without a rewind, as it does for an account that comes from a shard whose log is ahead.
+    #[test]
+    fn future_acceptance_is_stale_only_on_a_rewound_shard() {
+        let mut world = World::new();
+        let transmit = |world: &mut World| {
+            let (delivery, begun) = (world.delivery(7), Some(Timestamp(world.now)));
+            world.apply(&ShardCommand::DeliverTransmission { delivery, begun });
+        };
+        transmit(&mut world);
+        world.now -= 1_000;
+        world.apply(&ShardCommand::Confirm(vec![DeliveryAckConfirmation {
+            account: ACCOUNT,
+            mailbox: INBOX,
+            uid: Uid::new(1).unwrap(),
+            key: DeduplicationKey([7; 32]),
+        }]));
+        transmit(&mut world);
+        assert_eq!(world.uids(INBOX), "1");
+        world.apply(&ShardCommand::RewindTime { from: Timestamp(0) });
         transmit(&mut world);
         assert_eq!(world.uids(INBOX), "1:2");
     }

@@ -1,9 +1,10 @@
-//! Skipping of numbers by a shard that was restored from a replica that may lack acknowledged
-//! changes. Numbers that the lost changes may have used are not assigned again (RFC 9051 §2.3.1.1:
-//! a UID is never reused under one UIDVALIDITY; RFC 7162 §3.1.2.1: MODSEQs only grow).
+//! Skipping of UIDs, MODSEQs and IDs by a shard that was restored from a replica that may lack
+//! acknowledged changes. Numbers that the lost changes may have used are not assigned again
+//! (RFC 9051 §2.3.1.1: a UID is never reused under one UIDVALIDITY; RFC 7162 §3.1.2.1: MODSEQs only
+//! grow).
 //!
-//! This command only counts the restoration. Each account and mailbox skips its numbers when it is
-//! next used, as a shard may have millions.
+//! This command only increments the shard's restore counter. Each account and mailbox skips its
+//! numbers on next use, because a shard may have millions of them.
 
 use crate::transaction::ShardTransaction;
 

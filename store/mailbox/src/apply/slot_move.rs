@@ -12,14 +12,14 @@ use crate::{
     transaction::{HandlerResult, ShardTransaction},
 };
 
-/// State of one slot with regard to a step.
+/// Status of a move step for one table slot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SlotStepStatus {
-    /// The step is to be executed.
+    /// The step has not been executed yet.
     ToDo,
     /// The step was executed before.
     Done,
-    /// The step belongs to a move that is over or did not begin here.
+    /// The step belongs to a slot move that has finished or did not start on this shard.
     Stale,
 }
 
@@ -121,7 +121,8 @@ fn check_step(record: Option<SlotRecord>, move_id: u64, step: &SlotMoveStep) -> 
     let is_later = record.move_id < move_id;
     let is_same = record.move_id == move_id;
     match (step, record.state) {
-        // A fenced slot may be the only copy: it is dropped first, when the meta group decides so.
+        // A fenced slot may hold the only copy of its entries, so it must first be dropped on the
+        // meta group's decision.
         (SlotMoveStep::Begin, Incoming | Gone) if is_later => SlotStepStatus::ToDo,
         (SlotMoveStep::Fence, Here) if is_later => SlotStepStatus::ToDo,
         (SlotMoveStep::Install(_) | SlotMoveStep::Open, Incoming) if is_same => {

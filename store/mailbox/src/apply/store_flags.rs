@@ -22,7 +22,7 @@ pub(crate) struct StoreFlagsRequest<'a> {
     pub tracks_undelete: bool,
 }
 
-/// Change of flags, with keywords as numbers of the mailbox.
+/// Flag change, with keywords translated to the mailbox's keyword numbers.
 struct FlagChange {
     update: FlagUpdate,
     system: SystemFlags,
@@ -75,7 +75,7 @@ pub(crate) fn apply(
     let mut eligible = source.existing(Some(uids))?;
     let mut modified = UidSet::new();
     if let Some(since) = wanted.unchanged_since {
-        // RFC 7162 §3.1.3: messages that changed after it are not modified.
+        // RFC 7162 §3.1.3: messages that changed after UNCHANGEDSINCE are not modified.
         let changed: BTreeMap<_, _> = source
             .changed_since(&eligible, since.0)?
             .into_iter()
@@ -103,8 +103,8 @@ pub(crate) fn apply(
     Ok(AccountOperationReply::FlagsStored(stored))
 }
 
-/// Translates keywords to the mailbox's numbers. New keywords are added to the mailbox only if a
-/// message will have them, and never by their removal.
+/// Translates keywords to the mailbox's keyword numbers. A new keyword is added to the mailbox only
+/// if a message will have it; removing a keyword never adds it.
 fn number_keywords(
     account: &AccountEdit<'_>,
     mailbox: &mut MailboxEdit,

@@ -15,7 +15,7 @@ use crate::{
     transaction::{ShardTransaction, WriteView},
 };
 
-/// Executes the changes, once.
+/// Applies the table changes, exactly once.
 pub(crate) fn apply(
     tx: &mut ShardTransaction<'_>,
     command: &SharedTableCommand,
@@ -25,9 +25,8 @@ pub(crate) fn apply(
         OperationLookup::Refused(refusal) => return Ok(Err(refusal)),
         OperationLookup::Repeated(kept) => return decode_cached_reply(kept),
     };
-    // A refusal is cached like any other reply. Otherwise, if the slot came back, a delayed
-    // repetition would be executed here although the client has made the change on the other shard
-    // since.
+    // A refusal is cached like any other reply. Otherwise, if the slot moved back, a delayed retry
+    // would be executed here although the client has since applied the change on the other shard.
     let outcome = match find_missing_slot(tx, command)? {
         Some(slot) => Err(CommandRefusal::SlotNotHere(slot)),
         None => Ok(change_all(tx, command)?),
@@ -37,7 +36,7 @@ pub(crate) fn apply(
     Ok(outcome)
 }
 
-/// Returns a slot of the command that is not on this shard.
+/// Returns a table slot that the command uses but that is not on this shard, if there is one.
 fn find_missing_slot(
     tx: &ShardTransaction<'_>,
     command: &SharedTableCommand,
@@ -54,7 +53,7 @@ fn find_missing_slot(
     Ok(None)
 }
 
-/// Writes an entry that arrives with its slot.
+/// Writes a table entry that was received in a slot move.
 pub(super) fn install(
     view: &mut dyn WriteView,
     now: i64,
@@ -102,7 +101,7 @@ pub(super) fn remove(
     Ok(())
 }
 
-/// Returns the reply of the first execution.
+/// Decodes the cached reply from an operation's first execution.
 fn decode_cached_reply(
     kept: CachedReply,
 ) -> Result<Result<Vec<SharedTableReply>, CommandRefusal>, KvError> {
@@ -160,7 +159,7 @@ fn change(entry: &mut TableEntryEdit, op: &SharedTableOp) -> SharedTableReply {
     SharedTableReply::Done(None)
 }
 
-/// Table entry while a command changes it.
+/// Table entry that a command is modifying.
 struct TableEntryEdit {
     slot: u16,
     table: SharedTableId,

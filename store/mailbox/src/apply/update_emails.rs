@@ -1,5 +1,5 @@
-//! Email/set of JMAP (RFC 8621 §4.6): flags and mailboxes of emails by their IDs, each email all or
-//! nothing.
+//! JMAP Email/set (RFC 8621 §4.6): updates the flags and mailboxes of emails by ID, atomically for
+//! each email.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
@@ -42,7 +42,7 @@ pub(crate) fn apply(
     };
     let mut outcomes = Vec::with_capacity(updates.len());
     for update in updates {
-        // With a MODSEQ for each, readers of changes can stop after any email.
+        // Each email gets its own MODSEQ, so that readers of changes can stop after any email.
         account.end_modseq();
         let message = update.message.0;
         let copies = match has_index {
@@ -66,13 +66,13 @@ fn copies_of(account: &AccountEdit<'_>, message: u64) -> HandlerResult<Vec<Email
     })
 }
 
-/// Changes one email with these copies. All that may be refused is checked before the first write.
+/// Updates one email, given its copies in mailboxes. All checks run before the first write.
 fn update_email(
     account: &mut AccountEdit<'_>,
     copies: &[EmailCopy],
     update: &EmailUpdate,
 ) -> HandlerResult<()> {
-    // New copies take over the original's flags, and must not be born marked as deleted.
+    // New copies inherit the original's flags, but must not start out marked as deleted.
     let is_deleted = |copy: &&EmailCopy| copy.entry.system.contains(SystemFlags::DELETED);
     let original = copies.iter().min_by_key(is_deleted);
     let original = original.ok_or(CommandRefusal::NoSuchMessage)?;
@@ -81,7 +81,8 @@ fn update_email(
         None => before.clone(),
         Some(change) => mailboxes_after(&before, change),
     };
-    // Two clients have each taken it out of one of its two mailboxes. Neither wants to destroy it.
+    // Two clients have each removed the email from one of its two mailboxes. Neither intended to
+    // destroy it.
     if after.is_empty() && matches!(update.mailboxes, Some(MailboxesUpdate::Change { .. })) {
         return Err(CommandRefusal::NoSuchMailbox.into());
     }
@@ -139,7 +140,7 @@ fn require_room(
 ) -> HandlerResult<()> {
     let mut added = 0u64;
     for mailbox in after.difference(before) {
-        MailboxEdit::open(account, *mailbox)?.require_room(1)?;
+        MailboxEdit::open(account, *mailbox)?.make_room(1)?;
         added += 1;
     }
     if copies.len() as u64 + added > COPIES_MAX {

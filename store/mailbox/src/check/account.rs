@@ -5,20 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use mailrook_kv::{KeySpace, KvError};
 use mailrook_types::{AccountId, MailboxId, StoreClientId};
 
-use super::{InvariantCheck, emails, mailbox};
+use super::{InvariantCheck, emails, mailbox, sieve};
 use crate::{
     SERVER_MAILBOX_ID, access,
     account_move_record::AccountMoveRecord,
     annotation,
-    digest::PairHashSum,
+    digest_check::{detail_mismatches, digest_mismatch},
     field_reader::Damage,
-    key::{self, ExpiringEntry, account_table, detail_table},
+    key::{self, ExpiringEntry, account_table},
     limits::UNANSWERED_OPERATIONS_MAX,
     mailbox_names,
-    message::content_digest,
     record::{
         AccountRecord, AccountStatus, AclRecord, AnnotationRecord, DeduplicationRecord,
-        DetailRecord, MaildropLockRecord, MessageRecord, ReplyCacheRecord,
+        MaildropLockRecord, MessageRecord, ReplyCacheRecord,
     },
     scan::all_key_values,
 };
@@ -38,7 +37,9 @@ pub(super) fn check(check: &mut InvariantCheck<'_>, id: AccountId) -> Result<(),
         return Ok(());
     };
     let record = AccountRecord::decode(&stored)?;
-    check_digest(check, id, &record)?;
+    if let Some(text) = digest_mismatch(check.view, id, &record)? {
+        check.report_violation(|| text);
+    }
     if record.is_moved_or_moving() {
         check.on_their_way.insert(id);
     }
@@ -71,24 +72,12 @@ pub(super) fn check(check: &mut InvariantCheck<'_>, id: AccountId) -> Result<(),
     check_reply_caches(check, id)?;
     check_annotations(check, id)?;
     check_access(check, id)?;
+    sieve::check(check, id, &record)?;
     check_maildrop(check, id)
 }
 
-/// Checks all records of an account against the digests in it.
-pub(super) fn check_digests(check: &mut InvariantCheck<'_>, id: AccountId) -> Result<(), KvError> {
-    let Some(stored) = check.view.get(KeySpace::Index, &key::account(id))? else {
-        // One that was never used has no records.
-        let found = all_key_values(check.view, KeySpace::Index, &key::account_prefix(id))?;
-        check.expect(found.is_empty(), || {
-            format!("{id} has data but no account record")
-        });
-        return Ok(());
-    };
-    check_digest(check, id, &AccountRecord::decode(&stored)?)?;
-    check_details(check, id, &mut |_, _, _| {})
-}
-
-/// Checks an account of which only a part may be here: all of it must belong to the account.
+/// Checks an account that may be only partly on this shard: all data present must belong to the
+/// account.
 fn check_part(
     check: &mut InvariantCheck<'_>,
     id: AccountId,
@@ -113,24 +102,6 @@ fn check_part(
             None => {}
         }
     }
-    Ok(())
-}
-
-fn check_digest(
-    check: &mut InvariantCheck<'_>,
-    id: AccountId,
-    record: &AccountRecord,
-) -> Result<(), KvError> {
-    let own = key::account(id);
-    let mut sum = PairHashSum::default();
-    for (key, value) in all_key_values(check.view, KeySpace::Index, &key::account_prefix(id))? {
-        if key != own {
-            sum.add(KeySpace::Index, &key, &value);
-        }
-    }
-    check.expect(sum == record.sum, || {
-        format!("{id} has a wrong digest in its record")
-    });
     Ok(())
 }
 
@@ -204,12 +175,14 @@ fn known_mailboxes(
         account_table::DELIVERY,
         account_table::ACCESS,
         account_table::ANNOTATION,
+        account_table::UIDL,
+        account_table::ORIGIN,
     ] {
         let prefix = key::account_table_prefix(id, table);
         for (key, _) in all_key_values(check.view, KeySpace::Index, &prefix)? {
             let mailbox = key.get(prefix.len()..).and_then(<[u8]>::first_chunk);
             let mailbox = MailboxId(u64::from_be_bytes(
-                *mailbox.ok_or(Damage("a key is cut short"))?,
+                *mailbox.ok_or(Damage("a key is truncated"))?,
             ));
             // Server annotations belong to no mailbox.
             if mailbox != SERVER_MAILBOX_ID
@@ -249,39 +222,21 @@ fn check_messages(
     emails::check(check, id, record, &known)
 }
 
-/// Checks that exactly the messages have details, and counts the references to bodies. `visit` is
-/// called for each message.
+/// Checks that all messages, and only messages, have details, and counts the references to bodies.
+/// `visit` is called for each message.
 fn check_details(
     check: &mut InvariantCheck<'_>,
     id: AccountId,
     visit: &mut dyn FnMut(&mut InvariantCheck<'_>, u64, &MessageRecord),
 ) -> Result<(), KvError> {
-    let mut details = BTreeMap::new();
-    for (key, value) in all_key_values(check.view, KeySpace::Detail, &key::account_prefix(id))? {
-        details.insert(key, value);
-    }
-    let prefix = key::account_table_prefix(id, account_table::MESSAGE);
-    for (key, value) in all_key_values(check.view, KeySpace::Index, &prefix)? {
-        let number = key.last_chunk().ok_or(Damage("a key is cut short"))?;
-        let number = u64::from_be_bytes(*number);
-        let message = MessageRecord::decode(&value)?;
-        visit(check, number, &message);
+    let view = check.view;
+    let found = detail_mismatches(view, id, &mut |number, message| {
+        visit(check, number, message);
         *check.body_refs.entry(message.hash).or_default() += 1;
-        let detail = details.remove(&key::message_entry(id, detail_table::DETAIL, number));
-        let signature = details.remove(&key::message_entry(id, detail_table::SIGNATURE, number));
-        let (Some(detail), Some(signature)) = (detail, signature) else {
-            check.report_violation(|| format!("{id} e{number} has no detail or signature"));
-            continue;
-        };
-        let same = DetailRecord::decode(&detail)?.hash == message.hash
-            && content_digest(&detail, &signature) == message.content;
-        check.expect(same, || {
-            format!("{id} e{number} has details of another message")
-        });
+    })?;
+    for text in found {
+        check.report_violation(|| text);
     }
-    check.expect(details.is_empty(), || {
-        format!("{id} has {} details without a message", details.len())
-    });
     Ok(())
 }
 
@@ -290,13 +245,14 @@ fn check_deliveries(
     id: AccountId,
     known: &BTreeSet<MailboxId>,
 ) -> Result<(), KvError> {
-    for mailbox in known {
+    // Tracking IDs belong to no mailbox.
+    for mailbox in known.iter().chain([&SERVER_MAILBOX_ID]) {
         for (key, value) in all_key_values(
             check.view,
             KeySpace::Index,
             &key::mailbox_entry(id, account_table::DELIVERY, *mailbox),
         )? {
-            let delivery = key.last_chunk().ok_or(Damage("a key is cut short"))?;
+            let delivery = key.last_chunk().ok_or(Damage("a key is truncated"))?;
             let expiring =
                 ExpiringEntry::Delivery(id, *mailbox, crate::DeduplicationKey(*delivery));
             check.expect_queued(DeduplicationRecord::decode(&value)?.expires_ms, &expiring);

@@ -1,6 +1,6 @@
 //! Check of an account's index of emails: copies, threads and history.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_kv::{KeySpace, KvError};
 use mailrook_types::{AccountId, MailboxId};
@@ -17,7 +17,7 @@ use crate::{
 /// Emails of an account with their fields.
 pub(super) type Emails = BTreeMap<u64, EmailFields>;
 
-/// Checks that a message knows its copies, once it should.
+/// Checks that a message's record lists its copies, if the email index has reached it.
 pub(super) fn check_copies(
     check: &mut InvariantCheck<'_>,
     id: AccountId,
@@ -30,7 +30,7 @@ pub(super) fn check_copies(
     if index.is_some_and(EmailIndex::has_all_copies) {
         let is_known = email.is_some_and(|email| email.copies == copies);
         check.expect(is_known, || {
-            format!("{id} e{message} has the copies {copies:?}, but says {email:?}")
+            format!("{id} e{message} has the copies {copies:?}, but its record says {email:?}")
         });
     }
     if let Some(index) = index.filter(|index| message < index.next_message) {
@@ -97,15 +97,15 @@ fn check_threads(
         let of_thread: Vec<_> = messages.filter_map(|message| emails.get(message)).collect();
         let is_known = records
             .get(&thread)
-            .is_some_and(|record| threads::all_keys(record, &of_thread).contains(&thread_key));
+            .is_some_and(|record| all_keys(record, &of_thread).contains(&thread_key));
         check.expect(is_known, || {
-            format!("{id} t{thread} does not know its key {thread_key:x}")
+            format!("{id} t{thread} does not list its thread key {thread_key:x}")
         });
     }
     Ok(())
 }
 
-/// Checks that the mailboxes that changed last are known.
+/// Checks that the email index lists the most recently changed mailboxes.
 fn check_recent(
     check: &mut InvariantCheck<'_>,
     id: AccountId,
@@ -118,16 +118,23 @@ fn check_recent(
         let changed = record.highest_modseq;
         let is_known = changed <= index.others_changed
             || index.recent.contains(&(mailbox, changed))
-            // Skipped numbers are no changes.
+            // Skipped MODSEQs are not changes.
             || account.skips != Skips::default();
         check.expect(is_known, || {
-            format!("{id} {mailbox} has changed at {changed:?} unnoticed: {index:?}")
+            format!("{id} {mailbox} changed at {changed:?}, but the email index was not updated: {index:?}")
         });
     }
     Ok(())
 }
 
 fn number(key: &[u8]) -> Result<u64, Damage> {
-    let number = key.last_chunk().ok_or(Damage("a key is cut short"))?;
+    let number = key.last_chunk().ok_or(Damage("a key is truncated"))?;
     Ok(u64::from_be_bytes(*number))
+}
+
+/// Returns all keys that map to a thread while it exists: those of its emails, and of some deleted
+/// ones.
+fn all_keys(record: &ThreadRecord, emails: &[&EmailFields]) -> BTreeSet<u64> {
+    let of_emails = emails.iter().flat_map(|email| &email.thread_keys);
+    of_emails.chain(&record.thread_keys).copied().collect()
 }

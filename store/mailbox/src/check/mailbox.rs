@@ -19,7 +19,8 @@ use crate::{
 struct RecomputedMailbox {
     blocks: BTreeMap<u32, BlockRecord>,
     changed: BTreeMap<(u64, u32), UidBitmap>,
-    /// Index entries that are not in their block: expunged, but not purged yet.
+    /// Index entries of messages that are expunged but not purged yet, and are thus missing from
+    /// their UID block.
     remains: BTreeMap<u32, UidBitmap>,
 }
 
@@ -68,6 +69,15 @@ pub(super) fn check(
     check.expect(in_order, || {
         format!("{id} {mailbox} has an invalid access list: {access:?}")
     });
+    for (key, _) in all_key_values(check.view, KeySpace::Index, &of(account_table::UIDL))? {
+        let uid = key::last_u32(&key)?;
+        let entry = check
+            .view
+            .get(KeySpace::Index, &key::index(id, mailbox, uid))?;
+        check.expect(entry.is_some(), || {
+            format!("{id} {mailbox} has a UIDL but no index entry at {uid}")
+        });
+    }
     let mut blocks = BTreeMap::new();
     for (key, value) in all_key_values(check.view, KeySpace::Index, &of(account_table::BLOCK))? {
         blocks.insert(key::last_u32(&key)?, BlockRecord::decode(&value)?);
@@ -77,6 +87,9 @@ pub(super) fn check(
         let (uid, entry) = (key::last_u32(&key)?, IndexRecord::decode(&value)?);
         let copies = totals.copies.entry(entry.message).or_default();
         copies.push((mailbox, uid));
+        // Keywords are reclaimed without regard to expunged messages.
+        let block = blocks.get(&block_of(uid));
+        let is_expunged = !block.is_some_and(|block| block.uids.contains(uid));
         let in_order = uid > 0
             && uid < record.uid_next
             && entry.modseq <= record.highest_modseq.0
@@ -84,7 +97,7 @@ pub(super) fn check(
             && entry
                 .keywords
                 .iter()
-                .all(|number| usize::from(*number) < keywords);
+                .all(|number| is_expunged || usize::from(*number) < keywords);
         check.expect(in_order, || {
             format!("{id} {mailbox} has an invalid index entry at {uid}: {entry:?}")
         });
@@ -201,7 +214,7 @@ fn check_history(
     Ok(())
 }
 
-/// Reads a table that has a set for each MODSEQ and block.
+/// Reads a table that stores one UID set per MODSEQ and block.
 fn sets(
     check: &InvariantCheck<'_>,
     prefix: &[u8],

@@ -1,14 +1,14 @@
 //! Check of every invariant of a shard: counters, indexes, reference counts and queues, with
 //! nothing left over.
 //!
-//! It reads everything and changes nothing. Tests run it after every command; an administrator can
-//! run it on a snapshot.
+//! It reads everything and changes nothing. Tests run it after every command.
 
 mod account;
 mod emails;
 mod mailbox;
 mod queue;
 mod shared;
+mod sieve;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,13 +20,11 @@ use mailrook_types::{AccountId, BlobHash};
 
 use crate::{
     AccountMoveStage,
+    digest_check::VIOLATIONS_MAX,
     key::{self, ExpiringEntry},
     record::{AccountRecord, ShardRecord},
     scan::{all_key_values, scan},
 };
-
-/// Enough to see what is wrong without flooding the log.
-const VIOLATIONS_MAX: usize = 100;
 
 /// Describes the invariants that a shard's state violates: at most 100, and none if all is well.
 pub fn check_invariants(view: &dyn ReadView) -> Result<Vec<String>, KvError> {
@@ -52,17 +50,6 @@ pub fn check_invariants(view: &dyn ReadView) -> Result<Vec<String>, KvError> {
     Ok(check.found)
 }
 
-/// Describes where an account's records are not what the digests say that its shard has kept of them: at most 100, and none if
-/// all is well. It reads nothing of other accounts, and no bodies.
-pub fn check_account_digests(
-    view: &dyn ReadView,
-    account: AccountId,
-) -> Result<Vec<String>, KvError> {
-    let mut check = InvariantCheck::new(view)?;
-    account::check_digests(&mut check, account)?;
-    Ok(check.found)
-}
-
 fn account_of(expiring: &ExpiringEntry) -> Option<AccountId> {
     match expiring {
         ExpiringEntry::CachedReplies(account, ..)
@@ -72,7 +59,7 @@ fn account_of(expiring: &ExpiringEntry) -> Option<AccountId> {
     }
 }
 
-/// Check in progress.
+/// State of a running invariant check.
 struct InvariantCheck<'a> {
     view: &'a dyn ReadView,
     found: Vec<String>,
@@ -86,7 +73,7 @@ struct InvariantCheck<'a> {
     moved: BTreeSet<AccountId>,
     pending: BTreeSet<(u64, u64)>,
     swept_to_ms: i64,
-    /// Accounts that are being moved. Nothing of them is purged.
+    /// Accounts that are being moved. None of their data is purged.
     on_their_way: BTreeSet<AccountId>,
 }
 
@@ -171,7 +158,7 @@ impl InvariantCheck<'_> {
     }
 }
 
-/// Checks that only accounts that are being moved, or have been, have change notes.
+/// Checks that change records exist only for accounts that are being moved or have been moved.
 fn check_notes(check: &mut InvariantCheck<'_>) -> Result<(), KvError> {
     for (note, _) in all_key_values(check.view, KeySpace::Index, &[key::MOVE_CHANGES])? {
         let (account, round, _) = key::parse_move_change(&note)?;

@@ -201,7 +201,7 @@ fn expect_keys(
     let there: BTreeSet<Vec<u8>> = there.into_iter().map(|(key, _)| key).collect();
     check.expect(there == *expected, || {
         let differ = there.symmetric_difference(expected).count();
-        format!("{differ} keys of the queue's table {tag:x} are missing or too many")
+        format!("{differ} keys of queue table {tag:x} are missing or unexpected")
     });
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Check of what belongs to the shard as a whole: bodies, uploads and tables.
+//! Invariant checks for shard-wide data: bodies, uploads and tables.
 
 use std::collections::BTreeSet;
 
@@ -50,7 +50,7 @@ fn check_bodies(
 ) -> Result<(), KvError> {
     let mut refs = std::mem::take(&mut check.body_refs);
     for (key, value) in all_key_values(check.view, KeySpace::Index, &[key::BODY])? {
-        let hash = BlobHash(*key.last_chunk().ok_or(Damage("a key is cut short"))?);
+        let hash = BlobHash(*key.last_chunk().ok_or(Damage("a key is truncated"))?);
         let record = BodyRecord::decode(&value)?;
         let found = refs.remove(&hash).unwrap_or(0);
         check.expect(found == record.refs, || {
@@ -61,7 +61,7 @@ fn check_bodies(
         });
         check.expect(record.expires_ms.is_some() == (found == 0), || {
             format!(
-                "body {hash} has an expiry time although it is used, or none although it is not"
+                "body {hash} is referenced but has an expiry time, or is unreferenced and has none"
             )
         });
         if let Some(expires_ms) = record.expires_ms {
@@ -69,7 +69,7 @@ fn check_bodies(
         }
         for chunk in 0..record.chunks {
             let there = chunks.remove(&key::chunk(&hash, record.place, chunk));
-            check.expect(there, || format!("body {hash} has lost chunk {chunk}"));
+            check.expect(there, || format!("body {hash} is missing chunk {chunk}"));
         }
         if let Some(upload) = record.place {
             let used = check.view.get(KeySpace::Index, &key::upload(upload))?;
@@ -94,7 +94,7 @@ fn check_uploads(
     for (key, value) in &all {
         let id: Option<&[u8; 16]> = key.get(1..).and_then(<[u8]>::first_chunk);
         let id = UploadId(u128::from_be_bytes(
-            *id.ok_or(Damage("a key is cut short"))?,
+            *id.ok_or(Damage("a key is truncated"))?,
         ));
         if key.len() == HEAD_LEN {
             check_upload(check, id, &UploadRecord::decode(value)?, &all)?;
@@ -179,7 +179,7 @@ fn check_slots(check: &mut InvariantCheck<'_>) -> Result<BTreeSet<u16>, KvError>
 fn check_tables(check: &mut InvariantCheck<'_>, gone: &BTreeSet<u16>) -> Result<(), KvError> {
     for (key, value) in all_key_values(check.view, KeySpace::Index, &[key::TABLE])? {
         let (slot, table, entry) =
-            parse_table_entry(&key).ok_or(Damage("a table's key is cut short"))?;
+            parse_table_entry(&key).ok_or(Damage("a shared table key is truncated"))?;
         check.expect(slot == slot_of_table_key(table, entry), || {
             format!("an entry of {table:?} is in the wrong slot {slot}")
         });

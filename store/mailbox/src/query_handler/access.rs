@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
-use mailrook_kv::{KeySpace, ReadView, prefix_end};
+use mailrook_kv::{KeySpace, ReadView};
 use mailrook_types::{AccountId, MailboxId};
 
 use super::{QueryFailure, mailboxes, require_mailbox, shard_skips};
@@ -12,7 +12,7 @@ use crate::{
     key::{self, account_table},
     mailbox_names,
     record::AclRecord,
-    scan::scan,
+    scan::scan_prefix,
 };
 
 /// Returns the access control list of a mailbox.
@@ -39,20 +39,14 @@ pub(super) fn shared(
 ) -> Result<Vec<SharedMailbox>, QueryFailure> {
     let mut rights = BTreeMap::new();
     let prefix = key::account_table_prefix(account, account_table::ACCESS);
-    scan(
-        view,
-        KeySpace::Index,
-        &prefix,
-        &prefix_end(&prefix),
-        |key, stored| {
-            let id = key.last_chunk().ok_or(Damage("a key is cut short"))?;
-            let own = effective_rights(&AclRecord::decode(stored)?.0, subjects);
-            if !own.is_empty() {
-                rights.insert(MailboxId(u64::from_be_bytes(*id)), own);
-            }
-            Ok(ControlFlow::Continue(()))
-        },
-    )?;
+    scan_prefix(view, KeySpace::Index, &prefix, |key, stored| {
+        let id = key.last_chunk().ok_or(Damage("a key is truncated"))?;
+        let own = effective_rights(&AclRecord::decode(stored)?.0, subjects);
+        if !own.is_empty() {
+            rights.insert(MailboxId(u64::from_be_bytes(*id)), own);
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
     let mut found = Vec::with_capacity(rights.len());
     if rights.is_empty() {
         return Ok(found);

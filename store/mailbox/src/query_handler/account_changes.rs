@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use mailrook_kv::{KeySpace, KvError, ReadView, prefix_end};
+use mailrook_kv::{KeySpace, KvError, ReadView};
 use mailrook_types::{AccountId, MailboxId, ModSeq};
 
 use super::{mailboxes::status_from_record, shard_skips};
@@ -11,7 +11,7 @@ use crate::{
     field_reader::Damage,
     key::{self, account_table},
     record::{AccountRecord, MailboxRecord, NameRecord},
-    scan::scan,
+    scan::scan_prefix,
 };
 
 pub(super) fn read(
@@ -24,24 +24,18 @@ pub(super) fn read(
     let mut changed = Vec::new();
     if record.modseq > since {
         let prefix = key::account_table_prefix(account, account_table::MAILBOX);
-        scan(
-            view,
-            KeySpace::Index,
-            &prefix,
-            &prefix_end(&prefix),
-            |key, stored| {
-                let mut mailbox = MailboxRecord::decode(stored)?;
-                mailbox.apply_skips(skips);
-                if mailbox.highest_modseq > since {
-                    let id = key.last_chunk().ok_or(Damage("a key is cut short"))?;
-                    changed.push(status_from_record(
-                        MailboxId(u64::from_be_bytes(*id)),
-                        &mailbox,
-                    )?);
-                }
-                Ok(ControlFlow::Continue(()))
-            },
-        )?;
+        scan_prefix(view, KeySpace::Index, &prefix, |key, stored| {
+            let mut mailbox = MailboxRecord::decode(stored)?;
+            mailbox.apply_skips(skips);
+            if mailbox.highest_modseq > since {
+                let id = key.last_chunk().ok_or(Damage("a key is truncated"))?;
+                changed.push(status_from_record(
+                    MailboxId(u64::from_be_bytes(*id)),
+                    &mailbox,
+                )?);
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
     }
     Ok(AccountChanges {
         modseq: record.modseq,
@@ -56,28 +50,22 @@ fn names_digest(view: &dyn ReadView, account: AccountId) -> Result<[u8; 32], KvE
     let mut hasher = blake3::Hasher::new();
     for table in [account_table::NAME, account_table::SUBSCRIPTION] {
         let prefix = key::account_table_prefix(account, table);
-        scan(
-            view,
-            KeySpace::Index,
-            &prefix,
-            &prefix_end(&prefix),
-            |key, value| {
-                // Names are shorter than 2^32 bytes, and all values of a table have the same
-                // length.
-                hasher.update(&(key.len() as u32).to_le_bytes());
-                hasher.update(key);
-                if table == account_table::NAME {
-                    let name = NameRecord {
-                        history: None,
-                        ..NameRecord::decode(value)?
-                    };
-                    hasher.update(&name.encode());
-                } else {
-                    hasher.update(value);
-                }
-                Ok(ControlFlow::Continue(()))
-            },
-        )?;
+        scan_prefix(view, KeySpace::Index, &prefix, |key, value| {
+            // Names are shorter than 2^32 bytes, and all values of a table have the same
+            // length.
+            hasher.update(&(key.len() as u32).to_le_bytes());
+            hasher.update(key);
+            if table == account_table::NAME {
+                let name = NameRecord {
+                    history: None,
+                    ..NameRecord::decode(value)?
+                };
+                hasher.update(&name.encode());
+            } else {
+                hasher.update(value);
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
     }
     Ok(*hasher.finalize().as_bytes())
 }

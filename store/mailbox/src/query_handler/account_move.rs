@@ -56,7 +56,7 @@ pub(super) fn moved_key_values(
     })
 }
 
-/// Key-value pairs that fit into one answer.
+/// Page of key-value pairs that fits in one response.
 #[derive(Default)]
 struct KeyValuePage {
     pairs: Vec<MovedKeyValue>,
@@ -151,7 +151,7 @@ fn moved_message_detail(
     key: &[u8],
     value: &[u8],
 ) -> Result<MovedMessageDetail, KvError> {
-    let id = key.last_chunk().ok_or(Damage("a key is cut short"))?;
+    let id = key.last_chunk().ok_or(Damage("a key is truncated"))?;
     let id = u64::from_be_bytes(*id);
     let get = |part| {
         let found = view.get(KeySpace::Detail, &key::message_entry(account, part, id))?;
@@ -180,8 +180,8 @@ pub(super) fn missing_bodies(
     Ok(missing)
 }
 
-/// Returns the first of these bodies: as many as fit, up to the first that is longer than one
-/// chunk. `None` if one of them is not here.
+/// Returns as many of these bodies as fit in one response, stopping at the first body that is
+/// longer than one chunk. Returns `None` if one of them is not on this shard.
 pub(super) fn bodies(
     view: &dyn ReadView,
     hashes: &[BlobHash],

@@ -1,7 +1,7 @@
 //! Changes of an account's emails, threads and mailboxes since a MODSEQ (RFC 8620 §5.2).
 //!
-//! Emails that changed are found by the mailboxes that changed last, whose index is in the order of
-//! MODSEQs. Those that were removed are found there too until they are purged, and in the history
+//! Changed emails are found through the most recently changed mailboxes, whose change index is
+//! ordered by MODSEQ. Removed emails are found there too until they are purged, and in the history
 //! afterwards.
 
 use std::{collections::BTreeMap, ops::ControlFlow};
@@ -25,9 +25,9 @@ use crate::{
 /// Emails that were changed, added to a mailbox or removed from one.
 #[derive(Default)]
 struct ChangedEmails {
-    /// MODSEQ of the last change of each.
+    /// MODSEQ of each email's last change.
     last: BTreeMap<u64, u64>,
-    /// Fields of those that have been purged.
+    /// Fields of the emails that have been purged.
     purged: BTreeMap<u64, EmailFields>,
 }
 
@@ -51,8 +51,8 @@ enum ChangeKind {
     Destroyed,
 }
 
-/// Returns the changes after `since`, at most `limit` emails; `None` if they are not known, or cannot be
-/// told in such small parts.
+/// Returns the changes after `since`, for at most `limit` emails. Returns `None` if the changes are
+/// unknown, or cannot be split into pages this small.
 pub(super) fn emails(
     view: &dyn ReadView,
     account: AccountId,
@@ -76,11 +76,11 @@ pub(super) fn emails(
         };
         let is_new = email.created > since.0;
         let event = match reader.exists(email)? {
-            // Whoever reads up to its creation has to hear of it.
+            // A client that reads up to the email's creation must be notified of it.
             true if is_new => (email.created, ChangeKind::Created),
             true => (*modseq, ChangeKind::Updated),
-            // Also one that is newer than `since`: a reader gets the state first and the emails after
-            // it, and so may have seen it (RFC 8620 §5.2 allows this).
+            // Also report an email created after `since`: a client fetches the state before the
+            // emails, so it may have seen this one (RFC 8620 §5.2 allows this).
             false => (*modseq, ChangeKind::Destroyed),
         };
         events.push((event.0, *message, event.1, email.thread));
@@ -246,7 +246,7 @@ fn removed_with_mailboxes(
 }
 
 fn mailbox_of(key: &[u8]) -> Result<MailboxId, Damage> {
-    let id = key.last_chunk().ok_or(Damage("a key is cut short"))?;
+    let id = key.last_chunk().ok_or(Damage("a key is truncated"))?;
     Ok(MailboxId(u64::from_be_bytes(*id)))
 }
 

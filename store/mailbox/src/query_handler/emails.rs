@@ -20,10 +20,10 @@ use crate::{
     threads,
 };
 
-/// Keywords of the mailboxes that a query has met, by their numbers.
+/// Cached keywords of the mailboxes that a query has read, indexed by keyword number.
 type KnownKeywords = BTreeMap<MailboxId, Vec<Keyword>>;
 
-/// Returns the emails that exist, in the order of `messages`, as many as one answer holds.
+/// Returns the existing emails in the order of `messages`, as many as fit in one response.
 pub(super) fn by_id(
     view: &dyn ReadView,
     account: AccountId,
@@ -103,7 +103,7 @@ fn keywords_of<'k>(
             let key = key::mailbox_entry(account, account_table::KEYWORDS, mailbox);
             let stored = view
                 .get(KeySpace::Index, &key)?
-                .ok_or(Damage("a mailbox has lost its keywords"))?;
+                .ok_or(Damage("a mailbox's keywords are missing"))?;
             missing.insert(KeywordTable::decode(&stored)?.0)
         }
     };
@@ -118,7 +118,7 @@ fn detail(
     let key = key::message_entry(account, detail_table::DETAIL, message.0);
     let stored = view
         .get(KeySpace::Detail, &key)?
-        .ok_or(Damage("a message has lost its details"))?;
+        .ok_or(Damage("a message's details are missing"))?;
     let record = DetailRecord::decode(&stored)?;
     Ok(EmailDetail {
         hash: record.hash,
@@ -128,7 +128,7 @@ fn detail(
     })
 }
 
-/// Returns the emails of each thread that exists, those received first coming first.
+/// Returns the emails of each existing thread, in order of receipt.
 pub(super) fn threads(
     view: &dyn ReadView,
     account: AccountId,
@@ -174,7 +174,7 @@ pub(super) fn thread_ids(
     Ok(found)
 }
 
-/// Returns the next emails without a thread, with their details, as many as one answer holds.
+/// Returns the next emails without a thread, with their details, as many as fit in one response.
 pub(super) fn unindexed(
     view: &dyn ReadView,
     account: AccountId,
@@ -206,7 +206,7 @@ fn for_each_message(
     let end = prefix_end(&key::account_table_prefix(account, account_table::MESSAGE));
     let start = key::message(account, first);
     scan(view, KeySpace::Index, &start, &end, |key, stored| {
-        let message = key.last_chunk().ok_or(Damage("a key is cut short"))?;
+        let message = key.last_chunk().ok_or(Damage("a key is truncated"))?;
         visit(u64::from_be_bytes(*message), MessageRecord::decode(stored)?)
     })
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
-use mailrook_kv::{KeySpace, KvError, ReadView, prefix_end};
+use mailrook_kv::{KeySpace, KvError, ReadView};
 use mailrook_types::{AccountId, Keyword, MailboxId, MailboxName, Uid};
 
 use super::{QueryFailure, require_mailbox, shard_skips};
@@ -13,10 +13,10 @@ use crate::{
     mailbox_names,
     mailbox_reader::MailboxReader,
     record::{AccountRecord, KeywordTable, MailboxRecord},
-    scan::scan,
+    scan::scan_prefix,
 };
 
-/// Part of an account's mailboxes, as a divisor, up to which single reads are cheaper than a scan.
+/// Point lookups are cheaper than a scan for up to one in this many of an account's mailboxes.
 const SINGLE_READS_PART: usize = 8;
 
 /// Lists the mailboxes and subscriptions whose names begin with `prefix`.
@@ -74,18 +74,12 @@ fn all_records(
 ) -> Result<BTreeMap<MailboxId, MailboxRecord>, KvError> {
     let mut records = BTreeMap::new();
     let prefix = key::account_table_prefix(account, account_table::MAILBOX);
-    scan(
-        view,
-        KeySpace::Index,
-        &prefix,
-        &prefix_end(&prefix),
-        |key, value| {
-            let id = key.last_chunk().ok_or(Damage("a key is cut short"))?;
-            let id = MailboxId(u64::from_be_bytes(*id));
-            records.insert(id, MailboxRecord::decode(value)?);
-            Ok(ControlFlow::Continue(()))
-        },
-    )?;
+    scan_prefix(view, KeySpace::Index, &prefix, |key, value| {
+        let id = key.last_chunk().ok_or(Damage("a key is truncated"))?;
+        let id = MailboxId(u64::from_be_bytes(*id));
+        records.insert(id, MailboxRecord::decode(value)?);
+        Ok(ControlFlow::Continue(()))
+    })?;
     Ok(records)
 }
 
@@ -109,7 +103,7 @@ pub(super) fn status(
     })
 }
 
-/// Returns the status without the first unseen message, which may be far away.
+/// Returns the status without the first unseen message, which may be expensive to find.
 pub(super) fn status_with_keywords(
     source: &MailboxReader<'_>,
     record: &MailboxRecord,
@@ -122,7 +116,7 @@ pub(super) fn status_with_keywords(
 
 /// Returns the part of the status that the mailbox record holds: neither keywords nor first unseen
 /// message.
-pub(super) fn status_from_record(
+pub(crate) fn status_from_record(
     id: MailboxId,
     record: &MailboxRecord,
 ) -> Result<MailboxStatus, KvError> {
@@ -153,6 +147,6 @@ pub(super) fn keywords(
     let stored = source
         .view
         .get(KeySpace::Index, &key)?
-        .ok_or(Damage("a mailbox has lost its keywords"))?;
+        .ok_or(Damage("a mailbox's keywords are missing"))?;
     Ok(KeywordTable::decode(&stored)?.0)
 }

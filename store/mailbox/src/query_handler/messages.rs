@@ -16,7 +16,7 @@ use crate::{
     uid_bitmap::{UidBitmap, UidSetBlocks, block_of},
 };
 
-/// Returns at most `limit` index entries of a selection, and no more than one answer holds.
+/// Returns at most `limit` index entries of a selection, and no more than fit in one response.
 pub(super) fn index(
     source: &MailboxReader<'_>,
     record: &MailboxRecord,
@@ -168,10 +168,11 @@ pub(super) fn flags(
     Ok(flags)
 }
 
-/// Returns those of `uids`, or of all messages, that have all flags `with` and none of `without`.
+/// Returns the messages, optionally restricted to `uids`, that have all the flags in `with` and
+/// none in `without`.
 ///
-/// The mailbox's counters say how many messages are unseen or deleted. The search begins at its end,
-/// where new mail is, and stops at the last one of them.
+/// The mailbox's counters give the number of unseen or deleted messages. The search starts at the
+/// end of the mailbox, where new mail is, and stops once it has found them all.
 pub(super) fn by_flags(
     source: &MailboxReader<'_>,
     record: &MailboxRecord,
@@ -300,7 +301,7 @@ fn vanished(
     Ok(Some(vanished))
 }
 
-/// Returns the details of at most `limit` messages, and no more than one answer holds.
+/// Returns the details of at most `limit` messages, and no more than fit in one response.
 pub(super) fn details(
     source: &MailboxReader<'_>,
     uids: &UidSet,
@@ -325,7 +326,7 @@ pub(super) fn details(
     Ok(details)
 }
 
-/// Returns the search signatures of at most `limit` messages, and no more than one answer holds.
+/// Returns the search signatures of at most `limit` messages, and no more than fit in one response.
 pub(super) fn signatures(
     source: &MailboxReader<'_>,
     uids: &UidSet,
@@ -344,17 +345,17 @@ pub(super) fn signatures(
     Ok(signatures)
 }
 
-/// Messages whose numbers differ by at most this are read in one scan: skipping what lies between
-/// costs less than another lookup.
+/// Maximum gap between message numbers that are read in one scan. Skipping the records in between
+/// is cheaper than another lookup.
 const GAP_MAX: u64 = 4;
 
-/// Number of messages from which a scan is cheaper than single lookups.
+/// Minimum number of messages for which a scan is cheaper than point lookups.
 const SCAN_MIN: usize = 4;
 
 /// UID of a message with its number in the account, under which its details are stored.
 type Numbered = (Uid, u64);
 
-/// Calls `visit` for the records that `table` has of the first `limit` messages, until it breaks.
+/// Calls `visit` with the record in `table` of each of the first `limit` messages, until it breaks.
 fn for_each_detail(
     source: &MailboxReader<'_>,
     uids: &UidSet,
@@ -390,7 +391,7 @@ fn stored_of(
     messages: &[Numbered],
     visit: &mut impl FnMut(Uid, &[u8]) -> Result<ControlFlow<()>, KvError>,
 ) -> Result<ControlFlow<()>, KvError> {
-    let missing = Damage("a message has lost its details");
+    let missing = Damage("a message's details are missing");
     let key = |number| key::message_entry(source.account, table, number);
     let (Some(first), Some(last)) = (messages.first(), messages.last()) else {
         return Ok(ControlFlow::Continue(()));

@@ -3,6 +3,7 @@
 mod access;
 mod account_changes;
 mod account_move;
+mod adoption;
 mod annotations;
 mod email_changes;
 mod emails;
@@ -15,11 +16,13 @@ mod tables;
 use mailrook_kv::{KeySpace, KvError, ReadView};
 use mailrook_types::{AccountId, MailboxId};
 
+pub(crate) use self::mailboxes::status_from_record;
 use crate::{
-    QuotaUsage, ShardAnswer, ShardQuery, body,
+    AclGrantee, QuotaUsage, ShardAnswer, ShardQuery, body,
     key::{self, account_table},
     mailbox_reader::MailboxReader,
     record::{AccountRecord, EmailIndex, MailboxRecord, ShardRecord, Skips},
+    sieve_records,
 };
 
 /// Executes `query` on `view`. Entries that have expired at the log time `time_ms` count as absent.
@@ -46,7 +49,7 @@ enum QueryFailure {
     Body,
     /// The account is on another shard, or is being moved.
     AccountNotHere,
-    /// Emails of the account are still to be carried over.
+    /// The account's email index is incomplete.
     EmailsNotIndexed,
     /// The storage engine failed.
     Engine(KvError),
@@ -197,12 +200,22 @@ fn try_execute_query(
         }
         ShardQuery::Queue(query) => ShardAnswer::Queue(queue::answer(view, query)?),
         ShardQuery::AccessList { account, mailbox } => {
-            require_account(view, *account)?;
-            ShardAnswer::AccessList(access::list(view, *account, mailbox)?)
+            let record = require_account(view, *account)?;
+            let mut entries = access::list(view, *account, mailbox)?;
+            // Nobody has a right while the account's home is elsewhere.
+            entries.retain(|_| !record.adoption.is_exclusive());
+            ShardAnswer::AccessList(entries)
         }
         ShardQuery::SharedMailboxes { account, subjects } => {
-            require_account(view, *account)?;
-            ShardAnswer::SharedMailboxes(access::shared(view, *account, subjects)?)
+            let record = require_account(view, *account)?;
+            // Only the revocation of a domain's rights asks on behalf of no user.
+            let is_for_user = subjects
+                .iter()
+                .any(|subject| *subject != AclGrantee::Anyone);
+            ShardAnswer::SharedMailboxes(match is_for_user && record.adoption.is_exclusive() {
+                true => Vec::new(),
+                false => access::shared(view, *account, subjects)?,
+            })
         }
         ShardQuery::Annotations {
             account,
@@ -251,6 +264,13 @@ fn try_execute_query(
             let of = (&record, &index);
             ShardAnswer::MailboxListChanges(email_changes::mailboxes(view, *account, of, *since)?)
         }
+        ShardQuery::Sieve { account, texts } => {
+            require_account(view, *account)?;
+            ShardAnswer::Sieve(Box::new(sieve_records::snapshot(view, *account, texts)?))
+        }
+        ShardQuery::Adoption { account, query } => {
+            ShardAnswer::Adoption(adoption::answer(view, *account, query)?)
+        }
         ShardQuery::UnindexedEmails { account } => {
             let mut record = require_account(view, *account)?;
             record.apply_skips(shard_skips(view)?);
@@ -262,7 +282,8 @@ fn try_execute_query(
     })
 }
 
-/// Number of restorations of the shard, by which a mailbox's counters are corrected.
+/// Returns the number of times that the shard was restored, which is needed to correct a mailbox's
+/// counters.
 fn shard_skips(view: &dyn ReadView) -> Result<Skips, KvError> {
     Ok(ShardRecord::read(view)?.skips)
 }
@@ -281,7 +302,7 @@ fn require_account(view: &dyn ReadView, account: AccountId) -> Result<AccountRec
     }
 }
 
-/// Returns the account with its index of emails, which must include all of them.
+/// Returns the account and its email index. Fails if the index is incomplete.
 fn require_emails(
     view: &dyn ReadView,
     account: AccountId,

@@ -14,11 +14,11 @@ use crate::{
         edit, key,
         record::{DeliveryJobRecord, QueueDestinationRecord, QueuedMessageRecord},
     },
-    scan::{first_keys, scan},
+    scan::{first_keys, scan, scan_prefix},
 };
 
-/// 20,000 jobs are examined for one page of a list, which takes some ten milliseconds. The next
-/// page continues from there.
+/// Maximum jobs examined for one page of a list, which takes tens of milliseconds. The next page
+/// continues from there.
 const JOBS_SCANNED_MAX: u32 = 20_000;
 
 pub(super) fn answer(view: &dyn ReadView, query: &QueueQuery) -> Result<QueueAnswer, KvError> {
@@ -75,24 +75,18 @@ fn summary(view: &dyn ReadView) -> Result<QueueSummary, KvError> {
 fn destinations(view: &dyn ReadView) -> Result<Vec<DestinationSummary>, KvError> {
     let mut most = BinaryHeap::new();
     let tag = [key::DESTINATION];
-    scan(
-        view,
-        KeySpace::Index,
-        &tag,
-        &prefix_end(&tag),
-        |key, value| {
-            let record = QueueDestinationRecord::decode(value)?;
-            most.push(Reverse((
-                record.jobs,
-                Reverse(key.to_vec()),
-                UnorderedRecord(record),
-            )));
-            if most.len() > SUMMARY_DESTINATIONS_MAX {
-                most.pop();
-            }
-            Ok(ControlFlow::Continue(()))
-        },
-    )?;
+    scan_prefix(view, KeySpace::Index, &tag, |key, value| {
+        let record = QueueDestinationRecord::decode(value)?;
+        most.push(Reverse((
+            record.jobs,
+            Reverse(key.to_vec()),
+            UnorderedRecord(record),
+        )));
+        if most.len() > SUMMARY_DESTINATIONS_MAX {
+            most.pop();
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
     let told = most.into_sorted_vec().into_iter();
     told.map(|Reverse((jobs, Reverse(key), UnorderedRecord(record)))| {
         Ok(DestinationSummary {
@@ -105,7 +99,7 @@ fn destinations(view: &dyn ReadView) -> Result<Vec<DestinationSummary>, KvError>
     .collect()
 }
 
-/// Record that takes no part in the ordering.
+/// Wrapper for a record that is ignored when ordering.
 struct UnorderedRecord(QueueDestinationRecord);
 
 impl PartialEq for UnorderedRecord {
@@ -250,16 +244,10 @@ fn queued_message(
     };
     let prefix = key::jobs_of(id);
     let mut records = Vec::new();
-    scan(
-        view,
-        KeySpace::Index,
-        &prefix,
-        &prefix_end(&prefix),
-        |key, value| {
-            records.push((key::parse_job(key)?, DeliveryJobRecord::decode(value)?));
-            Ok(ControlFlow::Continue(()))
-        },
-    )?;
+    scan_prefix(view, KeySpace::Index, &prefix, |key, value| {
+        records.push((key::parse_job(key)?, DeliveryJobRecord::decode(value)?));
+        Ok(ControlFlow::Continue(()))
+    })?;
     let listed = records.into_iter();
     let jobs = listed.map(|(id, record)| listed_job(view, id, record, &message));
     Ok(Some(QueuedMessageInfo {

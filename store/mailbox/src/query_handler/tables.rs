@@ -56,7 +56,7 @@ impl<'a> TableScan<'a> {
         }
     }
 
-    /// Scans all slots. The query does not say which of them it expects on this shard, so it is
+    /// Scans all slots. The query does not state which slots it expects on this shard, so it is
     /// refused once any slot has moved.
     pub(super) fn all_slots(
         &self,
@@ -70,7 +70,7 @@ impl<'a> TableScan<'a> {
         })
     }
 
-    /// Scans those of `slots` that are on this shard.
+    /// Scans the `slots` that are on this shard.
     pub(super) fn some_slots(
         mut self,
         view: &dyn ReadView,
@@ -112,7 +112,7 @@ impl<'a> TableScan<'a> {
         Ok(found)
     }
 
-    /// Start of the table's entries with the prefix in a slot.
+    /// Returns the first key in a slot for the table's entries with the prefix.
     fn entries_start(&self, slot: u16) -> Vec<u8> {
         key::table_entry(slot, self.table, self.prefix)
     }
@@ -142,7 +142,7 @@ impl<'a> TableScan<'a> {
         let end = prefix_end(&[key::TABLE]);
         scan(view, KeySpace::Index, start, &end, |stored_key, value| {
             let (slot, table, key) =
-                parse_table_entry(stored_key).ok_or(Damage("a table's key is cut short"))?;
+                parse_table_entry(stored_key).ok_or(Damage("a shared table key is truncated"))?;
             if !self.includes_slot(slot) {
                 next = self.next_slot_start(slot);
                 return Ok(ControlFlow::Break(()));

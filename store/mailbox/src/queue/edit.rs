@@ -24,7 +24,7 @@ use crate::{
     transaction::WriteView,
 };
 
-/// Mail queue while a command changes it.
+/// Mail queue that a command is modifying.
 pub(crate) struct QueueEdit<'a> {
     pub(crate) view: &'a mut dyn WriteView,
     pub(crate) now: i64,
@@ -137,7 +137,7 @@ impl<'a> QueueEdit<'a> {
         claim(self.view.as_read_view(), id)
     }
 
-    /// Returns the record of a destination for changes.
+    /// Returns a destination's record for modification.
     pub(crate) fn destination(
         &mut self,
         name: &Domain,
@@ -219,7 +219,7 @@ impl<'a> QueueEdit<'a> {
         Ok(())
     }
 
-    /// Deletes a job; the last one deletes its message, too.
+    /// Deletes a delivery job. Deleting a message's last job also deletes the message.
     pub(crate) fn remove_job(
         &mut self,
         id: DeliveryJobId,
@@ -250,7 +250,7 @@ impl<'a> QueueEdit<'a> {
         body::release_reference(self.view, self.now, &message.hash)
     }
 
-    /// Removes a job from its claim; the last one deletes the claim.
+    /// Removes a delivery job from its claim. Removing a claim's last job also deletes the claim.
     fn release_job(
         &mut self,
         id: JobClaimId,
@@ -346,7 +346,7 @@ impl<'a> QueueEdit<'a> {
                 }
             }
             if record.jobs == 0 {
-                // The backoff ends with the last job, as nobody needs it any more.
+                // The backoff is dropped together with the destination's last job.
                 if before.is_some() {
                     self.delete(key::destination(&name));
                 }

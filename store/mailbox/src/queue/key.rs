@@ -28,7 +28,7 @@ pub(crate) const CLAIM_EXPIRY: u8 = 0x57;
 pub(crate) const CLAIMED: u8 = 0x58;
 pub(crate) const MESSAGE_AGE: u8 = 0x59;
 
-/// Ends a destination name, which cannot contain it.
+/// Terminator of a destination name. Names cannot contain this byte.
 const END: u8 = 0;
 
 fn start(tag: u8) -> Vec<u8> {
@@ -139,7 +139,8 @@ pub(crate) fn message_age(received_ms: i64, message: QueuedMessageId) -> Vec<u8>
     key
 }
 
-/// End of the entries up to and including `time_ms`, in one of the tables by time.
+/// Exclusive end key for the entries up to and including `time_ms`, in one of the tables ordered by
+/// time.
 pub(crate) fn up_to_time(tag: u8, time_ms: i64) -> Vec<u8> {
     let mut key = start(tag);
     key.extend_from_slice(&time(time_ms.saturating_add(1)));
@@ -165,7 +166,7 @@ pub(crate) fn parse_id(key: &[u8]) -> Result<u64, Damage> {
     Ok(u64::from_be_bytes(*last))
 }
 
-/// Returns the time and the rest of a key in one of the tables by time.
+/// Splits a key of a table ordered by time into the time and the rest.
 pub(crate) fn parse_time(key: &[u8]) -> Result<(i64, &[u8]), Damage> {
     let (time, rest) = key
         .get(1..)
@@ -175,7 +176,7 @@ pub(crate) fn parse_time(key: &[u8]) -> Result<(i64, &[u8]), Damage> {
     Ok((time_ms, rest))
 }
 
-/// Returns the time and the destination from a key in one of the tables by time.
+/// Parses the time and the destination from a key of a table ordered by time.
 pub(crate) fn parse_ready(key: &[u8]) -> Result<(i64, Domain), Damage> {
     let (time_ms, name) = parse_time(key)?;
     Ok((time_ms, parse_domain(name)?))
@@ -192,7 +193,7 @@ fn parse_domain(name: &[u8]) -> Result<Domain, Damage> {
         .ok_or(Damage("a destination's key is not a domain"))
 }
 
-const CUT_SHORT: Damage = Damage("a key of the queue is cut short");
+const CUT_SHORT: Damage = Damage("a queue key is truncated");
 
 #[cfg(test)]
 mod tests {

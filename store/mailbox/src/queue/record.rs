@@ -25,7 +25,7 @@ pub(crate) struct QueueCountersRecord {
     pub next_message: u64,
     /// ID of the next claim.
     pub next_claim: u64,
-    /// Number of restorations of the shard for which IDs have been skipped.
+    /// Number of shard restores for which IDs have already been skipped.
     pub skips: u32,
     pub messages: u64,
     pub jobs: u64,
@@ -56,7 +56,7 @@ pub(crate) struct DeliveryJobRecord {
     pub claim: Option<JobClaimId>,
 }
 
-/// True if a recipient has the message or will never get it.
+/// True if delivery to a recipient has succeeded or failed permanently.
 pub(crate) type IsDone = bool;
 
 impl DeliveryJobRecord {
@@ -64,9 +64,9 @@ impl DeliveryJobRecord {
         self.recipients.iter().all(|(_, is_done)| *is_done)
     }
 
-    /// True if the job waits for the time that its sender has chosen (RFC 4865), so that no runner
-    /// has had it. The attempt of a runner that died is not counted, but its job stays due, even if
-    /// the log time is rewound.
+    /// True if the job is still waiting for the release time that its sender chose (RFC 4865), so
+    /// that no runner has claimed it. A dead runner's attempt is not counted, but its job stays due
+    /// even if the log time is rewound.
     pub(crate) fn was_never_due(&self, now: i64) -> bool {
         self.attempts == 0 && self.due_ms > now
     }
@@ -83,10 +83,10 @@ pub(crate) struct QueueDestinationRecord {
     pub jobs: u64,
     pub claimed: u64,
     pub backoff_until_ms: Option<i64>,
-    /// True if the maximum number of its jobs is claimed. It becomes ready again when one is
-    /// released.
+    /// True if the destination has the maximum number of claimed jobs. It becomes ready again when
+    /// one is released.
     pub is_full: bool,
-    /// Time under which it is in the index of ready destinations.
+    /// Time under which the destination is listed in the index of ready destinations.
     pub ready_ms: Option<i64>,
 }
 
@@ -97,7 +97,7 @@ pub(crate) struct JobClaimRecord {
     pub expires_ms: i64,
     /// Time at which the lease was found to have expired.
     pub expiry_found_ms: Option<i64>,
-    /// Time under which it is in the index of claims by expiry.
+    /// Time under which the claim is listed in the claim expiry index.
     pub next_check_ms: i64,
     pub jobs: u32,
 }
@@ -141,14 +141,14 @@ impl TransmissionsRecord {
         }))
     }
 
-    /// True if the sender of one may not have seen the acknowledgement.
+    /// True if the sender of any transmission may not have seen the acknowledgement.
     pub(crate) fn has_unconfirmed(&self) -> bool {
         let is_confirmed = |one: &Transmission| one.accepted.is_some_and(|one| one.is_confirmed);
         !self.0.iter().all(is_confirmed)
     }
 
-    /// Adds a transmission, in place of confirmed ones to the same recipients. The oldest are dropped
-    /// when there are too many recipients.
+    /// Adds a transmission, replacing confirmed transmissions to the same recipients. The oldest
+    /// are dropped if there are too many recipients.
     pub(crate) fn push(&mut self, transmission: Transmission) {
         for earlier in &mut self.0 {
             let is_replaced = |digest: &_| transmission.recipients.binary_search(digest).is_ok();
@@ -170,7 +170,7 @@ impl TransmissionsRecord {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Transmission {
     pub id: u128,
-    /// First bytes of the digests of their addresses, ascending.
+    /// Truncated digests of the recipients' addresses, ascending.
     pub recipients: Vec<[u8; 16]>,
     #[serde(skip)]
     pub accepted: Option<AcceptedTransmission>,

@@ -1,26 +1,28 @@
-//! Records that find emails by ID, their threads, and the changes of an account. All but the first
-//! are small, and none is written by a delivery that starts a conversation.
+//! Records of the email index: lookup by ID, threads, and the account's change history. All but the
+//! first are small, and a delivery that starts a new conversation writes none of them.
 
 use mailrook_types::{MailboxId, ModSeq};
 use serde::{Deserialize, Serialize};
 
-/// Place before the first index entry of any mailbox.
+/// Cursor position before the first index entry of any mailbox.
 const BEFORE_ALL_COPIES: (MailboxId, u32) = (MailboxId(0), 0);
 
-/// 8 mailboxes: those that mail comes to, and those that its reader moves it to.
+/// Number of recently changed mailboxes that are tracked: enough for those that receive mail and
+/// those to which the user files it.
 const RECENT_MAILBOXES_MAX: usize = 8;
 
 /// State of an account's index of emails, a part of the account's record.
 ///
-/// An account from before feature level 12 gets it in steps: first each message learns its copies,
-/// in the order of the mailboxes; then it joins its thread, in the order of the messages.
+/// For an account created before feature level 12, the index is built in two phases: first each
+/// message's copies are recorded, in mailbox order; then the messages are threaded, in message
+/// order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EmailIndex {
-    /// Index entry after which copies are still to be carried over; `None` if all were.
+    /// Index entry after which copies still have to be recorded; `None` if all are recorded.
     pub copies_after: Option<(MailboxId, u32)>,
     /// Number of the first message without a thread.
     pub next_message: u64,
-    /// MODSEQ before which changes are not known.
+    /// MODSEQ before which the change history is unavailable.
     pub floor: ModSeq,
     /// Number of [`RemovedEmails`].
     pub history_records: u32,
@@ -31,7 +33,7 @@ pub(crate) struct EmailIndex {
 }
 
 impl EmailIndex {
-    /// Begins an index that knows the changes after `now`.
+    /// Creates an index that covers the changes after `now`.
     pub(crate) fn new(now: ModSeq) -> EmailIndex {
         EmailIndex {
             copies_after: Some(BEFORE_ALL_COPIES),
@@ -43,7 +45,7 @@ impl EmailIndex {
         }
     }
 
-    /// True if each message knows its copies.
+    /// True if every message's record lists its copies.
     pub(crate) fn has_all_copies(&self) -> bool {
         self.copies_after.is_none()
     }
@@ -67,13 +69,13 @@ impl EmailIndex {
     }
 }
 
-/// Thread with several emails, or with one that did not start it. Any other thread has the number of
-/// its only email, and no record.
+/// Record of a thread with several emails, or with a single email that did not start it. Any other
+/// thread has no record, and its number is that of its only email.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ThreadRecord {
-    /// Emails, ascending.
+    /// Numbers of the thread's emails, in ascending order.
     pub messages: Vec<u64>,
-    /// Keys of emails that are gone. Replies to these still join the thread.
+    /// Thread keys of deleted emails. Replies to these emails still join the thread.
     pub thread_keys: Vec<u64>,
 }
 
@@ -85,18 +87,18 @@ pub(crate) struct RemovedEmails(pub Vec<RemovedEmail>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RemovedEmail {
     pub message: u64,
-    /// MODSEQ at which it came into the account.
+    /// MODSEQ at which the email was added to the account.
     pub created: u64,
-    /// Number of its thread; zero if it had none yet.
+    /// Number of the email's thread; zero if it had none yet.
     pub thread: u64,
 }
 
 /// Deleted mailboxes of an account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DeletedMailboxes {
-    /// MODSEQ up to which they were forgotten.
+    /// MODSEQ up to which deletions have been dropped from the list.
     pub floor: ModSeq,
-    /// Mailboxes with the MODSEQ of their deletion, ascending by that.
+    /// Deleted mailboxes with the MODSEQ of their deletion, ascending by MODSEQ.
     pub mailboxes: Vec<(ModSeq, MailboxId)>,
 }
 

@@ -47,7 +47,7 @@ impl IndexRecord {
         let (internal_date_ms, saved_ms) = (fields.i64()?, fields.i64()?);
         let (size, crlf_growth, message) = (fields.u32()?, fields.u32()?, fields.u64()?);
         let (pairs, []) = fields.rest().as_chunks::<2>() else {
-            return Err(Damage("a message's keywords are cut short"));
+            return Err(Damage("a message's keyword list is truncated"));
         };
         Ok(IndexRecord {
             modseq,
@@ -95,7 +95,7 @@ impl BlockRecord {
         keyworded: UidBitmap::EMPTY,
     };
 
-    /// All sets except `uids`.
+    /// Returns all UID bitmaps of the block except `uids`.
     fn sets(&mut self) -> [&mut UidBitmap; 6] {
         [
             &mut self.unseen,
@@ -332,9 +332,7 @@ impl NameRecord {
                 changed: fields.u64()?,
             }),
             _ => {
-                return Err(Damage(
-                    "a value is of a version that this build does not know",
-                ));
+                return Err(Damage("a value has an unsupported format version"));
             }
         };
         fields.end()?;

@@ -5,27 +5,27 @@ use mailrook_types::{BlobHash, MailboxId};
 
 use crate::field_reader::{Damage, FieldReader};
 
-/// Message of an account, whatever the number of mailboxes that contain it.
+/// Stored record of a message, shared by all mailboxes of the account that contain it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MessageRecord {
     /// Number of index entries, including those of expunged messages that are not purged yet.
     pub refs: u64,
     pub hash: BlobHash,
-    /// First bytes of the BLAKE3 hash of its detail and signature, so that replicas can be compared
-    /// without reading these.
+    /// Truncated BLAKE3 hash of the message's details and search signature, so that replicas can be
+    /// compared without reading them.
     pub content: [u8; 16],
-    /// Missing in the first version, and written only for accounts with an
-    /// [`EmailIndex`](crate::record::EmailIndex).
+    /// Fields for the email index. Absent in the first version, and written only for accounts with
+    /// an [`EmailIndex`](crate::record::EmailIndex).
     pub email: Option<EmailFields>,
 }
 
 /// Fields by which an email is found by its ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EmailFields {
-    /// MODSEQ at which it came into the account or was last undeleted; zero if that was before the
-    /// account's index.
+    /// MODSEQ at which the email was added to the account or last undeleted; zero if that predates
+    /// the account's email index.
     pub created: u64,
-    /// Number of its thread; zero as long as it has none.
+    /// Number of the email's thread; zero until it has one.
     pub thread: u64,
     /// Keys by which later messages join the thread.
     pub thread_keys: Vec<u64>,
@@ -69,9 +69,7 @@ impl MessageRecord {
             1 => fields.end()?,
             2 => message.email = Some(EmailFields::decode(fields)?),
             _ => {
-                return Err(Damage(
-                    "a value is of a version that this build does not know",
-                ));
+                return Err(Damage("a value has an unsupported format version"));
             }
         }
         Ok(message)
@@ -84,7 +82,7 @@ impl EmailFields {
         let keys = fields.u8()?;
         let thread_keys = (0..keys).map(|_| fields.u64()).collect::<Result<_, _>>()?;
         let (copies, []) = fields.rest().as_chunks::<12>() else {
-            return Err(Damage("a message's copies are cut short"));
+            return Err(Damage("a message's list of copies is truncated"));
         };
         let copy = |bytes: &[u8; 12]| {
             let mut fields = FieldReader::new(bytes);

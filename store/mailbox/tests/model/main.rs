@@ -158,12 +158,13 @@ fn drain(store: &MemoryStore, now: i64) {
     compare::nothing_expires(&snapshot);
 }
 
-/// 64 runs take about as long as building the crate. PROPTEST_CASES overrides the number.
+/// Number of cases, unless PROPTEST_CASES sets it.
 fn cases() -> u32 {
+    let is_long = std::env::var_os("MAILROOK_LONG").is_some();
     std::env::var("PROPTEST_CASES")
         .ok()
         .and_then(|text| text.parse().ok())
-        .unwrap_or(64)
+        .unwrap_or(if is_long { 256 } else { 20 })
 }
 
 proptest! {

@@ -81,6 +81,7 @@ impl Reference {
             }
             ShardCommand::MoveAccount(_) => panic!("the reference has one shard"),
             ShardCommand::RewindTime { .. } => panic!("the time of the reference never goes back"),
+            ShardCommand::DeliverWithSieve { .. } => panic!("the reference runs no scripts"),
             ShardCommand::Queue(_) => panic!("the queue has a model of its own"),
             // Nothing else determines when bodies without references are removed.
             ShardCommand::FreeBodies(_) => real.clone(),
@@ -254,6 +255,8 @@ impl Reference {
             | AccountOperation::UpdateEmails(_)
             | AccountOperation::IndexEmails(_)
             | AccountOperation::ReclaimKeywords
+            | AccountOperation::Sieve(_)
+            | AccountOperation::Adopt(_)
             | AccountOperation::SetSpecialUse { .. }
             | AccountOperation::StoreFlagsWithUndelete { .. }
             | AccountOperation::DestroyMailbox { .. } => {

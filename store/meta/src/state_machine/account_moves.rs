@@ -246,7 +246,8 @@ impl CommandHandler<'_, '_> {
         MetaReply::AccountMove(Box::new(of))
     }
 
-    /// Marks decided moves as doubtful, as a recovered log may lack a decision.
+    /// Marks committed and abandoned moves as doubtful, because a recovered Raft log may lack a
+    /// decision about them.
     pub(super) fn doubt_moves(&mut self) -> Result<(), HandlerError> {
         for of in self.tables().pending_moves(0, PENDING_MOVES_MAX as usize)? {
             let doubtful = AccountMove {
@@ -258,7 +259,8 @@ impl CommandHandler<'_, '_> {
         Ok(())
     }
 
-    /// Counts a finished move, and removes the oldest ones. It stays known which accounts have ever moved.
+    /// Counts a finished move, and removes the oldest finished moves. The record of which accounts
+    /// have ever moved is kept.
     fn count_over(&mut self) -> Result<(), HandlerError> {
         let pending = self.tables().counter(key::MOVES_PENDING)?.saturating_sub(1);
         put(self.view, key::counter(key::MOVES_PENDING), &pending);
@@ -276,7 +278,8 @@ impl CommandHandler<'_, '_> {
         Ok(())
     }
 
-    /// Returns moves to check for removal, and the latest end at which a finished move is removed.
+    /// Returns a batch of moves to check for deletion, and the cutoff: a finished move is deleted
+    /// if it ended no later than that time.
     ///
     /// Each call continues where the last one stopped, and starts again after the last old move: pending moves are
     /// skipped, and removed once they have ended.
@@ -285,7 +288,7 @@ impl CommandHandler<'_, '_> {
         is_old: impl Fn(&AccountMove) -> bool,
     ) -> Result<(Vec<AccountMove>, i64), HandlerError> {
         if self.tables().cluster_settings()?.feature_level < LEVEL_UNRECORDED_MOVES {
-            // The same as in older programs, whose replicas must stay equal.
+            // Behave like older versions, whose replicas must stay identical.
             return Ok((self.tables().account_moves(0, 2)?, i64::MIN));
         }
         let looked = self.tables().counter(key::MOVES_LOOKED_AT)?;
@@ -303,7 +306,7 @@ impl CommandHandler<'_, '_> {
         known.ok_or_else(|| MetaRefusal::NoSuchMove(id).into())
     }
 
-    /// Returns a pending move that this mover has claimed last.
+    /// Returns a pending move, provided that this mover holds the latest claim on it.
     fn require_claimed_move(&self, id: u64, takeover: u32) -> Result<AccountMove, HandlerError> {
         let known = self.known_move(id)?;
         if known.takeover != takeover || known.state.is_over() {
@@ -314,14 +317,14 @@ impl CommandHandler<'_, '_> {
     }
 }
 
-/// Moves checked for removal whenever one ends: several, so that the removal keeps up in spite of pending moves in
-/// between.
+/// Number of moves checked for removal whenever one ends: several, so that removal keeps up despite
+/// pending moves in between.
 const LOOKED_AT_ONCE: usize = 8;
 
 /// Minimum time for which a finished move is kept: clients that wait for many moves poll more often.
 const MOVES_KEPT_MS: i64 = 600_000;
 
-/// Maximum length of a stored reason.
+/// Maximum length of the stored reason for abandoning a move.
 const CAUSE_CHARS_MAX: usize = 500;
 
 fn already_decided(of: &AccountMove) -> HandlerError {

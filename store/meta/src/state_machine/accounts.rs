@@ -5,17 +5,17 @@ use mailrook_types::{AccountId, Address, ShardId};
 
 use super::{CommandHandler, HandlerError, HandlerResult};
 use crate::{
-    AccountRecord, Credential, LEVEL_APP_PASSWORDS, MetaRefusal, MetaReply, NewAccount,
-    PendingAccountRemoval, key,
+    AccountHome, AccountRecord, Credential, ForeignPassword, LEVEL_APP_PASSWORDS, MetaRefusal,
+    MetaReply, NewAccount, PendingAccountRemoval, key,
     tables::{delete, put},
 };
 
 impl CommandHandler<'_, '_> {
-    pub(super) fn add_account(&mut self, new: NewAccount) -> HandlerResult {
+    pub(super) fn add_account(&mut self, new: NewAccount, home: AccountHome) -> HandlerResult {
         let mut row = self.require_domain(&new.address.domain)?;
         if let Some(present) = self.tables().account_by_address(&new.address)? {
-            // A repetition of the command, or another account.
-            return if is_as_asked(&present, &new) {
+            // Either a retry of the command, or a different account with the same address.
+            return if is_as_asked(&present, &new) && present.home == home {
                 Ok(MetaReply::Account(Box::new(present)))
             } else {
                 Err(MetaRefusal::AddressTaken(new.address).into())
@@ -25,8 +25,10 @@ impl CommandHandler<'_, '_> {
         if let Some(credential) = &new.credential {
             super::credentials::check_credential(credential, self.feature_level()?)?;
         }
+        self.check_home(&home)?;
         let shard = self.emptiest_shard()?;
 
+        self.count_home(&home, 1)?;
         let id = AccountId(self.next_number(key::NEXT_ACCOUNT)?);
         let credentials_version = 1;
         let stamp = |credential| Credential {
@@ -34,7 +36,7 @@ impl CommandHandler<'_, '_> {
             created: self.now,
             ..credential
         };
-        let record = AccountRecord {
+        let mut record = AccountRecord {
             id,
             address: new.address,
             shard,
@@ -44,10 +46,18 @@ impl CommandHandler<'_, '_> {
             credentials: new.credential.map(stamp).into_iter().collect(),
             credentials_version,
             created: self.now,
+            home_epoch: if home.is_here() {
+                0
+            } else {
+                self.next_epoch()?
+            },
+            home,
         };
+        self.refer_password_to_home(&mut record)?;
         self.link_account(&record);
         self.put_account(&record);
         self.count_on_shard(shard, true)?;
+        self.claim_from_backend(&record)?;
         row.accounts += 1;
         self.put_domain(&row);
         Ok(MetaReply::Account(Box::new(record)))
@@ -55,15 +65,17 @@ impl CommandHandler<'_, '_> {
 
     pub(super) fn remove_account(&mut self, address: Address) -> HandlerResult {
         let record = self.require_account(&address)?;
-        // Before the account is removed, as its subaddresses must still belong to it.
+        // Do this before removing the account, while its subaddresses still resolve to it.
         self.replace_target(&record.address, None)?;
         self.unlink_account(&record);
         self.end_move_of(record.id)?;
         delete(self.view, key::account(record.id));
+        self.index_foreign_passwords(record.id, None);
         if self.tables().second_factor(record.id)?.is_some() {
             delete(self.view, key::second_factor(record.id));
         }
         self.count_on_shard(record.shard, false)?;
+        self.count_home(&record.home, -1)?;
         let mut row = self.require_domain(&record.address.domain)?;
         row.accounts -= 1;
         self.put_domain(&row);
@@ -95,6 +107,7 @@ impl CommandHandler<'_, '_> {
         record.address = to;
         self.link_account(&record);
         self.put_account(&record);
+        self.claim_from_backend(&record)?;
         if old_domain != record.address.domain {
             let mut left = self.require_domain(&old_domain)?;
             left.accounts -= 1;
@@ -111,7 +124,8 @@ impl CommandHandler<'_, '_> {
         if record.enabled != enabled {
             record.enabled = enabled;
             record.credentials_version += 1;
-            // Sessions in a browser end for good, and do not come back once the account is enabled again.
+            // Browser sessions end permanently: they are not revived when the account is enabled
+            // again.
             if !enabled && self.feature_level()? >= LEVEL_APP_PASSWORDS {
                 super::revocations::renew_password_versions(&mut record);
             }
@@ -133,7 +147,18 @@ impl CommandHandler<'_, '_> {
         Ok(MetaReply::Account(Box::new(record)))
     }
 
-    /// Refuses an address in use. Accounts and aliases share all addresses.
+    /// Ends the proxied sessions of a user of the domain's back end, whose address now belongs to an
+    /// account with another home.
+    fn claim_from_backend(&mut self, record: &AccountRecord) -> Result<(), KvError> {
+        let domain = self.tables().domain(&record.address.domain)?;
+        let home = record.home.external().map(|home| &home.backend);
+        match domain.and_then(|row| row.record.backend) {
+            Some(backend) if home != Some(&backend) => self.append_revocation(record.id),
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses an address that is already in use. Accounts and aliases share one address namespace.
     pub(super) fn refuse_taken(&self, address: &Address) -> Result<(), HandlerError> {
         let tables = self.tables();
         if tables.account_by_address(address)?.is_some() || tables.alias(address)?.is_some() {
@@ -184,10 +209,11 @@ impl CommandHandler<'_, '_> {
     }
 }
 
-/// True if the command would create the same account.
+/// True if the existing account is identical to the one that the command would create.
 fn is_as_asked(present: &AccountRecord, new: &NewAccount) -> bool {
     let same_password = match (&new.credential, present.credentials.as_slice()) {
         (None, []) => true,
+        (None, [one]) => matches!(one.foreign(), Some(ForeignPassword::AtBackend(_))),
         (Some(asked), [one]) => {
             (&asked.name, &asked.scopes, &asked.verifier) == (&one.name, &one.scopes, &one.verifier)
         }

@@ -16,7 +16,8 @@ use crate::{
 pub const ALIAS_TARGETS_MAX: usize = 500;
 /// Maximum length of a chain of aliases.
 pub const ALIAS_DEPTH_MAX: usize = 16;
-/// Maximum number of addresses behind an alias over all levels: a delivery must reach them all before its `250`.
+/// Maximum number of addresses that an alias expands to over all levels. A delivery must reach them
+/// all before its `250` reply.
 pub const ALIAS_EXPANSION_MAX: usize = 1000;
 /// Maximum number of addresses examined for one command, which takes some 100 ms, so that it does not delay the log.
 const CHECK_WORK_MAX: usize = 50_000;
@@ -127,9 +128,10 @@ impl CommandHandler<'_, '_> {
         to: Option<Address>,
     ) -> Result<(), HandlerError> {
         let Some(mut alias) = self.tables().alias(address)? else {
-            return Err(
-                KvError::Damaged(format!("{from} is named by an alias that is not there")).into(),
-            );
+            return Err(KvError::Damaged(format!(
+                "{from} is listed as the target of an alias that does not exist"
+            ))
+            .into());
         };
         let old = key::folded(from);
         alias.targets.retain(|target| key::folded(target) != old);
@@ -179,7 +181,7 @@ impl CommandHandler<'_, '_> {
         );
     }
 
-    /// Refuses targets that reach nobody, lead back to `alias`, or exceed the limits.
+    /// Refuses targets that resolve to no recipient, loop back to `alias`, or exceed the limits.
     fn check_targets(&self, alias: &Address, new: &[Address]) -> Result<(), HandlerError> {
         let tables = self.tables();
         for target in new {
@@ -197,7 +199,7 @@ impl CommandHandler<'_, '_> {
         self.check_sizes(alias, &down)
     }
 
-    /// Checks the limits for the alias and for all aliases that lead to it.
+    /// Checks the limits for the alias and for all aliases that resolve to it.
     fn check_sizes(&self, alias: &Address, down: &ExpandedAddresses) -> Result<(), HandlerError> {
         let tables = self.tables();
         let too_many = || {

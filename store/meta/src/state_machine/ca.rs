@@ -49,7 +49,7 @@ impl CommandHandler<'_, '_> {
     }
 }
 
-/// Steps of a rotation. Each is taken once all members have followed the last one: see
+/// Steps of a CA rotation. Each is taken once all members have applied the previous one: see
 /// [`ClusterTrust`](crate::ClusterTrust).
 impl CommandHandler<'_, '_> {
     pub(super) fn begin_ca_rotation(
@@ -117,7 +117,7 @@ fn check_certificates(trusted: &[String], signer: &CaKeyPair) -> Result<(), Hand
         )));
     }
     if key.is_empty() || !trusted.contains(&signer.certificate) {
-        // Nobody would trust its signatures.
+        // No node would trust the signer's certificates.
         return Err(invalid(
             "the signer has a key, and its certificate is one of those trusted",
         ));

@@ -1,4 +1,4 @@
-//! Commands about replication, repair and feature level.
+//! Commands that set the replication factor, the repair delay and the feature level.
 
 use std::time::Duration;
 

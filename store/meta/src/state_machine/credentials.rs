@@ -31,7 +31,8 @@ pub(super) fn check_credential(credential: &Credential, level: u32) -> Result<()
             "a verifier has at most {VERIFIER_BYTES_MAX} bytes"
         )));
     }
-    // More scopes than there are would be repetitions. Programs of a lower level know three.
+    // A list longer than the number of scopes must contain duplicates. Versions below this level
+    // know three scopes.
     if level < LEVEL_APP_PASSWORDS && credential.scopes.len() > 3 {
         return Err(limit("a password has at most three scopes".to_owned()));
     }

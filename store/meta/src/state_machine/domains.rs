@@ -20,6 +20,7 @@ impl CommandHandler<'_, '_> {
                 domain,
                 catch_all: None,
                 created: self.now,
+                backend: None,
             };
             self.put_domain(&DomainRow {
                 record,
@@ -42,6 +43,11 @@ impl CommandHandler<'_, '_> {
             .into());
         }
         self.unlink_catch_all(&row);
+        if row.record.backend.is_some() {
+            self.recheck_all_sessions()?;
+        }
+        self.count_domain(row.record.backend.as_deref(), -1)?;
+        self.remove_shared_scripts(&domain)?;
         delete(self.view, key::domain(&domain));
         Ok(MetaReply::Done)
     }
@@ -53,6 +59,9 @@ impl CommandHandler<'_, '_> {
     ) -> HandlerResult {
         let mut row = self.require_domain(&domain)?;
         if let Some(target) = &target {
+            if row.record.backend.is_some() {
+                return Err(MetaRefusal::CatchAllWithBackend(domain).into());
+            }
             // The target must be reachable without catch-alls, as it could depend on this one.
             let rules = FallbackRules {
                 catch_all: false,

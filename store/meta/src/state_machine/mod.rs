@@ -5,10 +5,12 @@
 mod account_moves;
 mod accounts;
 mod aliases;
+mod backends;
 mod ca;
 mod cluster;
 mod credentials;
 mod domains;
+mod foreign_passwords;
 mod nodes;
 mod operations;
 mod placement;
@@ -16,14 +18,15 @@ mod revocations;
 mod rewind_time;
 mod second_factor;
 mod settings;
+mod shared_scripts;
 mod slots;
 
 use mailrook_kv::{ApplyError, ApplyResult, KvError, StateMachine, StateView};
 use mailrook_types::{Address, Domain, Timestamp};
 
 use crate::{
-    AccountRecord, LEVEL_ACCOUNT_MOVES, LEVEL_REVOCATIONS, MetaCommand, MetaRefusal, MetaReply,
-    key,
+    AccountHome, AccountRecord, LEVEL_ACCOUNT_MOVES, LEVEL_REVOCATIONS, MetaCommand, MetaRefusal,
+    MetaReply, key,
     log_entry::decode_log_entry,
     resolve::{ExpansionError, VISITED_MAX},
     tables::{DomainRow, Tables, put},
@@ -57,7 +60,7 @@ struct CommandHandler<'v, 'a> {
 
 type HandlerResult = Result<MetaReply, HandlerError>;
 
-/// Early end of a handler.
+/// Reason why a command handler stopped early.
 enum HandlerError {
     Refused(MetaRefusal),
     Failed(KvError),
@@ -108,13 +111,16 @@ impl StateMachine for MetaStateMachine {
         })
     }
 
-    /// Returns true for most commands, as the directory is small, and its commands remove accounts and replace
-    /// replicas. Those that a shard has to follow with a write wait for space.
+    /// Returns true for most commands, because the directory is small and its commands remove
+    /// accounts and replace replicas. Commands that require a follow-up write on a shard must wait
+    /// for space.
     fn frees_space(&self, command: &[u8]) -> bool {
         let followed = |command| {
             matches!(
                 command,
-                MetaCommand::AddAccount(_) | MetaCommand::SetQuota { .. }
+                MetaCommand::AddAccount(_)
+                    | MetaCommand::AddAccountWithHome { .. }
+                    | MetaCommand::SetQuota { .. }
             )
         };
         decode_log_entry(command).is_ok_and(|(_, command)| !followed(command))
@@ -155,7 +161,7 @@ impl CommandHandler<'_, '_> {
             MetaCommand::AddDomain(domain) => self.add_domain(domain),
             MetaCommand::RemoveDomain(domain) => self.remove_domain(domain),
             MetaCommand::SetCatchAll { domain, target } => self.set_catch_all(domain, target),
-            MetaCommand::AddAccount(new) => self.add_account(new),
+            MetaCommand::AddAccount(new) => self.add_account(new, AccountHome::Here),
             MetaCommand::RemoveAccount(address) => self.remove_account(address),
             MetaCommand::RenameAccount { from, to } => self.rename_account(from, to),
             MetaCommand::SetEnabled { address, enabled } => self.set_enabled(address, enabled),
@@ -171,6 +177,12 @@ impl CommandHandler<'_, '_> {
             MetaCommand::RemoveCredential { address, name } => {
                 self.remove_credential(address, name)
             }
+            MetaCommand::ReplaceVerifier {
+                account,
+                name,
+                before,
+                verifier,
+            } => self.replace_verifier(account, &name, &before, verifier),
             MetaCommand::AddAlias { address, targets } => self.add_alias(address, targets),
             MetaCommand::RemoveAlias { address, targets } => self.remove_alias(address, &targets),
             MetaCommand::PutSetting { name, value } => self.put_setting(&name, value),
@@ -251,6 +263,23 @@ impl CommandHandler<'_, '_> {
             }
             MetaCommand::RevokeSessions(account) => self.revoke_sessions(account),
             MetaCommand::RecheckSessions(account) => self.recheck_sessions(account),
+            MetaCommand::PutSharedScript { domain, name, text } => {
+                self.put_shared_script(domain.as_ref(), name, text)
+            }
+            MetaCommand::PutBackend {
+                backend,
+                epoch_before,
+            } => self.put_backend(*backend, epoch_before),
+            MetaCommand::RemoveBackend(name) => self.remove_backend(name),
+            MetaCommand::SetHome {
+                account,
+                epoch_before,
+                home,
+            } => self.set_home(account, epoch_before, home),
+            MetaCommand::SetDomainBackend { domain, backend } => {
+                self.set_domain_backend(domain, backend)
+            }
+            MetaCommand::AddAccountWithHome { account, home } => self.add_account(account, home),
         }
     }
 
@@ -291,13 +320,14 @@ impl CommandHandler<'_, '_> {
                 .saturating_add(by);
             put(self.view, key::counter(key::LAST_REVOCATION), &last);
         }
-        // Caches and old replicas may have seen lost revisions, and must not pass for current.
+        // Caches and old replicas may have seen lost revisions, and must not be mistaken for
+        // current.
         if self.feature_level()? >= crate::LEVEL_READ_LEASES {
             let revision = self.tables().counter(key::REVISION)?.saturating_add(by);
             put(self.view, key::counter(key::REVISION), &revision);
         }
-        // Older programs do not mark moves, and neither does this one below their feature level. The lost entries may
-        // have moved accounts.
+        // The lost entries may have moved accounts. Older versions do not mark moves as doubtful,
+        // so neither does this one below the feature level for moves.
         let moving = self.tables().cluster_settings()?.feature_level >= LEVEL_ACCOUNT_MOVES;
         for name in [key::NEXT_SLOT_MOVE, key::NEXT_ACCOUNT_MOVE] {
             let moves = self.tables().counter(name)?;
@@ -331,15 +361,18 @@ impl CommandHandler<'_, '_> {
 
     fn put_account(&mut self, record: &AccountRecord) {
         put(self.view, key::account(record.id), record);
+        self.index_foreign_passwords(record.id, Some(record));
     }
 }
 
-/// Refusal because of a limit.
+/// Returns a refusal for an exceeded limit. `text` is stored in the reply cache and must never
+/// change.
 fn limit(text: String) -> HandlerError {
     MetaRefusal::Limit(text).into()
 }
 
-/// Refusal because of an invalid value.
+/// Returns a refusal for an invalid value. `text` is stored in the reply cache and must never
+/// change.
 fn invalid(text: impl Into<String>) -> HandlerError {
     MetaRefusal::Invalid(text.into()).into()
 }

@@ -19,11 +19,11 @@ pub const NODES_MAX: usize = 1000;
 pub const NODE_NAME_BYTES_MAX: usize = 63;
 /// Maximum length of a node's address: the longest host name, and a port.
 pub const NODE_ADDRESS_BYTES_MAX: usize = 253 + 6;
-/// Maximum length of a zone.
+/// Maximum length of a zone name.
 pub const ZONE_BYTES_MAX: usize = 63;
 /// Maximum number of unused join tokens.
 pub const JOIN_TOKENS_MAX: usize = 100;
-/// Maximum lifetime of a join token, which is worth as much as a key of the cluster.
+/// Maximum lifetime of a join token, which is as sensitive as a key of the cluster.
 pub const JOIN_TOKEN_LIFE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl CommandHandler<'_, '_> {
@@ -59,7 +59,8 @@ impl CommandHandler<'_, '_> {
         self.put_node(row, new)
     }
 
-    /// Checks that nodes without a store are supported, and that this one has a role.
+    /// Checks that the cluster supports nodes without the store role, and that this node has at
+    /// least one other role.
     fn check_storeless_node(&self, front: Option<StorelessNodeRoles>) -> Result<(), HandlerError> {
         let Some(roles) = front else {
             return Ok(());
@@ -72,7 +73,7 @@ impl CommandHandler<'_, '_> {
         }
     }
 
-    /// Checks that a node may become one without a store.
+    /// Checks that a node may give up the store role.
     fn check_leaves_no_copies(&self, record: &NodeRecord) -> Result<(), HandlerError> {
         self.check_in_no_group(record)?;
         if record.has_store() {
@@ -91,8 +92,8 @@ impl CommandHandler<'_, '_> {
         self.check_storeless_node(front)?;
         if let Some(row) = self.tables().node(new.id)? {
             not_a_member(&row)?;
-            // A repetition of the command. With another token it is another node, which must not get this one's
-            // identity.
+            // Accept a retry of the command. With another token, this is a different node, which
+            // must not get this node's identity.
             return if row.joined_with == Some(secret_hash) {
                 Ok(MetaReply::Node(Box::new(row.record)))
             } else {
@@ -163,7 +164,7 @@ impl CommandHandler<'_, '_> {
         }
     }
 
-    /// Checks that the node's program supports the cluster's feature level.
+    /// Checks that the node's version supports the cluster's feature level.
     fn check_levels(&self, new: &NodeDescription) -> Result<(), HandlerError> {
         let level = self.tables().cluster_settings()?.feature_level;
         let FeatureLevels { lowest, highest } = new.levels;
@@ -251,8 +252,8 @@ impl CommandHandler<'_, '_> {
         Err(MetaRefusal::LastStoreNode(record.name.clone()).into())
     }
 
-    /// Removes a node although placement records name it. They stay until its replicas are replaced, and no new one
-    /// names it.
+    /// Removes a node although placement records list it. Those records stay until its replicas are
+    /// replaced, and no new record lists it.
     pub(super) fn remove_lost_node(&mut self, id: NodeId) -> HandlerResult {
         let row = self.tables().node(id)?;
         let row = row.ok_or(MetaRefusal::NoSuchNode(id))?;
@@ -370,7 +371,8 @@ fn is_zone(zone: &str) -> bool {
     zone.len() <= ZONE_BYTES_MAX && made_of(zone, b"._/-")
 }
 
-/// Checks the characters only: a library's parser may change with its version, and replicas must decide alike.
+/// Checks the syntax of a node address by its characters only. A library's parser may change
+/// between versions, and all replicas must reach the same result.
 fn is_address(address: &str) -> bool {
     let Some((host, port)) = address.rsplit_once(':') else {
         return false;

@@ -1,8 +1,9 @@
 //! Cached replies, which make a repeated operation return the same reply without a second effect.
 //!
-//! Each operation sequence keeps, as in a shard, the replies that its client has not acknowledged, and is removed
-//! [`REPLY_RETENTION`] after its last operation. Clients give up within minutes, so nobody repeats an operation after
-//! that. Refusals are kept, too: otherwise a delayed repetition could do what its client was told is refused.
+//! As in a shard, each operation sequence caches the replies that its client has not acknowledged,
+//! and is removed [`REPLY_RETENTION`] after its last operation. Clients give up within minutes, so
+//! no retry arrives after that. Refusals are cached too: otherwise a delayed retry could apply a
+//! command that its client saw refused.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ use crate::{
 pub const UNANSWERED_MAX: usize = 64;
 /// Time for which replies are kept after a sequence's last operation: 24 hours of log time, far longer than any retry.
 pub const REPLY_RETENTION: Duration = Duration::from_secs(24 * 3600);
-/// Number of sequences checked for expiry per operation: more than the one that it can add.
+/// Number of sequences checked for expiry per operation. It exceeds the one sequence that an
+/// operation can add.
 const SWEPT: usize = 2;
 
 /// Expiry of a sequence last used at `last_used_ms`.
@@ -29,14 +31,14 @@ fn expiry_ms(last_used_ms: i64) -> i64 {
 
 /// State of an operation in its sequence.
 enum OperationLookup {
-    /// Carried out before, with this reply.
+    /// The operation was already executed, with this reply.
     Repeat(MetaReply),
-    /// New; its reply will be added to the sequence.
+    /// The operation is new; its reply will be added to the sequence's cache.
     New(CachedRepliesRow),
 }
 
 impl CommandHandler<'_, '_> {
-    /// Carries a command out, unless its operation was carried out before.
+    /// Executes a command, unless its operation was already executed.
     pub(super) fn run_once(
         &mut self,
         op: &OperationId,

@@ -34,7 +34,7 @@ impl CommandHandler<'_, '_> {
         Ok(MetaReply::Done)
     }
 
-    /// Records the first distribution of the slots, which would be another one with more shards.
+    /// Records the initial slot distribution, which would otherwise change when shards are added.
     fn record_slots(&mut self, shards: &BTreeSet<ShardId>) -> Result<(), KvError> {
         let shards: Vec<ShardId> = shards.iter().copied().collect();
         if self.tables().recorded_slot_map()?.is_none()
@@ -71,7 +71,7 @@ impl CommandHandler<'_, '_> {
         Ok(MetaReply::Done)
     }
 
-    /// Shards with accounts, and those that will get some.
+    /// Returns the shards that are open for accounts, and those that will be.
     fn shard_ids(&self) -> Result<BTreeSet<ShardId>, KvError> {
         let all = self.tables().shard_placements()?.into_iter();
         let ids = all.map(|record| record.shard);
@@ -89,7 +89,7 @@ impl CommandHandler<'_, '_> {
         let record = self.tables().shard_placement(shard)?;
         let record = record.ok_or(MetaRefusal::NoSuchShard(shard))?;
         if record.epoch.checked_sub(1) == Some(epoch_before) && record.replicas == replicas {
-            // A repetition of the command, or another controller with the same result.
+            // Either a retry of the command, or another controller with the same result.
             return Ok(MetaReply::Shard(record));
         }
         if record.epoch != epoch_before {

@@ -17,11 +17,12 @@ pub(super) fn may_revoke(command: &MetaCommand) -> bool {
             | MetaCommand::SetSecondFactor { .. }
             | MetaCommand::RevokeSessions(_)
             | MetaCommand::RecheckSessions(_)
+            | MetaCommand::SetHome { .. }
     )
 }
 
-/// Gives each password a new version, which ends its sessions. A session knows its password by the version, so no two
-/// may have the same.
+/// Gives each password a new version, which ends its sessions. A session identifies its password by
+/// version, so versions must be unique.
 pub(super) fn renew_password_versions(record: &mut AccountRecord) {
     for password in &mut record.credentials {
         record.credentials_version += 1;
@@ -29,14 +30,19 @@ pub(super) fn renew_password_versions(record: &mut AccountRecord) {
     }
 }
 
+/// Invalidates all logins of an account; its passwords stay valid.
+pub(super) fn end_sessions(record: &mut AccountRecord) {
+    // Increment even if there is no password, to end token-based and proxied sessions.
+    record.credentials_version += 1;
+    renew_password_versions(record);
+}
+
 impl CommandHandler<'_, '_> {
     pub(super) fn revoke_sessions(&mut self, account: AccountId) -> HandlerResult {
         let Some(mut record) = self.tables().account(account)? else {
             return Ok(MetaReply::Done);
         };
-        // Also without any password, for the sessions of tokens.
-        record.credentials_version += 1;
-        renew_password_versions(&mut record);
+        end_sessions(&mut record);
         self.put_account(&record);
         Ok(MetaReply::Account(Box::new(record)))
     }
@@ -53,9 +59,19 @@ impl CommandHandler<'_, '_> {
         if let MetaReply::Account(record) | MetaReply::Removed(record) = reply
             && self.feature_level()? >= LEVEL_REVOCATIONS
         {
-            let number = self.next_number(key::LAST_REVOCATION)?;
-            put(self.view, key::revocation(number), &(number, record.id));
+            self.append_revocation(record.id)?;
         }
         Ok(())
+    }
+
+    pub(super) fn append_revocation(&mut self, account: AccountId) -> Result<(), KvError> {
+        let number = self.next_number(key::LAST_REVOCATION)?;
+        put(self.view, key::revocation(number), &(number, account));
+        Ok(())
+    }
+
+    /// Leaves a gap in the revocation log, which makes every node check all its sessions.
+    pub(super) fn recheck_all_sessions(&mut self) -> Result<(), KvError> {
+        self.next_number(key::LAST_REVOCATION).map(drop)
     }
 }

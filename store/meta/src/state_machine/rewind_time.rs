@@ -7,7 +7,8 @@ use crate::{
 };
 
 impl CommandHandler<'_, '_> {
-    /// Removes or corrects what waits for a time of the wrong clock. The log time has gone back already.
+    /// Removes or corrects deadlines that were set by the wrong clock. The log time has already
+    /// been rewound.
     pub(super) fn rewind_time(&mut self) -> HandlerResult {
         for token in self.tables().join_tokens()? {
             if !token.used {

@@ -10,7 +10,7 @@ use crate::{
 
 /// Maximum number of recovery codes per account.
 pub const RECOVERY_CODES_MAX: usize = 32;
-/// Maximum length of the key of time-based codes: the block of the hash (RFC 2104 §2).
+/// Maximum length of a TOTP secret: the block size of the hash function (RFC 2104 §2).
 const TOTP_KEY_BYTES_MAX: usize = 64;
 
 impl CommandHandler<'_, '_> {
@@ -39,7 +39,7 @@ impl CommandHandler<'_, '_> {
                 password.scopes.clone_from(&scopes);
             }
         }
-        // Logins that are under way have read the old scopes.
+        // Logins in progress have read the old scopes.
         record.credentials_version += 1;
         match factor {
             Some(factor) => {

@@ -9,8 +9,8 @@ use crate::{
     tables::{delete, put},
 };
 
-/// Number of client grants whose nonce is kept. A process repeats its request within seconds; after this many others it
-/// would get a new id, which does no harm.
+/// Number of client grants whose nonce is kept. A process retries its request within seconds; after
+/// this many other grants it would get a new ID, which is harmless.
 pub const CLIENT_GRANTS_KEPT: u64 = 4096;
 /// Maximum length of a setting's name.
 pub const SETTING_NAME_BYTES_MAX: usize = 64;

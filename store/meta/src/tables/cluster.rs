@@ -20,7 +20,7 @@ pub(crate) struct NodeRow {
     pub(crate) joined_with: Option<[u8; 32]>,
 }
 
-/// Join token. A used one stays until it expires: otherwise a late repetition could add it again.
+/// Join token. A used token is kept until it expires; otherwise a delayed retry could add it again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JoinTokenRow {
     pub(crate) secret_hash: [u8; 32],
@@ -40,7 +40,7 @@ impl Tables<'_> {
         self.get(&key::node(id))
     }
 
-    /// Member by name, in any case.
+    /// Looks up a member node by name, case-insensitively.
     pub(crate) fn node_by_name(&self, name: &str) -> Result<Option<NodeRow>, KvError> {
         match self.get(&key::node_name(&name.to_ascii_lowercase()))? {
             Some(id) => self.node(id),
@@ -117,8 +117,8 @@ impl Tables<'_> {
         self.get(&key::cluster(key::SLOTS))
     }
 
-    /// The slot map. Without a record all shards have the slots in turn, as clients distributed them before the map
-    /// existed. Adding shards records the map first.
+    /// Returns the slot map. If none is recorded, the slots are distributed round-robin over all
+    /// shards, as clients did before the map existed. Adding shards records the map first.
     pub(crate) fn slot_map(&self) -> Result<Option<ShardSlotMap>, KvError> {
         if let Some(map) = self.recorded_slot_map()? {
             return Ok(Some(map));

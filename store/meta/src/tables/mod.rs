@@ -11,8 +11,8 @@ use mailrook_types::{AccountId, Address, Domain, ShardId, StoreClientId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
-    AccountMove, AccountRecord, AliasRecord, DomainRecord, MetaReply, PendingAccountRemoval,
-    SecondFactor, key,
+    AccountMove, AccountRecord, AliasRecord, BackendRecord, DomainRecord, MetaReply,
+    PendingAccountRemoval, SecondFactor, SharedScript, key,
 };
 
 /// Separator between user and mailbox in `user+mailbox@`.
@@ -21,7 +21,7 @@ pub(crate) const SUBADDRESS_SEPARATOR: char = '+';
 /// Stored value with its version, which postcard writes as the first byte.
 #[derive(Serialize, Deserialize)]
 enum Stored<T> {
-    /// In use since the first release.
+    /// Version 1, in use since the first release.
     V1(T),
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct LastAccountMove {
 /// Reference to an address from an alias or a catch-all.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Referrer {
-    /// Address as it is spelt there, perhaps with a subaddress.
+    /// Target address as spelled in the alias or catch-all, possibly with a subaddress.
     pub(crate) target: Address,
     pub(crate) from: ReferrerKind,
 }
@@ -98,7 +98,7 @@ impl Tables<'_> {
         self.list_within(prefix, start, limit, AnswerBudget::unbounded())
     }
 
-    /// The same, limited by the answer's size, too.
+    /// Like `list`, but also limited by the size of an answer.
     fn list_within<T: DeserializeOwned>(
         &self,
         prefix: &[u8],
@@ -158,7 +158,7 @@ impl Tables<'_> {
         self.get(&key::account(id))
     }
 
-    /// Account with exactly this address, in any case.
+    /// Looks up the account with exactly this address, case-insensitively.
     pub(crate) fn account_by_address(
         &self,
         address: &Address,
@@ -171,10 +171,10 @@ impl Tables<'_> {
 
     fn known_account(&self, id: AccountId) -> Result<AccountRecord, KvError> {
         self.account(id)?
-            .ok_or_else(|| KvError::Damaged(format!("account {id} has an address and no record")))
+            .ok_or_else(|| KvError::Damaged(format!("account {id} has an address but no record")))
     }
 
-    /// Accounts up to the size limit of an answer.
+    /// Lists accounts, up to the response size limit.
     pub(crate) fn accounts(
         &self,
         domain: Option<&Domain>,
@@ -218,7 +218,26 @@ impl Tables<'_> {
         self.get(&key::second_factor(account))
     }
 
-    /// Account of an entry of the revocation log, if the ring still has it.
+    /// True if an enabled account has a foreign password, or if logins are passed on to a back end.
+    pub(crate) fn needs_plaintext_passwords(&self) -> Result<bool, KvError> {
+        let first: Vec<AccountId> = self.list(&key::all_foreign_passwords(), &[], 1)?;
+        if !first.is_empty() {
+            return Ok(true);
+        }
+        let backends: Vec<BackendRecord> = self.list(&key::backend(""), &[], usize::MAX)?;
+        let gets_logins = |known: &BackendRecord| known.is_in_use() && known.backend.takes_logins();
+        Ok(backends.iter().any(gets_logins))
+    }
+
+    /// Accounts whose password only this back end knows.
+    pub(crate) fn accounts_with_password_at(&self, name: &str) -> Result<Vec<AccountId>, KvError> {
+        let all: Vec<(AccountId, String)> =
+            self.list(&key::all_passwords_at_backends(), &[], usize::MAX)?;
+        let there = all.into_iter().filter(|(_, backend)| backend == name);
+        Ok(there.map(|(account, _)| account).collect())
+    }
+
+    /// Returns the account in a revocation log entry, if the ring buffer still contains that entry.
     pub(crate) fn revocation(&self, number: u64) -> Result<Option<AccountId>, KvError> {
         let entry: Option<(u64, AccountId)> = self.get(&key::revocation(number))?;
         Ok(entry.and_then(|(stored, account)| (stored == number).then_some(account)))
@@ -228,7 +247,7 @@ impl Tables<'_> {
         self.get(&key::alias(address))
     }
 
-    /// Aliases up to the size limit of an answer.
+    /// Lists aliases, up to the response size limit.
     pub(crate) fn aliases(
         &self,
         domain: Option<&Domain>,
@@ -323,6 +342,31 @@ impl Tables<'_> {
         Ok(found)
     }
 
+    /// Sieve scripts of a domain or of the site, ascending by name.
+    pub(crate) fn shared_scripts(
+        &self,
+        domain: Option<&Domain>,
+    ) -> Result<Vec<SharedScript>, KvError> {
+        self.list(&key::shared_script(domain, ""), &[], usize::MAX)
+    }
+
+    pub(crate) fn backend(&self, name: &str) -> Result<Option<BackendRecord>, KvError> {
+        self.get(&key::backend(name))
+    }
+
+    /// Lists back ends, up to the response size limit.
+    pub(crate) fn backends(&self, after: Option<&str>) -> Result<Vec<BackendRecord>, KvError> {
+        let start = after
+            .map(|name| key_after(key::backend(name)))
+            .unwrap_or_default();
+        self.list_within(
+            &key::backend(""),
+            &start,
+            usize::MAX,
+            AnswerBudget::default(),
+        )
+    }
+
     pub(crate) fn last_move(&self, account: AccountId) -> Result<Option<LastAccountMove>, KvError> {
         self.get(&key::last_move(account))
     }
@@ -340,7 +384,8 @@ impl Tables<'_> {
         Ok(None)
     }
 
-    /// References to `target`, and to subaddresses of it that are no accounts or aliases themselves; at most `limit`.
+    /// Returns up to `limit` references to `target`, and to those of its subaddresses that are not
+    /// accounts or aliases themselves.
     pub(crate) fn referrers(
         &self,
         target: &Address,

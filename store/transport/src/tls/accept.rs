@@ -1,7 +1,8 @@
-//! Server side of the connection setup: TLS, then a hello, a join request or a request to relay.
+//! Server side of connection setup: the TLS handshake, followed by a hello, a join request or a
+//! relay request.
 //!
-//! Until a connection has shown a certificate and an accepted hello, it occupies one of few handshake slots
-//! for a short time.
+//! Until a connection has presented a certificate and a valid hello, it occupies one of a limited
+//! number of handshake slots, subject to a short timeout.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -30,16 +31,16 @@ use crate::{
     ITEM_BYTES_MAX, NodeName, PeerRejection, RequestHandlers, certificate::certified_node,
 };
 
-/// Longest time until a connection has identified itself.
+/// Timeout for a new connection to authenticate.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Most connections with nodes. Each node has one for each class.
+/// Maximum number of inbound connections from peers. Each peer opens one per traffic class.
 const CONNECTIONS_MAX: usize = 1024;
 
-/// Delay after a failed accept, for example without free file descriptors.
+/// Delay after a failed accept, for example when out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Time for the other side to read the reason of its rejection.
+/// Time allowed for the peer to read the reason for its rejection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Accepts connections until the network is shut down.
@@ -57,14 +58,14 @@ pub(crate) async fn accept_connections(
         let (tcp, from) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a node's connection");
+                tracing::warn!(%error, "cannot accept a connection from a peer");
                 sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
         let source = HandshakeSource::of(from.ip(), shared.is_node_address(from.ip()));
         let Some(slot) = slots.admit(source) else {
-            tracing::debug!(%from, "too many unidentified connections");
+            tracing::debug!(%from, "too many unauthenticated connections");
             continue;
         };
         let (shared, handlers) = (Arc::clone(&shared), handlers.clone());
@@ -88,7 +89,7 @@ async fn handle_connection(
     from: SocketAddr,
     slot: HandshakeSlot,
 ) -> Result<(), String> {
-    let too_slow = |_| "it takes too long to say who it is".to_owned();
+    let too_slow = |_| "handshake timed out".to_owned();
     let first_frame = timeout(HANDSHAKE_TIMEOUT, read_first_frame(shared, tcp))
         .await
         .map_err(too_slow)?;
@@ -109,10 +110,12 @@ async fn handle_connection(
             }
         }
         (FrameKind::Hello, None) => {
-            Err("it shows no certificate: it may join, and nothing else".into())
+            Err("no client certificate: only join requests are allowed without one".into())
         }
-        (FrameKind::Join, Some(_)) => Err("it is a member already, and asks to join".into()),
-        _ => Err("it broke the protocol: no hello".into()),
+        (FrameKind::Join, Some(_)) => {
+            Err("join request from a node that is already a member".into())
+        }
+        _ => Err("protocol error: expected a hello".into()),
     };
     let peer_hello = match checked {
         Ok(peer_hello) => peer_hello,
@@ -154,20 +157,25 @@ async fn check_hello(
     frame: Frame,
 ) -> Result<NodeHello, PeerRejection> {
     let certified = certified_node(certificate);
-    let (cluster, node) = certified.ok_or("its certificate names no node of a cluster")?;
+    let (cluster, node) =
+        certified.ok_or("the peer's certificate is not a cluster node certificate")?;
     let peer_hello = NodeHello::decode(frame.body).map_err(|error| error.to_string())?;
     let own_hello = shared.hello(peer_hello.class);
     peer_hello
         .negotiate_version(&own_hello, node)
         .map_err(|error| error.to_string())?;
     if cluster != own_hello.cluster {
-        return Err(format!("its certificate is of cluster {cluster:032x}").into());
+        return Err(format!("the peer's certificate is for cluster {cluster:032x}").into());
     }
     if node == shared.node {
-        return Err(format!("this is {} itself: is there a copy of it?", NodeName(node)).into());
+        return Err(format!(
+            "the peer has this node's own identity, {}: was the node cloned?",
+            NodeName(node)
+        )
+        .into());
     }
-    // The node's identity and generation are checked first, because a node that is rejected for them must
-    // learn it.
+    // Check the node's identity and generation first, because a node that is rejected for those
+    // reasons must be told so.
     let (start, introduction) = (
         peer_hello.start_info.clone(),
         peer_hello.introduction.clone(),
@@ -182,7 +190,7 @@ async fn check_hello(
     Ok(peer_hello)
 }
 
-/// Answers the hello, and replaces an earlier connection of the same node and class.
+/// Responds to the hello, and replaces any earlier connection from the same node and class.
 async fn start_connection(
     shared: &Arc<NetworkState>,
     handlers: &RequestHandlers,
@@ -198,7 +206,7 @@ async fn start_connection(
     }
     let hello = Frame::new(FrameKind::Hello, 0, shared.hello(class).encode());
     let result = timeout(HANDSHAKE_TIMEOUT, write_frame(&mut tls, &hello)).await;
-    let result = result.map_err(|_| "it does not read".to_owned())?;
+    let result = result.map_err(|_| "timed out sending the hello".to_owned())?;
     result.map_err(|error| error.to_string())?;
     decoder.set_body_max(ITEM_BYTES_MAX);
     let request_server = RequestServer::new(
@@ -221,7 +229,8 @@ async fn start_connection(
     Ok(())
 }
 
-/// Sends the reason and waits until it is read: closing a socket with unread bytes resets it.
+/// Sends the rejection and waits for the peer to read it, because closing a socket with unread data
+/// resets the connection.
 pub(crate) async fn reject(tls: &mut TlsStream<TcpStream>, rejection: &PeerRejection) {
     let closing = async {
         write_frame(tls, &Frame::reject(rejection)).await?;

@@ -19,7 +19,7 @@ pub(crate) enum CallResponse {
     Failure(String),
 }
 
-/// Permits that a request holds: one for the request, one for its bytes, and one to be sent.
+/// Permits held by a request: a request slot, its byte budget, and space in the send queue.
 type RequestPermits<'a> = (SemaphorePermit<'a>, SemaphorePermit<'a>, FramePermit);
 
 impl NodeConnection {
@@ -38,13 +38,13 @@ impl NodeConnection {
         }
         let permits = timeout_at(deadline, self.acquire_permits(&request)).await;
         let permits =
-            permits.map_err(|_| unsent("the time is over, others wait as well".into()))?;
+            permits.map_err(|_| unsent("timed out behind other queued requests".into()))?;
         let (_request, _bytes, permit) = permits.ok_or_else(|| unsent(self.close_cause()))?;
         let (response_sender, response) = oneshot::channel();
         let id = self
             .send_request(request, permit, response_sender)
             .ok_or_else(|| unsent(self.close_cause()))?;
-        // Dropping it cancels the request, also when this future is dropped.
+        // This guard cancels the request when it is dropped, including when this future is dropped.
         let _pending = PendingRequest {
             connection: self,
             id,
@@ -52,11 +52,8 @@ impl NodeConnection {
         match timeout_at(deadline, response).await {
             Ok(Ok(CallResponse::Reply(reply))) => Ok(reply),
             Ok(Ok(CallResponse::Failure(cause))) => Err(NodeCallError::Refused { to, cause }),
-            Ok(Err(_)) => Err(lost(format!(
-                "the connection broke: {}",
-                self.close_cause()
-            ))),
-            Err(_) => Err(lost("the time is over".into())),
+            Ok(Err(_)) => Err(lost(format!("connection lost: {}", self.close_cause()))),
+            Err(_) => Err(lost("timed out".into())),
         }
     }
 
@@ -76,7 +73,7 @@ impl NodeConnection {
     fn close_cause(&self) -> String {
         match self.closed_because() {
             Some(cause) => cause.to_string(),
-            None => "it was closed".into(),
+            None => "the connection was closed".into(),
         }
     }
 
@@ -93,7 +90,7 @@ impl NodeConnection {
         open_requests.last_id += 1;
         let id = open_requests.last_id;
         open_requests.calls.insert(id, response_sender);
-        // Sent under the lock, so that ids ascend on the wire too.
+        // Enqueue under the lock, so that IDs are also in ascending order on the wire.
         self.outbox
             .push(Frame::new(FrameKind::Request, id, request), Some(permit));
         Some(id)
@@ -110,16 +107,16 @@ impl NodeConnection {
             // An error means that the caller has just given up.
             Some(call) => drop(call.send(response)),
             None if id > open_requests.last_id => {
-                return Err(ProtocolViolation("an answer to no request"));
+                return Err(ProtocolViolation("response to an unknown request"));
             }
-            // The caller gave up before.
+            // The caller has already given up.
             None => {}
         }
         Ok(())
     }
 }
 
-/// Request that waits for its response. Dropping it cancels the request.
+/// A request that is awaiting its response. Dropping it cancels the request.
 struct PendingRequest<'a> {
     connection: &'a NodeConnection,
     id: u64,

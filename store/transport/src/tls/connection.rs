@@ -1,7 +1,8 @@
-//! Connection between two nodes, from the hellos to its end.
+//! An established connection between two nodes.
 //!
-//! One task reads and writes the connection. It handles frames without waiting, and spawns a task for
-//! anything that takes time. No request or stream therefore delays another, and pings are answered at once.
+//! A single task reads and writes the connection. It never blocks while handling a frame, and
+//! spawns a task for anything slow. So no request or stream delays another, and pings are answered
+//! immediately.
 
 use std::{
     collections::HashMap,
@@ -35,27 +36,27 @@ use super::{
 };
 use crate::{NodeName, PeerRejection};
 
-/// Most requests in progress on one connection. Further callers wait.
+/// Maximum number of requests in flight on one connection. Further callers wait.
 pub(crate) const REQUESTS_MAX: usize = 1024;
 
-/// Most bytes of those requests: eight of the largest.
+/// Maximum total size of the requests in flight: eight maximum-size requests.
 pub(crate) const REQUEST_BYTES_MAX: usize = 64 << 20;
 
-/// Most streams on one connection.
+/// Maximum number of streams on one connection.
 pub(crate) const STREAMS_MAX: usize = 4096;
 
-/// Most bytes of received items that wait to be consumed, over all streams. The streams' windows together
-/// would allow far more.
+/// Maximum bytes of received but unconsumed items, across all streams. The sum of the stream
+/// windows would allow far more.
 const BUFFERED_BYTES_MAX: usize = 256 << 20;
 
-/// Time for the last frame to be written and the other side to close.
+/// Timeout for writing the last frame and for the peer to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Violation of the protocol by the peer.
 #[derive(Debug)]
 pub(crate) struct ProtocolViolation(pub(crate) &'static str);
 
-/// Reason why reading ended.
+/// Reason why the read loop ended.
 enum ConnectionEnd {
     /// The peer closed the connection, or sent its reason for doing so.
     ClosedByPeer(String),
@@ -80,7 +81,7 @@ impl From<FrameError> for ConnectionEnd {
 
 impl From<ProtocolViolation> for ConnectionEnd {
     fn from(violation: ProtocolViolation) -> ConnectionEnd {
-        let message = format!("the other node broke the protocol: {}", violation.0);
+        let message = format!("protocol violation by the peer: {}", violation.0);
         ConnectionEnd::Rejected(message.into())
     }
 }
@@ -90,26 +91,27 @@ pub(crate) struct NodeConnection {
     hello: NodeHello,
     /// Peer's certificate.
     certificate: Option<CertificateDer<'static>>,
-    /// `None` on the client side, which receives no requests on this connection.
+    /// Server for incoming requests; `None` on the client side, which receives no requests on this
+    /// connection.
     request_server: Option<Arc<RequestServer>>,
-    /// Node through which this one has dialled the connection.
+    /// Relay through which this node dialed the connection, if any.
     relay: Option<NodeId>,
-    /// Report in the peer's last pong.
-    link_report: Mutex<Option<Arc<LinkReport>>>,
+    /// Link report from the peer's last pong.
+    link_report: watch::Sender<Option<Arc<LinkReport>>>,
     pub(super) outbox: FrameQueue,
-    /// Bytes of received items that wait to be consumed.
+    /// Bytes of received but unconsumed items.
     pub(super) buffered: AtomicUsize,
     pub(super) open_requests: Mutex<OpenRequests>,
     pub(super) requests: Semaphore,
     pub(super) request_bytes: Semaphore,
     last_received: watch::Sender<Instant>,
-    /// Reason of the end, once the connection has ended.
+    /// Reason for closing, once the connection is closed.
     closed: watch::Sender<Option<Arc<str>>>,
 }
 
 #[derive(Default)]
 pub(super) struct OpenRequests {
-    /// Highest id in use.
+    /// Highest request or stream ID in use.
     pub(super) last_id: u64,
     pub(super) calls: HashMap<u64, oneshot::Sender<CallResponse>>,
     streams: HashMap<u64, Arc<StreamState>>,
@@ -130,7 +132,7 @@ impl NodeConnection {
             certificate,
             request_server: request_server.map(Arc::new),
             relay,
-            link_report: Mutex::default(),
+            link_report: watch::Sender::new(None),
             outbox,
             buffered: AtomicUsize::new(0),
             open_requests: Mutex::default(),
@@ -157,27 +159,33 @@ impl NodeConnection {
         self.hello.node
     }
 
-    /// Node through which this one has dialled the connection; `None` if it is direct.
+    /// Returns the relay through which this node dialed the connection; `None` if it is direct.
     pub(crate) fn relay(&self) -> Option<NodeId> {
         self.relay
     }
 
-    /// Broken links of the peer; `None` if it does not relay, or has answered no ping yet.
+    /// Returns the peer's report of its broken links; `None` if it does not relay or has not
+    /// answered a ping yet.
     pub(crate) fn link_report(&self) -> Option<Arc<LinkReport>> {
-        self.link_report.lock().clone()
+        self.link_report.borrow().clone()
     }
 
-    /// Time of the last received bytes.
+    /// Returns a receiver that is notified when the peer's link report changes.
+    pub(crate) fn link_report_changes(&self) -> watch::Receiver<Option<Arc<LinkReport>>> {
+        self.link_report.subscribe()
+    }
+
+    /// Returns a receiver for the time at which data was last received.
     pub(crate) fn last_received(&self) -> watch::Receiver<Instant> {
         self.last_received.subscribe()
     }
 
-    /// Reason of the end, once the connection has ended.
+    /// Reason for closing, once the connection is closed.
     pub(crate) fn closed_because(&self) -> Option<Arc<str>> {
         self.closed.borrow().clone()
     }
 
-    /// Waits for the end of the connection, and returns its reason.
+    /// Waits until the connection is closed, and returns the reason.
     pub(crate) async fn wait_closed(&self) -> Arc<str> {
         let mut closed = self.closed.subscribe();
         loop {
@@ -186,12 +194,12 @@ impl NodeConnection {
             }
             if closed.changed().await.is_err() {
                 // Unreachable: the sender is part of `self`.
-                return "it is gone".into();
+                return "the connection was dropped".into();
             }
         }
     }
 
-    /// Closes the connection. The first reason stays.
+    /// Closes the connection. Only the first reason is kept.
     pub(crate) fn close(&self, cause: &str) {
         self.closed.send_if_modified(|closed| {
             let first = closed.is_none();
@@ -208,7 +216,8 @@ impl NodeConnection {
         self.close(&rejection.message);
     }
 
-    /// Reads and writes until the end. `decoder` holds the bytes that were read after the hello.
+    /// Runs the connection until it is closed. `decoder` holds any bytes that were read after the
+    /// hello.
     pub(crate) async fn run(
         self: Arc<NodeConnection>,
         io: impl AsyncRead + AsyncWrite,
@@ -220,7 +229,7 @@ impl NodeConnection {
         let connection_end = tokio::select! {
             connection_end = self.read_frames(&mut from, &mut decoder) => connection_end,
             written = &mut writing => ConnectionEnd::ClosedByPeer(match written {
-                Ok(()) => "it was closed".into(),
+                Ok(()) => "the connection was closed".into(),
                 Err(error) => error.to_string(),
             }),
             cause = self.wait_closed() => ConnectionEnd::ClosedByPeer(cause.to_string()),
@@ -238,7 +247,8 @@ impl NodeConnection {
         }
         let closing = async {
             let _ = writing.await;
-            // Closing a socket with unread bytes resets it, and the last frame would be lost.
+            // Drain the socket: closing it with unread data would reset the connection and lose the
+            // last frame.
             let mut rest = [0; 4096];
             while from.read(&mut rest).await.is_ok_and(|n| n > 0) {}
         };
@@ -272,13 +282,16 @@ impl NodeConnection {
     fn receive_frame(self: &Arc<NodeConnection>, frame: Frame) -> Result<(), ConnectionEnd> {
         if frame.kind == FrameKind::Reject {
             let rejection = frame.rejection();
-            // Only the server side reports it: the client side dials again, and is rejected again.
+            // Only the server side reports the rejection. The client side redials, and is rejected
+            // again.
             if let Some(request_server) = &self.request_server {
                 request_server
                     .handshake_policy
                     .on_rejected(self.peer(), &rejection);
             }
-            return Err(ConnectionEnd::ClosedByPeer(format!("it says: {rejection}")));
+            return Err(ConnectionEnd::ClosedByPeer(format!(
+                "rejected by the peer: {rejection}"
+            )));
         }
         let Frame { kind, id, body } = frame;
         match (kind, &self.request_server) {
@@ -306,16 +319,17 @@ impl NodeConnection {
                 self.receive_response(id, CallResponse::Failure(printable_text(&body)))?
             }
             (FrameKind::Pong, None) => {
-                *self.link_report.lock() = LinkReport::decode(body).map(Arc::new);
+                let report = LinkReport::decode(body);
+                if self.link_report.borrow().as_deref() != report.as_ref() {
+                    self.link_report.send_replace(report.map(Arc::new));
+                }
             }
             (FrameKind::Cancel, Some(request_server)) if request_server.cancel(id) => {}
             (FrameKind::Item | FrameKind::End | FrameKind::Credit | FrameKind::Cancel, _) => {
                 self.receive_stream_frame(kind, id, body)?;
             }
             _ => {
-                return Err(
-                    ProtocolViolation("a frame that is not for this side, or not now").into(),
-                );
+                return Err(ProtocolViolation("unexpected frame").into());
             }
         }
         Ok(())
@@ -324,7 +338,7 @@ impl NodeConnection {
     fn register_id(&self, id: u64) -> Result<(), ProtocolViolation> {
         let mut open_requests = self.open_requests.lock();
         if id <= open_requests.last_id {
-            return Err(ProtocolViolation("an id that was used before"));
+            return Err(ProtocolViolation("reused request ID"));
         }
         open_requests.last_id = id;
         Ok(())
@@ -338,10 +352,12 @@ impl NodeConnection {
     ) -> Result<(), ProtocolViolation> {
         let open_requests = self.open_requests.lock();
         if id > open_requests.last_id {
-            return Err(ProtocolViolation("a frame of a stream that was not opened"));
+            return Err(ProtocolViolation(
+                "frame for a stream that was never opened",
+            ));
         }
         let Some(stream) = open_requests.streams.get(&id).cloned() else {
-            // The stream has ended here, and the peer does not know yet.
+            // The stream is already closed locally, but the peer does not know yet.
             return Ok(());
         };
         drop(open_requests);
@@ -364,7 +380,7 @@ impl NodeConnection {
         let before = self.buffered.fetch_add(bytes, Ordering::Relaxed);
         if before + bytes > BUFFERED_BYTES_MAX {
             self.buffered.fetch_sub(bytes, Ordering::Relaxed);
-            tracing::warn!(peer = %NodeName(self.peer()), "a stream is ended because too many of its items are unread");
+            tracing::warn!(peer = %NodeName(self.peer()), "closing a stream that has too many unread items");
             stream.abort();
             return self.reject_stream(id);
         }
@@ -379,7 +395,7 @@ impl NodeConnection {
         for kind in [FrameKind::Cancel, FrameKind::End] {
             let permit = self.outbox.try_acquire_permit(0);
             let permit = permit.ok_or(ProtocolViolation(
-                "it opens streams and does not read the answers",
+                "opening streams without reading the responses",
             ))?;
             self.outbox
                 .push(Frame::new(kind, id, Bytes::new()), Some(permit));
@@ -387,7 +403,7 @@ impl NodeConnection {
         Ok(())
     }
 
-    /// Ends all requests and streams.
+    /// Aborts all requests and streams.
     fn abort_all(&self) {
         let (calls, streams) = {
             let mut open_requests = self.open_requests.lock();

@@ -1,15 +1,16 @@
-//! Management of the connections to a peer, with one task for each class.
+//! Maintains the connections to a peer, with one task per traffic class.
 //!
-//! The connection for [`TrafficClass::Consensus`] is always kept and determines the state of the link. Those
-//! of other classes are made on demand.
+//! The [`TrafficClass::Consensus`] connection is always kept open, and determines the link state.
+//! Connections for other classes are opened on demand.
 //!
-//! The consensus connection is pinged, in large clusters more rarely while nobody asks for the link's state. After some
-//! time without data the link counts as silent. The peer may
-//! only be paused, so the connection is kept, and a new one is tried beside it: after a network failure TCP
-//! can take as long again to notice that the network works. The first of both that delivers data is used.
+//! The consensus connection is pinged; in large clusters, less often while nothing polls the link
+//! state. If no data arrives for a while, the link is marked silent. The peer may only be paused,
+//! so the connection is kept while a new one is dialed in parallel: after a network outage, TCP's
+//! backoff can take as long again to notice the recovery. Whichever connection delivers data first
+//! is used.
 //!
-//! A new consensus connection may go through a [`relay`], and the other classes follow it. The direct path is then
-//! probed, and used again once it has worked for a while.
+//! A new consensus connection may go through a [`relay`], in which case the other classes use the
+//! same relay. The direct path is then probed, and used again once it has been stable for a while.
 
 use std::{sync::Arc, time::Duration};
 
@@ -31,35 +32,38 @@ use crate::{LinkState, NodeName, TrafficClass};
 /// Interval between pings.
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Unanswered pings after which a link counts as silent: 1.5 seconds.
+/// Number of unanswered pings after which a link is marked silent: 1.5 seconds.
 const UNANSWERED_PINGS_MAX: u32 = 3;
 
-/// Pings per second to all peers together, apart from those whose link somebody asks for: up to 32 peers get one at
-/// every [`PING_INTERVAL`].
+/// Total ping rate across all peers whose link state is not being polled. Up to 32 peers can each
+/// be pinged every [`PING_INTERVAL`].
 const PINGS_PER_SECOND: u32 = 64;
 
-/// Delay of a ping from which on this process itself was paused, so that the peer's silence proves nothing.
+/// Delay of a ping that indicates that the local process was paused, in which case the peer's
+/// silence proves nothing.
 const LATE_PING: Duration = Duration::from_millis(250);
 
-/// Time after which callers treat an unfinished dial as failed, and may go elsewhere.
+/// Time after which callers treat a pending dial as failed, and may try another node.
 const DIAL_REPORT_DELAY: Duration = Duration::from_millis(250);
 
-/// Delay between attempts while the peer is silent.
+/// Delay between reconnect attempts while the peer is unresponsive.
 const SILENT_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Interval between probes of the direct path while the connections are relayed.
 const DIRECT_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Successful probes in a row after which the direct path is used again. A flapping link stays relayed.
+/// Consecutive successful probes needed to switch back to the direct path, so that a flapping link
+/// stays relayed.
 const DIRECT_PROBES_MIN: u32 = 3;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// Age from which on a connection counts as stable: the next one is tried at once.
+/// Minimum lifetime at which a connection is considered stable, so that it is redialed without
+/// backoff.
 const STABLE_CONNECTION_MIN: Duration = Duration::from_secs(1);
 
-/// Delay before the next attempt: none at first, then growing.
+/// Reconnect backoff: no delay at first, then increasing.
 #[derive(Default)]
 struct Backoff {
     delay: Duration,
@@ -69,7 +73,7 @@ impl Backoff {
     fn next(&mut self) -> Duration {
         let delay = self.delay;
         self.delay = (delay * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
-        // Random, so that peers do not return to a restarted node at the same moment.
+        // Add jitter, so that peers do not all reconnect to a restarted node at once.
         delay.mul_f64(rand::rng().random_range(0.5..=1.0))
     }
 
@@ -80,13 +84,26 @@ impl Backoff {
     }
 }
 
-/// Interval between pings to one of this many peers.
+/// Returns the ping interval for one peer, given the total number of peers.
 fn ping_interval(peers: usize, is_watched: bool) -> Duration {
     if is_watched {
         return PING_INTERVAL;
     }
     let peers = u32::try_from(peers).unwrap_or(u32::MAX);
     (Duration::from_secs(peers.into()) / PINGS_PER_SECOND).max(PING_INTERVAL)
+}
+
+/// Returns the time of the next ping, at most `interval` from now. Frequent pings are aligned
+/// across peers, so that the process wakes once for all of them. Infrequent pings stay spread out,
+/// to avoid bursts in a large cluster.
+fn next_ping_time(origin: Instant, interval: Duration) -> Instant {
+    let due = Instant::now() + interval;
+    if interval > PING_INTERVAL {
+        return due;
+    }
+    let excess = (due - origin).as_nanos() % PING_INTERVAL.as_nanos();
+    // Less than one interval, which fits.
+    due - Duration::from_nanos(excess as u64)
 }
 
 /// Manages the connection of one class until the peer is removed or the network is shut down.
@@ -111,10 +128,10 @@ pub(crate) async fn maintain_connection(
     tokio::select! {
         () = connecting => {}
         () = peer.wait_removed() => {}
-        () = shared.wait_stopped() => peer.remove("this node stops"),
+        () = shared.wait_stopped() => peer.remove("this node is stopping"),
     }
-    // Includes a connection that was being made when the others were closed.
-    peer.close_all("it was removed");
+    // This also closes any connection that was still being established when the others were closed.
+    peer.close_all("the peer was removed");
 }
 
 struct ConnectionManager<'a> {
@@ -123,7 +140,7 @@ struct ConnectionManager<'a> {
     class: TrafficClass,
 }
 
-/// Result of waiting for a silent connection.
+/// Outcome of waiting on an unresponsive connection.
 enum SilenceOutcome {
     Heard,
     Replaced(Arc<NodeConnection>),
@@ -136,13 +153,25 @@ impl ConnectionManager<'_> {
         let mut backoff = Backoff::default();
         loop {
             slot.wanted.notified().await;
-            let connected_at = match self.dial(self.peer.relay()).await {
+            let relay = self.peer.relay();
+            let dialled = tokio::select! {
+                dialled = self.dial(relay) => dialled,
+                () = self.peer.wait_for_other_route(relay) => {
+                    slot.wanted.notify_one();
+                    continue;
+                }
+            };
+            let connected_at = match dialled {
                 Ok(connection) => {
                     let connected_at = Instant::now();
                     slot.state
                         .send_replace(ConnectionState::Up(Arc::clone(&connection)));
                     self.shared.check_trust(&connection);
-                    connection.wait_closed().await;
+                    tokio::select! {
+                        _ = connection.wait_closed() => {}
+                        // TCP would take ten seconds to give up on a dead route.
+                        () = self.peer.wait_for_other_route(relay) => connection.close("the route has changed"),
+                    }
                     connected_at
                 }
                 Err(error) => {
@@ -166,7 +195,8 @@ impl ConnectionManager<'_> {
 
     async fn stay_connected(&self) {
         let mut backoff = Backoff::default();
-        // The first attempt is direct only: a refusal starts the fail-over, which must not wait for relays.
+        // The first attempt is direct only: a refused connection triggers failover, which must not
+        // wait for relays.
         let mut tries_relays = false;
         loop {
             let dialled = self.dial_reporting_delay(tries_relays).await;
@@ -175,7 +205,7 @@ impl ConnectionManager<'_> {
                 Ok(connection) => {
                     let connected_at = Instant::now();
                     let cause = self.monitor_connection(connection).await;
-                    tracing::debug!(peer = %NodeName(self.peer.node), %cause, "the connection broke");
+                    tracing::debug!(peer = %NodeName(self.peer.node), %cause, "connection lost");
                     backoff.record_end(connected_at);
                     let delay = backoff.next();
                     if !delay.is_zero() {
@@ -197,7 +227,7 @@ impl ConnectionManager<'_> {
         }
     }
 
-    /// Dials through this relay, or directly.
+    /// Dials through the given relay, or directly if there is none.
     async fn dial(&self, through: Option<NodeId>) -> Result<Arc<NodeConnection>, ConnectError> {
         let stream = match through {
             Some(through) => relay::connect_through(self.shared, through, self.peer.node).await?,
@@ -215,7 +245,7 @@ impl ConnectionManager<'_> {
         start_connection(self.shared, self.peer.node, self.class, stream).await
     }
 
-    /// Dials, and marks the link as down when it takes long, so that callers do not wait.
+    /// Dials, and marks the link as down if that is slow, so that callers do not have to wait.
     async fn dial_reporting_delay(
         &self,
         tries_relays: bool,
@@ -230,14 +260,19 @@ impl ConnectionManager<'_> {
             dialled = &mut dialling => return dialled,
             () = sleep(DIAL_REPORT_DELAY) => {}
         }
-        self.set_failed("it has not answered yet", LinkState::Down);
+        self.set_failed("no response yet", LinkState::Down);
         dialling.await
     }
 
     fn set_failed(&self, cause: &str, link: LinkState) {
         let failed = ConnectionState::Failed(cause.into());
         self.peer.slot(self.class).state.send_replace(failed);
+        self.set_link(link);
+    }
+
+    fn set_link(&self, link: LinkState) {
         self.peer.set_link(link);
+        self.shared.invalidate_topology();
     }
 
     fn set_connected(&self, connection: &Arc<NodeConnection>) {
@@ -246,11 +281,11 @@ impl ConnectionManager<'_> {
         }
         let state = ConnectionState::Up(Arc::clone(connection));
         self.peer.slot(self.class).state.send_replace(state);
-        self.peer.set_link(LinkState::Up);
+        self.set_link(LinkState::Up);
         self.shared.check_trust(connection);
     }
 
-    /// Waits for the delay or an earlier reason to try again.
+    /// Waits for `delay`, or until there is a reason to retry sooner.
     async fn wait_to_retry(&self, delay: Duration) {
         let always = self.class == TrafficClass::Consensus;
         let mut address = self.peer.address.subscribe();
@@ -274,10 +309,11 @@ impl ConnectionManager<'_> {
             let ended = match event {
                 Either::Left(ended) => ended,
                 Either::Right(direct) => {
-                    // Outside the `select`: the peer closes the relayed connection when it gets this hello.
+                    // Do this outside the `select`, because the peer closes the relayed connection
+                    // when it receives this hello.
                     if let Ok(new) = self.start(direct).await {
-                        tracing::info!(peer = %NodeName(self.peer.node), "the direct link works again");
-                        self.peer.close_all("there is a direct connection again");
+                        tracing::info!(peer = %NodeName(self.peer.node), "the direct link is up again");
+                        self.peer.close_all("replaced by a direct connection");
                         self.set_connected(&new);
                         connection = new;
                     }
@@ -289,19 +325,23 @@ impl ConnectionManager<'_> {
                     .slot(self.class)
                     .state
                     .send_replace(ConnectionState::Waiting);
+                self.shared.invalidate_topology();
                 return cause;
             }
-            self.peer.set_link(LinkState::Silent);
+            self.set_link(LinkState::Silent);
             match self.reconnect_while_silent(&connection).await {
-                SilenceOutcome::Heard => self.peer.set_link(LinkState::Up),
+                SilenceOutcome::Heard => self.set_link(LinkState::Up),
                 SilenceOutcome::Replaced(new) => {
-                    // The connections of other classes would wait for TCP as long as the old one.
+                    // Close the other classes' connections too, because they are stuck in TCP
+                    // backoff like the old one.
                     self.peer
-                        .close_all("it was silent, and there is a new connection");
+                        .close_all("unresponsive connection replaced by a new one");
                     self.set_connected(&new);
                     connection = new;
                 }
-                SilenceOutcome::Broken => {}
+                SilenceOutcome::Broken => self
+                    .peer
+                    .close_all("the connection became unresponsive and was then lost"),
             }
         }
     }
@@ -322,9 +362,13 @@ impl ConnectionManager<'_> {
         }
     }
 
-    /// Pings until the connection is silent (`None`) or ends (the reason).
+    /// Pings until the connection becomes unresponsive (returns `None`) or is closed (returns the
+    /// reason).
     async fn ping_until_silent(&self, connection: &NodeConnection) -> Option<Arc<str>> {
         let last_received = connection.last_received();
+        let mut reports = connection.link_report_changes();
+        // A pong may have arrived before the subscription.
+        reports.mark_changed();
         let mut since = Instant::now();
         let mut next_ping = since;
         loop {
@@ -338,10 +382,11 @@ impl ConnectionManager<'_> {
                         since = Instant::now();
                     }
                     connection.ping(self.shared.handshake_policy.introduction());
-                    next_ping = Instant::now() + interval;
+                    next_ping = next_ping_time(self.shared.started, interval);
                 }
+                Ok(()) = reports.changed() => self.shared.invalidate_topology(),
                 () = self.peer.watched.notified(), if interval > PING_INTERVAL => {
-                    // Before, there was hardly a ping to answer.
+                    // Restart the silence timer, because pings were infrequent until now.
                     since = Instant::now();
                     next_ping = since;
                 }
@@ -354,7 +399,7 @@ impl ConnectionManager<'_> {
         }
     }
 
-    /// Waits for data on the old connection, and dials new ones meanwhile.
+    /// Waits for data on the old connection while dialing new ones.
     async fn reconnect_while_silent(&self, old: &NodeConnection) -> SilenceOutcome {
         let mut last_received = old.last_received();
         last_received.mark_unchanged();
@@ -363,7 +408,7 @@ impl ConnectionManager<'_> {
                 match self.dial_any_route().await {
                     Ok(new) => return SilenceOutcome::Replaced(new),
                     Err(error) if error.refused => {
-                        old.close("nobody listens there any more");
+                        old.close("the peer is no longer listening");
                         return SilenceOutcome::Broken;
                     }
                     Err(error) => self.peer.log_connect_error(self.class, &error.cause),
@@ -392,6 +437,24 @@ mod tests {
             assert!((per_second - f64::from(PINGS_PER_SECOND)).abs() < 0.001);
             assert_eq!(ping_interval(peers, true), PING_INTERVAL);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn peers_are_pinged_together_and_never_later() {
+        let origin = Instant::now();
+        for _ in 0..4 {
+            assert_eq!(
+                next_ping_time(origin, PING_INTERVAL),
+                origin + PING_INTERVAL
+            );
+            sleep(PING_INTERVAL / 4).await;
+        }
+        assert_eq!(
+            next_ping_time(origin, PING_INTERVAL),
+            origin + 2 * PING_INTERVAL
+        );
+        let rare = ping_interval(100, false);
+        assert_eq!(next_ping_time(origin, rare), Instant::now() + rare);
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,7 +1,7 @@
 //! Certificate, key and trusted CAs of a node, and its TLS configuration.
 //!
-//! Only TLS 1.3 is used. Sessions are never resumed, because a resumed session would be trusted by the CAs of
-//! its beginning.
+//! Only TLS 1.3 is used. Session resumption is disabled, because a resumed session would rely on
+//! the CAs that were trusted when it was first established.
 
 use std::{fmt, sync::Arc, time::SystemTime};
 
@@ -23,7 +23,7 @@ use crate::{
     ClusterCertificate, ClusterCertificateError, NodePrivateKey, ca, certificate_node_name,
 };
 
-/// Protocol name (RFC 7301), which keeps other protocols' connections apart.
+/// ALPN protocol ID (RFC 7301), which prevents cross-protocol connections.
 pub(crate) const ALPN: &[u8] = b"mailrook-nodes";
 
 /// Certificate and key of a node, and the CAs that it trusts.
@@ -39,8 +39,8 @@ pub struct TlsCredentials {
 }
 
 impl TlsCredentials {
-    /// Checks that certificate and key match. `trusted` are the certificates of the cluster's CAs: one, or
-    /// more during a rotation.
+    /// Checks that the certificate and key match. `trusted` contains the cluster's CA certificates:
+    /// one, or more during a rotation.
     pub fn new(
         certificate: ClusterCertificate,
         key: &NodePrivateKey,
@@ -53,7 +53,8 @@ impl TlsCredentials {
             return Err(ClusterCertificateError::KeyMismatch);
         }
         let mut roots = RootCertStore::empty();
-        // The CAs are sent too, because a joining node knows only a CA's fingerprint.
+        // Include the CA certificates in the chain, because a joining node knows only a CA's
+        // fingerprint.
         let mut chain = vec![certificate.der().clone()];
         for ca in trusted {
             check_ca(ca, cluster)?;
@@ -106,7 +107,8 @@ impl TlsCredentials {
             .with_client_cert_resolver(resolver.clone());
         client.alpn_protocols = vec![ALPN.to_vec()];
         client.resumption = Resumption::disabled();
-        // A client without a certificate may send a join request, which is decided after the handshake.
+        // Allow clients without a certificate, for join requests. This is enforced after the
+        // handshake.
         let verifier = WebPkiClientVerifier::builder_with_provider(
             Arc::clone(&self.trusted),
             crypto_provider(),
@@ -139,7 +141,7 @@ impl fmt::Debug for TlsCredentials {
     }
 }
 
-/// TLS client and server of a node.
+/// A node's TLS connector and acceptor.
 pub(crate) struct TlsEndpoints {
     pub(crate) connector: TlsConnector,
     pub(crate) acceptor: TlsAcceptor,
@@ -166,7 +168,7 @@ pub(crate) fn crypto_provider() -> Arc<CryptoProvider> {
     })
 }
 
-/// Verified certificate of the other side; `None` if it has shown none.
+/// Returns the peer's verified certificate; `None` if it presented none.
 pub(crate) fn peer_certificate(connection: &CommonState) -> Option<CertificateDer<'static>> {
     let certificates = connection.peer_certificates()?;
     Some(certificates.first()?.clone().into_owned())

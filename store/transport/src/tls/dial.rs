@@ -1,4 +1,4 @@
-//! Client side of the connection setup: TCP, TLS and the hellos.
+//! Client side of connection setup: TCP, the TLS handshake, and the exchange of hellos.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,11 +21,11 @@ use super::{
 };
 use crate::{ITEM_BYTES_MAX, PeerRejection, TrafficClass, certificate_node_name};
 
-/// Time for the TLS handshake, and again for the hellos. A stopped process accepts connections but never
-/// answers.
+/// Timeout for the TLS handshake, and separately for the hellos. A suspended process accepts
+/// connections but never responds.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Bytes to and from a peer: a socket, or a TLS connection with a relay.
+/// Byte stream to a peer: a socket, or a TLS connection to a relay.
 pub(crate) trait PeerIo: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> PeerIo for T {}
@@ -83,8 +83,9 @@ pub(crate) async fn start_connection(
     Ok(connection)
 }
 
-fn no_answer() -> ConnectError {
-    ConnectError::other("it accepts and does not answer")
+/// Error for a handshake that has timed out.
+pub(crate) fn no_answer() -> ConnectError {
+    ConnectError::other("connected, but the handshake timed out")
 }
 
 async fn exchange_hellos(
@@ -108,15 +109,15 @@ async fn exchange_hellos(
         FrameKind::Reject => {
             let rejection = frame.rejection();
             shared.handshake_policy.on_rejected(to, &rejection);
-            return Err(format!("it says: {rejection}"));
+            return Err(format!("rejected by the peer: {rejection}"));
         }
-        _ => return Err("it broke the protocol: no hello".into()),
+        _ => return Err("protocol error: expected a hello".into()),
     };
     let checked = peer_hello.negotiate_version(&own_hello, to);
     let checked = checked.map_err(|error| PeerRejection::from(error.to_string()));
     let policy = &shared.handshake_policy;
-    // The node's identity and generation are checked first, because a node that is rejected for them must
-    // learn it.
+    // Check the node's identity and generation first, because a node that is rejected for those
+    // reasons must be told so.
     let checked = match checked {
         Ok(_) => {
             let (start, introduction) = (

@@ -1,4 +1,4 @@
-//! Frames of the protocol between nodes. All numbers are big-endian.
+//! Framing for the node-to-node protocol. All integers are big-endian.
 //!
 //! ```text
 //! length  4   length of the rest: 9 + body
@@ -26,9 +26,9 @@
 //! | 24 | ping | client | its introduction |
 //! | 25 | pong | server | empty, or see [`super::link_report`] |
 //!
-//! Ids ascend with each request and stream of a connection. An unknown kind ends the connection: a newer
-//! version sends new kinds only after both hellos have agreed on that version, or, as for relay, after the
-//! peer has announced its support.
+//! IDs increase with each request and stream on a connection. An unknown frame kind closes the
+//! connection, so a newer version sends new kinds only after the hellos have negotiated that
+//! version or, as for relaying, after the peer has announced support.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use thiserror::Error;
@@ -91,13 +91,14 @@ const LENGTH_BYTES: usize = 4;
 /// Length of kind and id.
 const FIXED_BYTES: usize = 9;
 
-/// Length of everything before the body.
+/// Length of the frame header.
 pub(crate) const HEADER_BYTES: usize = LENGTH_BYTES + FIXED_BYTES;
 
-/// Largest body that is copied out of the read buffer. A slice would keep the whole buffer alive.
+/// Bodies up to this size are copied out of the read buffer, because a slice would keep the entire
+/// buffer alive.
 const COPIED_BODY_MAX: usize = 16 << 10;
 
-/// Bytes that are read at once: a few TLS records of 16 KiB.
+/// Read size: a few 16 KiB TLS records.
 const READ_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,7 +113,7 @@ impl Frame {
         Frame { kind, id, body }
     }
 
-    /// Frame with a text for the log.
+    /// Creates a frame that carries a log message.
     pub(crate) fn text(kind: FrameKind, id: u64, text: &str) -> Frame {
         let mut end = text.len().min(TEXT_BYTES_MAX);
         while !text.is_char_boundary(end) {
@@ -121,7 +122,7 @@ impl Frame {
         Frame::new(kind, id, Bytes::copy_from_slice(&text.as_bytes()[..end]))
     }
 
-    /// Frame with the reason for closing the connection.
+    /// Creates a frame that carries the reason for closing the connection.
     pub(crate) fn reject(rejection: &PeerRejection) -> Frame {
         Frame::text(
             FrameKind::Reject,
@@ -138,7 +139,7 @@ impl Frame {
         }
     }
 
-    /// Encodes everything before the body.
+    /// Encodes the frame header.
     pub(crate) fn header(&self) -> [u8; HEADER_BYTES] {
         let mut header = [0; HEADER_BYTES];
         // Bodies are checked against ITEM_BYTES_MAX before they become frames.
@@ -151,10 +152,10 @@ impl Frame {
     }
 }
 
-/// Length to which reasons and refusals are cut.
+/// Reasons and error messages are truncated to this length.
 pub(crate) const TEXT_BYTES_MAX: usize = 4 << 10;
 
-/// Text of a body without control characters, for the log.
+/// Converts a body to text without control characters, for logging.
 pub(crate) fn printable_text(body: &[u8]) -> String {
     let body = &body[..body.len().min(TEXT_BYTES_MAX)];
     let clean = |c: char| if c.is_control() { ' ' } else { c };
@@ -164,11 +165,11 @@ pub(crate) fn printable_text(body: &[u8]) -> String {
 /// Violation of the frame format.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum FrameError {
-    #[error("a frame of {found} bytes, more than the {max} that are taken here")]
+    #[error("a frame of {found} bytes exceeds the limit of {max}")]
     TooLong { found: usize, max: usize },
-    #[error("a frame of {0} bytes, less than its kind and id take")]
+    #[error("a frame of {0} bytes is too short for its kind and ID")]
     TooShort(usize),
-    #[error("a frame of the unknown kind {0}; is the other node of a newer version?")]
+    #[error("unknown frame kind {0}; is the peer running a newer version?")]
     UnknownKind(u8),
 }
 
@@ -177,9 +178,9 @@ pub(crate) enum FrameError {
 pub(crate) enum ReadError {
     #[error("{0}")]
     Io(#[from] std::io::Error),
-    #[error("the other node broke the protocol: {0}")]
+    #[error("protocol violation by the peer: {0}")]
     Frame(#[from] FrameError),
-    #[error("the other node closed the connection")]
+    #[error("the peer closed the connection")]
     End,
 }
 
@@ -196,7 +197,7 @@ impl FrameDecoder {
         FrameDecoder { buffer, body_max }
     }
 
-    /// Changes the limit for further frames.
+    /// Changes the body size limit for subsequent frames.
     pub(crate) fn set_body_max(&mut self, body_max: usize) {
         self.body_max = body_max;
     }
@@ -220,7 +221,8 @@ impl FrameDecoder {
         Ok(Some(Frame::new(kind, u64::from_be_bytes(id), body)))
     }
 
-    /// Kind and length of the next frame, once received. They are checked before waiting for the rest.
+    /// Returns the kind and length of the next frame once they have arrived, so that they are
+    /// validated before the body is buffered.
     fn peek_header(&self) -> Result<Option<(FrameKind, usize)>, FrameError> {
         let Some((length, rest)) = self.buffer.split_first_chunk::<LENGTH_BYTES>() else {
             return Ok(None);
@@ -245,7 +247,7 @@ impl FrameDecoder {
         &mut self,
         from: &mut (impl AsyncRead + Unpin),
     ) -> Result<(), ReadError> {
-        // Space for a long frame is reserved at once, so that it is not moved while it grows.
+        // Reserve space for a large frame up front, to avoid reallocating as it arrives.
         let missing = match self.peek_header()? {
             Some((_, length)) => (LENGTH_BYTES + length).saturating_sub(self.buffer.len()),
             None => 0,

@@ -1,8 +1,9 @@
-//! Queue of frames to be written to a connection.
+//! Send queue of a connection.
 //!
-//! Senders add frames. The connection's task writes all queued frames and flushes once, so that many small
-//! frames share a TLS record and a system call. A frame needs a permit for its bytes, for which its sender
-//! waits. Exceptions are pings, which are few, cancellations, whose request had a permit, and the last frame.
+//! Senders enqueue frames. The connection's task writes all queued frames and flushes once, so that
+//! many small frames share one TLS record and system call. A sender must first acquire a permit for
+//! the frame's bytes. The exceptions are pings, which are rare; cancellations, whose request had a
+//! permit; and the final frame.
 
 use std::sync::Arc;
 
@@ -13,21 +14,21 @@ use tokio::{
 
 use super::frame::{Frame, HEADER_BYTES};
 
-/// Most bytes of queued bodies: four of the largest.
+/// Maximum total size of queued bodies: four maximum-size bodies.
 const QUEUED_BYTES_MAX: usize = 32 << 20;
 
-/// Size of the write buffer for small frames; longer bodies bypass it without a copy. TLS splits it into
-/// records of 16 KiB.
+/// Size of the write buffer that coalesces small frames. Larger bodies bypass it without copying.
+/// TLS splits it into 16 KiB records.
 const GATHERED_BYTES: usize = 64 << 10;
 
-/// Frames that are taken from the queue at once.
+/// Number of frames dequeued at once.
 const BATCH_FRAMES: usize = 64;
 
-/// Error: the connection has ended.
+/// Error returned when the connection is closed.
 #[derive(Debug)]
 pub(crate) struct ConnectionClosed;
 
-/// Permit for the bytes of one frame, returned when the frame is written.
+/// Permit for the bytes of one frame, released once the frame has been written.
 pub(crate) struct FramePermit {
     _permit: OwnedSemaphorePermit,
 }
@@ -44,7 +45,7 @@ pub(crate) struct FrameWriter {
 
 enum QueuedFrame {
     Frame(Frame, Option<FramePermit>),
-    /// No frame follows.
+    /// Marks the end of the queue.
     Last,
 }
 
@@ -55,7 +56,7 @@ impl FrameQueue {
         (FrameQueue { queue, space }, FrameWriter { receiver })
     }
 
-    /// Waits for the permit of a frame with this body length.
+    /// Waits for a permit for a frame with the given body length.
     pub(crate) async fn acquire_permit(
         &self,
         body_len: usize,
@@ -68,19 +69,19 @@ impl FrameQueue {
         Ok(FramePermit { _permit: permit })
     }
 
-    /// Permit of a frame with this body length, if it is available now.
+    /// Returns a permit for a frame with the given body length, if one is available immediately.
     pub(crate) fn try_acquire_permit(&self, body_len: usize) -> Option<FramePermit> {
         let space = Arc::clone(&self.space);
         let permit = space.try_acquire_many_owned(cost(body_len)).ok()?;
         Some(FramePermit { _permit: permit })
     }
 
-    /// Adds a frame. After the end of the connection it is dropped.
+    /// Enqueues a frame, or drops it if the connection is closed.
     pub(crate) fn push(&self, frame: Frame, permit: Option<FramePermit>) {
         let _ = self.queue.send(QueuedFrame::Frame(frame, permit));
     }
 
-    /// Refuses further permits, and closes the connection after the queued frames.
+    /// Stops issuing permits, and closes the connection once the queued frames have been written.
     pub(crate) fn close(&self) {
         self.space.close();
         let _ = self.queue.send(QueuedFrame::Last);

@@ -1,28 +1,28 @@
-//! Limits for connections that have not identified themselves yet.
+//! Limits on connections that have not authenticated yet.
 //!
-//! There are few slots, counted by the connections' source. Some are reserved for the addresses of known
-//! nodes, so that any number of unknown clients cannot lock a node out.
+//! Handshake slots are limited, and counted per source. Some are reserved for the addresses of
+//! known nodes, so that unknown clients cannot lock a node out, however many there are.
 
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
 use mailrook_net::client_prefix_of;
 use parking_lot::Mutex;
 
-/// Number of slots.
+/// Total number of handshake slots.
 const HANDSHAKES_MAX: usize = 128;
 
-/// Slots reserved for known nodes: eight nodes that reconnect at once with each class.
+/// Slots reserved for known nodes: enough for eight nodes to reconnect with every class at once.
 const RESERVED_FOR_NODES: usize = 32;
 
-/// Most slots for one source. Several nodes of a cluster may share an address, as in development.
+/// Maximum slots per source. Several nodes may share an address, for example in development.
 const HANDSHAKES_PER_SOURCE_MAX: usize = 48;
 
-/// Source of connections that is counted as one.
+/// Key by which handshake slots are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum HandshakeSource {
     /// Address of a known node.
     Node(IpAddr),
-    /// Network of an unknown client.
+    /// Network prefix of an unknown client.
     UnknownNetwork(IpAddr),
 }
 
@@ -48,14 +48,14 @@ pub(crate) struct HandshakeSlots {
     counts: Mutex<SlotCounts>,
 }
 
-/// Slot in use, until it is dropped.
+/// A handshake slot, released when it is dropped.
 pub(crate) struct HandshakeSlot {
     slots: Arc<HandshakeSlots>,
     source: HandshakeSource,
 }
 
 impl HandshakeSlots {
-    /// Takes a slot; `None` if there is none for this source.
+    /// Acquires a slot; `None` if none is available for this source.
     pub(crate) fn admit(
         self: &Arc<HandshakeSlots>,
         source: HandshakeSource,

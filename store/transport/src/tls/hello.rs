@@ -1,4 +1,5 @@
-//! First frame in each direction, which identifies the sender and its versions.
+//! The hello: the first frame in each direction, which identifies the sender and its supported
+//! versions.
 //!
 //! ```text
 //! magic           4   "MRKN"
@@ -13,8 +14,8 @@
 //! start         2+n   information about the process, opaque here; may be missing, as from older programs
 //! ```
 //!
-//! A later version may append fields, which are skipped, but never moves these. Both sides use the lower of
-//! their highest wire versions.
+//! A later version may append fields, which older versions skip, but must never move existing ones.
+//! Both sides use the highest wire version that they have in common.
 
 use bytes::{Buf, BufMut, Bytes};
 use mailrook_types::NodeId;
@@ -27,7 +28,7 @@ const MAGIC: [u8; 4] = *b"MRKN";
 /// Length of all fields before the address.
 const FIXED_BYTES: usize = 4 + 2 + 2 + 16 + 8 + 1 + 8 + 4;
 
-/// Longest hello, including fields of later versions.
+/// Maximum size of a hello, including fields added by later versions.
 pub(crate) const HELLO_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,20 +47,20 @@ pub(crate) struct NodeHello {
 /// Reason why the peer's hello is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum HelloError {
-    #[error("it does not speak the protocol of Mailrook's nodes")]
+    #[error("the peer does not speak the Mailrook cluster protocol")]
     Magic,
-    #[error("its hello is incomplete or malformed")]
+    #[error("the peer's hello is truncated or malformed")]
     Malformed,
-    #[error("unknown class {0}; is the other node of a newer version?")]
+    #[error("unknown traffic class {0}; is the peer running a newer version?")]
     Class(u8),
-    #[error("it speaks the wire versions {theirs}, and this node {ours}")]
+    #[error("no common wire version: the peer supports {theirs}, this node {ours}")]
     Version {
         theirs: WireVersionRange,
         ours: WireVersionRange,
     },
-    #[error("it is of cluster {theirs:032x}, and this node of {ours:032x}")]
+    #[error("the peer is in cluster {theirs:032x}, but this node is in cluster {ours:032x}")]
     Cluster { theirs: u128, ours: u128 },
-    #[error("it says that it is {claimed}, and its certificate that it is {certified}")]
+    #[error("the peer claims to be {claimed}, but its certificate is for {certified}")]
     Node { claimed: NodeId, certified: NodeId },
 }
 
@@ -134,8 +135,8 @@ impl NodeHello {
         })
     }
 
-    /// Returns the wire version that both sides speak, after checking the peer's cluster and node.
-    /// `certified` is the node in the peer's certificate.
+    /// Validates the peer's cluster and node ID, and returns the negotiated wire version.
+    /// `certified` is the node named in the peer's certificate.
     pub(crate) fn negotiate_version(
         &self,
         ours: &NodeHello,
@@ -247,11 +248,11 @@ mod tests {
             ..hello()
         };
         let error = hello().negotiate_version(&other, NodeId(4)).unwrap_err();
-        assert!(error.to_string().contains("0009, and"), "{error}");
+        assert!(error.to_string().contains("0009, but"), "{error}");
         let error = hello().negotiate_version(&hello(), NodeId(5)).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "it says that it is n4, and its certificate that it is n5"
+            "the peer claims to be n4, but its certificate is for n5"
         );
     }
 

@@ -1,9 +1,9 @@
-//! Request of a new node, which has no certificate yet, to join the cluster.
+//! Join requests from new nodes, which do not have a certificate yet.
 //!
-//! The node connects without a client certificate, sends one join frame, and receives a joined or reject
-//! frame. It trusts the member if the member's certificate was signed by the CA whose fingerprint is in the
-//! join token; members send their CAs after their own certificate for this. The member decides by the content
-//! of the request, which is opaque here.
+//! The new node connects without a client certificate, sends one join frame, and receives a joined
+//! or reject frame. It trusts the member if the member's certificate is signed by the CA whose
+//! fingerprint is in the join token; members include their CA certificates in the chain for this
+//! purpose. The member decides based on the request's contents, which are opaque to this module.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -36,25 +36,28 @@ use super::{
 };
 use crate::certificate::{certified_node, time_within_validity};
 
-/// Longest join request and answer.
+/// Maximum size of a join request or response.
 pub const JOIN_BYTES_MAX: usize = 64 << 10;
 
-/// Time for a member to answer.
+/// Timeout for a member to handle a join request.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Time that the joining node waits, longer than [`MEMBER_TIMEOUT`] so that it receives the member's reason.
+/// The joining node's timeout. It exceeds [`MEMBER_TIMEOUT`], so that the node receives the
+/// member's error.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Most join requests that a node handles at the same time. Nodes join rarely, and each request costs a round
-/// of consensus.
+/// Maximum number of join requests that a node handles concurrently. Joins are rare, and each
+/// request costs a round of consensus.
 pub(crate) const JOIN_REQUESTS_MAX: usize = 4;
 
-/// Server name in the handshake. It has no meaning, because the joining node does not know the member's id.
+/// Placeholder server name for the handshake, because the joining node does not know the member's
+/// ID.
 const ANY_MEMBER: &str = "member.mailrook.internal";
 
 /// Handler for join requests.
 pub trait JoinRequestHandler: Send + Sync + 'static {
-    /// Answers a join request. The joining node gets the error's text. Nothing about `peer` is verified.
+    /// Handles a join request. An error message is returned to the joining node. `peer` is
+    /// unauthenticated.
     fn handle_join(
         &self,
         peer: SocketAddr,
@@ -66,38 +69,38 @@ pub trait JoinRequestHandler: Send + Sync + 'static {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum JoinRequestError {
     /// The request is longer than [`JOIN_BYTES_MAX`].
-    #[error("the request has {0} bytes, more than {JOIN_BYTES_MAX}")]
+    #[error("the request is too large: {0} bytes, and the limit is {JOIN_BYTES_MAX}")]
     TooLong(usize),
-    /// The address cannot be reached, or the connection broke.
-    #[error("no answer from {address}: {cause}")]
+    /// The address is unreachable, or the connection was lost.
+    #[error("no response from {address}: {cause}")]
     Unreachable {
-        /// Called address.
+        /// The address that was dialed.
         address: String,
-        /// Reason for the operator.
+        /// Human-readable reason.
         cause: String,
     },
-    /// The server does not belong to the cluster of the token. The request was not sent.
-    #[error("{address} is not of the cluster that the token is for: {cause}")]
+    /// The server is not in the cluster that issued the token. The request was not sent.
+    #[error("{address} is not in the cluster that issued the token: {cause}")]
     Untrusted {
-        /// Called address.
+        /// The address that was dialed.
         address: String,
-        /// Reason for the operator.
+        /// Human-readable reason.
         cause: String,
     },
     /// The member refused the request.
     #[error("{address} refused: {cause}")]
     Refused {
-        /// Called address.
+        /// The address that was dialed.
         address: String,
-        /// Error text of the member.
+        /// Error message from the member.
         cause: String,
     },
 }
 
 /// Asks the member at `address` (`host:port`) to add this machine to its cluster.
 ///
-/// `ca_fingerprint` is the SHA-256 of the CA's certificate from the join token. The request is only sent to a
-/// server with a certificate of that CA.
+/// `ca_fingerprint` is the SHA-256 of the CA certificate, from the join token. The request is sent
+/// only if the server's certificate was issued by that CA.
 pub async fn request_join(
     address: &str,
     ca_fingerprint: [u8; 32],
@@ -111,7 +114,7 @@ pub async fn request_join(
         send_join_request(address, ca_fingerprint, request),
     )
     .await;
-    asked.unwrap_or_else(|_| Err(unreachable(address, "it takes too long")))
+    asked.unwrap_or_else(|_| Err(unreachable(address, "timed out")))
 }
 
 fn unreachable(address: &str, cause: impl ToString) -> JoinRequestError {
@@ -149,7 +152,7 @@ async fn send_join_request(
             address: address.into(),
             cause: printable_text(&answer.body),
         }),
-        _ => Err(unreachable(address, "it broke the protocol")),
+        _ => Err(unreachable(address, "protocol error")),
     }
 }
 
@@ -199,17 +202,17 @@ struct CaFingerprintVerifier {
 
 #[derive(Debug, Error)]
 enum VerificationError {
-    #[error("it does not show the CA with the token's fingerprint")]
+    #[error("the server did not present the CA certificate with the token's fingerprint")]
     NoCa,
-    #[error("its certificate was not signed by the CA with the token's fingerprint ({0})")]
+    #[error("the server's certificate is not signed by the CA with the token's fingerprint ({0})")]
     NotSigned(webpki::Error),
-    #[error("its certificate is not that of a node")]
+    #[error("the server's certificate is not a node certificate")]
     NoNode,
 }
 
 impl CaFingerprintVerifier {
-    /// Verifies that the CA signed the shown certificate, whose key signs the handshake. The CA's certificate
-    /// alone proves nothing, because it is public.
+    /// Verifies that the CA signed the presented certificate, whose key signs the handshake.
+    /// Presenting the CA certificate alone proves nothing, because it is public.
     fn verify(
         &self,
         shown: &CertificateDer<'_>,
@@ -278,7 +281,7 @@ impl ServerCertVerifier for CaFingerprintVerifier {
     }
 }
 
-/// Answers one join request on the member's side.
+/// Serves one join request on the member's side.
 pub(crate) async fn answer_join_request(
     shared: &NetworkState,
     mut tls: TlsStream<TcpStream>,
@@ -300,7 +303,7 @@ pub(crate) async fn answer_join_request(
     };
     match timeout(MEMBER_TIMEOUT, written).await {
         Ok(written) => written.map_err(|error| error.to_string()),
-        Err(_) => Err("it does not read the answer".into()),
+        Err(_) => Err("timed out sending the response".into()),
     }
 }
 
@@ -312,16 +315,17 @@ async fn call_join_handler(
     let handler = shared
         .join_handler
         .as_ref()
-        .ok_or("this node takes no requests to join")?;
-    let busy = |_| "too many nodes are joining, try again in a moment";
+        .ok_or("this node does not accept join requests")?;
+    let busy = |_| "too many nodes are joining; try again in a moment";
     let _one = shared.join_permits.try_acquire().map_err(busy)?;
     if request.len() > JOIN_BYTES_MAX {
         return Err(format!("the request is longer than {JOIN_BYTES_MAX} bytes"));
     }
     let answered = timeout(MEMBER_TIMEOUT, handler.handle_join(from, request)).await;
-    let answer = answered.map_err(|_| "the cluster takes too long, try again in a moment")??;
+    let answer =
+        answered.map_err(|_| "the cluster did not respond in time; try again in a moment")??;
     match answer.len() <= JOIN_BYTES_MAX {
         true => Ok(answer),
-        false => Err("the answer is too long".into()),
+        false => Err("the response is too long".into()),
     }
 }

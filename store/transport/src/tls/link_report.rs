@@ -1,4 +1,5 @@
-//! Body of a pong: the nodes to which its sender has no direct connection.
+//! Link report: the body of a pong, which lists the nodes to which the sender has no direct
+//! connection.
 //!
 //! ```text
 //! format  1   1
@@ -6,7 +7,8 @@
 //! state   1   ┘ 0 not reached, 1 relayed, 2 out of range
 //! ```
 //!
-//! A node that sends a report also relays. Older programs send empty pongs, and skip the body of those they receive.
+//! Sending a report also indicates that the node can relay. Older versions send empty pongs, and
+//! ignore the body of pongs that they receive.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +17,7 @@ use mailrook_types::NodeId;
 
 const FORMAT: u8 = 1;
 
-/// Most nodes in a report: four times the largest cluster.
+/// Maximum number of nodes in a report: four times the largest cluster.
 const NODES_MAX: usize = 4096;
 
 /// State of a link without a direct connection. See [`LinkRoute`](crate::LinkRoute).
@@ -58,7 +60,7 @@ impl LinkReport {
         Some(LinkReport(entries.take(NODES_MAX).collect()))
     }
 
-    /// Nodes whose link has this state.
+    /// Returns the nodes whose link is in the given state.
     pub(crate) fn nodes(&self, state: BrokenLink) -> impl Iterator<Item = NodeId> {
         let matching = self.0.iter().filter(move |(_, link)| **link == state);
         matching.map(|(node, _)| *node)

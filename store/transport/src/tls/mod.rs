@@ -1,8 +1,9 @@
-//! Network between processes: TCP, TLS 1.3 with certificates on both sides, and frames.
+//! The production network: framed messages over TCP and mutual TLS 1.3.
 //!
-//! Each node opens one TCP connection to each other node for each class. Its requests and their replies use
-//! this connection; the other node's requests use the connections that it opened itself. [`frame`] describes
-//! the format, [`hello`] the beginning of a connection, and [`relay`] connections through a third node.
+//! Each node opens one TCP connection per traffic class to each peer. That connection carries the
+//! node's own requests and their replies; the peer's requests use the connections that the peer
+//! opened. [`frame`] describes the format, [`hello`] the handshake, and [`relay`] connections
+//! through a third node.
 //!
 //! ```text
 //! TlsNetwork ─▶ ClusterPeer ─▶ ConnectionManager, one for each class ─▶ dial ──┐

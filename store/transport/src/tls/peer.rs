@@ -1,4 +1,4 @@
-//! State of another node: its addresses, the connections to it, and the link.
+//! Per-peer state: addresses, connections and link state.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -16,16 +16,16 @@ use tokio::{
 use super::connection::NodeConnection;
 use crate::{LinkState, NodeCallError, NodeName, TrafficClass};
 
-/// Interval in which the same connection error of a peer is logged again.
+/// Minimum interval between log messages for the same connection error to a peer.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// State of the connection to a peer for one class.
 #[derive(Clone)]
 pub(crate) enum ConnectionState {
-    /// The connection is being made, or nobody has needed it yet.
+    /// The connection is being established, or has not been needed yet.
     Waiting,
     Up(Arc<NodeConnection>),
-    /// The last attempt failed, and another one follows.
+    /// The last attempt failed, and will be retried.
     Failed(Arc<str>),
 }
 
@@ -35,20 +35,21 @@ pub(crate) struct ConnectionSlot {
     pub(crate) wanted: Notify,
 }
 
-/// Source addresses that are remembered for a peer: one, or two while it moves.
+/// Number of source addresses tracked per peer: one, or two during an address change.
 const OBSERVED_ADDRESSES_MAX: usize = 2;
 
-/// Time for which a link counts as watched after somebody has asked for its state: as long as a silence takes to show.
+/// Time for which a link stays watched after its state is polled: long enough to detect an
+/// unresponsive peer.
 const WATCHED_FOR: Duration = Duration::from_secs(2);
 
 /// Known addresses of a peer.
 #[derive(Default)]
 struct PeerAddresses {
-    /// Result of the last name lookup.
+    /// Result of the last DNS lookup.
     resolved: Vec<IpAddr>,
-    /// Source addresses of its authenticated connections, the latest last.
+    /// Source addresses of the peer's authenticated connections, newest last.
     observed: Vec<IpAddr>,
-    /// Address at which it last completed a TLS handshake.
+    /// Address at which the peer last completed a TLS handshake.
     verified: Option<SocketAddr>,
 }
 
@@ -59,12 +60,12 @@ pub(crate) struct ClusterPeer {
     addresses: Mutex<PeerAddresses>,
     slots: [ConnectionSlot; TrafficClass::ALL.len()],
     link: Mutex<LinkState>,
-    /// Last time somebody asked for the link's state.
+    /// Time at which the link state was last polled.
     asked: Mutex<Option<Instant>>,
-    /// Notified when somebody asks for the first time in a while.
+    /// Notified when the link becomes watched.
     pub(crate) watched: Notify,
     events: broadcast::Sender<(NodeId, LinkState)>,
-    /// Notified when there is a reason to dial before the delay is over.
+    /// Notified to cut the reconnect backoff short.
     pub(crate) retry_now: Notify,
     removed: watch::Sender<bool>,
     logged: Mutex<Option<(Instant, String)>>,
@@ -81,9 +82,9 @@ pub struct PeerStatus {
     pub link: LinkState,
     /// Reason why the peer cannot be reached.
     pub unreachable_cause: Option<String>,
-    /// Random number of the peer's present process; `None` while not connected.
+    /// Random ID of the peer's current process; `None` while not connected.
     pub incarnation: Option<u64>,
-    /// Feature level of the peer's program; `None` while not connected.
+    /// Feature level that the peer supports; `None` while not connected.
     pub feature_level: Option<u32>,
 }
 
@@ -112,7 +113,8 @@ impl ClusterPeer {
         }
     }
 
-    /// Address at which the peer last completed a TLS handshake. It may advertise any other.
+    /// Returns the address at which the peer last completed a TLS handshake. Unlike the advertised
+    /// address, this one is verified.
     pub(crate) fn verified_address(&self) -> Option<SocketAddr> {
         self.addresses.lock().verified
     }
@@ -121,7 +123,7 @@ impl ClusterPeer {
         self.addresses.lock().verified = Some(address);
     }
 
-    /// Stores the result of a name lookup.
+    /// Stores the result of a DNS lookup.
     pub(crate) fn set_resolved_addresses(&self, addresses: &[SocketAddr]) {
         let addresses = addresses.iter().map(|at| at.ip().to_canonical());
         self.addresses.lock().resolved = addresses.collect();
@@ -157,7 +159,8 @@ impl ClusterPeer {
         *self.link.lock()
     }
 
-    /// State of the link for somebody who depends on it: from now on, a silence is noticed soon.
+    /// Returns the link state and marks the link as watched, so that an unresponsive peer is
+    /// detected quickly.
     pub(crate) fn watch_link(&self) -> LinkState {
         let was_watched = self.is_watched();
         *self.asked.lock() = Some(Instant::now());
@@ -167,17 +170,17 @@ impl ClusterPeer {
         self.link()
     }
 
-    /// True if somebody has asked for the link's state a moment ago.
+    /// True if the link state was polled recently.
     pub(crate) fn is_watched(&self) -> bool {
         let asked = *self.asked.lock();
         asked.is_some_and(|asked| asked.elapsed() < WATCHED_FOR)
     }
 
     pub(crate) fn set_link(&self, link: LinkState) {
-        // Sent under the lock, so that events have the order of the changes.
+        // Send under the lock, so that events are delivered in the order of the changes.
         let mut now = self.link.lock();
         if *now != link {
-            tracing::info!(peer = %NodeName(self.node), was = ?*now, is = ?link, "link changed");
+            tracing::info!(peer = %NodeName(self.node), was = ?*now, is = ?link, "link state changed");
             *now = link;
             // An error means that there is no subscriber.
             let _ = self.events.send((self.node, link));
@@ -205,7 +208,7 @@ impl ClusterPeer {
         }
     }
 
-    /// Error with the reason if the last attempt to connect failed.
+    /// Fails with the cause if the last connection attempt failed.
     pub(crate) fn check_reachable(&self, class: TrafficClass) -> Result<(), NodeCallError> {
         for class in [TrafficClass::Consensus, class] {
             if let ConnectionState::Failed(cause) = &*self.slot(class).state.borrow() {
@@ -215,7 +218,7 @@ impl ClusterPeer {
         Ok(())
     }
 
-    /// Connection for a class. Waits for one that is being made.
+    /// Returns the connection for a class, waiting if it is still being established.
     pub(crate) async fn connection(
         &self,
         class: TrafficClass,
@@ -239,7 +242,7 @@ impl ClusterPeer {
             }
             self.check_reachable(class)?;
             if *self.removed.borrow() {
-                return Err(self.unreachable("it was removed"));
+                return Err(self.unreachable("the peer was removed"));
             }
             slot.wanted.notify_one();
             let changed = async {
@@ -250,12 +253,12 @@ impl ClusterPeer {
                 }
             };
             if timeout_at(deadline, changed).await.is_err() {
-                return Err(self.unreachable("the time is over, and it is still being connected"));
+                return Err(self.unreachable("timed out while connecting"));
             }
         }
     }
 
-    /// Closes all connections and stops the tasks that make new ones.
+    /// Closes all connections, and stops the tasks that reconnect.
     pub(crate) fn remove(&self, cause: &str) {
         self.removed.send_replace(true);
         self.close_all(cause);
@@ -276,12 +279,20 @@ impl ClusterPeer {
         }
     }
 
-    /// Relay of the consensus connection, which those of the other classes use too.
+    /// Returns the relay of the consensus connection, which the other classes also use.
     pub(crate) fn relay(&self) -> Option<NodeId> {
         match &*self.slot(TrafficClass::Consensus).state.borrow() {
             ConnectionState::Up(connection) => connection.relay(),
             ConnectionState::Waiting | ConnectionState::Failed(_) => None,
         }
+    }
+
+    /// Waits until the consensus connection is up on a route other than `relay`.
+    pub(crate) async fn wait_for_other_route(&self, relay: Option<NodeId>) {
+        let mut state = self.slot(TrafficClass::Consensus).state.subscribe();
+        let differs = |state: &ConnectionState| matches!(state, ConnectionState::Up(connection) if connection.relay() != relay);
+        // Cannot fail: the sender is part of `self`.
+        let _ = state.wait_for(differs).await;
     }
 
     /// Open connections.

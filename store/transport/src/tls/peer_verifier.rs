@@ -1,8 +1,9 @@
-//! Verification of a peer's certificate without regard to its dates.
+//! Peer certificate verification that ignores validity dates.
 //!
-//! A node proves its identity by its key, which a trusted CA has certified; the directory says whether it is still a
-//! member. Dates would lock out a node that was switched off for long, and all nodes after a wrong clock, because
-//! renewal needs a connection. Everything else is verified as in RFC 5280 §6.1.
+//! A node proves its identity with a key that a trusted CA has certified, and the directory
+//! determines whether it is still a member. Enforcing dates would lock out a node that was powered
+//! off for a long time, or all nodes after a clock error, because renewal requires a connection.
+//! Everything else is verified as in RFC 5280 §6.1.
 
 use std::sync::Arc;
 

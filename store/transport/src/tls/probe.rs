@@ -1,7 +1,9 @@
-//! Search for nodes that have moved: one exchange of hellos with whichever node listens at an address.
+//! Probes an address to find a node that has moved, by exchanging hellos with whichever node is
+//! listening there.
 //!
-//! A first TLS handshake only reads the name in the server's certificate, and is aborted. A second connection
-//! verifies that name like any other. The hellos tell both sides the other's address; no link changes its state.
+//! A first TLS handshake only reads the name in the server's certificate, and is then aborted. A
+//! second connection verifies that name in the usual way. The hellos tell each side the other's
+//! address. No link state changes.
 
 use std::sync::{Arc, OnceLock};
 
@@ -17,24 +19,23 @@ use tokio_rustls::TlsConnector;
 
 use super::{
     credentials::{ALPN, crypto_provider},
-    dial::{HANDSHAKE_TIMEOUT, secure, start_connection},
+    dial::{HANDSHAKE_TIMEOUT, no_answer, secure, start_connection},
     tcp,
     tls_network::NetworkState,
 };
 use crate::{TrafficClass, certificate::certified_node, certificate_node_name};
 
-/// Exchanges hellos with the node at `address` if `is_wanted` says so.
+/// Exchanges hellos with the node at `address`, if `is_wanted` accepts its ID.
 pub(crate) async fn probe(
     shared: &NetworkState,
     address: &str,
     is_wanted: impl FnOnce(NodeId) -> bool,
 ) -> Result<(), String> {
-    let too_slow = |_| "it accepts and does not answer".to_owned();
     let tcp = connect(address).await?;
     let claimed = timeout(HANDSHAKE_TIMEOUT, claimed_identity(shared, tcp)).await;
-    let (cluster, node) = claimed.map_err(too_slow)??;
+    let (cluster, node) = claimed.map_err(|_| no_answer().cause)??;
     if cluster != shared.cluster {
-        return Err(format!("it is a node of cluster {cluster:032x}"));
+        return Err(format!("the node is in cluster {cluster:032x}"));
     }
     if !is_wanted(node) {
         return Ok(());
@@ -45,7 +46,7 @@ pub(crate) async fn probe(
         start_connection(shared, node, TrafficClass::Control, stream).await
     };
     let connection = greeting.await.map_err(|error| error.cause)?;
-    connection.close("the probe is over");
+    connection.close("probe finished");
     Ok(())
 }
 
@@ -64,19 +65,19 @@ async fn claimed_identity(shared: &NetworkState, tcp: TcpStream) -> Result<(u128
         .with_custom_certificate_verifier(Arc::clone(&reader) as _)
         .with_no_client_auth();
     config.alpn_protocols = vec![ALPN.to_vec()];
-    // The API wants a name, which is neither sent nor checked.
+    // The API requires a server name, but it is neither sent nor checked.
     config.enable_sni = false;
     let name = ServerName::try_from(certificate_node_name(shared.cluster, shared.node))
         .map_err(|error| error.to_string())?;
-    // The reader makes every handshake fail.
+    // The handshake always fails, because `NameReader` trusts no certificate.
     let _ = TlsConnector::from(Arc::new(config))
         .connect(name, tcp)
         .await;
     let claimed = reader.0.get().copied();
-    claimed.ok_or_else(|| "it shows no certificate of a node".to_owned())
+    claimed.ok_or_else(|| "the server did not present a node certificate".to_owned())
 }
 
-/// Verifier that notes the name in a certificate, and trusts none.
+/// Certificate verifier that records the name in the certificate, and then rejects it.
 #[derive(Debug, Default)]
 struct NameReader(OnceLock<(u128, NodeId)>);
 

@@ -1,13 +1,14 @@
-//! Connections through a third node, where the direct path is broken.
+//! Relays connections through a third node when the direct path is down.
 //!
 //! ```text
 //! origin ──TLS: relay frame──▶ relay ──TCP──▶ target
 //!        ═══════════ TLS, hellos, frames ═══════════
 //! ```
 //!
-//! The relay copies bytes between two sockets. Origin and target authenticate each other as on a direct connection, so
-//! the relay can neither read nor forge a request, and the target needs no support for relaying. A relay serves only
-//! members, connects only to members, and always directly: there is one hop at most.
+//! The relay copies bytes between two sockets. The origin and target authenticate each other end to
+//! end, so the relay can neither read nor forge requests, and the target needs no relay support. A
+//! relay accepts only members, connects only to members, and always connects directly, so there is
+//! at most one hop.
 
 use std::{pin::pin, time::Duration};
 
@@ -28,21 +29,25 @@ use super::{
 };
 use crate::{LinkState, NodeName, TrafficClass};
 
-/// Most connections that a node relays at once: all classes in both directions of 32 broken links.
+/// Maximum number of connections that a node relays concurrently: all classes, in both directions,
+/// for 32 broken links.
 pub(crate) const RELAYED_CONNECTIONS_MAX: usize = 256;
 
 /// Head start of the direct path, as for IPv6 in Happy Eyeballs (RFC 8305 §5).
 const DIRECT_HEAD_START: Duration = Duration::from_millis(250);
 
-/// Relays that are tried at once. Some may have broken links that nobody has noticed yet.
+/// Number of relays tried in parallel, because some may have broken links that have not been
+/// detected yet.
 const RELAYS_TRIED_MAX: usize = 3;
 
-/// Time for a relay to check the origin and to connect to the target.
+/// Timeout for a relay to admit the origin and connect to the target.
 const RELAY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Connects to a peer directly or, if that fails or takes long, through a relay. The error is the direct path's.
+/// Connects to a peer directly or, if that fails or is slow, through a relay. If both fail, returns
+/// the direct path's error.
 ///
-/// The paths race only up to the TLS handshake. A second hello would make the peer close the first connection.
+/// The paths race only until the TLS handshake completes, because a second hello would make the
+/// peer close the first connection.
 pub(crate) async fn connect_by_any_route(
     shared: &NetworkState,
     peer: &ClusterPeer,
@@ -82,7 +87,7 @@ async fn connect_through_any(shared: &NetworkState, to: NodeId) -> Option<Secure
     match select_ok(attempts).await {
         Ok((stream, _slower)) => Some(stream),
         Err(error) => {
-            tracing::debug!(peer = %NodeName(to), cause = error.cause, "no relay connects");
+            tracing::debug!(peer = %NodeName(to), cause = error.cause, "cannot connect through any relay");
             None
         }
     }
@@ -95,7 +100,7 @@ pub(crate) async fn connect_through(
     to: NodeId,
 ) -> Result<SecureStream, ConnectError> {
     let connecting = async {
-        let peer = shared.known_peer(relay).ok_or("it was removed")?;
+        let peer = shared.known_peer(relay).ok_or("the peer was removed")?;
         let outer = connect_directly(shared, &peer).await;
         let mut outer = outer.map_err(|error| error.cause)?;
         let hello = shared.hello(TrafficClass::Consensus).encode();
@@ -103,22 +108,22 @@ pub(crate) async fn connect_through(
         let exchange = async {
             let written = write_frame(&mut outer.tls, &request).await;
             written.map_err(|error| error.to_string())?;
-            // Nothing follows the answer before this node begins the inner handshake, so the decoder keeps no bytes.
+            // The relay sends nothing after its response until this node starts the inner
+            // handshake, so no bytes are left in the decoder.
             let mut decoder = FrameDecoder::new(TEXT_BYTES_MAX);
             let answer = decoder.read(&mut outer.tls).await;
             answer.map_err(|error| error.to_string())
         };
         let answer = timeout(RELAY_TIMEOUT, exchange).await;
-        let answer = answer.map_err(|_| "it does not answer".to_owned())??;
+        let answer = answer.map_err(|_| "the relay timed out".to_owned())??;
         if answer.kind != FrameKind::Relayed {
-            return Err(format!("it says: {}", answer.rejection()));
+            return Err(format!("the relay refused: {}", answer.rejection()));
         }
         let inner = secure(shared, to, Box::new(outer.tls), Some(relay)).await;
         inner.map_err(|error| error.cause)
     };
-    // Never `refused`: only a direct attempt shows that a process has ended.
-    let failed =
-        |cause: String| ConnectError::other(format!("through {}: {cause}", NodeName(relay)));
+    // Never report `refused`, because only a direct attempt can show that a process has exited.
+    let failed = |cause: String| ConnectError::other(format!("via {}: {cause}", NodeName(relay)));
     connecting.await.map_err(failed)
 }
 
@@ -141,7 +146,7 @@ pub(crate) async fn serve(
         copy_bidirectional(&mut origin, &mut target).await
     };
     if let Err(error) = relaying.await {
-        tracing::debug!(peer = %NodeName(to), %error, "a relayed connection broke");
+        tracing::debug!(peer = %NodeName(to), %error, "a relayed connection was lost");
     }
     Ok(())
 }
@@ -154,11 +159,12 @@ async fn connect_to_target(
         let connection = peer.live_connection();
         peer.watch_link() == LinkState::Up && connection.is_some_and(|live| live.relay().is_none())
     });
-    // Not the advertised address: a member could name any service that the relay reaches.
+    // Do not use the advertised address, which a member could point at any service that the relay
+    // can reach.
     let address = peer.and_then(|peer| peer.verified_address());
     let address = address.ok_or_else(|| format!("no direct connection to {}", NodeName(to)))?;
     let permit = shared.relay_permits.try_acquire();
-    let permit = permit.map_err(|_| "too many connections are relayed".to_owned())?;
+    let permit = permit.map_err(|_| "too many relayed connections".to_owned())?;
     let target = tcp::connect(&address.to_string(), |_| {}).await;
     Ok((target.map_err(|error| error.cause)?, permit))
 }

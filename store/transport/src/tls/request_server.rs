@@ -1,8 +1,8 @@
-//! Server side of a connection: it runs the client's requests.
+//! Server side of a connection, which executes the client's requests.
 //!
-//! Each request is a task of its own. A client that gives up cancels the request and gets no reply. The
-//! handler still runs to its end, as after a broken connection, so that handlers need not survive being
-//! dropped half-way.
+//! Each request runs in its own task. A client that gives up cancels the request and receives no
+//! reply. The handler still runs to completion, as it does after a lost connection, so handlers
+//! need not be cancellation-safe.
 
 use std::{
     collections::HashMap,
@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{ITEM_BYTES_MAX, NodeRequestHandler, network::too_long_message};
 
-/// Requests of a client in progress, and their handler.
+/// Tracks a client's requests in flight, and holds their handler.
 pub(crate) struct RequestServer {
     pub(crate) handler: Arc<dyn NodeRequestHandler>,
     pub(crate) handshake_policy: Arc<dyn HandshakePolicy>,
@@ -57,15 +57,15 @@ impl RequestServer {
         }
     }
 
-    /// Body of a pong: this node's link report, if it relays.
+    /// Returns the body for a pong: this node's link report, if relaying is enabled.
     pub(crate) fn pong_body(&self) -> Bytes {
         match self.network.upgrade() {
-            Some(network) if network.is_relaying_enabled() => network.topology().report().encode(),
+            Some(network) if network.is_relaying_enabled() => network.topology().report.clone(),
             _ => Bytes::new(),
         }
     }
 
-    /// Cancels the reply of a request. Returns false if no request with this id is running.
+    /// Suppresses the reply to a request. Returns false if no request with this ID is running.
     pub(crate) fn cancel(&self, id: u64) -> bool {
         match self.running.lock().requests.get_mut(&id) {
             Some(request) => {
@@ -113,11 +113,13 @@ impl NodeConnection {
         request: Bytes,
     ) -> Result<(), ProtocolViolation> {
         if !server.start(id, request.len()) {
-            // The client keeps to the same limits, but does not count cancelled requests that still run.
+            // The client enforces the same limits, but does not count cancelled requests that are
+            // still running.
             let permit = self.outbox.try_acquire_permit(TEXT_BYTES_MAX);
-            let permit =
-                permit.ok_or(ProtocolViolation("it asks and does not read the answers"))?;
-            let busy = Frame::text(FrameKind::Failure, id, "too many requests are in work");
+            let permit = permit.ok_or(ProtocolViolation(
+                "sending requests without reading the responses",
+            ))?;
+            let busy = Frame::text(FrameKind::Failure, id, "too many requests in flight");
             self.outbox.push(busy, Some(permit));
             return Ok(());
         }
@@ -126,7 +128,7 @@ impl NodeConnection {
             let from = connection.peer();
             let response = async { server.handler.handle_request(from, request).await };
             let response = AssertUnwindSafe(response).catch_unwind().await;
-            let response = response.unwrap_or_else(|_| Err("its handler panicked".into()));
+            let response = response.unwrap_or_else(|_| Err("the request handler panicked".into()));
             connection.send_reply(&server, id, response).await;
         });
         Ok(())
@@ -141,7 +143,8 @@ impl NodeConnection {
             Err(cause) => Frame::text(FrameKind::Failure, id, &cause),
         };
         let permit = self.outbox.acquire_permit(frame.body.len()).await;
-        // The request ends before its reply is sent, because the client's limits rely on it.
+        // Finish the request before sending its reply, because the client's limits depend on that
+        // order.
         let reply_wanted = server.finish(id);
         if let (Ok(permit), true) = (permit, reply_wanted) {
             self.outbox.push(frame, Some(permit));
@@ -161,7 +164,7 @@ impl NodeConnection {
         let (duplex, channels) = stream::channels();
         let (handler, from) = (Arc::clone(&server.handler), self.peer());
         tokio::spawn(async move {
-            // After a panic the stream is dropped, which ends it.
+            // If the handler panics, the stream is dropped, which closes it.
             let serving = async { handler.handle_stream(from, request, duplex).await };
             let _ = AssertUnwindSafe(serving).catch_unwind().await;
         });

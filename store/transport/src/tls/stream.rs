@@ -1,8 +1,8 @@
-//! One end of a stream.
+//! One end of a flow-controlled stream.
 //!
-//! Each direction has a window of items and bytes. The sender waits when the window is used up. The receiver
-//! returns credit for many consumed items at once. A slow consumer therefore delays only its own stream's
-//! sender.
+//! Each direction has a window, measured in items and bytes. The sender blocks when the window is
+//! exhausted, and the receiver returns credit in batches as items are consumed. A slow consumer
+//! therefore blocks only the sender of its own stream.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -16,23 +16,24 @@ use super::{
 };
 use crate::{ITEM_BYTES_MAX, NodeChannel, STREAM_ITEMS_MAX};
 
-/// Window of one direction: items and bytes that were sent and not consumed. Below this limit one more item
-/// of any length may be sent.
+/// Per-direction window of items and bytes that have been sent but not consumed. Below this limit,
+/// one more item of any size may be sent.
 const WINDOW: FlowSize = FlowSize {
     items: STREAM_ITEMS_MAX as u32,
     bytes: 4 << 20,
 };
 
-/// Least credit that is returned at once. A sender that waits has used far more, so the credit always comes.
+/// Minimum credit that is returned at once. A blocked sender has used far more than this, so it
+/// always receives credit eventually.
 const CREDIT_MIN: FlowSize = FlowSize {
     items: WINDOW.items / 4,
     bytes: WINDOW.bytes / 4,
 };
 
-/// Items buffered for the consumer beyond the window. Once buffered they count as consumed.
+/// Items buffered for the consumer in addition to the window. Buffered items count as consumed.
 const RECEIVE_BUFFER_ITEMS: usize = 1;
 
-/// Items buffered from the producer: few, as they may be large.
+/// Items buffered from the producer. The buffer is small, because items may be large.
 const SEND_BUFFER_ITEMS: usize = 4;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,7 +44,7 @@ struct FlowSize {
 
 impl FlowSize {
     fn of(item: &Bytes) -> FlowSize {
-        // Longer items were refused by the decoder or by `send`.
+        // The decoder or `send` has already rejected larger items.
         let bytes = item.len() as u32;
         FlowSize { items: 1, bytes }
     }
@@ -62,7 +63,7 @@ impl FlowSize {
         })
     }
 
-    /// Size with one more item; `None` if the window is used up.
+    /// Returns the size after adding one item; `None` if the window is exhausted.
     fn add_within_window(self, item: FlowSize) -> Option<FlowSize> {
         let is_open = self.items < WINDOW.items && self.bytes < WINDOW.bytes;
         is_open.then(|| self.plus(item))?
@@ -72,9 +73,9 @@ impl FlowSize {
 /// Flow control of one end of a stream.
 pub(crate) struct StreamState {
     sending: Mutex<SendWindow>,
-    /// Notified of new credit and of the end.
+    /// Notified when credit arrives or the stream closes.
     changed: Notify,
-    /// `None` once no more items are expected or wanted.
+    /// Receive window; `None` once no more items are expected or wanted.
     receiving: Mutex<Option<ReceiveWindow>>,
 }
 
@@ -89,7 +90,7 @@ struct ReceiveWindow {
     sender: mpsc::UnboundedSender<Bytes>,
 }
 
-/// Connection's ends of the channels to the stream's user.
+/// The connection's ends of the channels to the stream's user.
 pub(crate) struct StreamChannels {
     from_user: mpsc::Receiver<Bytes>,
     to_user: mpsc::Sender<Bytes>,
@@ -106,7 +107,7 @@ pub(crate) fn channels() -> (NodeChannel, StreamChannels) {
 }
 
 impl StreamState {
-    /// Creates the state and the channel of received items, which the window bounds.
+    /// Creates the state and the channel for received items, which is bounded by the window.
     pub(crate) fn new() -> (Arc<StreamState>, mpsc::UnboundedReceiver<Bytes>) {
         let (sender, incoming_items) = mpsc::unbounded_channel();
         let used = FlowSize::default();
@@ -118,15 +119,15 @@ impl StreamState {
         (Arc::new(state), incoming_items)
     }
 
-    /// Receives an item. Returns true if it waits to be consumed.
+    /// Handles an incoming item. Returns true if it was queued for the consumer.
     pub(crate) fn receive_item(&self, item: Bytes) -> Result<bool, ProtocolViolation> {
         let mut receiving = self.receiving.lock();
         let Some(receiving) = receiving.as_mut() else {
-            // Sent before the peer learned that no more items are wanted.
+            // The peer sent this item before it learned of the cancellation.
             return Ok(false);
         };
         let used = receiving.used.add_within_window(FlowSize::of(&item));
-        receiving.used = used.ok_or(ProtocolViolation("items beyond the window of a stream"))?;
+        receiving.used = used.ok_or(ProtocolViolation("stream flow control window exceeded"))?;
         Ok(receiving.sender.send(item).is_ok())
     }
 
@@ -137,13 +138,15 @@ impl StreamState {
 
     /// Handles the peer's credit for consumed items.
     pub(crate) fn receive_credit(&self, mut body: Bytes) -> Result<(), ProtocolViolation> {
-        const MALFORMED: ProtocolViolation = ProtocolViolation("a malformed credit");
+        const MALFORMED: ProtocolViolation = ProtocolViolation("malformed flow control credit");
         let (Ok(items), Ok(bytes)) = (body.try_get_u32(), body.try_get_u32()) else {
             return Err(MALFORMED);
         };
         let mut sending = self.sending.lock();
         let used = sending.used.minus(FlowSize { items, bytes });
-        sending.used = used.ok_or(ProtocolViolation("credit for more than was sent"))?;
+        sending.used = used.ok_or(ProtocolViolation(
+            "flow control credit exceeds what was sent",
+        ))?;
         drop(sending);
         self.changed.notify_one();
         Ok(())
@@ -155,13 +158,13 @@ impl StreamState {
         self.changed.notify_one();
     }
 
-    /// Ends both directions.
+    /// Closes both directions.
     pub(crate) fn abort(&self) {
         self.receive_end();
         self.receive_cancel();
     }
 
-    /// Waits until an item may be sent. Returns false if none may be sent any more.
+    /// Waits until the window allows sending an item. Returns false if no more items may be sent.
     async fn wait_for_window(&self, item: FlowSize) -> bool {
         loop {
             {
@@ -192,7 +195,7 @@ impl StreamState {
     }
 }
 
-/// Stream in progress.
+/// Drives one open stream.
 pub(crate) struct StreamRunner<'a> {
     pub(crate) connection: &'a NodeConnection,
     pub(crate) id: u64,
@@ -222,7 +225,7 @@ impl StreamRunner<'_> {
             };
             if item.len() > ITEM_BYTES_MAX {
                 let (peer, bytes) = (self.connection.peer(), item.len());
-                tracing::warn!(%peer, bytes, max = ITEM_BYTES_MAX, "an item is too long, its stream ends");
+                tracing::warn!(%peer, bytes, max = ITEM_BYTES_MAX, "closing a stream because an item is too large");
                 return self.push(FrameKind::End, Bytes::new()).await;
             }
             if !self.state.wait_for_window(FlowSize::of(&item)).await {
@@ -286,8 +289,8 @@ impl StreamRunner<'_> {
         self.push(FrameKind::Cancel, Bytes::new()).await;
     }
 
-    /// Queues a frame. It waits for a permit, which slows down a peer that opens and ends streams without
-    /// reading.
+    /// Enqueues a frame. Waiting for a permit applies backpressure to a peer that opens and closes
+    /// streams without reading.
     async fn push(&self, kind: FrameKind, body: Bytes) {
         let frame = Frame::new(kind, self.id, body);
         if let Ok(permit) = self

@@ -8,28 +8,28 @@ use tokio::{
     time::timeout,
 };
 
-/// Time for one address to accept the connection. After a network failure attempts are repeated about this
-/// often; the kernel's own retransmissions (after 1, 3, 7 … seconds) would notice too late that the network
-/// works again.
+/// Connect timeout per address. During a network outage, attempts are retried about this often,
+/// because the kernel's own retransmissions (after 1, 3, 7 … seconds) would detect the recovery too
+/// late.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// Time for a name lookup.
+/// Timeout for a DNS lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Most addresses of one name that are tried.
+/// Maximum number of addresses tried per name.
 const ADDRESSES_MAX: usize = 8;
 
-/// Time after which unacknowledged data breaks the connection.
+/// Time after which unacknowledged data causes the connection to be dropped.
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Probes of idle connections: a peer that vanished is detected after half a minute.
+/// TCP keepalive settings, which detect a dead peer after half a minute.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(15))
     .with_interval(Duration::from_secs(5))
     .with_retries(3);
 
-/// Reason why no connection was made.
+/// Error from a connection attempt.
 #[derive(Debug)]
 pub(crate) struct ConnectError {
     /// True if all addresses refused the connection.
@@ -52,8 +52,8 @@ pub(crate) async fn connect(
     on_resolved: impl FnOnce(&[SocketAddr]),
 ) -> Result<TcpStream, ConnectError> {
     let addresses = timeout(LOOKUP_TIMEOUT, lookup_host(address)).await;
-    let addresses = addresses
-        .map_err(|_| ConnectError::other(format!("looking up {address} takes too long")))?;
+    let addresses =
+        addresses.map_err(|_| ConnectError::other(format!("DNS lookup of {address} timed out")))?;
     let addresses =
         addresses.map_err(|error| ConnectError::other(format!("looking up {address}: {error}")))?;
     let addresses: Vec<SocketAddr> = addresses.take(ADDRESSES_MAX).collect();
@@ -62,7 +62,7 @@ pub(crate) async fn connect(
     let mut refused = true;
     for address in addresses {
         let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
-        let timed_out = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer"));
+        let timed_out = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no response"));
         match connected.unwrap_or_else(timed_out) {
             Ok(stream) => {
                 set_socket_options(&stream).map_err(ConnectError::other)?;
@@ -76,11 +76,13 @@ pub(crate) async fn connect(
     }
     match last_error {
         Some(cause) => Err(ConnectError { refused, cause }),
-        None => Err(ConnectError::other(format!("{address} has no address"))),
+        None => Err(ConnectError::other(format!(
+            "{address} does not resolve to any IP address"
+        ))),
     }
 }
 
-/// Sets the options of both ends of a connection.
+/// Sets the socket options, on both inbound and outbound connections.
 pub(crate) fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);

@@ -1,4 +1,4 @@
-//! Public interface of the network between processes.
+//! Public API of the TLS network.
 
 use std::{
     collections::HashMap,
@@ -49,25 +49,25 @@ pub const WIRE_VERSIONS: WireVersionRange = WireVersionRange {
     highest: 1,
 };
 
-/// Feature level of a program that reports none.
+/// Feature level assumed for a peer that reports none.
 pub const FEATURE_LEVEL_UNKNOWN: u32 = 0;
 
-/// Longest [`HandshakePolicy::introduction`] and [`HandshakePolicy::start_info`].
+/// Maximum size of [`HandshakePolicy::introduction`] and [`HandshakePolicy::start_info`].
 pub const INTRODUCTION_BYTES_MAX: usize = 4 << 10;
 
-/// Longest address. Host names have at most 253 bytes.
+/// Maximum length of an address. Host names are at most 253 bytes.
 const ADDRESS_BYTES_MAX: usize = 300;
 
-/// Link changes that a subscriber may lag behind.
+/// Number of link events by which a subscriber may lag.
 const LINK_EVENTS_MAX: usize = 256;
 
-/// Time that a stream waits for its connection before it breaks.
+/// Time that a new stream waits for its connection before it fails.
 const STREAM_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time to wait for the listeners to close.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Range of supported wire versions, the versions of the frames.
+/// Range of supported wire protocol versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WireVersionRange {
     /// Oldest supported version.
@@ -82,24 +82,25 @@ impl fmt::Display for WireVersionRange {
     }
 }
 
-/// Policy for handshakes with other nodes: the information that nodes send about themselves in each hello and
-/// ping, and its checks.
+/// Handshake hooks: supplies the information that this node sends in each hello and ping, and
+/// validates the same information from peers.
 pub trait HandshakePolicy: Send + Sync + 'static {
-    /// Information about this node, at most [`INTRODUCTION_BYTES_MAX`] long and opaque here.
+    /// Returns opaque information about this node, at most [`INTRODUCTION_BYTES_MAX`] bytes.
     fn introduction(&self) -> Bytes;
 
-    /// Checks another node's introduction. An error closes the connection and is sent to that node. Called by
-    /// the task that reads the connection, so it must not block.
+    /// Validates a peer's introduction. An error is sent to the peer, and closes the connection.
+    /// Called from the connection's reader task, so it must not block.
     fn check_introduction(&self, from: NodeId, introduction: Bytes) -> Result<(), PeerRejection>;
 
-    /// Information about the start of this process, sent in hellos only; at most [`INTRODUCTION_BYTES_MAX`]
-    /// long and opaque here. Older programs skip it and send none.
+    /// Returns opaque startup information for this process, sent only in hellos, at most
+    /// [`INTRODUCTION_BYTES_MAX`] bytes. Older versions ignore it and send none.
     fn start_info(&self) -> Bytes {
         Bytes::new()
     }
 
-    /// Checks another node's hello, as [`HandshakePolicy::check_introduction`] does for pings. The node
-    /// counts as connected only afterwards, so that the implementation can store information about it first.
+    /// Validates a peer's hello, as [`HandshakePolicy::check_introduction`] does for pings. The
+    /// peer counts as connected only afterwards, so the implementation can persist information
+    /// about it first.
     fn check_hello(
         &self,
         from: NodeId,
@@ -113,17 +114,16 @@ pub trait HandshakePolicy: Send + Sync + 'static {
     /// checks. It must not block.
     fn on_address(&self, _from: NodeId, _address: &str, _introduction: &[u8]) {}
 
-    /// Called when another node, whose identity is verified, rejects this one. It must not block.
+    /// Called when an authenticated peer rejects this node. It must not block.
     fn on_rejected(&self, _by: NodeId, _rejection: &PeerRejection) {}
 
-    /// Checks the feature level of another node's program when a connection begins. An error rejects the
-    /// node.
+    /// Validates a peer's feature level during the handshake. An error rejects the peer.
     fn check_feature_level(&self, _from: NodeId, _level: u32) -> Result<(), String> {
         Ok(())
     }
 
-    /// Called when a node is removed, so that its introduction no longer counts. May be called more than
-    /// once.
+    /// Called when a node is removed, so that its introduction can be discarded. May be called more
+    /// than once.
     fn on_node_removed(&self, _node: NodeId) {}
 }
 
@@ -136,15 +136,16 @@ pub struct TlsNetworkOptions {
     pub node: NodeId,
     /// Credentials of this node.
     pub credentials: TlsCredentials,
-    /// Address of this node as `host:port`, which is sent to other nodes.
+    /// Address that this node advertises to peers, as `host:port`.
     pub advertise: String,
     /// Supported wire versions, normally [`WIRE_VERSIONS`].
     pub wire_versions: WireVersionRange,
-    /// Feature level of this program, which other nodes check with [`HandshakePolicy::check_feature_level`].
+    /// Feature level that this version supports, which peers check with
+    /// [`HandshakePolicy::check_feature_level`].
     pub feature_level: u32,
     /// Policy for handshakes.
     pub handshake_policy: Arc<dyn HandshakePolicy>,
-    /// Handler for join requests, which are refused without one.
+    /// Handler for join requests. If `None`, they are refused.
     pub join_handler: Option<Arc<dyn JoinRequestHandler>>,
 }
 
@@ -163,7 +164,12 @@ pub(crate) struct NetworkState {
     incarnation: u64,
     tls: RwLock<Arc<TlsEndpoints>>,
     peers: RwLock<HashMap<NodeId, Arc<ClusterPeer>>>,
-    /// Connections that other nodes opened: one for each node and class. A new one replaces the old one.
+    /// Cached topology, built on demand and invalidated when a peer, link or report changes. Lock
+    /// this before `peers`.
+    topology: Mutex<Option<Arc<Topology>>>,
+    /// Reference instant for aligning the pings to all peers.
+    pub(crate) started: Instant,
+    /// Inbound connections, one per node and class. A new connection replaces the old one.
     pub(crate) incoming: Mutex<HashMap<(NodeId, TrafficClass), Arc<NodeConnection>>>,
     events: broadcast::Sender<(NodeId, LinkState)>,
     stop: watch::Sender<bool>,
@@ -195,13 +201,14 @@ impl NetworkState {
         }
     }
 
-    /// Rejects a connection whose certificate comes from a CA that is no longer trusted.
+    /// Rejects a connection whose certificate was issued by a CA that is no longer trusted.
     pub(crate) fn check_trust(&self, connection: &NodeConnection) {
         let tls = self.tls();
         let certificate = connection.certificate();
         if !certificate.is_some_and(|certificate| tls.is_trusted(certificate)) {
             tracing::info!(peer = %connection.peer(), "closing a connection whose CA is no longer trusted");
-            let message = "your certificate is of a CA that is trusted no longer".to_owned();
+            let message =
+                "your certificate was issued by a CA that is no longer trusted".to_owned();
             connection.reject(&message.into());
         }
     }
@@ -234,8 +241,15 @@ impl NetworkState {
         self.peers.read().get(&node).cloned()
     }
 
-    pub(crate) fn topology(&self) -> Topology {
-        Topology::of(self.peers.read().values())
+    pub(crate) fn topology(&self) -> Arc<Topology> {
+        let build = || Arc::new(Topology::of(self.peers.read().values()));
+        Arc::clone(self.topology.lock().get_or_insert_with(build))
+    }
+
+    /// Invalidates the cached topology. Must be called after any change to the peers, their
+    /// consensus connections, their link states or their reports.
+    pub(crate) fn invalidate_topology(&self) {
+        *self.topology.lock() = None;
     }
 
     pub(crate) fn is_relaying_enabled(&self) -> bool {
@@ -261,13 +275,13 @@ impl NetworkState {
     ) {
         let old = self.incoming.lock().insert((node, class), Arc::clone(new));
         if let Some(old) = old {
-            old.close("there is a new connection");
+            old.close("replaced by a new connection");
         }
         if *self.stop.borrow() {
-            new.close("this node stops");
+            new.close("this node is stopping");
         }
         self.check_trust(new);
-        // The node is running, so that it can be dialled without further delay.
+        // The node is evidently running, so dial it without further backoff.
         if let Some(peer) = self.peers.read().get(&node)
             && peer.link() != LinkState::Up
         {
@@ -299,7 +313,7 @@ pub struct TlsNetwork {
 }
 
 impl TlsNetwork {
-    /// Creates a network without known nodes and listeners. See [`TlsNetwork::set_node_address`] and
+    /// Creates a network with no peers and no listeners. See [`TlsNetwork::set_node_address`] and
     /// [`TlsNetwork::listen`].
     pub fn new(options: TlsNetworkOptions) -> Result<TlsNetwork, ClusterCertificateError> {
         check_owner(&options.credentials, options.cluster, options.node)?;
@@ -322,6 +336,8 @@ impl TlsNetwork {
             incarnation: rand::random(),
             tls: RwLock::new(Arc::new(tls)),
             peers: RwLock::default(),
+            topology: Mutex::default(),
+            started: Instant::now(),
             incoming: Mutex::default(),
             events: broadcast::Sender::new(LINK_EVENTS_MAX),
             stop: watch::Sender::new(false),
@@ -332,12 +348,13 @@ impl TlsNetwork {
         })
     }
 
-    /// Relays connections between other nodes from now on, and uses their relays where a direct path is broken.
+    /// Enables relaying: this node relays connections for its peers, and uses their relays when a
+    /// direct path is down.
     pub fn enable_relaying(&self) {
         self.shared.relaying_enabled.store(true, Ordering::Relaxed);
     }
 
-    /// Accepts connections of other nodes on `listener`, and answers their requests with `handlers`.
+    /// Accepts connections from peers on `listener`, and serves their requests with `handlers`.
     pub fn listen(&self, listener: TcpListener, handlers: RequestHandlers) {
         let accepting = tokio::spawn(accept_connections(
             Arc::clone(&self.shared),
@@ -347,7 +364,8 @@ impl TlsNetwork {
         self.listening.lock().push(accepting);
     }
 
-    /// Sets the address of a node as `host:port`, and keeps connecting to it. Names are looked up each time.
+    /// Sets a node's address, as `host:port`, and maintains a connection to it. The name is
+    /// resolved on every attempt.
     pub fn set_node_address(&self, node: NodeId, address: &str) {
         if node == self.shared.node {
             return;
@@ -370,16 +388,20 @@ impl TlsNetwork {
             ));
         }
         peers.insert(node, peer);
+        drop(peers);
+        self.shared.invalidate_topology();
     }
 
-    /// Exchanges hellos with whichever node of the cluster listens at `address`, so that both sides get
-    /// [`HandshakePolicy::on_address`]. A node that is connected, or is being dialled there, is left alone.
+    /// Exchanges hellos with whichever cluster node is listening at `address`, so that both sides
+    /// receive [`HandshakePolicy::on_address`]. Skips a node that is already connected, or is being
+    /// dialed at that address.
     ///
     /// # Errors
-    /// No node of the cluster answers there, or one side rejects the other; the text is for the operator.
+    /// Fails with a message for the operator if no cluster node responds at the address, or if
+    /// either side rejects the other.
     pub async fn probe(&self, address: &str) -> Result<(), String> {
         let is_wanted = |node: NodeId| {
-            let peer = self.shared.peers.read().get(&node).cloned();
+            let peer = self.shared.known_peer(node);
             let is_lost = |peer: Arc<ClusterPeer>| {
                 let status = peer.status();
                 status.link != LinkState::Up && status.address != address
@@ -389,7 +411,7 @@ impl TlsNetwork {
         probe(&self.shared, address, is_wanted).await
     }
 
-    /// Returns once the network is shut down.
+    /// Waits until the network is shut down.
     pub async fn wait_stopped(&self) {
         self.shared.wait_stopped().await;
     }
@@ -397,28 +419,29 @@ impl TlsNetwork {
     /// Closes the connections with a node and stops connecting to it.
     pub fn remove_node(&self, node: NodeId) {
         let peer = self.shared.peers.write().remove(&node);
+        self.shared.invalidate_topology();
         if let Some(peer) = peer {
-            peer.remove("it was removed");
+            peer.remove("the peer was removed");
         }
         for ((from, _), connection) in &*self.shared.incoming.lock() {
             if *from == node {
-                connection.close("it was removed");
+                connection.close("the peer was removed");
             }
         }
         self.shared.handshake_policy.on_node_removed(node);
     }
 
-    /// Uses other credentials for new connections.
+    /// Replaces the credentials for new connections.
     ///
-    /// Existing connections are closed if the peer's certificate comes from a CA that is no longer trusted.
-    /// They are made again at once if the peer has another certificate.
+    /// Existing connections are closed if the peer's certificate was issued by a CA that is no
+    /// longer trusted. They are reestablished immediately if the peer has a new certificate.
     pub fn replace_credentials(
         &self,
         credentials: &TlsCredentials,
     ) -> Result<(), ClusterCertificateError> {
         check_owner(credentials, self.shared.cluster, self.shared.node)?;
         *self.shared.tls.write() = Arc::new(credentials.build_tls()?);
-        // Connections that are being made are checked once they are established.
+        // Connections that are still being established are checked when they complete.
         let mut all: Vec<_> = self.shared.incoming.lock().values().cloned().collect();
         let peers = self.shared.peers.read();
         all.extend(peers.values().flat_map(|peer| peer.connections()));
@@ -437,7 +460,8 @@ impl TlsNetwork {
         all
     }
 
-    /// Random number of this network, which other nodes see as [`PeerStatus::incarnation`].
+    /// Returns the random ID of this network instance, which peers see as
+    /// [`PeerStatus::incarnation`].
     pub fn incarnation(&self) -> u64 {
         self.shared.incarnation
     }
@@ -454,10 +478,10 @@ impl TlsNetwork {
     fn stop(&self) {
         self.shared.stop.send_replace(true);
         for connection in self.shared.incoming.lock().values() {
-            connection.close("this node stops");
+            connection.close("this node is stopping");
         }
         for peer in self.shared.peers.read().values() {
-            peer.remove("this node stops");
+            peer.remove("this node is stopping");
         }
     }
 
@@ -467,10 +491,10 @@ impl TlsNetwork {
             cause: cause.into(),
         };
         if node == self.shared.node {
-            return Err(unreachable("that is this node itself"));
+            return Err(unreachable("a node cannot connect to itself"));
         }
         let peer = self.shared.known_peer(node);
-        peer.ok_or_else(|| unreachable("its address is not known"))
+        peer.ok_or_else(|| unreachable("the node's address is unknown"))
     }
 }
 
@@ -527,8 +551,8 @@ impl ClusterNetwork for TlsNetwork {
                 .await
             {
                 Ok(connection) => connection.open_stream(request, channels).await,
-                // The stream ends, as after a broken connection.
-                Err(error) => tracing::debug!(%error, "a stream cannot be opened"),
+                // The stream is closed, as it would be after a lost connection.
+                Err(error) => tracing::debug!(%error, "cannot open a stream"),
             }
         });
         Ok(stream)
@@ -548,13 +572,13 @@ impl ClusterNetwork for TlsNetwork {
                 .relay()
                 .map_or(LinkRoute::Direct, LinkRoute::Relayed);
         }
-        let witness = self.shared.topology().out_of_range().remove(&to);
-        witness.map_or(LinkRoute::Unreached, LinkRoute::OutOfRange)
+        let reached_by = self.shared.topology().out_of_range.get(&to).copied();
+        reached_by.map_or(LinkRoute::Unreached, LinkRoute::OutOfRange)
     }
 
     fn out_of_range_count(&self, of: NodeId) -> Option<usize> {
         if of == self.shared.node {
-            return Some(self.shared.topology().out_of_range().len());
+            return Some(self.shared.topology().out_of_range.len());
         }
         let connection = self.shared.known_peer(of)?.live_connection()?;
         let report = connection.link_report()?;

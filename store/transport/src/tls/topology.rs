@@ -1,7 +1,8 @@
-//! Routes to other nodes, from this node's own links and the [`LinkReport`]s of its peers.
+//! Computes routes to other nodes from this node's own links and its peers' [`LinkReport`]s.
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use bytes::Bytes;
 use mailrook_types::NodeId;
 
 use super::{
@@ -9,11 +10,17 @@ use super::{
     peer::ClusterPeer,
 };
 
-/// Links of this node at one moment.
+/// Point-in-time view of this node's links.
 pub(crate) struct Topology {
-    /// All known nodes; `None` for one that is not connected.
-    links: BTreeMap<NodeId, Option<ConnectedPeer>>,
+    links: Links,
+    /// Running nodes that this node cannot reach, each with a peer that can.
+    pub(crate) out_of_range: BTreeMap<NodeId, NodeId>,
+    /// Encoded report for this node's pongs.
+    pub(crate) report: Bytes,
 }
+
+/// Links to all known nodes; `None` for a node that is not connected.
+type Links = BTreeMap<NodeId, Option<ConnectedPeer>>;
 
 struct ConnectedPeer {
     relay: Option<NodeId>,
@@ -29,12 +36,16 @@ impl Topology {
             });
             (peer.node, connected)
         });
+        let links: Links = links.collect();
+        let out_of_range = out_of_range(&links);
         Topology {
-            links: links.collect(),
+            report: report(&links, &out_of_range).encode(),
+            out_of_range,
+            links,
         }
     }
 
-    /// Nodes that have direct connections with both this node and `to`, and relay.
+    /// Returns the relay-capable nodes that are directly connected to both this node and `to`.
     pub(crate) fn relays_to(&self, to: NodeId) -> Vec<NodeId> {
         let relays = self.links.iter().filter_map(|(node, peer)| {
             let peer = peer.as_ref()?;
@@ -43,34 +54,31 @@ impl Topology {
         });
         relays.collect()
     }
+}
 
-    /// Running nodes that this one cannot reach, each with a peer that does.
-    ///
-    /// Only a peer's relayed connections count. That a report does not name a node may just mean that the peer has not
-    /// noticed its failure yet; and if the peer does have a direct connection, it relays.
-    pub(crate) fn out_of_range(&self) -> BTreeMap<NodeId, NodeId> {
-        let reports = (self.links.iter())
-            .filter_map(|(node, peer)| Some((*node, peer.as_ref()?.report.as_ref()?)));
-        let relayed = reports.flat_map(|(witness, report)| {
-            let nodes = report.nodes(BrokenLink::Relayed);
-            nodes.map(move |node| (node, witness))
-        });
-        relayed
-            .filter(|(node, _)| matches!(self.links.get(node), Some(None)))
-            .collect()
-    }
+/// Finds the running nodes that are more than one relay hop away. Only nodes that a peer reaches
+/// through a relay are counted. A node's absence from a report may just mean that the peer has not
+/// detected its failure yet; and if the peer does have a direct connection, it can relay.
+fn out_of_range(links: &Links) -> BTreeMap<NodeId, NodeId> {
+    let reports =
+        (links.iter()).filter_map(|(node, peer)| Some((*node, peer.as_ref()?.report.as_ref()?)));
+    let relayed = reports.flat_map(|(reached_by, report)| {
+        let nodes = report.nodes(BrokenLink::Relayed);
+        nodes.map(move |node| (node, reached_by))
+    });
+    relayed
+        .filter(|(node, _)| matches!(links.get(node), Some(None)))
+        .collect()
+}
 
-    /// Report for this node's pongs.
-    pub(crate) fn report(&self) -> LinkReport {
-        let out_of_range = self.out_of_range();
-        let broken = self.links.iter().filter_map(|(node, peer)| {
-            let link = match peer {
-                Some(peer) => peer.relay.map(|_| BrokenLink::Relayed)?,
-                None if out_of_range.contains_key(node) => BrokenLink::OutOfRange,
-                None => BrokenLink::Unreached,
-            };
-            Some((*node, link))
-        });
-        LinkReport(broken.collect())
-    }
+fn report(links: &Links, out_of_range: &BTreeMap<NodeId, NodeId>) -> LinkReport {
+    let broken = links.iter().filter_map(|(node, peer)| {
+        let link = match peer {
+            Some(peer) => peer.relay.map(|_| BrokenLink::Relayed)?,
+            None if out_of_range.contains_key(node) => BrokenLink::OutOfRange,
+            None => BrokenLink::Unreached,
+        };
+        Some((*node, link))
+    });
+    LinkReport(broken.collect())
 }

@@ -49,7 +49,7 @@ async fn refusals_and_panics_do_not_end_the_connection() {
     };
     let ask = |request| one.ask(&two, TrafficClass::Control, request);
     assert_eq!(ask("fail no room").await, refused("no room"));
-    assert_eq!(ask("panic").await, refused("its handler panicked"));
+    assert_eq!(ask("panic").await, refused("the request handler panicked"));
     assert_eq!(ask("echo still here").await, Ok("still here".into()));
     let mut stream = one
         .network
@@ -66,7 +66,10 @@ async fn refusals_and_panics_do_not_end_the_connection() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unknown_nodes_and_the_node_itself_are_unreachable() {
     let (one, _two) = pair().await;
-    for (to, words) in [(9, "its address is not known"), (1, "this node itself")] {
+    for (to, words) in [
+        (9, "the node's address is unknown"),
+        (1, "cannot connect to itself"),
+    ] {
         let network = &one.network;
         let error = network
             .call(NodeId(to), TrafficClass::Store, Bytes::new(), soon())
@@ -103,7 +106,9 @@ async fn size_limits_of_requests_and_replies_apply() {
     let error = call(largest.clone().into()).await.unwrap_err();
     assert!(matches!(&error, NodeCallError::Refused { .. }), "{error}");
     assert!(
-        error.to_string().contains("the request has 8388609 bytes"),
+        error
+            .to_string()
+            .contains("the request is too large: 8388609 bytes"),
         "{error}"
     );
     let error = call(format!("reply {}", ITEM_BYTES_MAX + 1).into())
@@ -111,7 +116,9 @@ async fn size_limits_of_requests_and_replies_apply() {
         .unwrap_err();
     assert!(matches!(&error, NodeCallError::Refused { .. }), "{error}");
     assert!(
-        error.to_string().contains("the reply has 8388609 bytes"),
+        error
+            .to_string()
+            .contains("the reply is too large: 8388609 bytes"),
         "{error}"
     );
     assert!(

@@ -99,7 +99,7 @@ async fn wrong_node_at_the_address_is_refused() {
         .await
         .unwrap_err();
     assert!(
-        error.to_string().contains("its address is not known"),
+        error.to_string().contains("the node's address is unknown"),
         "{error}"
     );
 }
@@ -142,16 +142,16 @@ async fn connections_without_a_certificate_may_only_join() {
     let one = node(&ca, 1).await;
     let mut raw = Raw::connect(&ca, one.address, 1, None).await.unwrap();
     raw.send(HELLO, 0, &Said::by(CLUSTER, 2).encode()).await;
-    raw.rejected("it shows no certificate").await;
+    raw.rejected("no client certificate").await;
     let mut raw = Raw::connect(&ca, one.address, 1, None).await.unwrap();
     raw.send(REQUEST, 1, b"echo x").await;
-    raw.rejected("no hello").await;
+    raw.rejected("expected a hello").await;
     let member = certificate(&ca, 2, NODE_VALIDITY);
     let mut raw = Raw::connect(&ca, one.address, 1, Some(member))
         .await
         .unwrap();
     raw.send(JOIN, 0, b"please").await;
-    raw.rejected("it is a member already").await;
+    raw.rejected("is already a member").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -165,35 +165,35 @@ async fn hello_must_match_the_certificate() {
                 magic: b"HTTP",
                 ..good.clone()
             },
-            "does not speak the protocol",
+            "does not speak the Mailrook cluster protocol",
         ),
         (
             Said {
                 cluster: 7,
                 ..good.clone()
             },
-            "it is of cluster 00000000000000000000000000000007",
+            "the peer is in cluster 00000000000000000000000000000007",
         ),
         (
             Said {
                 node: 3,
                 ..good.clone()
             },
-            "it says that it is n3, and its certificate that it is n2",
+            "the peer claims to be n3, but its certificate is for n2",
         ),
         (
             Said {
                 wire: (2, 3),
                 ..good.clone()
             },
-            "it speaks the wire versions 2 to 3, and this node 1 to 1",
+            "no common wire version: the peer supports 2 to 3, this node 1 to 1",
         ),
         (
             Said {
                 class: 9,
                 ..good.clone()
             },
-            "unknown class 9",
+            "unknown traffic class 9",
         ),
     ];
     for (said, words) in wrong {
@@ -207,7 +207,7 @@ async fn hello_must_match_the_certificate() {
     let copy = certificate(&ca, 1, NODE_VALIDITY);
     let mut raw = Raw::connect(&ca, one.address, 1, Some(copy)).await.unwrap();
     raw.send(HELLO, 0, &Said::by(CLUSTER, 1).encode()).await;
-    raw.rejected("is there a copy of it?").await;
+    raw.rejected("was the node cloned?").await;
 
     let mut raw = Raw::member(&ca, one.address, 1, certificate(&ca, 2, NODE_VALIDITY)).await;
     raw.send(REQUEST, 1, b"who").await;
@@ -229,7 +229,7 @@ async fn version_mismatch_is_reported() {
     newer
         .trouble(
             one.id,
-            "it speaks the wire versions 2 to 3, and this node 1 to 1",
+            "no common wire version: the peer supports 2 to 3, this node 1 to 1",
         )
         .await;
     newer.network.shutdown().await;
@@ -261,7 +261,7 @@ async fn rejected_node_gets_the_reason() {
     assert_eq!(guard.admitted.lock()[0], (two.id, "hello from here".into()));
     // At the next ping, and at each hello after that.
     guard.strict.store(true, Ordering::SeqCst);
-    two.trouble(one.id, "it says: your disk is an old copy")
+    two.trouble(one.id, "rejected by the peer: your disk is an old copy")
         .await;
     // The dialling node gets a code.
     let told = || std::mem::take(&mut *theirs.rejected.lock());
@@ -350,7 +350,8 @@ async fn removing_a_ca_closes_its_connections() {
     raw.send(REQUEST, 1, b"who").await;
     assert_eq!(raw.receive().await.unwrap(), (REPLY, 1, "n3".into()));
     replace(&one, &new, &[&new]);
-    raw.rejected("of a CA that is trusted no longer").await;
+    raw.rejected("issued by a CA that is no longer trusted")
+        .await;
     // The connections that this node opened end too, because the other one still uses the old CA.
     one.trouble(two.id, "UnknownIssuer").await;
     assert!(one.ask(&two, TrafficClass::Store, "echo x").await.is_err());

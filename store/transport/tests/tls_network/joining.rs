@@ -152,7 +152,7 @@ async fn join_refusal_is_reported() {
         error
             .unwrap_err()
             .to_string()
-            .contains("takes no requests to join")
+            .contains("does not accept join requests")
     );
 }
 
@@ -166,8 +166,8 @@ async fn token_is_not_sent_to_another_cluster() {
     assert_eq!(
         error.to_string(),
         format!(
-            "{address} is not of the cluster that the token is for: \
-             it does not show the CA with the token's fingerprint"
+            "{address} is not in the cluster that issued the token: \
+             the server did not present the CA certificate with the token's fingerprint"
         )
     );
     assert_eq!(joinable.signer.began.load(Ordering::SeqCst), 0);
@@ -225,18 +225,14 @@ async fn man_in_the_middle_learns_nothing() {
         (
             vec![by_forged.clone(), forged.certificate().clone()],
             NodePrivateKey::from_pem(&forged_key.pem()).unwrap(),
-            "it does not show the CA",
+            "the server did not present the CA certificate",
         ),
         (
             vec![by_forged, forged.certificate().clone(), public.clone()],
             forged_key,
-            "was not signed by the CA",
+            "is not signed by the CA",
         ),
-        (
-            vec![unsigned, public],
-            alone_key,
-            "was not signed by the CA",
-        ),
+        (vec![unsigned, public], alone_key, "is not signed by the CA"),
     ];
     for (chain, key, words) in tries {
         let (address, heard) = impostor(chain, key).await;

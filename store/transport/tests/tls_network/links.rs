@@ -13,9 +13,10 @@ use tokio::{
 use crate::{
     proxy::Proxy,
     rig::{CLUSTER, Node, PATIENCE, credentials, options, pair, soon},
+    slow_clock::SlowClock,
 };
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn dead_process_is_detected_within_milliseconds() {
     let ca = ClusterCa::generate(CLUSTER).unwrap();
     let one = Node::start(options(credentials(&ca, 1, &[&ca]))).await;
@@ -35,6 +36,7 @@ async fn dead_process_is_detected_within_milliseconds() {
     two.handler.kept_one.notified().await;
     let mut links = one.network.subscribe_links();
 
+    let _clock = SlowClock::start();
     let died = Instant::now();
     process.shutdown_background();
     one.until(two.id, LinkState::Refused).await;
@@ -153,7 +155,7 @@ async fn until_silent(one: &Node, two: &Node) {
     assert!(noticed < Duration::from_millis(2500), "{noticed:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn paused_peer_is_silent_and_keeps_its_connections() {
     let (one, two, proxy) = through_a_proxy().await;
     let stream = one
@@ -161,6 +163,7 @@ async fn paused_peer_is_silent_and_keeps_its_connections() {
         .open_stream(two.id, TrafficClass::Store, Bytes::from_static(b"keep"))
         .unwrap();
     let mut kept = two.handler.kept().await;
+    let _clock = SlowClock::start();
     proxy.hold();
     until_silent(&one, &two).await;
     stream
@@ -183,7 +186,7 @@ async fn paused_peer_is_silent_and_keeps_its_connections() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn silence_shows_among_many_peers_to_those_who_ask() {
     let (one, two, proxy) = through_a_proxy().await;
     let nobody = TcpListener::bind("127.0.0.1:0")
@@ -197,18 +200,20 @@ async fn silence_shows_among_many_peers_to_those_who_ask() {
             .set_node_address(NodeId(peer), &nobody.to_string());
     }
     tokio::time::sleep(Duration::from_millis(2500)).await;
+    let _clock = SlowClock::start();
     proxy.lose();
     let silent = async {
         while one.network.link_state(two.id) != LinkState::Silent {
             tokio::time::sleep(Duration::from_millis(250)).await;
         }
     };
-    timeout(PATIENCE, silent).await.unwrap();
+    timeout(Duration::from_secs(8), silent).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn isolated_peer_gets_new_connections() {
     let (one, two, proxy) = through_a_proxy().await;
+    let _clock = SlowClock::start();
     proxy.lose();
     until_silent(&one, &two).await;
     let request = Bytes::from_static(b"echo x");

@@ -12,4 +12,5 @@ mod proxy;
 mod raw;
 mod relay;
 mod rig;
+mod slow_clock;
 mod streams;

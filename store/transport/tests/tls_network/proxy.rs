@@ -1,6 +1,9 @@
 //! Proxy between two nodes that can silently stop to forward.
 
-use std::net::SocketAddr;
+use std::{
+    net::SocketAddr,
+    sync::{Arc, OnceLock},
+};
 
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -9,11 +12,13 @@ use tokio::{
         tcp::{OwnedReadHalf, OwnedWriteHalf},
     },
     sync::watch,
+    task::AbortHandle,
 };
 
 pub struct Proxy {
     pub address: SocketAddr,
     way: watch::Sender<Way>,
+    first_connection: Arc<OnceLock<AbortHandle>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -31,10 +36,12 @@ impl Proxy {
         let address = listener.local_addr().unwrap();
         let way = watch::Sender::new(Way::Open);
         let ways = way.clone();
+        let first_connection = Arc::new(OnceLock::new());
+        let first = Arc::clone(&first_connection);
         tokio::spawn(async move {
             while let Ok((near, _)) = listener.accept().await {
                 let mut way = ways.subscribe();
-                tokio::spawn(async move {
+                let forwarding = tokio::spawn(async move {
                     if way.wait_for(|way| *way == Way::Open).await.is_err() {
                         return;
                     }
@@ -44,9 +51,14 @@ impl Proxy {
                     let ((r1, w1), (r2, w2)) = (near.into_split(), far.into_split());
                     tokio::join!(forward(r1, w2, way.clone()), forward(r2, w1, way));
                 });
+                first.get_or_init(|| forwarding.abort_handle());
             }
         });
-        Proxy { address, way }
+        Proxy {
+            address,
+            way,
+            first_connection,
+        }
     }
 
     /// Keeps all bytes for now.
@@ -57,6 +69,11 @@ impl Proxy {
     /// Stops forwarding, and drops the bytes of existing connections.
     pub fn lose(&self) {
         self.way.send_replace(Way::Lost);
+    }
+
+    /// Closes the first connection at both ends.
+    pub fn close_first_connection(&self) {
+        self.first_connection.get().unwrap().abort();
     }
 
     pub fn open(&self) {

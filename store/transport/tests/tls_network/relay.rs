@@ -90,6 +90,33 @@ async fn a_silent_link_is_relayed_until_it_works_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn all_classes_leave_a_dead_route_with_the_consensus_connection() {
+    let [one, two, three] = start([true; 3]).await;
+    let proxy = Proxy::start(two.address).await;
+    let proxied = proxy.address.to_string();
+    one.network.set_node_address(two.id, &proxied);
+    three.knows(&two);
+    one.knows(&three);
+    until_route(&one, &two, LinkRoute::Direct).await;
+    for class in TrafficClass::ALL {
+        assert_eq!(one.ask(&two, class, "echo x").await, Ok("x".into()));
+    }
+
+    // The consensus connection breaks before it can count as silent. The others notice nothing.
+    proxy.lose();
+    proxy.close_first_connection();
+    until_route(&one, &two, LinkRoute::Relayed(three.id)).await;
+    for class in TrafficClass::ALL {
+        // A call at the moment of the change may break with the old connection.
+        let reply = match one.ask(&two, class, "echo y").await {
+            Err(_) => one.ask(&two, class, "echo y").await,
+            reply => reply,
+        };
+        assert_eq!(reply, Ok("y".into()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn relaying_goes_one_hop_and_ends_with_the_target() {
     let nodes = start([true; 4]).await;
     chain(&nodes);

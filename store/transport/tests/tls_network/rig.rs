@@ -28,7 +28,7 @@ use tokio::{
 pub const CLUSTER: u128 = 0xc1;
 
 /// Timeout far beyond the duration of any step.
-pub const PATIENCE: Duration = Duration::from_secs(8);
+pub const PATIENCE: Duration = Duration::from_secs(60);
 
 pub fn soon() -> Instant {
     Instant::now() + PATIENCE

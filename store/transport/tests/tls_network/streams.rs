@@ -174,7 +174,7 @@ async fn stream_breaks_at_both_ends_with_its_connection() {
     assert!(
         answer
             .as_ref()
-            .is_err_and(|error| error.to_string().contains("it was removed")),
+            .is_err_and(|error| error.to_string().contains("the peer was removed")),
         "{answer:?}"
     );
     assert_eq!(next(&mut here).await, None);

@@ -16,8 +16,8 @@ use crate::harness::Account;
 
 /// Sessions of a node that wait in IDLE.
 const IDLE_SESSIONS: usize = 10;
-/// Sessions of a node that ask, in turn.
-const BUSY_SESSIONS: usize = 5;
+/// Sessions of a node that ask, in turn: in all, one for each shard.
+const BUSY_SESSIONS: usize = super::SHARDS_PER_NODE;
 /// Interval between two commands of a node's clients.
 const COMMAND_INTERVAL: Duration = Duration::from_millis(66);
 /// Commands of a node's clients for each login: one a second.
@@ -33,7 +33,9 @@ pub(super) struct NodeLoad<'a> {
     pub space: &'a Arc<Space>,
     /// Accounts of the whole cluster.
     pub accounts: &'a [Account],
-    /// Decides which accounts the clients use.
+    /// Number of nodes in the cluster.
+    pub nodes: usize,
+    /// Number of this node, which decides which accounts the clients use.
     pub seed: u64,
 }
 
@@ -87,21 +89,22 @@ impl NodeLoad<'_> {
     pub fn read_mail(&self, control: &Control) -> io::Result<()> {
         self.space.enter()?;
         let random = &mut StdRng::seed_from_u64(self.seed);
-        let mut open = || {
-            let account = self.account(random);
+        let open = |account: &Account| {
             let mut imap = Imap::login(PORTS.imap, &account.user, &account.password)?;
             imap.ok("SELECT INBOX")?;
             Ok::<_, io::Error>(imap)
         };
         let mut idle = Vec::new();
         for _ in 0..IDLE_SESSIONS {
-            let mut imap = open()?;
+            let mut imap = open(self.account(random))?;
             let tag = imap.idle()?;
             idle.push((imap, tag));
         }
         let mut busy = Vec::new();
-        for _ in 0..BUSY_SESSIONS {
-            busy.push(open()?);
+        for session in 0..BUSY_SESSIONS {
+            // Not at random: so few sessions would load the nodes unevenly.
+            let index = session * self.nodes + self.seed as usize;
+            busy.push(open(&self.accounts[index])?);
         }
         control.ready.fetch_add(1, Ordering::Relaxed);
         let mut pace = Pace::new(COMMAND_INTERVAL);

@@ -30,8 +30,8 @@ pub const SIZES: [usize; 4] = [3, 5, 7, 12];
 const FIRST_NODES: usize = 3;
 /// Shards for each node: three replicas of each make twelve groups a node.
 const SHARDS_PER_NODE: usize = 4;
-/// Accounts for each node.
-const ACCOUNTS_PER_NODE: usize = 10;
+/// Accounts for each shard. With a fraction the lowest shards, and so the first nodes, would get more of the load.
+const ACCOUNTS_PER_SHARD: usize = 3;
 /// Accounts added at the same time: a password hash takes a core.
 const ACCOUNTS_AT_ONCE: usize = 4;
 /// Time for the replicas and leaders of a new size to be where they belong.
@@ -98,6 +98,7 @@ fn measure_size(nodes: usize, windows: usize, progress: &mut dyn Write) -> io::R
             let load = NodeLoad {
                 space: cluster.member(number).space(),
                 accounts: &accounts,
+                nodes,
                 seed: number as u64,
             };
             let control = &control;
@@ -164,7 +165,7 @@ fn grown_cluster(nodes: usize, shards: usize) -> io::Result<(Cluster, Vec<Accoun
     let words = ["cluster", "set", "--shards", &shards.to_string()];
     cluster.anyone()?.ask(&words, "")?;
     wait_until_spread(&cluster, shards)?;
-    let accounts = add_accounts(&cluster, ACCOUNTS_PER_NODE * nodes)?;
+    let accounts = add_accounts(&cluster, shards)?;
     Ok((cluster, accounts))
 }
 
@@ -181,20 +182,23 @@ fn wait_until_spread(cluster: &Cluster, shards: usize) -> io::Result<()> {
         .map_err(|error| io::Error::new(error.kind(), format!("{error}: {}", cluster.state())))
 }
 
-fn add_accounts(cluster: &Cluster, count: usize) -> io::Result<Vec<Account>> {
+/// Adds accounts in rounds of one for each shard: a new account goes to the shard with the fewest.
+fn add_accounts(cluster: &Cluster, shards: usize) -> io::Result<Vec<Account>> {
     let account = |number| Account {
         user: format!("user{number}@example.test"),
         password: format!("password of user {number}"),
     };
-    let accounts: Vec<Account> = (1..=count).map(account).collect();
+    let accounts: Vec<Account> = (1..=ACCOUNTS_PER_SHARD * shards).map(account).collect();
     let member = cluster.anyone()?;
-    super::sample::in_parallel(ACCOUNTS_AT_ONCE, |thread| {
-        let own = accounts.iter().skip(thread).step_by(ACCOUNTS_AT_ONCE);
-        for Account { user, password } in own {
-            member.ask(&["account", "add", user, "--password-stdin"], password)?;
-        }
-        Ok(())
-    })?;
+    for round in accounts.chunks(shards) {
+        super::sample::in_parallel(ACCOUNTS_AT_ONCE, |thread| {
+            let own = round.iter().skip(thread).step_by(ACCOUNTS_AT_ONCE);
+            for Account { user, password } in own {
+                member.ask(&["account", "add", user, "--password-stdin"], password)?;
+            }
+            Ok(())
+        })?;
+    }
     Ok(accounts)
 }
 

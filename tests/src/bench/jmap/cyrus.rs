@@ -16,7 +16,7 @@ use rustix::process::{Signal, geteuid};
 
 use super::client::Jmap;
 use super::{DatedMessage, MailServer};
-use crate::bench::peer::{MAIL_UID, certificates, end};
+use crate::bench::peer::{MAIL_UID, certificates, end, run_command, unpack_packages};
 use crate::client::{Imap, wire_error};
 use crate::harness::{Account, Guard, ProcessTree, free_ports, wait_for_port};
 
@@ -54,7 +54,7 @@ impl Cyrus {
             guard: None,
         };
         fs::create_dir_all(folder)?;
-        unpack(&cyrus.programs())?;
+        unpack_packages(&cyrus.programs(), &PACKAGES)?;
         // Cyrus makes none of them itself. Without `db` it repairs its databases at each start of a process.
         for sub in [
             "etc",
@@ -72,11 +72,13 @@ impl Cyrus {
         fs::write(folder.join("etc/imapd.conf"), cyrus.imapd_conf())?;
         fs::write(folder.join("etc/cyrus.conf"), cyrus.cyrus_conf())?;
         cyrus.set_password()?;
-        let owned = run(Command::new("/bin/chown")
-            .arg("-R")
-            .arg(format!("{MAIL_UID}:{MAIL_UID}"))
-            .args(["etc", "lib", "spool", "proc", "lock", "tmp"])
-            .current_dir(folder));
+        let owned = run_command(
+            Command::new("/bin/chown")
+                .arg("-R")
+                .arg(format!("{MAIL_UID}:{MAIL_UID}"))
+                .args(["etc", "lib", "spool", "proc", "lock", "tmp"])
+                .current_dir(folder),
+        );
         owned?;
         fs::set_permissions(folder, fs::Permissions::from_mode(0o755))?;
         cyrus.launch()?;
@@ -219,7 +221,7 @@ impl MailServer for Cyrus {
             file.set_times(FileTimes::new().set_modified(received))?;
             chown(&path, Some(MAIL_UID), Some(MAIL_UID))?;
         }
-        run(self.tool("reconstruct").arg("-q").arg(&mailbox))
+        run_command(self.tool("reconstruct").arg("-q").arg(&mailbox))
     }
 
     fn restart(&mut self) -> io::Result<()> {
@@ -244,38 +246,5 @@ impl MailServer for Cyrus {
 impl Drop for Cyrus {
     fn drop(&mut self) {
         let _ = self.stop();
-    }
-}
-
-/// Downloads the packages with the libraries that are missing here, and unpacks them.
-fn unpack(programs: &Path) -> io::Result<()> {
-    let packages = programs.join("packages");
-    fs::create_dir_all(packages.join("partial"))?;
-    run(Command::new("/usr/bin/apt-get")
-        .args(["install", "--download-only", "-y", "-q"])
-        .arg("--no-install-recommends")
-        .arg("-o")
-        .arg(format!("Dir::Cache::archives={}", packages.display()))
-        .args(PACKAGES))?;
-    for package in fs::read_dir(&packages)? {
-        let path = package?.path();
-        if path.extension().is_some_and(|extension| extension == "deb") {
-            run(Command::new("/usr/bin/dpkg-deb")
-                .arg("-x")
-                .args([&path, programs]))?;
-        }
-    }
-    Ok(())
-}
-
-/// Runs a command that must succeed.
-fn run(command: &mut Command) -> io::Result<()> {
-    let output = command.stdin(Stdio::null()).output()?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(io::Error::other(format!(
-            "{command:?}: {}",
-            String::from_utf8_lossy(&output.stderr)
-        ))),
     }
 }

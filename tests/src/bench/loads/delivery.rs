@@ -150,6 +150,7 @@ pub fn lmtp_4k(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<S
         round,
         LMTP_4K,
         usize::MAX,
+        "INBOX",
     )
 }
 
@@ -162,12 +163,21 @@ pub fn lmtp_64k(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<
         round,
         LMTP_64K,
         usize::MAX,
+        "INBOX",
     )
 }
 
 /// Implements [`super::Load::run`].
 pub fn lmtp_hot(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sample>> {
-    lmtp(system, 4096, amount(4_000, quick), round, LMTP_HOT, 1)
+    lmtp(
+        system,
+        4096,
+        amount(4_000, quick),
+        round,
+        LMTP_HOT,
+        1,
+        "INBOX",
+    )
 }
 
 fn smtp(
@@ -250,13 +260,15 @@ fn verify_last(reader: &mut Imap, serial: usize) -> io::Result<()> {
     }
 }
 
-fn lmtp(
+/// Delivers to the first `mailboxes` accounts, and checks that all messages are in their `folder`.
+pub(super) fn lmtp(
     system: &System,
     octets: usize,
     count: usize,
     round: u64,
     metric: Metric,
     mailboxes: usize,
+    folder: &str,
 ) -> io::Result<Vec<Sample>> {
     let templates = Templates::new(round, octets);
     let port = system.ports().lmtp;
@@ -279,7 +291,7 @@ fn lmtp(
     for index in 0..boxes {
         there += system
             .imap(index)?
-            .ok("STATUS INBOX (MESSAGES)")?
+            .ok(&format!("STATUS {folder} (MESSAGES)"))?
             .status_item("MESSAGES")
             .unwrap_or(0);
     }

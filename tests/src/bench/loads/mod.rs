@@ -10,6 +10,7 @@ mod logins;
 mod mixed;
 mod pop3;
 mod search;
+mod sieve;
 
 use std::io;
 
@@ -111,6 +112,15 @@ pub const ALL: &[Load] = &[
         fresh: Fresh::EachRound,
         prepare: nothing,
         run: delivery::lmtp_hot,
+    },
+    Load {
+        name: "lmtp-sieve",
+        what: "LMTP delivery, 4 KiB, 20 sessions, 100 mailboxes, each with a script of 30 rules",
+        peers: FORMATS,
+        own: Kind::Mailrook,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: sieve::run,
     },
     Load {
         name: "append",

@@ -236,7 +236,7 @@ fn mailrook(mail: &Mail, folder: &Path) -> io::Result<Figure> {
     let outside = Outside::new(&cluster.network, &folder.join("outside"))?;
     outside.dns.add(&mail.records)?;
     let node = cluster.member(0);
-    for (kind, seed) in [("--junk", 1), ("--good", 2)] {
+    for (kind, seed) in [("--spam", 1), ("--ham", 2)] {
         let folder = folder.join(kind);
         std::fs::create_dir_all(&folder)?;
         for (number, text) in learnt(seed).iter().enumerate() {

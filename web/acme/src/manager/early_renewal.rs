@@ -13,9 +13,10 @@ use crate::{
     renewal_info, schedule,
 };
 
-/// Bounds of the time between two ARI queries that a CA can ask for (RFC 9773 §4.3.2).
+/// Bounds on the interval between ARI queries that a CA can request (RFC 9773 §4.3.2).
 const QUERY_INTERVAL: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(86_400));
-/// ARI queries per pass, so that a site with many domains still orders in time.
+/// Maximum ARI queries per pass of the renewal loop, so that a site with many domains still orders
+/// its certificates in time.
 const QUERIES_PER_PASS: usize = 16;
 
 /// Result of a request to renew certificates.
@@ -23,9 +24,9 @@ const QUERIES_PER_PASS: usize = 16;
 pub struct RenewalOutcome {
     /// Certificates that are now due.
     pub requested: Vec<String>,
-    /// The others, each with its reason.
+    /// Certificates that cannot be renewed now, each with the reason.
     pub refused: Vec<(String, String)>,
-    /// True if this node has no port for challenges, so that only another node can order.
+    /// True if this node has no listener for challenges, so that only another node can order.
     pub needs_other_node: bool,
 }
 
@@ -33,15 +34,16 @@ pub struct RenewalOutcome {
 #[derive(Clone)]
 pub(super) struct RenewalInfoQuery {
     next: Instant,
-    /// Number of failures in a row, and the last error.
+    /// Number of consecutive failures, and the last error.
     pub failure: Option<(u32, String)>,
 }
 
 impl CertificateManager {
-    /// Makes one of this node's certificates due at once, or all of them. They are ordered from this node's CA.
+    /// Marks one or all of this node's certificates as due now. They are ordered from this node's
+    /// CA.
     ///
     /// # Errors
-    /// The shared entries cannot be reached.
+    /// Fails if the shared state is unreachable.
     pub async fn renew(
         &self,
         name: Option<&Domain>,
@@ -68,7 +70,7 @@ impl CertificateManager {
                 continue;
             }
             self.change_record(id, |record| {
-                // A key that is still to be replaced may have leaked.
+                // Keep a pending key replacement, because the old key may have leaked.
                 let is_pending = (record.request.as_ref()).is_some_and(|earlier| earlier.new_key);
                 record.request = Some(RenewalRequest {
                     id: rand::random(),
@@ -85,7 +87,7 @@ impl CertificateManager {
         Ok(outcome)
     }
 
-    /// Brings renewals forward where the CA advises it, as it does before it revokes a certificate.
+    /// Moves renewals earlier if the CA advises it, as it does before a revocation.
     pub(super) async fn follow_renewal_info(
         &self,
         wanted: &[WantedCertificate],
@@ -129,7 +131,7 @@ impl CertificateManager {
         Ok(())
     }
 
-    /// Returns the CA's `Retry-After`, or the error of the query.
+    /// Queries ARI for a certificate. Returns the CA's `Retry-After`, or the error of the query.
     async fn query_renewal_info(
         &self,
         id: &str,
@@ -162,7 +164,7 @@ impl CertificateManager {
             Ok(None) => return Ok(Ok(None)),
             Err(error) => return Ok(Err(error)),
         };
-        // A CA that calls each new certificate overdue must not cause a loop of orders.
+        // A CA that reports every new certificate as overdue must not cause an ordering loop.
         let valid_from = certificate.expiries().first().map(|one| one.valid_from);
         let earliest = seconds(valid_from.unwrap_or_default() + settings.timing.renewal_info);
         let advised = rand::random_range(window.start..=window.end).max(earliest);

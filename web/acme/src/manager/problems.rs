@@ -1,13 +1,14 @@
-//! Problems that no failed order shows.
+//! Certificate problems other than failed orders.
 
 use std::time::Duration;
 
 use super::CertificateManager;
 use crate::schedule::is_staging;
 
-/// Time after a start in which a missing certificate is expected.
+/// Grace period after startup during which a missing certificate is not reported.
 const FIRST_ORDER_TIME: Duration = Duration::from_secs(600);
-/// Failed ARI queries in a row that are reported: a day's worth, since renewals do not depend on them.
+/// Consecutive ARI failures before a problem is reported: a day's worth, because renewals do not
+/// depend on ARI.
 const RENEWAL_INFO_FAILURES: u32 = 4;
 
 /// Problem of a certificate that an administrator has to fix.
@@ -17,7 +18,7 @@ pub struct CertificateProblem {
     pub id: String,
     /// Description, without a final period.
     pub reason: String,
-    /// Remedy, in sentences.
+    /// Suggested remedy, in full sentences.
     pub advice: &'static str,
 }
 
@@ -39,7 +40,7 @@ impl CertificateManager {
             add(
                 "[acme]",
                 reason,
-                "Check that a quorum of the nodes is up, and that their disks have space.",
+                "Check that a quorum of the nodes is up, and that their disks have free space.",
             );
         }
         for wanted in known.wanted.values() {
@@ -50,7 +51,8 @@ impl CertificateManager {
                 if issuer != own {
                     let advice = match is_staging(own) {
                         true => {
-                            "A staging CA never replaces a trusted certificate. Set acme.directory back, and restart."
+                            "A staging certificate never replaces a trusted one. Revert \
+                             acme.directory, and restart."
                         }
                         false => {
                             "Set the same acme.directory on all nodes. To switch to this CA now, run `mailrook certificate renew` here."
@@ -64,7 +66,7 @@ impl CertificateManager {
                         advice,
                     );
                 } else if is_staging(issuer) {
-                    let reason = "it is from a staging CA, which no client trusts".to_owned();
+                    let reason = "it was issued by a staging CA, which no client trusts".to_owned();
                     add(
                         id,
                         reason,
@@ -77,18 +79,19 @@ impl CertificateManager {
                 && record.is_none_or(|record| record.failure.is_none());
             if is_missing && self.settings.challenges.is_empty() {
                 let reason =
-                    "there is none, and this node has no port for ACME challenges".to_owned();
+                    "no certificate has been issued, and this node has no listener for ACME challenges".to_owned();
                 add(
                     id,
                     reason,
-                    "Set acme = [\"*:80\"] in [listen], or add the name to acme.names of a node that has it.",
+                    "Set acme = [\"*:80\"] in [listen], or add the host name to acme.names on a \
+                     node that has an ACME listener.",
                 );
             } else if is_missing && self.started.elapsed() >= FIRST_ORDER_TIME {
-                let reason = "there is none yet".to_owned();
+                let reason = "no certificate has been issued yet".to_owned();
                 add(
                     id,
                     reason,
-                    "If this lasts, see the log, and run `mailrook certificate renew`.",
+                    "If this persists, check the log, and run `mailrook certificate renew`.",
                 );
             }
             if let Some((count, error)) = queries.get(id).and_then(|query| query.failure.as_ref())
@@ -98,7 +101,7 @@ impl CertificateManager {
                 add(
                     id,
                     reason,
-                    "Check that this node reaches the CA. `mailrook reload` retries at once.",
+                    "Check that this node can reach the CA. `mailrook reload` retries immediately.",
                 );
             }
         }

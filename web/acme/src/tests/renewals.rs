@@ -234,7 +234,11 @@ async fn a_certificate_that_no_node_orders_is_reported() {
     let entries = SharedEntries::default();
     let portless = node(&ca, &entries, &[HOST], |it| it.challenges.clear());
     pass(&portless).await;
-    assert!(portless.manager.problems()[0].reason.contains("no port"));
+    assert!(
+        portless.manager.problems()[0]
+            .reason
+            .contains("no listener")
+    );
     let ordering = node(&ca, &entries, &[HOST], |_| {});
     let _answers = ordering.answer_http(ca.http, |_| true);
     pass(&ordering).await;

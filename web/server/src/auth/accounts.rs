@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClientAddress, Logins, log_change, refusal::AuthRefusal, user::SessionUser};
 
-/// Protocol that an app password opens. Whoever names IMAP or POP3 gets both.
+/// Protocol that an app password grants access to. Requesting IMAP or POP3 grants both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Scope {
@@ -73,7 +73,7 @@ pub(super) struct SecondFactorCode {
 }
 
 impl Scope {
-    /// None for the login form, which no app password opens.
+    /// Returns `None` for the login form, which never accepts app passwords.
     fn new(scope: CredentialScope) -> Option<Scope> {
         Some(match scope {
             CredentialScope::Imap => Scope::Imap,
@@ -104,7 +104,7 @@ impl UseItem {
     }
 }
 
-/// JSON that no cache keeps.
+/// JSON response that must not be cached.
 fn private(value: impl Serialize) -> Response {
     ([(header::CACHE_CONTROL, "no-store")], Json(value)).into_response()
 }

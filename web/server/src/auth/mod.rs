@@ -1,8 +1,9 @@
-//! Login of users at the site: `/auth/…`, and [`SignedInUser`] for all paths that need one.
+//! User authentication: the `/auth/…` endpoints, and the [`SignedInUser`] extractor for all paths
+//! that require a user.
 //!
-//! | path | request | answer |
+//! | path | request | response |
 //! |---|---|---|
-//! | `POST /auth/login` | `{"username","password","code"?}` | 204 with the cookie; 401 `{"type":"credentials"\|"codeRequired"\|"wait","retryAfter"?}` |
+//! | `POST /auth/login` | `{"username","password","code"?}` | 204 with the cookie; 401 `{"type":"credentials"\|"codeRequired"\|"wait","retryAfter"?}`; 403 `{"type":"homeElsewhere"}` |
 //! | `POST /auth/logout` | | 204 |
 //! | `POST /auth/password` | `{"password","newPassword"}` | 204 with a new cookie; the user's other sessions end |
 //! | `GET /auth/sessions` | | `[{"id","device","address","created","lastUsed","current"}]` |
@@ -15,10 +16,11 @@
 //! | `POST /auth/second-factor` | `{"key","code","password"?}` | `{"recoveryCodes"}`, which are shown once; the user's other sessions end |
 //! | `DELETE /auth/second-factor` | `{"code"}` | 204 |
 //!
-//! All but the first two need a session, and not a password beside the request. Those that change something need the header `X-Mailrook: 1`, which no form and no other site can send. What
-//! cannot be done is answered by 409 `{"type":"refused","detail"}`, and by 503 while the store cannot be reached.
-//! `"password"?` is the present password. It may be left out for five minutes after the login; later the answer is 403
-//! `{"type":"passwordRequired"}`.
+//! All endpoints except the first two require a session, not per-request credentials. Those that
+//! change state require the header `X-Mailrook: 1`, which forms and other origins cannot send. A
+//! refused change returns 409 `{"type":"refused","detail"}`, and an unreachable store returns 503.
+//! `"password"?` is the current password. It may be omitted for five minutes after login; after
+//! that, the response is 403 `{"type":"passwordRequired"}`.
 
 mod accounts;
 mod refusal;
@@ -44,16 +46,15 @@ pub use user::{ClientAddress, SignedInUser};
 use user::{SESSION_COOKIE, SessionUser};
 pub(crate) use user::{require_own_page, session_cookie};
 
-/// Longest request: names and passwords are short.
+/// Maximum request size; names and passwords are short.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
-/// Time for which the browser keeps the cookie, the longest that browsers allow. Sessions that are not used end sooner,
-/// and the server knows which.
+/// Cookie lifetime, the maximum that browsers allow. The server expires idle sessions sooner.
 const COOKIE_MAX_AGE_SECONDS: u32 = 400 * 24 * 3600;
 
 /// State of the routes.
 pub(crate) type Logins = State<Arc<BrowserLogins>>;
 
-/// Paths below `/auth/`.
+/// Builds the router for the paths below `/auth/`.
 pub fn auth_router(logins: Arc<BrowserLogins>) -> Router {
     Router::new()
         .route("/auth/login", post(log_in))
@@ -126,13 +127,14 @@ async fn change_password(
     Ok(with_cookie(&cookie, COOKIE_MAX_AGE_SECONDS))
 }
 
-/// Logs a change that a user has made to the own logins. `name` is that of an app password.
+/// Logs a change that a user made to their own credentials or sessions. `name` is the name of an
+/// app password.
 fn log_change(user: &RequestUser, client: Option<IpAddr>, change: &str, name: Option<&str>) {
     let client = client.map(tracing::field::display);
     tracing::info!(user = %user.address, client, name, "{change}");
 }
 
-/// Browser, as it calls itself.
+/// The browser's self-reported name.
 fn device(headers: &HeaderMap) -> &str {
     let name = headers.get(header::USER_AGENT);
     name.and_then(|name| name.to_str().ok()).unwrap_or("")
@@ -141,7 +143,7 @@ fn device(headers: &HeaderMap) -> &str {
 async fn log_out(State(logins): Logins, headers: HeaderMap) -> Result<Response, AuthRefusal> {
     require_own_page(&headers)?;
     if let Some(cookie) = session_cookie(&headers) {
-        // One that is over already is as well.
+        // An already expired session needs no logout.
         if let Ok(user) = logins.user_of_cookie(cookie).await
             && let Some(session) = user.session
         {
@@ -151,7 +153,8 @@ async fn log_out(State(logins): Logins, headers: HeaderMap) -> Result<Response, 
     Ok(with_cookie("", 0))
 }
 
-/// Answer that sets the cookie. Without a domain, and with this prefix, no other host can set or read it.
+/// Builds a response that sets the session cookie. With the `__Host-` prefix and no domain, no
+/// other host can set or read it.
 fn with_cookie(value: &str, max_age: u32) -> Response {
     let cookie = format!(
         "{SESSION_COOKIE}={value}; Path=/; Max-Age={max_age}; Secure; HttpOnly; SameSite=Strict"

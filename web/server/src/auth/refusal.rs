@@ -1,4 +1,4 @@
-//! Answers to requests that are refused.
+//! Responses to refused requests.
 
 use std::time::Duration;
 
@@ -11,25 +11,25 @@ use mailrook_auth::{AccountChangeError, BrowserLoginFailure, LoginFailure};
 use mailrook_store_api::StoreError;
 use serde::Serialize;
 
-/// Time after which a client may ask a store again that could not be reached.
+/// `Retry-After` value for an unreachable store.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// Reason why a request is refused.
 #[derive(Debug)]
 pub enum AuthRefusal {
-    /// The request has no user. `asks_browser` is true where a browser may ask for name and password by itself: not on
-    /// the site's own page, which has a form.
+    /// The request is not authenticated. `asks_browser` is true if the browser may show its own
+    /// login prompt; false for the site's own page, which has a form.
     NoUser {
         /// Reason.
         failure: BrowserLoginFailure,
-        /// True to name the schemes.
+        /// True to advertise the authentication schemes.
         asks_browser: bool,
     },
-    /// The request may come from another site.
+    /// The request may be a cross-site request forgery.
     OtherSite,
     /// The change needs the user's password.
     PasswordRequired,
-    /// The change cannot be made; the text says why.
+    /// The change was refused, with the reason.
     Refused(String),
     /// The store cannot be reached.
     Unavailable,
@@ -57,7 +57,7 @@ impl From<BrowserLoginFailure> for AuthRefusal {
 
 impl From<StoreError> for AuthRefusal {
     fn from(error: StoreError) -> AuthRefusal {
-        tracing::warn!(%error, "a request about logins cannot be carried out");
+        tracing::warn!(%error, "authentication request failed");
         AuthRefusal::Unavailable
     }
 }
@@ -93,6 +93,10 @@ impl IntoResponse for AuthRefusal {
                     let kind = "appPasswordNeeded";
                     (StatusCode::UNAUTHORIZED, kind, None, Some(text))
                 }
+                BrowserLoginFailure::HomeElsewhere => {
+                    let text = LoginFailure::HomeElsewhere.text().to_owned();
+                    (StatusCode::FORBIDDEN, "homeElsewhere", None, Some(text))
+                }
                 BrowserLoginFailure::Unavailable => unavailable(),
             },
             AuthRefusal::OtherSite => {
@@ -100,8 +104,8 @@ impl IntoResponse for AuthRefusal {
                 (StatusCode::FORBIDDEN, "otherSite", None, Some(text))
             }
             AuthRefusal::PasswordRequired => {
-                let text =
-                    "this change needs the present password in the field \"password\"".to_owned();
+                let text = "this change requires the current password in the field \"password\""
+                    .to_owned();
                 (StatusCode::FORBIDDEN, "passwordRequired", None, Some(text))
             }
             AuthRefusal::Refused(text) => {

@@ -49,6 +49,8 @@ pub(crate) async fn logins() -> Arc<BrowserLogins> {
         tokens: None,
         default_domain: None,
         app_password_uses: Arc::default(),
+        foreign_passwords: Arc::default(),
+        masters: Vec::new(),
     };
     let (directory, tables) = (Arc::new(cluster.clone()), Arc::new(cluster));
     BrowserLogins::new(services, directory, tables, Arc::default())
@@ -235,7 +237,7 @@ async fn second_factor_is_offered_and_needs_a_code() {
     let refused = ask(&site, "POST /auth/second-factor", &page, wrong).await;
     assert_eq!(refused.status, 409);
     assert!(
-        refused.body.contains("the code is wrong"),
+        refused.body.contains("the code is incorrect"),
         "{}",
         refused.body
     );
@@ -251,7 +253,7 @@ async fn wrong_password_adds_no_credential() {
         let refused = ask(&site, line, &page, form).await;
         assert_eq!(refused.status, 409);
         assert!(
-            refused.body.contains("password is wrong"),
+            refused.body.contains("password is incorrect"),
             "{}",
             refused.body
         );

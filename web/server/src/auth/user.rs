@@ -1,4 +1,4 @@
-//! User of a request: by the cookie of a session, by name and password, or by a bearer token.
+//! Request authentication by session cookie, user name and password, or bearer token.
 
 use std::{convert::Infallible, net::IpAddr, sync::Arc};
 
@@ -11,18 +11,20 @@ use mailrook_auth::{BrowserLoginFailure, BrowserLogins, RequestUser};
 
 use super::refusal::AuthRefusal;
 
-/// Cookie of a session. Browsers take one with this prefix only over TLS, for this host alone.
+/// Name of the session cookie. Browsers accept a cookie with this prefix only over TLS, and only
+/// for this host.
 pub(super) const SESSION_COOKIE: &str = "__Host-mailrook";
-/// Header that only the site's own pages can send: others would have to ask by CORS, which nobody answers.
+/// CSRF protection header. Only the site's own pages can send it: other origins need a CORS
+/// preflight, which never allows it.
 const OWN_PAGE: &str = "x-mailrook";
 
-/// User of a request. As an argument of a handler it refuses requests without one; the router's state has to contain
-/// the [`BrowserLogins`].
+/// Extractor for the authenticated user; rejects unauthenticated requests. The router's state must
+/// contain the [`BrowserLogins`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedInUser(pub RequestUser);
 
-/// User of a request with a session in a browser. What a user changes about the own logins needs one: the app password of
-/// a lost phone must not make others, nor turn the second factor off.
+/// Extractor for a user with a browser session. Credential changes require one, so that the app
+/// password on a lost phone cannot create more or disable the second factor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SessionUser(pub(super) RequestUser);
 
@@ -77,7 +79,7 @@ where
         let logins = Arc::<BrowserLogins>::from_ref(state);
         let address = parts.extensions.get::<ClientAddress>().copied();
         let ip = address.unwrap_or_default().0;
-        // Boxed, so that handlers do not reserve the room for a login all their life.
+        // Boxed, to keep the login future out of every handler's future.
         let user = match credentials {
             Credentials::Basic(user, password) => {
                 Box::pin(logins.user_of_password(&user, &password, ip)).await
@@ -124,7 +126,7 @@ pub(crate) fn session_cookie(headers: &HeaderMap) -> Option<&str> {
     Some(value)
 }
 
-/// Refuses what another site could have sent in the user's name.
+/// Rejects requests that another site could have forged (CSRF).
 pub(crate) fn require_own_page(headers: &HeaderMap) -> Result<(), AuthRefusal> {
     match is_own_page(headers) {
         true => Ok(()),
@@ -136,8 +138,9 @@ fn is_own_page(headers: &HeaderMap) -> bool {
     headers.get(OWN_PAGE).is_some_and(|value| value == "1")
 }
 
-/// True if the cookie counts. Images, downloads and event streams come without our header; for what changes nothing,
-/// the browser's word is enough that one of our pages asks (Fetch Metadata).
+/// True if the cookie may authenticate this request. Images, downloads and event streams lack our
+/// header, so for safe methods it is enough that the browser reports a request from one of our
+/// pages (Fetch Metadata).
 fn is_from_this_site(method: &Method, headers: &HeaderMap) -> bool {
     let is_same_origin = || {
         let site = headers.get("sec-fetch-site");

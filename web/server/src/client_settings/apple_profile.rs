@@ -6,8 +6,8 @@ use mailrook_types::Address;
 
 use super::{MailServer, MailServerProtocol, first_of, xml::XmlText};
 
-/// Profile for the user of `address`, who is asked for the password when it is installed. `None` if the site lacks a
-/// server to read from or to send by.
+/// Profile for the user of `address`, which prompts for the password on installation. `None` if the
+/// site has no incoming or no outgoing server.
 pub(crate) fn document(address: &Address, servers: &[MailServer]) -> Option<String> {
     let incoming = first_of(servers, MailServerProtocol::Imap)
         .or_else(|| first_of(servers, MailServerProtocol::Pop3))?;
@@ -17,7 +17,7 @@ pub(crate) fn document(address: &Address, servers: &[MailServer]) -> Option<Stri
         MailServerProtocol::Imap | MailServerProtocol::Submission => "EmailTypeIMAP",
     };
     let (user, domain) = (XmlText(address), XmlText(&address.domain));
-    // The same profile keeps its identity, so that installing it again replaces it. A device replaces by
+    // Use stable identifiers, so that reinstalling replaces the profile. Devices match by
     // `PayloadIdentifier`, so each address needs its own.
     let (profile_id, account_id) = (identity("profile", address), identity("account", address));
     Some(format!(

@@ -8,7 +8,7 @@ use mailrook_types::Domain;
 
 use super::{ConnectionSecurity, MailServer, MailServerProtocol, xml::XmlText};
 
-/// Document for the users of `domain`. Programs put the address in place of `%EMAILADDRESS%`.
+/// Document for the users of `domain`. Mail clients replace `%EMAILADDRESS%` with the address.
 pub(crate) fn document(domain: &Domain, servers: &[MailServer]) -> String {
     let domain = XmlText(domain);
     let mut text = format!(

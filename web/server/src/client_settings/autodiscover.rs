@@ -8,7 +8,7 @@ use mailrook_types::Address;
 
 use super::{ConnectionSecurity, MailServer, MailServerProtocol, xml::XmlText};
 
-/// Longest part of a request that is searched for the address.
+/// Maximum bytes of a request that are searched for the address.
 pub(crate) const REQUEST_BYTES_MAX: usize = 16 << 10;
 
 /// Address in a request: the text of its element `EMailAddress`, whatever its namespace.
@@ -20,7 +20,8 @@ pub(crate) fn requested_address(request: &str) -> Option<Address> {
     Address::parse(text.trim()).ok()
 }
 
-/// Answer for the user of `address`. Outlook knows no STARTTLS here, so it gets servers with TLS from the first byte.
+/// Response for the user of `address`. Outlook does not support STARTTLS here, so it gets servers
+/// with implicit TLS.
 pub(crate) fn document(address: &Address, servers: &[MailServer]) -> String {
     let mut text = "<?xml version=\"1.0\" encoding=\"utf-8\"?>\n\
         <Autodiscover xmlns=\"http://schemas.microsoft.com/exchange/autodiscover/responseschema/2006\">\n\

@@ -1,6 +1,6 @@
-//! Settings that mail programs fetch, so that people type only their address and password.
+//! Autoconfiguration for mail clients, so that users only enter their address and password.
 //!
-//! Each family of programs has a format of its own: `autoconfig`, `autodiscover`, `apple_profile`.
+//! Each family of clients has its own format: `autoconfig`, `autodiscover`, `apple_profile`.
 
 pub(crate) mod apple_profile;
 pub(crate) mod autoconfig;
@@ -9,36 +9,36 @@ mod xml;
 
 use mailrook_types::Domain;
 
-/// Server that mail programs connect to.
+/// Server that mail clients connect to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MailServer {
-    /// Protocol that it speaks.
+    /// Protocol of the server.
     pub protocol: MailServerProtocol,
-    /// Name that its certificate has.
+    /// Host name, matching the server's certificate.
     pub host: Domain,
     /// TCP port.
     pub port: u16,
-    /// Start of TLS.
+    /// TLS mode.
     pub security: ConnectionSecurity,
 }
 
 /// Protocol of a [`MailServer`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MailServerProtocol {
-    /// Reading, with folders.
+    /// IMAP.
     Imap,
-    /// Reading, without folders.
+    /// POP3.
     Pop3,
-    /// Sending.
+    /// SMTP submission.
     Submission,
 }
 
-/// Start of TLS on a connection.
+/// TLS mode of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionSecurity {
-    /// From the first byte.
+    /// Implicit TLS.
     Tls,
-    /// By the command STARTTLS.
+    /// Upgrade with STARTTLS.
     StartTls,
 }
 

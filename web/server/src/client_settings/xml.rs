@@ -1,4 +1,4 @@
-//! Text in XML.
+//! XML escaping.
 
 use std::fmt::{self, Write};
 
@@ -11,7 +11,7 @@ impl<T: fmt::Display + ?Sized> fmt::Display for XmlText<'_, T> {
     }
 }
 
-/// Writer that escapes what passes through it.
+/// Writer that XML-escapes its input.
 struct Escaping<'a, 'f>(&'a mut fmt::Formatter<'f>);
 
 impl Write for Escaping<'_, '_> {

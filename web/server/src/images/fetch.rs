@@ -1,7 +1,8 @@
-//! Fetches an image from an address that a stranger has written.
+//! Fetches an image from an untrusted URL.
 //!
-//! Only hosts of the internet are asked, at the ports of the web. The address that is checked is the one that is
-//! connected to, at each redirect anew, so no answer of the DNS leads into a private network.
+//! To prevent SSRF, only public hosts on the standard web ports are contacted. The IP address that
+//! is checked is the one that is connected to, again for each redirect, so no DNS answer can point
+//! into a private network.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
@@ -19,22 +20,22 @@ use url::{Host, Position, Url};
 
 use super::raster::raster_media_type;
 
-/// Largest image: photographs in newsletters have a tenth of it.
+/// Maximum image size; ten times a typical newsletter photograph.
 pub(super) const IMAGE_BYTES_MAX: usize = 5 << 20;
 
-/// Redirects that are followed: a counter of clicks, a shop, its network of caches, and one to spare.
+/// Maximum redirects: a click tracker, a shop, its CDN, and one to spare.
 const REDIRECTS_MAX: usize = 4;
 
-/// Longest URL: the least that RFC 9110 §4.1 asks servers to take.
+/// Maximum URL length: the minimum that RFC 9110 §4.1 recommends supporting.
 const URL_BYTES_MAX: usize = 8_000;
 
-/// Time for an image, with its redirects and the wait for its turn.
+/// Timeout for an image, including redirects and queueing.
 pub(super) const FETCH_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Images that a node fetches at a time, for all users: 320 MiB if each is as large as it may be.
+/// Maximum concurrent fetches per node, for all users: 320 MiB in the worst case.
 const FETCHES_MAX: usize = 64;
 
-/// Client for the images of messages.
+/// HTTP client for remote images in messages.
 pub struct ImageFetcher {
     client: HttpsClient,
     is_port_allowed: fn(u16) -> bool,
@@ -48,31 +49,32 @@ pub(super) struct Image {
     pub(super) content: Bytes,
 }
 
-/// Reason why there is no image.
+/// Failure to fetch an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub(super) enum ImageError {
-    #[error("an image's URL begins with http: or https:, and names a host, but no port or user")]
+    #[error("an image URL must start with http: or https:, and have a host but no port or user")]
     BadUrl,
-    /// Without the reason, which would tell what the names of the site's own network lead to.
-    #[error("the image's site cannot be reached")]
+    /// The host is unreachable. The cause is withheld, because it would reveal how internal names
+    /// resolve.
+    #[error("the image host cannot be reached")]
     Unreachable,
-    #[error("the image's site answers {0}")]
+    #[error("the image host responded with {0}")]
     Status(StatusCode),
-    #[error("the image's site redirects more than {REDIRECTS_MAX} times, or to a bad URL")]
+    #[error("the image host redirected more than {REDIRECTS_MAX} times, or to an invalid URL")]
     BadRedirect,
     #[error("the image is larger than {} MiB, or incomplete", IMAGE_BYTES_MAX >> 20)]
     Incomplete,
-    #[error("the file is no image in PNG, JPEG, GIF, WebP or AVIF")]
+    #[error("the file is not a PNG, JPEG, GIF, WebP or AVIF image")]
     NoRasterImage,
-    #[error("the image's site does not answer in time")]
+    #[error("the image request timed out")]
     Timeout,
 }
 
 impl ImageFetcher {
-    /// Creates a client that looks names up by `resolver` and trusts `roots`.
+    /// Creates a client that resolves names with `resolver` and trusts `roots`.
     ///
     /// # Errors
-    /// rustls's provider lacks a default protocol version.
+    /// Fails if rustls's provider lacks a default protocol version.
     pub fn new(
         resolver: Arc<dyn Resolve>,
         roots: Arc<RootCertStore>,
@@ -114,7 +116,7 @@ impl ImageFetcher {
             if !response.status().is_redirection() {
                 return Ok(response);
             }
-            // RFC 9110 §10.2.2: it may be relative.
+            // RFC 9110 §10.2.2: the location may be relative.
             let location = response.headers().get(header::LOCATION);
             let next = location.and_then(|to| url.join(str::from_utf8(to.as_bytes()).ok()?).ok());
             url = next.ok_or(ImageError::BadRedirect)?;

@@ -1,14 +1,14 @@
-//! Images that a message takes from other sites: `GET /image?url=…`, with the header `X-Mailrook: 1`.
+//! Proxy for remote images in messages: `GET /image?url=…`, with the header `X-Mailrook: 1`.
 //!
-//! The front end fetches them for a user who has asked to see them, so that the sender learns neither the reader's
-//! address nor the browser, and can set no cookie.
+//! The front end fetches images when the user chooses to display them, so that the sender learns
+//! neither the reader's IP address nor browser, and cannot set cookies.
 //!
-//! | answer | meaning |
+//! | status | meaning |
 //! |---|---|
 //! | 200 | the image |
-//! | 400 | the URL is not one that is fetched |
-//! | 424 | the other site gave no image; not 502, which clients take for a front end that is away |
-//! | 429 | the user has too many under way |
+//! | 400 | the URL is not allowed |
+//! | 424 | the remote host returned no image; not 502, which clients treat as an unreachable front end |
+//! | 429 | the user has too many requests in flight |
 
 mod fetch;
 mod raster;
@@ -51,7 +51,7 @@ impl FromRef<ImageProxy> for Arc<BrowserLogins> {
     }
 }
 
-/// The path `/image`.
+/// Builds the router for `/image`.
 pub fn image_router(logins: Arc<BrowserLogins>, fetcher: ImageFetcher) -> Router {
     Router::new()
         .route("/image", get(serve_image))
@@ -74,7 +74,8 @@ async fn serve_image(
     headers: HeaderMap,
     Query(query): Query<ImageQuery>,
 ) -> Response {
-    // A script has to ask. A style in a quoted message can name this path, too, but sends no such header.
+    // Only our script may use the proxy. CSS in a quoted message can reference this path too, but
+    // cannot send the header.
     if let Err(refusal) = require_own_page(&headers) {
         return refusal.into_response();
     }
@@ -82,7 +83,7 @@ async fn serve_image(
         connection.set_user(&user);
     }
     let Ok(_permit) = proxy.usage.begin(user.account, RequestKind::Image) else {
-        let text = "too many images are being fetched for you: try again in a moment\n";
+        let text = "too many concurrent image requests: try again in a moment\n";
         return (StatusCode::TOO_MANY_REQUESTS, text).into_response();
     };
     let fetched = Box::pin(proxy.fetcher.fetch(&query.url)).await;
@@ -93,7 +94,7 @@ impl IntoResponse for Image {
     fn into_response(self) -> Response {
         let headers = [
             (header::CONTENT_TYPE, self.media_type),
-            // A message that is opened again tells its sender nothing new.
+            // Cache, so that reopening a message reveals nothing new to its sender.
             (header::CACHE_CONTROL, "private, max-age=86400"),
             (
                 header::CONTENT_SECURITY_POLICY,

@@ -1,6 +1,8 @@
-//! Formats that can only be pictures, known by their first bytes: what a server calls a file is not believed.
+//! Detects raster image formats by their magic bytes. The remote server's content type is not
+//! trusted.
 
-/// Media type of a raster image; `None` for anything else, SVG too, which can hold scripts.
+/// Media type of a raster image; `None` for anything else, including SVG, which can contain
+/// scripts.
 ///
 /// The signatures are those of <https://mimesniff.spec.whatwg.org/#matching-an-image-type-pattern>, and AVIF's brands.
 pub(super) fn raster_media_type(content: &[u8]) -> Option<&'static str> {

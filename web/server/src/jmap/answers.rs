@@ -1,7 +1,8 @@
-//! Requests that may be retried, so that a retry creates nothing twice.
+//! Idempotency for JMAP requests, so that a retry creates nothing twice.
 //!
-//! A request that may create something runs under a [key](mailrook_jmap::CallContext::creation_key), by which the store
-//! knows what it has created already. A retry, at any node, gets the same key or the stored response.
+//! A request that may create something runs under a
+//! [key](mailrook_jmap::CallContext::creation_key), by which the store recognizes objects that it
+//! has already created. A retry on any node gets the same key or the stored response.
 //!
 //! - With an `Idempotency-Key`, the same account, key and bytes are always a retry.
 //! - Without one, the same account and bytes are a retry only until a response is sent. The table entry is removed
@@ -18,17 +19,18 @@ use mailrook_store_api::{
 use mailrook_types::{AccountId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// Time for which a request with an `Idempotency-Key` is known: as long as the store knows the deliveries that it made.
+/// Retention of the record of a request with an `Idempotency-Key`: as long as the store
+/// deduplicates its deliveries.
 const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Time for which an unanswered request without a key is known. Clients retry within minutes; the same bytes on the
-/// next day are more likely a daily report.
+/// Retention of the record of an unanswered request without an `Idempotency-Key`. Clients retry
+/// within minutes; an identical request the next day is more likely a daily report.
 const UNANSWERED_RETENTION: Duration = Duration::from_secs(3600);
 
-/// Largest answer that is kept. A larger one is made again, without creating anything again.
+/// Maximum size of a stored response. A larger one is recomputed, without creating anything again.
 const ANSWER_BYTES_MAX: usize = TABLE_ENTRY_BYTES_MAX - 1024;
 
-/// Versions of a stored request.
+/// Versioned table record of a JMAP request, kept to recognize retries.
 #[derive(Serialize, Deserialize)]
 enum StoredRequest {
     V1 {
@@ -38,14 +40,14 @@ enum StoredRequest {
     },
 }
 
-/// Versions of the stored responses to one call.
+/// Versioned table record of the responses to one method call.
 #[derive(Serialize, Deserialize)]
 enum StoredCall {
     /// JSON: for each response its name and its arguments.
     V1(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
-/// Kept answers of all requests.
+/// Stored responses for retries.
 #[derive(Clone)]
 pub(super) struct AnswerStore {
     tables: Arc<dyn SharedTables>,
@@ -61,11 +63,11 @@ pub(super) struct RequestIdentity {
 /// One attempt of a request.
 pub(super) struct RequestAttempt {
     identity: RequestIdentity,
-    /// Key for what the request creates.
+    /// Idempotency key for the objects that the request creates.
     pub(super) key: [u8; 32],
     /// Response of an earlier attempt.
     pub(super) response: Option<Vec<u8>>,
-    /// Table entry as it was last seen.
+    /// Last observed value of the table entry.
     entry: Option<Vec<u8>>,
 }
 
@@ -119,7 +121,7 @@ impl AnswerStore {
         AnswerStore { tables }
     }
 
-    /// Begins a request, or joins the one that it is a retry of.
+    /// Starts a new request, or joins the request that this one retries.
     pub(super) async fn begin(
         &self,
         identity: RequestIdentity,
@@ -135,8 +137,9 @@ impl AnswerStore {
                 .get(JMAP_ANSWERS, identity.digest.to_vec())
                 .await?
         } else {
-            getrandom::fill(&mut attempt.key)
-                .map_err(|error| StoreError::Internal(format!("no random number: {error}")))?;
+            getrandom::fill(&mut attempt.key).map_err(|error| {
+                StoreError::Internal(format!("the random number generator failed: {error}"))
+            })?;
             let entry = attempt.encode(None);
             match self
                 .replace(&attempt, entry.clone(), identity.expires())
@@ -144,7 +147,8 @@ impl AnswerStore {
             {
                 Ok(SharedTableReply::Mismatch(earlier)) => earlier,
                 Ok(_) => Some(entry),
-                // The request still runs: it may free space, or the client has to hear of the full disk.
+                // Run the request anyway: it may free space, or else must report the full disk to
+                // the client.
                 Err(StoreError::Full(_)) => None,
                 Err(error) => return Err(error),
             }
@@ -154,7 +158,7 @@ impl AnswerStore {
         })
     }
 
-    /// Keeps the response for a retry. If another attempt has changed the entry meanwhile, that stays.
+    /// Stores the response for a retry, unless another attempt has changed the entry.
     pub(super) async fn keep(
         &self,
         attempt: &RequestAttempt,
@@ -170,17 +174,18 @@ impl AnswerStore {
         }
     }
 
-    /// Ends a request whose response is about to be sent: the same bytes are a new request from now on. Returns false
-    /// if another attempt has ended it first. Two clients were waiting then, so this was no retry.
+    /// Ends a request just before its response is sent, so that identical bytes count as a new
+    /// request from now on. Returns false if another attempt ended it first, which means that two
+    /// clients were waiting and this was not a retry.
     pub(super) async fn end(&self, attempt: &mut RequestAttempt) -> Result<bool, StoreError> {
-        // Nothing is stored of a request that began on a full disk.
+        // A request that started on a full disk has no entry.
         while attempt.entry.is_some() {
-            // An entry that has expired is not written, which makes this a conditional removal.
+            // An already expired entry is not written, so this is a conditional delete.
             let result = self.replace(attempt, Vec::new(), Timestamp(0)).await;
             if let Ok(SharedTableReply::Mismatch(found)) = result {
                 let found = found.map(|entry| RequestAttempt::from_entry(attempt.identity, entry));
                 match found.transpose()? {
-                    // An attempt whose client has left has added its response.
+                    // An attempt whose client disconnected has stored its response.
                     Some(found) if found.key == attempt.key => attempt.entry = found.entry,
                     _ => return Ok(false),
                 }
@@ -197,7 +202,7 @@ impl AnswerStore {
         Ok(true)
     }
 
-    /// Sets the entry of a request, if it is still the one that the attempt has seen.
+    /// Compare-and-swap on the request's entry, against the value that the attempt last saw.
     async fn replace(
         &self,
         attempt: &RequestAttempt,
@@ -211,11 +216,15 @@ impl AnswerStore {
         };
         let changes = vec![(JMAP_ANSWERS, attempt.identity.digest.to_vec(), change)];
         let reply = self.tables.update(changes).await?.pop();
-        reply.ok_or_else(|| StoreError::Internal("a table change got no reply".to_owned()))
+        reply.ok_or_else(|| {
+            StoreError::Internal(
+                "the store returned no result for a shared table update".to_owned(),
+            )
+        })
     }
 
-    /// Responses that a call had in an earlier run of its request. `key` is its
-    /// [`call_key`](mailrook_jmap::CallContext::call_key).
+    /// Returns the stored responses of a method call from an earlier run of its request. `key` is
+    /// its [`call_key`](mailrook_jmap::CallContext::call_key).
     pub(super) async fn find_call(
         &self,
         key: [u8; 32],
@@ -235,7 +244,7 @@ impl AnswerStore {
         Ok(Some(responses.into_iter().map(response).collect()))
     }
 
-    /// Keeps the responses to a call for another run of its request, unless they are too long.
+    /// Stores a call's responses for a rerun of its request, unless they are too large.
     pub(super) async fn keep_call(
         &self,
         key: [u8; 32],
@@ -245,7 +254,7 @@ impl AnswerStore {
             .iter()
             .map(|of| (&of.name, &of.arguments))
             .collect();
-        // Maps with text as keys, and nothing that could fail.
+        // Cannot fail: all map keys are strings.
         let json = serde_json::to_vec(&pairs).unwrap_or_default();
         if json.len() > ANSWER_BYTES_MAX {
             return Ok(());
@@ -260,7 +269,8 @@ impl AnswerStore {
     async fn update(&self, key: [u8; 32], change: SharedTableOp) -> Result<(), StoreError> {
         let change = (JMAP_ANSWERS, key.to_vec(), change);
         match self.tables.update(vec![change]).await {
-            // An answer without room is made again, as one that is too long: the client has to hear of the full disk.
+            // On a full disk the response is recomputed, like an oversized one. The client must
+            // learn of the full disk.
             Ok(_) | Err(StoreError::Full(_)) => Ok(()),
             Err(error) => Err(error),
         }

@@ -17,10 +17,10 @@ use crate::usage::RequestKind;
 /// Header field by which a client marks a request and its retries (draft-ietf-httpapi-idempotency-key-header).
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
-/// Time for a request's body: the largest one over a line of 0.3 Mbit/s.
+/// Timeout for a request body; enough for the largest one at 0.3 Mbit/s.
 const BODY_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Carries out the calls of a request.
+/// Executes the calls of a request.
 pub(super) async fn api(
     State(JmapState(server)): State<JmapState>,
     JmapUser { user, .. }: JmapUser,
@@ -40,14 +40,16 @@ pub(super) async fn api(
         let key = headers.get(IDEMPOTENCY_KEY).map(HeaderValue::as_bytes);
         let identity = RequestIdentity::new(user.account, key.filter(|key| !key.is_empty()), &body);
         drop(body);
-        // If the client leaves, this handler is dropped. The work goes on: the client will ask for the answer again.
+        // If the client disconnects, this handler is dropped. The work continues in a task, because
+        // the client will retry.
         let (client, answer) = oneshot::channel();
         tokio::spawn(async move {
             let _permit = permit;
             server.answer_once(request, context, identity, client).await;
         });
         let answer = answer.await;
-        answer.map_err(|_| Problem::new(500, "the request failed; the server's log says why"))?
+        answer
+            .map_err(|_| Problem::new(500, "the request failed; see the server log for details"))?
     } else {
         drop(body);
         Ok(run_calls(request, &AllMethods(&server.capabilities), context).await)
@@ -66,7 +68,7 @@ pub(super) async fn run_calls(
     context: CallContext,
 ) -> Vec<u8> {
     let response = execute(request, methods, context).await;
-    // Maps with text as keys, and nothing that could fail.
+    // Cannot fail: all map keys are strings.
     serde_json::to_vec(&response).unwrap_or_default()
 }
 
@@ -82,12 +84,13 @@ async fn read_body(headers: &HeaderMap, body: Body, bytes_max: u64) -> Result<By
     let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
     match timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await {
         Ok(Ok(bytes)) => Ok(bytes),
-        // If the client has left instead, nobody reads this.
+        // The body may also have failed because the client disconnected; then nobody sees this
+        // error.
         Ok(Err(_)) => Err(RequestError::Limit {
             limit: "maxSizeRequest",
-            detail: format!("a request may have at most {bytes_max} bytes"),
+            detail: format!("a request can be at most {bytes_max} bytes long"),
         }
         .into()),
-        Err(_) => Err(Problem::new(408, "the request did not arrive in time")),
+        Err(_) => Err(Problem::new(408, "timed out reading the request")),
     }
 }

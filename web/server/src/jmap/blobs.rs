@@ -1,4 +1,4 @@
-//! Bytes behind blob ids.
+//! Resolution of blob ids to their contents.
 
 use axum::body::Bytes;
 use futures::{FutureExt, stream, stream::BoxStream};
@@ -8,7 +8,7 @@ use mailrook_types::{AccountId, UploadId};
 
 /// Finds blobs for downloads.
 pub trait BlobSource: Send + Sync + 'static {
-    /// Finds a blob of an account; `None` if it has none of this id.
+    /// Finds a blob in an account; `None` if there is no blob with this id.
     fn find<'a>(&'a self, account: AccountId, id: &'a Id) -> StoreFuture<'a, Option<BlobContent>>;
 }
 
@@ -16,7 +16,7 @@ pub trait BlobSource: Send + Sync + 'static {
 pub struct BlobContent {
     /// Size in bytes, if it is known beforehand.
     pub size: Option<u64>,
-    /// The bytes in pieces.
+    /// Stream of the blob's bytes.
     pub pieces: BoxStream<'static, Result<Bytes, StoreError>>,
 }
 
@@ -27,12 +27,12 @@ impl UploadedBlobs {
     /// Stores a file as if it had been uploaded, and returns the id of its blob.
     ///
     /// # Errors
-    /// The file is too large, or the store does not take it.
+    /// Fails if the file is too large, or the store refuses it.
     pub async fn store(&self, account: AccountId, file: Bytes) -> Result<Id, UploadError> {
         let size = Some(file.len() as u64);
         let content = stream::iter([Ok::<Bytes, String>(file)]);
         let stored = self.0.store(account, size, content).await?;
-        Ok(Id::parse(&upload_id_text(stored.id)).expect("hexadecimal digits are an id"))
+        Ok(Id::parse(&upload_id_text(stored.id)).expect("hexadecimal digits form a valid id"))
     }
 }
 
@@ -60,7 +60,7 @@ pub(super) fn upload_id_text(id: UploadId) -> String {
 fn parse_upload_id(text: &str) -> Option<UploadId> {
     let digits = text.strip_prefix('U')?;
     let id = UploadId(u128::from_str_radix(digits, 16).ok()?);
-    // Exactly as it was written: no sign, no capitals.
+    // Accept only the canonical form: no sign, no uppercase.
     (upload_id_text(id) == text).then_some(id)
 }
 

@@ -6,21 +6,20 @@ use futures::future::{BoxFuture, FutureExt};
 use mailrook_jmap::{CallContext, Invocation, MethodError, MethodErrorType, Methods};
 use serde_json::Value;
 
-/// Specification that the server supports.
+/// A JMAP capability that the server supports.
 #[derive(Clone)]
 pub struct JmapCapability {
-    /// `urn:ietf:params:jmap:mail`
+    /// Capability URI, such as `urn:ietf:params:jmap:mail`.
     pub uri: &'static str,
     /// Properties for the whole server, in the session object.
     pub properties: Value,
     /// Properties for an account.
     pub account_properties: Value,
-    /// Data types whose methods it has: `Email`.
+    /// Data types whose methods the capability provides, such as `Email`.
     pub data_types: &'static [&'static str],
-    /// Those of them whose states have to be asked for, so that clients can be told of changes. Changes of mail are noticed by
-    /// themselves.
+    /// Data types whose states must be polled for push. Mail changes are notified without polling.
     pub polled_types: &'static [&'static str],
-    /// The methods.
+    /// Implementation of the methods.
     pub methods: Arc<dyn Methods>,
 }
 
@@ -38,7 +37,7 @@ impl Methods for AllMethods<'_> {
         let found = capabilities.find(|capability| capability.data_types.contains(&data_type));
         let problem = match found {
             None => format!("there is no data type \"{data_type}\""),
-            // RFC 8620 has this one itself, and RFC 9404 the other methods of blobs.
+            // `Blob/copy` is part of RFC 8620 itself; the other blob methods are in RFC 9404.
             Some(capability) if is_used(capability.uri, context) || call.name == "Blob/copy" => {
                 return capability.methods.call(call, context);
             }
@@ -50,8 +49,8 @@ impl Methods for AllMethods<'_> {
     }
 }
 
-/// True if a request uses a capability. Mail implies submission: Bulwark 1.6 names only the first when it sends, and reports
-/// success whatever the response.
+/// True if a request uses a capability. The mail capability implies submission, because the client
+/// Bulwark 1.6 lists only mail when it sends, and reports success regardless of the response.
 fn is_used(uri: &str, context: &CallContext) -> bool {
     context.uses(uri)
         || (uri == "urn:ietf:params:jmap:submission" && context.uses("urn:ietf:params:jmap:mail"))

@@ -1,8 +1,8 @@
-//! Permission for pages of other sites (CORS), so that JMAP clients in a browser can be served from anywhere.
+//! CORS support, so that browser-based JMAP clients can be hosted on any origin.
 //!
-//! They log in by a password or a token that they have themselves. The cookie of this site's own pages is never
-//! permitted: the answers allow any site, which browsers only accept for requests without cookies, and the header that
-//! has to come with the cookie is not among the allowed ones.
+//! Such clients authenticate with their own password or token. This site's session cookie never
+//! works cross-origin: responses allow any origin, which browsers accept only for requests without
+//! cookies, and the header required with the cookie is not allowed.
 
 use axum::{
     extract::Request,
@@ -11,7 +11,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-/// Answers a browser that asks for permission, and permits pages to read all other answers.
+/// Responds to CORS preflight requests, and adds CORS headers to all other responses.
 pub(super) async fn allow_other_sites(request: Request, next: Next) -> Response {
     let mut response = if request.method() == Method::OPTIONS {
         let permission = [
@@ -20,7 +20,7 @@ pub(super) async fn allow_other_sites(request: Request, next: Next) -> Response 
                 header::ACCESS_CONTROL_ALLOW_HEADERS,
                 "Authorization, Content-Type, Idempotency-Key, Last-Event-ID",
             ),
-            // A day; browsers take less.
+            // One day; browsers may cap it lower.
             (header::ACCESS_CONTROL_MAX_AGE, "86400"),
         ];
         (StatusCode::NO_CONTENT, permission).into_response()

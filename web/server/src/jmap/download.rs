@@ -1,7 +1,5 @@
 //! Download of blobs (RFC 8620 §6.2).
 
-use std::fmt::Write;
-
 use axum::{
     body::Body,
     extract::{Path, Query, State},
@@ -13,12 +11,13 @@ use serde::Deserialize;
 
 use super::{JmapState, JmapUser, Problem, media_type::safe_media_type};
 
-/// Nothing in a download may run, load or ask for anything, even if a browser shows it.
+/// Content security policy that blocks all scripts and subresources, in case a browser renders a
+/// download.
 const POLICY: &str = "sandbox; default-src 'none'; frame-ancestors 'none'";
 
 #[derive(Deserialize)]
 pub(super) struct DownloadQuery {
-    /// Wanted media type.
+    /// Requested media type.
     accept: Option<String>,
 }
 
@@ -60,7 +59,8 @@ pub(super) async fn download(
     Ok((headers, Body::from_stream(content.pieces)).into_response())
 }
 
-/// Header that makes a browser save the file under this name (RFC 6266). The second form is for names beyond ASCII.
+/// `Content-Disposition` value that makes a browser save the file under this name (RFC 6266). The
+/// extended form is for non-ASCII names.
 fn content_disposition(name: &str) -> String {
     let plain = |character: char| match character {
         '"' | '\\' | '/' => '_',
@@ -71,16 +71,7 @@ fn content_disposition(name: &str) -> String {
     let mut value = format!("attachment; filename=\"{plain}\"");
     if plain != name {
         value.push_str("; filename*=UTF-8''");
-        for byte in name.bytes() {
-            match byte {
-                b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' => {
-                    value.push(char::from(byte));
-                }
-                _ => {
-                    let _ = write!(value, "%{byte:02X}");
-                }
-            }
-        }
+        value.push_str(&mailrook_types::percent_encode(name));
     }
     value
 }

@@ -1,7 +1,8 @@
-//! Notices of changes, as a stream of events (RFC 8620 §7.3).
+//! Push notifications as an event stream (RFC 8620 §7.3).
 //!
-//! An event's id is the state up to which the client knows everything, with a digest of the states that are no part of it.
-//! A client that comes back with the last one hears at once if it has missed something, whichever node it reaches.
+//! An event's id is the mail state up to which the client has been notified, plus a digest of the
+//! polled states. A client that reconnects to any node with its last id learns immediately whether
+//! it missed anything.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -30,32 +31,35 @@ const DATA_TYPES: [&str; 4] = ["Email", "Mailbox", "Thread", EMAIL_DELIVERY];
 /// Type that changes only when an email is added, so that a client can ask for new mail alone (RFC 8621 §1.5).
 const EMAIL_DELIVERY: &str = "EmailDelivery";
 
-/// Changed emails that are looked through for new ones. Beyond them, a client is told of mail that may not be new.
+/// Maximum number of changed emails scanned for new ones. Beyond that, new mail is reported even if
+/// there may be none.
 const CHANGES_MAX: u32 = 100;
 
-/// Bounds for the time between pings: not more work than news, and within the timeouts of proxies.
+/// Bounds on the ping interval: no more expensive than the notifications, and within proxy
+/// timeouts.
 const PING_SECONDS: std::ops::RangeInclusive<u64> = 5..=900;
 
-/// Time between looks at the states that nobody gives notice of.
+/// Polling interval for states that have no change notifications.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Pause before a node is asked again that could not be reached.
+/// Retry delay after a node was unreachable.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Time after which a browser comes back when the stream has ended, so that one whose node stops is soon at another.
+/// Delay before a browser reconnects after the stream ends. Short, for quick failover to another
+/// node.
 const RECONNECT_MS: u32 = 500;
 
 #[derive(Deserialize)]
 pub(super) struct EventsQuery {
-    /// Names of data types with commas between, or `*`.
+    /// Comma-separated data types, or `*`.
     types: String,
-    /// `state` to end after the first notice, or `no`.
+    /// `state` to close after the first event, or `no`.
     closeafter: String,
     /// Seconds between pings; 0 for none.
     ping: u64,
 }
 
-/// Sends notices until the client leaves, or its session or the connection has to end.
+/// Streams events until the client disconnects, or its session or connection must end.
 pub(super) async fn events(
     State(JmapState(server)): State<JmapState>,
     JmapUser { user, connection }: JmapUser,
@@ -92,7 +96,7 @@ pub(super) async fn events(
     };
     let current = changes.read().await;
     let current = current.map_err(|error| Problem::unavailable(&error))?;
-    // A client that knows no state yet asks for it; one that comes back is told what it missed.
+    // A new client fetches the state itself; a reconnecting client is notified of what it missed.
     changes.told = last.parse().map_or(current, ModSeq);
     let mut polled = PolledStates::new(&server, server.accounts(&user), is_wanted);
     polled.take_changed().await;
@@ -123,7 +127,7 @@ pub(super) async fn events(
     let headers = [
         (header::CONTENT_TYPE, "text/event-stream"),
         (header::CACHE_CONTROL, "no-store"),
-        // nginx would gather the events.
+        // Stop nginx from buffering the events.
         (header::HeaderName::from_static("x-accel-buffering"), "no"),
     ];
     let revoked = Arc::clone(&server.logins).wait_for_revocation(user);
@@ -131,20 +135,21 @@ pub(super) async fn events(
     Ok((headers, body).into_response())
 }
 
-/// Changes of an account, over the loss of nodes.
+/// Watches an account for changes, across node failures.
 struct AccountChanges {
     mailstore: Arc<dyn Mailstore>,
     account: AccountId,
-    /// `None` after the watched node was lost.
+    /// Change watch on the account; `None` after the node that served it became unreachable.
     watch: Option<AccountWatch>,
-    /// Latest state; `None` if notices may have been missed since it was known.
+    /// Latest state; `None` if notifications may have been missed.
     current: Option<ModSeq>,
     /// State that the client knows.
     told: ModSeq,
 }
 
 impl AccountChanges {
-    /// Reads the state. The account is watched first, so that whatever changes after that is noticed.
+    /// Reads the account's current MODSEQ. The watch is set up first, so that no later change is
+    /// missed.
     async fn read(&mut self) -> Result<ModSeq, StoreError> {
         if self.watch.is_none() {
             self.watch = Some(self.mailstore.watch_account(self.account).await?);
@@ -156,7 +161,7 @@ impl AccountChanges {
         Ok(state)
     }
 
-    /// Waits for a state that the client does not know. Cancel-safe.
+    /// Waits until the account has a MODSEQ that the client has not seen. Cancel-safe.
     async fn next(&mut self) -> ModSeq {
         loop {
             match (self.current, &mut self.watch) {
@@ -187,7 +192,7 @@ impl AccountChanges {
             .email_changes(self.account, since, CHANGES_MAX);
         match changes.await {
             Ok(Some(changes)) => !changes.created.is_empty() || !changes.is_complete,
-            // The client asks, and finds out.
+            // Assume new mail; the client will check.
             Ok(None) | Err(_) => true,
         }
     }
@@ -198,7 +203,7 @@ struct EventStream {
     account: String,
     types: Vec<&'static str>,
     closes: bool,
-    /// State after which new mail is still to be looked for.
+    /// State from which to check for new mail, if a check is pending.
     unchecked_since: Option<ModSeq>,
     polled: PolledStates,
     /// True if the polled states may have changed.
@@ -213,14 +218,14 @@ struct EventStream {
 }
 
 impl EventStream {
-    /// Next piece of the stream.
+    /// Returns the next chunk of the stream.
     async fn next(mut self) -> Option<(Result<Bytes, Infallible>, EventStream)> {
         if self.is_ended {
             return None;
         }
         if !std::mem::replace(&mut self.is_begun, true) {
-            // Also shows the client that the stream is open. No empty line follows, as the crate jmap-client takes one without
-            // data for a broken event.
+            // This also shows the client that the stream is open. No blank line follows, because
+            // the jmap-client crate treats an event without data as malformed.
             return Some((Ok(format!("retry: {RECONNECT_MS}\n").into()), self));
         }
         let ping = self.ping;
@@ -247,8 +252,9 @@ impl EventStream {
                     let mut others = self.types.clone();
                     others.retain(|name| *name != EMAIL_DELIVERY);
                     if !self.closes && !others.is_empty() && others.len() < self.types.len() {
-                        // The change is told before new mail is looked for. A client that is lost in between hears of
-                        // both when it comes back, as the event has the earlier state's id.
+                        // The change is sent before checking for new mail. A client that
+                        // disconnects in between gets both on reconnect, because this event carries
+                        // the earlier state's id.
                         self.unchecked_since = Some(told);
                         break self.state_event(states(&others, state), told);
                     }
@@ -276,7 +282,7 @@ impl EventStream {
         Some((Ok(text.into()), self))
     }
 
-    /// Wanted types that have changed after a state.
+    /// Subscribed types that have changed since a state.
     async fn changed_types(&self, since: ModSeq) -> Vec<&'static str> {
         let mut types = self.types.clone();
         if types.contains(&EMAIL_DELIVERY) && !self.changes.may_have_new_emails(since).await {
@@ -293,7 +299,7 @@ impl EventStream {
     }
 }
 
-/// States of data types of mail, all of which are the account's.
+/// States of the mail data types, which all equal the account's state.
 fn states(types: &[&str], state: ModSeq) -> Map<String, Value> {
     let types = types.iter();
     types

@@ -1,8 +1,8 @@
-//! Calls of a request that may be carried out again.
+//! Journal of call responses, for requests that may be executed again.
 //!
-//! The store knows each creation by its key, but a later call may have moved or destroyed what an earlier one made: a
-//! draft is created, sent, and put into Sent. So the responses of a call that creates something are kept before the next
-//! call runs, and a second run of the request takes them as they were.
+//! The store recognizes each creation by its key, but a later call may have moved or destroyed the
+//! object: a draft is created, sent, and moved to Sent. The responses of a creating call are
+//! therefore stored before the next call runs, and a rerun of the request replays them.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 
 use super::answers::AnswerStore;
 
-/// Methods for one request that may create something.
+/// Wrapper that journals the method responses of a request that may create objects.
 pub(super) struct JournaledMethods<'a> {
     methods: &'a dyn Methods,
     answers: &'a AnswerStore,
@@ -23,7 +23,7 @@ pub(super) struct JournaledMethods<'a> {
 }
 
 impl<'a> JournaledMethods<'a> {
-    /// Wraps `methods` for a request of so many calls.
+    /// Wraps `methods` for a request with the given number of calls.
     pub(super) fn new(
         methods: &'a dyn Methods,
         answers: &'a AnswerStore,
@@ -39,14 +39,14 @@ impl<'a> JournaledMethods<'a> {
         }
     }
 
-    /// True if the store has left a change without an answer. It may have happened, so the client must not hear that it
-    /// failed: it would try again by another request.
+    /// True if the outcome of a change is unknown. It may have been applied, so the client must not
+    /// see a failure: it would retry with a different request.
     pub(super) fn is_in_doubt(&self) -> bool {
         self.is_in_doubt.load(Ordering::Relaxed)
     }
 
-    /// True if the request has created nothing, and the store was unavailable for one of its changes. Clients send it
-    /// again until it succeeds, which a kept response would prevent.
+    /// True if the request created nothing, and the store was unavailable for one of its changes.
+    /// Clients retry such a request until it succeeds, which a stored response would prevent.
     pub(super) fn should_run_again(&self) -> bool {
         self.has_missed_store.load(Ordering::Relaxed) && !self.has_created.load(Ordering::Relaxed)
     }
@@ -57,7 +57,7 @@ impl<'a> JournaledMethods<'a> {
         context: &mut CallContext,
     ) -> Result<Vec<Invocation>, MethodError> {
         let unavailable = |error| MethodError::new(MethodErrorType::ServerUnavailable, error);
-        // The last call's responses are kept with the whole answer.
+        // The last call's responses are stored with the complete response.
         let is_last = self.calls_left.fetch_sub(1, Ordering::Relaxed) == 1;
         if is_last || !call.may_create() {
             return self.methods.call(call, context).await;
@@ -95,7 +95,7 @@ impl Methods for JournaledMethods<'_> {
                     .fetch_or(has_missed_store(responses), Ordering::Relaxed);
             }
             let is_in_doubt = match &result {
-                // Further ones are of what follows a success, as the move of a message that was sent.
+                // Later responses belong to follow-up actions, such as moving a sent message.
                 Ok(responses) => responses.first().is_some_and(has_unknown_outcome),
                 Err(error) => has_unknown_outcome(&Invocation::reply("error", error)),
             };
@@ -106,7 +106,7 @@ impl Methods for JournaledMethods<'_> {
     }
 }
 
-/// True if a response says that the store did not answer, for the call or for one of its creations.
+/// True if a response reports that the store did not respond, for the call or one of its creations.
 fn has_unknown_outcome(response: &Invocation) -> bool {
     match response.name.as_str() {
         "error" => is_unknown(&response.arguments),
@@ -114,7 +114,7 @@ fn has_unknown_outcome(response: &Invocation) -> bool {
     }
 }
 
-/// True if the store did not answer for any part of a call, including updates and destructions.
+/// True if the store did not respond for any part of a call, including updates and destructions.
 fn has_missed_store(responses: &[Invocation]) -> bool {
     responses.iter().any(|response| {
         let mut errors =

@@ -1,6 +1,7 @@
 //! Media types of downloads.
 
-/// Type that a download is sent with: the wanted one, unless a browser could run it in the name of this site.
+/// Media type for a download: the requested one, unless a browser could execute it in this site's
+/// origin.
 pub(super) fn safe_media_type(wanted: &str) -> &str {
     const UNKNOWN: &str = "application/octet-stream";
     let is_token = |text: &str| {

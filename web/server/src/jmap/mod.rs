@@ -2,13 +2,13 @@
 //!
 //! | path | |
 //! |---|---|
-//! | `/.well-known/jmap`, `/jmap/session` | what the server and the user's account offer |
+//! | `/.well-known/jmap`, `/jmap/session` | session object |
 //! | `/jmap/api` | method calls |
 //! | `/jmap/upload/ACCOUNT` | files for new mail |
 //! | `/jmap/download/ACCOUNT/BLOB/NAME?accept=TYPE` | messages, their parts and uploaded files |
-//! | `/jmap/events?types=…&closeafter=…&ping=…` | notices of changes |
+//! | `/jmap/events?types=…&closeafter=…&ping=…` | push notifications |
 //!
-//! The methods come as [`JmapCapability`]s, the bytes of downloads from a [`BlobSource`].
+//! Methods are provided by [`JmapCapability`] values, and download contents by a [`BlobSource`].
 
 mod answers;
 mod api;
@@ -47,21 +47,21 @@ pub use capability::JmapCapability;
 
 use crate::{AuthRefusal, SignedInUser, request_connection::RequestConnection, usage::UserUsage};
 
-/// Parts that the JMAP server of a process is made of.
+/// Dependencies of the JMAP server.
 pub struct JmapServices {
-    /// Users of requests.
+    /// Authenticates requests.
     pub logins: Arc<BrowserLogins>,
-    /// Mail, whose changes are told.
+    /// Mail store, watched for push notifications.
     pub mailstore: Arc<dyn Mailstore>,
     /// Tables that all nodes share.
     pub tables: Arc<dyn SharedTables>,
     /// Files that users have uploaded.
     pub uploads: UploadedFiles,
-    /// Bytes of downloads.
+    /// Source of download contents.
     pub blobs: Arc<dyn BlobSource>,
     /// Capabilities besides the core.
     pub capabilities: Vec<JmapCapability>,
-    /// Limits that are announced and enforced.
+    /// Limits that are advertised and enforced.
     pub limits: Limits,
 }
 
@@ -87,7 +87,7 @@ impl FromRef<JmapState> for Arc<BrowserLogins> {
     }
 }
 
-/// Paths of JMAP.
+/// Routes for JMAP.
 pub fn jmap_router(services: JmapServices) -> Router {
     let JmapServices {
         logins,
@@ -109,7 +109,7 @@ pub fn jmap_router(services: JmapServices) -> Router {
         limits: Arc::new(limits),
     };
     Router::new()
-        // Answered in place: a browser follows no redirect when it asks for permission (CORS).
+        // Served directly, because browsers do not follow redirects in a CORS preflight.
         .route("/.well-known/jmap", get(session::session))
         .route("/jmap/session", get(session::session))
         .route("/jmap/api", post(api::api))
@@ -124,7 +124,7 @@ pub fn jmap_router(services: JmapServices) -> Router {
 }
 
 impl JmapServer {
-    /// Accounts that a user may reach: the own one.
+    /// Accounts that a user can access: only their own.
     fn accounts(&self, user: &RequestUser) -> Vec<AccessibleAccount> {
         let id = Id::parse(&user.account.to_string());
         let own = id.ok().map(|id| AccessibleAccount {
@@ -134,8 +134,8 @@ impl JmapServer {
         own.into_iter().collect()
     }
 
-    /// Reads a request's body, and checks the user's access again if that was slow. A client could otherwise hold a
-    /// request open, and complete it after a revocation.
+    /// Reads a request's body, and rechecks authorization if that was slow. Otherwise a client
+    /// could hold a request open and complete it after a revocation.
     async fn while_authorized<T>(
         &self,
         user: &RequestUser,
@@ -159,7 +159,7 @@ impl JmapServer {
     }
 }
 
-/// User of a request, and the connection that it came by.
+/// The authenticated user of a request, and its connection.
 struct JmapUser {
     user: RequestUser,
     connection: RequestConnection,
@@ -180,7 +180,7 @@ impl FromRequestParts<JmapState> for JmapUser {
     }
 }
 
-/// Answer to a request that is refused as a whole: problem details (RFC 7807).
+/// Problem details (RFC 7807) for a request that is rejected as a whole.
 struct Problem {
     status: u16,
     body: serde_json::Value,
@@ -192,9 +192,9 @@ impl Problem {
         Problem { status, body }
     }
 
-    /// The store cannot be reached; the client may try again, here or at another node.
+    /// The store is unreachable; the client may retry on this or another node.
     fn unavailable(error: &mailrook_store_api::StoreError) -> Problem {
-        tracing::warn!(%error, "a JMAP request cannot be carried out");
+        tracing::warn!(%error, "JMAP request failed");
         Problem::new(503, "the mail store cannot be reached now; try again later")
     }
 }

@@ -1,4 +1,4 @@
-//! States of data types that have no notices of their own, such as identities, submissions and quotas.
+//! States of data types without change notifications, such as identities, submissions and quotas.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -7,7 +7,8 @@ use serde_json::{Map, Value, json};
 
 use super::{JmapCapability, JmapServer};
 
-/// States that a client is told of. They are read after changes of the account, and from time to time.
+/// States of the data types that are polled for push to a client. They are read periodically, and
+/// after changes to the account.
 pub(super) struct PolledStates {
     server: Arc<JmapServer>,
     accounts: Vec<AccessibleAccount>,
@@ -17,7 +18,7 @@ pub(super) struct PolledStates {
 }
 
 impl PolledStates {
-    /// States of the wanted data types, none of which the client knows.
+    /// Starts tracking the subscribed data types, with no state sent yet.
     pub(super) fn new(
         server: &Arc<JmapServer>,
         accounts: Vec<AccessibleAccount>,
@@ -36,23 +37,24 @@ impl PolledStates {
         }
     }
 
-    /// True if the client wants none.
+    /// True if the client subscribes to no polled type.
     pub(super) fn is_empty(&self) -> bool {
         self.types.is_empty()
     }
 
-    /// Text that stays the same while no state changes; `None` if the client wants none.
+    /// Digest of all polled states; `None` if the client subscribes to none.
     pub(super) fn digest(&self) -> Option<String> {
         let digest = || blake3::hash(json!(self.told).to_string().as_bytes()).to_hex();
         (!self.is_empty()).then(|| digest()[..16].to_owned())
     }
 
-    /// Has all states told again.
+    /// Forces all states to be sent again.
     pub(super) fn forget_told(&mut self) {
         self.told.clear();
     }
 
-    /// Reads the states, and returns those that the client does not know. One that cannot be read now comes later.
+    /// Reads the states, and returns those that the client has not seen. An unreadable state is
+    /// sent later.
     pub(super) async fn take_changed(&mut self) -> Map<String, Value> {
         let mut changed = Map::new();
         for (index, name) in self.types.clone() {

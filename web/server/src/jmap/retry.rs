@@ -1,4 +1,4 @@
-//! Execution of a request that may create something, once for it and its retries ([`super::answers`]).
+//! Executes a request that may create something exactly once across retries ([`super::answers`]).
 
 use mailrook_jmap::{CallContext, Request};
 use mailrook_store_api::StoreError;
@@ -12,15 +12,15 @@ use super::{
     journal::JournaledMethods,
 };
 
-/// Runs of one request. It runs again each time an identical, concurrent request is answered in its place, and a user
-/// has eight requests at a time at each node.
+/// Maximum runs of one request. A request is run again whenever an identical concurrent request
+/// consumes its response, and a user can have eight concurrent requests per node.
 const RUNS_MAX: usize = 32;
 
-/// Way to the connection. It is closed once the client has left.
+/// Channel to the connection. Closed when the client disconnects.
 pub(super) type ResponseSender = oneshot::Sender<Result<Vec<u8>, StoreError>>;
 
 impl JmapServer {
-    /// Answers a request, or keeps its response for a retry if the client has left.
+    /// Responds to a request, or stores the response for a retry if the client has disconnected.
     pub(super) async fn answer_once(
         &self,
         request: Request,
@@ -57,14 +57,15 @@ impl JmapServer {
             let text = "too many identical requests at once";
             (None, StoreError::Unavailable(text.to_owned()))
         };
-        // The entry may be gone although the store did not answer, and the retry after a 503 needs it.
+        // The entry may have been removed although the store did not respond, and the retry after a
+        // 503 needs it.
         if let Some((attempt, response)) = unsent {
             self.keep_unsent(&attempt, &response).await;
         }
         let _ = client.send(Err(error));
     }
 
-    /// Runs the calls, unless an earlier attempt has left its response.
+    /// Runs the calls, unless an earlier attempt has stored its response.
     async fn attempt(
         &self,
         request: &Request,
@@ -79,9 +80,9 @@ impl JmapServer {
         let all = AllMethods(&self.capabilities);
         let methods = JournaledMethods::new(&all, &self.answers, request.method_calls.len());
         let response = run_calls(request.clone(), &methods, context).await;
-        // No response is kept, so that a retry goes on under the same key.
+        // Store no response, so that a retry continues under the same key.
         if methods.is_in_doubt() {
-            let text = "a change may have been made or not; send the same request again";
+            let text = "a change may or may not have been applied; retry the same request";
             return Err(StoreError::Unavailable(text.to_owned()));
         }
         if identity.has_idempotency_key && !methods.should_run_again() {
@@ -92,7 +93,7 @@ impl JmapServer {
 
     async fn keep_unsent(&self, attempt: &RequestAttempt, response: &[u8]) {
         if let Err(error) = self.answers.keep(attempt, response).await {
-            tracing::debug!(%error, "cannot keep a JMAP response for a retry");
+            tracing::debug!(%error, "cannot store a JMAP response for retries");
         }
     }
 }

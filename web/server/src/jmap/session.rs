@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 use super::{JmapCapability, JmapServer, JmapState, Problem};
 use crate::SignedInUser;
 
-/// Answers with the session object of the user.
+/// Returns the user's session object.
 pub(super) async fn session(
     State(JmapState(server)): State<JmapState>,
     SignedInUser(user): SignedInUser,
@@ -21,13 +21,13 @@ pub(super) async fn session(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let host = match uri.authority() {
-        // HTTP/2 has the host there.
+        // HTTP/2 carries the host in the URI authority.
         Some(authority) => Some(authority.clone()),
         None => headers
             .get(header::HOST)
             .and_then(|host| Authority::try_from(host.as_bytes()).ok()),
     };
-    let host = host.ok_or_else(|| Problem::new(400, "the request names no host"))?;
+    let host = host.ok_or_else(|| Problem::new(400, "the request has no valid Host header"))?;
     let mut session = server.session_object(&user);
     let base = format!("https://{host}/jmap");
     session["apiUrl"] = json!(format!("{base}/api"));
@@ -43,7 +43,7 @@ pub(super) async fn session(
 }
 
 impl JmapServer {
-    /// Session object without its addresses, which depend on the host that the client asks.
+    /// Session object without its URLs, which depend on the requested host.
     fn session_object(&self, user: &RequestUser) -> Value {
         let accounts = self.accounts(user);
         let own = accounts.first().map(|own| &own.id);
@@ -85,7 +85,7 @@ impl JmapServer {
         others.chain([core]).collect()
     }
 
-    /// State of the session object. It changes with whatever the object tells.
+    /// State of the session object, which changes whenever its contents do.
     pub(super) fn session_state(&self, user: &RequestUser) -> String {
         let mut hasher = blake3::Hasher::new();
         hasher.update(

@@ -197,6 +197,8 @@ fn node(cluster: &MemoryCluster, notes: &Arc<Notes>) -> Router {
         tokens: None,
         default_domain: None,
         app_password_uses: Arc::default(),
+        foreign_passwords: Arc::default(),
+        masters: Vec::new(),
     };
     let limits = Limits {
         max_size_upload: 1_000_000,
@@ -461,7 +463,7 @@ async fn pages_of_other_sites_may_ask_without_cookies() {
 /// Reads the next event that is no ping.
 async fn next_event(body: &mut axum::body::BodyDataStream) -> Option<String> {
     loop {
-        let event = timeout(Duration::from_secs(10), body.next())
+        let event = timeout(Duration::from_secs(60), body.next())
             .await
             .unwrap()?;
         let event = String::from_utf8(event.unwrap().to_vec()).unwrap();
@@ -672,7 +674,7 @@ impl Client {
         let mut read = Vec::new();
         while !String::from_utf8_lossy(&read).contains(end) {
             let mut piece = [0; 4096];
-            let reading = timeout(Duration::from_secs(10), self.stream.read(&mut piece));
+            let reading = timeout(Duration::from_secs(60), self.stream.read(&mut piece));
             let count = reading.await.unwrap().unwrap();
             assert_ne!(count, 0, "{}", String::from_utf8_lossy(&read));
             read.extend_from_slice(&piece[..count]);
@@ -740,7 +742,7 @@ async fn event_streams_end_when_the_server_stops() {
     trigger.shut_down();
     // The last chunk: the client sees a whole answer, and comes back.
     client.read_until("0\r\n\r\n").await;
-    timeout(Duration::from_secs(10), client.serving)
+    timeout(Duration::from_secs(60), client.serving)
         .await
         .unwrap()
         .unwrap();

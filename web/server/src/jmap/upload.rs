@@ -18,10 +18,10 @@ use tokio::time::timeout;
 use super::{JmapState, JmapUser, Problem, blobs::upload_id_text};
 use crate::usage::RequestKind;
 
-/// Longest pause of a client that sends a file.
+/// Idle timeout for an upload.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// Stores a file, and answers with the id of its blob.
+/// Stores a file, and returns its blob id.
 pub(super) async fn upload(
     State(JmapState(server)): State<JmapState>,
     JmapUser { user, .. }: JmapUser,
@@ -38,14 +38,14 @@ pub(super) async fn upload(
     let pieces = stream::unfold(body.into_data_stream(), |mut pieces| async move {
         let piece = match timeout(PAUSE_MAX, pieces.next()).await {
             Ok(piece) => piece?.map_err(|error| error.to_string()),
-            Err(_) => Err("the client has sent nothing for a minute".to_owned()),
+            Err(_) => Err("the client sent no data for a minute".to_owned()),
         };
         Some((piece, pieces))
     });
     let file = match server.uploads.store(user.account, size, pieces).await {
         Ok(file) => file,
         Err(UploadError::Store(StoreError::Full(_))) => {
-            return Err(Problem::new(507, "the server has no room for the file"));
+            return Err(Problem::new(507, "the server has no space for the file"));
         }
         Err(UploadError::Store(error)) => return Err(Problem::unavailable(&error)),
         Err(UploadError::Interrupted(why)) => return Err(Problem::new(400, &why)),
@@ -57,7 +57,7 @@ pub(super) async fn upload(
             .into());
         }
     };
-    // The Python client jmapc sends an empty one for files whose type it does not know.
+    // The Python client jmapc sends an empty content type for unrecognized files.
     let media_type = text(header::CONTENT_TYPE).filter(|media_type| !media_type.is_empty());
     let answer = json!({
         "accountId": account,
@@ -66,6 +66,6 @@ pub(super) async fn upload(
         "size": file.size,
     });
     let no_store = [(header::CACHE_CONTROL, "no-store")];
-    // RFC 8620 §6.1 names no status, and aerc takes 201 for a failure.
+    // RFC 8620 §6.1 specifies no status, and aerc treats 201 as a failure.
     Ok((no_store, Json(answer)).into_response())
 }

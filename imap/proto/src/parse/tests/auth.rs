@@ -59,6 +59,7 @@ fn logging_in() {
     assert_eq!(c("a1 LOGIN fred \"a\\\"b\""), login);
     assert_eq!(c("a1 LOGIN {4}\r\nfred {3+}\r\na\"b"), login);
     assert_eq!(c("a1 login \"jürgen\" x").name(), "LOGIN");
+    assert_eq!(c("a1 LOGIN fred*admin x"), c("a1 LOGIN \"fred*admin\" x"));
     assert_eq!(format!("{password:?}"), "Secret(3 bytes)");
     let plain = |initial_response| ImapCommand::Authenticate {
         mechanism: text("PLAIN"),

@@ -2,7 +2,7 @@
 //! commands that it prints.
 //!
 //! Left out is what `imap-codec` does not know: extended LIST, result options, saved results, dates
-//! of saving, and sizes beyond 32 bits.
+//! of saving, sizes beyond 32 bits, and sequence sets that are not in normal form.
 
 use std::num::{NonZeroU32, NonZeroU64};
 
@@ -175,10 +175,12 @@ fn set(set: &SequenceSet) -> Option<Set> {
             false => Sequence::Range(bound(range.start), bound(range.end)),
         })
     };
-    match set {
-        SequenceSet::Saved => None,
-        SequenceSet::Ranges(ranges) => many(ranges, range).map(Set),
-    }
+    let SequenceSet::Ranges(ranges) = set else {
+        return None;
+    };
+    // With the features that imap-next turns on, it prints only sorted and merged sets.
+    let set = Set(many(ranges, range)?);
+    (*set.clone().normalize() == set).then_some(set)
 }
 
 fn flags(flags: &Flags) -> Vec<Flag<'_>> {
@@ -248,7 +250,10 @@ fn select_body(select: &SelectCommand) -> Option<CommandBody<'_>> {
         parameters.push(SelectParameter::QResync {
             uid_validity: NonZeroU32::new(qresync.uid_validity.get())?,
             mod_sequence_value: mod_seq(qresync.mod_seq)?,
-            known_uids: qresync.known_uids.as_ref().and_then(set),
+            known_uids: match &qresync.known_uids {
+                Some(uids) => Some(set(uids)?),
+                None => None,
+            },
             seq_match_data: match &qresync.match_data {
                 Some((sequence, uids)) => Some((set(sequence)?, set(uids)?)),
                 None => None,

@@ -1,4 +1,5 @@
-//! Envelopes and body structures: generators of ours, and what `imap-codec` reads in our types.
+//! Generators for envelopes and body structures, and conversions from the types of `imap-codec` to
+//! ours.
 
 use imap_codec::imap_types::{
     body::{BodyStructure, Disposition, SpecificFields},
@@ -176,7 +177,7 @@ pub(super) fn any_envelope() -> impl Strategy<Value = Envelope> {
     })
 }
 
-/// Fields of a part that is no multipart, without its media type.
+/// Generates the fields of a non-multipart part, excluding its media type.
 fn any_fields() -> impl Strategy<Value = PartFields> {
     let name = || "[A-Za-z0-9-]{1,8}".prop_map(|name: String| name.into_boxed_str());
     let parameters = || vec((name(), any_bytes()), 0..3);
@@ -217,7 +218,7 @@ pub(super) fn any_part() -> impl Strategy<Value = BodyPart> {
             content,
         )
     });
-    // `imap-codec` reads eight levels.
+    // `imap-codec` parses at most eight levels of nesting.
     leaf.prop_recursive(3, 12, 3, |inner| {
         let message = (any_fields(), any_envelope(), inner.clone(), any::<u32>());
         let message = message.prop_map(|(fields, envelope, body, lines)| {

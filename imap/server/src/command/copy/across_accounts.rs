@@ -1,16 +1,16 @@
-//! COPY and MOVE between accounts, and within one if not all flags may be copied.
+//! COPY and MOVE between accounts. Also used within an account if the user may not copy all flags.
 //!
-//! Accounts may be on different shards, so that the store has no single operation for this:
-//! messages are read, and appended as by a client.
+//! The accounts may be on different shards, so there is no single store operation for this.
+//! Instead, the messages are read and then appended, as a client would do.
 //!
-//! - Messages are appended in batches. If one fails, the copies of the earlier ones are removed
-//!   again, as RFC 9051 §6.4.7 requires.
-//! - If the result of an append is unknown and the client repeats the command in its session, the
-//!   append is the same operation, so that there is no second copy.
-//! - MOVE removes the originals when all copies are committed. If that result is unknown, the
-//!   copies stay, the client is told to try again, and a repeated command only removes the
-//!   originals: a message may be in both mailboxes for a while, but is never in none.
-//! - Copies that somebody removed before the originals are made again.
+//! - Messages are appended in batches. If a batch fails, the copies from earlier batches are
+//!   removed, as RFC 9051 §6.4.7 requires.
+//! - If the outcome of an append is unknown and the client retries the command in the same session,
+//!   the retry is the same operation and creates no duplicate.
+//! - MOVE removes the originals once all copies are committed. If the outcome of the removal is
+//!   unknown, the copies are kept and the client gets a temporary failure; a retry then only
+//!   removes the originals. A message may be in both mailboxes for a while, but is never lost.
+//! - Copies that were expunged before the originals have been removed are recreated.
 
 use std::{sync::Arc, time::Duration};
 
@@ -35,22 +35,22 @@ use crate::{
     shared_mailboxes::{MailboxTarget, REMOVAL_RIGHTS, permitted_flags, require_rights},
 };
 
-/// Maximum number of messages in a batch: their details are read at once.
+/// Maximum number of messages in a copy batch, whose details are read in one call.
 const MESSAGES_AT_ONCE: u32 = 100;
 
-/// Maximum size of a batch, unless it is a single larger message. It is held in memory until the
-/// append.
+/// Maximum size of a batch, unless it consists of one larger message. A batch is held in memory
+/// until it is appended.
 const BYTES_AT_ONCE: u64 = 16 << 20;
 
-/// Maximum time to wait for memory that other sessions use.
+/// Timeout for acquiring memory from the budget shared by all sessions.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Time for which a move whose originals could not be removed can be continued: clients that are
-/// told to try again later do so soon.
+/// Time for which a MOVE whose originals could not be removed can be resumed. Clients retry soon
+/// after a temporary failure.
 const UNFINISHED_KEPT: Duration = Duration::from_secs(600);
 
-/// Maximum number of attempts: with the copies of an earlier command, with those of an append whose
-/// result was unknown, and with new ones.
+/// Maximum number of attempts at a cross-account MOVE: one with the copies from an earlier command,
+/// one with the copies from an append with an unknown outcome, and one with new copies.
 const COPIES_TRIES: usize = 3;
 
 /// MOVE whose messages were copied, but whose originals still exist.
@@ -62,8 +62,8 @@ pub(crate) struct UnfinishedMove {
     since: Instant,
 }
 
-/// Parts of a session that copying needs: all but the connection, on which progress is reported
-/// meanwhile.
+/// The parts of a session needed for copying. Excludes the connection, which is used concurrently
+/// to report progress.
 pub(super) struct CrossAccountCopier<'s> {
     pub(super) context: &'s MailAccessContext,
     pub(super) account: &'s mut LoggedInAccount,
@@ -80,7 +80,8 @@ impl CrossAccountCopier<'_> {
         to: &MailboxTarget,
     ) -> Result<CopyResult, CommandError> {
         let store = &*self.context.store;
-        // By its id, as another mailbox may get the name meanwhile.
+        // Identify the destination by id, because another mailbox may take its name in the
+        // meantime.
         let status = store.status(to.owner, MailboxRef::Name(to.name.clone()));
         let target = status.await?.ok_or_else(super::no_such_destination)?;
         let mut all = CopyResult {
@@ -117,7 +118,8 @@ impl CrossAccountCopier<'_> {
             }
             let mut batch = Batch::new(context, account);
             for detail in details {
-                // Expunged after its details were read: treated as if expunged before.
+                // The message was expunged after its details were read; treat it as already
+                // expunged.
                 let Ok(at) = entries.binary_search_by_key(&detail.uid, |entry| entry.uid) else {
                     continue;
                 };
@@ -128,7 +130,7 @@ impl CrossAccountCopier<'_> {
                 };
                 let memory = match memory {
                     Some(memory) => memory,
-                    // No memory is held while waiting for more.
+                    // Never hold memory permits while waiting for more.
                     None => {
                         let full = std::mem::replace(&mut batch, Batch::new(context, account));
                         full.append(self.account, to, all).await?;
@@ -171,7 +173,7 @@ impl CrossAccountCopier<'_> {
         }
     }
 
-    /// Finds the copies that an earlier attempt of this MOVE made.
+    /// Finds the copies created by an earlier attempt of this MOVE.
     async fn unfinished(
         &self,
         uids: &UidSet,
@@ -192,8 +194,8 @@ impl CrossAccountCopier<'_> {
         Ok(is_still.then(|| known.copied.clone()))
     }
 
-    /// Copies messages to be moved, and removes the copies again if the right to remove the
-    /// originals was withdrawn meanwhile.
+    /// Copies the messages of a MOVE. Removes the copies again if the right to remove the originals
+    /// has been revoked in the meantime.
     async fn copy_to_move(
         &mut self,
         uids: &UidSet,
@@ -210,7 +212,7 @@ impl CrossAccountCopier<'_> {
         permitted.map(|()| copied)
     }
 
-    /// Removes the originals once all copies exist.
+    /// Completes a MOVE by removing the source messages once all copies exist.
     async fn finish(
         &mut self,
         uids: &UidSet,
@@ -224,19 +226,20 @@ impl CrossAccountCopier<'_> {
             if self.has_copies(to.owner, copied).await? {
                 return self.remove_originals(copied).await;
             }
-            // All of them, as COPYUID pairs ascending UIDs. The earlier copies are removed last, as
-            // their originals may no longer exist.
+            // Copy all messages again, because COPYUID pairs UIDs in ascending order. Remove the
+            // earlier copies last, because their originals may no longer exist.
             let copied_again = self.copy_to_move(uids, to).await?;
             let earlier = std::mem::replace(copied, copied_again);
             let twice = copies_of(&earlier, &copied.from).difference(&copied.to);
             self.remove_copies(to.owner, &earlier, twice).await;
         }
-        let reply = TaggedResponse::no("another session removed the copies, try again later");
+        let reply =
+            TaggedResponse::no("another session expunged the copied messages, try again later");
         Err(reply.with_code(ImapResponseCode::Unavailable).into())
     }
 
-    /// True if each original that still exists has its copy: a user who sees a message in both
-    /// mailboxes may remove either.
+    /// True if every remaining source message still has its copy in the destination. A user who
+    /// sees a message in both mailboxes may have deleted either one.
     async fn has_copies(
         &self,
         owner: AccountId,
@@ -255,8 +258,8 @@ impl CrossAccountCopier<'_> {
             .is_empty())
     }
 
-    /// Removes the originals. Copies of originals that another session removed meanwhile stay: its
-    /// user may have seen both, and removed these as duplicates.
+    /// Removes the originals. If another session has already removed some of them, their copies are
+    /// kept: that user may have seen both and deleted the originals as duplicates.
     async fn remove_originals(&mut self, copied: &CopyResult) -> Result<ModSeq, CommandError> {
         let removal = AccountOperation::Remove {
             mailbox: self.selected.id,
@@ -269,11 +272,14 @@ impl CrossAccountCopier<'_> {
             .await?
         {
             AccountOperationReply::Expunged { modseq, .. } => Ok(modseq),
-            _ => Err(StoreError::Internal("no reply to a removal".to_owned()).into()),
+            _ => {
+                Err(StoreError::Internal("unexpected reply to a message removal".to_owned()).into())
+            }
         }
     }
 
-    /// Removes superfluous copies. If that fails they stay, as one too many is better than none.
+    /// Removes redundant copies. On failure they are left in place, since a duplicate is better
+    /// than a lost message.
     async fn remove_copies(&mut self, owner: AccountId, copied: &CopyResult, uids: UidSet) {
         if uids.is_empty() {
             return;
@@ -282,15 +288,12 @@ impl CrossAccountCopier<'_> {
         let removal = AccountOperation::Remove { mailbox, uids };
         let store = &*self.context.store;
         if let Err(failure) = self.account.apply_operation_to(store, owner, removal).await {
-            tracing::warn!(
-                ?failure,
-                "superfluous copies of messages could not be removed"
-            );
+            tracing::warn!(?failure, "cannot remove redundant message copies");
         }
     }
 }
 
-/// Selects the copies of these originals.
+/// Returns the destination UIDs of these source messages.
 fn copies_of(copied: &CopyResult, originals: &UidSet) -> UidSet {
     let pairs = copied.from.iter().zip(copied.to.iter());
     pairs
@@ -313,7 +316,7 @@ struct BatchMessage {
     uid: Uid,
     message: Arc<PreparedMessage>,
     entry: MessageIndexEntry,
-    /// Share of [`MailAccessContext::append_memory`] that the message takes.
+    /// Permit from [`MailAccessContext::append_memory`] for this message.
     _memory: OwnedSemaphorePermit,
 }
 
@@ -337,7 +340,7 @@ impl<'c> Batch<'c> {
         fits || self.messages.is_empty()
     }
 
-    /// Takes the memory for a message, if it is available at once.
+    /// Acquires the memory for a message if it is available without waiting.
     fn take_memory(&self, entry: &MessageIndexEntry) -> Option<OwnedSemaphorePermit> {
         let memory = Arc::clone(&self.context.append_memory);
         memory.try_acquire_many_owned(self.needed_kib(entry)).ok()
@@ -425,18 +428,15 @@ impl<'c> Batch<'c> {
         let again = append.clone();
         let mut appended = account.append_to(store, to.owner, None, append).await?;
         if all.to.last() > appended.uids.first() {
-            // They are of an earlier attempt whose result was unknown, but COPYUID pairs ascending
-            // UIDs.
+            // These copies are from an earlier attempt with an unknown outcome. They must be
+            // recreated, because COPYUID pairs UIDs in ascending order.
             let earlier = AccountOperation::Remove {
                 mailbox: all.mailbox,
                 uids: appended.uids,
             };
             appended = account.append_to(store, to.owner, None, again).await?;
             if let Err(failure) = account.apply_operation_to(store, to.owner, earlier).await {
-                tracing::warn!(
-                    ?failure,
-                    "superfluous copies of messages could not be removed"
-                );
+                tracing::warn!(?failure, "cannot remove redundant message copies");
             }
         }
         all.from = all.from.union(&from);
@@ -447,11 +447,11 @@ impl<'c> Batch<'c> {
 }
 
 fn too_many() -> CommandError {
-    let reply = TaggedResponse::no("too many messages are being copied, try again later");
+    let reply = TaggedResponse::no("too many concurrent copy operations, try again later");
     reply.with_code(ImapResponseCode::Unavailable).into()
 }
 
-/// True if the name still belongs to the mailbox with the copies.
+/// True if the destination name still refers to the mailbox that holds the copied messages.
 async fn is_still(
     store: &dyn Mailstore,
     to: &MailboxTarget,

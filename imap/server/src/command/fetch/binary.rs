@@ -12,14 +12,14 @@ use super::{
 };
 use crate::command_result::{CommandError, TaggedResponse};
 
-/// Decoder of a part, piece by piece.
+/// Streaming decoder for a MIME part.
 struct PartDecoder {
     span: Span,
     at: u64,
     decoder: Option<TransferDecoder>,
 }
 
-/// True if the literal for the decoded bytes has begun.
+/// Tracks whether the literal for the decoded data has been started.
 #[derive(Clone, Copy)]
 enum LiteralState {
     NotBegun,
@@ -56,8 +56,8 @@ pub(super) async fn print(
     let window = Window::new(partial);
     let length = window.of(0, measure.size).map_or(0, |(from, to)| to - from);
     printer.fetch.binary(part, origin, length, measure.nul);
-    // Decoded a second time: the length precedes the bytes, and a part may be too large to be held
-    // in memory.
+    // Decode the part a second time: the length must be sent before the data, and the part may be
+    // too large to hold in memory.
     let Some(mut decoded) = PartDecoder::new(&printer.message, part)? else {
         return Ok(());
     };
@@ -188,7 +188,7 @@ impl Window {
         }
     }
 
-    /// Range of a piece's bytes that is requested. The piece has `len` bytes and begins at `at`.
+    /// Returns the requested range within a chunk of `len` bytes that starts at offset `at`.
     fn of(self, at: u64, len: u64) -> Option<(u64, u64)> {
         let from = self.start.max(at);
         let to = self.end.min(at + len);

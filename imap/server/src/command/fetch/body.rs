@@ -1,8 +1,8 @@
-//! Bytes of a message: first the header fields added to this copy (Return-Path and Received), the
-//! prefix, and then the body as it was received.
+//! Raw message data: the prefix, which holds the header fields added at delivery (Return-Path and
+//! Received), followed by the body as it was received.
 //!
-//! The stored structure has offsets from the body's first byte. Sections that include the message's
-//! own header begin with the prefix; parts do not have it.
+//! Offsets in the stored structure are relative to the start of the body. Sections that include the
+//! top-level header start with the prefix; MIME parts do not.
 
 use std::{cell::OnceCell, num::NonZeroU32, ops::Range, time::Duration};
 
@@ -20,11 +20,11 @@ use mailrook_types::AccountId;
 use super::item::cut;
 use crate::{command_result::CommandError, stored_body::StoredBody};
 
-/// Maximum size of a body that is read as a whole, whatever is requested: a chunk, which the store
-/// decompresses anyway.
+/// Bodies up to this size are always read in full. It is one chunk, which the store has to
+/// decompress anyway.
 const CACHED_MAX: u32 = BodyChunk::RAW_LEN as u32;
 
-/// Length of the pieces in which a longer body is read: the store's chunks.
+/// Read size for larger bodies: one store chunk.
 const PIECE: u64 = BodyChunk::RAW_LEN as u64;
 
 /// Maximum number of header bytes to read for HEADER.FIELDS. A header may be longer than
@@ -34,13 +34,12 @@ const HEADER_READ_MAX: u32 = BODY_READ_MAX;
 /// Message that is being fetched.
 pub(in crate::command) struct FetchedMessage<'s> {
     body: StoredBody<'s>,
-    /// Maximum time to retry reading a body whose literal has begun.
+    /// Time limit for retrying a body read once its literal has been started.
     literal_retry_timeout: Duration,
     body_size: u32,
     prefix: Bytes,
     stored_detail: Vec<u8>,
-    /// Decoded form of `stored_detail`, made on first use: for most messages only the bytes are
-    /// requested.
+    /// `stored_detail`, decoded lazily because most fetches need only the raw data.
     detail: OnceCell<ParsedMessageDetail>,
     cached: Option<Bytes>,
 }
@@ -65,7 +64,7 @@ impl Span {
         self.end.saturating_sub(self.start)
     }
 
-    /// Restricts the range to `<start.length>` of it.
+    /// Narrows the range to the partial range `<start.length>`.
     pub(super) fn cut(self, partial: ByteRange) -> Span {
         let start = self.start.saturating_add(partial.start).min(self.end);
         Span {
@@ -99,7 +98,7 @@ impl<'s> FetchedMessage<'s> {
         }
     }
 
-    /// Announces the reads for the items of a FETCH.
+    /// Registers the reads that the items of a FETCH will need, for read-ahead.
     pub(super) fn plan_items(&self, items: &[FetchItem]) {
         if self.body_size <= CACHED_MAX {
             if items.iter().any(FetchItem::needs_bytes) {
@@ -107,14 +106,14 @@ impl<'s> FetchedMessage<'s> {
             }
             return;
         }
-        // An error is met again when the item is printed.
+        // Ignore errors here; they recur when the item is written.
         let spans = items.iter().filter_map(|item| self.item_span(item).ok()?);
         spans.for_each(|span| self.plan_span(span));
     }
 
-    /// Announces the reads of a range.
+    /// Registers a range for read-ahead.
     pub(in crate::command) fn plan_span(&self, span: Span) {
-        // Offsets are within a body, whose size has 32 bits.
+        // Offsets lie within a body, whose size fits in 32 bits.
         let in_body = |at: u64| at.saturating_sub(self.prefix.len() as u64) as u32;
         self.plan_range(in_body(span.start)..in_body(span.end));
     }
@@ -157,8 +156,8 @@ impl<'s> FetchedMessage<'s> {
         Ok(self.detail.get_or_init(|| detail))
     }
 
-    /// Reads the preview. Older messages have none stored, so that it is made from their text;
-    /// `None` if only a stored one is requested.
+    /// Reads the preview. Older messages have no stored preview, so one is generated from their
+    /// text, unless only a stored preview was requested, in which case the result is `None`.
     pub(super) async fn preview(
         &mut self,
         only_kept: bool,
@@ -209,19 +208,19 @@ impl<'s> FetchedMessage<'s> {
         Ok(self.of_body(self.detail()?.structure.body_start as usize))
     }
 
-    /// Offset in the message of an offset in the body, clamped to the message even if the stored
-    /// record is damaged.
+    /// Converts a body offset to a message offset, clamped to the message even if the stored record
+    /// is corrupt.
     fn of_body(&self, at: usize) -> u64 {
         self.prefix.len() as u64 + (at as u64).min(u64::from(self.body_size))
     }
 
-    /// Finds the part of these numbers.
+    /// Finds the MIME part with this part number.
     pub(super) fn part(&self, part: &[NonZeroU32]) -> Result<Option<PartRef<'_>>, CommandError> {
         let path: Vec<u32> = part.iter().map(|number| number.get()).collect();
         Ok(mailrook_mime::find_part(&self.detail()?.structure, &path))
     }
 
-    /// Converts a range of the structure to one of the message.
+    /// Converts a range from the stored structure to a message range.
     pub(super) fn range(&self, range: Range<usize>) -> Span {
         Span {
             start: self.of_body(range.start),
@@ -229,14 +228,14 @@ impl<'s> FetchedMessage<'s> {
         }
     }
 
-    /// Range of a section's bytes, without a selection of fields; `None` if the part does not
+    /// Byte range of a section, ignoring any header field selection; `None` if the part does not
     /// exist.
     pub(super) fn section(&self, section: &BodySection) -> Result<Option<Span>, CommandError> {
         if section.part.is_empty() {
             let span = match section.text {
                 SectionText::Full => self.whole(),
                 SectionText::Text => self.text()?,
-                // The grammar has no MIME for the message itself.
+                // The grammar does not allow MIME for the top-level message.
                 _ => self.header()?,
             };
             return Ok(Some(span));
@@ -281,7 +280,7 @@ impl<'s> FetchedMessage<'s> {
         }
     }
 
-    /// Reads the selected fields of a header, with an empty line; `None` if the part does not
+    /// Reads the selected header fields, followed by an empty line; `None` if the part does not
     /// exist.
     pub(super) async fn header_fields(
         &mut self,
@@ -312,7 +311,7 @@ impl<'s> FetchedMessage<'s> {
         Ok(bytes)
     }
 
-    /// Checks that a range can be read, by reading its first piece of the body.
+    /// Checks that a byte range is readable by reading the first body chunk in it.
     pub(super) async fn check_readable(&mut self, span: Span) -> Result<(), CommandError> {
         let body_start = self.prefix.len() as u64;
         if span.len() > 0 && span.end > body_start {
@@ -322,7 +321,7 @@ impl<'s> FetchedMessage<'s> {
         Ok(())
     }
 
-    /// Reads bytes of `span` from `at` on: at least one before its end.
+    /// Reads bytes of `span` starting at `at`. Returns at least one byte unless `at` is the end.
     pub(in crate::command) async fn piece(
         &mut self,
         span: Span,
@@ -331,8 +330,8 @@ impl<'s> FetchedMessage<'s> {
         Ok(self.read(span, at, Duration::ZERO).await?)
     }
 
-    /// Reads a piece within a literal that has begun, when the client can no longer be told to try
-    /// again later.
+    /// Reads a chunk within a literal that has already been started, when a temporary failure can
+    /// no longer be returned to the client.
     pub(super) async fn read_literal_piece(
         &mut self,
         span: Span,
@@ -341,7 +340,7 @@ impl<'s> FetchedMessage<'s> {
         self.read(span, at, self.literal_retry_timeout)
             .await
             .map_err(|error| {
-                tracing::warn!(%error, "a message could not be read to its end; the connection is closed");
+                tracing::warn!(%error, "cannot read the rest of a message; closing the connection");
                 CommandError::Connection(std::io::Error::other("incomplete message"))
             })
     }
@@ -356,13 +355,13 @@ impl<'s> FetchedMessage<'s> {
         let body_start = self.prefix.len() as u64;
         if start < body_start {
             let end = span.end.min(body_start);
-            // Both are within the prefix.
+            // Both offsets are within the prefix.
             return Ok(self.prefix.slice(start as usize..end as usize));
         }
         let (from, to) = (start - body_start, span.end - body_start);
-        // Up to the end of the chunk, so that no chunk is unpacked twice.
+        // Stop at the end of the chunk, so that no chunk is decompressed twice.
         let to = to.min((from / PIECE + 1) * PIECE);
-        // Offsets are within a body, whose size has 32 bits.
+        // Offsets lie within a body, whose size fits in 32 bits.
         let (from, to) = (from as u32, to as u32);
         if self.body_size > CACHED_MAX {
             return self.body.read(from..to, retry_timeout).await;

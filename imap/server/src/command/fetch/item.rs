@@ -1,4 +1,4 @@
-//! Printer of the items of a FETCH response.
+//! Writes the items of a FETCH response.
 
 use mailrook_imap_proto::{
     command::{BodySection, ByteRange, FetchItem},
@@ -18,8 +18,8 @@ use crate::{
     stored_body::replace_nul,
 };
 
-/// Prints an item that the index entry contains, or the thread; other items are ignored. `owner` is
-/// set in another user's mailbox.
+/// Writes an item that comes from the index entry, or the thread id; other items are ignored.
+/// `owner` is set for another user's mailbox.
 #[inline]
 pub(super) fn print_indexed(
     fetch: &mut FetchResponseWriter<'_>,
@@ -51,7 +51,7 @@ pub(super) fn print_flags(fetch: &mut FetchResponseWriter<'_>, flags: &Flags) {
     fetch.flags(flags.system, false, keywords);
 }
 
-/// Printer of a message's items. Literals are sent while they are read.
+/// Writes a message's FETCH items. Literals are streamed as they are read.
 pub(super) struct ItemPrinter<'p> {
     pub(super) fetch: FetchResponseWriter<'p>,
     pub(super) message: FetchedMessage<'p>,
@@ -59,7 +59,7 @@ pub(super) struct ItemPrinter<'p> {
     /// Owner of the mailbox if that is another user.
     pub(super) owner: Option<AccountId>,
     pub(super) stream: &'p mut BufferedStream,
-    /// Response for the end of the command instead of OK.
+    /// Error response to send instead of OK when the command completes.
     pub(super) problem: &'p mut Option<TaggedResponse>,
 }
 
@@ -108,7 +108,7 @@ impl ItemPrinter<'_> {
         Ok(())
     }
 
-    /// Prints the preview. `NIL` is permitted only if the client requested LAZY (RFC 8970 §3.2).
+    /// Writes the preview. `NIL` is allowed only if the client requested LAZY (RFC 8970 §3.2).
     async fn preview(&mut self, is_lazy: bool) -> Result<(), CommandError> {
         let preview = match self.message.preview(is_lazy).await {
             Ok(preview) => preview,
@@ -145,7 +145,7 @@ impl ItemPrinter<'_> {
         self.span(&name, span, partial).await
     }
 
-    /// Prints the bytes of a range, or `NIL` if there is none.
+    /// Writes the bytes of a range, or `NIL` if there is no range.
     async fn span(
         &mut self,
         name: &SectionLabel<'_>,
@@ -157,8 +157,8 @@ impl ItemPrinter<'_> {
             return Ok(());
         };
         let span = partial.map_or(span, |partial| span.cut(partial));
-        // Checked before the literal's length is sent: if the first piece can be read, the others
-        // usually can, too.
+        // Check before sending the literal's length: if the first chunk is readable, the rest
+        // usually is too.
         if let Err(failure) = self.message.check_readable(span).await {
             return self.unreadable(name, failure);
         }
@@ -172,7 +172,7 @@ impl ItemPrinter<'_> {
         Ok(())
     }
 
-    /// Appends bytes to the literal whose head was printed.
+    /// Appends bytes to the current literal.
     pub(super) async fn bytes(&mut self, bytes: &[u8]) -> Result<(), CommandError> {
         let out = self.fetch.buffer();
         if out.len() + bytes.len() < crate::buffered_stream::FLUSH_LEN {
@@ -194,7 +194,8 @@ impl ItemPrinter<'_> {
     fn nil(&mut self, name: &SectionLabel<'_>) {
         match name {
             SectionLabel::Section(section, origin) => self.fetch.section_nil(section, *origin),
-            // Their grammar permits NIL, which is sent only if the message cannot be read.
+            // The grammar allows NIL for these items, but it is sent only if the message cannot be
+            // read.
             other => self.head(other, 0),
         }
     }
@@ -209,13 +210,15 @@ impl ItemPrinter<'_> {
         Ok(())
     }
 
-    /// Keeps the first error for the end of the command; the present response is completed.
+    /// Records the first error for the tagged response, and lets the current FETCH response
+    /// complete.
     pub(super) fn record_problem(&mut self, failure: CommandError) -> Result<(), CommandError> {
         record_problem(self.problem, failure)
     }
 }
 
-/// Keeps the first error for the end of the command; returns an error if it ends the session.
+/// Records the first error for the tagged response. An error that is fatal to the session is
+/// returned instead.
 pub(super) fn record_problem(
     problem: &mut Option<TaggedResponse>,
     failure: CommandError,
@@ -223,12 +226,12 @@ pub(super) fn record_problem(
     let reply = match failure {
         CommandError::Refused(reply) => reply,
         CommandError::Store(error) => {
-            tracing::warn!(%error, "a message could not be read");
+            tracing::warn!(%error, "cannot read a message");
             match error {
                 StoreError::Unavailable(_) | StoreError::Damaged(_) => {
                     crate::command_result::store_error_reply(&error)
                 }
-                _ => TaggedResponse::no("a message cannot be read")
+                _ => TaggedResponse::no("cannot read a message")
                     .with_code(ImapResponseCode::ServerBug),
             }
         }
@@ -246,6 +249,6 @@ pub(super) fn cut(bytes: &[u8], partial: Option<ByteRange>) -> &[u8] {
     let len = bytes.len() as u64;
     let start = partial.start.min(len);
     let end = start.saturating_add(partial.length).min(len);
-    // Both are at most the slice's length.
+    // Both offsets are at most the slice's length.
     &bytes[start as usize..end as usize]
 }

@@ -1,24 +1,23 @@
-//! Tree of an account's mailboxes, with the levels between them.
+//! Tree of an account's mailboxes, including intermediate hierarchy levels.
 
 use std::collections::BTreeMap;
 
 use mailrook_store_api::shard::{MailboxInfo, MailboxList};
 use mailrook_types::MailboxName;
 
-/// Names that LIST may return, in ascending order: mailboxes, subscriptions, and the levels above
-/// both.
+/// Names that LIST can return, in ascending order: mailboxes, subscriptions, and their ancestors.
 pub(super) struct MailboxTree<'a> {
     names: Vec<(&'a str, MailboxNode<'a>)>,
 }
 
-/// Name with its mailbox and subscription.
+/// Node of the mailbox tree: a mailbox name, with its mailbox and subscription, if any.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MailboxNode<'a> {
     pub(super) name: &'a str,
-    /// The mailbox; `None` if the name is only a level or a subscription.
+    /// The mailbox; `None` if the name is only a hierarchy level or a subscription.
     pub(super) info: Option<&'a MailboxInfo>,
     pub(super) subscribed: bool,
-    /// True if a mailbox exists below the name.
+    /// True if a mailbox exists below this node.
     pub(super) has_children: bool,
 }
 
@@ -50,7 +49,7 @@ impl<'a> MailboxTree<'a> {
         &self.names[index].1
     }
 
-    /// Indices of the nodes above this one; at most [`MailboxName::DEPTH_MAX`].
+    /// Indices of this node's ancestors; at most [`MailboxName::DEPTH_MAX`].
     pub(super) fn ancestors(&self, index: usize) -> impl Iterator<Item = usize> {
         ancestor_names(self.names[index].0).filter_map(|name| {
             self.names
@@ -72,7 +71,7 @@ fn node<'n, 'a>(
     })
 }
 
-/// Names of the levels above a name, from the lowest up.
+/// Ancestors of a mailbox name, nearest first.
 fn ancestor_names(name: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(parent(name), |name| parent(name))
 }

@@ -1,5 +1,5 @@
-//! Messages that a search has to examine: bounds that follow from its outermost keys, and that the
-//! store or a cache answers without reading each message.
+//! Narrows down the messages that a search must examine. The bounds are derived from the top-level
+//! search keys, and resolved by the store or a cache without reading each message.
 
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -21,10 +21,10 @@ use crate::{
 /// Length of a day in milliseconds.
 const DAY_MS: i64 = 86_400_000;
 
-/// Bounds of the messages that can match.
+/// Constraints that narrow down the messages that a search can match.
 #[derive(Debug)]
 pub(super) struct SearchBounds {
-    /// Messages that the client named; `None` for all.
+    /// Messages specified by the client; `None` for all.
     pub(super) uids: Option<UidSet>,
     with: SystemFlags,
     without: SystemFlags,
@@ -45,7 +45,7 @@ impl Default for SearchBounds {
 const ALWAYS: RangeInclusive<Timestamp> = Timestamp(i64::MIN)..=Timestamp(i64::MAX);
 
 impl SearchBounds {
-    /// Adds a set that the messages must be in.
+    /// Restricts the search to these UIDs.
     pub(super) fn add_uids(&mut self, uids: UidSet) {
         self.uids = Some(match self.uids.take() {
             Some(known) => known.intersection(&uids),
@@ -53,8 +53,8 @@ impl SearchBounds {
         });
     }
 
-    /// Adds an outermost key of the search. If it asks for one flag alone, which
-    /// [`SearchBounds::apply_flags`] decides, returns whether that must be set.
+    /// Adds a top-level search key. If the key tests a single flag, which
+    /// [`SearchBounds::apply_flags`] evaluates, returns whether that flag must be set.
     pub(super) fn add_key(&mut self, key: &SearchKey, now: Timestamp) -> Option<bool> {
         if let Some((flag, is_set)) = flag_of(key) {
             match is_set {
@@ -80,8 +80,9 @@ impl SearchBounds {
         None
     }
 
-    /// Restricts the messages to those with the requested flags, which the store finds without
-    /// reading each message. Returns false if there are none, or if not all nodes support it yet.
+    /// Restricts the candidates to messages with the requested flags, which the store finds without
+    /// reading each message. Returns false if no flags are requested, or if some nodes do not
+    /// support this yet.
     pub(super) async fn apply_flags(
         &mut self,
         store: &dyn Mailstore,
@@ -111,8 +112,8 @@ impl SearchBounds {
         known.difference(&selected.unreported_expunges)
     }
 
-    /// Returns the messages to examine in pages, without those of which `cache` says that they were
-    /// received at other times.
+    /// Returns the candidates in pages, skipping messages that `cache` shows to be outside the date
+    /// range.
     pub(super) fn pages(
         &self,
         selected: &SelectedMailbox,
@@ -140,7 +141,7 @@ impl SearchBounds {
         pages
     }
 
-    /// Adds the dates of a page to `cache` if it has all messages of its group.
+    /// Adds a page's date range to `cache` if the page contains all messages of its UID group.
     pub(super) fn note_dates(
         &self,
         selected: &SelectedMailbox,
@@ -164,7 +165,7 @@ impl SearchBounds {
     }
 }
 
-/// Returns the flag that a key asks for, and whether it must be set; `None` for other keys.
+/// Returns the flag that a key tests and whether it must be set; `None` for other keys.
 fn flag_of(key: &SearchKey) -> Option<(SystemFlags, bool)> {
     match key {
         SearchKey::Flag(flag) => Some((*flag, true)),
@@ -177,7 +178,7 @@ fn flag_of(key: &SearchKey) -> Option<(SystemFlags, bool)> {
     }
 }
 
-/// Group of a UID: as many UIDs as a page has.
+/// Returns the UID group that a UID belongs to. A group spans one page of consecutive UIDs.
 fn group_of(uid: Uid) -> u32 {
     uid.get() / INDEX_PAGE
 }
@@ -188,14 +189,15 @@ fn uids_of_group(group: u32) -> RangeInclusive<Uid> {
     Uid::new(first).unwrap_or(Uid::MIN)..=Uid::new(last).unwrap_or(Uid::MAX)
 }
 
-/// Maximum number of cached groups, which take some ten megabytes: those of 200 million messages.
+/// Maximum number of UID groups with a cached date range: about 10 MB, covering 200 million
+/// messages.
 const GROUPS_MAX: u64 = 50_000;
 
-/// Cache of the times at which neighbouring messages were received: the first and the last one of
-/// each group.
+/// Cache of the earliest and latest received date in each group of consecutive UIDs.
 ///
-/// Most mail comes in order. So a search for the mail of a day reads few groups once the others are
-/// cached. The date of a message never changes, and expunged ones only make a group shorter.
+/// Most mail arrives in date order, so once the groups are cached, a search for one day's mail
+/// reads only a few of them. Entries never become invalid: a message's date never changes, and
+/// expunges only shrink a group.
 #[derive(Debug)]
 pub(crate) struct ReceivedDateCache(Cache<(AccountId, MailboxId, u32), (Timestamp, Timestamp)>);
 

@@ -1,26 +1,26 @@
 //! Search keys compiled into tests that can be run on many messages.
 //!
-//! Each test has a result for each message, which is unknown at first. The tree of AND, OR and NOT
-//! is evaluated again after each group of tests, from the cheapest on, and often needs no more of
-//! them.
+//! For each message, every test result starts out unknown. Tests run in groups, cheapest first, and
+//! the AND/OR/NOT tree is re-evaluated after each group, which often makes the remaining tests
+//! unnecessary.
 
 use mailrook_imap_proto::command::{Date, SearchKey, SequenceSet};
-use mailrook_mime::{EnvelopeField, TextTest, TextTestResult};
+use mailrook_search::{EnvelopeField, MatchResult, MessageMatcher};
 use mailrook_store_api::shard::MessageIndexEntry;
 use mailrook_types::{Keyword, ModSeq, SystemFlags, Timestamp, UidSet};
 
 use super::bounds::SearchBounds;
 use crate::{command_result::TaggedResponse, session::SelectedMailbox};
 
-/// Maximum number of sets in the outermost AND that are intersected with the mailbox before the
-/// scan: each costs a walk over all ranges. Clients send one or two.
+/// Maximum number of sequence sets in the top-level AND that are intersected with the mailbox
+/// before the scan. Each costs a pass over all ranges; clients send one or two.
 const RESTRICTIONS_MAX: usize = 4;
 
 /// Number of seconds in a day.
 const DAY: i64 = 86_400;
 
-/// Result of one test for one message.
-pub(super) type TestResult = TextTestResult;
+/// Result of one search test for one message.
+pub(super) type TestResult = MatchResult;
 
 /// Compiled search.
 pub(super) struct SearchProgram {
@@ -41,15 +41,15 @@ enum SearchNode {
     Any(Vec<SearchNode>),
 }
 
-/// Test by the data that it needs, the cheapest first.
+/// Search test, classified by the data that it needs, cheapest first.
 pub(super) enum SearchTest {
     Index(IndexTest),
     /// Compares the day of the Date field, in the sender's time zone.
     Sent(DayTest),
-    Text(Box<TextTest>),
+    Text(Box<MessageMatcher>),
 }
 
-/// Test that an index entry can answer.
+/// Test that can be evaluated from an index entry.
 pub(super) enum IndexTest {
     Uids(UidSet),
     Numbers(UidSet),
@@ -57,7 +57,7 @@ pub(super) enum IndexTest {
     Flag(SystemFlags),
     Keyword(Keyword),
     Received(DayTest),
-    /// Compares the day on which the message came into the mailbox.
+    /// Compares the day on which the message was added to the mailbox.
     SavedDay(DayTest),
     Larger(u64),
     Smaller(u64),
@@ -138,8 +138,8 @@ impl SearchProgram {
         self.tests.iter().enumerate()
     }
 
-    /// Returns the results that are known before a message is read: those of flags, if the messages
-    /// were chosen by them.
+    /// Returns the results known before any message is read: the flag tests, if the candidates were
+    /// selected by flags.
     pub(super) fn results(&self, has_applied_flags: bool) -> Box<[TestResult]> {
         let mut results = vec![TestResult::Unknown; self.tests.len()];
         for (test, result) in self.flags.iter().filter(|_| has_applied_flags) {
@@ -148,12 +148,13 @@ impl SearchProgram {
         results.into()
     }
 
-    /// True if the message matches, if the known results decide it.
+    /// Returns whether the message matches, or `None` if the results so far are inconclusive.
     pub(super) fn decide(&self, results: &[TestResult]) -> Option<bool> {
         decide(&self.root, results)
     }
 
-    /// True if the message matches. `ask` runs tests with unknown results, as few as possible.
+    /// True if the message matches. Calls `ask` to run tests with unknown results, as few as
+    /// possible.
     pub(super) fn evaluate(
         &self,
         results: &[TestResult],
@@ -164,7 +165,7 @@ impl SearchProgram {
         })
     }
 
-    /// Runs the tests that the index can answer.
+    /// Runs the tests that need only the index entry.
     pub(super) fn run_index_tests(
         &self,
         entry: &MessageIndexEntry,
@@ -201,7 +202,7 @@ impl IndexTest {
     }
 }
 
-/// Keys that must all match.
+/// Returns the top-level search keys, which must all match.
 fn outermost_keys(key: &SearchKey) -> Vec<&SearchKey> {
     match key {
         SearchKey::And(keys) => keys.iter().flat_map(outermost_keys).collect(),
@@ -223,8 +224,8 @@ fn decide(node: &SearchNode, results: &[TestResult]) -> Option<bool> {
     }
 }
 
-/// Combines the results of several nodes: a single `deciding` one decides; if all are known and
-/// none is, the result is the contrary.
+/// Combines the results of several nodes. Any result equal to `deciding` decides the outcome; if
+/// all results are known and none is, the outcome is the opposite.
 fn decide_list(nodes: &[SearchNode], results: &[TestResult], deciding: bool) -> Option<bool> {
     let mut result = Some(!deciding);
     for node in nodes {
@@ -245,13 +246,13 @@ fn evaluate(node: &SearchNode, results: &[TestResult], ask: &mut dyn FnMut(usize
         SearchNode::Constant(holds) => *holds,
         SearchNode::Test(test) => ask(*test),
         SearchNode::Not(node) => !evaluate(node, results, ask),
-        // The cheapest ones come first.
+        // Nodes are sorted by cost, cheapest first.
         SearchNode::All(nodes) => nodes.iter().all(|node| evaluate(node, results, ask)),
         SearchNode::Any(nodes) => nodes.iter().any(|node| evaluate(node, results, ask)),
     }
 }
 
-/// Compiler of search keys into nodes.
+/// Compiles search keys into nodes.
 struct Compiler<'s> {
     selected: &'s SelectedMailbox,
     now: Timestamp,
@@ -259,8 +260,8 @@ struct Compiler<'s> {
 }
 
 impl Compiler<'_> {
-    /// Fails for sequence numbers beyond the mailbox (RFC 9051 §9, `seq-number`). `1:*` is accepted
-    /// in an empty one, as by other servers.
+    /// Fails for sequence numbers beyond the end of the mailbox (RFC 9051 §9, `seq-number`). Like
+    /// other servers, accepts `1:*` in an empty mailbox.
     fn check_numbers(&self, set: &SequenceSet, by_uid: bool) -> Result<(), TaggedResponse> {
         let count = self.selected.sequence_map.len();
         if !by_uid && count > 0 && set.exceeds(count) {
@@ -287,7 +288,7 @@ impl Compiler<'_> {
                 self.node(&SearchKey::NotFlag(SystemFlags::SEEN))?
             }
             SearchKey::Old => self.node(&SearchKey::Flag(SystemFlags::SEEN))?,
-            // Threads that exist were replaced by their emails.
+            // Ids of existing threads have already been replaced with their email ids.
             SearchKey::ThreadId(_) => SearchNode::Constant(false),
             SearchKey::And(keys) => {
                 let nodes = keys.iter().map(|key| self.node(key));
@@ -312,14 +313,14 @@ impl Compiler<'_> {
             SearchKey::SentBefore(date) => self.sent(DayTest::Before, *date),
             SearchKey::SentOn(date) => self.sent(DayTest::On, *date),
             SearchKey::SentSince(date) => self.sent(DayTest::Since, *date),
-            _ => match text_test(key) {
+            _ => match message_matcher(key) {
                 Some(test) => self.test(SearchTest::Text(Box::new(test))),
                 None => self.simple(key),
             },
         })
     }
 
-    /// Compiles a key that index entries can answer.
+    /// Compiles a key that can be evaluated from index entries.
     fn simple(&mut self, key: &SearchKey) -> SearchNode {
         let ago = |seconds: u32| Timestamp::from_secs(self.now.as_secs() - i64::from(seconds));
         let test = match key {
@@ -394,16 +395,16 @@ fn day(test: fn(i64) -> DayTest, date: Date) -> DayTest {
     test(date.days_since_epoch())
 }
 
-fn text_test(key: &SearchKey) -> Option<TextTest> {
+fn message_matcher(key: &SearchKey) -> Option<MessageMatcher> {
     Some(match key {
-        SearchKey::From(needle) => TextTest::for_envelope(EnvelopeField::From, needle),
-        SearchKey::To(needle) => TextTest::for_envelope(EnvelopeField::To, needle),
-        SearchKey::Cc(needle) => TextTest::for_envelope(EnvelopeField::Cc, needle),
-        SearchKey::Bcc(needle) => TextTest::for_envelope(EnvelopeField::Bcc, needle),
-        SearchKey::Subject(needle) => TextTest::for_envelope(EnvelopeField::Subject, needle),
-        SearchKey::Header(name, needle) => TextTest::for_header(name, needle),
-        SearchKey::Body(needle) => TextTest::for_body(needle),
-        SearchKey::Text(needle) => TextTest::for_text(needle),
+        SearchKey::From(needle) => MessageMatcher::for_envelope(EnvelopeField::From, needle),
+        SearchKey::To(needle) => MessageMatcher::for_envelope(EnvelopeField::To, needle),
+        SearchKey::Cc(needle) => MessageMatcher::for_envelope(EnvelopeField::Cc, needle),
+        SearchKey::Bcc(needle) => MessageMatcher::for_envelope(EnvelopeField::Bcc, needle),
+        SearchKey::Subject(needle) => MessageMatcher::for_envelope(EnvelopeField::Subject, needle),
+        SearchKey::Header(name, needle) => MessageMatcher::for_header(name, needle),
+        SearchKey::Body(needle) => MessageMatcher::for_body(needle),
+        SearchKey::Text(needle) => MessageMatcher::for_text(needle),
         _ => return None,
     })
 }

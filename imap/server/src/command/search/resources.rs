@@ -1,5 +1,4 @@
-//! Limits on what searching, sorting and threading take of the process: memory, and time on threads
-//! that serve sockets.
+//! Resource limits for SEARCH, SORT and THREAD: memory, and time spent on I/O threads.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,17 +10,17 @@ use crate::{
     command_result::{CommandError, TaggedResponse},
 };
 
-/// Maximum memory of all messages that searches of this process hold, in KiB. A larger message is
-/// searched alone.
+/// Memory budget in KiB for messages held by all searches in this process. A message larger than
+/// the budget is searched by itself.
 pub(crate) const SEARCH_MEMORY_KIB: u32 = 256 << 10;
 
-/// Number of attempts to start a computation while too many are waiting.
+/// Number of attempts to submit a job while the blocking pool is overloaded.
 const POOL_TRIES: u32 = 100;
 
-/// Pause between these attempts.
+/// Delay between attempts to submit a job to the blocking pool.
 const POOL_PAUSE: Duration = Duration::from_millis(100);
 
-/// Runs a computation on the blocking pool, so that it does not delay threads that serve sockets.
+/// Runs a computation on the blocking pool, so that it does not stall the I/O threads.
 pub(crate) async fn run_on_blocking_pool<W, R>(
     context: &MailAccessContext,
     work: W,
@@ -39,12 +38,12 @@ where
         }
         tokio::time::sleep(POOL_PAUSE).await;
     }
-    let reply = TaggedResponse::no("too many searches are under way, try again later");
+    let reply = TaggedResponse::no("too many concurrent searches, try again later");
     Err(reply.with_code(ImapResponseCode::Unavailable).into())
 }
 
-/// Waits for memory for `len` bytes. Callers must not hold any meanwhile, lest they wait for each
-/// other.
+/// Acquires `len` bytes of the search memory budget. Callers must not already hold any, or they
+/// could deadlock.
 pub(crate) async fn acquire_search_memory(
     context: &MailAccessContext,
     len: usize,
@@ -54,5 +53,5 @@ pub(crate) async fn acquire_search_memory(
     Arc::clone(&context.search_memory)
         .acquire_many_owned(units.min(SEARCH_MEMORY_KIB))
         .await
-        .map_err(|_| CommandError::CloseSession("server is stopping, connect again"))
+        .map_err(|_| CommandError::CloseSession("server shutting down, please reconnect"))
 }

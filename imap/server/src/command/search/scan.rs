@@ -1,14 +1,14 @@
-//! Search through a mailbox that runs as few tests on each message as are needed.
+//! Scans a mailbox, running as few tests per message as possible.
 //!
-//! A page is decided before the next is read. So a search holds one page of index entries, one of
-//! signatures or details, and the texts for which `verify` has memory, however large the mailbox
-//! is.
+//! Each page is fully evaluated before the next is read. Regardless of mailbox size, a search
+//! therefore holds only one page of index entries, one page of signatures or details, and the texts
+//! for which `verify` has acquired memory.
 
 use std::sync::Arc;
 
 use futures::stream::{FuturesUnordered, StreamExt};
-use mailrook_mime::EnvelopeMatcher;
 use mailrook_net::SessionEndSignal;
+use mailrook_search::EnvelopeMatcher;
 use mailrook_store_api::{Mailstore, ParsedMessageDetail, shard::MessageIndexEntry};
 use mailrook_types::{AccountId, MailboxId, ModSeq, Uid, UidSet};
 
@@ -30,23 +30,23 @@ use crate::{
 /// there are many pages.
 pub(super) const INDEX_PAGE: u32 = if cfg!(test) { 64 } else { 4_096 };
 
-/// Number of signatures in a page: 2 MiB of the largest ones.
+/// Number of search signatures read per page: 2 MiB if all have the maximum size.
 const SIGNATURE_PAGE: u32 = if cfg!(test) { 16 } else { 256 };
 
-/// Number of details in a page: usually half a megabyte, and never more than the store returns at
-/// once.
+/// Number of message details read per page: usually half a megabyte, and never more than the store
+/// returns at once.
 const DETAIL_PAGE: u32 = if cfg!(test) { 5 } else { 512 };
 
-/// Maximum number of messages that are read at a time, and thus in one round trip to another node.
+/// Maximum number of messages read concurrently, and thus per round trip to another node.
 const IN_FLIGHT_MAX: usize = 64;
 
-/// Maximum number of messages on the blocking pool at a time: a fair share.
+/// Maximum number of messages that one search has on the blocking pool at a time, for fairness.
 const POOL_JOBS_MAX: usize = 8;
 
-/// Number of tests to run before other tasks may run: about a millisecond.
+/// Number of search tests to run before yielding to other tasks: about a millisecond.
 const TESTS_PER_TURN: usize = 64 << 10;
 
-/// Number of envelope bytes to search before other tasks may run: well below a millisecond.
+/// Number of envelope bytes to search before yielding to other tasks: well under a millisecond.
 const BYTES_PER_TURN: usize = 256 << 10;
 
 /// Search of a mailbox in progress.
@@ -56,7 +56,7 @@ pub(super) struct MailboxScan {
     pub(super) account: AccountId,
     pub(super) mailbox: MailboxId,
     pub(super) program: Arc<SearchProgram>,
-    /// True if the messages were chosen by the flags that the search asks for.
+    /// True if the candidates were preselected by the flags in the search.
     pub(super) has_applied_flags: bool,
     /// True if the response contains the highest MODSEQ.
     pub(super) wants_mod_seq: bool,
@@ -69,9 +69,9 @@ pub(super) struct MailboxScan {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ResultLimit {
     All,
-    /// The first so many matches; later pages are not searched.
+    /// Only the first N matches; later pages are not searched.
     First(u64),
-    /// The last so many matches; earlier pages are not searched.
+    /// Only the last N matches; earlier pages are not searched.
     Last(u64),
 }
 
@@ -83,7 +83,7 @@ pub(crate) struct SearchResult {
     pub(crate) mod_seq: Option<ModSeq>,
 }
 
-/// Message that the index entries do not decide.
+/// Message whose index entry is not enough to decide whether it matches the search.
 struct UndecidedMessage {
     /// Index of the message in its page.
     at: usize,
@@ -113,8 +113,8 @@ impl MailboxScan {
             pages.reverse();
         }
         let (mut scanned, mut count) = (0, 0);
-        // Merged at the end: a set is cheap to extend only at its end, and the last page may come
-        // first.
+        // Merge the pages at the end: only appending to a set is cheap, and the last page may be
+        // scanned first.
         let mut hits_of_pages: Vec<UidSet> = Vec::new();
         for page in pages {
             if let Some(end_reason) = self.end_signal.reason() {
@@ -157,7 +157,7 @@ impl MailboxScan {
         &*self.context.store
     }
 
-    /// Results of all tests before a message is read.
+    /// Returns the initial search test results, before a message is read.
     fn results(&self) -> Box<[TestResult]> {
         self.program.results(self.has_applied_flags)
     }
@@ -191,7 +191,7 @@ impl MailboxScan {
         (hits, pending)
     }
 
-    /// Decides the messages that the index entries leave open.
+    /// Evaluates the messages for which the index tests were inconclusive.
     async fn run_remaining_tests(
         &self,
         mut pending: Vec<UndecidedMessage>,
@@ -210,7 +210,7 @@ impl MailboxScan {
             let later = pending.partition_point(|pending| Some(pending.uid) <= last);
             let later = pending.split_off(later);
             let page = std::mem::replace(&mut pending, later);
-            // Missing messages were expunged since, and do not match.
+            // Missing messages have been expunged in the meantime and do not match.
             for (mut pending, detail) in join(page, details, |detail| detail.uid) {
                 self.run_prefix_tests(&mut pending.results, &detail.prefix);
                 if let Some(hit) = self.program.decide(&pending.results) {
@@ -277,7 +277,7 @@ impl MailboxScan {
         Ok(())
     }
 
-    /// Runs tests on the header fields that were added to this copy.
+    /// Runs tests on the header fields added at delivery.
     fn run_prefix_tests(&self, results: &mut [TestResult], prefix: &[u8]) {
         for (index, test) in self.program.tests() {
             if let SearchTest::Text(test) = test {
@@ -286,8 +286,7 @@ impl MailboxScan {
         }
     }
 
-    /// Runs tests on the details that are stored beside the body: the sending date and the
-    /// envelope.
+    /// Runs tests on the stored details: the sent date and the envelope.
     async fn run_detail_tests(&self, results: &mut [TestResult], detail: &ParsedMessageDetail) {
         let mut texts = EnvelopeMatcher::new(&detail.envelope);
         for (index, test) in self.program.tests() {
@@ -328,7 +327,7 @@ fn pages(pending: Vec<UndecidedMessage>, len: u32) -> impl Iterator<Item = Vec<U
     })
 }
 
-/// Joins messages with the store's answers for them, by UID. Both are in ascending order.
+/// Joins messages with their store results by UID. Both lists are in ascending order.
 fn join<T>(
     page: Vec<UndecidedMessage>,
     answers: Vec<T>,

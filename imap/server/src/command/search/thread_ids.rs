@@ -1,4 +1,5 @@
-//! THREADID of SEARCH (RFC 8474 §7): the emails of a thread take the place of its ID.
+//! The THREADID search key (RFC 8474 §7), implemented by replacing a thread id with the thread's
+//! email ids.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -9,8 +10,8 @@ use mailrook_types::{AccountId, MessageId, ThreadId};
 /// Emails of the threads that a search names.
 type ThreadEmails = BTreeMap<ThreadId, Vec<MessageId>>;
 
-/// Returns the key with ids as they are within the selected mailbox's account. `owner` is set if that is
-/// another user's; ids of any other account match nothing.
+/// Rewrites the object ids in the key to be relative to the selected mailbox's account. `owner` is
+/// set for another user's mailbox. Ids from any other account match nothing.
 pub(super) fn localize_ids(key: &SearchKey, owner: Option<AccountId>) -> Cow<'_, SearchKey> {
     let is_id = |key: &SearchKey| matches!(key, SearchKey::EmailId(_) | SearchKey::ThreadId(_));
     if owner.is_none() || !key.any(&is_id) {
@@ -31,7 +32,7 @@ pub(super) fn localize_ids(key: &SearchKey, owner: Option<AccountId>) -> Cow<'_,
     })
 }
 
-/// Returns the key with the emails of each thread that it names.
+/// Returns the key with each thread id replaced by the thread's email ids.
 pub(super) async fn resolve_threads<'k>(
     store: &dyn Mailstore,
     account: AccountId,

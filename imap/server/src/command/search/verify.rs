@@ -1,10 +1,12 @@
-//! Search for texts in the bytes of a message.
+//! Searches the raw data of a message for text.
 //!
-//! Only headers and searched parts are read: a few kilobytes of a message with a video.
+//! Only the headers and the searchable parts are read, so a message with a video attachment costs a
+//! few kilobytes.
 
 use std::{ops::Range, sync::Arc};
 
-use mailrook_mime::{SearchedParts, TextTest, header_range, limits::SEARCHED_HEADER_BYTES_MAX};
+use mailrook_mime::{header_range, limits::SEARCHED_HEADER_BYTES_MAX};
+use mailrook_search::{MessageMatcher, SearchedParts};
 use mailrook_store_api::{BODY_READ_MAX, StoreError, shard::MessageDetail};
 use mailrook_types::{AccountId, BodyPart, MailboxId, UidSet};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -15,8 +17,8 @@ use super::{
 };
 use crate::{MailAccessContext, command_result::CommandError};
 
-/// Maximum number of bytes that are searched on a thread that serves sockets, multiplied by the
-/// number of texts: less than a millisecond.
+/// Maximum search cost (message bytes times search strings) that runs inline on an I/O thread: less
+/// than a millisecond.
 const VERIFY_INLINE_MAX: usize = 16 << 10;
 
 /// Message whose bytes must be searched.
@@ -28,11 +30,11 @@ pub(super) struct Candidate {
     pub(super) detail: MessageDetail,
     pub(super) structure: BodyPart,
     pub(super) results: Box<[TestResult]>,
-    /// Places of the search on the blocking pool; never closed.
+    /// This search's slots on the blocking pool. The semaphore is never closed.
     pub(super) pool_share: Arc<Semaphore>,
 }
 
-/// Tests on the searched bytes of a message.
+/// Search tests that run on a message's raw data.
 struct MessageTests {
     program: Arc<SearchProgram>,
     raw: Vec<u8>,
@@ -42,7 +44,7 @@ struct MessageTests {
     _memory: OwnedSemaphorePermit,
 }
 
-/// Tests on fields of a message's header.
+/// Search tests on the fields of a message's header.
 struct HeaderFieldTests {
     program: Arc<SearchProgram>,
     raw: Vec<u8>,
@@ -59,8 +61,8 @@ pub(super) async fn verify(
     let at = candidate.at;
     match decide(&context, &program, &mut candidate).await {
         Err(CommandError::Store(StoreError::Internal(error))) => {
-            // The message may have been expunged so long ago, in a slow search, that its body is
-            // deleted.
+            // In a slow search, the message may have been expunged long enough ago that its body
+            // has been deleted.
             let uids: UidSet = [candidate.detail.uid].into_iter().collect();
             let existing = (*context.store)
                 .index(candidate.account, candidate.mailbox, uids, 1)
@@ -109,7 +111,7 @@ async fn run_header_field_tests(
     let header = header_range(&candidate.structure);
     let header_end = u32::try_from(header.end.min(SEARCHED_HEADER_BYTES_MAX)).unwrap_or(u32::MAX);
     let end = header_end.min(candidate.detail.body_size);
-    // Released at the end, as no search may hold memory while it waits for more.
+    // Released on return, because a search must not hold memory while waiting for more.
     let memory = acquire_search_memory(context, end as usize).await?;
     let mut raw = Vec::new();
     read(context, candidate, 0..end, &mut raw).await?;
@@ -131,7 +133,7 @@ async fn run_header_field_tests(
 }
 
 impl HeaderFieldTests {
-    fn open(&self) -> impl Iterator<Item = (usize, &TextTest)> {
+    fn open(&self) -> impl Iterator<Item = (usize, &MessageMatcher)> {
         self.program
             .tests()
             .filter_map(|(index, test)| match (test, self.results[index]) {
@@ -172,7 +174,7 @@ impl MessageTests {
     }
 }
 
-/// Reads the searched ranges, and adapts the structure to them.
+/// Reads the ranges to be searched, and adjusts the structure's offsets to match.
 async fn read_searched_parts(
     context: &Arc<MailAccessContext>,
     program: &Arc<SearchProgram>,
@@ -183,7 +185,7 @@ async fn read_searched_parts(
     let memory = acquire_search_memory(context, len).await?;
     let mut raw = Vec::with_capacity(len);
     for range in parts.ranges() {
-        // After a short read the following offsets would be wrong.
+        // Pad after a short read; otherwise the following offsets would be wrong.
         raw.resize(range.at as usize, 0);
         read(context, candidate, range.start..range.end, &mut raw).await?;
     }

@@ -1,12 +1,13 @@
-//! Cache of sorted mailboxes, as a webmail client sorts again at each click.
+//! Cache of sorted mailboxes, because webmail clients repeat the sort on every click.
 //!
-//! A table has the data that the criteria compare, from index entries or details. No body is read.
+//! A sort table holds the values that the criteria compare, taken from index entries or stored
+//! details. Bodies are never read.
 
 use std::{sync::Arc, time::Duration};
 
 use mailrook_imap_proto::command::{SortCriterion, SortField, Tag};
 use mailrook_net::SessionEndSignal;
-use mailrook_order::{SortIndex, SortKeyTable, SortableMessage};
+use mailrook_search::{SortIndex, SortKeyTable, SortableMessage};
 use mailrook_store_api::Mailstore;
 use mailrook_types::{AccountId, MailboxId, Uid, UidSet};
 use moka::sync::Cache;
@@ -19,29 +20,29 @@ use crate::{
     session::ImapSession,
 };
 
-/// Maximum memory of all cached tables: that of a million average messages.
+/// Maximum total memory of cached sort tables: about a million average messages.
 const CACHE_LEN_MAX: u64 = 64 << 20;
 
-/// Time for which an unused table is kept.
+/// Idle time after which a sort table is evicted from the cache.
 const CACHE_IDLE: Duration = Duration::from_secs(30 * 60);
 
-/// Maximum memory of one table.
+/// Maximum memory of one sort table.
 const TABLE_LEN_MAX: usize = 64 << 20;
 
-/// Numbers of bytes of each text that are compared: the first for which there is room. Most
-/// subjects and names are shorter than that. The steps are few, as each needs a table of its own.
+/// Prefix lengths at which text sort keys may be truncated; the first that fits in memory is used.
+/// Most subjects and names are shorter. There are few choices because each needs its own sort
+/// table.
 const TEXT_LEN_MAX: [usize; 5] = [200, 100, 50, 25, 12];
 
-/// Maximum number of messages of a table that is sorted on a thread that serves sockets: less than
-/// a millisecond.
+/// Maximum number of messages that are sorted inline on an I/O thread: less than a millisecond.
 const INLINE_MAX: usize = 1_000;
 
-/// Key of a table: account, mailbox, criteria, and the number of bytes of each text that are
-/// compared.
+/// Cache key of a sort table: account, mailbox, sort criteria, and the prefix length of text sort
+/// keys.
 type SortTableKey = (AccountId, MailboxId, Box<[SortCriterion]>, usize);
 
-/// Cache of the process's tables. The sorted data of a message never changes, and no UID of a
-/// mailbox is given twice.
+/// Per-process cache of sort tables. Entries stay valid because a message's sort values never
+/// change and UIDs are never reused.
 #[derive(Debug)]
 pub(crate) struct SortCache(Cache<SortTableKey, Arc<SortIndex>>);
 
@@ -103,7 +104,7 @@ pub(super) async fn sort_messages(
     Ok(table.sort_uids(uids))
 }
 
-/// Messages to be added to a table.
+/// Messages to be added to a sort table.
 struct TableUpdate {
     known: Arc<SortIndex>,
     more: SortKeyTable,
@@ -117,7 +118,7 @@ impl TableUpdate {
     }
 }
 
-/// Reader that fills a table.
+/// Reads message data into a sort table.
 struct SortTableReader {
     pages: MessageSummaryPages,
     table: SortKeyTable,
@@ -167,7 +168,8 @@ fn required_fields(criteria: &[SortCriterion]) -> SummaryFields {
     }
 }
 
-/// Number of bytes of each text for which there is room in a mailbox of `messages` messages.
+/// Returns the longest prefix length of text sort keys that fits in memory for a mailbox with
+/// `messages` messages.
 fn text_len_max(criteria: &[SortCriterion], messages: u32) -> usize {
     let room = TABLE_LEN_MAX / (messages.max(1) as usize);
     let fits = |len: &&usize| SortKeyTable::message_bytes_max(criteria, **len) <= room;

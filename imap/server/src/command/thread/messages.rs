@@ -1,19 +1,19 @@
-//! Cache of the message data that threading needs, as a webmail client asks for the threads of a
-//! mailbox at each click.
+//! Cache of the message data needed for threading, because webmail clients request a mailbox's
+//! threads on every click.
 //!
-//! The details of new messages contain their references. Those of older ones are read from the
-//! header, unless the search signature shows that it has no `References`.
+//! The stored details of newer messages include their references. For older messages, the
+//! references are read from the header, unless the search signature shows that there is no
+//! `References` field.
 
 use std::{sync::Arc, time::Duration};
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use mailrook_imap_proto::command::Tag;
-use mailrook_mime::{
-    SearchScope, SearchSignature, TextMatcher, extract_base_subject, parse_message_ids,
-    parse_references,
-};
+use mailrook_mime::{SearchScope, extract_base_subject, parse_message_ids, parse_references};
 use mailrook_net::SessionEndSignal;
-use mailrook_order::{ThreadableMessage, ThreadingHash, ThreadingHasher};
+use mailrook_search::{
+    SearchSignature, TextMatcher, ThreadableMessage, ThreadingHash, ThreadingHasher,
+};
 use mailrook_store_api::{Mailstore, StoreError};
 use mailrook_types::{AccountId, BlobHash, MailboxId, Uid, UidSet};
 use moka::{policy::EvictionPolicy, sync::Cache};
@@ -25,7 +25,7 @@ use crate::{
     session::ImapSession,
 };
 
-/// Memory of all cached mailboxes: about 400,000 messages. A larger mailbox displaces all others.
+/// Cache capacity in bytes: about 400,000 messages. A larger mailbox evicts all others.
 const CACHE_LEN_MAX: u32 = 64 << 20;
 
 /// Maximum memory of a cached mailbox: about 1,600,000 messages. A larger one is read again each
@@ -37,28 +37,28 @@ const MAILBOX_LEN_MAX: usize = 256 << 20;
 const BYTES_PER_MESSAGE: usize =
     size_of::<(Uid, Arc<ThreadableMessage>)>() + size_of::<ThreadableMessage>() + 64;
 
-/// Time for which an unused mailbox is kept.
+/// Idle time after which a mailbox's threading data is evicted from the cache.
 const CACHE_IDLE: Duration = Duration::from_secs(30 * 60);
 
-/// Maximum number of references kept of a mailbox, which its messages share.
+/// Maximum number of message-id references kept per mailbox, divided among its messages.
 const REFERENCES_MAX: usize = 2_000_000;
 
-/// Maximum number of older messages whose headers one command reads, which takes some seconds. The
-/// next commands read the others.
+/// Maximum number of older messages whose headers one command reads; this takes a few seconds.
+/// Later commands read the rest.
 const HEADERS_MAX: usize = if cfg!(test) { 3 } else { 20_000 };
 
-/// Maximum number of headers that are read at a time, and thus in one round trip to another node.
+/// Maximum number of headers read concurrently, and thus per round trip to another node.
 const IN_FLIGHT_MAX: usize = 64;
 
-/// Maximum number of bytes to read of a header: RFC 5322 §3.6 prescribes no order, but nobody
-/// writes `References` after so much.
+/// Maximum number of header bytes to read. RFC 5322 §3.6 prescribes no field order, but in practice
+/// `References` appears well before this limit.
 const HEADER_LEN_MAX: u32 = 64 << 10;
 
-/// Number of search signatures to read at a time: 2 MiB of the largest ones.
+/// Number of search signatures to read at a time: 2 MiB if all have the maximum size.
 const SIGNATURES: u32 = if cfg!(test) { 3 } else { 256 };
 
-/// Threading data of the process's mailboxes. A message never changes, and no UID of a mailbox is
-/// given twice.
+/// Per-process cache of threading data. Entries stay valid because messages are immutable and UIDs
+/// are never reused.
 #[derive(Debug)]
 pub(crate) struct ThreadCache {
     hasher: ThreadingHasher,
@@ -76,8 +76,8 @@ impl Default for ThreadCache {
             mailboxes: Cache::builder()
                 .max_capacity(CACHE_LEN_MAX.into())
                 .weigher(len)
-                // By default a large entry must be requested more often than all entries that it
-                // would displace.
+                // The default policy would admit a large entry only if it is requested more often
+                // than all the entries that it evicts.
                 .eviction_policy(EvictionPolicy::lru())
                 .time_to_idle(CACHE_IDLE)
                 .build(),
@@ -90,7 +90,7 @@ impl Default for ThreadCache {
 pub(crate) struct ThreadableMessages {
     messages: Vec<(Uid, Arc<ThreadableMessage>)>,
     uids: UidSet,
-    /// Number of references of all messages.
+    /// Total number of message-id references in all messages.
     references: usize,
     /// Memory in bytes.
     len: usize,
@@ -108,7 +108,7 @@ impl ThreadableMessages {
         }
     }
 
-    /// Number of references of all messages.
+    /// Total number of message-id references in all messages.
     pub(super) fn references(&self) -> usize {
         self.references
     }
@@ -126,7 +126,7 @@ impl ThreadableMessages {
     }
 }
 
-/// Returns the threading data of the selected mailbox: at least that of the messages in `wanted`
+/// Returns the threading data of the selected mailbox, covering at least the messages in `wanted`
 /// that still exist.
 pub(super) async fn read_threadable_messages(
     session: &mut ImapSession,
@@ -162,7 +162,7 @@ pub(super) async fn read_threadable_messages(
         .report_while(&mut session.stream, tag, reading)
         .await??;
     let mut messages: Vec<_> = cached.of(&existing).cloned().chain(read).collect();
-    // Two ascending runs, which are sorted at the cost of a merge.
+    // The list consists of two ascending runs, so sorting costs only a merge.
     messages.sort_by_key(|(uid, _)| *uid);
     let known = Arc::new(ThreadableMessages::new(messages));
     let to_cache = match uncertain.is_empty() {
@@ -183,7 +183,7 @@ struct ThreadableMessageReader<'c> {
     store: &'c dyn Mailstore,
     hasher: &'c ThreadingHasher,
     mailbox: (AccountId, MailboxId),
-    /// Maximum number of references that are kept of each message.
+    /// Maximum number of message-id references kept per message.
     references_max: usize,
     headers_left: usize,
     end_signal: SessionEndSignal,
@@ -193,7 +193,7 @@ struct ThreadableMessageReader<'c> {
 }
 
 impl ThreadableMessageReader<'_> {
-    /// Reads the threading data of messages. Returns also the UIDs of those whose data is
+    /// Reads the threading data of messages. Also returns the UIDs of messages whose data is
     /// incomplete.
     async fn run(
         mut self,

@@ -191,7 +191,7 @@ async fn any_order_of_anything_is_answered() {
             "{said:?}: {last}"
         );
         wire.session.await.unwrap();
-        if last.contains("gone") {
+        if last.contains("deleted messages removed") {
             rig.add_numbered(1).await;
         }
     }

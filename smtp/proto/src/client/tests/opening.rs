@@ -34,7 +34,7 @@ fn says_hello_and_goes() {
          C: QUIT
          S: 221 bye",
     );
-    assert_eq!(told, ["closed: the conversation is over"]);
+    assert_eq!(told, ["closed: the session has ended"]);
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn falls_back_to_helo() {
          C: QUIT
          X",
     );
-    assert_eq!(told, ["closed: the conversation is over"]);
+    assert_eq!(told, ["closed: the session has ended"]);
     let lmtp = Plan {
         envelopes: Vec::new(),
         ..lmtp()
@@ -57,7 +57,7 @@ fn falls_back_to_helo() {
     let told = converse(&lmtp, "S: 220 x\nC: LHLO out.test\nS: 500 what?");
     assert_eq!(
         told,
-        ["closed: the remote refused the conversation: 500 what?"]
+        ["closed: the remote host rejected the session: 500 what?"]
     );
 }
 
@@ -66,32 +66,32 @@ fn is_turned_away() {
     for (script, end) in [
         (
             "S: 554 5.7.1 not you",
-            "closed: the remote refused the conversation: 554 5.7.1 not you",
+            "closed: the remote host rejected the session: 554 5.7.1 not you",
         ),
         (
             "S: 450 later",
-            "closed: the remote refused the conversation: 450 later",
+            "closed: the remote host rejected the session: 450 later",
         ),
         (
             "S: 421 4.3.2 later",
-            "closed: the remote closes the connection: 421 4.3.2 later",
+            "closed: the remote host is closing the connection: 421 4.3.2 later",
         ),
         (
             "S: 250 hm",
-            "closed: the remote's reply to the connection has no meaning there: 250 hm",
+            "closed: unexpected reply to the connection from the remote host: 250 hm",
         ),
         (
             "S: SSH-2.0-x",
-            "closed: the remote's line does not begin with a reply code",
+            "closed: the remote host's reply does not begin with a reply code",
         ),
         ("X", "closed: the connection was lost"),
         (
             "S: 220 x\nC: EHLO out.test\nS: 451 later",
-            "closed: the remote refused the conversation: 451 later",
+            "closed: the remote host rejected the session: 451 later",
         ),
         (
             "S: 220 x\nC: EHLO out.test\nS: 550 no\nC: HELO out.test\nS: 550 no",
-            "closed: the remote refused the conversation: 550 no",
+            "closed: the remote host rejected the session: 550 no",
         ),
     ] {
         assert_eq!(converse(&smtp(), script), [end], "{script}");
@@ -140,7 +140,7 @@ fn plaintext_behind_starttls_is_an_attack() {
     );
     assert_eq!(
         rig.told,
-        ["closed: the remote's answer to STARTTLS was followed by plaintext"]
+        ["closed: the remote host sent plaintext after its reply to STARTTLS"]
     );
     // Even if the caller passes on bytes that it read before the handshake.
     let mut rig = Rig::new(smtp(), usize::MAX);
@@ -150,7 +150,7 @@ fn plaintext_behind_starttls_is_an_attack() {
     rig.pump();
     assert_eq!(
         rig.told,
-        ["closed: the remote's answer to STARTTLS was followed by plaintext"]
+        ["closed: the remote host sent plaintext after its reply to STARTTLS"]
     );
 }
 
@@ -164,13 +164,13 @@ fn goes_on_without_tls_only_if_it_may() {
     converse(&plan, &format!("{refused}C: QUIT"));
     converse(&plan, &format!("{}C: QUIT", hello(&["mx.test"])));
     plan.config.starttls = StartTlsPolicy::Required;
-    let end = "closed: TLS is required, and the remote does not offer it";
+    let end = "closed: TLS is required, but the remote host does not offer it";
     assert_eq!(converse(&plan, &refused), [end]);
     assert_eq!(converse(&plan, &hello(&["mx.test"])), [end]);
     let told = converse(&plan, "S: 220 x\nC: EHLO out.test\nS: 500 what?");
     assert_eq!(
         told,
-        ["closed: the remote refused the conversation: 500 what?"]
+        ["closed: the remote host rejected the session: 500 what?"]
     );
     plan.config.starttls = StartTlsPolicy::Never;
     converse(
@@ -206,7 +206,7 @@ fn logs_in() {
 fn does_not_log_in_where_it_must_not() {
     let mut plan = with_login(only_hello());
     let offers = hello(&["mx.test", "AUTH PLAIN"]);
-    let no_login = "closed: logging in is not possible: no TLS, or no mechanism in common";
+    let no_login = "closed: cannot authenticate: no TLS, or no common SASL mechanism";
     assert_eq!(
         converse(&plan, &hello(&["mx.test", "AUTH CRAM-MD5"])),
         [no_login]
@@ -217,14 +217,17 @@ fn does_not_log_in_where_it_must_not() {
     );
     assert_eq!(
         told,
-        ["closed: the remote refused the login: 535 5.7.8 wrong"]
+        ["closed: the remote host rejected authentication: 535 5.7.8 wrong"]
     );
     // PLAIN has no further step.
     let told = converse(
         &plan,
         &format!("{offers}C: AUTH PLAIN AGFubgBzZWNyZXQ=\nS: 334 eA=="),
     );
-    assert_eq!(told, ["closed: the remote broke the exchange of the login"]);
+    assert_eq!(
+        told,
+        ["closed: the remote host sent an invalid SASL response"]
+    );
     plan.config.tls = ConnectionSecurity::Off;
     assert_eq!(converse(&plan, &offers), [no_login]);
 }
@@ -244,7 +247,7 @@ fn scram_wants_proof_of_the_server() {
     rig.receive(b"235 2.7.0 welcome\r\n");
     assert_eq!(
         rig.told,
-        ["closed: the remote broke the exchange of the login"]
+        ["closed: the remote host sent an invalid SASL response"]
     );
 }
 
@@ -298,7 +301,7 @@ fn each_answer_has_its_time() {
     assert!(!rig.client.close_if_expired(rig.now));
     assert!(rig.client.close_if_expired(deadline.unwrap()));
     rig.pump();
-    let end = "no answer to the end of the message in time";
+    let end = "timed out waiting for the reply to the end of the message";
     assert_eq!(
         rig.told,
         [format!("unknown: {end}"), format!("closed: {end}")]

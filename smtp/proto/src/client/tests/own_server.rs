@@ -124,8 +124,11 @@ fn logs_in_after_starttls() {
 #[test]
 fn scram_against_our_own_exchange() {
     for (known, told) in [
-        ("secret", "closed: the conversation is over"),
-        ("other", "closed: the remote refused the login: 535 wrong"),
+        ("secret", "closed: the session has ended"),
+        (
+            "other",
+            "closed: the remote host rejected authentication: 535 wrong",
+        ),
     ] {
         let mut plan = Plan {
             envelopes: Vec::new(),

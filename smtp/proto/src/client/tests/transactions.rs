@@ -4,7 +4,7 @@ use super::{chunking::in_chunks, *};
 
 pub(super) const MAIL: &str = "C: MAIL FROM:<a@b.test>\n";
 pub(super) const STORED: &str = "delivered: 250 2.0.0 stored";
-const OVER: &str = "closed: the conversation is over";
+const OVER: &str = "closed: the session has ended";
 
 fn three() -> Plan {
     Plan {
@@ -315,7 +315,7 @@ fn given_up_before_data_the_connection_is_kept() {
         &mut rig,
         "S: 250 x\nC: RSET\nS: 250 x\nC: MAIL FROM:<a@b.test>",
     );
-    assert_eq!(rig.told, ["not sent: given up on our side"]);
+    assert_eq!(rig.told, ["not sent: aborted by this server"]);
     // And once more, before MAIL is sent.
     hold(&mut rig, "S: 550 x\nC: QUIT");
     let again = Plan {
@@ -326,14 +326,14 @@ fn given_up_before_data_the_connection_is_kept() {
     hold(&mut rig, &(hello(&["x"]) + MAIL + "S: 550 x\nC: RSET"));
     rig.client.abandon(rig.now);
     hold(&mut rig, "S: 250 x\nC: QUIT\nS: 221 bye");
-    assert_eq!(rig.told[1..], ["not sent: given up on our side", OVER]);
+    assert_eq!(rig.told[1..], ["not sent: aborted by this server", OVER]);
 }
 
 #[test]
 fn given_up_at_the_lease_nothing_is_committed() {
     let given_up = [
-        "not sent: given up on our side",
-        "closed: given up on our side",
+        "not sent: aborted by this server",
+        "closed: aborted by this server",
     ];
     let plan = Plan {
         commit: Commit::Never,
@@ -397,7 +397,7 @@ fn lmtp_has_a_verdict_for_each() {
 
 #[test]
 fn service_closing_at_any_point() {
-    let closes = "the remote closes the connection: 421 4.3.2 bye";
+    let closes = "the remote host is closing the connection: 421 4.3.2 bye";
     let not_sent = [format!("not sent: {closes}"), format!("closed: {closes}")];
     let bye = "S: 421 4.3.2 bye";
     let upto = [

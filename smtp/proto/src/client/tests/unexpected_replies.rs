@@ -27,7 +27,7 @@ fn in_text() -> Rig {
 fn an_early_yes_is_no_yes() {
     let mut rig = in_text();
     rig.receive(b"250 2.0.0 stored\r\n");
-    let end = "the remote's reply to nothing has no meaning there: 250 2.0.0 stored";
+    let end = "unexpected reply to nothing from the remote host: 250 2.0.0 stored";
     assert_eq!(
         rig.told,
         [format!("not sent: {end}"), format!("closed: {end}")]
@@ -46,7 +46,7 @@ fn an_answer_to_what_was_not_written_is_none() {
     let mut rig = Rig::new(smtp(), usize::MAX);
     rig.client.receive(b"220 x\r\n250 x\r\n", rig.now);
     rig.pump();
-    let end = "closed: the remote's reply to nothing has no meaning there: 250 x";
+    let end = "closed: unexpected reply to nothing from the remote host: 250 x";
     assert_eq!(rig.told, [end]);
     // The end of the message is in the output, but not completely written.
     for (extension, sent) in [("X", 0), ("X", 2), ("CHUNKING", 0), ("CHUNKING", 15)] {
@@ -78,7 +78,7 @@ fn an_answer_to_what_was_not_written_is_none() {
         rig.client.output_sent(sent, rig.now);
         rig.receive(b"250 2.0.0 stored\r\n");
         assert!(
-            rig.told[0].starts_with("unknown: the remote's reply"),
+            rig.told[0].starts_with("unknown: unexpected reply"),
             "{:?}",
             rig.told
         );
@@ -93,7 +93,7 @@ fn an_early_no_is_a_no() {
         rig.told,
         [
             "refused at DATA: 552 5.3.4 too big",
-            "closed: the remote refused the message before its end: 552 5.3.4 too big"
+            "closed: the remote host rejected the message before the end of data: 552 5.3.4 too big"
         ]
     );
     // Text that the caller still provides is dropped.
@@ -124,14 +124,14 @@ fn replies_that_mean_nothing_end_the_connection() {
     let told = converse(&smtp(), &(hello(&["x"]) + MAIL + "S: 250-x\nS: 251 x"));
     assert_eq!(
         told[0],
-        "not sent: the lines of the remote's reply have different codes"
+        "not sent: the remote host's multiline reply has inconsistent codes"
     );
     let text = MAIL.to_owned()
         + "S: 250 x\nC: RCPT TO:<c@d.test>\nS: 250 x\nC: DATA\nS: 354 x\nC: hi\nC: ..\nC: .\n";
     let told = converse(&smtp(), &format!("{}{text}S: hm", hello(&["x"])));
     assert_eq!(
         told[0],
-        "unknown: the remote's line does not begin with a reply code"
+        "unknown: the remote host's reply does not begin with a reply code"
     );
 }
 

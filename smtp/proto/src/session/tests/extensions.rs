@@ -169,7 +169,7 @@ fn chunks_make_a_message() {
         C: RCPT TO:<u@example.test>
         S: 250 *
         C: DATA
-        S: 503 5.5.1 BODY=BINARYMIME needs BDAT
+        S: 503 5.5.1 BODY=BINARYMIME requires BDAT
         C: BDAT 7
         c: a\\r\\n.\\r\\n
         c: \\0
@@ -202,12 +202,12 @@ fn chunks_nobody_wants_are_dropped() {
         "
         C: BDAT 6 LAST
         C: QUIT
-        S: 503 5.5.1 MAIL first
+        S: 503 5.5.1 need MAIL command
         C: MAIL FROM:<a@c.test>
         S: 250 *
         C: BDAT 6
         C: QUIT
-        S: 503 5.5.1 RCPT first
+        S: 503 5.5.1 need RCPT command
         C: BDAT 6 LAST
         C: QUIT
         S: 503 *

@@ -41,7 +41,7 @@ fn no_message_is_smuggled() {
                 .chunks(size)
                 .for_each(|piece| driver.feed(piece));
             assert!(driver.mails.is_empty(), "{ending:?}");
-            assert_eq!(driver.output, b"550 5.6.11 the message has a bare CR or LF; lines end in CRLF (RFC 5321 section 2.3.8)\r\n");
+            assert_eq!(driver.output, b"550 5.6.11 bare CR or LF in message; lines must end in CRLF (RFC 5321 section 2.3.8)\r\n");
 
             let mut driver = ready(SmtpSessionConfig {
                 bare_newlines: BareNewlinePolicy::Normalise,
@@ -79,7 +79,7 @@ fn nothing_survives_starttls() {
 fn a_refused_starttls_ends_no_group() {
     // It has no effect, so that a pipelined group (RFC 2920) continues, in one piece as in many.
     for (starttls, refusal) in [
-        (false, "502 5.5.1 STARTTLS is not offered"),
+        (false, "502 5.5.1 STARTTLS is not available"),
         (true, "503 *"),
     ] {
         let config = SmtpSessionConfig {
@@ -106,16 +106,16 @@ fn a_bare_lf_ends_no_command() {
         "
         S: 220 *
         c: NOOP\\n
-        S: 500 5.5.2 a bare LF was sent*
+        S: 500 5.5.2 bare LF received*
         C: NOOP
-        S: 500 5.5.2 a bare LF was sent*
+        S: 500 5.5.2 bare LF received*
         C: NOOP
         S: 250 *
         c: HELO c.test\\nMAIL FROM:<evil@c.test>\\r\\n
         S: 500 *
         S: 500 *
         c: HELO c.test\\rMAIL FROM:<evil@c.test>\\r\\n
-        S: 500 5.5.2 a command line must not hold control characters
+        S: 500 5.5.2 a command line must not contain control characters
         c: HELO c.te\\0st\\r\\n
         S: 500 *
         C: HELO c.test

@@ -130,6 +130,11 @@ impl Session {
                     if !stream.read_line(&mut line).await.is_ok_and(|len| len > 0) {
                         return;
                     }
+                    if line.starts_with("X-Mailrook") {
+                        self.heard
+                            .lock()
+                            .push(format!("{} {}", self.number, line.trim_end()));
+                    }
                 }
                 line.clear();
                 self.heard.lock().push(format!("{} .", self.number));
@@ -159,8 +164,8 @@ impl Session {
             return (reply != "hang up").then(|| format!("{reply}\r\n"));
         }
         Some(match said.split(' ').next() {
-            Some("hello") => "220 ready\r\n".to_owned(),
-            Some("EHLO") => {
+            Some("hello" | "XCLIENT") => "220 ready\r\n".to_owned(),
+            Some("EHLO" | "LHLO") => {
                 let mut offers = self.manners.offers.to_vec();
                 if self.manners.certificate.is_some() && !is_secured {
                     offers.push("STARTTLS");

@@ -141,7 +141,7 @@ async fn what_a_host_may_have_no_other_gets() {
         match verdict {
             "hang up" => {
                 assert!(
-                    sent.contains("whether the message arrived is not known"),
+                    sent.contains("the message may have been delivered"),
                     "{sent}"
                 );
                 assert_eq!(world.heard(&["."]), ["1 ."]);

@@ -1,5 +1,6 @@
 //! SMTP transport against scripted hosts on loopback. A DNS server of the test, with signed zones, has their names.
 
+mod backends;
 mod host;
 mod hosts;
 mod reports;
@@ -9,13 +10,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use mailrook_dns::{
-    DnsName,
-    https::HttpsError,
-    mta_sts::{MtaStsPolicyCache, MtaStsPolicyFetcher},
-    route::{MailRoute, MailRouteTarget, MailRouteTls},
-    test_server::TestDnsServer,
-};
+use mailrook_dns::{https::HttpsError, test_server::TestDnsServer};
+use mailrook_routing::mta_sts::MtaStsPolicyFetcher;
 use mailrook_store_api::shard::TransportRequirements;
 use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};

@@ -1,6 +1,6 @@
 //! Results of TLS that are written for domains that want reports.
 
-use mailrook_dns::tlsrpt::{
+use mailrook_routing::tlsrpt::{
     DomainTlsResults, TlsPolicyType, TlsResultType,
     storage::{self, TlsResultsKey},
 };

@@ -4,7 +4,7 @@ use mailrook_store_api::shard::DeliveredMessageLocation;
 use mailrook_types::{MailboxId, Uid};
 
 use super::*;
-use crate::policy::recipient::RecipientRoute;
+use crate::policy::recipient::{RecipientRoute, RemoteDelivery};
 
 const USER: DeliveryConditions<'_> = DeliveryConditions {
     id: "x",
@@ -57,6 +57,8 @@ fn decide(
                 address: address(at),
                 targets: Vec::new(),
                 remote,
+                external: Vec::new(),
+                is_unverified: false,
             },
             notify: None,
             original: None,
@@ -87,6 +89,15 @@ fn everybody_served_leaves_nothing_to_the_queue() {
             &vec![delivered()],
         );
         assert_eq!(decision, (vec![250, 250], vec![]));
+    }
+}
+
+#[test]
+fn copy_for_a_fenced_account_is_queued() {
+    let fenced = Ok(DeliveryOutcome::Refused(CommandRefusal::AccountMigrating));
+    for conditions in [USER, OTHER_SYSTEM, LOCAL_SYSTEM] {
+        let decision = decide(conditions, &[(&[0], false)], &vec![fenced.clone()]);
+        assert_eq!(decision, (vec![250], vec![(0, vec![0])]));
     }
 }
 

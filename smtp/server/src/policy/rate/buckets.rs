@@ -1,4 +1,5 @@
-//! Token buckets, one for each client, that fill at a constant rate. Clients take tokens here and at other front ends.
+//! Per-client token buckets that refill at a constant rate. Clients consume tokens on this front
+//! end and on others.
 
 use std::{
     collections::HashMap,
@@ -8,22 +9,24 @@ use std::{
 
 use super::ClientUsage;
 
-/// Number of clients that are remembered: some 5 MB.
+/// Maximum number of tracked clients: about 5 MB.
 const CLIENTS_MAX: usize = 65_536;
 
-/// Clients in one report: 80 KB. The others follow in the next one.
+/// Maximum number of clients whose usage is shared with other front ends per sync: 80 KB. The rest
+/// follow in the next sync.
 const SHARED_CLIENTS_MAX: usize = 4_096;
 
-/// Part of the bucket that a client has taken when it is reported. A flood from a million addresses is therefore not
-/// reported, and from a client below it everywhere, eight front ends accept no more than one may.
+/// Fraction of its bucket that a client must consume before its usage is shared. A flood from a
+/// million addresses is therefore not shared, and a client that stays below the threshold on eight
+/// front ends still stays within the limit.
 const SHARED_FROM_FRACTION: f64 = 1.0 / 8.0;
 
-/// Smallest number of tokens that is reported, even for a low limit.
+/// Minimum number of consumed tokens that is shared, even for a low limit.
 const SHARED_FROM_MIN: f64 = 2.0;
 
 #[derive(Debug)]
 pub(super) struct TokenBuckets {
-    /// Size of a bucket, and the tokens that it gains in a minute.
+    /// Bucket capacity, which is also the refill per minute.
     max: f64,
     by_client: HashMap<IpAddr, TokenBucket>,
     unshared_usage: HashMap<IpAddr, u32>,
@@ -31,12 +34,12 @@ pub(super) struct TokenBuckets {
 
 #[derive(Clone, Copy, Debug)]
 struct TokenBucket {
-    /// Tokens left. Negative if other front ends have accepted more than there were.
+    /// Tokens left. Negative if other front ends have accepted more than were available.
     left: f64,
     at: Instant,
     /// Last time when the bucket was full.
     full_until: Instant,
-    /// Tokens taken here that are not in a report.
+    /// Tokens consumed locally that have not been shared yet.
     taken_unshared: u32,
 }
 
@@ -70,7 +73,7 @@ impl TokenBuckets {
         true
     }
 
-    /// Returns usage that others should know, and marks it as reported.
+    /// Returns the usage to share with other front ends, and marks it as shared.
     pub(super) fn take_unshared_usage(&mut self, now: Instant) -> ClientUsage {
         let changes = std::mem::take(&mut self.unshared_usage).into_iter();
         changes
@@ -78,15 +81,16 @@ impl TokenBuckets {
             .collect()
     }
 
-    /// Takes out tokens that other front ends gave some time ago. A client that got too many has to wait, but no longer
-    /// than a minute.
+    /// Deducts tokens that were consumed at other front ends `ago`. A client that exceeded its
+    /// limit must wait, but for at most a minute.
     pub(super) fn apply_remote_usage(&mut self, taken: ClientUsage, ago: Duration, now: Instant) {
         for (client, taken, left_there) in taken {
             let mut bucket = self.bucket(client, now);
-            // Tokens that arrived since then, while the bucket was full here, would have been kept.
+            // Credit the refill that was discarded since then because the local bucket was full.
             let full_for = (bucket.full_until + ago).saturating_duration_since(now);
             let taken = (f64::from(taken) - refill_amount(self.max, full_for)).max(0.0);
-            // The client has no more tokens than it had there: that front end knows of the usage before its report.
+            // Cap at the tokens that the client had left on the reporting front end, which knows
+            // about earlier usage.
             let left_there = f64::from(left_there) + refill_amount(self.max, ago);
             bucket.left = (bucket.left - taken).min(left_there).max(-self.max);
             self.by_client.insert(client, bucket);
@@ -109,8 +113,8 @@ impl TokenBuckets {
         }
     }
 
-    /// Forgets a quarter of the buckets, the fullest first. So many clients pay for one scan, and no client can have
-    /// others' empty buckets forgotten.
+    /// Evicts a quarter of the buckets, fullest first. This amortizes the scan, and no client can
+    /// force the eviction of another's empty bucket.
     fn make_room(&mut self, now: Instant) {
         let max = self.max;
         let left = self.by_client.values();
@@ -137,13 +141,13 @@ impl TokenBucket {
             left: max,
             at: now,
             full_until: now,
-            // After a minute without messages, a client's usage is no longer worth a report.
+            // After an idle minute, a client's usage is no longer worth sharing.
             taken_unshared: 0,
         }
     }
 }
 
-/// Tokens that a bucket gains in a time.
+/// Tokens that a bucket gains in the elapsed time.
 fn refill_amount(max: f64, passed: Duration) -> f64 {
     passed.as_secs_f64() * max / 60.0
 }

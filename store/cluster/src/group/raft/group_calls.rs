@@ -15,15 +15,21 @@ use super::{
 };
 use crate::{
     COMMAND_BYTES_MAX, ConsensusGroup, GroupError, GroupStatus, GroupWatch, RaftRole,
-    ReplicationProgress, simulation::run_blocking, state::AppliedState,
+    ReplicationProgress,
+    simulation::run_blocking,
+    state::{AppliedState, Damage},
 };
 
-/// Time that a reader waits for an entry. A replica without it by then is far behind, or nothing is being
-/// written.
+/// Timeout for a reader that waits for an entry. If it expires, the replica is far behind or the
+/// group is idle.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time that a shutdown waits for proposals in flight.
+/// Timeout for draining in-flight proposals at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Grace period during which a replica that is being reopened is not reported as stopped, which
+/// would trigger its replacement.
+const REOPEN_GRACE: Duration = Duration::from_secs(30);
 
 impl ConsensusGroup for RaftGroup {
     fn shard(&self) -> ShardId {
@@ -43,7 +49,8 @@ impl ConsensusGroup for RaftGroup {
         let mut damage = None;
         let visited = self.state.visit(&mut |snapshot| {
             let recorder = DamageRecorder::new(snapshot);
-            // Taken after the snapshot. The last command's own time would stand still in an idle group.
+            // Read the clock after taking the snapshot. The last command's timestamp would never
+            // advance in an idle group.
             let time_ms = self.clock.stamp().max(self.state.applied_time_ms());
             visit(&recorder, time_ms);
             damage = recorder.damage.into_inner();
@@ -65,12 +72,12 @@ impl ConsensusGroup for RaftGroup {
                     visit(&recorder, entry_index);
                     damage = recorder.damage.into_inner();
                 });
-        // All replicas are compared at once, and would lose their quorum if each damaged one stopped.
-        if let Some(cause) = damage {
-            self.state.request_scrub();
-            return Err(GroupError::Damaged { cause });
-        }
-        self.check_visit(visited, None)
+        // A comparison targets this particular replica, so retrying on another would not help.
+        self.check_visit(visited, damage)
+            .map_err(|error| match error {
+                GroupError::AwaitsRepair { cause } => GroupError::Damaged { cause },
+                other => other,
+            })
     }
 
     fn watch(&self) -> GroupWatch {
@@ -82,7 +89,12 @@ impl ConsensusGroup for RaftGroup {
         let metrics = metrics.borrow_watched();
         let applied = self.state.applied();
         let newer_leader = self.replica_state.newer_leader();
+        let is_reopening = || {
+            let read_only_for = self.state.damage.read_only_for();
+            read_only_for.is_some_and(|time| time < REOPEN_GRACE)
+        };
         let role = match (self.replica_state.stop_cause(), metrics.state) {
+            (Some(_), _) | (None, ServerState::Shutdown) if is_reopening() => RaftRole::Follower,
             (Some(cause), _) => RaftRole::Stopped { cause },
             (None, ServerState::Leader) if newer_leader.is_some() => RaftRole::Follower,
             (None, ServerState::Leader) => RaftRole::Leader,
@@ -90,7 +102,7 @@ impl ConsensusGroup for RaftGroup {
             (None, ServerState::Candidate) => RaftRole::Candidate,
             (None, ServerState::Learner) => RaftRole::Learner,
             (None, ServerState::Shutdown) => RaftRole::Stopped {
-                cause: "it is shut down".into(),
+                cause: "Raft has shut down".into(),
             },
         };
         let index = |id: Option<super::LogId>| id.map_or(0, |id| id.index);
@@ -130,7 +142,8 @@ impl ConsensusGroup for RaftGroup {
         }
     }
 
-    /// Skips the rest of the status, because this is called before every request.
+    /// Checks whether the replica is stopped without building the full status, because this is
+    /// called before every request.
     fn is_stopped(&self) -> bool {
         !self.is_running()
     }
@@ -166,7 +179,7 @@ impl RaftGroup {
         let Ok(permit) = in_flight.acquire_many_owned(in_flight_kib(&command)).await else {
             self.replica_state.check_running()?;
             return Err(GroupError::Stopped {
-                cause: "it is shutting down".into(),
+                cause: "the replica is shutting down".into(),
             });
         };
         self.replica_state.check_running()?;
@@ -181,8 +194,8 @@ impl RaftGroup {
             _permit: permit,
         };
         if let Err(fatal) = self.raft.client_write_ff(command, Some(responder)).await {
-            // The engine may have accepted it before it stopped.
-            tracing::debug!(%fatal, "a proposal failed because the consensus engine has stopped");
+            // openraft may have accepted the command before it stopped.
+            tracing::debug!(%fatal, "a proposal failed because Raft has stopped");
             return Err(GroupError::OutcomeUnknown);
         }
         match result.await {
@@ -193,7 +206,7 @@ impl RaftGroup {
             Ok(Err(ClientWriteError::ForwardToLeader(to))) => Err(GroupError::NotLeader {
                 leader: to.leader_id,
             }),
-            // Accepted into the log, which was then replaced by another leader's, or the engine stopped.
+            // The entry was appended and then overwritten by another leader, or openraft stopped.
             Ok(Err(_)) | Err(_) => Err(GroupError::OutcomeUnknown),
         }
     }
@@ -213,32 +226,36 @@ impl RaftGroup {
         self.check_visit(visited, damage)
     }
 
-    /// Stops the replica after a damaged read, unless it is the only voter.
+    /// Reports damage that a read encountered to the scrub. The replica keeps running, because the
+    /// other replicas may be damaged too.
     fn check_visit(
         &self,
         visited: Result<(), KvError>,
-        damage: Option<String>,
+        damage: Option<Damage>,
     ) -> Result<(), GroupError> {
-        visited.map_err(|error| GroupError::Stopped {
-            cause: error.to_string(),
-        })?;
-        match damage {
-            // No other replica could lead in its place, and the rest of the data is intact.
-            Some(cause) if self.is_sole_voter() => {
-                tracing::error!(shard = %self.shard, cause, "part of the mail store is damaged, and there is no other copy of it. The rest is still served. Check the disk's health, and restore the lost data from a backup");
-                Err(GroupError::Damaged { cause })
+        let damage = match (visited, damage) {
+            (Ok(()), None) => return Ok(()),
+            (Ok(()), Some(damage)) => damage,
+            // The applied position record itself is damaged.
+            (Err(KvError::Damaged(cause)), _) => Damage::Table(cause),
+            (Err(error), _) => {
+                let cause = error.to_string();
+                return Err(GroupError::Stopped { cause });
             }
-            // The data cannot be trusted, and another replica may have it intact.
-            Some(cause) => {
-                self.stop(&cause);
-                Err(GroupError::Stopped { cause })
-            }
-            None => Ok(()),
+        };
+        let cause = damage.to_string();
+        if !self.is_sole_voter() {
+            self.state.report_damage(damage);
+            return Err(GroupError::AwaitsRepair { cause });
         }
+        self.state.damage.report(damage);
+        tracing::error!(shard = %self.shard, cause, "part of the mail store is damaged, and there is no other replica. Intact data is still \
+         served. Check the disk's health, and restore the lost data from a backup");
+        Err(GroupError::Damaged { cause })
     }
 
     async fn shut_down_once(&self) {
-        // Proposals in flight end first. New ones wait, and then fail.
+        // Drain in-flight proposals first. New proposals wait, and then fail.
         let drained = tokio::time::timeout(
             DRAIN_TIMEOUT,
             self.in_flight.acquire_many(self.in_flight_kib_max),
@@ -247,25 +264,25 @@ impl RaftGroup {
         self.in_flight.close();
         drop(drained);
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(shard = %self.shard, %error, "the consensus engine did not shut down cleanly");
+            tracing::warn!(shard = %self.shard, %error, "Raft did not shut down cleanly");
         }
-        self.replica_state.stop("it is shut down");
-        // A transfer closes its staging store first.
+        self.replica_state.stop("Raft has shut down");
+        // Wait for any running transfer to close its staging store.
         drop(self.receiving.lock().await);
         let state = Arc::clone(&self.state);
         match run_blocking(move || state.close()).await {
             Ok(Ok(())) => {}
-            // The log still contains the commands.
-            Ok(Err(error)) => tracing::warn!(shard = %self.shard, %error, "the last flush failed"),
-            Err(error) => tracing::warn!(shard = %self.shard, %error, "the last flush panicked"),
+            // No data is lost: the log still contains the commands.
+            Ok(Err(error)) => tracing::warn!(shard = %self.shard, %error, "the final flush failed"),
+            Err(error) => tracing::warn!(shard = %self.shard, %error, "the final flush panicked"),
         }
     }
 }
 
-/// View that records damage, because the reader may hide the error.
+/// Read view that records any damage it encounters, because the reader may swallow the error.
 struct DamageRecorder<'a> {
     read: &'a dyn ReadView,
-    damage: RefCell<Option<String>>,
+    damage: RefCell<Option<Damage>>,
 }
 
 impl<'a> DamageRecorder<'a> {
@@ -274,9 +291,16 @@ impl<'a> DamageRecorder<'a> {
         DamageRecorder { read, damage }
     }
 
-    fn record_damage<T>(&self, result: Result<T, KvError>) -> Result<T, KvError> {
-        if let Err(KvError::Damaged(what)) = &result {
-            self.damage.borrow_mut().get_or_insert_with(|| what.clone());
+    fn record_damage<T>(
+        &self,
+        space: KeySpace,
+        key: Option<&[u8]>,
+        result: Result<T, KvError>,
+    ) -> Result<T, KvError> {
+        if let Err(error) = &result
+            && let Some(damage) = Damage::of_read(space, key, error)
+        {
+            self.damage.borrow_mut().get_or_insert(damage);
         }
         result
     }
@@ -284,7 +308,7 @@ impl<'a> DamageRecorder<'a> {
 
 impl ReadView for DamageRecorder<'_> {
     fn get(&self, space: KeySpace, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        self.record_damage(self.read.get(space, key))
+        self.record_damage(space, Some(key), self.read.get(space, key))
     }
 
     fn scan(
@@ -295,6 +319,10 @@ impl ReadView for DamageRecorder<'_> {
         direction: ScanDirection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), KvError> {
-        self.record_damage(self.read.scan(space, start, end, direction, visit))
+        self.record_damage(
+            space,
+            None,
+            self.read.scan(space, start, end, direction, visit),
+        )
     }
 }

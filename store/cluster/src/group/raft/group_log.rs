@@ -1,4 +1,4 @@
-//! Log of one group within the shared log, as openraft's storage.
+//! openraft log storage for one group, backed by the node's shared log.
 
 use std::{
     fmt::Debug,
@@ -30,11 +30,11 @@ use crate::{
     startup_check::log_group_id,
 };
 
-/// Bytes that are read at once for applying: about eight of the largest entries.
+/// Read batch size for applying entries: about eight maximum-size entries.
 const APPLY_BATCH_BYTES: usize = 4 << 20;
 
-/// Bytes that are sent to another replica at once. A slow one may hold dozens of requests for each group, and
-/// its disk writes all waiting ones together.
+/// Maximum size of one replication request. A slow replica may buffer dozens of requests per group,
+/// and writes all pending ones together.
 const REPLICATION_BATCH_BYTES: usize = 256 << 10;
 
 type LeaderId = openraft::type_config::alias::LeaderIdOf<RaftTypes>;
@@ -44,7 +44,7 @@ struct LogTail {
     last: Option<LogId>,
     vote: Option<Vote>,
     cache: LogTailCache,
-    /// Number of the last append.
+    /// Sequence number of the last append.
     append_number: u64,
 }
 
@@ -60,15 +60,20 @@ pub(crate) struct GroupLog {
     durable_advanced: Arc<Notify>,
 }
 
-/// Durable end of the log.
+/// Position up to which the log is durable.
 struct DurableEnd {
-    /// Number of the last durable append.
+    /// Sequence number of the last durable append.
     append_number: u64,
-    /// Last entry of that append.
+    /// Last entry of the last durable append.
     last: Option<LogId>,
 }
 
 impl GroupLog {
+    /// See [`SharedLog::appends`].
+    pub(super) fn node_appends(&self) -> u64 {
+        self.shared.appends()
+    }
+
     /// Opens the group's part of the shared log.
     pub(super) async fn open(
         shard: ShardId,
@@ -114,8 +119,8 @@ impl GroupLog {
             durable_advanced: Arc::default(),
             inner: Arc::new(Mutex::new(inner)),
         };
-        // A crash may have interrupted a compaction after its record. After a snapshot, the next append would
-        // then leave a gap.
+        // A crash may have occurred between writing the purge record and compacting. After a
+        // snapshot, the next append would then leave a gap.
         if let Some(purged) = purged
             && store
                 .entry_bounds(group)
@@ -151,7 +156,8 @@ impl GroupLog {
             let advanced = self.durable_advanced.notified();
             tokio::pin!(advanced);
             advanced.as_mut().enable();
-            // Compared by term first: a replacing entry is later than the replaced ones.
+            // Log IDs compare by term first, so an overwriting entry sorts after the entries that
+            // it replaced.
             if self.durable_last().as_ref() >= Some(id) {
                 return;
             }
@@ -159,8 +165,8 @@ impl GroupLog {
         }
     }
 
-    /// Records that a snapshot up to `last` is about to replace the state, so that a log that ends earlier is
-    /// no damage.
+    /// Records that a snapshot up to `last` is about to be installed, so that a shorter log is not
+    /// mistaken for damage.
     pub(super) async fn record_snapshot_install(&self, last: &LogId) -> Result<(), RaftLogError> {
         self.write_record(
             RaftLogRecordKey::InstallingSnapshot,
@@ -190,8 +196,8 @@ impl GroupLog {
         self.shared.write(write, None, Box::new(|_| {})).await;
     }
 
-    /// Reads entries from the start of `range`, up to `bytes_max` but at least one. Entries missing in the
-    /// log are skipped.
+    /// Reads entries from the start of `range`: at least one, and up to `bytes_max`. Entries
+    /// missing from the log are skipped.
     fn read_entries(
         &self,
         range: Range<u64>,
@@ -231,8 +237,8 @@ impl GroupLog {
         encoded.into_iter().map(decode_entry).collect()
     }
 
-    /// Reads the entries after `after` up to `last`, up to `bytes_max` but at least one. `None` if the first of them is
-    /// purged.
+    /// Reads the entries from `after` (exclusive) to `last`: at least one, and up to `bytes_max`.
+    /// Returns `None` if the first has been purged.
     pub(crate) fn read_after(
         &self,
         after: u64,
@@ -240,7 +246,7 @@ impl GroupLog {
         bytes_max: usize,
     ) -> Result<Option<Vec<Entry>>, RaftLogError> {
         let read = self.read_entries(after + 1..last + 1, bytes_max);
-        // Looked at afterwards, because the log may be purged meanwhile.
+        // Check after the read, because the log may be purged concurrently.
         if after < last && self.is_purged(after + 1) {
             return Ok(None);
         }
@@ -258,7 +264,7 @@ impl GroupLog {
         purged.is_some_and(|purged| index <= purged.index)
     }
 
-    /// Fails unless the present vote is a committed one for `leader`.
+    /// Fails unless the current vote is a committed vote for `leader`.
     fn check_leader(&self, leader: &LeaderId) -> Result<(), LeaderChanged<RaftTypes>> {
         let vote = self.inner.lock().vote;
         if vote.is_some_and(|vote| vote.committed && vote.leader_id == *leader) {
@@ -318,15 +324,16 @@ impl RaftLogReader<RaftTypes> for GroupLog {
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
         let read = self.read_entries(start..end, REPLICATION_BATCH_BYTES);
-        // The consensus engine may still read purged entries for an unreachable replica to which it already
-        // sends a snapshot. It would send the rest as if nothing were missing before it, so it gets nothing.
+        // openraft may still request purged entries for an unreachable replica to which it is
+        // already sending a snapshot. Return nothing, or it would send the remaining entries as if
+        // there were no gap before them.
         if self.is_purged(start) {
             return Ok(Vec::new());
         }
         Ok(read?)
     }
 
-    /// Streams the entries in batches, because after a crash all of them are replayed.
+    /// Streams the entries in batches, because the entire log is replayed after a crash.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -395,7 +402,8 @@ impl RaftLogStorage<RaftTypes> for GroupLog {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        // Readers for a leader that this vote replaces stop at once.
+        // Update the vote first, so that replication readers of the previous leader stop
+        // immediately.
         self.inner.lock().vote = Some(*vote);
         self.replica_state.record_vote(vote);
         self.write_record(RaftLogRecordKey::Vote, encode_vote(vote), Some(vote))
@@ -452,8 +460,8 @@ impl RaftLogStorage<RaftTypes> for GroupLog {
         Ok(())
     }
 
-    /// Truncates in memory only. After a crash the entries may come back until others replace them, which is
-    /// safe because their removal was not reported to anyone.
+    /// Truncates in memory only. After a crash, the entries may reappear until they are
+    /// overwritten, which is safe because the truncation was never acknowledged.
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         let mut inner = self.inner.lock();
         inner.cache.drop_from(last.map_or(0, |last| last.index + 1));
@@ -470,9 +478,9 @@ impl RaftLogStorage<RaftTypes> for GroupLog {
             inner.cache.drop_before(upto.index + 1);
         }
         let group = log_group_id(self.shard);
-        // The record comes first: entries before it may exist, but entries after it must not be missing. A
-        // compaction beyond the last entry must also precede entries appended after a snapshot, or the log
-        // has a gap.
+        // Write the purge record first: entries before it may still exist, but entries after it
+        // must not be missing. A compaction beyond the last entry must also precede any entries
+        // appended after a snapshot, or the log would have a gap.
         self.write_in_background(RaftLogWrite::PutRecord {
             group,
             key: RaftLogRecordKey::LastPurged,

@@ -1,7 +1,8 @@
-//! Early end of a follower's lease, during which it refuses to vote for anybody but its leader.
+//! Early release of a follower's leader lease, during which it refuses to vote for any other node.
 //!
-//! An election whose requests reach only some voters can depose a leader without electing another. The other voters
-//! would refuse the next attempts for up to six seconds. Reads do not rely on leases, so ending one is always safe.
+//! An election whose requests reach only some voters can depose a leader without electing a new
+//! one. The remaining voters would then reject new candidates for up to six seconds. Reads do not
+//! rely on leases, so releasing a lease is always safe.
 
 use std::time::Duration;
 
@@ -16,11 +17,12 @@ use super::{
     wire,
 };
 
-/// Time for delivering a release, which is repeated until there is a leader.
+/// Timeout for sending a lease release, which is retried until there is a leader.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl RaftGroup {
-    /// Ends the leases that the other voters hold for this replica, which led with the vote `led` and is deposed.
+    /// Releases the leases that the other voters hold for this replica, a deposed leader whose vote
+    /// was `led`.
     pub(crate) fn release_followers(&self, led: Vote) {
         let own = self.network.node_id();
         let request = wire::encode_request(self.shard, &wire::transfer_to_wire(&release(led)));
@@ -36,8 +38,8 @@ impl RaftGroup {
         }
     }
 
-    /// Ends this replica's lease if it has lost its leader too. Called only when another voter asks for a pre-vote,
-    /// because openraft does not renew the lease within the term.
+    /// Releases this replica's lease if it has also lost its leader. Called only when another voter
+    /// requests a pre-vote, because openraft does not renew the lease within the term.
     pub(super) async fn release_lost_leader(&self) {
         let own = self.network.node_id();
         let is_lost = |vote: &Vote| {
@@ -50,13 +52,14 @@ impl RaftGroup {
                 )
         };
         if let Some(vote) = self.last_vote().filter(is_lost) {
-            // An engine that has stopped fails the pre-vote as well.
+            // If openraft has stopped, the pre-vote fails anyway.
             let _ = self.raft.handle_transfer_leader(release(vote)).await;
         }
     }
 }
 
-/// Transfer from a leader to itself: every other replica that follows this vote ends its lease, and does nothing else.
+/// Builds a leadership transfer from a leader to itself. Its only effect is that all followers of
+/// this vote release their leases.
 fn release(led: Vote) -> TransferLeaderRequest<RaftTypes> {
     TransferLeaderRequest::new(led, led.leader_id.node_id, None)
 }

@@ -1,4 +1,4 @@
-//! Cache of the latest entries of one group's log.
+//! In-memory cache of the tail of a group's log.
 
 use std::{collections::VecDeque, ops::Range};
 
@@ -6,16 +6,16 @@ use openraft::EntryPayload;
 
 use super::types::Entry;
 
-/// Memory of an entry beside its command.
+/// Memory overhead per entry, excluding the command.
 const ENTRY_BYTES: usize = 200;
 
 struct CachedEntry {
     entry: Entry,
-    /// Number of the append that added the entry.
+    /// Sequence number of the append that added the entry.
     append_number: u64,
 }
 
-/// Consecutive entries up to the last one. Entries that are not durable yet are always cached.
+/// Contiguous tail of the log. Entries that are not yet durable are always cached.
 pub(super) struct LogTailCache {
     entries: VecDeque<CachedEntry>,
     bytes: usize,
@@ -40,7 +40,7 @@ impl LogTailCache {
         }
     }
 
-    /// Adds the next entry, which belongs to the append with number `append`.
+    /// Adds the next entry, which belongs to the append with sequence number `append`.
     pub(super) fn push(&mut self, entry: Entry, append: u64) {
         self.bytes += len_bytes(&entry);
         self.entries.push_back(CachedEntry {
@@ -49,7 +49,7 @@ impl LogTailCache {
         });
     }
 
-    /// Drops the oldest entries beyond the limit, as far as their appends are durable. `written` is the last
+    /// Evicts the oldest durable entries while the cache is over its limit. `written` is the last
     /// durable append.
     pub(super) fn trim(&mut self, written: u64) {
         while self.bytes > self.bytes_max
@@ -91,7 +91,7 @@ impl LogTailCache {
         self.entries.front().map(|oldest| oldest.entry.log_id.index)
     }
 
-    /// Cached entries of `range`, up to `bytes_max` but at least one.
+    /// Returns cached entries from `range`: at least one, and up to `bytes_max`.
     pub(super) fn read(&self, range: Range<u64>, bytes_max: usize) -> Vec<Entry> {
         let Some(first) = self.first_index() else {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! Clock with which a leader stamps log entries.
+//! Clock that the leader uses to timestamp log entries.
 
 use std::{
     sync::{
@@ -8,54 +8,56 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use mailrook_types::millis;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::CLOCK_JUMP_MIN;
 
-/// Source of this machine's time, in milliseconds since 1970.
+/// Source of the local wall-clock time, in Unix milliseconds.
 pub(crate) type WallClock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
-/// Difference between the majority's clock and this machine's, in milliseconds; usually 0.
+/// Offset between the majority's clock and the local clock, in milliseconds; usually 0.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClockCorrection(Arc<AtomicI64>);
 
 impl ClockCorrection {
-    /// Present difference.
+    /// Returns the current offset.
     pub(crate) fn get(&self) -> i64 {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Sets the difference for further entries.
+    /// Sets the offset for subsequent entries.
     pub(crate) fn set(&self, ms: i64) {
         let before = self.0.swap(ms, Ordering::Relaxed);
         if ms == before {
             return;
         }
         if ms == 0 {
-            tracing::info!("this machine's clock is that of the other nodes again");
+            tracing::info!("the local clock agrees with the other nodes again");
         } else {
             tracing::warn!(
                 ms,
-                "this machine's clock is not that of the other nodes: theirs is taken"
+                "the local clock differs from the other nodes; using the cluster's time"
             );
         }
     }
 }
 
-/// Divisor of the extra speed at which the log's time catches up with a clock that is a little ahead: it runs
-/// faster by one part in eight, so that leases are not cut short.
+/// Slew rate: when the clock is slightly ahead, log time runs one eighth faster to catch up, so
+/// that leases do not expire early.
 const CATCH_UP_DIVISOR: u32 = 8;
 
-/// Time after which the stamps follow a jump ahead. The machine's clock is filtered already; this only
-/// bridges the moments in which the majority's correction does not fit it yet.
+/// Delay before timestamps follow a forward jump. The local clock is already filtered; this only
+/// covers the interval until the majority correction has been updated.
 const FOLLOW_JUMP_AFTER: Duration = Duration::from_secs(30);
 
-/// Clock that smooths small steps of the majority's clock: it stands still instead of going back, and
-/// catches up slowly.
+/// Clock that smooths small steps in the majority's clock: it holds still instead of going
+/// backwards, and slews forward gradually.
 ///
-/// It follows a jump back at once, so that a wrong reading is not kept. The log's time stays where it is
-/// then: see [`StateMachine::log_time_at`](mailrook_kv::StateMachine::log_time_at).
+/// A large backward jump is followed immediately, so that a bad reading does not persist. Log time
+/// then stays where it is: see
+/// [`StateMachine::log_time_at`](mailrook_kv::StateMachine::log_time_at).
 pub(super) struct LogClock {
     wall_clock: WallClock,
     correction: ClockCorrection,
@@ -63,15 +65,15 @@ pub(super) struct LogClock {
 }
 
 struct StampState {
-    /// Latest allowed time since 1970, as of an instant; `None` before the first entry.
+    /// Upper bound on the Unix time as of a given instant; `None` before the first entry.
     bound: Option<(Instant, Duration)>,
-    /// Moment since which the clock has been a jump ahead of the bound.
+    /// Instant at which the clock jumped ahead of the bound.
     jumped_at: Option<Instant>,
     last_ms: i64,
 }
 
 impl LogClock {
-    /// Creates a clock that continues from `last_ms`, the log's last time.
+    /// Creates a clock that continues from `last_ms`, the latest timestamp in the log.
     pub(super) fn new(
         wall_clock: WallClock,
         last_ms: i64,
@@ -89,7 +91,7 @@ impl LogClock {
         }
     }
 
-    /// Time for a proposal, in milliseconds since 1970.
+    /// Returns the timestamp for a proposal, in Unix milliseconds.
     pub(super) fn stamp(&self) -> i64 {
         let correction_ms = self.correction.get();
         let wall_ms = (self.wall_clock)().saturating_add(correction_ms);
@@ -121,19 +123,19 @@ impl StampState {
         if last.saturating_sub(wall) > CLOCK_JUMP_MIN {
             self.last_ms = wall_ms;
         }
-        let bound_ms = i64::try_from(bound.as_millis()).unwrap_or(i64::MAX);
+        let bound_ms = millis(bound);
         self.last_ms = wall_ms.min(bound_ms).max(self.last_ms);
         self.last_ms
     }
 }
 
-/// This machine's time, in milliseconds since 1970.
+/// Returns the local wall-clock time, in Unix milliseconds.
 pub(crate) fn wall_clock_ms() -> i64 {
-    // A time before 1970 is certainly wrong. The log's last time then holds.
+    // A time before 1970 is certainly wrong, so the latest timestamp in the log applies instead.
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+    millis(since)
 }
 
 #[cfg(test)]

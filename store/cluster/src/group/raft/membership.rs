@@ -1,4 +1,4 @@
-//! Changes of the group's membership and leader.
+//! Membership changes and leadership transfer.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -14,26 +14,26 @@ use openraft::{
 use super::{raft_group::RaftGroup, state_verification::StateVerification};
 use crate::{GroupError, simulation::run_blocking};
 
-/// Time for a leader transfer: two elections.
+/// Timeout for a leadership transfer: long enough for two elections.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Interval in which the transfer is requested again, because the consensus engine tries only once.
+/// Retry interval for a leadership transfer, because openraft tries only once.
 const TRANSFER_RETRY: Duration = Duration::from_millis(500);
 
-/// Time for compacting the log.
+/// Timeout for compacting the log.
 const COMPACTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Interval in which the compaction is requested again, because the consensus engine ignores requests during
-/// a compaction.
+/// Retry interval for the compaction request, because openraft ignores requests while a compaction
+/// is running.
 const COMPACTION_RETRY: Duration = Duration::from_millis(100);
 
 impl RaftGroup {
     /// Adds `node` as a learner. Does nothing if it is a member already.
     ///
-    /// The first other replica is filled with a snapshot and not from the log, in which commands may be
-    /// skipped here
+    /// The group's second replica is always initialized from a snapshot, because the log may
+    /// contain commands that this replica skipped
     /// ([`GroupStateMachine::apply_skipping_damaged`](super::state_machine::GroupStateMachine::apply_skipping_damaged)).
-    /// The state is verified before, because a snapshot would copy its damage
+    /// The state is verified first, because a snapshot would propagate any damage
     /// ([`state_verification`](super::state_verification)).
     pub(crate) async fn add_learner(&self, node: NodeId) -> Result<(), GroupError> {
         let verification = Arc::clone(&self.state_verification).lock_owned().await;
@@ -43,14 +43,15 @@ impl RaftGroup {
         }
         let mut verification = self.verify_state(verification).await?;
         let _one = self.membership_change.lock().await;
-        // Once before the final compaction, after which no command may be skipped. The first one writes most
-        // of the data.
+        // This preliminary compaction writes most of the data. No command may be skipped after the
+        // final compaction.
         self.compact_applied_log().await?;
-        // Until the log contains the new member.
+        // Hold the guard until the new membership is in the log.
         let _expected = self.replica_state.expect_replica();
         self.compact_applied_log().await?;
         self.add_learner_unchecked(node).await?;
-        // If the group has a single replica again later, there will be more to verify.
+        // Reset the progress: if the group shrinks to a single replica again, the state must be
+        // verified again.
         *verification = StateVerification::default();
         Ok(())
     }
@@ -77,13 +78,14 @@ impl RaftGroup {
             }
             let triggered = self.raft.trigger().snapshot().await;
             triggered.map_err(|fatal| self.stopped_error(&fatal))?;
-            // Whether it timed out does not matter: the loop checks.
+            // Ignore a timeout, because the loop checks the condition again.
             let _ = tokio::time::timeout(COMPACTION_RETRY, metrics.changed()).await;
         }
         Ok(())
     }
 
-    /// Makes exactly `voters` the voters, in one joint change. Removed voters become learners.
+    /// Replaces the set of voters with `voters`, using joint consensus. Removed voters become
+    /// learners.
     pub(crate) async fn change_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), GroupError> {
         let _one = self.membership_change.lock().await;
         let voters: BTreeSet<u64> = voters.into_iter().map(|node| node.0).collect();
@@ -91,7 +93,7 @@ impl RaftGroup {
         self.membership_result(changed.map(drop))
     }
 
-    /// True if this replica leads during a joint change of the voters.
+    /// True if this replica is the leader and the group is in a joint configuration.
     pub(crate) fn is_in_joint_config(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -99,8 +101,8 @@ impl RaftGroup {
         metrics.state == ServerState::Leader && membership.get_joint_config().len() > 1
     }
 
-    /// Finishes a joint change that nobody else finishes, because its leader failed or its caller gave up.
-    /// The consensus engine leaves the second half of a change to the caller.
+    /// Leaves a joint configuration that was abandoned because the leader failed or the caller gave
+    /// up. openraft leaves the second phase of a membership change to the caller.
     pub(crate) async fn finish_joint_config(&self) {
         let Ok(_one) = self.membership_change.try_lock() else {
             return;
@@ -108,11 +110,11 @@ impl RaftGroup {
         if !self.is_in_joint_config() {
             return;
         }
-        tracing::info!(shard = %self.shard(), "completing an interrupted change of the voters");
-        // Adding no voter in a joint configuration leads to its second half.
+        tracing::info!(shard = %self.shard(), "completing an interrupted membership change");
+        // In a joint configuration, adding an empty set of voters triggers the second phase.
         let no_voters = ChangeMembers::AddVoterIds(BTreeSet::new());
         if let Err(error) = self.raft.change_membership(no_voters, true).await {
-            tracing::warn!(shard = %self.shard(), %error, "the interrupted change of the voters cannot be completed yet");
+            tracing::warn!(shard = %self.shard(), %error, "cannot complete the interrupted membership change yet");
         }
     }
 
@@ -144,8 +146,8 @@ impl RaftGroup {
         }
     }
 
-    /// Transfers the leadership to `to`, and returns once this replica no longer leads. The new leader
-    /// completes commands in flight.
+    /// Transfers leadership to `to`, and returns once this replica has stepped down. The new leader
+    /// completes in-flight commands.
     pub(crate) async fn transfer_leader(&self, to: NodeId) -> Result<(), GroupError> {
         let mut metrics = self.raft.metrics();
         let end = tokio::time::Instant::now() + TRANSFER_TIMEOUT;
@@ -160,13 +162,13 @@ impl RaftGroup {
                 .map_err(|fatal| self.stopped_error(&fatal))?;
             let leader_change =
                 async { while self.is_leader() && metrics.changed().await.is_ok() {} };
-            // Whether it timed out does not matter: the loop checks.
+            // Ignore a timeout, because the loop checks the condition again.
             let _ = tokio::time::timeout(TRANSFER_RETRY, leader_change).await;
         }
         Ok(())
     }
 
-    /// Reachable voters, ordered by the length of their logs, the longest first.
+    /// Returns the reachable voters, most up-to-date log first.
     pub(crate) fn leadership_candidates(&self) -> Vec<NodeId> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

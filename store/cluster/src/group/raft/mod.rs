@@ -1,9 +1,9 @@
-//! Raft group on openraft.
+//! Raft group implementation based on openraft.
 //!
-//! openraft makes the decisions. [`group_log`] and [`state_machine`] store them, [`replica_client`] sends
-//! them to other replicas and [`request_handler`] receives them, and [`RaftGroup`] implements
-//! [`ConsensusGroup`](crate::ConsensusGroup). openraft's types are only used in this folder and the log's
-//! codec.
+//! openraft runs the protocol. [`group_log`] and [`state_machine`] provide its storage,
+//! [`replica_client`] and [`request_handler`] send and receive its RPCs, and [`RaftGroup`]
+//! implements [`ConsensusGroup`](crate::ConsensusGroup). openraft's types are confined to this
+//! module and the log codec.
 
 pub(crate) mod catch_up;
 mod group_calls;

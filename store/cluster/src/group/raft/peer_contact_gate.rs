@@ -1,21 +1,21 @@
-//! Gate that delays single-voter groups until another node has accepted this one.
+//! Gate that delays single-voter groups until a peer has accepted this node.
 //!
-//! The data directory may be an old copy of the disk, or the node may have been removed or replaced while it
-//! was away. In groups with several voters the others detect this. A group with this node as its only voter
-//! would be led and served at once, so it first waits for a while until one of the other nodes has accepted
-//! the hello. Nodes that are gone are not waited for.
+//! The data directory may be an old copy, or the node may have been removed or replaced while it
+//! was down. In a group with several voters, the other voters detect this. A group whose only voter
+//! is this node would elect itself and serve immediately, so it first waits a limited time for some
+//! peer to accept this node's hello. It does not wait for nodes that are down.
 
 use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering},
 };
 
-/// Gate whose clones share their state.
+/// One-shot gate. Clones share the same state.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerContactGate(Arc<AtomicBool>);
 
 impl PeerContactGate {
-    /// Creates a gate, which is open at once if there are no other nodes.
+    /// Creates a gate, which starts open if there are no other nodes.
     pub(crate) fn new(has_others: bool) -> PeerContactGate {
         PeerContactGate(Arc::new(AtomicBool::new(!has_others)))
     }
@@ -25,7 +25,7 @@ impl PeerContactGate {
         self.0.load(Ordering::Acquire)
     }
 
-    /// Opens the gate for good.
+    /// Opens the gate permanently.
     pub(crate) fn open(&self) {
         self.0.store(true, Ordering::Release);
     }

@@ -1,4 +1,4 @@
-//! Replica of a group on openraft: its creation, its start, and its maintenance.
+//! Creation, startup and maintenance of an openraft replica.
 
 use std::{
     collections::BTreeMap,
@@ -39,41 +39,43 @@ use crate::{
     state::GroupStateStore,
 };
 
-/// Most proposals in flight on a node, that is, waiting for the log or for being applied. Counted in KiB,
-/// with at least one for each.
+/// Node-wide limit on in-flight proposals (not yet logged or not yet applied), in KiB. Each
+/// proposal counts as at least 1 KiB.
 const NODE_IN_FLIGHT_KIB: u32 = 128 << 10;
 
-/// The same limit for one group on a node with few groups: two full writes of the log.
+/// Per-group limit on in-flight proposals when the node has few groups: two full log writes.
 const IN_FLIGHT_KIB_MAX: u32 = (crate::log::APPEND_BYTES_MAX >> 10) as u32;
 
-/// The same limit for one group on a node with many groups: two of the longest commands.
+/// Per-group limit on in-flight proposals when the node has many groups: two maximum-size commands.
 const IN_FLIGHT_KIB_MIN: u32 = 1 << 10;
 
-/// Share of a command in the limit.
+/// Returns the number of KiB that a command counts towards the in-flight limit.
 pub(super) fn in_flight_kib(command: &[u8]) -> u32 {
     // At most `COMMAND_BYTES_MAX`.
     (command.len() as u32).div_ceil(1024).max(1)
 }
 
-/// Time for handing over the leadership of a stopped replica.
+/// Timeout for transferring leadership away from a stopped replica.
 const HAND_OVER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
-/// Batches of changes that a subscriber may lag behind before it is told that anything may have changed.
+/// Number of change batches by which a subscriber may lag before it is notified that anything may
+/// have changed.
 const CHANGE_BATCHES_MAX: usize = 1024;
 
-/// Origin of a replica.
+/// Distinguishes a group's first replica from one that was added later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplicaOrigin {
-    /// First replica, which starts the group alone.
+    /// The first replica, which bootstraps the group on its own.
     FirstReplica,
-    /// Further replica, which waits for the group's leader. It must not lead before its log has reached this
-    /// position, the last committed entry when it was added. Until then it may replay old memberships in
-    /// which this node, with an earlier replica, was a majority by itself.
+    /// A replica added to an existing group, which waits to hear from the leader. It must not
+    /// become leader until its log reaches this position, the last committed entry when it was
+    /// added. Before that point it may replay old memberships in which an earlier replica on this
+    /// node formed a quorum by itself.
     AddedReplica(Option<LogPosition>),
 }
 
 impl ReplicaOrigin {
-    /// Origin according to the hard state.
+    /// Determines the replica's origin from its hard state.
     pub(crate) fn of(hard_state: &GroupHardState) -> ReplicaOrigin {
         match hard_state.joined_later {
             true => ReplicaOrigin::AddedReplica(hard_state.leadership_floor),
@@ -110,18 +112,20 @@ pub(crate) struct RaftGroup {
     pub(super) log: GroupLog,
     pub(super) replica_state: Arc<ReplicaState>,
     pub(super) network: Arc<dyn ClusterNetwork>,
-    /// Time of the last snapshot request to the leader for lack of disk space, and the delay until the next
-    /// one.
+    /// Time of the last snapshot request sent to the leader because the disk was full, and the
+    /// backoff until the next one.
     pub(super) snapshot_request:
         parking_lot::Mutex<Option<(tokio::time::Instant, std::time::Duration)>>,
-    /// Held while a snapshot is received. It contains the replica's position after the last transfer, or at
-    /// the start, until the replica has got further by the log.
+    /// Held while a snapshot is being received. Contains the replica's position at startup or after
+    /// the last transfer, until log replication has advanced past it.
     pub(super) receiving: tokio::sync::Mutex<Option<Option<LogId>>>,
     pub(super) catch_up: CatchUpProgress,
     /// Size of the leader's state when the staging store was last deleted for lack of disk space.
     pub(super) leader_bytes_at_discard: AtomicU64,
     /// Time at which a catch-up last ran out of disk space.
     pub(super) catch_up_ran_out_at: parking_lot::Mutex<Option<tokio::time::Instant>>,
+    /// Completion time of the last successful catch-up.
+    pub(super) caught_up_at: parking_lot::Mutex<Option<tokio::time::Instant>>,
     pub(super) catch_up_traffic: Arc<CatchUpTraffic>,
     pub(super) reserve: Arc<DiskReserve>,
     pub(super) state_machine: Arc<dyn StateMachine>,
@@ -131,15 +135,15 @@ pub(crate) struct RaftGroup {
     pub(super) changes: broadcast::Sender<GroupChange>,
     /// Last flushed entry that was reported to openraft.
     reported_flushed_index: Arc<AtomicU64>,
-    /// Last entry that a backup has; `u64::MAX` if none waits for the log.
+    /// Last entry archived by the backup; `u64::MAX` if no backup is waiting for the log.
     archived_index: AtomicU64,
-    /// Position that the log must reach before the replica may lead.
+    /// Position that the log must reach before the replica may become leader.
     leadership_floor: Option<LogPosition>,
     peer_contact: PeerContactGate,
-    /// True once the leadership floor is reached, the peer contact gate allows it, and openraft may hold
-    /// elections.
+    /// True once the log has reached `leadership_floor`, the peer contact gate allows this replica
+    /// to lead, and openraft's elections are enabled.
     may_lead: AtomicBool,
-    /// Held while the voters are changed.
+    /// Held during a membership change.
     pub(super) membership_change: tokio::sync::Mutex<()>,
     /// Held while the state is verified before another replica is added.
     pub(super) state_verification: Arc<tokio::sync::Mutex<StateVerification>>,
@@ -151,13 +155,15 @@ pub(super) fn config(shard: ShardId, elects: bool) -> Result<Arc<Config>, GroupE
     let config = Config {
         enable_elect: elects,
         cluster_name: format!("group-{shard}"),
-        // Heartbeats are rare, because a broken connection shows a failed node sooner and for all its groups
-        // at once (`node::leader_failover`). At 500 ms an idle node with 64 groups used 7 % of a core.
+        // Heartbeats can be infrequent, because a lost connection detects a failed node sooner, and
+        // for all of its groups at once (`node::leader_failover`). At 500 ms, an idle node with 64
+        // groups used 7 % of a core.
         heartbeat_interval: 1500,
         election_timeout_min: 4000,
         election_timeout_max: 6000,
         enable_pre_vote: Some(true),
-        // The committed position is not stored: a restarted leader learns it by being elected again.
+        // The commit index is not persisted: a restarted leader learns it by winning a new
+        // election.
         enable_leader_restore: Some(false),
         // Maintenance decides when the state is flushed, after which the log is compacted.
         snapshot_policy: SnapshotPolicy::Never,
@@ -168,8 +174,8 @@ pub(super) fn config(shard: ShardId, elects: bool) -> Result<Arc<Config>, GroupE
     Ok(Arc::new(config.validate().map_err(stopped)?))
 }
 
-/// True if the replica's log or state has reached the floor. The term counts first, because a longer log of
-/// an earlier term may lack committed entries.
+/// True if the replica's log or state has reached the leadership floor. Terms are compared first,
+/// because a longer log from an earlier term may lack committed entries.
 fn has_reached_floor(log: &GroupLog, state: &GroupStateStore, floor: Option<LogPosition>) -> bool {
     let Some(floor) = floor else {
         return true;
@@ -185,7 +191,7 @@ fn stopped(cause: impl ToString) -> GroupError {
     }
 }
 
-/// Starts the replica's consensus engine, and records the members that it finds in the log.
+/// Starts openraft for this replica, and records the membership found in the log.
 async fn start_engine(
     options: &RaftGroupOptions,
     replica_state: &Arc<ReplicaState>,
@@ -205,14 +211,14 @@ async fn start_engine(
     let raft = Raft::new(node_id, config, client_factory, log.clone(), state_machine)
         .await
         .map_err(stopped)?;
-    // The metrics have no members until the engine's first iteration.
+    // openraft's metrics contain no membership until its first loop iteration.
     let members = raft.with_raft_state(|state| Arc::clone(state.membership_state.effective()));
     let members = members.await.map_err(stopped)?;
     replica_state.record_membership(Some(&members));
     Ok(raft)
 }
 
-/// Limit for the proposals in flight in one of the node's groups.
+/// Returns the per-group limit on in-flight proposals.
 fn in_flight_kib_max(group_count: usize) -> u32 {
     let groups = u32::try_from(group_count).unwrap_or(u32::MAX).max(1);
     (NODE_IN_FLIGHT_KIB / groups).clamp(IN_FLIGHT_KIB_MIN, IN_FLIGHT_KIB_MAX)
@@ -221,8 +227,8 @@ fn in_flight_kib_max(group_count: usize) -> u32 {
 impl RaftGroup {
     /// Starts the replica.
     ///
-    /// A replica that is the only voter leads and has applied all committed entries on return, or is stopped
-    /// because it cannot. Another replica may not know its leader yet.
+    /// On return, a sole voter is either leader with all committed entries applied, or stopped
+    /// because it failed to become leader. Any other replica may not know its leader yet.
     pub(crate) async fn start(options: RaftGroupOptions) -> Result<Arc<RaftGroup>, GroupError> {
         let group = Arc::new(RaftGroup::build(&options).await?);
         let replica_state = Arc::clone(&group.replica_state);
@@ -261,7 +267,7 @@ impl RaftGroup {
         if let Some(floor) = floor {
             replica_state.observe_term(floor.term);
         }
-        // `may_lead` also checks the members, which are not known yet.
+        // The `may_lead` method also checks the membership, which is not known yet.
         let may_lead = options.peer_contact.is_open() && has_reached_floor(&log, &state, floor);
         let state_machine = GroupStateMachine {
             state_machine: Arc::clone(&options.state_machine),
@@ -300,6 +306,7 @@ impl RaftGroup {
             catch_up: CatchUpProgress::default(),
             leader_bytes_at_discard: AtomicU64::new(u64::MAX),
             catch_up_ran_out_at: parking_lot::Mutex::default(),
+            caught_up_at: parking_lot::Mutex::default(),
             catch_up_traffic: Arc::clone(&options.snapshots.traffic),
             reserve: Arc::clone(&options.reserve),
             state_machine: Arc::clone(&options.state_machine),
@@ -318,7 +325,8 @@ impl RaftGroup {
         })
     }
 
-    /// Starts the group as its first replica, or leads it as its only voter.
+    /// Bootstraps the group if this is its first replica, or becomes leader if this is its only
+    /// voter.
     async fn start_leading(&self, origin: ReplicaOrigin) -> Result<(), GroupError> {
         let engine_stopped = |fatal: Fatal<_>| self.stopped_error(&fatal);
         let node = self.network.node_id();
@@ -337,8 +345,9 @@ impl RaftGroup {
             .await
     }
 
-    /// Starts an election if this replica is the only voter, so that it need not wait for an election
-    /// timeout. Returns false if there are other voters, or the replica may not lead yet.
+    /// Starts an election immediately if this replica is the only voter, instead of waiting for the
+    /// election timeout. Returns false if there are other voters, or if the replica may not become
+    /// leader yet.
     pub(crate) async fn lead_if_sole_voter(&self) -> Result<bool, GroupError> {
         let leads = self.may_lead() && self.is_sole_voter();
         if leads {
@@ -348,11 +357,12 @@ impl RaftGroup {
         Ok(leads)
     }
 
-    /// Refuses a command for which the disk has no space.
+    /// Refuses a command if there is not enough disk space for it.
     pub(super) fn check_disk_space(&self, command: &[u8]) -> Result<(), GroupError> {
         let frees_space = || self.state_machine.frees_space(command);
         let checked = self.reserve.check_command(command.len(), frees_space);
-        // With other voters, their disks could refuse the entry, and the caller would wait in vain.
+        // If there are other voters, they might refuse the entry for lack of space, and the caller
+        // would wait in vain.
         let is_exempt = || {
             self.shard == ShardId::META
                 && self.is_sole_voter()
@@ -367,7 +377,7 @@ impl RaftGroup {
         self.raft.voter_ids().eq([self.network.node_id().0])
     }
 
-    /// Hands over the leadership of a stopped replica, and ends its part in elections.
+    /// Once the replica stops, transfers its leadership and withdraws it from elections.
     async fn hand_over_when_stopped(group: Weak<RaftGroup>, replica_state: Arc<ReplicaState>) {
         // Returns an error once the replica is stopped.
         let _ = replica_state.wait_until(|_| false).await;
@@ -375,16 +385,16 @@ impl RaftGroup {
         if let Some(to) = group.leadership_candidates().first() {
             let result = tokio::time::timeout(HAND_OVER_TIMEOUT, group.transfer_leader(*to)).await;
             if !matches!(result, Ok(Ok(()))) {
-                tracing::warn!(shard = %group.shard, "the leadership of the stopped copy was not transferred");
+                tracing::warn!(shard = %group.shard, "cannot transfer leadership away from the stopped replica");
             }
         }
         if let Err(error) = group.raft.shutdown().await {
-            tracing::warn!(shard = %group.shard, %error, "the consensus engine did not shut down cleanly");
+            tracing::warn!(shard = %group.shard, %error, "Raft did not shut down cleanly");
         }
         report_lost_leadership(&group, &group.network);
     }
 
-    /// Stops the replica when the consensus engine stops for any reason.
+    /// Stops the replica if openraft stops for any reason.
     async fn watch_engine(raft: Raft, replica_state: Arc<ReplicaState>) {
         let mut metrics = raft.metrics();
         loop {
@@ -398,12 +408,12 @@ impl RaftGroup {
                 return replica_state.stop(&cause);
             }
             if metrics.changed().await.is_err() {
-                return replica_state.stop("the consensus engine ended");
+                return replica_state.stop("Raft has terminated");
             }
         }
     }
 
-    /// Error for a call that found the consensus engine stopped.
+    /// Builds the error for a call that found openraft stopped.
     pub(super) fn stopped_error(&self, fatal: &Fatal<RaftTypes>) -> GroupError {
         let cause = self
             .replica_state
@@ -417,7 +427,7 @@ impl RaftGroup {
         self.shard
     }
 
-    /// State of the group, for maintenance.
+    /// Returns the group's state store, for maintenance tasks.
     pub(crate) fn state(&self) -> &GroupStateStore {
         &self.state
     }
@@ -427,31 +437,32 @@ impl RaftGroup {
         self.log.durable_last()
     }
 
-    /// Log of the group, for a backup.
+    /// Returns the group's log, for backups.
     pub(crate) fn log(&self) -> &GroupLog {
         &self.log
     }
 
-    /// Records the last entry that a backup has; `None` if none waits for the log.
+    /// Records the last entry archived by the backup; `None` if no backup is waiting for the log.
     pub(crate) fn set_archived_index(&self, index: Option<u64>) {
         self.archived_index
             .store(index.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Last entry that a backup has, if a compaction would delete later ones that it still waits for.
+    /// Returns the last archived entry if compacting now would delete entries that the backup still
+    /// needs.
     pub(crate) fn archived_before_flushed(&self) -> Option<u64> {
         let flushed = self.state.flushed().log_id.map_or(0, |id| id.index);
         Some(self.archived_index.load(Ordering::Relaxed)).filter(|archived| *archived < flushed)
     }
 
-    /// True if this replica leads, as far as it knows.
+    /// True if this replica believes that it is the leader.
     pub(crate) fn is_leader(&self) -> bool {
         self.raft.metrics().borrow_watched().state == ServerState::Leader
             && self.replica_state.newer_leader().is_none()
     }
 
-    /// True if this replica may lead, start elections and report leaders. See [`ReplicaOrigin::AddedReplica`]
-    /// and [`PeerContactGate`].
+    /// True if this replica may become leader, start elections and report failed leaders. See
+    /// [`ReplicaOrigin::AddedReplica`] and [`PeerContactGate`].
     pub(crate) fn may_lead(&self) -> bool {
         if self.may_lead.load(Ordering::Acquire) {
             return true;
@@ -483,24 +494,34 @@ impl RaftGroup {
         self.replica_state.check_running().is_ok()
     }
 
-    /// True if the replica is stopped and no other can continue in its place. False if the group was
-    /// recovered from another replica.
+    /// True if the replica is stopped and no other replica can take over, or if a compaction
+    /// encountered damage. False if the group was recovered from another replica.
     pub(crate) fn needs_restart(&self) -> bool {
-        !self.is_running() && self.is_sole_voter() && !self.replica_state.is_stale()
+        let is_read_only = self.state.damage.read_only_for().is_some();
+        (is_read_only || !self.is_running() && self.is_sole_voter())
+            && !self.replica_state.is_stale()
     }
 
-    /// Stops the replica after an error. Other groups of the node continue.
+    /// Stops the replica after an error. The node's other groups are unaffected.
     pub(crate) fn stop(&self, cause: &str) {
-        tracing::error!(shard = %self.shard, cause, "the group stops on this node");
+        tracing::error!(shard = %self.shard, cause, "a replica was stopped after an error");
         self.replica_state.stop(cause);
     }
 
-    /// Compacts the log, including the entries that were flushed before the start. openraft takes those for
-    /// its first snapshot, and purges by itself only after a newer one.
+    /// Stops a damaged replica that the group no longer depends on, so that the controller replaces
+    /// it.
+    pub(crate) fn stop_damaged(&self, cause: &str) {
+        tracing::error!(shard = %self.shard, cause, "a damaged replica was stopped, and will be quarantined and rebuilt from healthy \
+         replicas; check the disk");
+        self.replica_state.stop(cause);
+    }
+
+    /// Purges the log, including entries that were flushed before startup. openraft treats those as
+    /// its initial snapshot, and only purges automatically after a newer one.
     pub(crate) fn purge_log(&self) {
         self.compact_log();
         let (raft, flushed) = (self.raft.clone(), self.state.flushed().index());
-        // An error means that the engine has stopped, which is reported where it happens.
+        // An error means that openraft has stopped, which is reported elsewhere.
         self.runtime
             .spawn(async move { raft.trigger().purge_log(flushed).await.ok() });
     }
@@ -512,7 +533,7 @@ impl RaftGroup {
             let (raft, reported_index) =
                 (self.raft.clone(), Arc::clone(&self.reported_flushed_index));
             self.runtime.spawn(async move {
-                // Nothing is compacted if the engine has stopped meanwhile.
+                // If openraft has stopped in the meantime, nothing is compacted.
                 if raft.trigger().snapshot().await.is_ok() {
                     reported_index.fetch_max(flushed, Ordering::Relaxed);
                 }

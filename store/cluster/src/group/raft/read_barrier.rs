@@ -1,4 +1,4 @@
-//! Read barriers, for which concurrent callers share one round of Raft's read index.
+//! Linearizable read barriers. Concurrent callers share one round of Raft's ReadIndex protocol.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -12,31 +12,34 @@ use tokio::{sync::oneshot, time::Instant};
 use super::{replica_state::ReplicaState, types::Raft};
 use crate::{FaultInjection, GroupError};
 
-/// Time that a caller waits. A front end can then answer "try again later" before its client gives up.
+/// Timeout for a caller, short enough for a front end to reply "try again later" before its client
+/// gives up.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time for one round. openraft may drop a response, so a longer round is repeated.
+/// Timeout for one round. openraft may drop a response, so a round that times out is retried.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Delay between rounds without a leader or a quorum.
+/// Retry delay while there is no leader or no quorum.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 type ResultSender = oneshot::Sender<Result<(), GroupError>>;
 
 #[derive(Default)]
 struct RoundQueue {
-    /// Callers for the next round. The present round may have begun before they came.
+    /// Callers waiting for the next round. They cannot use the current round, which may have
+    /// started before they arrived.
     waiting: Vec<ResultSender>,
     running: bool,
 }
 
-/// Rounds that are shared by concurrent callers.
+/// Batches concurrent callers into shared ReadIndex rounds.
 #[derive(Default)]
 struct SharedRounds {
     queue: Mutex<RoundQueue>,
 }
 
-/// Guard of the running rounds. If they end early, waiting callers fail, and the next caller starts new ones.
+/// Guard for the task that runs the rounds. If it is dropped early, waiting callers fail and the
+/// next caller starts a new task.
 struct RunningRounds<'a> {
     rounds: &'a SharedRounds,
     ended: bool,
@@ -59,7 +62,7 @@ impl SharedRounds {
         !std::mem::replace(&mut queue.running, true)
     }
 
-    /// Runs rounds until no caller waits.
+    /// Runs rounds until no callers are waiting.
     async fn run<F>(&self, round: impl Fn() -> F)
     where
         F: Future<Output = Result<(), GroupError>>,
@@ -126,7 +129,8 @@ impl ReadBarrier {
         let (result_sender, result) = oneshot::channel();
         if self.shared_rounds.join(result_sender) {
             let barrier = Arc::clone(self);
-            // Runs as a task of its own, because the caller may give up while others still wait.
+            // Spawn a separate task, because this caller may give up while others are still
+            // waiting.
             self.runtime.spawn(async move {
                 barrier
                     .shared_rounds

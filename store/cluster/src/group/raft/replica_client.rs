@@ -1,4 +1,4 @@
-//! Client for the other replicas of a group, as openraft's network.
+//! openraft's network layer: the RPC client for a group's other replicas.
 
 use std::{future::Future, io, sync::Arc, time::Duration};
 
@@ -32,13 +32,14 @@ use super::{
 };
 use crate::FaultInjection;
 
-/// Time for a replica to answer an append, including a slow disk. After that the stream is opened again.
+/// Timeout for an AppendEntries response, allowing for a slow disk. On timeout, the stream is
+/// reopened.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Delay between attempts to reach a replica. It is short, because a returning node is a voter that helps.
+/// Reconnect delay. It is short, because the group benefits from a returning voter immediately.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Factory of a [`ReplicaClient`] for each replica.
+/// Creates a [`ReplicaClient`] for each peer replica.
 #[derive(Clone)]
 pub(super) struct ReplicaClientFactory {
     pub(super) shard: ShardId,
@@ -60,16 +61,17 @@ impl RaftNetworkFactory<RaftTypes> for ReplicaClientFactory {
 }
 
 impl ReplicaClientFactory {
-    /// Error for a replica that reports a later recovery of the group. Stops this replica if it is stale.
+    /// Builds the error for a peer that reports a later recovery of the group, and stops this
+    /// replica if it is stale.
     fn stale_replica_error(&self, by: NodeId, recoveries: u64) -> RPCError<RaftTypes> {
         if recoveries > self.replica_state.recovery_count() {
             stop_stale_replica(&self.replica_state, by);
         }
-        network_error("it was brought back since")
+        network_error("this replica predates a recovery of the group")
     }
 }
 
-/// Client for one replica.
+/// RPC client for one peer replica.
 pub(super) struct ReplicaClient {
     to: NodeId,
     factory: ReplicaClientFactory,
@@ -149,7 +151,7 @@ impl ReplicaClient {
             .network
             .open_stream(self.to, TrafficClass::Consensus, opening)
             .map_err(rpc_error)?;
-        // Last entry of each unanswered request.
+        // Last log ID of each in-flight request.
         let (sent_requests, unanswered) = mpsc::unbounded_channel();
         tokio::spawn(forward_requests(
             self.factory.shard,
@@ -170,12 +172,11 @@ impl ReplicaClient {
 }
 
 fn unexpected_reply(response: &RaftResponse) -> RPCError<RaftTypes> {
-    network_error(format!(
-        "the answer does not fit the question: {response:?}"
-    ))
+    network_error(format!("unexpected response: {response:?}"))
 }
 
-/// Forwards requests to the stream until either ends. The stream limits the requests in flight.
+/// Forwards requests to the stream until either side closes. The stream's flow control limits the
+/// requests in flight.
 async fn forward_requests<S>(
     shard: ShardId,
     mut input: S,
@@ -206,7 +207,7 @@ async fn forward_requests<S>(
     }
 }
 
-/// Reader of the responses to a stream of append requests.
+/// Reads the responses on a replication stream.
 struct AppendResponses {
     incoming: mpsc::Receiver<Bytes>,
     unanswered: mpsc::UnboundedReceiver<Option<LogId>>,
@@ -226,14 +227,14 @@ impl AppendResponses {
         if self.broken {
             return None;
         }
-        // `None` once all requests are sent and answered.
+        // Yields `None` once every request has been sent and has received its response.
         let last = self.unanswered.recv().await?;
-        // The first response confirms that the other log matches so far.
+        // The first response confirms that the follower's log matches up to this point.
         let skips_confirmation = self.factory.fault_injection
             == Some(FaultInjection::AckBeforeQuorum)
             && self.response_count > 0;
         let response = if skips_confirmation && !self.incoming.is_closed() {
-            // The response is consumed, but not used.
+            // Consume and discard the response.
             let _ = self.incoming.try_recv();
             Ok(Ok(last))
         } else {
@@ -250,9 +251,9 @@ impl AppendResponses {
         match tokio::time::timeout(RESPONSE_TIMEOUT, self.incoming.recv()).await {
             Ok(Some(item)) => self.decode_response(&item),
             Ok(None) => Err(RPCError::Unreachable(Unreachable::new(&io::Error::other(
-                "the stream of entries broke",
+                "the replication stream was closed",
             )))),
-            Err(_) => Err(network_error("no answer to entries")),
+            Err(_) => Err(network_error("AppendEntries timed out")),
         }
     }
 
@@ -272,7 +273,7 @@ impl AppendResponses {
 impl RaftNetworkV2<RaftTypes> for ReplicaClient {
     type SnapshotData = SnapshotSource;
 
-    /// Sends a heartbeat or a read index request.
+    /// Sends a heartbeat or a ReadIndex request.
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<RaftTypes>,
@@ -310,7 +311,8 @@ impl RaftNetworkV2<RaftTypes> for ReplicaClient {
             match self.stream_entries(input) {
                 Ok(responses) => Ok(responses as AppendResponseStream<'s>),
                 Err(error) => {
-                    // openraft's own delay is part of `input`, from which nothing was taken.
+                    // Back off here: openraft's own backoff is built into `input`, which was never
+                    // polled.
                     tokio::time::sleep(RETRY_DELAY).await;
                     Err(error)
                 }

@@ -1,5 +1,5 @@
-//! State of this replica that its log, state machine and callers need at once, without asking the consensus
-//! engine's task.
+//! Replica state that the log, the state machine and callers can read synchronously, without a
+//! round trip to openraft's task.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -14,26 +14,26 @@ use crate::GroupError;
 
 #[derive(Default)]
 struct ReplicaStateInner {
-    /// Last vote.
+    /// The replica's latest Raft vote, which may not be durable yet.
     vote: Option<Vote>,
-    /// Last durable vote. The consensus engine continues only once a vote is durable.
+    /// Last durable vote. openraft does not proceed until a vote is durable.
     durable_vote: Option<Vote>,
     /// Vote of an observed leader, if it is later than the last durable vote.
     observed_vote: Option<Vote>,
     /// True if the last membership in the log has this node as its only voter.
     is_sole_voter: bool,
-    /// Index of the membership since which this is the only replica. No other replica knows the entries after
-    /// it.
+    /// Index of the membership entry that made this the only replica. No other replica has any
+    /// later entry.
     only_replica_since: Option<u64>,
     /// True while another replica is being added.
     expects_replica: bool,
-    /// True once an entry of this node's present leadership is applied, and with it every entry committed
-    /// before.
+    /// True once an entry from this node's current term as leader has been applied, and with it all
+    /// previously committed entries.
     is_caught_up: bool,
     stop_cause: Option<String>,
     /// True if the group was recovered from another replica.
     is_stale: bool,
-    /// Beginning of this replica's present leadership.
+    /// Time at which this replica became leader.
     leader_since: Option<tokio::time::Instant>,
 }
 
@@ -43,7 +43,7 @@ impl ReplicaStateInner {
     }
 }
 
-/// Guard of [`ReplicaState::expect_replica`].
+/// Guard returned by [`ReplicaState::expect_replica`].
 pub(super) struct ExpectedReplicaGuard<'a>(&'a ReplicaState);
 
 impl Drop for ExpectedReplicaGuard<'_> {
@@ -52,12 +52,13 @@ impl Drop for ExpectedReplicaGuard<'_> {
     }
 }
 
-/// State of a replica, shared by its parts.
+/// State shared by the components of a replica.
 pub(crate) struct ReplicaState {
     node_id: u64,
     inner: Mutex<ReplicaStateInner>,
     can_read_locally: AtomicBool,
-    /// Number of the group's recoveries that this replica knows. See [`sender_check`](super::sender_check).
+    /// Number of quorum recoveries of the group that this replica knows of. See
+    /// [`sender_check`](super::sender_check).
     recovery_count: AtomicU64,
     changed: Notify,
 }
@@ -73,18 +74,19 @@ impl ReplicaState {
         }
     }
 
-    /// True if reads need no barrier: no other replica can lead, and every acknowledged command is applied. A
-    /// second voter is recorded when it enters the log, and therefore before it can vote.
+    /// True if reads need no barrier, because no other replica can become leader and every
+    /// acknowledged command has been applied. A second voter is recorded as soon as it enters the
+    /// log, and therefore before it can vote.
     pub(super) fn can_read_locally(&self) -> bool {
         self.can_read_locally.load(Ordering::Acquire)
     }
 
-    /// True if this node leads and has applied all entries that were committed before.
+    /// True if this node is the leader and has applied all previously committed entries.
     pub(super) fn is_caught_up(&self) -> bool {
         self.inner.lock().is_caught_up
     }
 
-    /// Duration of the present leadership; `None` if this replica does not lead.
+    /// Time since this replica became leader; `None` if it is not the leader.
     pub(super) fn led_for_ms(&self) -> Option<u64> {
         let since = self.inner.lock().leader_since?;
         Some(u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX))
@@ -103,30 +105,25 @@ impl ReplicaState {
         }
     }
 
-    /// Stops the replica. The first reason stays.
+    /// Stops the replica. Only the first cause is kept.
     pub(super) fn stop(&self, cause: &str) {
         self.update(|inner| {
             inner.stop_cause.get_or_insert_with(|| cause.to_owned());
         });
     }
 
-    /// Stops the replica for good, because the group was recovered from another one.
+    /// Stops the replica permanently, because the group was recovered from another replica.
     pub(super) fn stop_stale(&self, cause: &str) {
         self.inner.lock().is_stale = true;
         self.stop(cause);
     }
 
-    /// True if the group was recovered from another replica. This one must not be served.
+    /// True if the group was recovered from another replica, so this one must not serve requests.
     pub(super) fn is_stale(&self) -> bool {
         self.inner.lock().is_stale
     }
 
-    /// True if no other replica can lead.
-    pub(super) fn is_sole_voter(&self) -> bool {
-        self.inner.lock().is_sole_voter
-    }
-
-    /// True if there is no other replica, not even one that is being filled.
+    /// True if there is no other replica, not even one that is still catching up.
     pub(super) fn is_only_replica(&self) -> bool {
         self.inner.lock().only_replica_since.is_some()
     }
@@ -137,19 +134,19 @@ impl ReplicaState {
         ExpectedReplicaGuard(self)
     }
 
-    /// True if no other replica knows the entry at `index`, or will learn it.
+    /// True if no other replica has the entry at `index` or will ever receive it.
     pub(super) fn is_only_holder(&self, index: u64) -> bool {
         self.inner.lock().is_only_holder(index)
     }
 
-    /// Runs `work` if no other replica knows the entry at `index`; else returns `None`. The membership cannot
-    /// change meanwhile, so `work` must be short.
+    /// Runs `work` if no other replica has the entry at `index`, and otherwise returns `None`.
+    /// Membership changes are blocked meanwhile, so `work` must be short.
     pub(super) fn run_as_only_holder<T>(&self, index: u64, work: impl FnOnce() -> T) -> Option<T> {
         let inner = self.inner.lock();
         inner.is_only_holder(index).then(work)
     }
 
-    /// Number of the group's recoveries that this replica knows.
+    /// Number of quorum recoveries of the group that this replica knows of.
     pub(super) fn recovery_count(&self) -> u64 {
         self.recovery_count.load(Ordering::Acquire)
     }
@@ -160,7 +157,7 @@ impl ReplicaState {
             .fetch_max(recovery_count(term), Ordering::AcqRel);
     }
 
-    /// Records a vote that is about to be saved. No other node learns it before it is durable.
+    /// Records a vote that is about to be persisted. No peer sees it until it is durable.
     pub(super) fn record_vote(&self, vote: &Vote) {
         self.observe_term(vote.leader_id.term);
         self.update(|inner| {
@@ -183,8 +180,8 @@ impl ReplicaState {
         });
     }
 
-    /// Records the vote of a leader that sent a request. The consensus engine reacts only after saving that
-    /// vote; callers must not wait for a disk that hangs.
+    /// Records the vote of a leader that sent a request. openraft reacts only after persisting that
+    /// vote, but callers must not be blocked by a hung disk.
     pub(super) fn observe_leader(&self, vote: &Vote) {
         let mut inner = self.inner.lock();
         let later = Some(*vote);
@@ -202,13 +199,13 @@ impl ReplicaState {
         self.inner.lock().observed_vote
     }
 
-    /// Observed leader that replaces the one that the consensus engine knows.
+    /// Returns an observed leader that is newer than the one openraft knows.
     pub(super) fn newer_leader(&self) -> Option<u64> {
         self.observed_leader_vote()
             .map(|vote| vote.leader_id.node_id)
     }
 
-    /// Fails with the new leader if there is one.
+    /// Returns an error that names the newer leader, if there is one.
     pub(super) fn check_no_newer_leader(&self) -> Result<(), GroupError> {
         match self.newer_leader() {
             Some(leader) => Err(GroupError::NotLeader {
@@ -218,7 +215,8 @@ impl ReplicaState {
         }
     }
 
-    /// Waits for a new leader. Never returns if the replica stops first; callers then end in other ways.
+    /// Waits for a newer leader. Never returns if the replica stops first; callers detect that
+    /// separately.
     pub(super) async fn wait_newer_leader(&self) {
         self.wait_for(|state| state.newer_leader().map(drop)).await;
     }
@@ -237,7 +235,7 @@ impl ReplicaState {
     }
 
     pub(super) fn record_applied(&self, last: &LogId) {
-        // Locked without `update`, because usually nothing changes.
+        // Lock directly instead of calling `update`, because usually nothing changes.
         let mut inner = self.inner.lock();
         let own = inner.vote.is_some_and(|vote| {
             vote.committed

@@ -1,4 +1,4 @@
-//! Handler for the requests of other replicas.
+//! Handles Raft RPCs from other replicas.
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,13 +25,13 @@ use super::{
 };
 use crate::{GroupError, simulation::run_blocking};
 
-/// Delay before a replica without disk space requests another snapshot. It grows up to the maximum. The
-/// leader may have compacted its log just before the entry for which there is no space.
+/// Initial backoff before a replica with a full disk requests another snapshot. A retry is needed
+/// if the leader compacted its log only up to just before the entry that does not fit.
 const SNAPSHOT_REQUEST_RETRY_MIN: Duration = Duration::from_secs(1);
 const SNAPSHOT_REQUEST_RETRY_MAX: Duration = Duration::from_secs(60);
 
 impl RaftGroup {
-    /// Answers a request of another replica. The caller gets the error.
+    /// Handles a request from another replica. Errors are returned to the sender.
     pub(crate) async fn handle_request(&self, from: NodeId, body: Bytes) -> Result<Bytes, String> {
         self.replica_state
             .check_running()
@@ -87,7 +87,9 @@ impl RaftGroup {
                     &response.map_err(|error| stopped(&error))?,
                 ))
             }
-            RaftRequest::CanLead => Err("the node answers that".to_owned()),
+            RaftRequest::CanLead => {
+                Err("this request is handled by the node, not by a replica".to_owned())
+            }
             RaftRequest::CompactLog => {
                 let state = Arc::clone(&self.state);
                 let flushed = run_blocking(move || state.flush()).await;
@@ -100,7 +102,7 @@ impl RaftGroup {
             RaftRequest::TransferLeader { to, .. }
                 if to == self.network.node_id().0 && !self.may_lead() =>
             {
-                Err("this copy is still to be filled".to_owned())
+                Err("this replica has not caught up yet".to_owned())
             }
             RaftRequest::TransferLeader { from, to, last } => {
                 let request = TransferLeaderRequest::new(from.into(), to, last.map(LogId::from));
@@ -113,7 +115,7 @@ impl RaftGroup {
         }
     }
 
-    /// Decodes an append request of a checked leader, before it goes to the consensus engine.
+    /// Decodes an AppendEntries request and validates its sender before it is passed to openraft.
     fn accept_append(
         &self,
         request: RaftRequest,
@@ -131,9 +133,9 @@ impl RaftGroup {
         Ok(request)
     }
 
-    /// Asks the leader to compact its log, so that it offers a snapshot. There is no space for the leader's
-    /// log entries, although later ones may free space, and the leader's whole state may be smaller than this
-    /// replica's.
+    /// Asks the leader to compact its log, so that it sends a snapshot instead. This replica has no
+    /// space for the leader's entries, although later entries may free space and the leader's
+    /// entire state may be smaller than this replica's.
     fn request_snapshot(&self, leader: NodeId) {
         let mut last_request = self.snapshot_request.lock();
         let delay = match *last_request {
@@ -141,7 +143,7 @@ impl RaftGroup {
             Some((at, delay)) if at.elapsed() < 2 * SNAPSHOT_REQUEST_RETRY_MAX => {
                 (delay * 2).min(SNAPSHOT_REQUEST_RETRY_MAX)
             }
-            // There was space in the meantime.
+            // Space was available in the meantime, so reset the backoff.
             _ => SNAPSHOT_REQUEST_RETRY_MIN,
         };
         *last_request = Some((Instant::now(), delay));
@@ -152,14 +154,15 @@ impl RaftGroup {
             .call(leader, TrafficClass::Consensus, request, deadline);
         let shard = self.shard;
         tokio::spawn(async move {
-            // Older programs do not know the request, and compact their log when it is half full.
+            // Older versions do not support this request; they compact their log when it is half
+            // full.
             if let Err(error) = call.await {
-                tracing::debug!(%shard, leader = %NodeName(leader), %error, "the leader did not compact its log for this copy, which has no disk space");
+                tracing::debug!(%shard, leader = %NodeName(leader), %error, "this replica is out of disk space, and the leader did not compact its Raft log on request");
             }
         });
     }
 
-    /// Receives a stream of append requests, and answers them in order.
+    /// Serves a stream of AppendEntries requests, responding in order.
     pub(crate) async fn receive_entries(self: Arc<Self>, from: NodeId, stream: NodeChannel) {
         let NodeChannel { outgoing, incoming } = stream;
         let (entry_permits, mut held_permits) = mpsc::unbounded_channel();
@@ -180,9 +183,9 @@ impl RaftGroup {
                 () = outgoing.closed() => return,
                 _ = self.replica_state.wait_until(|_| false) => return,
             };
-            // Responses have the order of the requests, and follow once these are durable.
+            // Responses are in request order, and each is sent once its entries are durable.
             drop(held_permits.try_recv());
-            // A fatal error of the engine ends the stream, and the replica stops.
+            // A fatal openraft error closes the stream and stops the replica.
             let Some(Ok(result)) = result else { return };
             let item = wire::encode_response(&wire::stream_result_to_wire(&result));
             if outgoing.send(item).await.is_err() {
@@ -191,7 +194,7 @@ impl RaftGroup {
         }
     }
 
-    /// Last vote of this replica, or that of a later observed leader.
+    /// Returns this replica's last vote, or the vote of a newer leader that it has observed.
     pub(crate) fn last_vote(&self) -> Option<Vote> {
         let vote = self.raft.metrics().borrow_watched().vote;
         let observed = self
@@ -202,7 +205,7 @@ impl RaftGroup {
         (vote.leader_id.term > 0).then_some(vote)
     }
 
-    /// Starts an election in place of the leader or candidate with the vote `replaced`.
+    /// Starts an election to replace the leader or candidate whose vote is `replaced`.
     pub(crate) async fn replace_leader(&self, replaced: Vote) {
         if !self.may_lead() {
             return;
@@ -215,18 +218,18 @@ impl RaftGroup {
             self.raft.trigger().elect(false).await
         };
         if let Err(fatal) = started {
-            tracing::warn!(shard = %self.shard(), %fatal, "the election was not started");
+            tracing::warn!(shard = %self.shard(), %fatal, "cannot start an election");
         }
     }
 
-    /// Starts an election with a pre-vote. Replicas that still follow another leader refuse it, and no term
-    /// is used up.
+    /// Starts an election with a pre-vote. Replicas that still follow another leader reject it, so
+    /// the term is not incremented.
     pub(crate) async fn start_election(&self) {
         if !self.may_lead() {
             return;
         }
         if let Err(fatal) = self.raft.trigger().elect(true).await {
-            tracing::warn!(shard = %self.shard(), %fatal, "the election was not started");
+            tracing::warn!(shard = %self.shard(), %fatal, "cannot start an election");
         }
     }
 
@@ -248,7 +251,7 @@ enum EntryStreamError {
     Wire(#[from] WireError),
     #[error(transparent)]
     NotAdmitted(#[from] SenderRejection),
-    /// There is no disk space. The leader repeats the entries until there is.
+    /// The disk is full. The leader resends the entries until there is space.
     #[error(transparent)]
     NoRoom(#[from] GroupError),
 }
@@ -259,7 +262,7 @@ struct EntryRequestStream {
     from: NodeId,
     incoming: mpsc::Receiver<Bytes>,
     responses: mpsc::Sender<Bytes>,
-    /// Passes on the memory permit of each request, which is held until the response.
+    /// Forwards each request's memory permit, which is held until the response is sent.
     entry_permits: mpsc::UnboundedSender<Option<OwnedSemaphorePermit>>,
 }
 
@@ -283,12 +286,13 @@ impl EntryRequestStream {
             // Not logged here: it was reported when the disk became full.
             EntryStreamError::NoRoom(_) => self.group.request_snapshot(self.from),
             error => {
-                tracing::warn!(shard = %self.group.shard(), from = %NodeName(self.from), %error, "a stream of log entries was refused");
+                tracing::warn!(shard = %self.group.shard(), from = %NodeName(self.from), %error, "rejected a replication stream");
             }
         }
         if let EntryStreamError::NotAdmitted(SenderRejection::StaleSender { recoveries }) = error {
             let response = wire::encode_response(&WireAppendResult::StaleSender { recoveries });
-            // An error means that the sender has gone. Its next stream gets the same response.
+            // A send error means that the sender has disconnected. Its next stream gets the same
+            // response.
             let _ = self.responses.send(response).await;
         }
         None

@@ -1,15 +1,17 @@
-//! Checks of the replicas that send requests.
+//! Validation of the sender of a Raft RPC.
 //!
-//! A request must belong to its sender: a candidate requests its own vote, and a leader sends its own
-//! entries.
+//! A request must match its sender: a candidate requests votes only for itself, and a leader sends
+//! only its own entries.
 //!
-//! It must also come from the same recovery of the group. A group that lost its quorum for good is recovered
-//! from one replica (`QuorumRecovery`). Other replicas may have other entries under the same indexes. If they
-//! come back, they are a quorum by their own membership, and could elect a leader that replaces the recovered
-//! data. The upper half of a term therefore counts the recoveries. This count is part of every vote, and so
-//! of every request and of every replica's disk. A sender with a lower count is told so, and never learns a
-//! term of the new count. A replica that learns of a higher count stops. Both are dropped and created again,
-//! because the group's record names other nodes. An empty replica accepts any count.
+//! The sender must also belong to the same recovery of the group. A group that has permanently lost
+//! its quorum is recovered from one replica (`QuorumRecovery`). The other replicas may have
+//! different entries at the same indexes. If they return, they form a quorum under their old
+//! membership, and could elect a leader that overwrites the recovered data. To prevent this, the
+//! upper half of the term counts recoveries. The count is thus part of every vote, every request
+//! and every replica's persistent state. A sender with a lower count is rejected as stale, and
+//! never learns a term with the new count. A replica that sees a higher count stops. In both cases
+//! the stale replica is dropped and recreated, because the group's record in the directory lists
+//! other nodes. An empty replica accepts any count.
 
 use mailrook_transport::NodeName;
 use mailrook_types::NodeId;
@@ -17,7 +19,7 @@ use thiserror::Error;
 
 use super::{raft_group::RaftGroup, replica_state::ReplicaState, wire::WireVote};
 
-/// Bits of a term that are left for elections: one a second for 136 years.
+/// Number of low bits of a term that count elections: enough for one per second for 136 years.
 const ELECTION_BITS: u32 = 32;
 
 /// Number of recoveries before `term`.
@@ -33,26 +35,29 @@ pub(crate) fn recovery_term(term: u64) -> u64 {
 /// Reason why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub(super) enum SenderRejection {
-    /// The request does not belong to its sender.
-    #[error("{} speaks for another node, or as what it is not", NodeName(*from))]
+    /// The request does not match its sender.
+    #[error("{} sent a request on behalf of another node, or in a role that it does not have", NodeName(*from))]
     WrongSender { from: NodeId },
-    /// The sender's replica is older than the group's last recovery.
-    #[error("the group was brought back from another copy since")]
+    /// The sender's replica predates the group's last recovery.
+    #[error("the sender's replica predates a recovery of the group")]
     StaleSender { recoveries: u64 },
-    /// This replica is older than the group's last recovery.
-    #[error("this copy is of before the group was brought back from another one")]
+    /// This replica predates the group's last recovery.
+    #[error("this replica predates a recovery of the group")]
     StaleReplica,
 }
 
 /// Stops a replica that learns of a later recovery of the group.
 pub(super) fn stop_stale_replica(replica_state: &ReplicaState, from: NodeId) {
-    tracing::error!(from = %NodeName(from), "the group was recovered without this copy, which stops");
-    replica_state.stop_stale("the group was brought back from another node's copy, and this copy is of before: it is dropped, and made anew");
+    tracing::error!(from = %NodeName(from), "stopping this replica: the group was recovered without it");
+    replica_state.stop_stale(
+        "the group was recovered from another node's replica; this replica is stale, and will be \
+     dropped and recreated",
+    );
 }
 
 impl RaftGroup {
-    /// Checks the vote in a request. It must be committed if a leader sends it, and uncommitted from a
-    /// candidate.
+    /// Validates the vote in a request: it must be committed if sent by a leader, and uncommitted
+    /// if sent by a candidate.
     pub(super) fn check_sender(
         &self,
         from: NodeId,
@@ -74,7 +79,7 @@ impl RaftGroup {
         Ok(())
     }
 
-    /// True if the group was not recovered between this replica's data and `term`.
+    /// True if `term` belongs to the same recovery of the group as this replica's data.
     pub(crate) fn is_same_recovery(&self, term: u64) -> bool {
         self.replica_state.recovery_count() == recovery_count(term)
     }

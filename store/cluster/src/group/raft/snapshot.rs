@@ -1,10 +1,10 @@
 //! Snapshots for openraft.
 //!
-//! The flushed state of a group is its snapshot, so nothing is copied until a snapshot is sent. Then a
-//! replica gets what it lacks of a checkpoint ([`catch_up`](super::catch_up)), or, if one of the nodes is of an
-//! older release, its files ([`snapshot_sender`](super::snapshot_sender),
-//! [`snapshot_receiver`](super::snapshot_receiver)). A received snapshot is a folder on the group's file
-//! system.
+//! A group's flushed state serves as its snapshot, so nothing is copied until a snapshot must be
+//! sent. The replica then receives the parts of a checkpoint that it is missing
+//! ([`catch_up`](super::catch_up)) or, if either node runs an older release, the checkpoint's files
+//! ([`snapshot_sender`](super::snapshot_sender), [`snapshot_receiver`](super::snapshot_receiver)).
+//! A received snapshot is a directory on the group's file system.
 
 use std::{io, path::PathBuf, sync::Arc};
 
@@ -20,15 +20,15 @@ use crate::{
 /// Location of a snapshot's data.
 #[derive(Clone)]
 pub(crate) enum SnapshotSource {
-    /// The group's own state. A checkpoint is created before sending it, which may contain later entries:
-    /// [`SnapshotSource::checkpoint`].
+    /// The group's live state. It is checkpointed before sending, so the checkpoint may contain
+    /// later entries: see [`SnapshotSource::checkpoint`].
     CurrentState(Arc<GroupStateStore>),
-    /// Folder with a received checkpoint.
+    /// Directory that contains a received checkpoint.
     Folder(PathBuf),
 }
 
 impl SnapshotSource {
-    /// Creates a checkpoint, and returns its folder and last entry. Blocks.
+    /// Creates a checkpoint, and returns its metadata and directory. This call blocks.
     pub(crate) fn checkpoint(&self, name: &str) -> io::Result<(SnapshotMeta, PathBuf)> {
         match self {
             SnapshotSource::CurrentState(state) => {
@@ -37,7 +37,7 @@ impl SnapshotSource {
                 Ok((snapshot_meta(&applied), folder))
             }
             SnapshotSource::Folder(_) => Err(io::Error::other(
-                "a snapshot that arrived is installed, not sent on",
+                "a received snapshot can only be installed, not forwarded",
             )),
         }
     }
@@ -51,8 +51,9 @@ pub(super) fn snapshot_meta(applied: &AppliedState) -> SnapshotMeta {
     }
 }
 
-/// Snapshot to send; `None` if nothing is applied. The leader continues with the entries after its position,
-/// so that of the flushed state would send all unflushed data twice. At a start the two are the same.
+/// Returns the snapshot to send, or `None` if nothing has been applied. The leader resumes
+/// replication after the snapshot's position, so using the flushed position would send all
+/// unflushed data twice. At startup the two positions are equal.
 pub(super) fn applied_snapshot(state: &Arc<GroupStateStore>) -> Option<Snapshot> {
     let applied = state.applied();
     applied.log_id?;
@@ -78,8 +79,8 @@ fn flushed_snapshot(
     })
 }
 
-/// Builder of snapshots. It flushes only if nothing is flushed yet. The result tells openraft the flushed
-/// position, up to which it compacts the log.
+/// Snapshot builder that flushes only if nothing has been flushed yet. The snapshot reports the
+/// flushed position to openraft, which compacts the log up to it.
 pub(crate) struct FlushedSnapshotBuilder {
     pub(super) state: Arc<GroupStateStore>,
     pub(super) fault_injection: Option<FaultInjection>,
@@ -97,6 +98,6 @@ impl RaftSnapshotBuilder<RaftTypes> for FlushedSnapshotBuilder {
             .await?
             .map_err(io::Error::other)?;
         flushed_snapshot(&self.state, self.fault_injection)
-            .ok_or_else(|| io::Error::other("nothing is applied yet"))
+            .ok_or_else(|| io::Error::other("no entry has been applied yet"))
     }
 }

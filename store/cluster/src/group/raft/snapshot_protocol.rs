@@ -1,5 +1,5 @@
-//! Messages of a transfer of whole files, for nodes that do not know [`catch_up`](super::catch_up). It has a
-//! stream of its own:
+//! Full-file snapshot transfer protocol, for nodes that do not support
+//! [`catch_up`](super::catch_up). It runs on a dedicated stream:
 //!
 //! ```text
 //! leader                                      replica
@@ -9,19 +9,19 @@
 //!                                       ◀──   Installed, or Failed
 //! ```
 //!
-//! A complete file is kept until the snapshot is installed, even if the connection breaks. Files are stored
-//! under their digests, so that a later offer of the same file does not transfer it again.
+//! Complete files are kept until the snapshot is installed, even if the connection is lost. They
+//! are stored by digest, so a later offer of the same file does not transfer it again.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use super::wire::{WireLogId, WireVote};
 
-/// Bytes that are read and sent at once: large enough to use the disk well, small enough for a slow
-/// receiver's memory.
+/// Chunk size: large enough for efficient disk I/O, and small enough to bound a slow receiver's
+/// memory.
 pub(super) const CHUNK_BYTES: usize = 512 << 10;
 
-/// File of a snapshot.
+/// One file in a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SnapshotFile {
     pub(super) name: String,
@@ -48,13 +48,13 @@ pub(super) struct MissingFile {
     pub(super) offset: u64,
 }
 
-/// Reply of the receiver.
+/// Response from the snapshot receiver.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum SnapshotReply {
     Missing(Vec<MissingFile>),
-    /// Installed, with the receiver's vote.
+    /// The snapshot was installed. Carries the receiver's vote.
     Installed(WireVote),
-    /// Not installed, with the reason.
+    /// The snapshot was not installed. Carries the reason.
     Failed(String),
 }
 

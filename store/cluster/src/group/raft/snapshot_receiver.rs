@@ -1,9 +1,9 @@
-//! Steps of all transfers at a replica, and the receiving side of a transfer of whole files. See
-//! [`snapshot_protocol`](super::snapshot_protocol).
+//! Receiving side of a full-file snapshot transfer, and the steps common to all inbound transfers.
+//! See [`snapshot_protocol`](super::snapshot_protocol).
 //!
-//! Files are received into the group's folder `incoming`: complete files under their digests, incomplete ones
-//! under their digest and `.part`. Once all are complete they move under their own names to `incoming-whole`,
-//! which is then installed.
+//! Files are received into the group's `incoming` directory and named by digest, with a `.part`
+//! suffix while incomplete. Once all are complete, they are placed under their real names in
+//! `incoming-whole`, which is then installed.
 
 use std::{
     collections::BTreeMap,
@@ -35,10 +35,10 @@ use crate::{
     state::folder_bytes,
 };
 
-/// Time for a sender with a slow disk to send something.
+/// Timeout for the next chunk, allowing for a sender with a slow disk.
 const SENDER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Folder of a snapshot that is being received.
+/// Directory of a snapshot that is being received.
 struct IncomingSnapshot {
     folder: PathBuf,
     files: Vec<SnapshotFile>,
@@ -58,17 +58,17 @@ impl RaftGroup {
             Ok(vote) => SnapshotReply::Installed(vote),
             Err(error) => SnapshotReply::Failed(error.to_string()),
         };
-        // An error means that the sender has gone. It will offer the snapshot again.
+        // A send error means that the sender has disconnected. It will offer the snapshot again.
         let _ = stream.outgoing.send(wire::encode_response(&answer)).await;
     }
 
-    /// Runs a transfer, and records its outcome. A second one at the same time is refused.
+    /// Runs a transfer and records its outcome. Concurrent transfers are refused.
     pub(super) async fn run_transfer(
         &self,
         transfer: impl Future<Output = io::Result<WireVote>>,
     ) -> io::Result<WireVote> {
         let Ok(mut behind_at) = self.receiving.try_lock() else {
-            return Err(io::Error::other("another snapshot is on its way"));
+            return Err(io::Error::other("another snapshot transfer is in progress"));
         };
         *behind_at = Some(self.position());
         let received = transfer.await;
@@ -76,18 +76,18 @@ impl RaftGroup {
         (self.catch_up).end(received.as_ref().err().map(io::Error::to_string));
         match &received {
             Ok(_) => {}
-            // The full disk was reported when it became full.
+            // A full disk has already been logged.
             Err(error) if disk_reserve::is_disk_full(error.kind()) => {
-                tracing::debug!(shard = %self.shard(), %error, "there is no disk space for a snapshot");
+                tracing::debug!(shard = %self.shard(), %error, "not enough disk space for a snapshot");
             }
             Err(error) => {
-                tracing::warn!(shard = %self.shard(), %error, "a snapshot was not installed");
+                tracing::warn!(shard = %self.shard(), %error, "cannot install a snapshot");
             }
         }
         received
     }
 
-    /// Runs `work` until it ends or the replica stops.
+    /// Runs `work` until it completes or the replica stops.
     pub(super) async fn unless_stopped<T>(
         &self,
         work: impl Future<Output = io::Result<T>>,
@@ -133,10 +133,10 @@ impl RaftGroup {
         space.check()?;
         self.catch_up.begin(0, space.remaining_bytes);
         let answer = wire::encode_response(&SnapshotReply::Missing(missing.clone()));
-        let gone = |_| io::Error::other("the sender is gone");
+        let gone = |_| io::Error::other("the sender disconnected");
         stream.outgoing.send(answer).await.map_err(gone)?;
         for MissingFile { file, offset } in missing {
-            // The index comes from the same list.
+            // The index was derived from this same list, so it is in bounds.
             let info = incoming.files[file as usize].clone();
             let wanted = MissingFile { file, offset };
             receive_file(self, &incoming, wanted, &info, &mut space, stream).await?;
@@ -153,7 +153,8 @@ impl RaftGroup {
         offer: &SnapshotOffer,
         folder: PathBuf,
     ) -> io::Result<WireVote> {
-        // Checked again, because the transfer took time.
+        // Validate the offer again, because the replica's state may have changed during the
+        // transfer.
         let meta = self.check_offer(from, offer).await?;
         let snapshot = Snapshot {
             meta,
@@ -167,8 +168,8 @@ impl RaftGroup {
         Ok((&installed.vote).into())
     }
 
-    /// Checks the offer, and returns the snapshot's metadata. An invalid snapshot would stop the consensus
-    /// engine.
+    /// Validates the offer and returns the snapshot's metadata. An invalid snapshot would be fatal
+    /// to openraft.
     pub(super) async fn check_offer(
         &self,
         from: NodeId,
@@ -179,10 +180,14 @@ impl RaftGroup {
         let last = LogId::from(offer.last);
         let membership = decode_membership(&offer.membership)?;
         if last.leader_id > Vote::from(offer.vote).leader_id {
-            return Err(io::Error::other("it is of a later leader than its sender"));
+            return Err(io::Error::other(
+                "the snapshot's last entry is from a later leader than its sender",
+            ));
         }
         if *membership.log_id() > Some(last) {
-            return Err(io::Error::other("its members are of a later entry than it"));
+            return Err(io::Error::other(
+                "the snapshot's membership is newer than its last entry",
+            ));
         }
         let committed = self
             .raft
@@ -194,7 +199,7 @@ impl RaftGroup {
                 last_membership: membership,
             }),
             Some(committed) => Err(io::Error::other(format!(
-                "it ends in {last}, and {committed} is committed here"
+                "the snapshot ends at {last}, but this replica has committed {committed}"
             ))),
         }
     }
@@ -217,15 +222,15 @@ async fn receive_file(
     while remaining > 0 {
         let item = tokio::time::timeout(SENDER_TIMEOUT, stream.incoming.recv())
             .await
-            .map_err(|_| io::Error::other("the sender says nothing"))?
-            .ok_or_else(|| io::Error::other("the connection broke"))?;
+            .map_err(|_| io::Error::other("timed out waiting for the sender"))?
+            .ok_or_else(|| io::Error::other("connection lost"))?;
         let bytes = match decode_chunk(item) {
             Some((chunk_file, bytes))
                 if chunk_file == file && bytes.len() as u64 <= remaining && !bytes.is_empty() =>
             {
                 bytes
             }
-            _ => return Err(io::Error::other("a chunk out of turn")),
+            _ => return Err(io::Error::other("unexpected snapshot chunk")),
         };
         space.check()?;
         group.catch_up.advance(0, bytes.len());
@@ -267,21 +272,21 @@ impl SnapshotSpace {
     }
 }
 
-/// Compares a received file with the offer, and marks it as complete.
+/// Verifies a received file against the offer, and marks it as complete.
 fn verify_file(partial: &Path, complete: &Path, info: &SnapshotFile) -> io::Result<()> {
     if digest_file(partial)? != (info.len, info.digest) {
-        // A wrong file is deleted, because it would stay wrong.
+        // Delete the corrupt file, because resuming it would not fix it.
         fs::remove_file(partial)?;
         return Err(io::Error::other(format!(
-            "{} did not arrive as it was sent",
+            "{} was corrupted in transit",
             info.name
         )));
     }
     fs::rename(partial, complete)
 }
 
-/// Checks that the names can be RocksDB's: no folders and no hidden files. The length of a message
-/// bounds their number.
+/// Checks that the names are plausible RocksDB file names: no directories and no hidden files. The
+/// message size limit bounds their number.
 fn check_names(files: &[SnapshotFile]) -> io::Result<()> {
     let is_plain = |name: &str| {
         !name.is_empty()
@@ -298,24 +303,26 @@ fn check_names(files: &[SnapshotFile]) -> io::Result<()> {
     if are_valid {
         Ok(())
     } else {
-        Err(io::Error::other("these are no files of a snapshot"))
+        Err(io::Error::other("invalid file list in the snapshot"))
     }
 }
 
 impl IncomingSnapshot {
     fn complete_path(&self, info: &SnapshotFile) -> PathBuf {
-        self.folder.join(hex(&info.digest))
+        self.folder.join(hex::encode(info.digest))
     }
 
     fn partial_path(&self, info: &SnapshotFile) -> PathBuf {
-        self.folder.join(format!("{}.part", hex(&info.digest)))
+        self.folder
+            .join(format!("{}.part", hex::encode(info.digest)))
     }
 
-    /// Prepares the folder, deletes files that this offer does not need, and returns the missing ones.
+    /// Prepares the directory, deletes files that this offer does not need, and returns the files
+    /// that are missing.
     fn list_missing_files(&self, current: &Path) -> io::Result<Vec<MissingFile>> {
         fs::create_dir_all(&self.folder)?;
         let wanted: BTreeMap<String, &SnapshotFile> = (self.files.iter())
-            .map(|info| (hex(&info.digest), info))
+            .map(|info| (hex::encode(info.digest), info))
             .collect();
         for entry in fs::read_dir(&self.folder)? {
             let entry = entry?;
@@ -344,7 +351,7 @@ impl IncomingSnapshot {
         Ok(missing)
     }
 
-    /// Reuses a file of the present state if it has the same content. Table files never change.
+    /// Reuses a file from the current state if it has the same contents. SST files are immutable.
     fn reuse_local_file(&self, current: &Path, info: &SnapshotFile) -> io::Result<bool> {
         let local_file = current.join(&info.name);
         let same_len =
@@ -354,7 +361,7 @@ impl IncomingSnapshot {
             return Ok(false);
         }
         match self.link_if_same(&local_file, info) {
-            // A compaction has removed the file meanwhile.
+            // A compaction has removed the file in the meantime.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             linked => linked,
         }
@@ -368,7 +375,7 @@ impl IncomingSnapshot {
         Ok(same)
     }
 
-    /// Links the files under their own names in a new folder.
+    /// Hard-links the files into a new directory under their real names.
     fn assemble_snapshot(&self, folder: PathBuf) -> io::Result<PathBuf> {
         if folder.exists() {
             fs::remove_dir_all(&folder)?;
@@ -381,10 +388,6 @@ impl IncomingSnapshot {
         fs::remove_dir_all(&self.folder)?;
         Ok(folder)
     }
-}
-
-fn hex(digest: &[u8; 32]) -> String {
-    digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

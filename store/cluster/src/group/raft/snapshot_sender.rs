@@ -1,5 +1,5 @@
-//! Start of all transfers to replicas, and the sending side of a transfer of whole files. See
-//! [`catch_up`](super::catch_up) and [`snapshot_protocol`](super::snapshot_protocol).
+//! Entry point for all outbound state transfers, and the sending side of a full-file transfer. See
+//! [`catch_up`] and [`snapshot_protocol`](super::snapshot_protocol).
 
 use std::{
     collections::HashMap,
@@ -37,13 +37,15 @@ use crate::{
     simulation::{self, run_blocking},
 };
 
-/// Most snapshots that a node sends at the same time. Each keeps a checkpoint and pins a log.
+/// Maximum number of shard snapshots that a node sends concurrently. Each holds a checkpoint and
+/// pins a log.
 const SNAPSHOTS_SENDING_MAX: usize = 2;
 
-/// Time for a receiver to answer, while it searches for files that it has, or writes a chunk.
+/// Timeout for a response from the receiver, which may be looking for reusable files or writing a
+/// chunk.
 const RECEIVER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Sender of all snapshots of a node. Clones share the limit.
+/// Sends snapshots for all groups on a node. Clones share the concurrency limit.
 #[derive(Clone)]
 pub(crate) struct SnapshotSender {
     permits: Arc<Semaphore>,
@@ -54,11 +56,12 @@ pub(crate) struct SnapshotSender {
     pub(crate) log_pins: LogPins,
 }
 
-/// Replicas that refused the last snapshot, with the time of the next offer and the present delay.
+/// Replicas that refused their last snapshot, with the time of the next offer and the current
+/// backoff.
 type Refusals = HashMap<(ShardId, NodeId), (Instant, Duration)>;
 
-/// Delay before a snapshot is offered again to a replica that refused it, for example for lack of space. It
-/// grows up to the maximum, because each offer takes a checkpoint.
+/// Initial backoff after a replica refuses a snapshot, for example for lack of space. It grows up
+/// to the maximum, because each offer creates a checkpoint.
 const OFFER_RETRY_MIN: Duration = Duration::from_millis(250);
 const OFFER_RETRY_MAX: Duration = Duration::from_secs(30);
 
@@ -74,7 +77,7 @@ impl Default for SnapshotSender {
     }
 }
 
-/// Folder of a checkpoint, which is deleted when the transfer is over.
+/// Checkpoint directory that is deleted when the transfer ends.
 pub(super) struct TemporaryCheckpoint {
     pub(super) folder: PathBuf,
 }
@@ -84,7 +87,7 @@ impl Drop for TemporaryCheckpoint {
         let folder = std::mem::take(&mut self.folder);
         let remove = move || {
             if let Err(error) = fs::remove_dir_all(&folder) {
-                tracing::warn!(folder = %folder.display(), %error, "a sent checkpoint could not be deleted, and stays until the next start");
+                tracing::warn!(folder = %folder.display(), %error, "cannot delete a checkpoint after sending it; it remains until the next start");
             }
         };
         if simulation::is_active() {
@@ -104,7 +107,7 @@ fn unreachable_error(error: &(impl std::error::Error + 'static)) -> StreamingErr
 }
 
 impl SnapshotSender {
-    /// Creates the sender of a node whose transfers, in both directions, share a rate limit.
+    /// Creates a node's snapshot sender. Inbound and outbound transfers share the rate limit.
     pub(crate) fn new(bytes_per_second: u64) -> SnapshotSender {
         SnapshotSender {
             permits: Arc::new(Semaphore::new(SNAPSHOTS_SENDING_MAX)),
@@ -115,10 +118,18 @@ impl SnapshotSender {
         }
     }
 
+    /// Acquires all permits, to simulate long-running transfers.
+    #[cfg(test)]
+    pub(crate) async fn occupy(&self) -> tokio::sync::OwnedSemaphorePermit {
+        let permits = Arc::clone(&self.permits).acquire_many_owned(SNAPSHOTS_SENDING_MAX as u32);
+        permits.await.unwrap()
+    }
+
     /// Sends a snapshot, and returns the receiver's vote once it is installed.
     ///
-    /// A call that has to wait fails afterwards, and the engine calls again. It continues the log from the
-    /// position that the state had at the call, and those entries are pinned only during a transfer.
+    /// If the call has to wait, it fails after waiting, so that openraft retries it. openraft
+    /// resumes replication from the position that the state had at the time of the call, and those
+    /// entries are pinned only during a transfer.
     pub(super) async fn send_snapshot(
         &self,
         factory: &ReplicaClientFactory,
@@ -126,7 +137,7 @@ impl SnapshotSender {
         vote: Vote,
         source: SnapshotSource,
     ) -> Result<Vote, StreamingError<RaftTypes>> {
-        let waited = || unreachable_error(&io::Error::other("the transfer had to wait"));
+        let waited = || unreachable_error(&io::Error::other("the snapshot transfer was postponed"));
         let refused = self.refusals.lock().get(&(factory.shard, to)).copied();
         if let Some((retry_at, _)) = refused.filter(|(retry_at, _)| *retry_at > Instant::now()) {
             tokio::time::sleep_until(retry_at).await;
@@ -134,7 +145,9 @@ impl SnapshotSender {
         }
         let probed = catch_up::probe(&*factory.network, to).await;
         let takes_differences = probed.map_err(|error| unreachable_error(&error))?;
-        let Ok(_permit) = self.permits.try_acquire() else {
+        // The meta group bypasses the limit, because it is small and all shards depend on it.
+        let permit = (factory.shard != ShardId::META).then(|| self.permits.try_acquire());
+        let Ok(_permit) = permit.transpose() else {
             // The semaphore is never closed.
             drop(self.permits.acquire().await);
             return Err(waited());
@@ -150,7 +163,7 @@ impl SnapshotSender {
         self.note_refusal((factory.shard, to), sent.as_ref().err());
         let vote = sent.map_err(streaming_error)?;
         pin.hand_over();
-        tracing::info!(shard = %factory.shard, to = %NodeName(to), "the snapshot is installed");
+        tracing::info!(shard = %factory.shard, to = %NodeName(to), "the peer installed the snapshot");
         Ok(vote)
     }
 
@@ -170,6 +183,17 @@ impl SnapshotSender {
         let stream = stream.map_err(io::Error::other)?;
         tracing::info!(shard = %factory.shard, to = %NodeName(to), files = files.len(), "sending a snapshot");
         transfer_files(stream, &checkpoint.folder, &files, &self.traffic).await
+    }
+
+    /// True if a replica of the shard keeps refusing snapshots, for example for lack of space.
+    pub(crate) fn is_refused(&self, shard: ShardId) -> bool {
+        // The map may still contain entries for replicas that have been removed.
+        self.refusals
+            .lock()
+            .iter()
+            .any(|(receiver, (retry_at, _))| {
+                receiver.0 == shard && retry_at.elapsed() < OFFER_RETRY_MAX
+            })
     }
 
     fn note_refusal(&self, receiver: (ShardId, NodeId), error: Option<&io::Error>) {
@@ -201,7 +225,7 @@ pub(super) fn build_offer(
         vote: (&vote).into(),
         last: last
             .map(WireLogId::from)
-            .ok_or_else(|| io::Error::other("nothing is applied yet"))?,
+            .ok_or_else(|| io::Error::other("no entry has been applied yet"))?,
         membership: encode_membership(&meta.last_membership),
         files,
     })
@@ -217,7 +241,7 @@ fn create_checkpoint(
     for entry in fs::read_dir(&checkpoint.folder)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        // RocksDB's lock and info log belong to each database itself.
+        // RocksDB's lock file and info log are specific to each database instance.
         if name == "LOCK" || name.starts_with("LOG") {
             continue;
         }
@@ -246,8 +270,9 @@ async fn transfer_files(
     };
     for MissingFile { file, offset } in missing {
         let info = usize::try_from(file).ok().and_then(|at| files.get(at));
-        let info =
-            info.ok_or_else(|| io::Error::other("it asks for a file that was not offered"))?;
+        let info = info.ok_or_else(|| {
+            io::Error::other("the receiver requested a file that was not offered")
+        })?;
         let path = folder.join(&info.name);
         let mut reader = run_blocking(move || {
             let mut reader = File::open(path)?;
@@ -266,7 +291,7 @@ async fn transfer_files(
                 tokio::time::timeout(RECEIVER_TIMEOUT, sent).await,
                 Ok(Ok(()))
             ) {
-                // The receiver's last message, which may contain the reason.
+                // Read the receiver's final message, which may contain the reason.
                 return installed_vote(receive_reply(&mut stream).await?);
             }
         }
@@ -285,8 +310,8 @@ fn read_file_chunk(mut reader: File, remaining: u64) -> io::Result<(Bytes, File)
 async fn receive_reply(stream: &mut NodeChannel) -> io::Result<SnapshotReply> {
     let item = tokio::time::timeout(RECEIVER_TIMEOUT, stream.incoming.recv())
         .await
-        .map_err(|_| io::Error::other("the receiver says nothing"))?
-        .ok_or_else(|| io::Error::other("the connection broke"))?;
+        .map_err(|_| io::Error::other("timed out waiting for the receiver"))?
+        .ok_or_else(|| io::Error::other("connection lost"))?;
     wire::decode_response(&item).map_err(io::Error::other)
 }
 
@@ -294,6 +319,6 @@ fn installed_vote(answer: SnapshotReply) -> io::Result<Vote> {
     match answer {
         SnapshotReply::Installed(vote) => Ok(vote.into()),
         SnapshotReply::Failed(cause) => Err(io::Error::other(SnapshotRefused(cause))),
-        SnapshotReply::Missing(_) => Err(io::Error::other("an answer out of turn")),
+        SnapshotReply::Missing(_) => Err(io::Error::other("unexpected reply from the receiver")),
     }
 }

@@ -1,4 +1,4 @@
-//! State machine of a group, as openraft's storage of applied commands.
+//! Adapts a group's state machine to openraft's storage interface.
 
 use std::{
     any::Any,
@@ -30,19 +30,19 @@ use crate::{
     state::{AppliedState, GroupStateStore},
 };
 
-/// Most commands in one write to the state store: many, because each write costs the same, but few enough
-/// that the first proposer does not wait long.
+/// Maximum number of commands per state store write: enough to amortize the fixed cost of a write,
+/// without delaying the first proposer for long.
 const BATCH_COMMANDS_MAX: usize = 512;
 
-/// Most bytes of commands in one write.
+/// Maximum total size of the commands in one write.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
 const REPLICA_BEING_ADDED: &str =
-    "another copy of the group is being made, which must hold the same";
+    "a replica is being added to the group, and must end up with the same state";
 
 type Responder = EntryResponder<RaftTypes>;
 
-/// State machine of a group with its state.
+/// A group's state machine and its state store.
 pub(crate) struct GroupStateMachine {
     pub(super) state_machine: Arc<dyn StateMachine>,
     pub(super) state: Arc<GroupStateStore>,
@@ -62,9 +62,9 @@ struct BatchResult {
 
 /// Reason why a batch was not applied.
 enum ApplyFailure {
-    /// There is no disk space. Nothing has changed, and the batch is tried again.
+    /// The disk is full. Nothing was changed, and the batch is retried.
     DiskFull(String),
-    /// The entry at this index of the batch needs damaged data. Nothing has changed.
+    /// The entry at `position` in the batch depends on damaged data. Nothing was changed.
     Damaged { position: usize, cause: String },
     /// The batch can never be applied.
     Failed(String),
@@ -72,7 +72,10 @@ enum ApplyFailure {
 
 impl ApplyFailure {
     fn panicked(panic: &(dyn Any + Send)) -> ApplyFailure {
-        ApplyFailure::Failed(format!("it panicked: {}", crate::panic_message(panic)))
+        ApplyFailure::Failed(format!(
+            "the state machine panicked: {}",
+            crate::panic_message(panic)
+        ))
     }
 }
 
@@ -86,11 +89,11 @@ impl From<KvError> for ApplyFailure {
 }
 
 impl GroupStateMachine {
-    /// Applies a whole batch, and then answers the proposers.
+    /// Applies an entire batch, then responds to the proposers.
     ///
-    /// A majority of other nodes may have made the batch durable before this one, which is waited for. The
-    /// state can be flushed at any time, and must not contain more than the log after a crash, or it would be
-    /// taken for that of another log.
+    /// A quorum of other nodes may commit the batch before it is durable locally, so this first
+    /// waits for the local log. The state can be flushed at any time, and must never be ahead of
+    /// the log after a crash, or it would appear to belong to a different log.
     async fn apply_batch(&self, batch: &mut Vec<Responder>) -> Result<(), io::Error> {
         let Some(last) = batch.last().map(|(entry, _)| entry.log_id) else {
             return Ok(());
@@ -125,7 +128,7 @@ impl GroupStateMachine {
     }
 
     async fn wait_for_space(&self, space_wait: &mut Option<DiskSpaceWait>, cause: &str) {
-        let what = || format!("the tables of group {}", self.shard());
+        let what = || format!("the database of group {}", self.shard());
         let space_wait =
             space_wait.get_or_insert_with(|| self.reserve.wait_for_space(what(), cause));
         tokio::time::sleep(space_wait.next_retry_delay()).await;
@@ -146,25 +149,26 @@ impl GroupStateMachine {
         }
     }
 
-    /// Stops the replica, which cannot continue.
+    /// Stops the replica after an unrecoverable failure to apply a batch.
     fn stop_replica(&self, last: &LogId, failure: ApplyFailure) -> io::Error {
         let (ApplyFailure::DiskFull(cause)
         | ApplyFailure::Damaged { cause, .. }
         | ApplyFailure::Failed(cause)) = failure;
         let cause = format!("applying up to entry {} failed: {cause}", last.index);
-        tracing::error!(cause, "the group stops on this node");
+        tracing::error!(shard = %self.shard(), cause, "a replica was stopped after an error");
         self.replica_state.stop(&cause);
         io::Error::other(cause)
     }
 
-    /// Applies the commands that do not need damaged data, and skips the others.
+    /// Applies the commands that do not depend on damaged data, and skips the others.
     ///
-    /// A command is skipped only if no other replica has its entry, because the replicas would differ from
-    /// then on. A replica that is added later is filled with a snapshot
-    /// ([`RaftGroup::add_learner`](super::raft_group::RaftGroup::add_learner)). A replayed command is never
-    /// skipped, because it may have been acknowledged; its proposer must be waiting here.
+    /// A command is skipped only if no other replica has its entry, because the replicas would
+    /// otherwise diverge. A replica that is added later is initialized from a snapshot
+    /// ([`RaftGroup::add_learner`](super::raft_group::RaftGroup::add_learner)). A replayed command
+    /// is never skipped, because it may already have been acknowledged: the proposer must still be
+    /// waiting on this node.
     async fn apply_skipping_damaged(&self, batch: Vec<Responder>) -> Result<(), io::Error> {
-        // The next part is the last element.
+        // Stack of sub-batches, with the next one on top.
         let mut pending = vec![batch];
         while let Some(mut batch) = pending.pop() {
             let Some(last) = batch.last().map(|(entry, _)| entry.log_id) else {
@@ -203,10 +207,11 @@ impl GroupStateMachine {
         Ok(())
     }
 
-    /// Marks an entry as applied without its changes. This is flushed, because later commands are answered as
-    /// if the entry had never existed.
+    /// Marks an entry as applied without applying its changes. The state is flushed, because later
+    /// commands are executed as if the entry had never existed.
     async fn skip_entry(&self, entry: &Entry, cause: &str) -> Result<(), io::Error> {
-        tracing::error!(shard = %self.shard(), entry = entry.log_id.index, cause, "a command is skipped because the data that it needs is damaged, and there is no other copy of it. Restore the data from a backup");
+        tracing::error!(shard = %self.shard(), entry = entry.log_id.index, cause, "skipping a command because the data that it needs is damaged and there is no other \
+         replica. Restore the data from a backup");
         let mut applied = self.state.applied();
         applied.log_id = Some(entry.log_id);
         let mut space_wait = None;
@@ -215,7 +220,7 @@ impl GroupStateMachine {
             let replica_state = Arc::clone(&self.replica_state);
             let skipped = run_blocking(move || {
                 let index = applied.log_id.map_or(0, |id| id.index);
-                // A replica that is added from now on gets a state after this entry.
+                // Any replica added from now on receives a snapshot taken after this entry.
                 let committed = replica_state
                     .run_as_only_holder(index, || state.commit(KvWriteBatch::default(), applied));
                 committed.ok_or_else(|| KvError::Damaged(REPLICA_BEING_ADDED.into()))??;
@@ -290,10 +295,10 @@ impl GroupStateMachine {
         if changed_keys.is_empty() || self.changes.receiver_count() == 0 {
             return;
         }
-        // The highest number of each key.
+        // Keep only the highest number for each key.
         changed_keys.sort_unstable_by(|a, b| b.cmp(a));
         changed_keys.dedup_by_key(|(key, _)| *key);
-        // An error means that the last subscriber has just gone.
+        // A send error means that the last subscriber has just been dropped.
         let _ = self.changes.send(GroupChange::Keys(changed_keys.into()));
     }
 }
@@ -346,22 +351,24 @@ impl RaftStateMachine<RaftTypes> for GroupStateMachine {
         snapshot: SnapshotSource,
     ) -> Result<(), io::Error> {
         let SnapshotSource::Folder(folder) = snapshot else {
-            return Err(io::Error::other("this snapshot is the state itself"));
+            return Err(io::Error::other(
+                "cannot install the replica's own state as a snapshot",
+            ));
         };
         let Some(last) = &meta.last_log_id else {
-            return Err(io::Error::other("an empty snapshot"));
+            return Err(io::Error::other("the snapshot is empty"));
         };
         self.log.record_snapshot_install(last).await?;
         let state = Arc::clone(&self.state);
         let installed = run_blocking(move || {
             let installed = state.install(&folder);
-            // Replaced states that are still being read are removed by maintenance.
+            // Maintenance later removes any replaced states that still have readers.
             state.remove_replaced();
             installed
         });
         let installed = installed.await?.map_err(io::Error::other)?;
         if super::snapshot::snapshot_meta(&installed) != *meta {
-            let cause = "a snapshot is not as far as its sender said";
+            let cause = "the installed snapshot does not match the metadata from its sender";
             self.replica_state.stop(cause);
             return Err(io::Error::other(cause));
         }

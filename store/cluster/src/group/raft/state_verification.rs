@@ -1,7 +1,7 @@
-//! Verification of the whole state before it is copied to a first other replica.
+//! Verifies the entire state before it is copied to a group's second replica.
 //!
-//! A single replica serves intact data around damage. Other replicas would get the same damage, and among
-//! several replicas each one that reads it stops. So none is added until everything is readable.
+//! A sole replica keeps serving its intact data despite damage. A new replica would either fail to
+//! catch up or inherit the damage, so none is added until everything is readable.
 
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -11,16 +11,16 @@ use tokio::sync::OwnedMutexGuard;
 use super::{raft_group::RaftGroup, replica_state::ReplicaState};
 use crate::{GroupError, simulation::run_blocking, state::GroupStateStore};
 
-/// End of all keys. Their first byte is a table's tag, which is lower.
+/// Upper bound for all keys. The first byte of a key is a table tag, which is always lower.
 const KEY_END: [u8; 1] = [0xff];
 
-/// Progress of the verification. It continues from there, so that a repeated request after damage, or after a
-/// caller gave up, does not read everything again.
+/// Verification cursor. It lets a retry, after damage or after the caller gave up, resume without
+/// reading everything again.
 #[derive(Default)]
 pub(super) struct StateVerification {
     /// Number of verified key spaces.
     spaces_done: usize,
-    /// Last readable key of the next key space.
+    /// Last key successfully read in the key space that is being verified.
     last_key: Vec<u8>,
 }
 
@@ -75,7 +75,7 @@ impl RaftGroup {
         mut verification: OwnedMutexGuard<StateVerification>,
     ) -> Result<OwnedMutexGuard<StateVerification>, GroupError> {
         let (state, replica_state) = (Arc::clone(&self.state), Arc::clone(&self.replica_state));
-        // Continues if the caller gives up.
+        // The read continues even if the caller gives up.
         let read = run_blocking(move || {
             let read = verification.resume(&state, &replica_state);
             (read, verification)
@@ -86,8 +86,9 @@ impl RaftGroup {
         match read {
             Ok(()) => Ok(verification),
             Err(KvError::Damaged(what)) => Err(refused(format!(
-                "a part of what is stored is damaged, and another copy would be, too: remove the messages that cannot be opened, or \
-                 restore the data directory from a backup ({what})"
+                "stored data is damaged, and a new replica would inherit the damage: delete the \
+                 messages that cannot be opened, or restore the data directory from a backup \
+                 ({what})"
             ))),
             Err(error) => Err(refused(error.to_string())),
         }

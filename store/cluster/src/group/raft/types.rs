@@ -1,4 +1,4 @@
-//! openraft's types with this crate's parameters.
+//! Aliases for openraft's types, instantiated for this crate.
 
 use std::fmt;
 
@@ -14,7 +14,8 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::data_dir::{LogPosition, SavedVote};
 
-/// Type configuration of openraft. Nodes are plain numbers here, because the directory knows their addresses.
+/// openraft's type configuration. Nodes are plain IDs, because their addresses are stored in the
+/// directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RaftTypes;
 
@@ -51,7 +52,7 @@ pub(crate) type Snapshot = alias::SnapshotOf<RaftTypes, super::snapshot::Snapsho
 /// Command in a log entry.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct LogCommand {
-    /// Log's time, as stamped by the leader.
+    /// Timestamp assigned by the leader.
     pub(crate) time_ms: i64,
     /// Command for the state machine.
     pub(crate) bytes: Bytes,
@@ -74,12 +75,12 @@ impl fmt::Display for LogCommand {
 pub(crate) enum CommandOutcome {
     /// Reply of the state machine.
     Applied(Bytes),
-    /// Skipped, because it needs damaged data.
+    /// The command was skipped, because it depends on damaged data.
     Damaged(String),
 }
 
-/// Sender of a proposal's result. The proposal counts as in flight until the result is sent, even if the
-/// proposer has given up.
+/// Delivers a proposal's result. The proposal counts as in flight until the result is sent, even if
+/// the proposer has given up.
 pub(crate) struct ProposalResponder<T> {
     pub(crate) result_sender: oneshot::Sender<T>,
     pub(crate) _permit: OwnedSemaphorePermit,

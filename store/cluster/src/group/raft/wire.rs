@@ -1,5 +1,5 @@
-//! Encoding of the messages between replicas. It is independent of the consensus engine's own format, which
-//! may change.
+//! Wire format for messages between replicas. It is independent of openraft's own serialization,
+//! which may change.
 //!
 //! Format of a request:
 //!
@@ -9,8 +9,8 @@
 //! 5   body      a versioned record of `mailrook_kv::encode`, followed by any entries
 //! ```
 //!
-//! Entries follow their record. Each consists of its head, the length of its body as u32, and the body, as in
-//! the log. Decoding a received request does not copy the bodies.
+//! Log entries follow the request record. Each consists of its header, its body length as a u32,
+//! and its body, encoded as in the log. Decoding a request does not copy the bodies.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mailrook_kv::{decode, encode};
@@ -26,19 +26,19 @@ use super::types::{LogId, RaftTypes, Vote};
 use crate::log::{EncodedRaftEntry, HEAD_BYTES, decode_entry, encode_entry, log_id};
 
 const VERSION: u8 = 1;
-/// Length of version and shard.
+/// Length of the version and shard prefix.
 const PREFIX_BYTES: usize = 5;
 
 /// Error for a message that cannot be decoded.
 #[derive(Debug, Error)]
-#[error("what another node sent cannot be read: {0}")]
+#[error("malformed message from a peer: {0}")]
 pub(crate) struct WireError(String);
 
 fn unreadable(what: impl ToString) -> WireError {
     WireError(what.to_string())
 }
 
-/// Log id in openraft's order.
+/// Log ID, ordered as in openraft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct WireLogId {
     term: u64,
@@ -89,10 +89,10 @@ impl From<WireVote> for Vote {
     }
 }
 
-/// Request to another replica. New variants are only added at the end.
+/// Request to another replica. Variants are append-only.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum RaftRequest {
-    /// Append request, followed by the entries.
+    /// AppendEntries request, followed by the entries.
     Append {
         vote: WireVote,
         before: Option<WireLogId>,
@@ -100,18 +100,18 @@ pub(crate) enum RaftRequest {
         entries: u32,
     },
     Vote(WireVoteRequest),
-    /// Question whether the vote would be granted, without any effect.
+    /// Pre-vote: asks whether the vote would be granted, without side effects.
     PreVote(WireVoteRequest),
-    /// Leader transfer, sent by the leader or by replicas that know of its failure.
+    /// Leadership transfer, sent by the leader or by replicas that have detected its failure.
     TransferLeader {
         from: WireVote,
         to: u64,
         last: Option<WireLogId>,
     },
-    /// Question whether the node would accept the leadership.
+    /// Asks whether the node would accept leadership.
     CanLead,
-    /// Request to the leader to compact its log, because this replica has no space for entries, but possibly
-    /// for a snapshot.
+    /// Asks the leader to compact its log, because this replica has no space for the entries but
+    /// may have space for a snapshot.
     CompactLog,
 }
 
@@ -122,7 +122,7 @@ pub(crate) struct WireVoteRequest {
     by_transfer: bool,
 }
 
-/// Response of another replica.
+/// Response from another replica.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum RaftResponse {
     Appended(WireAppendResult),
@@ -133,7 +133,7 @@ pub(crate) enum RaftResponse {
     },
     TransferAccepted,
     CanLead(bool),
-    /// The sender's replica is older than the group's last recovery.
+    /// The sender's replica predates the group's last recovery.
     StaleSender {
         recoveries: u64,
     },
@@ -142,11 +142,11 @@ pub(crate) enum RaftResponse {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum WireAppendResult {
-    /// All entries of the request are appended.
+    /// All entries in the request were appended.
     WholeRequest,
-    /// Entries up to this one are appended.
+    /// Entries up to and including this one were appended.
     UpTo(Option<WireLogId>),
-    /// The preceding entry is missing; its id, if known.
+    /// The follower lacks the preceding entry. Carries that entry's ID, if known.
     Conflict(Option<WireLogId>),
     HigherVote(WireVote),
     /// Same meaning as [`RaftResponse::StaleSender`].
@@ -158,12 +158,12 @@ pub(crate) enum WireAppendResult {
 /// Splits a request into its shard and the rest.
 pub(crate) fn split_shard(mut request: Bytes) -> Result<(ShardId, Bytes), WireError> {
     if request.len() < PREFIX_BYTES {
-        return Err(unreadable("a request is too short"));
+        return Err(unreadable("truncated request"));
     }
     let version = request.get_u8();
     if version != VERSION {
         return Err(unreadable(format!(
-            "version {version} of a request is not known, it is from a newer Mailrook"
+            "unknown request version {version}, from a newer version of Mailrook"
         )));
     }
     Ok((ShardId(request.get_u32_le()), request))
@@ -177,7 +177,7 @@ fn with_shard_prefix(shard: ShardId, body: &[u8], extra_bytes: usize) -> BytesMu
     request
 }
 
-/// Encodes a request with the shard only, which opens a stream of append requests.
+/// Encodes the request that opens a replication stream, which contains only the shard.
 pub(crate) fn encode_stream_request(shard: ShardId) -> Bytes {
     with_shard_prefix(shard, &[], 0).freeze()
 }
@@ -186,7 +186,7 @@ pub(crate) fn encode_request(shard: ShardId, request: &RaftRequest) -> Bytes {
     encode_body(shard, &encode(request))
 }
 
-/// Encodes a request whose body has another format.
+/// Prefixes a body that is already encoded in a different format.
 pub(crate) fn encode_body(shard: ShardId, body: &[u8]) -> Bytes {
     with_shard_prefix(shard, body, 0).freeze()
 }
@@ -212,7 +212,7 @@ pub(crate) fn encode_append(shard: ShardId, request: &AppendEntriesRequest<RaftT
     message.freeze()
 }
 
-/// Decodes the record of a request, and returns it with the bytes after it.
+/// Decodes the request record, and returns it with the remaining bytes.
 pub(crate) fn decode_request(body: &Bytes) -> Result<(RaftRequest, Bytes), WireError> {
     let (request, rest): (RaftRequest, &[u8]) =
         postcard::take_from_bytes(body).map_err(unreadable)?;
@@ -231,7 +231,7 @@ pub(crate) fn decode_append(
         entries,
     } = request
     else {
-        return Err(unreadable("entries were expected"));
+        return Err(unreadable("expected log entries"));
     };
     let mut rest = rest;
     let mut decoded = Vec::new();
@@ -239,7 +239,7 @@ pub(crate) fn decode_append(
         decoded.push(decode_wire_entry(&mut rest)?);
     }
     if !rest.is_empty() {
-        return Err(unreadable("bytes are left over behind the entries"));
+        return Err(unreadable("trailing bytes after the log entries"));
     }
     Ok(AppendEntriesRequest {
         vote: vote.into(),
@@ -250,7 +250,7 @@ pub(crate) fn decode_append(
 }
 
 fn decode_wire_entry(rest: &mut Bytes) -> Result<super::Entry, WireError> {
-    let truncated = || unreadable("an entry is cut short");
+    let truncated = || unreadable("truncated log entry");
     if rest.len() < HEAD_BYTES + 4 {
         return Err(truncated());
     }
@@ -326,7 +326,7 @@ pub(crate) fn stream_result_from_wire(
         WireAppendResult::WholeRequest
         | WireAppendResult::Conflict(None)
         | WireAppendResult::StaleSender { .. } => {
-            return Err(unreadable("an answer that streams do not give"));
+            return Err(unreadable("invalid response on a replication stream"));
         }
     })
 }

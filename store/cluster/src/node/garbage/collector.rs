@@ -1,7 +1,9 @@
-//! Thread that collects garbage. In each pass it takes at most one step for each replica, and pauses after a
-//! step for as long as the configured rate demands. Flushes and RocksDB's own compactions are not slowed.
+//! Garbage collector thread. Each pass takes at most one step per replica, and pauses after each
+//! step as required by the configured rate and the [`duty_cycle`]. Flushes and RocksDB's automatic
+//! compactions are not throttled.
 
 use std::{
+    cmp::Reverse,
     collections::BTreeMap,
     sync::{Arc, atomic::Ordering, mpsc::Receiver},
     time::{Duration, Instant},
@@ -14,27 +16,33 @@ use super::{
     ErasureFailures, ReplicaGarbage,
     erasure::{self, Erasure, ErasureStep, Urgency},
     erasure_record::ErasureRecord,
+    replacement,
 };
 use crate::{
-    COMMAND_BYTES_MAX, ConsensusGroup,
-    group::raft::RaftGroup,
+    COMMAND_BYTES_MAX, ConsensusGroup, duty_cycle,
+    group::raft::{RaftGroup, catch_up::SpaceShortage},
     node::{NodeInner, maintenance::wait},
     startup_check::log_group_id,
-    state::{CompactionError, check_room},
+    state::{CompactionError, Damage, check_room},
 };
 
-/// Interval of checks for a forced erasure, and of passes while one waits.
+/// Polling interval for forced erasures, and the interval between passes while one is pending.
 const REQUEST_TICK: Duration = Duration::from_millis(250);
 
-/// Share of garbage in a group's blob files from which on they are rotated. A whole rotation then copies at
-/// most three bytes for each that it frees.
+/// Percentage of garbage at which a group's blob files are rotated. A full rotation then copies at
+/// most three bytes for each byte that it frees.
 const GARBAGE_PERCENT: u64 = 25;
 
-/// The same share while the disk is full.
+/// Garbage percentage that triggers a rotation while the disk is full.
 const GARBAGE_PERCENT_WHEN_FULL: u64 = 5;
 
-/// Interval of compactions of the bodies' index while the disk is full, which reveal the garbage.
-const FULL_DISK_COMPACTION_INTERVAL: Duration = Duration::from_secs(120);
+/// Number of ticks between compactions of the body index while any replica's disk is full. These
+/// compactions make RocksDB count deleted bodies as garbage.
+const FULL_DISK_COMPACTION_TICKS: u32 = 6;
+
+/// Number of ticks for which a damaged replica is skipped after a failed compaction, which would
+/// fail again at the same place.
+const DAMAGED_RETRY_TICKS: u32 = 30;
 
 /// Garbage collector of a node.
 pub(in crate::node) struct GarbageCollector<'a> {
@@ -43,13 +51,24 @@ pub(in crate::node) struct GarbageCollector<'a> {
     forced: Option<ForcedErasure>,
 }
 
-/// Memory of the collector about one replica.
+/// The garbage collector's state for one replica.
 #[derive(Default)]
 struct ReplicaProgress {
+    /// See [`ErasureRecord::erased_ms`].
+    erased_ms: i64,
+    /// True while the erasure is close to its deadline, and therefore does not yield to mail
+    /// traffic.
+    is_late: bool,
     /// Time of the last compaction for tombstones, and RocksDB's sequence number before it.
     compacted: Option<(Instant, u64)>,
+    /// True if the last rotation that was due could not run for lack of disk space.
+    lacks_space: bool,
+    /// Time since which the replica's space can be reclaimed only by replacing the replica.
+    stuck_since: Option<Instant>,
+    /// Time of the last compaction that started and then failed.
+    failed_at: Option<Instant>,
     overdue_since: Option<Instant>,
-    /// Reason why the erasure waits, and since when it does.
+    /// Reason why the erasure is blocked, and the time at which it became blocked.
     waiting: Option<(&'static str, Instant)>,
     error: Option<String>,
 }
@@ -57,18 +76,18 @@ struct ReplicaProgress {
 /// Forced erasure in progress.
 struct ForcedErasure {
     id: u64,
-    /// Replicas that are still to be erased, each up to an entry.
+    /// Replicas that remain to be erased, each with the log index to erase up to.
     pending: BTreeMap<ShardId, u64>,
     failures: ErasureFailures,
 }
 
-/// Result of a replica's part in a pass.
+/// Outcome of one replica's step in a pass.
 enum Step {
-    /// Nothing is due.
+    /// No garbage collection work is due.
     Idle,
-    /// It is another replica's turn, or this one is catching up.
+    /// Another replica has its garbage collection turn, or this replica is catching up.
     Skipped,
-    /// Space was freed, with the bytes written.
+    /// Space was freed. Carries the number of bytes written.
     Collected(u64),
     Erasure(ErasureStep),
 }
@@ -96,6 +115,7 @@ impl<'a> GarbageCollector<'a> {
                 is_busy = collector.pass(stop);
                 last_pass = Instant::now();
                 collector.answer_request();
+                collector.list_stuck_replicas();
             }
         }
     }
@@ -110,7 +130,7 @@ impl<'a> GarbageCollector<'a> {
         let (mut is_busy, mut is_erasing, mut awaiting_log) = (false, false, Vec::new());
         for group in &groups {
             group.state().remove_replaced();
-            let started = Instant::now();
+            let started = (Instant::now(), self.inner.log.appends());
             let step = self.step(group);
             self.record(group, &step);
             let written = match step {
@@ -126,18 +146,28 @@ impl<'a> GarbageCollector<'a> {
                 _ => continue,
             };
             is_busy = true;
-            let garbage = &self.inner.garbage;
-            garbage.written_bytes.fetch_add(written, Ordering::Relaxed);
-            let pause = Duration::from_secs_f64(written as f64 / garbage.bytes_per_second as f64);
-            if !wait(stop, pause.saturating_sub(started.elapsed())) {
+            (self.inner.garbage.written_bytes).fetch_add(written, Ordering::Relaxed);
+            if !wait(stop, self.pause(started, written)) {
                 return false;
             }
         }
-        // One rewrite serves all replicas, so it waits for those that are about to need it.
+        // A single log rewrite covers all replicas, so wait for any that are about to need it.
         if !is_erasing && !awaiting_log.is_empty() {
+            let started = (Instant::now(), self.inner.log.appends());
             self.rewrite_log(&awaiting_log);
+            return wait(stop, self.pause(started, 0)) && is_busy;
         }
         is_busy
+    }
+
+    /// Returns the pause after a step, given the time and the log append count at its start.
+    fn pause(&self, (started, appends): (Instant, u64), written_bytes: u64) -> Duration {
+        let inner = self.inner;
+        let is_urgent =
+            inner.reserve.is_full() || self.replicas.values().any(|progress| progress.is_late);
+        let yields = !is_urgent && inner.log.appends() != appends;
+        let rate = inner.garbage.bytes_per_second;
+        pause(started.elapsed(), written_bytes, rate, yields)
     }
 
     fn step(&mut self, group: &RaftGroup) -> Result<Step, CompactionError> {
@@ -146,18 +176,29 @@ impl<'a> GarbageCollector<'a> {
         let record = ErasureRecord::load(&inner.dir.group_path(group.shard()), now_ms)?;
         let forced_index = self.forced_index(group.shard(), record.erased_index);
         let mut urgency = Urgency::of(&record, now_ms, inner.garbage.erase_within);
+        let progress = self.replicas.entry(group.shard()).or_default();
+        (progress.erased_ms, progress.is_late) = (record.erased_ms, urgency == Urgency::Late);
+        let is_recent =
+            |at: Instant| at.elapsed() / DAMAGED_RETRY_TICKS < inner.garbage.policy.tick;
+        if forced_index.is_none()
+            && group.state().is_damaged()
+            && progress.failed_at.is_some_and(is_recent)
+        {
+            return Err(CompactionError::Damaged);
+        }
         if forced_index.is_some() {
             urgency = urgency.max(Urgency::Forced);
         }
         let is_full = inner.reserve.is_full();
-        // The files of a replica that catches up are shared with its staging store: a rewrite would double them.
+        // A replica that is catching up shares its files with the staging store, so rewriting them
+        // would double their size.
         if !is_full && forced_index.is_none() && group.catch_up_status().is_some() {
             return Ok(Step::Skipped);
         }
         if !is_full && urgency < Urgency::Forced && !self.has_turn(group, now_ms) {
             return Ok(Step::Skipped);
         }
-        // While a checkpoint keeps the old files, each step takes space and frees none.
+        // While a checkpoint retains the old files, each step consumes space without freeing any.
         let room_bytes = self
             .room_bytes()
             .saturating_sub(group.state().retained_bytes()?);
@@ -181,7 +222,8 @@ impl<'a> GarbageCollector<'a> {
             has_waited: waiting.is_some_and(|(_, since)| since.elapsed() >= wait_max),
         };
         let step = erasure.step();
-        // An urgent erasure comes first, but must not keep space from being freed while it is stuck.
+        // An urgent erasure has priority, but must not prevent space from being freed while it is
+        // blocked.
         if urgency >= Urgency::Forced
             && !matches!(step, Ok(ErasureStep::Wrote(_)))
             && let Some(written) = self.collect(group, is_full, room_bytes)?
@@ -204,23 +246,37 @@ impl<'a> GarbageCollector<'a> {
             true => GARBAGE_PERCENT_WHEN_FULL,
             false => GARBAGE_PERCENT,
         };
-        // A rotation without space may fit once a compaction has revealed more garbage.
+        // A rotation that lacks space may fit once a compaction has exposed more garbage. Damage in
+        // a blob file does not affect the SST files.
         let mut unchanged = Ok(None);
+        let progress = self.replicas.entry(group.shard()).or_default();
+        progress.lacks_space = false;
         if state.blob_usage()?.needs_rotation(percent) {
             match state.rotate_blob_files(u64::MAX, room_bytes) {
                 Err(error @ CompactionError::NoSpace { .. }) => unchanged = Err(error),
+                Err(error @ CompactionError::Failed) if state.is_damaged() => {
+                    unchanged = Err(error)
+                }
                 rotated => return rotated.map(Some),
             }
         }
-        let compacted = &mut self.replicas.entry(group.shard()).or_default().compacted;
-        // A reader from before the last compaction has kept its tombstones alive, and would do so again.
+        progress.lacks_space = matches!(unchanged, Err(CompactionError::NoSpace { .. }));
+        let compacted = &mut progress.compacted;
+        // A reader that predates the last compaction kept the tombstones alive, and would do so
+        // again.
         if let Some((_, sequence)) = compacted
             && state.has_reader_before(*sequence)?
         {
             return unchanged;
         }
-        let is_old = compacted.is_none_or(|(at, _)| at.elapsed() >= FULL_DISK_COMPACTION_INTERVAL);
-        let for_full_disk = (is_full && is_old).then_some(KeySpace::Body);
+        let tick = self.inner.garbage.policy.tick;
+        let is_old =
+            compacted.is_none_or(|(at, _)| at.elapsed() / FULL_DISK_COMPACTION_TICKS >= tick);
+        // Deleting a few large messages leaves few tombstones, but a replica with a full disk must
+        // learn that the leader's state has shrunk.
+        let is_awaited =
+            self.inner.snapshots.is_refused(group.shard()) && state.has_body_tombstones()?;
+        let for_full_disk = ((is_full || is_awaited) && is_old).then_some(KeySpace::Body);
         let Some(space) = for_full_disk.or(state.space_with_tombstones()?) else {
             return unchanged;
         };
@@ -246,10 +302,35 @@ impl<'a> GarbageCollector<'a> {
                 erasure::complete(self.inner, group).map_err(|error| error.to_string())
             });
             match completed {
-                Ok(()) => self.record(group, &Ok(Step::Idle)),
+                Ok(erased_ms) => {
+                    self.replicas.entry(group.shard()).or_default().erased_ms = erased_ms;
+                    self.record(group, &Ok(Step::Idle));
+                }
                 Err(error) => self.record(group, &Err(std::io::Error::other(error).into())),
             }
         }
+    }
+
+    /// Lists the candidates for [`replacement`]. The meta group is excluded, because it is small
+    /// and replacement depends on it.
+    fn list_stuck_replicas(&mut self) {
+        let (inner, mut stuck) = (self.inner, Vec::new());
+        for (shard, progress) in &mut self.replicas {
+            let group = inner.group(*shard);
+            let shortage = group
+                .filter(|_| *shard != ShardId::META && inner.reserve.is_full())
+                .and_then(|group| shortage(&group, progress.lacks_space));
+            let Some(shortage) = shortage else {
+                progress.stuck_since = None;
+                continue;
+            };
+            let since = progress.stuck_since.get_or_insert_with(Instant::now);
+            if since.elapsed() >= inner.garbage.policy.shortage_grace {
+                stuck.push((*shard, shortage));
+            }
+        }
+        stuck.sort_by_key(|(_, shortage)| Reverse(shortage.freeable_bytes));
+        *inner.garbage.to_replace.lock() = stuck;
     }
 
     fn has_turn(&self, group: &RaftGroup, now_ms: i64) -> bool {
@@ -264,7 +345,8 @@ impl<'a> GarbageCollector<'a> {
 
     fn room_bytes(&self) -> u64 {
         let reserve = &self.inner.reserve;
-        // The last step may have ended since the last sample. An error is logged where samples are taken.
+        // The last step may have finished after the last sample. The sampling thread logs any
+        // error.
         let _ = reserve.sample_free_space();
         room_bytes(
             reserve.free_bytes(),
@@ -275,7 +357,7 @@ impl<'a> GarbageCollector<'a> {
 
     /// Records the result of a step, for a forced erasure and for the status.
     fn record(&mut self, group: &RaftGroup, step: &Result<Step, CompactionError>) {
-        // Closing a group ends its compaction, which is no failure.
+        // Closing a group cancels its compaction, which is not a failure.
         if !group.is_running() {
             return;
         }
@@ -292,8 +374,17 @@ impl<'a> GarbageCollector<'a> {
             }
             Ok(_) => (progress.waiting, progress.error) = (None, None),
             Err(error) => {
+                if matches!(error, CompactionError::Failed) {
+                    progress.failed_at = Some(Instant::now());
+                    // A state store that is not already open as damaged reveals damage by refusing
+                    // the next write, and is then reopened as damaged.
+                    let state = group.state();
+                    if state.is_damaged() && !state.damage.needs_repair() {
+                        state.damage.report(Damage::Unlocated(error.to_string()));
+                    }
+                }
                 if progress.error.replace(error.to_string()).is_none() {
-                    tracing::warn!(%shard, %error, "garbage collection failed, and will be retried");
+                    tracing::warn!(%shard, %error, "garbage collection failed; will retry");
                 }
             }
         }
@@ -314,12 +405,11 @@ impl<'a> GarbageCollector<'a> {
     fn publish(&mut self, group: &RaftGroup) {
         let (shard, garbage) = (group.shard(), &self.inner.garbage);
         let now_ms = self.inner.clock.now_ms();
-        // A step fails for the same reasons, which is reported.
+        // Ignore errors: a collection step fails for the same reasons, and reports them.
         let usage = group.state().blob_usage().unwrap_or_default();
-        let record = ErasureRecord::load(&self.inner.dir.group_path(shard), now_ms);
-        let erased_until_ms = record.unwrap_or_default().erased_ms;
-        let age_ms = u64::try_from(now_ms.saturating_sub(erased_until_ms)).unwrap_or(0);
         let progress = self.replicas.entry(shard).or_default();
+        let erased_until_ms = progress.erased_ms;
+        let age_ms = u64::try_from(now_ms.saturating_sub(erased_until_ms)).unwrap_or(0);
         progress.overdue_since = (Duration::from_millis(age_ms) > garbage.erase_within)
             .then(|| progress.overdue_since.unwrap_or_else(Instant::now));
         let is_past_grace = |since: Instant| since.elapsed() >= garbage.policy.overdue_grace;
@@ -360,7 +450,8 @@ impl<'a> GarbageCollector<'a> {
         }
     }
 
-    /// Entry up to which a replica's erasure is forced, unless it has come that far.
+    /// Returns the index up to which the replica must be erased for a forced erasure, or `None` if
+    /// it is already erased that far.
     fn forced_index(&mut self, shard: ShardId, erased_index: u64) -> Option<u64> {
         let pending = &mut self.forced.as_mut()?.pending;
         if *pending.get(&shard)? <= erased_index {
@@ -369,7 +460,7 @@ impl<'a> GarbageCollector<'a> {
         pending.get(&shard).copied()
     }
 
-    /// Ends the forced erasure once no running replica is left for it.
+    /// Completes the forced erasure once no running replica remains to be erased.
     fn answer_request(&mut self) {
         let inner = self.inner;
         let is_running =
@@ -389,8 +480,35 @@ impl<'a> GarbageCollector<'a> {
     }
 }
 
-/// True if a replica may start a step. The voters take turns by the clock, in the order of their ids, so that
-/// a quorum is undisturbed. Nobody waits for a learner.
+/// Returns the space shortage that blocks a catch-up or a rotation, if replacing the replica is
+/// worthwhile.
+fn shortage(group: &RaftGroup, rotation_lacks_space: bool) -> Option<SpaceShortage> {
+    let of_rotation = || {
+        let (usage, status) = (group.state().blob_usage().ok()?, group.status());
+        rotation_lacks_space.then_some(SpaceShortage {
+            bytes: usage.bytes,
+            freeable_bytes: usage.garbage_bytes,
+            voters: status.voters,
+            index: status.applied_index,
+        })
+    };
+    let shortage = group.catch_up_shortage().or_else(of_rotation);
+    shortage.filter(replacement::is_worthwhile)
+}
+
+/// Returns the pause after `work` that satisfies the rate limit and, if the collector `yields` to
+/// mail traffic, the duty cycle.
+fn pause(work: Duration, written_bytes: u64, bytes_per_second: u64, yields: bool) -> Duration {
+    let at_rate = Duration::from_secs_f64(written_bytes as f64 / bytes_per_second as f64);
+    let for_rate = at_rate.saturating_sub(work);
+    match yields {
+        true => for_rate.max(duty_cycle::pause_after(work)),
+        false => for_rate,
+    }
+}
+
+/// True if this replica may start a step. Voters take time-based turns in node ID order, so that a
+/// quorum is always undisturbed. Learners need no turn, because commits do not wait for them.
 fn is_turn_of(own: u64, mut voters: Vec<u64>, now_ms: i64, turn: Duration) -> bool {
     voters.sort_unstable();
     let turns = u128::from(now_ms.unsigned_abs()) / turn.as_millis().max(1);
@@ -398,8 +516,9 @@ fn is_turn_of(own: u64, mut voters: Vec<u64>, now_ms: i64, turn: Duration) -> bo
     rank.is_none_or(|rank| turns % voters.len() as u128 == rank as u128)
 }
 
-/// Disk space that a step may use: all but twice the reserve, or a third of the free space if that is more. On
-/// a full disk it is most of the free space, which is reserved for this.
+/// Returns the disk space that a step may use: the free space minus twice the reserve, or a third
+/// of the free space if that is more. On a full disk, a step may use most of the free space, which
+/// is reserved for this purpose.
 fn room_bytes(free_bytes: u64, reserve_bytes: u64, is_full: bool) -> u64 {
     match is_full {
         true => free_bytes / 4 * 3,
@@ -422,6 +541,16 @@ mod tests {
         };
         assert_eq!([0, 1, 2, 3].map(working), [[3], [5], [9], [3]]);
         assert!(is_turn_of(4, vec![9, 3, 5], 0, turn), "a learner");
+    }
+
+    #[test]
+    fn pause_keeps_to_the_rate_and_leaves_mail_four_fifths_of_the_time() {
+        for (work_s, yields, pause_s) in
+            [(1, false, 9), (20, false, 0), (1, true, 9), (20, true, 80)]
+        {
+            let pause = pause(Duration::from_secs(work_s), 1_000, 100, yields);
+            assert_eq!(pause.as_secs(), pause_s, "{work_s} s, yields: {yields}");
+        }
     }
 
     #[test]

@@ -1,8 +1,9 @@
-//! Erasure of one replica's deleted data, a step at a time.
+//! Incremental erasure of deleted data from one replica's files.
 //!
-//! A round erases what was deleted up to the log entry at its start. It compacts the tables, rotates the blob
-//! files up to the newest with garbage, waits until replaced files are gone, and compacts the log. Then the
-//! collector rewrites the log's files, which all groups share.
+//! A round erases everything that was deleted up to the log entry at which it started. It compacts
+//! the SST files, rotates the blob files up to the newest one with garbage, waits for obsolete
+//! files to disappear, and compacts the log. Finally, the collector rewrites the log files, which
+//! all groups share.
 
 use std::{fs, io, time::Duration};
 
@@ -19,21 +20,22 @@ use crate::{
 
 const OLD_READER: &str = "a backup, a scrub or another long read still uses the old files";
 
-/// Pressure on an erasure.
+/// Priority of an erasure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Urgency {
     /// No erasure is due.
     None,
     /// Half of the deadline has passed. The erasure yields to other replicas and to backups.
     Due,
-    /// An administrator waits. The erasure yields to backups and to running catch-ups.
+    /// An administrator is waiting for the erasure. It yields to backups and to running catch-ups.
     Forced,
-    /// Three quarters of the deadline have passed. The erasure only yields to a backup, and briefly.
+    /// Three quarters of the deadline have passed. The erasure yields only to backups, and only
+    /// briefly.
     Late,
 }
 
 impl Urgency {
-    /// Urgency by the deadline alone.
+    /// Returns the urgency based on the deadline alone.
     pub(super) fn of(record: &ErasureRecord, now_ms: i64, erase_within: Duration) -> Urgency {
         let Ok(age_ms) = u64::try_from(now_ms.saturating_sub(record.erased_ms)) else {
             // The clock was ahead, so the record's age is unknown.
@@ -47,26 +49,26 @@ impl Urgency {
     }
 }
 
-/// Result of a step.
+/// Result of one step of an erasure.
 pub(super) enum ErasureStep {
-    /// Progress, with the bytes written.
+    /// The step made progress. Carries the number of bytes written.
     Wrote(u64),
-    /// No progress, with the reason.
+    /// The step is blocked. Carries the reason.
     Waits(&'static str),
-    /// Only the log's files are left.
+    /// Only the log files remain to be rewritten.
     NeedsLogRewrite,
 }
 
-/// Erasure of a replica.
+/// Erasure of deleted data from one replica's files.
 pub(super) struct Erasure<'a> {
     pub(super) inner: &'a NodeInner,
     pub(super) group: &'a RaftGroup,
     pub(super) record: ErasureRecord,
     pub(super) urgency: Urgency,
-    /// Entry whose deletions the round must include.
+    /// The round must cover all deletions up to this log index.
     pub(super) index_min: u64,
     pub(super) room_bytes: u64,
-    /// True if the erasure has waited for longer than a working backup needs to archive the log.
+    /// True if the erasure has waited longer than a healthy backup needs to archive the log.
     pub(super) has_waited: bool,
 }
 
@@ -118,7 +120,7 @@ impl Erasure<'_> {
     fn begin(&self, folder: String) -> Result<ErasureRound, CompactionError> {
         let state = self.group.state();
         let started_ms = self.inner.clock.now_ms();
-        // In this order, the sequence number includes the entry, and the flush includes both.
+        // Order matters: the sequence number must cover the entry, and the flush must cover both.
         let index = state.applied_index();
         let sequence = state.last_sequence()?;
         check_room(state.unflushed_bytes(), self.room_bytes)?;
@@ -162,7 +164,7 @@ impl Erasure<'_> {
         let yields_to_backup = self.urgency < Urgency::Late || !self.has_waited;
         if yields_to_backup && self.group.archived_before_flushed().is_some() {
             return Ok(ErasureStep::Waits(
-                "the backup has not archived the log yet",
+                "the backup has not archived the Raft log yet",
             ));
         }
         let status = self.group.status();
@@ -172,18 +174,22 @@ impl Erasure<'_> {
         if self.urgency < Urgency::Forced && has_lagging
             || self.urgency < Urgency::Late && is_pinned
         {
-            return Ok(ErasureStep::Waits("another replica still needs the log"));
+            return Ok(ErasureStep::Waits(
+                "another replica still needs the Raft log",
+            ));
         }
         self.group.purge_log();
         Ok(ErasureStep::Waits("the Raft log is not compacted yet"))
     }
 }
 
-/// Records that a replica's round has ended, after the log's files were rewritten.
-pub(super) fn complete(inner: &NodeInner, group: &RaftGroup) -> io::Result<()> {
+/// Records the completion of a replica's round, after the log files have been rewritten. Returns
+/// the new [`ErasureRecord::erased_ms`].
+pub(super) fn complete(inner: &NodeInner, group: &RaftGroup) -> io::Result<i64> {
     let dir = inner.dir.group_path(group.shard());
-    let Some(round) = ErasureRecord::load(&dir, inner.clock.now_ms())?.round else {
-        return Ok(());
+    let before = ErasureRecord::load(&dir, inner.clock.now_ms())?;
+    let Some(round) = before.round else {
+        return Ok(before.erased_ms);
     };
     tracing::info!(shard = %group.shard(), index = round.index, "erased deleted data");
     let record = ErasureRecord {
@@ -191,7 +197,7 @@ pub(super) fn complete(inner: &NodeInner, group: &RaftGroup) -> io::Result<()> {
         erased_index: round.index,
         round: None,
     };
-    record.save(&dir)
+    record.save(&dir).map(|()| record.erased_ms)
 }
 
 #[cfg(test)]

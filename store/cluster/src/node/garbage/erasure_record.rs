@@ -1,6 +1,7 @@
 //! Progress of a replica's erasure, in the file `groups/SHARD/erasure`.
 //!
-//! It is local to the replica and no part of its state. Older versions ignore the file.
+//! The record is local to the replica, and is not part of the replicated state. Older versions
+//! ignore the file.
 
 use std::{
     fs, io,
@@ -17,27 +18,27 @@ const FILE: &str = "erasure";
 /// Last completed erasure, and the one in progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ErasureRecord {
-    /// Start of the last completed erasure, in milliseconds since 1970.
+    /// Start of the last completed erasure, in Unix milliseconds.
     pub(super) erased_ms: i64,
     /// Last log entry whose deletions are erased.
     pub(super) erased_index: u64,
     pub(super) round: Option<ErasureRound>,
 }
 
-/// Erasure of all that was deleted up to a log entry.
+/// One erasure round, covering everything deleted up to a given log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ErasureRound {
     pub(super) started_ms: i64,
     pub(super) index: u64,
-    /// Name of the state's folder, to which the numbers below belong.
+    /// Name of the state directory to which the round's sequence and file numbers refer.
     pub(super) folder: String,
-    /// RocksDB's sequence number after the entry.
+    /// RocksDB's sequence number after the round's log entry was applied.
     pub(super) sequence: u64,
-    /// Number of key spaces whose tables are compacted.
+    /// Number of key spaces that have been compacted.
     pub(super) spaces_done: usize,
-    /// Newest blob file with garbage, once all tables are compacted.
+    /// Newest blob file that had garbage when all key spaces had been compacted.
     pub(super) last_blob_file: u64,
-    /// Newest file of any kind at that time.
+    /// Newest file of any kind when all key spaces had been compacted.
     pub(super) last_file: u64,
 }
 
@@ -47,8 +48,8 @@ enum Versioned {
 }
 
 impl ErasureRecord {
-    /// Reads the record in a group's folder. Without one, the deadline counts from `now_ms`; with a damaged
-    /// one, an erasure is due.
+    /// Loads the record from a group's directory. If it is missing, the deadline counts from
+    /// `now_ms`; if it is corrupt, an erasure is due.
     pub(super) fn load(group_dir: &Path, now_ms: i64) -> io::Result<ErasureRecord> {
         match fs::read(path(group_dir)) {
             Ok(bytes) => match decode(&bytes) {

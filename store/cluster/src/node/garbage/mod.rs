@@ -1,9 +1,10 @@
-//! Garbage collection of a node: it frees the space of deleted data, merges small files, and erases deleted
+//! Garbage collection: reclaims the space of deleted data, merges small files, and erases deleted
 //! data within a deadline. See `docs/design/storage.md`.
 
 mod collector;
 mod erasure;
 mod erasure_record;
+mod replacement;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -16,25 +17,27 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 pub(super) use collector::GarbageCollector;
+pub(super) use replacement::{give_up_replica, is_given_up};
 
 use super::{Node, NodeOptions};
+use crate::group::raft::catch_up::SpaceShortage;
 
-/// Most requests that wait, or whose outcome is remembered.
+/// Maximum number of erasure requests that are pending or whose results are retained.
 const REQUESTS_MAX: usize = 16;
 
-/// Replicas that a forced erasure left out, each with the reason.
+/// Replicas that a forced erasure skipped, each with the reason.
 pub type ErasureFailures = BTreeMap<ShardId, String>;
 
 /// Progress of a node's garbage collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GarbageStatus {
-    /// Bytes that garbage collection has written since the start.
+    /// Bytes written by garbage collection since startup.
     pub written_bytes: u64,
     /// Running replicas, as of the collector's last pass.
     pub replicas: Vec<ReplicaGarbage>,
 }
 
-/// Garbage of one replica.
+/// Garbage collection statistics of one replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaGarbage {
     /// Shard of the replica.
@@ -45,28 +48,33 @@ pub struct ReplicaGarbage {
     pub blob_bytes: u64,
     /// Bytes in the blob files that are known to be deleted.
     pub garbage_bytes: u64,
-    /// Time before which deleted data is in no file, in milliseconds since 1970. Before the first erasure,
-    /// the time from which its deadline counts.
+    /// Data deleted before this time, in Unix milliseconds, is no longer in any file. Before the
+    /// first erasure, this is the time from which the deadline counts.
     pub erased_until_ms: i64,
-    /// True if that is longer ago than [`NodeOptions::erase_within`].
+    /// True if `erased_until_ms` is further in the past than [`NodeOptions::erase_within`] allows.
     pub is_overdue: bool,
-    /// Reason why the erasure waits.
+    /// Reason why the erasure is blocked.
     pub waits_because: Option<String>,
     /// Error of the last attempt.
     pub error: Option<String>,
 }
 
-/// Intervals of garbage collection, which tests shorten.
+/// Garbage collection intervals, which tests shorten.
 #[derive(Clone, Copy)]
 pub(super) struct GarbagePolicy {
-    /// Interval of checks for garbage.
+    /// Interval between checks for garbage.
     pub(super) tick: Duration,
-    /// Time for which one replica of a group may start steps, before it is the next one's turn.
+    /// Length of the time slot in which one replica of a group may start garbage collection steps.
     pub(super) turn: Duration,
-    /// Time for which a forced erasure waits for a reader, a backup or a leader, and a late one for a backup.
+    /// Maximum time that a forced erasure waits for a reader, a backup or a leader, and that a late
+    /// erasure waits for a backup.
     pub(super) forced_wait_max: Duration,
-    /// Time that a node has for an overdue erasure before it is reported: it may have been switched off.
+    /// Grace period before an overdue erasure is reported, because the node may have been powered
+    /// off.
     pub(super) overdue_grace: Duration,
+    /// Grace period before a replica that lacks disk space is replaced, because other replicas may
+    /// free some.
+    pub(super) shortage_grace: Duration,
 }
 
 impl Default for GarbagePolicy {
@@ -76,6 +84,7 @@ impl Default for GarbagePolicy {
             turn: Duration::from_secs(60),
             forced_wait_max: Duration::from_secs(60),
             overdue_grace: Duration::from_secs(600),
+            shortage_grace: Duration::from_secs(60),
         }
     }
 }
@@ -88,13 +97,15 @@ pub(super) struct GarbageCollection {
     written_bytes: AtomicU64,
     replicas: Mutex<BTreeMap<ShardId, ReplicaGarbage>>,
     requests: Mutex<VecDeque<ErasureRequest>>,
+    /// Replicas whose space can be reclaimed only by replacing them, largest gain first.
+    to_replace: Mutex<Vec<(ShardId, SpaceShortage)>>,
 }
 
-/// Forced erasure.
+/// Request for a forced erasure.
 struct ErasureRequest {
     id: u64,
     indexes: BTreeMap<ShardId, u64>,
-    /// `None` until it has ended.
+    /// Replicas that the erasure skipped; `None` until the erasure has finished.
     failures: Option<ErasureFailures>,
 }
 
@@ -107,6 +118,7 @@ impl GarbageCollection {
             written_bytes: AtomicU64::new(0),
             replicas: Mutex::default(),
             requests: Mutex::default(),
+            to_replace: Mutex::default(),
         }
     }
 
@@ -121,7 +133,8 @@ impl GarbageCollection {
 impl Node {
     /// Erases all deleted data from this node's files, once each replica has applied its entry in `indexes`.
     ///
-    /// The first call with an `id` starts the erasure. Calls return `None` until it has ended.
+    /// The first call with a given `id` starts the erasure. Calls return `None` until it has
+    /// finished.
     pub fn poll_erasure(
         &self,
         id: u64,
@@ -132,7 +145,7 @@ impl Node {
             return request.failures.clone();
         }
         if requests.len() >= REQUESTS_MAX {
-            // They end in order. If none has, a later call starts this one.
+            // Requests finish in order. If none has finished yet, a later call enqueues this one.
             requests.front()?.failures.as_ref()?;
             requests.pop_front();
         }
@@ -144,10 +157,10 @@ impl Node {
         None
     }
 
-    /// True if the quarantine holds files, which no erasure touches.
+    /// True if the quarantine contains files. Erasure never touches quarantined files.
     ///
     /// # Errors
-    /// Fails if its folder cannot be read.
+    /// Fails if the quarantine directory cannot be read.
     pub fn has_quarantined_files(&self) -> std::io::Result<bool> {
         match std::fs::read_dir(self.inner.dir.quarantine_path()) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),

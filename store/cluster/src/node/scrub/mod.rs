@@ -1,7 +1,8 @@
-//! Background scrub: reads each replica of the node from disk at a limited rate, and has damage repaired
-//! before other replicas fail too.
+//! Background scrub: reads each local replica from disk at a limited rate, so that damage is
+//! repaired before other replicas fail too.
 //!
-//! One task does everything in turn: it repairs known damage, then reads one slice of the most urgent replica.
+//! A single task alternates between repairing known damage and reading one slice of the most urgent
+//! replica.
 
 mod pacer;
 mod progress;
@@ -28,18 +29,18 @@ use self::{
     progress::{ScrubProgress, ScrubRecord},
     repair::with_state,
 };
-use super::{Node, NodeInner};
+use super::{Node, NodeInner, garbage::give_up_replica};
 use crate::{
     CHECKED_ELSEWHERE, ConsensusGroup, StateStore, group::raft::RaftGroup, simulation::run_blocking,
 };
 
-/// Interval of checks for work.
+/// Interval between checks for work.
 const TICK: Duration = Duration::from_secs(1);
 
 /// Schedule and rate of the scrub.
 #[derive(Clone, Copy, Debug)]
 pub struct ScrubOptions {
-    /// Interval between passes over each replica; zero for passes on request only.
+    /// Interval between scrub passes over each replica; zero to scrub only on request.
     pub every: Duration,
     /// Rate limit; zero for none.
     pub bytes_per_second: u64,
@@ -48,11 +49,11 @@ pub struct ScrubOptions {
 /// State of the scrub on a node.
 #[derive(Clone, Debug)]
 pub struct ScrubReport {
-    /// Running replicas.
+    /// Scrub state of each running replica.
     pub replicas: Vec<ReplicaScrubReport>,
-    /// Bytes read since the start.
+    /// Bytes read since startup.
     pub read_bytes: u64,
-    /// Chunks repaired since the start.
+    /// Chunks repaired since startup.
     pub repaired_chunks: u64,
 }
 
@@ -63,7 +64,7 @@ pub struct ReplicaScrubReport {
     pub shard: ShardId,
     /// Start of the last complete pass.
     pub last_pass: Option<Timestamp>,
-    /// Time since then, or else since the first pass started.
+    /// Time since the start of the last complete pass or, if there is none, of the first pass.
     pub unverified_for: Duration,
     /// True if a pass is due or running.
     pub is_pending: bool,
@@ -74,15 +75,15 @@ pub struct ReplicaScrubReport {
 /// Unrepaired damage of a replica.
 #[derive(Clone, Debug)]
 pub struct ScrubDamage {
-    /// Error of the storage engine.
+    /// Error message from RocksDB.
     pub cause: String,
-    /// Reason why it is not repaired, as a clause.
+    /// Reason why the damage has not been repaired, phrased as a clause.
     pub obstacle: &'static str,
     /// Keys of the body chunks that cannot be read.
     pub chunk_keys: Vec<Vec<u8>>,
 }
 
-/// Scrub of all replicas of a node.
+/// Scrubs all replicas on a node.
 pub struct Scrubber {
     node: Weak<NodeInner>,
     node_id: NodeId,
@@ -93,7 +94,8 @@ pub struct Scrubber {
     repaired_chunks: AtomicU64,
 }
 
-/// Scrub of one state. A replica that is created again, or installs a snapshot, gets a new one.
+/// Scrub state for one state store. It is replaced when the replica is recreated or installs a
+/// snapshot.
 struct ScrubbedReplica {
     store: Weak<dyn StateStore>,
     folder: PathBuf,
@@ -112,10 +114,20 @@ impl ScrubbedReplica {
         })
     }
 
-    /// True if `group` still runs on this state.
+    /// True if `group` still uses this state store.
     fn is_of(&self, group: &RaftGroup) -> bool {
         let store = group.state().store();
         group.is_running() && store.is_ok_and(|store| self.store.ptr_eq(&Arc::downgrade(&store)))
+    }
+
+    /// Collects damage reported by other components, and tells the replica whether any remains to
+    /// be repaired.
+    fn sync_damage(&self, group: &RaftGroup) {
+        let (mut progress, tracker) = (self.progress.lock(), &group.state().damage);
+        for damage in tracker.take_reports() {
+            progress.record_report(damage);
+        }
+        tracker.set_scrub_result(progress.record.damage().is_some());
     }
 
     async fn save(&self, group: &RaftGroup) {
@@ -124,13 +136,13 @@ impl ScrubbedReplica {
         }
         let (record, folder) = (self.progress.lock().record.clone(), self.folder.clone());
         if let Ok(Err(error)) = run_blocking(move || record.save(&folder)).await {
-            tracing::warn!(shard = %group.shard(), %error, "the position of the scrub was not saved");
+            tracing::warn!(shard = %group.shard(), %error, "cannot save the scrub position");
         }
     }
 }
 
 impl Scrubber {
-    /// Creates the scrubber of a node. It does nothing before [`Scrubber::run`].
+    /// Creates a node's scrubber, which is idle until [`Scrubber::run`] is called.
     pub fn new(node: &Node, options: ScrubOptions, peers: Arc<dyn ScrubPeers>) -> Scrubber {
         Scrubber {
             node: Arc::downgrade(&node.inner),
@@ -143,10 +155,13 @@ impl Scrubber {
         }
     }
 
-    /// Scrubs and repairs until the future is dropped.
+    /// Runs the scrub and repair loop until it is cancelled.
     pub async fn run(&self) -> Infallible {
         loop {
             self.repair_known_damage().await;
+            if let Some(node) = self.node.upgrade() {
+                give_up_replica(node, &*self.peers).await;
+            }
             match self.most_urgent() {
                 Some((group, replica)) => self.read_slice(&group, &replica).await,
                 None => tokio::time::sleep(TICK).await,
@@ -161,7 +176,7 @@ impl Scrubber {
         }
     }
 
-    /// Present state of the scrub.
+    /// Returns the current state of the scrub.
     pub fn report(&self) -> ScrubReport {
         let now = Timestamp::now();
         let replicas = self.running_replicas().into_iter().map(|(group, replica)| {
@@ -174,7 +189,7 @@ impl Scrubber {
                 is_pending: progress.is_pending(self.options.every, now),
                 damage: record.damage().map(|cause| ScrubDamage {
                     cause: cause.clone(),
-                    obstacle: self.obstacle(&group.status(), record.file_damage.is_some()),
+                    obstacle: self.obstacle(&group.status(), &progress),
                     chunk_keys: record
                         .chunks
                         .iter()
@@ -190,7 +205,7 @@ impl Scrubber {
         }
     }
 
-    /// Running replica of a shard, with its scrub.
+    /// Returns a shard's running replica and its scrub state, updated with all reported damage.
     fn replica(&self, shard: ShardId) -> Option<(Arc<RaftGroup>, Arc<ScrubbedReplica>)> {
         let group = self
             .node
@@ -205,6 +220,7 @@ impl Scrubber {
             replicas.insert(shard, Arc::new(ScrubbedReplica::load(&group)?));
         }
         let replica = Arc::clone(replicas.get(&shard)?);
+        replica.sync_damage(&group);
         Some((group, replica))
     }
 
@@ -224,11 +240,8 @@ impl Scrubber {
     fn most_urgent(&self) -> Option<(Arc<RaftGroup>, Arc<ScrubbedReplica>)> {
         let now = Timestamp::now();
         let mut replicas = self.running_replicas();
-        replicas.retain(|(group, replica)| {
-            let mut progress = replica.progress.lock();
-            if group.state().take_scrub_request() {
-                progress.request_urgently();
-            }
+        replicas.retain(|(_, replica)| {
+            let progress = replica.progress.lock();
             progress.is_pending(self.options.every, now) && progress.read_backoff.is_over()
         });
         replicas
@@ -239,10 +252,7 @@ impl Scrubber {
     async fn repair_known_damage(&self) {
         for (group, replica) in self.running_replicas() {
             let is_due = {
-                let mut progress = replica.progress.lock();
-                if let Some(chunk) = group.state().take_reported_chunk() {
-                    progress.record_chunk(chunk);
-                }
+                let progress = replica.progress.lock();
                 progress.record.damage().is_some() && progress.repair_backoff.is_over()
             };
             if is_due {
@@ -254,7 +264,7 @@ impl Scrubber {
 
     async fn read_slice(&self, group: &Arc<RaftGroup>, replica: &ScrubbedReplica) {
         let from = replica.progress.lock().begin_slice(Timestamp::now());
-        // Dropped with this future, which ends the reading thread.
+        // Dropped together with this future, which cancels the reader thread.
         let awaited = Arc::new(());
         let (waiter, reading) = (Arc::downgrade(&awaited), Arc::clone(group));
         let mut pacer = Pacer::new(self.options.bytes_per_second);
@@ -264,7 +274,7 @@ impl Scrubber {
             Ok((slice, pacer.read_bytes))
         });
         let read = read.await;
-        // The files of a replica that was removed meanwhile look damaged.
+        // If the replica was removed in the meantime, its files would appear damaged.
         if !replica.is_of(group) {
             return;
         }
@@ -279,7 +289,7 @@ impl Scrubber {
                 replica.progress.lock().end_slice(slice);
             }
             Err(error) => {
-                tracing::warn!(%shard, %error, "the scrub failed, and will be retried");
+                tracing::warn!(%shard, %error, "the scrub failed; will retry");
                 replica.progress.lock().read_backoff.extend();
             }
         }

@@ -1,22 +1,23 @@
-//! Rate limit and duration of one slice of the scrub.
+//! Limits the read rate and the duration of a scrub slice.
 
 use std::{
     ops::ControlFlow,
     time::{Duration, Instant},
 };
 
-/// Duration of a slice, for which obsolete files are kept and other work of the scrub waits.
+/// Duration of one scrub slice (a batch of reads), during which obsolete files are retained and
+/// other scrub work waits.
 const SLICE_DURATION: Duration = Duration::from_secs(15);
 
-/// Bytes between looks at the clock.
+/// Bytes to read between clock checks.
 const STEP_BYTES: u64 = 64 << 10;
 
-/// Longest sleep between checks for a cancellation.
+/// Maximum sleep between checks for cancellation.
 const SLEEP_MAX: Duration = Duration::from_millis(100);
 
-/// Pacer of the reading thread.
+/// Rate limiter for the reader thread.
 pub(super) struct Pacer {
-    /// Zero for no limit.
+    /// Read rate limit; zero for no limit.
     bytes_per_second: u64,
     started_at: Instant,
     pub(super) read_bytes: u64,
@@ -33,8 +34,8 @@ impl Pacer {
         }
     }
 
-    /// Counts bytes that were read, and sleeps until the rate allows more. Breaks at the end of the slice, and
-    /// once `is_cancelled`.
+    /// Accounts for bytes read, and sleeps until the rate limit allows more. Breaks at the end of
+    /// the slice, or when `is_cancelled` returns true.
     pub(super) fn pace(
         &mut self,
         bytes: usize,

@@ -1,7 +1,8 @@
 //! Schedule and findings of one replica's scrub.
 //!
-//! The durable part is the JSON file `groups/SHARD/scrub.json`, so it goes when the replica does. Fields may
-//! only be added. A file that is missing, unreadable or about another state costs a pass, and nothing else.
+//! The persistent part is stored in `groups/SHARD/scrub.json`, and is deleted with the replica.
+//! Fields may only be added. If the file is missing, unreadable or refers to another state store,
+//! the only cost is an extra pass.
 
 use std::{
     fs, io,
@@ -15,21 +16,22 @@ use tokio::time::Instant;
 
 use crate::{
     data_dir::replace_file,
-    state::{DamagedChunk, ScrubPosition, ScrubSlice},
+    state::{Damage, DamagedChunk, ScrubPosition, ScrubSlice},
 };
 
-/// Delay of a new replica's first pass, which should not compete with the work after a start or a transfer.
+/// Delay before a new replica's first pass, so that it does not compete with the load after a
+/// startup or a transfer.
 const FIRST_PASS_DELAY: Duration = Duration::from_secs(600);
 
-/// Delays between attempts to repair, or to read after an error. Each is twice the one before.
+/// Bounds of the exponential backoff for retrying a repair or a failed read.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(600);
 
-/// Durable state of a replica's scrub. Times are milliseconds since 1970.
+/// Persistent scrub state of a replica. Times are in Unix milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct ScrubRecord {
-    /// Name of the state's folder. A snapshot installs another one.
+    /// Name of the state directory, which changes when a snapshot is installed.
     folder: String,
     /// Start of the first pass.
     first_pass_ms: Option<i64>,
@@ -73,7 +75,7 @@ impl ScrubRecord {
         self.file_damage.as_ref().or(chunk)
     }
 
-    /// Time for which the replica has not been read in full.
+    /// Time since the replica was last read in full.
     pub(super) fn unverified_for(&self, now: Timestamp) -> Duration {
         let since = self.last_pass_ms.or(self.first_pass_ms);
         since.map_or(Duration::ZERO, |ms| now.saturating_since(Timestamp(ms)))
@@ -104,12 +106,14 @@ pub(super) struct ScrubProgress {
     pub(super) record: ScrubRecord,
     pub(super) read_backoff: Backoff,
     pub(super) repair_backoff: Backoff,
-    /// Time at which this process learnt of the file damage.
+    /// Time at which this process learned of the file damage.
     pub(super) damaged_at: Instant,
+    /// True if the last repair attempt found too little disk space for a new replica.
+    pub(super) lacks_room: bool,
     loaded_at: Instant,
-    /// True if a pass must start from the beginning.
+    /// True if a new scrub pass must start from the beginning.
     is_requested: bool,
-    /// True if a repair waits for the requested or running pass.
+    /// True if a repair is waiting for the requested or running pass.
     is_urgent: bool,
     /// Start of the running pass, if this process started it.
     pass_started_at: Option<Instant>,
@@ -124,6 +128,7 @@ impl ScrubProgress {
             read_backoff: Backoff::default(),
             repair_backoff: Backoff::default(),
             damaged_at: Instant::now(),
+            lacks_room: false,
             loaded_at: Instant::now(),
             is_requested: false,
             is_urgent: false,
@@ -132,30 +137,30 @@ impl ScrubProgress {
         }
     }
 
-    /// Has a pass start from the beginning.
+    /// Requests a new pass from the beginning.
     pub(super) fn request(&mut self) {
         self.is_requested = true;
         self.read_backoff = Backoff::default();
     }
 
-    /// Requests a pass ahead of those of other replicas, unless one is under way.
-    pub(super) fn request_urgently(&mut self) {
+    /// Requests a pass with priority over other replicas, unless one is already in progress.
+    fn request_urgently(&mut self) {
         if !std::mem::replace(&mut self.is_urgent, true) {
             self.request();
         }
     }
 
-    /// True if a pass is running, requested or due. `every` is zero if none is ever due.
+    /// True if a pass is running, requested or due. If `every` is zero, no pass is ever due.
     pub(super) fn is_pending(&self, every: Duration, now: Timestamp) -> bool {
         let is_due = match self.record.last_pass_ms {
             None => self.loaded_at.elapsed() >= FIRST_PASS_DELAY,
-            // A time in the future is from a clock that was ahead.
+            // A timestamp in the future was written while the clock was ahead.
             Some(last_ms) => last_ms > now.0 || self.record.unverified_for(now) >= every,
         };
         self.is_requested || self.record.pass.is_some() || is_due && !every.is_zero()
     }
 
-    /// Order among pending replicas, the lowest first.
+    /// Sort key among pending replicas; the lowest is scrubbed first.
     pub(super) fn rank(&self) -> (bool, bool, Option<i64>) {
         let record = &self.record;
         (!self.is_urgent, record.pass.is_none(), record.last_pass_ms)
@@ -206,13 +211,27 @@ impl ScrubProgress {
         self.is_urgent &= self.is_requested;
     }
 
-    /// Records a damaged chunk that was found outside of a pass, and has a pass look for others.
-    pub(super) fn record_chunk(&mut self, chunk: DamagedChunk) {
-        if (self.record.chunks.iter()).all(|known| known.key != chunk.key) {
-            self.record.chunks.push(chunk);
-            self.repair_backoff = Backoff::default();
-            self.request_urgently();
+    /// Records damage that was found outside a pass. New damage triggers a pass to look for more.
+    pub(super) fn record_report(&mut self, damage: Damage) {
+        match damage {
+            Damage::Chunk(chunk) => {
+                if self
+                    .record
+                    .chunks
+                    .iter()
+                    .any(|known| known.key == chunk.key)
+                {
+                    return;
+                }
+                self.record.chunks.push(chunk);
+                self.repair_backoff = Backoff::default();
+            }
+            Damage::Table(_) if self.record.file_damage.is_some() => return,
+            Damage::Table(cause) => self.record_file_damage(cause),
+            Damage::Unlocated(_) => {}
         }
+        self.verified_at = None;
+        self.request_urgently();
     }
 
     pub(super) fn record_file_damage(&mut self, cause: String) {
@@ -225,8 +244,8 @@ impl ScrubProgress {
         self.repair_backoff = Backoff::default();
     }
 
-    /// True if the replica has no known damage, and was read in full within `age`. Otherwise arranges that it
-    /// is read.
+    /// True if the replica has no known damage and was read in full within `age`. Otherwise
+    /// schedules a pass.
     pub(super) fn confirm_intact(&mut self, age: Duration) -> bool {
         let is_recent = |time: Option<Instant>| time.is_some_and(|time| time.elapsed() <= age);
         if self.record.damage().is_some() {
@@ -291,6 +310,18 @@ mod tests {
         assert!(!progress.confirm_intact(DAY));
         complete_pass(&mut progress, day(3), None);
         assert!(progress.confirm_intact(DAY));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reported_damage_voids_the_last_pass_and_starts_one_search() {
+        let mut progress = ScrubProgress::new(ScrubRecord::default());
+        complete_pass(&mut progress, day(1), None);
+        progress.record_report(Damage::Unlocated("a scan".to_owned()));
+        assert!(!progress.confirm_intact(DAY));
+        progress.record_report(Damage::Table("a block".to_owned()));
+        complete_pass(&mut progress, day(1), Some("a block"));
+        progress.record_report(Damage::Table("a block".to_owned()));
+        assert!(!progress.is_pending(Duration::ZERO, day(1)));
     }
 
     #[tokio::test]

@@ -1,9 +1,12 @@
-//! Repair of the damage that the scrub finds, and the requests between nodes for it.
+//! Repairs damage that was found by or reported to the scrub, and defines the requests that nodes
+//! exchange for this.
 //!
-//! A damaged chunk is fetched from any replica that can read it, and the replica keeps running. For other
-//! damage the replica is stopped, so that the controller replaces it. That gives up all of its data and its vote,
-//! so every other voter must first confirm that it was read in full since, without damage. Two damaged
-//! replicas never confirm each other, so they are never stopped together.
+//! A damaged chunk is fetched from any replica that can read it, and the local replica keeps
+//! running. For any other damage, the replica is stopped so that the controller replaces it. This
+//! gives up all of its data and its vote, so every other voter must first confirm that it has since
+//! completed a pass without finding damage. Two damaged replicas never confirm each other, so they
+//! are never both stopped. The disk must have room for the new replica, because the old one stays
+//! in quarantine.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -15,23 +18,24 @@ use mailrook_kv::{KeySpace, KvError};
 use mailrook_types::{NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
-use super::{ScrubbedReplica, Scrubber};
+use super::{ScrubbedReplica, Scrubber, progress::ScrubProgress};
 use crate::{
     ConsensusGroup, GroupStatus,
     group::raft::RaftGroup,
     simulation::run_blocking,
-    state::{ChunkRewrite, DAMAGED_CHUNKS_MAX, GroupStateStore},
+    state::{ChunkRewrite, DAMAGED_CHUNKS_MAX, GroupStateStore, folder_bytes},
 };
 
-/// Time for a replica to apply an entry that another one has applied.
+/// Timeout for a replica to apply an entry that another replica has already applied.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Fewest voters that keep a quorum without one of them.
+/// Minimum number of voters that still has a quorum after losing one.
 const VOTERS_MIN: usize = 3;
 
-/// Connection to the scrubbers of other nodes.
+/// Client for the scrubbers on other nodes.
 pub trait ScrubPeers: Send + Sync + 'static {
-    /// Has [`Scrubber::answer`] called on `node`. Returns `None` without an answer, as from an older version.
+    /// Invokes [`Scrubber::answer`] on `node`. Returns `None` if there is no response, for example
+    /// from an older version.
     fn call(&self, node: NodeId, request: ScrubRequest) -> BoxFuture<'_, Option<ScrubResponse>>;
 }
 
@@ -47,16 +51,16 @@ pub enum ScrubRequest {
         shard: ShardId,
         /// Key of the chunk.
         key: Vec<u8>,
-        /// Entry that the replica must have applied.
+        /// Log index that the replica must have applied first.
         index: u64,
     },
-    /// Asks if a replica is intact and working, and has it scrubbed if that is unknown.
+    /// Asks whether a replica is intact and running, and triggers a scrub if that is unknown.
     ConfirmIntact {
         /// Shard of the replica.
         shard: ShardId,
-        /// Greatest age of the pass that shows it.
+        /// Maximum age of the pass that verified the replica.
         age_ms: u64,
-        /// Entry that the replica must have applied.
+        /// Log index that the replica must have applied first.
         index: u64,
     },
 }
@@ -67,11 +71,11 @@ pub enum ScrubRequest {
 pub enum ScrubResponse {
     /// The pass has started, or the replica is intact.
     Confirmed,
-    /// The replica cannot help now.
+    /// The replica cannot serve the request now.
     Declined,
     /// Content of the chunk.
     Chunk {
-        /// Last entry that was applied when it was read.
+        /// Applied index at the time of the read.
         index: u64,
         /// Stored value.
         value: Vec<u8>,
@@ -79,7 +83,7 @@ pub enum ScrubResponse {
 }
 
 impl Scrubber {
-    /// Answers the scrubber of another node.
+    /// Handles a request from another node's scrubber.
     pub async fn answer(&self, request: ScrubRequest) -> ScrubResponse {
         let response = match request {
             ScrubRequest::Start => {
@@ -103,7 +107,6 @@ impl Scrubber {
         let (group, _) = self.replica(shard)?;
         let read = with_state(&group, move |state| {
             let mut response = None;
-            // Not through the group, which would stop if the chunk is damaged here too.
             state.visit_at_entry(index, ENTRY_TIMEOUT, &mut |view, applied| {
                 let value = view.get(KeySpace::Body, &key).ok().flatten();
                 let value = value.filter(|_| applied >= index);
@@ -133,7 +136,7 @@ impl Scrubber {
     /// Makes one attempt to repair a replica's known damage.
     pub(super) async fn repair(&self, group: &Arc<RaftGroup>, replica: &ScrubbedReplica) {
         if let Err(error) = self.repair_chunks(group, replica).await {
-            tracing::warn!(shard = %group.shard(), %error, "repairing damaged chunks failed, and will be retried");
+            tracing::warn!(shard = %group.shard(), %error, "cannot repair damaged chunks; will retry");
         }
         let (cause, age) = {
             let mut progress = replica.progress.lock();
@@ -149,12 +152,25 @@ impl Scrubber {
                 progress.damaged_at.elapsed(),
             )
         };
-        if let Some(cause) = cause
-            && self.can_give_up(group, age).await
-            && replica.is_of(group)
-        {
-            group.stop(&format!("the scrub found damage: {cause}"));
+        let Some(cause) = cause else { return };
+        let has_room = self.has_room_for_replacement(replica).await;
+        replica.progress.lock().lacks_room = !has_room;
+        if has_room && self.can_give_up(group, age).await && replica.is_of(group) {
+            group.stop_damaged(&format!("the scrub found damage: {cause}"));
         }
+    }
+
+    /// True if a second replica of this size leaves the disk's reserve untouched.
+    async fn has_room_for_replacement(&self, replica: &ScrubbedReplica) -> bool {
+        let folder = replica.folder.clone();
+        let bytes = run_blocking(move || folder_bytes(&folder)).await;
+        // Failing to list the directory is no reason to keep the replica.
+        let bytes = bytes.ok().and_then(Result::ok).unwrap_or(0);
+        self.node.upgrade().is_some_and(|node| {
+            let reserve = &node.reserve;
+            let spare_bytes = reserve.free_bytes().saturating_sub(reserve.reserve_bytes());
+            !reserve.is_full() && spare_bytes >= bytes
+        })
     }
 
     async fn repair_chunks(
@@ -178,7 +194,7 @@ impl Scrubber {
         };
         with_state(group, |state| state.flush().map(drop)).await?;
         if repaired > 0 {
-            // An error, so that `status` shows it until an administrator has seen it.
+            // Log at error level, so that `status` shows it until an administrator has seen it.
             tracing::error!(shard = %group.shard(), chunks = repaired, cause = first.cause, "the scrub repaired damaged mail; check the disk");
             self.repaired_chunks.fetch_add(repaired, Ordering::Relaxed);
         }
@@ -190,7 +206,7 @@ impl Scrubber {
         Ok(())
     }
 
-    /// Removes donors that do not answer from the list.
+    /// Repairs one chunk. Donors that do not respond are removed from the list.
     async fn repair_chunk(
         &self,
         group: &Arc<RaftGroup>,
@@ -224,7 +240,8 @@ impl Scrubber {
         Ok(ChunkRewrite::Unreadable)
     }
 
-    /// True if the group loses neither data nor its quorum without this replica, whose damage is `age` old.
+    /// True if the group would lose neither data nor its quorum without this replica. `age` is the
+    /// time since the damage was found.
     async fn can_give_up(&self, group: &Arc<RaftGroup>, age: Duration) -> bool {
         let status = group.status();
         if status.voters.len() < VOTERS_MIN || status.changing {
@@ -255,15 +272,18 @@ impl Scrubber {
     }
 
     /// Reason why a replica's damage is not repaired yet.
-    pub(super) fn obstacle(&self, status: &GroupStatus, has_file_damage: bool) -> &'static str {
+    pub(super) fn obstacle(&self, status: &GroupStatus, progress: &ScrubProgress) -> &'static str {
         if self.other_voters(status).is_empty() {
             "there is no other replica to repair it from"
-        } else if !has_file_damage {
+        } else if progress.record.file_damage.is_none() {
             "no other replica has supplied the damaged data yet"
         } else if status.voters.len() < VOTERS_MIN {
             "the shard has too few replicas to replace it"
+        } else if progress.lacks_room {
+            "there is not enough disk space to build a replacement replica"
         } else {
-            "it is kept until all other replicas are verified as intact"
+            "the replica is kept until all other replicas are verified as intact; if a second one \
+             is damaged too, the shard must be recovered manually"
         }
     }
 }

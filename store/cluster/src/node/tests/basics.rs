@@ -261,8 +261,12 @@ async fn invalid_option_is_refused() {
 async fn starting_is_quick() {
     let dir = tempfile::tempdir().unwrap();
     start(dir.path()).await.shutdown().await;
-    let started = std::time::Instant::now();
-    let node = start(dir.path()).await;
+    let _clock = super::slow_clock::SlowClock::start();
+    let started = tokio::time::Instant::now();
+    let mut on_this_clock = options(dir.path());
+    on_this_clock.runtime = Some(tokio::runtime::Handle::current());
+    let node = opening::open(on_this_clock, super::machines(), parts()).await;
+    let node = node.unwrap();
     node.group(ShardId::META)
         .unwrap()
         .read_barrier()
@@ -274,4 +278,5 @@ async fn starting_is_quick() {
         "{:?}",
         started.elapsed()
     );
+    node.shutdown().await;
 }

@@ -10,7 +10,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mailrook_types::NodeId;
+use mailrook_kv::{KeySpace, KvWriteBatch};
+use mailrook_types::{NodeId, ShardId};
 
 use super::{
     machine::value,
@@ -228,8 +229,34 @@ async fn leader_with_a_damaged_body_keeps_the_quorum_and_sends_it_once_repaired(
     assert!(leader.is_running());
     absence.cluster.put(ONE, 25, &content(25)).await;
     let scrubbers = Scrubbers::start(absence.cluster.nodes.values());
+    wait_until("the repair", || !leader.state.damage.needs_repair()).await;
     absence.wait_for_keys(0..26).await;
     scrubbers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_with_a_damaged_table_keeps_its_vote_and_lets_another_send() {
+    let mut absence = Absence::new(short_log, 0..1, 1..25).await;
+    let leader = absence.cluster.nodes[&absence.leader].inner.group(ONE);
+    let leader = leader.unwrap();
+    // No command of the test reads the details.
+    let mut batch = KvWriteBatch::default();
+    batch.put(KeySpace::Detail, b"marker".to_vec(), vec![1]);
+    let store = leader.state.store().unwrap();
+    let record = store.record().unwrap().unwrap();
+    store.commit(batch, record).unwrap();
+    leader.state.flush().unwrap();
+    for path in files(&leader.state.current_folder().unwrap(), "sst") {
+        let bytes = fs::read(&path).unwrap_or_default();
+        if let Some(at) = bytes.windows(6).position(|run| run == b"marker") {
+            let file = fs::OpenOptions::new().write(true).open(path).unwrap();
+            file.write_all_at(b"X", at as u64).unwrap();
+        }
+    }
+    absence.cluster.start(absence.absent).await;
+    wait_until("the report", || leader.state.damage.needs_repair()).await;
+    absence.wait_for_keys(0..25).await;
+    assert!(leader.is_running() && !leader.is_leader());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -254,11 +281,30 @@ async fn repeated_failures_are_in_the_status_until_the_replica_has_caught_up() {
 async fn replica_of_an_older_release_gets_whole_files() {
     let mut absence = Absence::new(short_log, 0..24, 24..48).await;
     (absence.cluster.snapshots.refuses_probe).store(true, Ordering::Relaxed);
+    // A file is not sent if the replica has an identical one, which depends on the timing of the flushes.
+    for path in files(&absence.folder, "blob") {
+        let mut bytes = fs::read(&path).unwrap();
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        fs::write(path, bytes).unwrap();
+    }
     // The limit is less than the snapshot, which resumes with the files that have arrived.
     (absence.cluster.snapshots.after_bytes).store(5 << 20, Ordering::Relaxed);
     absence.cluster.start(absence.absent).await;
     absence.wait_for_keys(0..48).await;
     absence.assert_cost(48);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn meta_group_does_not_wait_for_transfers_of_shards() {
+    let cluster = Cluster::new(1, |_| {}).await;
+    cluster.put(ShardId::META, 1, b"directory").await;
+    let leader = cluster.leader(ShardId::META).await;
+    let _transfers = cluster.nodes[&leader].inner.snapshots.occupy().await;
+    // The second replica of a group is always filled by a transfer.
+    let filled = tokio::time::timeout(TIMEOUT, cluster.add_voters(ShardId::META));
+    filled.await.expect("the transfer waits for a permit");
+    cluster.wait_for_value(ShardId::META, 1, b"directory").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -270,7 +316,7 @@ async fn staging_store_is_deleted_once_the_replica_follows_the_log() {
     cluster.wait_for_value(ONE, 1, b"before").await;
     let group = cluster.nodes[&follower].inner.group(ONE).unwrap();
     // So that it is not deleted before the restart.
-    group.discard_needless_transfer();
+    group.discard_needless_transfer().await;
     drop(group);
     drop(state.open_staging(StagingBase::OwnState).unwrap());
     let folder = state.staging_folder();

@@ -53,11 +53,9 @@ impl Dice {
 
 /// Runs the process that is going to be killed; not a test by itself.
 #[test]
-#[ignore = "run by the crash tests"]
+#[ignore = "subprocess of the crash tests"]
 fn writes_until_killed() {
-    let Some(dir) = env::var_os(DIR).map(PathBuf::from) else {
-        return;
-    };
+    let dir = PathBuf::from(env::var_os(DIR).expect("set by the crash tests"));
     let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let power = PowerFs::default();
     let mut parts = parts();
@@ -150,6 +148,17 @@ fn note(ledger: &mut Ledger, stdout: impl BufRead) -> usize {
         .count()
 }
 
+/// Waits for the first acknowledgement, so that a slow start does not use up the time to the kill.
+fn note_first(ledger: &mut Ledger, stdout: &mut impl BufRead) {
+    let mut line = String::new();
+    while !line.contains("ack ") {
+        line.clear();
+        let length = stdout.read_line(&mut line).unwrap();
+        assert!(length > 0, "the writer exited before any acknowledgement");
+    }
+    note(ledger, line.as_bytes());
+}
+
 /// Counts the commands of the ledger that are missing, and those that were applied too often.
 async fn missing(dir: &Path, ledger: &Ledger) -> usize {
     let node = start(dir).await;
@@ -192,7 +201,8 @@ async fn kill_9_loses_nothing_acknowledged() {
     let mut dice = Dice::seeded();
     let mut ledger = Ledger::new();
     for round in 0..rounds(8) {
-        let (mut child, stdout) = spawn(dir.path(), &[]);
+        let (mut child, mut stdout) = spawn(dir.path(), &[]);
+        note_first(&mut ledger, &mut stdout);
         std::thread::scope(|scope| {
             let noted = scope.spawn(|| note(&mut ledger, stdout));
             std::thread::sleep(Duration::from_millis(300 + dice.below(900)));
@@ -234,7 +244,8 @@ async fn acknowledgement_before_the_sync_is_detected() {
     let dir = tempfile::tempdir().unwrap();
     let mut ledger = Ledger::new();
     for _ in 0..10 {
-        let (mut child, stdout) = spawn(dir.path(), &[(PLANTED, "1".into())]);
+        let (mut child, mut stdout) = spawn(dir.path(), &[(PLANTED, "1".into())]);
+        note_first(&mut ledger, &mut stdout);
         std::thread::scope(|scope| {
             let noted = scope.spawn(|| note(&mut ledger, stdout));
             std::thread::sleep(Duration::from_millis(700));

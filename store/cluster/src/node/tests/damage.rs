@@ -82,7 +82,7 @@ async fn damage_inside_the_last_file_is_refused() {
         bytes[offset] ^= 0x40;
         fs::write(last_file(dir.path()).0, bytes).unwrap();
         // Damage in the entries is found only by reading them, other damage by the batches that follow.
-        refused(dir.path(), &["group 1: ", "valid entries follow"]).await;
+        refused(dir.path(), &["group 1: ", "followed by valid entries"]).await;
     }
 }
 
@@ -146,7 +146,7 @@ async fn damage_at_the_end_of_a_file_is_refused_if_needed() {
     };
     let dir = crashed(1000).await;
     damage(dir.path());
-    refused(dir.path(), &["its last entries"]).await;
+    refused(dir.path(), &["the last entries, at offset"]).await;
     let dir = stopped_with_bodies(1000).await;
     damage(dir.path());
     assert_eq!(applied(dir.path()).await, 1000);
@@ -160,9 +160,18 @@ async fn missing_file_is_refused() {
     let last = files.len() - 1;
     for (missing, words) in [
         // Without the first batch, the votes or the first entries are missing.
-        (0, ["the log's vote is none", "the log begins at"]),
+        (
+            0,
+            [
+                "vote is out of date: the log has none",
+                "the Raft log starts at",
+            ],
+        ),
         (1, ["files are missing", "files are missing"]),
-        (last, ["was known to reach", "but the tables hold"]),
+        (
+            last,
+            ["is known to have reached", "but the database has applied"],
+        ),
     ] {
         let dir = tempfile::tempdir().unwrap();
         copy_dir(image.path(), dir.path());
@@ -189,7 +198,7 @@ async fn too_large_torn_write_is_refused() {
     // The torn write is longer than one unsynced write can leave, including framing.
     let torn = vec![7; WRITE_BYTES_MAX + APPEND_BYTES_MAX + (5 << 20)];
     fs::write(path, [&bytes[..end], torn.as_slice()].concat()).unwrap();
-    refused(dir.path(), &["more than one write"]).await;
+    refused(dir.path(), &["more than a single torn write"]).await;
 }
 
 #[tokio::test]
@@ -229,7 +238,7 @@ async fn large_torn_write_of_rewritten_entries_is_removed() {
     // Data behind a damaged header cannot be identified.
     torn[0] ^= 1;
     fs::write(&rewritten, &torn).unwrap();
-    refused(dir.path(), &["its header"]).await;
+    refused(dir.path(), &["the file header is corrupt"]).await;
     torn[0] ^= 1;
     fs::write(rewritten, torn).unwrap();
     assert_eq!(applied(dir.path()).await, 20);
@@ -297,10 +306,10 @@ async fn log_is_not_needed_after_a_clean_stop() {
     refused(
         dir.path(),
         &[
-            "valid entries follow",
-            "more than one write",
-            "was known to reach",
-            "the log's vote",
+            "followed by valid entries",
+            "more than a single torn write",
+            "is known to have reached",
+            "the Raft log's vote",
         ],
     )
     .await;

@@ -11,7 +11,7 @@ use mailrook_types::ShardId;
 
 use super::{
     data_dirs::copy_dir,
-    machine::{READ_FIRST, command, count},
+    machine::{DELETE, READ_FIRST, command, count},
     start,
     test_cluster::{Cluster, ONE, TIMEOUT},
     try_start,
@@ -202,7 +202,17 @@ async fn damage_found_by_a_compaction_restarts_a_single_replica() {
     }
     let group = node.group(ONE).unwrap();
     assert_eq!(whole(&*group), KEYS.end - 1);
-    drop(group);
+    // Garbage collection goes on once the damaged body is deleted, without a restart.
+    let replica = node.inner.group(ONE).unwrap();
+    let rotate = || replica.state().rotate_blob_files(u64::MAX, u64::MAX);
+    assert!(rotate().is_err());
+    assert_eq!(whole(&*group), KEYS.end - 1);
+    let damaged = KEYS.into_iter().find(|key| read(&*group, *key).is_err());
+    let deletion = command(DELETE, &damaged.unwrap().to_be_bytes());
+    group.propose(deletion).await.unwrap();
+    rotate().unwrap();
+    assert_eq!(replica.state().blob_usage().unwrap().garbage_bytes, 0);
+    drop((group, replica));
     node.shutdown().await;
 }
 
@@ -262,7 +272,7 @@ async fn missing_body_file_makes_other_nodes_take_over() {
     }
     let group = cluster.group(old, ONE);
     let found = group.read(|state| state.get(KeySpace::Body, &1u64.to_be_bytes()));
-    assert!(matches!(found, Err(GroupError::Stopped { .. })));
+    assert!(matches!(found, Err(GroupError::AwaitsRepair { .. })));
     let started_at = Instant::now();
     while cluster.leader(ONE).await == old {
         assert!(started_at.elapsed() < TIMEOUT, "{old} still leads");
@@ -270,6 +280,13 @@ async fn missing_body_file_makes_other_nodes_take_over() {
     }
     let new = cluster.group(cluster.leader(ONE).await, ONE);
     assert_eq!(read(&*new, 1).unwrap(), body(1));
+    assert!(!group.is_stopped());
+    let leader = &cluster.nodes[&cluster.leader(ONE).await];
+    let returned = leader.transfer_leader(ONE, old).await;
+    assert!(
+        matches!(returned, Err(GroupError::Refused { .. })),
+        "{returned:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

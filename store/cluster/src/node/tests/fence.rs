@@ -1,11 +1,13 @@
 //! Tests of a node about which others know more than it does itself.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mailrook_types::NodeId;
+use tokio::{runtime::Handle, time::Instant};
 
 use super::{
     machine::command,
+    slow_clock::SlowClock,
     test_cluster::{Cluster, ONE, TIMEOUT},
 };
 use crate::{CommitPosition, GroupError, RaftRole};
@@ -22,13 +24,19 @@ async fn two() -> (Cluster, NodeId) {
     (cluster, voter)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn sole_voter_waits_for_contact_but_not_with_a_dead_node() {
     let (mut cluster, voter) = two().await;
     for id in [voter, JOINED] {
         cluster.stop(id).await;
     }
+    cluster.change_options = |options| {
+        options.known_nodes = vec![JOINED];
+        // For the test's clock.
+        options.runtime = Some(Handle::current());
+    };
     // The node may have an outdated data directory, which the other one would refuse.
+    let clock = SlowClock::start();
     let started_at = Instant::now();
     cluster.start(voter).await;
     let group = cluster.group(voter, ONE);
@@ -38,18 +46,22 @@ async fn sole_voter_waits_for_contact_but_not_with_a_dead_node() {
     }
     assert!(group.propose(command(2, b"too soon")).await.is_err());
     assert!(group.read_barrier().await.is_err());
-    drop(group);
+    drop((group, clock));
     // The other node is dead.
     cluster.put(ONE, 2, b"alone").await;
     assert!(started_at.elapsed() < TIMEOUT);
 
     cluster.stop(voter).await;
     cluster.start(JOINED).await;
+    let _clock = SlowClock::start();
     let started_at = Instant::now();
     cluster.start(voter).await;
     cluster.put(ONE, 3, b"together").await;
     let waited = started_at.elapsed();
     assert!(waited < Duration::from_secs(3), "{waited:?}");
+    for id in [voter, JOINED] {
+        cluster.stop(id).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

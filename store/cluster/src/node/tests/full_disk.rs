@@ -5,11 +5,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mailrook_types::NodeId;
+
 use super::{
     machine::{DELETE, command, value},
+    scrub::Scrubbers,
     test_cluster::{Cluster, ONE, TIMEOUT, wait_for_new_leader},
 };
-use crate::{GroupError, RaftRole};
+use crate::{GroupError, RaftRole, node::garbage::GarbagePolicy};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_with_a_full_disk_hands_over_and_returns() {
@@ -122,7 +125,8 @@ async fn staging_store_that_filled_the_disk_is_deleted_once_the_leader_has_shrun
         .inner
         .group(ONE)
         .unwrap()
-        .discard_needless_transfer();
+        .discard_needless_transfer()
+        .await;
     let staging = state(full).staging_folder();
     std::fs::create_dir(&staging).unwrap();
     for key in 0..12u64 {
@@ -141,6 +145,117 @@ async fn staging_store_that_filled_the_disk_is_deleted_once_the_leader_has_shrun
     cluster.put(ONE, 99, b"after").await;
     cluster.wait_for_value(ONE, 99, b"after").await;
     assert!(value(&*cluster.group(full, ONE), 0).is_none());
+}
+
+async fn until(what: &str, condition: impl Fn() -> bool) {
+    let started_at = Instant::now();
+    while !condition() {
+        assert!(started_at.elapsed() < 2 * TIMEOUT, "{what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+async fn set_free_bytes(cluster: &Cluster, id: NodeId, bytes: u64) {
+    cluster.set_free_bytes(id, bytes);
+    let is_sampled = || cluster.nodes[&id].status().disk_free_bytes == bytes;
+    until("the free space is sampled", is_sampled).await;
+}
+
+/// Cluster with 6 MiB of large values and 100 small ones, and a follower with `free_bytes` of `reserve` left.
+async fn with_full_follower(
+    reserve: fn(&mut crate::NodeOptions),
+    free_bytes: u64,
+) -> (Cluster, NodeId, NodeId) {
+    let mut cluster = Cluster::new(2, reserve).await;
+    let policy = GarbagePolicy {
+        shortage_grace: Duration::ZERO,
+        ..super::garbage::eager()
+    };
+    cluster.restart_with_garbage_policy(policy).await;
+    cluster.add_voters(ONE).await;
+    for key in 100..200 {
+        cluster.put(ONE, key, &[1; 600]).await;
+    }
+    for key in 0..24 {
+        cluster.put(ONE, key, &[7; 256 << 10]).await;
+    }
+    cluster.wait_for_value(ONE, 23, &[7; 256 << 10]).await;
+    for node in cluster.nodes.values() {
+        node.inner.group(ONE).unwrap().state().flush().unwrap();
+    }
+    let leader = cluster.leader(ONE).await;
+    let full = cluster.other_than(leader);
+    set_free_bytes(&cluster, full, free_bytes).await;
+    (cluster, leader, full)
+}
+
+/// Deletes a third of the bytes, with too few tombstones for a compaction.
+async fn delete_large_values(cluster: &Cluster) {
+    for key in 0..8u64 {
+        cluster.put(ONE, DELETE, &key.to_be_bytes()).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replica_without_space_to_catch_up_is_deleted_once_the_others_are_fit() {
+    let (cluster, leader, full) =
+        with_full_follower(|options| options.disk_reserve_bytes = 64 << 20, 1 << 20).await;
+    let mut others = cluster.ids();
+    others.remove(&full);
+    let third = *others.iter().find(|id| **id != leader).unwrap();
+    set_free_bytes(&cluster, third, 60 << 20).await;
+    let scrubbers = Scrubbers::start(cluster.nodes.values());
+    delete_large_values(&cluster).await;
+    until("the third node declines", || {
+        scrubbers.declines_of(third) >= 3
+    })
+    .await;
+    assert!(!cluster.group(full, ONE).is_stopped());
+
+    cluster.set_free_bytes(third, u64::MAX);
+    until("the replica stops", || {
+        cluster.group(full, ONE).is_stopped()
+    })
+    .await;
+    scrubbers.stop().await;
+    // As the controller does.
+    let leader = &cluster.nodes[&cluster.leader(ONE).await];
+    leader.change_voters(ONE, others).await.unwrap();
+    leader.remove_learner(ONE, full).await.unwrap();
+    let (node, reached) = (&cluster.nodes[&full], cluster.commit_position(ONE).await);
+    node.remove_replica(ONE, reached).await.unwrap();
+    assert!(!node.has_quarantined_files().unwrap());
+    assert!(!node.inner.dir.group_path(ONE).exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replica_without_space_for_a_step_is_given_up() {
+    // Enough for short entries, but not for the live values of a blob file.
+    let (cluster, _, full) =
+        with_full_follower(|options| options.disk_reserve_bytes = 8 << 20, 1 << 20).await;
+    let scrubbers = Scrubbers::start(cluster.nodes.values());
+    delete_large_values(&cluster).await;
+    until("the replica stops", || {
+        cluster.group(full, ONE).is_stopped()
+    })
+    .await;
+    scrubbers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn staging_store_is_deleted_once_the_missed_mail_is() {
+    let (cluster, _, full) =
+        with_full_follower(|options| options.disk_reserve_bytes = 64 << 20, 1 << 20).await;
+    let replica = cluster.nodes[&full].inner.group(ONE).unwrap();
+    replica.discard_needless_transfer().await;
+    let staging = replica.state().staging_folder();
+    std::fs::create_dir(&staging).unwrap();
+    std::fs::write(staging.join("000009.blob"), vec![0; 12 << 20]).unwrap();
+    // The leader's state is larger than the replica's, and smaller than the staging store.
+    for key in 24..28 {
+        cluster.put(ONE, key, &[7; 256 << 10]).await;
+    }
+    until("the staging store is deleted", || !staging.exists()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -66,7 +66,7 @@ async fn entries_replaced_by_a_snapshot_are_removed() {
     edit(refused_without.path(), vec![conflicting()]);
     refused(
         refused_without.path(),
-        &["is not the one that the tables hold"],
+        &["differs from the entry that the database applied"],
     )
     .await;
     let installing = RaftLogWrite::PutRecord {
@@ -102,7 +102,7 @@ async fn lower_vote_is_refused() {
             value,
         }],
     );
-    refused(dir.path(), &["the log's vote is one of term 0"]).await;
+    refused(dir.path(), &["the log has a vote in term 0"]).await;
     // The reverse case is a lost record of a vote that was given.
     let dir = stopped(3).await;
     let hard_state = HardStateGuard::open(dir.path().join("witness")).unwrap();
@@ -116,7 +116,7 @@ async fn lower_vote_is_refused() {
             },
         )])
         .unwrap();
-    refused(dir.path(), &["one of term 99 was given"]).await;
+    refused(dir.path(), &["the hard state file has a vote in term 99"]).await;
 }
 
 #[tokio::test]
@@ -154,7 +154,7 @@ async fn log_shorter_than_the_hard_state_is_refused() {
             },
         )])
         .unwrap();
-    refused(dir.path(), &["was known to reach entry 1000"]).await;
+    refused(dir.path(), &["is known to have reached entry 1000"]).await;
 }
 
 #[tokio::test]
@@ -176,7 +176,7 @@ async fn log_behind_the_tables_is_refused() {
     copy_dir(old_log.path(), &image.path().join("log"));
     let error = try_start(image.path()).await.err().unwrap().to_string();
     // The vote of the later start shows the difference first.
-    assert!(error.contains("the log's vote"), "{error}");
+    assert!(error.contains("the Raft log's vote"), "{error}");
     // With that vote, the tables show it, if the hard state is as after a crash: not raised at the end.
     let path = image.path().join("witness");
     let mut hard_state = HardStateGuard::open(path.clone()).unwrap().content();
@@ -196,7 +196,7 @@ async fn log_behind_the_tables_is_refused() {
         }
     });
     edit(image.path(), writes.collect());
-    refused(image.path(), &["but the tables hold entry"]).await;
+    refused(image.path(), &["but the database has applied entry"]).await;
 }
 
 #[tokio::test]
@@ -218,5 +218,5 @@ async fn log_compacted_beyond_the_tables_is_refused() {
             },
         ],
     );
-    refused(dir.path(), &["but the log was cut up to 500"]).await;
+    refused(dir.path(), &["but the Raft log was purged up to 500"]).await;
 }

@@ -20,6 +20,8 @@ mod machine;
 mod power;
 mod recover;
 mod scrub;
+#[path = "../../../../transport/tests/tls_network/slow_clock.rs"]
+mod slow_clock;
 mod space;
 mod test_cluster;
 

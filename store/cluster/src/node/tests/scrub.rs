@@ -20,8 +20,8 @@ use super::{
     test_cluster::{Cluster, ONE, TIMEOUT},
 };
 use crate::{
-    GroupError, Node, ReplicaScrubReport, ScrubOptions, ScrubPeers, ScrubRequest, ScrubResponse,
-    Scrubber,
+    ConsensusGroup, GroupError, Node, RaftRole, ReplicaScrubReport, ScrubOptions, ScrubPeers,
+    ScrubRequest, ScrubResponse, Scrubber,
 };
 
 const KEYS: std::ops::Range<u8> = 1..11;
@@ -76,7 +76,7 @@ impl Scrubbers {
         replicas.find(|replica| replica.shard == ONE).unwrap()
     }
 
-    fn declines_of(&self, node: NodeId) -> usize {
+    pub(super) fn declines_of(&self, node: NodeId) -> usize {
         self.declined_by
             .lock()
             .iter()
@@ -211,6 +211,90 @@ async fn comparison_of_replicas_leaves_damage_to_the_scrub() {
     })
     .await;
     assert_eq!(value(&*cluster.group(id, ONE), 4), Some(body(4)));
+    scrubbers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_of_damage_on_all_replicas_stop_none_and_are_repaired() {
+    let (cluster, ids) = filled_cluster().await;
+    for (id, key) in ids.into_iter().zip(KEYS) {
+        damage_body(&cluster.nodes[&id], key);
+        let key = u64::from(key).to_be_bytes();
+        let read = cluster
+            .group(id, ONE)
+            .read(|state| state.get(KeySpace::Body, &key));
+        assert!(
+            matches!(read, Err(GroupError::AwaitsRepair { .. })),
+            "{read:?}"
+        );
+    }
+    cluster.put(ONE, 99, b"with all three damaged").await;
+    let scrubbers = Scrubbers::start(cluster.nodes.values());
+    for (id, key) in ids.into_iter().zip(KEYS) {
+        until("the repair", || {
+            scrubbers.of(id).report().repaired_chunks == 1
+        })
+        .await;
+        assert_eq!(value(&*cluster.group(id, ONE), key.into()), Some(body(key)));
+    }
+    scrubbers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compactions_that_meet_damage_keep_the_quorum_and_resume_after_the_repair() {
+    let (cluster, [first, second, _]) = filled_cluster().await;
+    let replica = |id: NodeId| cluster.nodes[&id].inner.group(ONE).unwrap();
+    let rotate = |id| replica(id).state().rotate_blob_files(u64::MAX, u64::MAX);
+    // A second table, so that the compaction has something to merge.
+    cluster.put(ONE, 20, &body(20)).await;
+    cluster.wait_for_value(ONE, 20, &body(20)).await;
+    for (id, key) in [(first, 1), (second, 2)] {
+        damage_body(&cluster.nodes[&id], key);
+        rotate(id).unwrap_err();
+    }
+    cluster
+        .put(ONE, 99, b"refused by two stores at first")
+        .await;
+    for id in [first, second] {
+        until("a reopened replica", || {
+            let replica = replica(id);
+            let role = replica.status().role;
+            assert!(!matches!(role, RaftRole::Stopped { .. }), "{role:?}");
+            replica.is_running() && replica.state().damage.needs_repair()
+        })
+        .await;
+    }
+    cluster.put(ONE, 99, b"after").await;
+    cluster.wait_for_value(ONE, 99, b"after").await;
+    let scrubbers = Scrubbers::start(cluster.nodes.values());
+    for (id, key) in [(first, 1), (second, 2)] {
+        until("the repair", || {
+            scrubbers.of(id).report().repaired_chunks == 1
+        })
+        .await;
+        rotate(id).unwrap();
+        assert_eq!(value(&*replica(id), key.into()), Some(body(key)));
+    }
+    scrubbers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_replica_is_kept_until_there_is_room_for_a_new_one() {
+    let (cluster, [damaged, ..]) = filled_cluster().await;
+    cluster.set_free_bytes(damaged, 10_000);
+    let node = &cluster.nodes[&damaged];
+    until("a sample", || node.status().disk_free_bytes == 10_000).await;
+    damage_table(node);
+    let scrubbers = Scrubbers::start(cluster.nodes.values());
+    scrubbers.of(damaged).start_pass();
+    until("the obstacle", || {
+        let damage = scrubbers.report(damaged).damage;
+        damage.is_some_and(|damage| damage.obstacle.contains("not enough disk space"))
+    })
+    .await;
+    assert!(!cluster.group(damaged, ONE).is_stopped());
+    cluster.set_free_bytes(damaged, u64::MAX);
+    until("the stop", || cluster.group(damaged, ONE).is_stopped()).await;
     scrubbers.stop().await;
 }
 

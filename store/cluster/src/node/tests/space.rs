@@ -22,7 +22,7 @@ use crate::{FreeSpaceSource, GroupError, Node};
 const ONE: ShardId = ShardId(1);
 
 async fn eventually(what: &str, condition: impl Fn() -> bool) {
-    let end = Instant::now() + Duration::from_secs(20);
+    let end = Instant::now() + Duration::from_secs(60);
     while !condition() {
         assert!(Instant::now() < end, "{what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -191,8 +191,8 @@ async fn shutdown_does_not_wait_for_a_compaction() {
 
     let mut parts = parts();
     parts.garbage.tick = Duration::from_millis(10);
-    // The live 16 MiB take as many seconds.
-    parts.table_bytes_per_second = Some(1 << 20);
+    // The live 16 MiB take more than four minutes.
+    parts.table_bytes_per_second = Some(64 << 10);
     let node = opening::open(options(dir.path()), machines(), parts)
         .await
         .unwrap();
@@ -204,7 +204,7 @@ async fn shutdown_does_not_wait_for_a_compaction() {
     let started = Instant::now();
     node.shutdown().await;
     assert!(
-        started.elapsed() < Duration::from_secs(6),
+        started.elapsed() < Duration::from_secs(60),
         "{:?}",
         started.elapsed()
     );
@@ -378,7 +378,7 @@ mod no_room {
         assert!(!waiting.is_finished(), "nobody is told what is not done");
         assert_eq!(group.status().role, RaftRole::Leader);
         is_full.store(false, Ordering::SeqCst);
-        let done = tokio::time::timeout(Duration::from_secs(20), waiting).await;
+        let done = tokio::time::timeout(Duration::from_secs(60), waiting).await;
         done.unwrap().unwrap().unwrap();
         eventually("there is room", || !node.status().disk_full).await;
         group.propose(command(key + 1, b"after")).await.unwrap();
@@ -416,7 +416,7 @@ mod no_room {
             }
             put.unwrap();
             assert!(
-                started_at.elapsed() < Duration::from_secs(20),
+                started_at.elapsed() < Duration::from_secs(60),
                 "it is not noticed"
             );
         }
@@ -469,7 +469,7 @@ mod no_room {
             let waiting = Arc::clone(&group);
             let waiting = tokio::spawn(async move { waiting.propose(command(2, b"x")).await });
             eventually("no room is noticed", || node.status().disk_full).await;
-            let stopped = tokio::time::timeout(Duration::from_secs(20), node.shutdown()).await;
+            let stopped = tokio::time::timeout(Duration::from_secs(60), node.shutdown()).await;
             assert!(stopped.is_ok(), "it hangs");
             assert!(waiting.await.unwrap().is_err());
             is_full.store(false, Ordering::SeqCst);
@@ -486,6 +486,33 @@ mod no_room {
 mod failing {
     use super::*;
     use crate::log::{FatalLogErrorHandler, RaftLogError};
+
+    #[tokio::test]
+    async fn failed_log_write_of_a_dropped_node_does_not_end_the_process() {
+        let dir = tempfile::tempdir().unwrap();
+        let (is_broken, fatal) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+        let mut parts = parts();
+        let switch = Arc::clone(&is_broken);
+        parts.log_store_opener = Box::new(|dir, options| {
+            open_watched(dir, options, move || match switch.load(Ordering::SeqCst) {
+                0 => Ok(()),
+                _ => Err(RaftLogError::other("writing", "the directory is gone")),
+            })
+        });
+        let counted = Arc::clone(&fatal);
+        parts.on_fatal = FatalLogErrorHandler::from_fn(move |_| {
+            counted.fetch_add(1, Ordering::SeqCst);
+        });
+        let node = opening::open(options(dir.path()), machines(), parts)
+            .await
+            .unwrap();
+        let log = Arc::clone(&node.inner.log);
+        drop(node);
+        is_broken.store(1, Ordering::SeqCst);
+        let write = crate::log::RaftLogWrite::DeleteGroup { group: 99 };
+        assert!(log.write_durably(write, None).await.is_err());
+        assert_eq!(fatal.load(Ordering::SeqCst), 0);
+    }
 
     #[tokio::test]
     async fn failed_log_write_ends_the_process() {

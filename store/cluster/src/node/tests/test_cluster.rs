@@ -1,9 +1,10 @@
 //! Cluster of nodes for tests, connected in memory, with simulated faults of disks and connections.
 
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
-    fs,
-    io::ErrorKind,
+    fs::File,
+    mem,
     path::PathBuf,
     sync::{
         Arc,
@@ -17,6 +18,7 @@ use futures::{FutureExt, future::BoxFuture};
 use mailrook_transport::{MemoryNetworkHub, NodeChannel, NodeRequestHandler, RequestHandlers};
 use mailrook_types::{NodeId, ShardId};
 use parking_lot::{Condvar, Mutex};
+use rustix::fs::{FlockOperation, flock};
 use tokio::sync::mpsc::{Receiver, Sender};
 
 use super::{
@@ -33,7 +35,7 @@ use crate::{
 
 pub(super) const ONE: ShardId = ShardId(1);
 /// Time limit that is long enough for a busy machine.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(90);
 
 struct RejectingHandler;
 
@@ -231,7 +233,6 @@ impl NodeRequestHandler for CountingHandler {
 pub(super) struct Cluster {
     pub(super) hub: MemoryNetworkHub,
     pub(super) nodes: BTreeMap<NodeId, Node>,
-    /// Data directories. Declared after the nodes, so that they are dropped later.
     pub(super) dirs: BTreeMap<NodeId, tempfile::TempDir>,
     pub(super) disks: BTreeMap<NodeId, Arc<SimulatedDisk>>,
     pub(super) snapshots: Arc<SnapshotBreaks>,
@@ -240,20 +241,36 @@ pub(super) struct Cluster {
     garbage: GarbagePolicy,
 }
 
-impl Drop for Cluster {
-    /// Dropped nodes close their files a little later, and may create files in a directory that is being
-    /// deleted.
+/// Data directory of a dropped node, which its threads may still be closing.
+struct ClosingDir(tempfile::TempDir);
+
+impl Drop for ClosingDir {
+    /// Waits for the directory's lock. RocksDB aborts a process that exits while a store closes.
     fn drop(&mut self) {
-        self.nodes.clear();
+        let Ok(lock) = File::open(self.0.path().join("LOCK")) else {
+            return;
+        };
         let started_at = Instant::now();
-        for dir in self.dirs.values() {
-            while fs::remove_dir_all(dir.path())
-                .is_err_and(|error| error.kind() != ErrorKind::NotFound)
-                && started_at.elapsed() < TIMEOUT
-            {
-                std::thread::sleep(Duration::from_millis(10));
-            }
+        while flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err()
+            && started_at.elapsed() < TIMEOUT
+        {
+            std::thread::sleep(Duration::from_millis(10));
         }
+    }
+}
+
+thread_local! {
+    /// Dropped with the test's thread: after its runtime, whose tasks may hold a node's stores.
+    static CLOSING: RefCell<Vec<ClosingDir>> = RefCell::default();
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.disks.values().for_each(|disk| disk.stall(false));
+        self.dirs.keys().for_each(|id| self.hub.stop_node(*id));
+        self.nodes.clear();
+        let dirs = mem::take(&mut self.dirs).into_values().map(ClosingDir);
+        CLOSING.with_borrow_mut(|closing| closing.extend(dirs));
     }
 }
 
@@ -328,7 +345,6 @@ impl Cluster {
                     let disk = Arc::clone(&slow);
                     open_watched(dir, options, move || disk.before_write())
                 }),
-                // A test's end deletes the directories of running nodes.
                 on_fatal: FatalLogErrorHandler::from_fn(
                     |error| tracing::warn!(%error, "the log failed"),
                 ),

@@ -1,4 +1,4 @@
-//! Copying of an account's data from shard to shard.
+//! Copies an account's data between shards.
 
 use std::{collections::HashSet, time::Duration};
 
@@ -15,20 +15,23 @@ use mailrook_types::{BlobHash, UploadId};
 use super::{ActiveMove, MoveInterruption, NOTE_EVERY};
 use crate::cluster_state::unexpected_reply;
 
-/// Concurrent commands of one move: enough to keep a shard's log busy, without delaying others.
+/// Maximum commands in flight per move: enough to keep a shard's log busy without delaying other
+/// writes.
 const UNDER_WAY: usize = 4;
 
-/// Maximum length of a body that travels with its message. A command carries as much again beside it, and must fit an
-/// entry of the log.
+/// Maximum size of a body that is sent inline with its message. A command can carry the same amount
+/// of other data, and must fit in one log entry.
 const INLINE_MAX: u32 = 128 << 10;
 
-/// Lifetime of an upload after its last chunk: its mover has died by then. It is the same as for clients' uploads, and
-/// longer than a chunk can be under way.
+/// Time to live of an upload after its last chunk; by then, the mover that started it must have
+/// died. The value matches that of client uploads, and exceeds the time that a chunk can be in
+/// flight.
 const UPLOAD_LIFE: Duration = Duration::from_secs(3600);
 
 impl ActiveMove<'_> {
-    /// Copies all key-value pairs of the account, or those that changed in `round`, and returns their bytes. While the
-    /// account is in use (`while_used`), the copy pauses and slows down as the operator says.
+    /// Copies all of the account's key-value pairs, or those that changed in `round`, and returns
+    /// the bytes copied. While the account is online (`while_used`), the copy obeys the operator's
+    /// pause and rate limit settings.
     pub(super) async fn copy(
         &mut self,
         round: Option<u32>,
@@ -73,7 +76,7 @@ impl ActiveMove<'_> {
         }
     }
 
-    /// Installs pairs on the target shard, with the bodies that it lacks.
+    /// Installs key-value pairs on the target shard, along with any bodies that it is missing.
     async fn install(&self, mut pairs: Vec<MovedKeyValue>) -> Result<u64, MoveInterruption> {
         self.add_bodies(&mut pairs).await?;
         let bytes = pairs.iter().map(copied_bytes).sum();
@@ -92,7 +95,7 @@ impl ActiveMove<'_> {
         {
             return self.install_long(&part).await;
         }
-        // Bodies that the target had may be purged before the pairs arrive.
+        // Retry, because bodies that the target had may be purged before the pairs arrive.
         for _ in 0..BODIES_TRIES {
             let mut again = part.clone();
             match self
@@ -118,22 +121,22 @@ impl ActiveMove<'_> {
             }
         }
         Err(MoveInterruption::Abandon(
-            "the target shard keeps losing copied bodies".to_owned(),
+            "copied message bodies repeatedly went missing on the target shard".to_owned(),
         ))
     }
 
-    /// Installs a pair that is too long for an entry of the log.
+    /// Installs a key-value pair that is too large for one log entry.
     async fn install_long(&self, part: &[MovedKeyValue]) -> Result<(), MoveInterruption> {
         for _ in 0..BODIES_TRIES {
             if self.install_uploaded(part).await? {
                 return Ok(());
             }
         }
-        // The body was purged since.
+        // The body has since been purged.
         Err(body_removed())
     }
 
-    /// Returns false if the upload or a body is no longer there.
+    /// Installs pairs by way of an upload. Returns false if the upload or a body no longer exists.
     async fn install_uploaded(&self, part: &[MovedKeyValue]) -> Result<bool, MoveInterruption> {
         let bytes = MovedKeyValues(part.to_vec()).encode();
         let raw = |bytes: &[u8]| BodyChunk {
@@ -161,7 +164,7 @@ impl ActiveMove<'_> {
         chunk: BodyChunk,
     ) -> Result<[u8; 32], MoveInterruption> {
         let digest = *blake3::hash(&chunk.bytes).as_bytes();
-        // Log time decides about the expiry. Each chunk postpones it for the whole upload.
+        // Expiry is based on log time. Each chunk extends it for the entire upload.
         let now = self.mover.shards.log_time(self.account_move.to).await?;
         let command = ShardCommand::Upload(UploadChunkCommand {
             upload,
@@ -180,7 +183,7 @@ impl ActiveMove<'_> {
         }
     }
 
-    /// Attaches the bodies that the target shard lacks to their messages.
+    /// Attaches bodies to the messages for which the target shard is missing them.
     async fn add_bodies(&self, pairs: &mut [MovedKeyValue]) -> Result<(), MoveInterruption> {
         let messages = pairs.iter().filter_map(|pair| pair.message.as_ref());
         let mut hashes: Vec<BlobHash> = messages.map(|message| message.hash).collect();
@@ -229,12 +232,16 @@ impl ActiveMove<'_> {
                 .await?
             {
                 ShardAnswer::Bodies(bodies) => bodies,
-                // The message was removed meanwhile. A later round copies that; this part starts again.
+                // The message has since been deleted. A later round copies the deletion; this batch
+                // is retried.
                 ShardAnswer::NoSuchBody => return Err(body_removed()),
                 other => return Err(unexpected_reply(&other).into()),
             };
             if bodies.is_empty() {
-                return Err(StoreError::Internal("no bodies in an answer".to_owned()).into());
+                return Err(StoreError::Internal(
+                    "the response contains no message bodies".to_owned(),
+                )
+                .into());
             }
             for chunks in bodies {
                 wanted[at].source = Some(BodySource::Inline(chunks));
@@ -244,7 +251,7 @@ impl ActiveMove<'_> {
         Ok(())
     }
 
-    /// Uploads a long body to the target shard, chunk by chunk.
+    /// Uploads a large body to the target shard in chunks.
     async fn upload(&self, hash: BlobHash, size: u32) -> Result<BodySource, MoveInterruption> {
         let upload = new_upload_id()?;
         let count = size.div_ceil(BodyChunk::RAW_LEN as u32);
@@ -273,19 +280,20 @@ impl ActiveMove<'_> {
     }
 }
 
-/// Attempts to install pairs whose bodies are purged meanwhile.
+/// Maximum attempts to install pairs whose bodies are being purged concurrently.
 const BODIES_TRIES: usize = 3;
 
 fn content_mismatch() -> MoveInterruption {
     MoveInterruption::Abandon("a copied message does not match its record".to_owned())
 }
 
-/// The body of a message that was removed long ago was purged during the copy.
+/// Error for a long-deleted message whose body was purged during the copy.
 fn body_removed() -> MoveInterruption {
-    StoreError::Unavailable("a message was removed while its body was copied".to_owned()).into()
+    StoreError::Unavailable("a message was deleted while its body was being copied".to_owned())
+        .into()
 }
 
-/// Groups pairs into commands of limited size.
+/// Splits key-value pairs into batches that each fit in one command.
 fn split_into_batches(pairs: Vec<MovedKeyValue>) -> Vec<Vec<MovedKeyValue>> {
     let mut parts: Vec<Vec<MovedKeyValue>> = Vec::new();
     let mut bytes = usize::MAX;

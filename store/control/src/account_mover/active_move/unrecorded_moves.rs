@@ -1,9 +1,9 @@
-//! Recovery of accounts whose moves a recovered directory does not know.
+//! Repairs accounts whose moves were lost when the directory was recovered.
 //!
-//! The directory was recovered from a replica older than the moves, and names the wrong shard. That shard does not
-//! serve the account, because of a move that is unknown to the directory. The account's next move finds this, asks all
-//! shards, and corrects the directory without copying anything. Clients request such a move by themselves
-//! (`unrecorded_moves.rs` in `mailrook-store-client`).
+//! If the directory was recovered from a replica that predates a move, it points to the wrong
+//! shard, which no longer serves the account. The account's next move detects this, queries all
+//! shards, and corrects the directory without copying anything. Store clients request such a move
+//! automatically (`unrecorded_moves.rs` in `mailrook-store-client`).
 
 use mailrook_mailbox::{AccountMoveProgress, AccountMoveStage, AccountMoveStep};
 use mailrook_meta::{LEVEL_UNRECORDED_MOVES, MetaAnswer, MetaQuery};
@@ -27,22 +27,23 @@ fn ignore_refusal(result: Result<(), MoveInterruption>) -> Result<(), MoveInterr
 }
 
 impl ActiveMove<'_> {
-    /// True if the shard is in the middle of an earlier move. The directory begins a move only after the end of the
-    /// last one, so it does not know that one.
+    /// True if the shard is in the middle of an earlier move. The directory starts a move only
+    /// after the previous one has finished, so it must have lost its record of that move.
     pub(super) fn is_from_unrecorded_move(&self, progress: &AccountMoveProgress) -> bool {
         progress.token.move_id < self.fencing_token.move_id
             && progress.stage != AccountMoveStage::Served
     }
 
-    /// Continues after an unrecorded move has left the account at `stage`. Returns true if it can be copied like any
-    /// other.
+    /// Resumes after an unrecorded move has left the account at `stage`. Returns true if the
+    /// account can now be copied normally.
     pub(super) async fn resume_after_unrecorded_move(
         &mut self,
         stage: AccountMoveStage,
     ) -> Result<bool, MoveInterruption> {
         if !self.supports_unrecorded_moves().await? {
             return Err(MoveInterruption::Abandon(format!(
-                "a move that the directory has forgotten has begun at shard {}: that is made up for from feature level {LEVEL_UNRECORDED_MOVES} on",
+                "shard {} has an unfinished move that the directory has no record of; resolving \
+                 it requires feature level {LEVEL_UNRECORDED_MOVES}",
                 self.account_move.from
             )));
         }
@@ -52,7 +53,7 @@ impl ActiveMove<'_> {
         }
     }
 
-    /// Commits the move if the account is served on its target shard.
+    /// Commits the move if the account is already online on the target shard.
     async fn adopt_current_shard(&mut self) -> Result<(), MoveInterruption> {
         match self.other_serving_shard().await? {
             Some(shard) if shard == self.account_move.to => {
@@ -60,24 +61,26 @@ impl ActiveMove<'_> {
                     id = self.account_move.id,
                     account = self.account().0,
                     %shard,
-                    "found the account on another shard: the recovered directory did not know the move"
+                    "found the account on another shard: the recovered directory had no record of the move"
                 );
                 self.commit(true).await?;
-                // An unrecorded move away from there does not continue, and needs no notes of changes.
+                // Any unrecorded move away from the target shard will never resume, so stop
+                // tracking changes for it.
                 self.run_step_to_end(self.account_move.to, AccountMoveStep::Return)
                     .await
             }
             Some(shard) => Err(MoveInterruption::Abandon(format!(
-                "a move that the directory has forgotten has brought it to shard {shard}: move it there"
+                "a move that the directory has no record of left the account on shard {shard}: move it there"
             ))),
             None => Err(MoveInterruption::Abandon(
-                "it was fenced by a move that the directory has forgotten, and is served again"
+                "the account was fenced by a move that the directory has no record of, and is now \
+                 available again"
                     .to_owned(),
             )),
         }
     }
 
-    /// Ends an abandoned move that has changed nothing, as it followed an unrecorded one.
+    /// Cleans up an abandoned move that changed nothing because it followed an unrecorded move.
     pub(super) async fn abandon_after_unrecorded_move(
         &self,
         stage: AccountMoveStage,
@@ -91,32 +94,35 @@ impl ActiveMove<'_> {
                     .await,
             )?;
         }
-        // Refused if the account is served there, or is fenced and may be served nowhere else.
+        // The shard refuses if it serves the account, or if the account is fenced there and may not
+        // be online anywhere else.
         ignore_refusal(
             self.run_step_to_end(self.account_move.to, AccountMoveStep::Discard)
                 .await,
         )
     }
 
-    /// True if the old shard may serve the account: no other shard does, or will by a late step.
+    /// True if the source shard can safely serve the account: no other shard serves it, or could
+    /// start to because of a delayed step.
     async fn can_serve_at_source(&self, stage: AccountMoveStage) -> Result<bool, MoveInterruption> {
         match stage {
             AccountMoveStage::Copying(_) => return Ok(true),
             AccountMoveStage::Fenced(_) => {}
-            // Its data is incomplete.
+            // The source shard's data is incomplete.
             _ => return Ok(false),
         }
         for shard in self.other_shards().await? {
             let progress = self.progress(shard).await?;
             if progress.is_some_and(|progress| progress.stage == AccountMoveStage::Complete) {
-                // Refused if the account was put into service since.
+                // The shard refuses if the account has since come online there.
                 ignore_refusal(self.run_step_to_end(shard, AccountMoveStep::Discard).await)?;
             }
         }
         Ok(self.other_serving_shard().await?.is_none())
     }
 
-    /// Another shard that serves the account. After several unrecorded moves the last one counts.
+    /// Finds another shard that serves the account. If there were several unrecorded moves, the
+    /// latest wins.
     async fn other_serving_shard(&self) -> Result<Option<ShardId>, MoveInterruption> {
         let mut last: Option<(u64, ShardId)> = None;
         for shard in self.other_shards().await? {
@@ -129,7 +135,8 @@ impl ActiveMove<'_> {
         Ok(last.map(|(_, shard)| shard))
     }
 
-    /// Older programs do not know these steps: the replicas of a shard would diverge.
+    /// True if the feature level allows these steps. Older versions do not support them, so a
+    /// shard's replicas would diverge.
     async fn supports_unrecorded_moves(&self) -> Result<bool, MoveInterruption> {
         let settings = cluster_state::cluster_settings(&*self.mover.directory).await?;
         Ok(settings.feature_level >= LEVEL_UNRECORDED_MOVES)

@@ -594,3 +594,37 @@ fn a_move_finds_what_one_that_was_forgotten_has_left() {
     assert_eq!(seen(&from)[0], ShardAnswer::AccountNotHere);
     assert_eq!(to.uids(INBOX), "1:3");
 }
+
+#[test]
+fn uidls_and_the_migration_fence_move_with_the_account() {
+    use crate::{
+        AdoptionAnswer, AdoptionChange, AdoptionOperation, AdoptionQuery, StoredUidl, Uidl,
+    };
+
+    let (mut from, mut to) = (World::new(), World::empty());
+    from.append(1);
+    let uidls = vec![StoredUidl {
+        uid: mailrook_types::Uid::MIN,
+        order: 4,
+        uidl: Uidl::parse(b"old").unwrap(),
+    }];
+    let claim = AdoptionChange::Claim { is_exclusive: true };
+    for change in [claim, AdoptionChange::SetUidls(INBOX, uidls.clone())] {
+        let token = Some(3);
+        let operation = AccountOperation::Adopt(AdoptionOperation { token, change });
+        from.change(operation).unwrap();
+    }
+    let ask = |world: &World, query| {
+        let account = ACCOUNT;
+        world.ask(&ShardQuery::Adoption { account, query })
+    };
+    let maildrop = ask(&from, AdoptionQuery::Maildrop);
+    carry_out(&mut from, &mut to, FIRST);
+    assert_eq!(ask(&to, AdoptionQuery::Maildrop), maildrop);
+    let uidls = ShardAnswer::Adoption(AdoptionAnswer::Uidls(uidls));
+    assert_eq!(ask(&to, AdoptionQuery::Uidls(INBOX, None)), uidls);
+    assert_eq!(
+        to.change(remove("1")),
+        Err(CommandRefusal::AccountMigrating)
+    );
+}

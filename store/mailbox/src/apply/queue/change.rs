@@ -1,4 +1,4 @@
-//! Changes of jobs by an administrator.
+//! Administrative actions on delivery jobs.
 
 use super::{check_job_count, open};
 use crate::{

@@ -1,4 +1,4 @@
-//! Claiming jobs for runners, and releasing those of runners that are gone.
+//! Claiming of jobs for queue runners, and release of the claims of dead runners.
 
 use mailrook_kv::KvError;
 use mailrook_types::{Domain, StoreClientId, Timestamp};
@@ -16,17 +16,17 @@ use crate::{
     transaction::{HandlerResult, ShardTransaction},
 };
 
-/// 64 destinations are examined by one claim. Those that were ready first come first, so each gets
-/// its turn.
+/// Maximum destinations examined by one claim. Those that became ready first are examined first, so
+/// none starves.
 const DESTINATIONS_PER_CLAIM_MAX: usize = 64;
 
-/// 4 claims are released by one command: up to a thousand jobs, which takes some ten milliseconds.
+/// Maximum claims released by one command: up to a thousand jobs, which takes tens of milliseconds.
 const RELEASED_CLAIMS_MAX: usize = 4;
 
-/// 256 expired claims are marked by one command, with one record each.
+/// Maximum number of claims that one command marks as expired, at one record write each.
 const EXPIRED_CLAIMS_MAX: usize = 256;
 
-/// 512 KiB of job data in one reply: half of what nodes comfortably send each other at once.
+/// Maximum job data in one reply: 512 KiB, half of what nodes comfortably exchange in one message.
 const CLAIMED_BYTES_MAX: usize = 512 << 10;
 
 /// Marks claims whose lease has expired, and releases those that were marked long enough ago.
@@ -67,7 +67,7 @@ pub(super) fn release_expired_claims(queue: &mut QueueEdit<'_>) -> HandlerResult
     Ok(())
 }
 
-/// Claims due jobs, taking turns between destinations.
+/// Claims due delivery jobs, round-robin across destinations.
 pub(super) fn claim_due_jobs(
     queue: &mut QueueEdit<'_>,
     request: &JobClaimRequest,
@@ -94,7 +94,7 @@ pub(super) fn claim_due_jobs(
     Ok(builder.finish(queue))
 }
 
-/// Claims those of the new `jobs` that may be sent at once.
+/// Claims the new `jobs` that may be sent immediately.
 pub(super) fn claim_new_jobs(
     queue: &mut QueueEdit<'_>,
     request: &JobClaimRequest,
@@ -146,7 +146,7 @@ pub(super) fn renew(
     Ok(lost)
 }
 
-/// Time at which more jobs may be available.
+/// Returns the earliest time at which more delivery jobs may be claimable.
 pub(super) fn next(tx: &ShardTransaction<'_>) -> HandlerResult<Option<Timestamp>> {
     Ok(edit::next(tx.view.as_read_view())?.map(Timestamp))
 }
@@ -155,7 +155,7 @@ fn lease_end(now: i64, lease_ms: u32) -> i64 {
     now.saturating_add(i64::from(lease_ms).min(millis(CLAIM_LEASE_MAX)))
 }
 
-/// Claim under construction.
+/// Builder for a runner's claim on delivery jobs.
 struct ClaimBuilder<'w> {
     request: &'w JobClaimRequest,
     claim: Option<JobClaimId>,

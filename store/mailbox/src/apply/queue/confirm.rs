@@ -1,4 +1,4 @@
-//! Confirmation of transmissions: the sender has seen the acknowledgement.
+//! Confirmations that the senders of queued messages have received the acknowledgements.
 
 use super::enqueue::{read_transmissions, write_transmissions};
 use crate::{
@@ -29,7 +29,8 @@ pub(super) fn apply(
         }
         let before = read_transmissions(tx, key)?;
         let mut transmissions = before.clone();
-        // Those with a time are kept for a while, as earlier attempts may still arrive.
+        // Transmissions with a start time are kept for a while, because earlier attempts may still
+        // arrive.
         transmissions
             .0
             .retain(|one| one.id != *transmission_id || one.accepted.is_some());

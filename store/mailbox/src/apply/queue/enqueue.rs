@@ -1,4 +1,4 @@
-//! Queueing of a message, once for each transmission.
+//! Enqueueing of messages, with deduplication of retransmissions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,8 +40,8 @@ pub(super) fn apply(
         OperationLookup::Repeated(kept) => return decode_cached_reply(kept),
     };
     let outcome = split_refusal(enqueue(tx, command, begun))?;
-    // After the proposer has sent what is missing, the same operation must run, so these refusals are
-    // not cached.
+    // The proposer sends what is missing and retries the same operation, so these refusals are not
+    // cached.
     if !matches!(
         outcome,
         Err(CommandRefusal::BodyMissing | CommandRefusal::TransmissionTimeNeeded)
@@ -61,7 +61,7 @@ pub(super) fn apply(
         .map_err(HandlerError::Refused)
 }
 
-/// Returns the reply of the first execution.
+/// Decodes the cached reply from an operation's first execution.
 fn decode_cached_reply(kept: CachedReply) -> HandlerResult<QueueReply> {
     if let CachedReply::Reply(bytes) = kept
         && let ShardReply::Queue(outcome) = ShardReply::decode(&bytes)?
@@ -119,19 +119,24 @@ fn enqueue(
     write_and_claim(tx, command, jobs, transmission_ids)
 }
 
-/// Returns the known transmissions with a key.
+/// Returns the recorded transmissions for a deduplication key, excluding stale ones.
 pub(super) fn read_transmissions(
     tx: &ShardTransaction<'_>,
     key: &DeduplicationKey,
 ) -> Result<TransmissionsRecord, KvError> {
-    match table::current_value(tx, TRANSMISSIONS_TABLE, &key.0)? {
-        Some(bytes) => Ok(TransmissionsRecord::decode(&bytes)?),
-        None => Ok(TransmissionsRecord::default()),
+    let mut current = TransmissionsRecord::default();
+    if let Some(bytes) = table::current_value(tx, TRANSMISSIONS_TABLE, &key.0)? {
+        for known in TransmissionsRecord::decode(&bytes)?.0 {
+            if !AcceptedTransmission::is_stale(known.accepted, tx.view.as_read_view(), tx.now)? {
+                current.0.push(known);
+            }
+        }
     }
+    Ok(current)
 }
 
-/// Writes the known transmissions with a key. They are kept for [`DEDUPLICATION_RETENTION`] anew, or
-/// for [`CONFIRMED_KEY_RETENTION`] if all are confirmed.
+/// Writes the recorded transmissions for a deduplication key, and restarts their retention period:
+/// [`DEDUPLICATION_RETENTION`], or [`CONFIRMED_KEY_RETENTION`] if all are confirmed.
 pub(super) fn write_transmissions(
     tx: &mut ShardTransaction<'_>,
     key: &DeduplicationKey,
@@ -148,9 +153,9 @@ pub(super) fn write_transmissions(
 
 type RecipientDigests = Vec<[u8; 16]>;
 
-/// Splits the recipients of `jobs` by whether an earlier transmission has reached them. Returns the
-/// jobs for those not reached, the IDs of the earlier transmissions, and the digests of the new
-/// recipients.
+/// Filters out the recipients of `jobs` that an earlier transmission has already queued. Returns
+/// the jobs for the remaining recipients, the IDs of the earlier transmissions, and the digests of
+/// the new recipients.
 fn recipients_without_message(
     jobs: &[NewDeliveryJob],
     transmissions: &TransmissionsRecord,
@@ -191,7 +196,8 @@ fn recipients_without_message(
     ))
 }
 
-/// Writes the message with these jobs, and claims them if the sender has asked for it.
+/// Writes the queued message with these delivery jobs, and claims the jobs if the command requests
+/// that.
 fn write_and_claim(
     tx: &mut ShardTransaction<'_>,
     command: &EnqueueCommand,
@@ -212,7 +218,7 @@ fn write_and_claim(
     })
 }
 
-/// Writes a message whose body is stored.
+/// Writes a queued message whose body is already stored.
 pub(super) fn write_message(
     queue: &mut QueueEdit<'_>,
     new: &NewQueuedMessage,
@@ -243,8 +249,8 @@ pub(super) fn write_message(
     Ok((message, ids))
 }
 
-/// Refuses a message beyond the limits.
-pub(super) fn require_bounds(message: &NewQueuedMessage) -> HandlerResult<()> {
+/// Refuses a message that exceeds the queue's limits.
+pub(crate) fn require_bounds(message: &NewQueuedMessage) -> HandlerResult<()> {
     let jobs = &message.jobs;
     let refused = |text: String| Err(CommandRefusal::Limit(text).into());
     if jobs.is_empty() || jobs.len() > JOBS_PER_MESSAGE_MAX {

@@ -1,4 +1,4 @@
-//! Commands to the queue of outgoing mail, one file for each.
+//! Commands for the outbound mail queue, with one module per command.
 
 mod change;
 mod claim;
@@ -14,8 +14,11 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
+use mailrook_kv::KvError;
+
+pub(super) use self::enqueue::require_bounds;
 use crate::{
-    CommandRefusal, QueueCommand, QueueReply,
+    CommandRefusal, NewQueuedMessage, QueueCommand, QueueReply,
     limits::{CLAIMS_MAX, JOBS_CHANGED_MAX},
     queue::edit::QueueEdit,
     transaction::{HandlerResult, ShardTransaction},
@@ -69,6 +72,21 @@ pub(super) fn apply(
         QueueCommand::ReportJointly { reports, dsn } => report::apply_jointly(tx, reports, dsn),
         QueueCommand::Recall(jobs) => recall::apply(tx, jobs),
     }
+}
+
+/// Queues messages that have passed [`require_bounds`] and whose bodies are available.
+pub(super) fn add_messages(
+    tx: &mut ShardTransaction<'_>,
+    messages: &[NewQueuedMessage],
+) -> Result<(), KvError> {
+    if messages.is_empty() {
+        return Ok(());
+    }
+    let mut queue = QueueEdit::open(&mut *tx.view, tx.now, tx.shard.skips)?;
+    for message in messages {
+        enqueue::write_message(&mut queue, message, message.jobs.clone())?;
+    }
+    queue.commit()
 }
 
 /// Upper bound of the expiry queue entries that a command adds: for bodies, transmissions and the

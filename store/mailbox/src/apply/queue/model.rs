@@ -87,11 +87,11 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 /// Model of a job.
 #[derive(Debug, Default)]
 struct Job {
-    /// Indexes of recipients that have not got the message.
+    /// Indexes of the recipients that have not received the message.
     left: BTreeSet<u32>,
     due_ms: i64,
     held: bool,
-    /// Claim, runner, and the time until which the claim certainly holds.
+    /// Claim, runner, and the time until which the claim is guaranteed to be valid.
     claim: Option<(JobClaimId, StoreClientId, i64)>,
 }
 

@@ -1,4 +1,4 @@
-//! Recall of mail whose sender had it held back until later.
+//! Cancellation of mail that its sender scheduled for later delivery (undo send).
 
 use std::collections::BTreeMap;
 

@@ -24,7 +24,7 @@ pub(super) fn apply(
     Ok(QueueReply::Reported(outcomes))
 }
 
-/// Applies reports on several jobs of one message, with one status notification for all.
+/// Applies the results of several delivery jobs of one message, with a single DSN for all of them.
 pub(super) fn apply_jointly(
     tx: &mut ShardTransaction<'_>,
     reports: &[DeliveryJobReport],

@@ -18,18 +18,19 @@ use crate::{
     transaction::ShardTransaction,
 };
 
-/// 256 jobs are adjusted by one command, and the rest of the last message.
+/// Number of jobs adjusted by one command, not counting the remaining jobs of the last message.
 const JOBS_PER_COMMAND: usize = 256;
 
-/// Longest hold that is taken for a span, like that of an undo. A longer one is taken for a date
-/// that the sender chose, and stays.
+/// Longest hold that is treated as a relative delay, as for undo send. A longer hold is treated as
+/// a date that the sender chose, and is not adjusted.
 const RELATIVE_HOLD_MAX: Duration = Duration::from_secs(3600);
 
-/// Lease that a claim gets anew: running senders renew theirs within seconds.
+/// Duration of the new lease that a claim gets after a rewind. Live runners renew their claims
+/// within seconds.
 const RESTARTED_LEASE: Duration = Duration::from_secs(10);
 
-/// Adjusts some of the messages from `first` up to `end`, which were queued before the log time was
-/// rewound from `from_ms`. Returns the next one, if any is left.
+/// Adjusts the times of a batch of the messages from `first` up to `end`, which were queued before
+/// the log time was rewound from `from_ms`. Returns the next message to adjust, if any.
 pub(in crate::apply) fn adjust_messages(
     tx: &mut ShardTransaction<'_>,
     from_ms: i64,
@@ -39,7 +40,7 @@ pub(in crate::apply) fn adjust_messages(
     let mut queue = QueueEdit::open(&mut *tx.view, tx.now, tx.shard.skips)?;
     let (start, end) = (key::message(first), key::message(end));
     let (mut jobs, mut next) = (0, None);
-    // Each message has a job, so the last of these is never reached.
+    // Each message has at least one job, so the last of these keys is never reached.
     for key in first_keys(
         queue.view.as_read_view(),
         &start,
@@ -57,7 +58,7 @@ pub(in crate::apply) fn adjust_messages(
     Ok(next)
 }
 
-/// Returns the number of the message's jobs.
+/// Adjusts the times of one queued message, and returns the number of its delivery jobs.
 fn adjust_message(
     queue: &mut QueueEdit<'_>,
     from_ms: i64,
@@ -74,7 +75,7 @@ fn adjust_message(
         keeps_date |= adjust_job(queue, from_ms, key::parse_job(key)?, lead_ms > 0)?;
     }
     if lead_ms > 0 {
-        // It was received by the wrong clock, and would not bounce in time.
+        // The message's arrival time came from the wrong clock, so it would bounce too late.
         let mut new = old.clone();
         new.envelope.received = Timestamp(queue.now);
         // The lifetime of scheduled mail counts from its date.
@@ -86,7 +87,8 @@ fn adjust_message(
     Ok(jobs.len())
 }
 
-/// Returns true if the job is scheduled, and keeps its date.
+/// Adjusts the times of one delivery job. Returns true if the job was scheduled for a fixed date,
+/// which is kept.
 fn adjust_job(
     queue: &mut QueueEdit<'_>,
     from_ms: i64,

@@ -201,6 +201,26 @@ fn a_transmission_that_arrives_after_the_confirmation_queues_nothing() {
 }
 
 #[test]
+fn message_sent_again_after_a_rewind_is_queued() {
+    let mut world = World::empty();
+    let transmit = |world: &mut World| {
+        let enqueue = Box::new(world.enqueuing(1, &["a@one.test"]));
+        let begun = Some(Timestamp(world.now));
+        let command = QueueCommand::EnqueueTransmission { enqueue, begun };
+        world.queue(command).unwrap();
+    };
+    let right_ms = world.now;
+    world.now += 86_400_000;
+    transmit(&mut world);
+    let from = Timestamp(std::mem::replace(&mut world.now, right_ms));
+    world.apply(&ShardCommand::RewindTime { from });
+    // The second of these is a retry of the first.
+    transmit(&mut world);
+    transmit(&mut world);
+    assert_eq!(world.summary().messages, 2);
+}
+
+#[test]
 fn a_confirmed_transmission_is_forgotten_after_a_while() {
     let mut world = World::empty();
     let enqueue = Box::new(world.enqueuing(1, &["a@one.test"]));

@@ -16,7 +16,7 @@ async fn wait_for(counter: &AtomicUsize, count: usize) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    timeout(Duration::from_secs(20), reached).await.unwrap();
+    timeout(Duration::from_secs(60), reached).await.unwrap();
 }
 
 #[tokio::test]

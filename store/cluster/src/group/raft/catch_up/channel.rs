@@ -1,5 +1,5 @@
-//! Stream of a catch-up. Both sides send empty items while they work, so that no timeout depends on the size
-//! of the state or on the rate limit.
+//! Message stream for a catch-up. Both sides send empty keepalive items while they work, so that
+//! timeouts are independent of the state size and the rate limit.
 
 use std::{io, time::Duration};
 
@@ -11,17 +11,18 @@ use tokio::time::timeout;
 
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Time without any item after which the other node counts as gone.
+/// Idle timeout, after which the peer is considered dead. Keepalives reset it.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Time without a message after which the other node's disk counts as hanging. A step takes seconds.
+/// Timeout for a message other than a keepalive, after which the peer's disk is considered hung. A
+/// step normally takes seconds.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-/// Stream of messages.
+/// Typed message channel between a leader and a replica that is catching up.
 pub(super) struct CatchUpChannel(pub(super) NodeChannel);
 
 impl CatchUpChannel {
-    /// Sends a message, and returns its length.
+    /// Sends a message and returns its encoded size.
     pub(super) async fn send(&self, message: &(impl Serialize + Sync)) -> io::Result<usize> {
         let item = Bytes::from(encode(message));
         let len = item.len();
@@ -31,17 +32,19 @@ impl CatchUpChannel {
         }
     }
 
-    /// Receives a message with its length.
+    /// Receives a message and returns it with its encoded size.
     pub(super) async fn receive<T: DeserializeOwned>(&mut self) -> io::Result<(T, usize)> {
         let item = timeout(STALL_TIMEOUT, self.next_item()).await;
-        let item = item.map_err(|_| io::Error::other("the other node makes no progress"))??;
+        let item =
+            item.map_err(|_| io::Error::other("timed out waiting for the peer to make progress"))??;
         Ok((decode(&item).map_err(io::Error::other)?, item.len()))
     }
 
     async fn next_item(&mut self) -> io::Result<Bytes> {
         loop {
             let item = timeout(SILENCE_TIMEOUT, self.0.incoming.recv()).await;
-            let item = item.map_err(|_| io::Error::other("the other node is silent"))?;
+            let item =
+                item.map_err(|_| io::Error::other("timed out waiting for data from the peer"))?;
             let item = item.ok_or_else(broken)?;
             if !item.is_empty() {
                 return Ok(item);
@@ -49,13 +52,14 @@ impl CatchUpChannel {
         }
     }
 
-    /// Future that keeps the stream alive for as long as it is polled. It never ends.
+    /// Returns a future that sends keepalives for as long as it is polled. It never completes.
     pub(super) fn keep_alive(&self) -> impl Future<Output = std::convert::Infallible> + use<> {
         let outgoing = self.0.outgoing.clone();
         async move {
             loop {
                 tokio::time::sleep(KEEPALIVE_INTERVAL).await;
-                // A full stream is not silent, and the next message notices a broken one.
+                // Ignore errors: a full stream needs no keepalive, and the next message detects a
+                // closed one.
                 let _ = outgoing.try_send(Bytes::new());
             }
         }
@@ -63,10 +67,10 @@ impl CatchUpChannel {
 }
 
 fn broken() -> io::Error {
-    io::Error::other("the connection broke")
+    io::Error::other("connection lost")
 }
 
-/// Error for a message that does not answer the last one.
+/// Error for a message that is not a valid response to the last request.
 pub(super) fn out_of_turn() -> io::Error {
-    io::Error::other("the other node's message does not fit the request")
+    io::Error::other("unexpected message from the peer")
 }

@@ -1,5 +1,5 @@
-//! Retention of a leader's log during a transfer. The replica needs the entries after the transferred state,
-//! and without them another transfer.
+//! Pins that retain the leader's Raft log during a state transfer. The replica needs the entries
+//! that follow the transferred state, or else it needs another transfer.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -7,19 +7,20 @@ use mailrook_types::ShardId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Time after a transfer in which the consensus engine begins to send entries. From then on it keeps them by
-/// itself.
+/// Grace period after a transfer for openraft to resume replication, after which openraft retains
+/// the entries itself.
 const HANDOVER_TIME: Duration = Duration::from_secs(10);
 
-/// Most that pins let the log grow, as a multiple of its usual limit: all of it is read at a start.
+/// Maximum size of a pinned log, as a multiple of its normal limit. It is bounded because the
+/// entire log is read at startup.
 const GROWTH_MAX: u64 = 16;
 
-/// Size of the node's log up to which pins hold. Beyond it the replica gets another, shorter transfer.
+/// Log size above which pins are ignored. The replica then needs another, shorter transfer.
 pub(crate) fn pinned_log_bytes_max(log_bytes_max: u64, free_bytes: u64) -> u64 {
     (free_bytes / 4).clamp(log_bytes_max, log_bytes_max.saturating_mul(GROWTH_MAX))
 }
 
-/// Pins of all groups of a node. Clones share them.
+/// Log pins for all groups on a node. Clones share the same pins.
 #[derive(Clone, Default)]
 pub(crate) struct LogPins(Arc<Mutex<BTreeMap<ShardId, GroupPins>>>);
 
@@ -29,7 +30,7 @@ struct GroupPins {
     handover_until: Option<Instant>,
 }
 
-/// Keeps a group's log from being compacted, until it is dropped.
+/// Guard that prevents compaction of a group's log until it is dropped.
 pub(crate) struct LogPin {
     pins: LogPins,
     shard: ShardId,
@@ -52,7 +53,8 @@ impl LogPins {
 }
 
 impl LogPin {
-    /// Ends the pin of a transfer that succeeded, once the consensus engine has taken over.
+    /// Releases the pin of a successful transfer, after a grace period for openraft to resume
+    /// replication.
     pub(crate) fn hand_over(self) {
         let until = Instant::now() + HANDOVER_TIME;
         let mut pins = self.pins.0.lock();

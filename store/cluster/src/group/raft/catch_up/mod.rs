@@ -1,12 +1,13 @@
-//! Catch-up of a replica that the leader's log no longer reaches, at the cost of what it missed.
+//! Incremental catch-up for a replica that needs entries which the leader has already purged. The
+//! cost is proportional to the data that it missed.
 //!
-//! The replica makes a checkpoint of its own state, the *staging store*, and reconciles that with a checkpoint
-//! of the leader's, range by range. The result is installed as a snapshot. Any store is a valid starting
-//! point, so a transfer resumes after a broken connection, a restart or a change of leader by starting again
-//! with what it has.
+//! The replica creates a checkpoint of its own state, the *staging store*, and reconciles it range
+//! by range with a checkpoint of the leader's state. The result is installed as a snapshot. Any
+//! store is a valid starting point, so after a lost connection, a restart or a leader change, the
+//! transfer resumes simply by starting over from the staging store.
 //!
-//! [`protocol`] has the messages. [`sender`] and [`source`] are the leader's side, [`receiver`] and
-//! [`reconciler`] the replica's. See `docs/design/consensus.md`.
+//! [`protocol`] defines the messages. [`sender`] and [`source`] implement the leader's side, and
+//! [`receiver`] and [`reconciler`] the replica's side. See `docs/design/consensus.md`.
 
 mod channel;
 mod log_pins;
@@ -23,6 +24,7 @@ mod traffic;
 pub(crate) use log_pins::{LogPins, pinned_log_bytes_max};
 pub(super) use progress::CatchUpProgress;
 pub use progress::CatchUpStatus;
+pub(crate) use progress::SpaceShortage;
 pub(crate) use protocol::{PROBE, PROBE_REFUSAL, VERSION};
 pub(super) use sender::{probe, send_differences};
 pub(crate) use traffic::CatchUpTraffic;

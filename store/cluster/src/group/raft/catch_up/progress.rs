@@ -1,33 +1,49 @@
-//! Progress of a replica's catch-up over all its attempts, for `mailrook status`.
+//! Tracks a replica's catch-up progress across attempts, for `mailrook status`.
 
 use mailrook_types::ShardId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// Work of comparing a record, in transferred bytes: a quarter of its usual size, as in the rate limit.
+/// Cost of comparing one record, expressed in transferred bytes: a quarter of a typical record, as
+/// in the rate limiter.
 const RECORD_WORK: u64 = 64;
 
-const OVERTAKEN: &str = "the replica could not follow the log after its last transfer: the leader had compacted it meanwhile, or this disk is full";
+const OVERTAKEN: &str = "the replica could not resume from the Raft log after its last state transfer: the leader had \
+ already compacted the log, or this disk is full";
 
 /// Status of a replica that is catching up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatchUpStatus {
     /// Shard of the group.
     pub shard: ShardId,
-    /// Estimated share that is done.
+    /// Estimated percentage completed.
     pub percent: u8,
     /// Bytes received in all attempts.
     pub received_bytes: u64,
-    /// Estimated time to the end; `None` at the start, between attempts, and beyond the expected size.
+    /// Estimated time remaining; `None` at the start, between attempts, and once the expected size
+    /// is exceeded.
     pub remaining_seconds: Option<u64>,
-    /// Attempts in a row that failed without getting further.
+    /// Number of consecutive attempts that failed without making progress.
     pub failures: u32,
-    /// Reason of the last of these failures.
+    /// Error from the most recent failed attempt.
     pub last_error: Option<String>,
 }
 
-/// Progress of a replica.
+/// Describes a replica with reclaimable space, on a disk that is too full to reclaim it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SpaceShortage {
+    /// Size of the replica.
+    pub(crate) bytes: u64,
+    /// Bytes that rebuilding the replica would free.
+    pub(crate) freeable_bytes: u64,
+    /// The group's voters as of `index`. The replica's own membership may be stale.
+    pub(crate) voters: Vec<u64>,
+    /// Index of a committed entry.
+    pub(crate) index: u64,
+}
+
+/// Catch-up progress of one replica.
 #[derive(Default)]
 pub(crate) struct CatchUpProgress(Mutex<Progress>);
 
@@ -35,17 +51,19 @@ pub(crate) struct CatchUpProgress(Mutex<Progress>);
 struct Progress {
     attempt: Option<Attempt>,
     received_bytes: u64,
-    /// Highest share that an attempt has reached.
+    /// Highest percentage reached by any attempt.
     percent: u8,
     failures: u32,
     last_error: Option<String>,
-    /// Transfers that were installed without the replica following the log afterwards.
+    /// Number of installed transfers after which the replica could not resume log replication.
     installs: u32,
+    /// Set while attempts fail for lack of disk space.
+    shortage: Option<SpaceShortage>,
 }
 
 struct Attempt {
     begun: Instant,
-    /// Bytes of earlier attempts.
+    /// Work done by earlier attempts, in bytes.
     earlier_work: u64,
     done_work: u64,
     expected_work: u64,
@@ -69,6 +87,7 @@ impl CatchUpProgress {
     /// Begins an attempt that is expected to compare `records` and to receive `bytes`.
     pub(crate) fn begin(&self, records: u64, bytes: u64) {
         let mut progress = self.0.lock();
+        progress.shortage = None;
         progress.attempt = Some(Attempt {
             begun: Instant::now(),
             earlier_work: progress.received_bytes,
@@ -91,7 +110,7 @@ impl CatchUpProgress {
         }
     }
 
-    /// Ends an attempt with its error, or with an installed state.
+    /// Ends an attempt. `error` is `None` if the state was installed.
     pub(crate) fn end(&self, error: Option<String>) {
         let mut progress = self.0.lock();
         match error {
@@ -109,12 +128,22 @@ impl CatchUpProgress {
         }
     }
 
-    /// Forgets everything, because the replica follows the log.
+    /// Records that an attempt failed for lack of disk space.
+    pub(crate) fn set_shortage(&self, shortage: SpaceShortage) {
+        self.0.lock().shortage = Some(shortage);
+    }
+
+    /// Returns the disk space shortage that blocks the catch-up, if any.
+    pub(crate) fn shortage(&self) -> Option<SpaceShortage> {
+        self.0.lock().shortage.clone()
+    }
+
+    /// Resets the progress once the replica has resumed log replication.
     pub(crate) fn clear(&self) {
         *self.0.lock() = Progress::default();
     }
 
-    /// Status during an attempt and after a failed one; else `None`.
+    /// Returns the status during an attempt or after a failed one, and `None` otherwise.
     pub(crate) fn status(&self, shard: ShardId) -> Option<CatchUpStatus> {
         let progress = self.0.lock();
         if progress.attempt.is_none() && progress.failures == 0 {

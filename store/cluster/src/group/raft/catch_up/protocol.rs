@@ -1,4 +1,5 @@
-//! Messages of a catch-up, version 1. They have a stream of their own, which is opened with the shard alone.
+//! Catch-up protocol, version 1. It runs on a dedicated stream whose opening request contains only
+//! the shard.
 //!
 //! ```text
 //! leader                                          replica
@@ -7,13 +8,13 @@
 //! Compared: the ranges that differ           ──▶
 //!                                            ◀──  Fetch: a short hash for each record in those ranges
 //! Patches: records to add and to remove      ──▶
-//!                                            ◀──  Bodies: the keys that changed records name
+//!                                            ◀──  Bodies: the keys that changed records reference
 //! Bodies: those that the replica lacks       ──▶
 //!                       … to the end of the keys …
 //!                                            ◀──  Installed, or Failed
 //! ```
 //!
-//! The work for each request is bounded, whatever the size of the state. Enums only grow at their end.
+//! The work per request is bounded, regardless of the size of the state. Enums are append-only.
 
 use std::ops::ControlFlow;
 
@@ -26,35 +27,38 @@ use crate::{
     state::StateSize,
 };
 
-/// Request that asks a node whether it knows this protocol. The reply is its highest [`VERSION`].
+/// Request that tests whether a node supports this protocol. The response is the node's highest
+/// [`VERSION`].
 pub(crate) const PROBE: &[u8] = b"catch-up";
 
 /// Version of the protocol.
 pub(crate) const VERSION: u8 = 1;
 
-/// Refusal of the [`PROBE`] by releases that only receive whole files.
+/// Error text returned for the [`PROBE`] by releases that only support full-file snapshot
+/// transfers.
 pub(crate) const PROBE_REFUSAL: &str = "snapshots come as streams";
 
-/// End of all keys. Their first byte is a table's tag, which is lower.
+/// Upper bound for all keys. The first byte of a key is a table tag, which is always lower.
 pub(super) const KEY_END: [u8; 16] = [0xff; 16];
 
-/// Message of the leader.
+/// Message from the leader to the replica.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum LeaderMessage {
     Offer(Offer),
-    /// For each range, true if it differs.
+    /// Comparison results: for each requested range, true if it differs from the leader's.
     Compared(Vec<bool>),
-    /// Patches of the first ranges, at least one. Only the last may end before its range does.
+    /// Patches for a non-empty prefix of the requested ranges. Only the last patch may be partial.
     Patches(Vec<Patch>),
-    /// Answers for the first keys, at least one.
+    /// Results for a non-empty prefix of the requested body keys.
     Bodies(Vec<BodyAnswer>),
     Failed(String),
 }
 
-/// Message of the replica.
+/// Message from the replica to the leader.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ReplicaMessage {
-    /// Adjacent ranges from `start` on, each with its end.
+    /// Requests a comparison of adjacent ranges, beginning at `start`. Each range gives its end
+    /// key.
     Compare {
         space: WireSpace,
         start: ByteBuf,
@@ -64,9 +68,9 @@ pub(super) enum ReplicaMessage {
         space: WireSpace,
         ranges: Vec<RangeListing>,
     },
-    /// Keys of bodies, each with the hash of the replica's, if it has one.
+    /// Requests bodies by key, each with the hash of the replica's own value if it has one.
     Bodies(Vec<(ByteBuf, Option<RecordHash>)>),
-    /// Installed, with the replica's vote.
+    /// Reports that the state was installed, and carries the replica's vote.
     Installed(WireVote),
     Failed(String),
 }
@@ -74,7 +78,7 @@ pub(super) enum ReplicaMessage {
 /// Description of the leader's checkpoint.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Offer {
-    /// Vote and position, without files.
+    /// The leader's vote and the log position, with an empty file list.
     pub(super) snapshot: SnapshotOffer,
     /// The store's record of the last applied entry.
     pub(super) record: Vec<u8>,
@@ -82,7 +86,7 @@ pub(super) struct Offer {
     pub(super) hasher: RecordHasher,
 }
 
-/// Key space, by a number that does not change with [`KeySpace`].
+/// Wire encoding of a key space, which stays stable when [`KeySpace`] changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum WireSpace {
     Index,
@@ -100,7 +104,7 @@ impl From<WireSpace> for KeySpace {
     }
 }
 
-/// The replica's records with `start <= key < end`.
+/// Listing of the replica's records with `start <= key < end`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct RangeListing {
     pub(super) start: ByteBuf,
@@ -108,19 +112,19 @@ pub(super) struct RangeListing {
     pub(super) records: Vec<RecordId>,
 }
 
-/// Changes that make a listed range equal to the leader's, up to `end`.
+/// Changes that make a listed range match the leader's, up to `end`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Patch {
     pub(super) end: ByteBuf,
-    /// Positions in the listing of the records that the leader does not have before `end`.
+    /// Indexes into the listing of the records before `end` that the leader does not have.
     pub(super) unmatched: Vec<u32>,
-    /// Keys and values that the listing lacks.
+    /// Key-value pairs that are missing from the listing.
     pub(super) records: Vec<(ByteBuf, ByteBuf)>,
-    /// Digest that the range must have afterwards.
+    /// Expected digest of the range after patching.
     pub(super) digest: RangeDigest,
 }
 
-/// The leader's body under a key.
+/// The leader's result for one requested body.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum BodyAnswer {
     Same,
@@ -135,11 +139,11 @@ pub(super) type RecordId = [u8; 8];
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RecordHash {
     pub(super) id: RecordId,
-    /// Independent of `id`, so that a range's digest shows a collision of ids.
+    /// Second hash, independent of `id`, so that the range digest detects ID collisions.
     check: [u8; 16],
 }
 
-/// Number and combined hashes of the records in a range.
+/// Record count and combined hash of a key range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RangeDigest {
     pub(super) records: u32,
@@ -154,8 +158,9 @@ impl RangeDigest {
     }
 }
 
-/// BLAKE3 with a key that is drawn for each attempt. Senders of mail choose parts of records, and could
-/// otherwise prepare collisions; and a collision by chance does not repeat.
+/// Keyed BLAKE3 with a fresh random key for each attempt. Mail senders control parts of the records
+/// and could otherwise craft collisions. A fresh key also prevents an accidental collision from
+/// recurring.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct RecordHasher(pub(super) [u8; 32]);
 
@@ -170,7 +175,8 @@ impl RecordHasher {
         }
     }
 
-    /// Calls `visit` with each record of a range and its hash, until it breaks. Returns the bytes read.
+    /// Calls `visit` with each record in a range and its hash, until `visit` breaks. Returns the
+    /// number of bytes read.
     pub(super) fn scan(
         &self,
         view: &dyn ReadView,

@@ -1,4 +1,5 @@
-//! The replica's side of a catch-up: its staging store, the disk space, and the installation.
+//! The replica's side of a catch-up: manages the staging store and disk space, and installs the
+//! result.
 
 use std::{
     io,
@@ -8,11 +9,11 @@ use std::{
 
 use mailrook_kv::{KvError, KvWriteBatch};
 use mailrook_transport::NodeChannel;
-use mailrook_types::NodeId;
+use mailrook_types::{NodeId, ShardId};
 use tokio::time::Instant;
 
 use super::{
-    CatchUpStatus,
+    CatchUpStatus, SpaceShortage,
     channel::{CatchUpChannel, out_of_turn},
     protocol::{LeaderMessage, Offer, ReplicaMessage},
     reconciler::Reconciler,
@@ -24,9 +25,13 @@ use crate::{
     state::{StagingBase, StateStore, folder_bytes, state_size},
 };
 
-/// Delay after a transfer that ran out of disk space, while the disk stays full. Each attempt fetches again what
-/// the last one could not flush.
+/// Retry delay after a transfer ran out of space, while the disk remains full. Each attempt
+/// refetches whatever the previous one could not flush.
 const NO_SPACE_RETRY_DELAY: Duration = Duration::from_secs(300);
+
+/// A catch-up that starts within this time of the previous one indicates that the leader's log
+/// moved on during the transfer.
+const REPEAT_WITHIN: Duration = Duration::from_secs(30);
 
 impl RaftGroup {
     /// Catches up with the state that a leader offers on this stream.
@@ -42,7 +47,7 @@ impl RaftGroup {
             Ok(vote) => ReplicaMessage::Installed(vote),
             Err(error) => ReplicaMessage::Failed(error.to_string()),
         };
-        // An error means that the leader has gone. It will offer its state again.
+        // A send error means that the leader has disconnected. It will offer its state again.
         let _ = channel.send(&message).await;
     }
 
@@ -51,22 +56,37 @@ impl RaftGroup {
         (self.catch_up.status(self.shard)).filter(|_| self.is_running())
     }
 
-    /// Deletes what an unfinished transfer has left, once the replica follows a log again: a new leader's may
-    /// reach further back. The staging store would keep deleted mail on the disk for good. Blocks.
-    pub(crate) fn discard_needless_transfer(&self) {
-        let Ok(mut behind_at) = self.receiving.try_lock() else {
+    /// Returns the disk space shortage that prevents this replica from catching up, if any.
+    pub(crate) fn catch_up_shortage(&self) -> Option<SpaceShortage> {
+        self.catch_up.shortage()
+    }
+
+    /// True if the replica has resumed log replication since startup or the last transfer, which
+    /// makes a partial transfer obsolete. A new leader's log may reach further back.
+    pub(crate) fn has_needless_transfer(&self) -> bool {
+        (self.receiving.try_lock()).is_ok_and(|behind_at| self.has_moved_on(*behind_at))
+    }
+
+    /// Deletes the leftovers of an obsolete transfer. Otherwise the staging store would keep
+    /// deleted mail on disk indefinitely.
+    pub(crate) async fn discard_needless_transfer(&self) {
+        let mut behind_at = self.receiving.lock().await;
+        if !self.has_moved_on(*behind_at) || !self.is_running() {
             return;
-        };
-        if behind_at.is_some_and(|position| position != self.position()) {
-            *behind_at = None;
-            self.catch_up.clear();
-            if let Err(error) = self.state.remove_transfer_folders() {
-                tracing::warn!(shard = %self.shard, %error, "the files of an unfinished transfer could not be deleted");
-            }
+        }
+        *behind_at = None;
+        self.catch_up.clear();
+        let state = Arc::clone(&self.state);
+        if let Ok(Err(error)) = run_blocking(move || state.remove_transfer_folders()).await {
+            tracing::warn!(shard = %self.shard, %error, "cannot delete the files of an incomplete state transfer");
         }
     }
 
-    /// End of the log or of the state, whichever is later.
+    fn has_moved_on(&self, behind_at: Option<Option<LogId>>) -> bool {
+        behind_at.is_some_and(|position| position != self.position())
+    }
+
+    /// Returns the last log entry or the last applied entry, whichever is later.
     pub(in crate::group::raft) fn position(&self) -> Option<LogId> {
         self.log.last().max(self.state.applied().log_id)
     }
@@ -85,33 +105,53 @@ impl RaftGroup {
             _ => return Err(out_of_turn()),
         };
         let meta = self.check_offer(from, &offer.snapshot).await?;
-        // Otherwise the confirmation of an earlier transfer was lost, and the engine only answers.
+        // If the offer is not newer, the acknowledgement of an earlier transfer was lost, and
+        // openraft only needs to respond.
         if meta.last_log_id > self.state.applied().log_id {
-            self.fill_staging(&offer, channel).await?;
+            let state = Arc::clone(&self.state);
+            let own_bytes = run_blocking(move || folder_bytes(&state.current_folder()?)).await??;
+            let filled = self.fill_staging(&offer, own_bytes, channel).await;
+            if filled.as_ref().is_err_and(is_out_of_space) {
+                self.catch_up.set_shortage(SpaceShortage {
+                    bytes: own_bytes,
+                    freeable_bytes: own_bytes.saturating_sub(offer.size.bytes),
+                    voters: meta.last_membership.membership().voter_ids().collect(),
+                    index: meta.last_log_id.map_or(0, |id| id.index),
+                });
+            }
+            filled?;
         }
         self.install_folder(from, &offer.snapshot, self.state.staging_folder())
             .await
     }
 
-    /// Deletes the staging store once the leader's state has shrunk by a tenth. It may have used up the space that
-    /// the next attempt needs, for mail that is deleted by now.
+    /// Deletes the staging store when the leader's state becomes smaller, and again each time that
+    /// state shrinks by a tenth. Mail that has since been deleted may occupy space that the next
+    /// attempt needs.
     async fn discard_outgrown_staging(&self, own_bytes: u64, leader_bytes: u64) -> io::Result<()> {
         let before = self.leader_bytes_at_discard.load(Ordering::Relaxed);
-        if leader_bytes >= own_bytes.min(before - before / 10) {
+        let folder = self.state.staging_folder();
+        let staged_bytes = run_blocking(move || folder_bytes(&folder).unwrap_or(0)).await?;
+        if leader_bytes >= own_bytes.max(staged_bytes).min(before - before / 10) {
             return Ok(());
         }
         self.leader_bytes_at_discard
             .store(leader_bytes, Ordering::Relaxed);
+        *self.catch_up_ran_out_at.lock() = None;
         let state = Arc::clone(&self.state);
         run_blocking(move || state.remove_transfer_folders()).await?
     }
 
-    /// Makes the staging store equal to the leader's checkpoint, and closes it.
-    async fn fill_staging(&self, offer: &Offer, channel: &mut CatchUpChannel) -> io::Result<()> {
-        let state = Arc::clone(&self.state);
-        let own_bytes = run_blocking(move || folder_bytes(&state.current_folder()?)).await??;
+    /// Reconciles the staging store with the leader's checkpoint, then closes it.
+    async fn fill_staging(
+        &self,
+        offer: &Offer,
+        own_bytes: u64,
+        channel: &mut CatchUpChannel,
+    ) -> io::Result<()> {
         let (reserve, leader_bytes) = (&self.reserve, offer.size.bytes);
-        // On a full disk, a copy of a much smaller state frees the space of the whole old one at once.
+        // On a full disk, fetching a much smaller state from scratch frees all the space of the old
+        // state at once.
         let replaces_all = reserve.is_full()
             && (reserve.check_snapshot(own_bytes, leader_bytes, leader_bytes)).is_ok();
         let check_space = || -> io::Result<()> {
@@ -131,10 +171,10 @@ impl RaftGroup {
             && !replaces_all
             && ran_out_at.is_some_and(|at| at.elapsed() < NO_SPACE_RETRY_DELAY)
         {
-            let cause = "the missed mail does not fit on the disk";
+            let cause = "not enough disk space for the mail that the replica missed";
             return Err(io::Error::new(io::ErrorKind::StorageFull, cause));
         }
-        let base = match replaces_all || self.state.is_damaged() {
+        let base = match replaces_all {
             true => StagingBase::Empty,
             false => StagingBase::OwnState,
         };
@@ -147,6 +187,7 @@ impl RaftGroup {
         let (staging, size) = opened.await??;
         let missing_bytes = leader_bytes.saturating_sub(size.bytes);
         self.catch_up.begin(offer.size.records, missing_bytes);
+        let yields = yields_to_mail(self.shard, *self.caught_up_at.lock());
         let mut reconciler = Reconciler {
             staging: Arc::clone(&staging),
             hasher: offer.hasher,
@@ -155,17 +196,21 @@ impl RaftGroup {
             traffic: &self.catch_up_traffic,
             progress: &self.catch_up,
             check_space: &check_space,
+            log_appends: &|| if yields { self.log.node_appends() } else { 0 },
         };
         let reconciled = self.unless_stopped(reconciler.run()).await;
         drop(reconciler);
         let record = reconciled.is_ok().then(|| offer.record.clone());
         let closed = run_blocking(move || close_staging(staging, record)).await?;
         let filled = reconciled.and(closed.map_err(io::Error::other));
+        if filled.is_ok() {
+            *self.caught_up_at.lock() = Some(Instant::now());
+        }
         if filled.as_ref().is_err_and(is_out_of_space) {
             *self.catch_up_ran_out_at.lock() = Some(Instant::now());
         }
         if filled.as_ref().is_err_and(is_damage) {
-            // The damage may be in a file that it shares with the state.
+            // The damage may be in a file that the staging store shares with the live state.
             let state = Arc::clone(&self.state);
             let emptied = run_blocking(move || state.reset_staging()).await?;
             emptied.map_err(io::Error::other)?;
@@ -174,7 +219,15 @@ impl RaftGroup {
     }
 }
 
-/// Flushes and closes the staging store. A complete one gets the record of its position.
+/// True if the catch-up should pause while the node is storing mail. The meta group never pauses,
+/// because all mail depends on it. Neither does a catch-up that closely follows another, because
+/// the previous one was too slow to reach the leader's log.
+fn yields_to_mail(shard: ShardId, caught_up_at: Option<Instant>) -> bool {
+    shard != ShardId::META && caught_up_at.is_none_or(|at| at.elapsed() > REPEAT_WITHIN)
+}
+
+/// Flushes and closes the staging store. If the store is complete, `record` is written as its
+/// applied position.
 fn close_staging(staging: Arc<dyn StateStore>, record: Option<Vec<u8>>) -> Result<(), KvError> {
     let recorded = record.map_or(Ok(()), |record| {
         staging.commit(KvWriteBatch::default(), record)
@@ -192,4 +245,19 @@ fn is_out_of_space(error: &io::Error) -> bool {
 fn is_damage(error: &io::Error) -> bool {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
     matches!(inner, Some(KvError::Damaged(_)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn repeated_catch_up_and_meta_group_do_not_yield() {
+        assert!(yields_to_mail(ShardId(1), None));
+        assert!(!yields_to_mail(ShardId::META, None));
+        let caught_up_at = Some(Instant::now());
+        assert!(!yields_to_mail(ShardId(1), caught_up_at));
+        tokio::time::advance(REPEAT_WITHIN * 2).await;
+        assert!(yields_to_mail(ShardId(1), caught_up_at));
+    }
 }

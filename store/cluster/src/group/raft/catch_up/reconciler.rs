@@ -1,14 +1,16 @@
 //! Reconciliation of the staging store with the leader's checkpoint.
 //!
-//! The ranges cover all keys, and each is verified against the leader's digest: as it is, or after its patch.
-//! Bodies are not scanned if the state machine finds their keys in the index. Those of a record that changes
-//! are compared one by one, and written in the same batch as the record. So wherever an attempt ends, each
-//! record in the staging store has its bodies, and there is no body without a record.
+//! The ranges cover the entire key space, and each is verified against the leader's digest, either
+//! unchanged or after patching. Bodies are not scanned if the state machine can derive their keys
+//! from the index. When a record changes, its bodies are compared individually and written in the
+//! same batch as the record. So no matter where an attempt stops, every record in the staging store
+//! has its bodies, and no body is orphaned.
 
 use std::{collections::VecDeque, io, mem, ops::ControlFlow, sync::Arc};
 
 use mailrook_kv::{BodyKeyDecoder, KeySpace, KvError, KvWriteBatch};
 use serde_bytes::ByteBuf;
+use tokio::time::Instant;
 
 use super::{
     channel::{CatchUpChannel, out_of_turn},
@@ -24,20 +26,21 @@ use crate::{
     state::{StateStore, read_uncached},
 };
 
-/// Records in a range. An equal range costs some 50 bytes, and one that differs 8 more for each record.
+/// Records per range. A matching range costs about 50 bytes, and a differing range 8 more bytes per
+/// record.
 const RANGE_RECORDS: usize = 128;
 
-/// Most ranges, and most bytes of their records, that are compared in one round trip.
+/// Limits on the number of ranges, and on the size of their records, compared in one round trip.
 const PAGE_RANGES: usize = 256;
 const PAGE_BYTES: usize = 16 << 20;
 
-/// Most ranges that are fetched in one round trip.
+/// Maximum number of ranges fetched in one round trip.
 const FETCH_RANGES: usize = 64;
 
-/// Most bodies that are asked for in one round trip.
+/// Maximum number of bodies requested in one round trip.
 const BODY_KEYS: usize = 256;
 
-/// One attempt to make the staging store equal to the leader's checkpoint.
+/// A single attempt to reconcile the staging store with the leader's checkpoint.
 pub(super) struct Reconciler<'a> {
     pub(super) staging: Arc<dyn StateStore>,
     pub(super) hasher: RecordHasher,
@@ -45,8 +48,10 @@ pub(super) struct Reconciler<'a> {
     pub(super) channel: &'a mut CatchUpChannel,
     pub(super) traffic: &'a CatchUpTraffic,
     pub(super) progress: &'a CatchUpProgress,
-    /// Fails if the disk has no space for more.
+    /// Returns an error if the disk is too full to continue.
     pub(super) check_space: &'a (dyn Fn() -> io::Result<()> + Sync),
+    /// Counter that increases while the node is storing mail. A constant value disables the pauses.
+    pub(super) log_appends: &'a (dyn Fn() -> u64 + Sync),
 }
 
 /// Records of the staging store with `start <= key < end`.
@@ -57,12 +62,12 @@ struct Range {
     digest: RangeDigest,
 }
 
-/// Key of a record, and its new value or `None` for its removal.
+/// A record's key and its new value, or `None` to delete it.
 type Change = (Vec<u8>, Option<Vec<u8>>);
 
-/// Part of a change. The bodies of a record come before it.
+/// One step of applying a change. A record's bodies precede the record.
 enum Step {
-    /// Key of a body, which the record names afterwards (`is_kept`) or only before.
+    /// Key of a body that the record references after the change (`is_kept`), or only before it.
     Body {
         key: Vec<u8>,
         is_kept: bool,
@@ -71,7 +76,7 @@ enum Step {
 }
 
 impl Reconciler<'_> {
-    /// Reconciles all keys. A [`KvError`] in the error is one of the staging store.
+    /// Reconciles all keys. Any [`KvError`] in the returned error comes from the staging store.
     pub(super) async fn run(&mut self) -> io::Result<()> {
         self.reconcile(WireSpace::Index).await?;
         self.reconcile(WireSpace::Detail).await?;
@@ -110,7 +115,8 @@ impl Reconciler<'_> {
             }
             let mut count = FETCH_RANGES;
             while !differing.is_empty() {
-                // The rest of a long range is fetched alone, and not with the same listings again and again.
+                // Fetch the remainder of a long range on its own, to avoid resending the same
+                // listings.
                 let is_cut = self.fetch(space, &mut differing, count).await?;
                 count = if is_cut { 1 } else { FETCH_RANGES };
             }
@@ -118,7 +124,8 @@ impl Reconciler<'_> {
         Ok(())
     }
 
-    /// Patches up to `count` ranges, and removes them from the queue. Returns true if the rest of one remains.
+    /// Patches up to `count` ranges and dequeues them. Returns true if one of them was only
+    /// partially patched.
     async fn fetch(
         &mut self,
         space: WireSpace,
@@ -165,12 +172,12 @@ impl Reconciler<'_> {
         Ok(is_cut)
     }
 
-    /// Writes changed records, each together with the bodies that it names.
+    /// Writes changed records, each together with the bodies that it references.
     async fn apply(&mut self, space: WireSpace, changes: Vec<Change>) -> io::Result<()> {
         let body_keys = self.body_keys.filter(|_| space == WireSpace::Index);
         let steps = self.with_staging(move |staging| plan_steps(staging, body_keys, changes));
         let mut steps = steps.await?;
-        // Bodies of a record whose other bodies are still to come.
+        // Bodies held back until the record's remaining bodies arrive.
         let mut waiting = Vec::new();
         let mut wanted = Vec::new();
         while !steps.is_empty() {
@@ -198,14 +205,14 @@ impl Reconciler<'_> {
                     }
                 }
             }
-            // Without a record of its position the store cannot be installed.
+            // Write an empty position record, so that the incomplete store cannot be installed.
             self.with_staging(move |staging| staging.commit(batch, Vec::new()))
                 .await?;
         }
         Ok(())
     }
 
-    /// Keys of the next bodies, with the hashes of those that are here and may stay.
+    /// Returns the next body keys to request, with the hashes of local bodies that may be reusable.
     async fn next_bodies(
         &mut self,
         steps: &VecDeque<Step>,
@@ -234,7 +241,7 @@ impl Reconciler<'_> {
         Ok(wanted)
     }
 
-    /// Asks for bodies, and removes the answered ones from `wanted`.
+    /// Requests bodies, and removes those that the leader returned from `wanted`.
     async fn fetch_bodies(
         &mut self,
         wanted: &mut Vec<(ByteBuf, Option<RecordHash>)>,
@@ -279,7 +286,8 @@ impl Reconciler<'_> {
                 Ok(Some(records))
             })
         });
-        let differs = || io::Error::other("a range differs from the leader's after its patch");
+        let differs =
+            || io::Error::other("a key range still differs from the leader's after patching");
         let records = verified.await?.ok_or_else(differs)?;
         self.progress.advance(records, 0);
         Ok(())
@@ -302,13 +310,17 @@ impl Reconciler<'_> {
         work: impl FnOnce(&dyn StateStore) -> Result<T, KvError> + Send + 'static,
     ) -> io::Result<T> {
         let staging = Arc::clone(&self.staging);
+        let (started, appends) = (Instant::now(), (self.log_appends)());
         let done = run_blocking(move || work(&*staging)).await?;
+        if (self.log_appends)() != appends {
+            self.traffic.yield_after(started.elapsed()).await;
+        }
         done.map_err(io::Error::other)
     }
 }
 
 impl Range {
-    /// Empty range up to the end of the keys.
+    /// Creates an empty range from `start` to the end of the key space.
     fn starting_at(start: Vec<u8>) -> Range {
         Range {
             start,
@@ -327,7 +339,8 @@ impl Range {
     }
 }
 
-/// Reads adjacent ranges from `start` on, at least one, and returns them with the bytes read.
+/// Reads one or more adjacent ranges beginning at `start`, and returns them with the number of
+/// bytes read.
 fn read_page(
     staging: &dyn StateStore,
     hasher: RecordHasher,
@@ -359,7 +372,7 @@ fn read_page(
     Ok((ranges, bytes))
 }
 
-/// Puts before each change the bodies that its record names, before or afterwards.
+/// Precedes each change with the bodies that its record references, before or after the change.
 fn plan_steps(
     staging: &dyn StateStore,
     body_keys: Option<BodyKeyDecoder>,
@@ -369,7 +382,7 @@ fn plan_steps(
     for (key, value) in changes {
         if let Some(body_keys) = body_keys {
             let named = |value: Option<&[u8]>| value.map_or(Ok(Vec::new()), |v| body_keys(&key, v));
-            // The leader's record is no damage of the staging store.
+            // An invalid record from the leader does not indicate damage in the staging store.
             let kept =
                 named(value.as_deref()).map_err(|error| KvError::Engine(error.to_string()))?;
             let mut dropped = named(staging.get(KeySpace::Index, &key)?.as_deref())?;

@@ -1,4 +1,4 @@
-//! The leader's side of a catch-up: its checkpoint, and the stream to the replica.
+//! The leader's side of a catch-up: creates the checkpoint and opens the stream to the replica.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -22,13 +22,14 @@ use crate::{
         wire,
     },
     simulation::{fill_random, run_blocking},
-    state::{DamagedChunk, GroupStateStore, state_size},
+    state::{Damage, GroupStateStore, state_size},
 };
 
-/// Time for a node to answer the probe, which takes no work.
+/// Timeout for the probe, which requires no work from the peer.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Asks a node whether it can catch up by differences. False for a release that only receives files.
+/// Tests whether a node supports incremental catch-up. Returns false for releases that only support
+/// full-file transfers.
 pub(in crate::group::raft) async fn probe(
     network: &dyn ClusterNetwork,
     to: NodeId,
@@ -37,13 +38,15 @@ pub(in crate::group::raft) async fn probe(
     let call = network.call(to, TrafficClass::Bulk, Bytes::from_static(PROBE), deadline);
     match call.await {
         Ok(_highest_version) => Ok(true),
-        // Any other refusal, as of a node that is starting, must not lead to a transfer of everything.
+        // Other errors, such as from a node that is still starting, must not trigger a full
+        // transfer.
         Err(NodeCallError::Refused { cause, .. }) if cause.contains(PROBE_REFUSAL) => Ok(false),
         Err(error) => Err(error),
     }
 }
 
-/// Sends a replica what it lacks of the present state, and returns its vote once that is installed.
+/// Sends a replica the parts of the current state that it is missing, and returns its vote once it
+/// has installed them.
 pub(in crate::group::raft) async fn send_differences(
     factory: &ReplicaClientFactory,
     to: NodeId,
@@ -60,7 +63,7 @@ pub(in crate::group::raft) async fn send_differences(
     let serving = async {
         // The checkpoint is declared first, so that its store is closed before it is deleted.
         let (_checkpoint, source, offer) = prepared?;
-        tracing::info!(shard = %factory.shard, to = %NodeName(to), "sending a replica what it lacks");
+        tracing::info!(shard = %factory.shard, to = %NodeName(to), "sending missing data to a lagging replica");
         channel.send(&LeaderMessage::Offer(offer)).await?;
         source.serve(&mut channel, &factory.snapshots.traffic).await
     };
@@ -73,27 +76,23 @@ pub(in crate::group::raft) async fn send_differences(
         Ok(vote) => return Ok(vote.into()),
         Err(error) => error,
     };
-    let own = (error.get_ref()).filter(|inner| inner.is::<KvError>() || inner.is::<DamagedChunk>());
+    let own = (error.get_ref()).filter(|inner| inner.is::<KvError>() || inner.is::<Damage>());
     let Some(own) = own else {
         return Err(error);
     };
     let cause = format!("the leader cannot read its state: {own}");
-    if let Some(chunk) = own.downcast_ref::<DamagedChunk>() {
-        // The group may lack a replica already, and would lose its quorum if this one stopped.
-        state.report_damaged_chunk(chunk.clone());
-    } else if matches!(own.downcast_ref::<KvError>(), Some(KvError::Damaged(_)))
-        && !factory.replica_state.is_sole_voter()
-    {
-        // As after any damaged read: another replica may have it intact.
-        tracing::error!(shard = %factory.shard, cause, "the group stops on this node");
-        factory.replica_state.stop(&cause);
+    if let Some(damage) = own.downcast_ref::<Damage>() {
+        state.report_damage(damage.clone());
+    } else if let Some(KvError::Damaged(cause)) = own.downcast_ref::<KvError>() {
+        // The checkpoint cannot be opened.
+        state.report_damage(Damage::Unlocated(cause.clone()));
     }
-    // For the replica's status. An error means that it has gone.
+    // Report the cause for the replica's status. A send error means that it has disconnected.
     let _ = channel.send(&LeaderMessage::Failed(cause.clone())).await;
     Err(io::Error::other(SnapshotRefused(cause)))
 }
 
-/// Creates and opens a checkpoint. Nothing of it is read yet.
+/// Creates and opens a checkpoint, without reading any of its data.
 fn prepare(
     state: &GroupStateStore,
     vote: Vote,

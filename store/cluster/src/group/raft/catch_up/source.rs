@@ -1,4 +1,4 @@
-//! The leader's answers, from its checkpoint.
+//! Serves a replica's catch-up requests from the leader's checkpoint.
 
 use std::{collections::BTreeMap, io, ops::ControlFlow, sync::Arc};
 
@@ -16,27 +16,34 @@ use super::{
 use crate::{
     group::raft::{snapshot_sender::SnapshotRefused, wire::WireVote},
     simulation::run_blocking,
-    state::{DamagedChunk, StateStore, read_uncached},
+    state::{Damage, StateStore, read_uncached},
 };
 
-/// Bytes of records after which a reply ends.
+/// Soft limit on the record bytes in one response.
 const PATCH_BYTES: usize = 1 << 20;
 
-/// Bytes of bodies after which a reply ends: 40 MiB/s for each transfer at 50 ms between nodes.
+/// Soft limit on the body bytes in one response. Allows 40 MiB/s per transfer with 50 ms between
+/// nodes.
 const BODY_BYTES: usize = 2 << 20;
 
-/// Checkpoint that a replica is made equal to.
+/// The leader's checkpoint, with which a replica reconciles.
 #[derive(Clone)]
 pub(super) struct Source {
     pub(super) store: Arc<dyn StateStore>,
     pub(super) hasher: RecordHasher,
 }
 
-/// Reply, with the bytes that were read for it. The error contains a [`DamagedChunk`] or a [`KvError`].
+/// A response and the number of bytes read to build it. An error wraps a [`Damage`] or a
+/// [`KvError`].
 type Answer = io::Result<(LeaderMessage, usize)>;
 
+/// Builds the error for a failed lookup of `key`, or for a failed scan if `key` is `None`.
+fn read_error(space: KeySpace, key: Option<&[u8]>, error: KvError) -> io::Error {
+    Damage::of_read(space, key, &error).map_or_else(|| io::Error::other(error), io::Error::other)
+}
+
 impl Source {
-    /// Answers requests until the replica has installed the state, and returns its vote.
+    /// Serves requests until the replica has installed the state, and returns its vote.
     pub(super) async fn serve(
         &self,
         channel: &mut CatchUpChannel,
@@ -58,7 +65,7 @@ impl Source {
                 ReplicaMessage::Bodies(keys) => run_blocking(move || source.bodies(&keys)).await,
                 ReplicaMessage::Installed(vote) => return Ok(vote),
                 ReplicaMessage::Failed(cause) if sent_bytes >= BODY_BYTES => {
-                    // It got further, so the next attempt need not wait.
+                    // The replica made progress, so the next attempt needs no backoff.
                     return Err(io::Error::other(cause));
                 }
                 ReplicaMessage::Failed(cause) => {
@@ -78,10 +85,11 @@ impl Source {
         let (mut at, mut from, mut read_bytes) = (0, start, 0);
         read_uncached(&*self.store, |view| {
             while at < ranges.len() {
-                // A range with more records differs, and the rest of it may be most of the shard.
+                // Stop early: a range with extra records already differs, and its remainder may be
+                // most of the shard.
                 let mut is_longer = false;
                 read_bytes += self.hasher.scan(view, (space, from, end), |key, _, hash| {
-                    // Ends at the last range, whose end is above every key of the scan.
+                    // The loop stops at the last range, whose end is above every key in the scan.
                     while key >= ranges[at].0.as_slice() {
                         at += 1;
                     }
@@ -100,7 +108,7 @@ impl Source {
             }
             Ok(())
         })
-        .map_err(io::Error::other)?;
+        .map_err(|error| read_error(space.into(), None, error))?;
         let differs = (ranges.iter().zip(digests)).map(|((_, theirs), own)| *theirs != own);
         Ok((LeaderMessage::Compared(differs.collect()), read_bytes))
     }
@@ -118,11 +126,12 @@ impl Source {
             }
             Ok(())
         })
-        .map_err(io::Error::other)?;
+        .map_err(|error| read_error(space.into(), None, error))?;
         Ok((LeaderMessage::Patches(patches), read_bytes))
     }
 
-    /// Patch of a range, as far as the reply has room, and the bytes read.
+    /// Builds as much of a range's patch as fits in the response, and returns it with the number of
+    /// bytes read.
     fn patch(
         &self,
         view: &dyn ReadView,
@@ -158,15 +167,11 @@ impl Source {
     fn bodies(&self, keys: &[(ByteBuf, Option<RecordHash>)]) -> Answer {
         let (mut answers, mut read_bytes) = (Vec::new(), 0);
         for (key, theirs) in keys {
-            // Through the cache, because neighbouring keys share their blocks. Blobs are not cached.
-            let value = match self.store.get(KeySpace::Body, key) {
-                // Rewriting the chunk does not repair a table.
-                Err(KvError::Damaged(cause)) if !cause.contains(".sst") => {
-                    let key = key.to_vec();
-                    return Err(io::Error::other(DamagedChunk { key, cause }));
-                }
-                value => value.map_err(io::Error::other)?,
-            };
+            // Read through the block cache, because adjacent keys share blocks. Blobs are not
+            // cached.
+            let value = self.store.get(KeySpace::Body, key);
+            let value =
+                value.map_err(|error| read_error(KeySpace::Body, Some(key.as_slice()), error))?;
             read_bytes += value.as_ref().map_or(0, Vec::len);
             answers.push(match value {
                 None => BodyAnswer::Absent,

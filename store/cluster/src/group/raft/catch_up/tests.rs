@@ -169,6 +169,7 @@ async fn attempt(
         traffic: &traffic,
         progress: &progress,
         check_space: &check_space,
+        log_appends: &|| 0,
     };
     let reconciled = tokio::select! {
         reconciled = reconciler.run() => reconciled,
@@ -258,7 +259,10 @@ async fn slow_peer_is_waited_for_and_a_silent_one_is_not() {
     let (received, ()) = tokio::join!(waiting.receive::<u8>(), working);
     assert_eq!(received.unwrap(), (7, 1));
     let error = waiting.receive::<u8>().await.unwrap_err();
-    assert_eq!(error.to_string(), "the other node is silent");
+    assert_eq!(
+        error.to_string(),
+        "timed out waiting for data from the peer"
+    );
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Rate limit and counter of all catch-ups of a node.
+//! Rate limiter and byte counter shared by all catch-ups on a node.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -8,15 +8,19 @@ use std::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Bytes that may be read and compared for the cost of one that is transferred, which is also encrypted, and
-/// written.
+use crate::duty_cycle;
+
+/// Number of bytes that can be read and compared for the cost of transferring one, which also
+/// involves encrypting and writing it.
 const READ_BYTES_PER_SENT: usize = 4;
 
-/// Traffic of a node's catch-ups, in both directions.
+/// Inbound and outbound catch-up traffic of a node.
 pub(crate) struct CatchUpTraffic {
     bytes_per_second: u64,
-    /// Time at which the work so far is within the limit.
+    /// Earliest time at which the work charged so far is within the rate limit.
     paid_at: Mutex<Instant>,
+    /// Time at which catch-ups resume after pausing in favor of mail traffic.
+    resume_at: Mutex<Instant>,
     received_bytes: AtomicU64,
 }
 
@@ -25,12 +29,13 @@ impl CatchUpTraffic {
         CatchUpTraffic {
             bytes_per_second: bytes_per_second.max(1),
             paid_at: Mutex::new(Instant::now()),
+            resume_at: Mutex::new(Instant::now()),
             received_bytes: AtomicU64::new(0),
         }
     }
 
-    /// Charges work, and waits until the work before it is within the limit. Waiting for this work too would
-    /// add up the delays of sender and receiver.
+    /// Charges this work to the rate limit, and waits until the limit allows all earlier work.
+    /// Waiting for this work as well would make the sender's and receiver's delays add up.
     pub(crate) async fn pace(&self, transferred_bytes: usize, read_bytes: usize) {
         let bytes = transferred_bytes + read_bytes / READ_BYTES_PER_SENT;
         let cost = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
@@ -46,14 +51,25 @@ impl CatchUpTraffic {
         }
     }
 
-    /// Counts and charges received bytes.
+    /// Pauses after work that competed with mail traffic. The pauses of concurrent transfers are
+    /// serialized.
+    pub(crate) async fn yield_after(&self, work: Duration) {
+        let end = {
+            let mut resume_at = self.resume_at.lock();
+            *resume_at = Instant::now().max(*resume_at) + duty_cycle::pause_after(work);
+            *resume_at
+        };
+        tokio::time::sleep_until(end).await;
+    }
+
+    /// Counts received bytes and charges them to the rate limit.
     pub(crate) async fn pace_received(&self, bytes: usize) {
         self.received_bytes
             .fetch_add(bytes as u64, Ordering::Relaxed);
         self.pace(bytes, 0).await;
     }
 
-    /// Bytes received since the start.
+    /// Bytes received since startup.
     pub(crate) fn received_bytes(&self) -> u64 {
         self.received_bytes.load(Ordering::Relaxed)
     }
@@ -62,6 +78,14 @@ impl CatchUpTraffic {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn transfers_share_the_duty_cycle() {
+        let (traffic, begun) = (CatchUpTraffic::new(u64::MAX), Instant::now());
+        let work = Duration::from_secs(1);
+        tokio::join!(traffic.yield_after(work), traffic.yield_after(work));
+        assert_eq!(begun.elapsed().as_secs(), 8);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn transfers_share_the_limit_and_save_up_nothing() {

@@ -1,5 +1,5 @@
-//! Async runtime of the consensus engine: Tokio, with random numbers and an order of wake-ups that a
-//! simulation can control.
+//! Async runtime for openraft: Tokio, with randomness and wake-up order under the control of a
+//! simulation.
 
 mod ordered_watch;
 
@@ -10,15 +10,15 @@ use openraft::{AsyncRuntime, Instant, OptionalSend, impls::TokioRuntime};
 use crate::simulation::{self, SimulatedRng, run_blocking};
 use ordered_watch::OrderedWatch;
 
-/// Interval at whose multiples all groups check their heartbeats and elections. A node with 64 idle groups
-/// then wakes a few times a second for all of them, and sends their messages together. It equals openraft's
-/// own interval (`Config::tick_interval`).
+/// Heartbeat and election timers of all groups are aligned to multiples of this interval. A node
+/// with 64 idle groups then wakes only a few times per second, and batches their messages. It
+/// equals openraft's own tick (`Config::tick_interval`).
 const WAKE_UP_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Delay below which a deadline is not aligned.
+/// Deadlines closer than this are not aligned.
 const ALIGNED_DELAY_MIN: Duration = Duration::from_millis(100);
 
-/// Origin of the aligned deadlines.
+/// Reference instant for aligning deadlines.
 static EPOCH: LazyLock<RuntimeInstant> = LazyLock::new(RuntimeInstant::now);
 
 type RuntimeInstant = <TokioRuntime as AsyncRuntime>::Instant;

@@ -1,7 +1,8 @@
-//! Tokio's watch channel, but a simulation wakes the waiters in their order.
+//! Wrapper for Tokio's watch channel that wakes waiters in a deterministic order during
+//! simulations.
 //!
-//! Tokio spreads watchers over several lists and wakes them in a random order. Outside a simulation this is
-//! Tokio's channel.
+//! Tokio shards its watchers across several lists and wakes them in random order. Outside a
+//! simulation, this behaves exactly like Tokio's channel.
 
 use std::sync::Arc;
 
@@ -17,17 +18,17 @@ use tokio::{
 
 use crate::simulation;
 
-/// Type of the watch channel, for openraft.
+/// Watch channel implementation for openraft.
 pub(crate) struct OrderedWatch;
 
-/// Sender that changes the value.
+/// Sending half of the watch channel.
 pub(crate) struct OrderedSender<T> {
     inner: tokio_watch::Sender<T>,
     /// Notified after each change, and when the last sender is dropped. Only simulations wait for it.
     changed: Arc<Notify>,
 }
 
-/// Receiver that sees the latest value.
+/// Receiving half of the watch channel.
 pub(crate) struct OrderedReceiver<T> {
     inner: tokio_watch::Receiver<T>,
     changed: Arc<Notify>,
@@ -114,7 +115,7 @@ impl<T: Send + Sync> watch::WatchReceiver<OrderedWatch, T> for OrderedReceiver<T
             let notified = self.changed.notified();
             tokio::pin!(notified);
             notified.as_mut().enable();
-            // Outside the task's budget, because a deferred poll would never be repeated.
+            // Bypass Tokio's cooperative budget, because a deferred poll would never be retried.
             if let Some(changed) = unconstrained(self.inner.changed()).now_or_never() {
                 return changed.map_err(|_| RecvError(()));
             }

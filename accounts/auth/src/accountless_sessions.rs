@@ -1,0 +1,63 @@
+//! Revocation of proxied sessions whose user has no account, and lives at the domain's back end.
+//!
+//! Such a session ends when its user has an account that the revocation log names, or when the
+//! domain's back end changes, which leaves a gap in the log.
+
+use std::collections::{BTreeSet, HashMap};
+
+use futures::{StreamExt, TryStreamExt, stream};
+use mailrook_net::{SessionEndMessage, SessionEntry, SessionRegistry};
+use mailrook_store_api::{AccountDirectory, StoreError, meta::LoginTarget};
+use mailrook_types::AccountId;
+
+use crate::{REVOKED_SESSION_TIMEOUT, directory_reads::READ_AHEAD};
+
+/// Ends the sessions that the changed `accounts` have outdated; `None` checks all sessions.
+pub(crate) async fn end_outdated(
+    accounts: Option<Vec<AccountId>>,
+    directory: &dyn AccountDirectory,
+    registry: &SessionRegistry,
+) -> Result<(), StoreError> {
+    if accounts.as_ref().is_some_and(Vec::is_empty) {
+        return Ok(());
+    }
+    let sessions = registry.list_page(None, usize::MAX, is_accountless);
+    let mut users: BTreeSet<String> = sessions.into_iter().filter_map(|of| of.user).collect();
+    if users.is_empty() {
+        return Ok(());
+    }
+    if let Some(accounts) = accounts {
+        let reads = stream::iter(accounts)
+            .map(|account| async move { directory.account_by_id(account).await })
+            .buffer_unordered(READ_AHEAD);
+        let records: Vec<_> = reads.try_collect().await?;
+        let records = records.into_iter().flatten();
+        let named = records.map(|record| record.address.to_lowercase().to_string());
+        users = named.filter(|name| users.contains(name)).collect();
+    }
+    let reads = stream::iter(users)
+        .map(|user| async move {
+            let backend = match directory.login_target(&user).await? {
+                LoginTarget::Backend { backend, .. } => Some(backend),
+                LoginTarget::Account(_) | LoginTarget::Unknown => None,
+            };
+            Ok::<_, StoreError>((user, backend))
+        })
+        .buffer_unordered(READ_AHEAD);
+    let backends: HashMap<String, Option<String>> = reads.try_collect().await?;
+    let is_outdated = |session: &SessionEntry| {
+        let now = session.user.as_ref().and_then(|user| backends.get(user));
+        is_accountless(session) && now.is_some_and(|now| *now != session.backend)
+    };
+    let message = SessionEndMessage::parse("your account has moved, log in again");
+    let message = message.unwrap_or_default();
+    for session in registry.end_sessions_within(REVOKED_SESSION_TIMEOUT, &message, is_outdated) {
+        let user = session.user.as_deref().unwrap_or("-");
+        tracing::info!(session = %session.id, user, "session ended: the user's home has changed");
+    }
+    Ok(())
+}
+
+fn is_accountless(session: &SessionEntry) -> bool {
+    session.account.is_none() && session.backend.is_some()
+}

@@ -1,0 +1,76 @@
+//! Password checks at external back ends.
+
+use std::{net::IpAddr, sync::Arc, time::Duration};
+
+use futures::future::BoxFuture;
+use mailrook_sasl::Password;
+use mailrook_store_api::{
+    AccountDirectory,
+    meta::{BackendRecord, ExternalHome},
+};
+use mailrook_types::Address;
+use tokio::{sync::Semaphore, time::timeout};
+
+use crate::{LoginFailure, login::log_unavailable};
+
+/// Number of concurrent checks of one node: below Dovecot's default of 100 login processes.
+const CHECKS_MAX: usize = 64;
+/// Time for a check. Dovecot delays its refusal by up to 15 seconds.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// Logs in to a back end, to find out if a password is correct.
+pub trait BackendPasswordChecker: Send + Sync + 'static {
+    /// Returns false only if the back end refuses the name or the password. The error explains any
+    /// other failure. `client` is the address to pass on.
+    fn check<'a>(
+        &'a self,
+        backend: &'a BackendRecord,
+        login: &'a str,
+        password: &'a str,
+        client: Option<IpAddr>,
+    ) -> BoxFuture<'a, Result<bool, String>>;
+}
+
+/// A checker, with limits on time and concurrency.
+pub(crate) struct BackendPasswords {
+    checker: Arc<dyn BackendPasswordChecker>,
+    slots: Semaphore,
+}
+
+impl BackendPasswords {
+    pub(crate) fn new(checker: Arc<dyn BackendPasswordChecker>) -> BackendPasswords {
+        BackendPasswords {
+            checker,
+            slots: Semaphore::new(CHECKS_MAX),
+        }
+    }
+
+    /// True if the back end accepts the password for the user `address`.
+    pub(crate) async fn accepts(
+        &self,
+        home: &ExternalHome,
+        address: &Address,
+        password: &Password,
+        client: Option<IpAddr>,
+        directory: &dyn AccountDirectory,
+    ) -> Result<bool, LoginFailure> {
+        let record = directory.backend(&home.backend).await;
+        let record = record.map_err(|error| log_unavailable(&error))?;
+        let (Some(record), Ok(password)) = (record, str::from_utf8(password.as_sent())) else {
+            return Ok(false);
+        };
+        let backend = &record.backend;
+        if !backend.takes_logins() {
+            return Ok(false);
+        }
+        let login = home.login_name(backend, address);
+        let check = async {
+            let _slot = self.slots.acquire().await;
+            self.checker.check(&record, &login, password, client).await
+        };
+        let verdict = timeout(CHECK_TIMEOUT, check).await;
+        verdict
+            .unwrap_or_else(|_| Err("timeout".to_owned()))
+            .map_err(|error| log_unavailable(&format!("back end {}: {error}", backend.name)))
+    }
+}

@@ -1,0 +1,81 @@
+//! A node's state for passwords that came from another mail server: its access to back ends, and
+//! its knowledge of whether SCRAM may be offered.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use mailrook_store_api::{
+    AccountDirectory, StoreError,
+    meta::{LEVEL_FOREIGN_PASSWORDS, MetaAnswer, MetaQuery},
+    unexpected_reply,
+};
+use tokio::time::sleep;
+
+use crate::{
+    BackendPasswordChecker, backend_passwords::BackendPasswords, directory_reads::feature_level,
+};
+
+/// Interval at which a node asks the directory if it may offer SCRAM.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A node's state for foreign passwords. The default cannot reach back ends.
+#[derive(Default)]
+pub struct ForeignPasswords {
+    pub(crate) backends: Option<BackendPasswords>,
+    has_level: AtomicBool,
+    needs_plaintext: AtomicBool,
+}
+
+impl ForeignPasswords {
+    /// Creates the state of a node that checks passwords at back ends with `checker`.
+    pub fn new(checker: Arc<dyn BackendPasswordChecker>) -> ForeignPasswords {
+        ForeignPasswords {
+            backends: Some(BackendPasswords::new(checker)),
+            ..ForeignPasswords::default()
+        }
+    }
+
+    /// True if some login needs the plaintext password. SCRAM must not be offered then: clients
+    /// prefer it, and choose before they name the user.
+    pub fn needs_plaintext(&self) -> bool {
+        self.needs_plaintext.load(Ordering::Relaxed)
+    }
+
+    /// Keeps [`ForeignPasswords::needs_plaintext`] up to date, so that connections need no read of
+    /// their own. Never returns.
+    pub async fn watch(&self, directory: &dyn AccountDirectory) {
+        loop {
+            sleep(POLL_INTERVAL).await;
+            self.refresh(directory).await;
+        }
+    }
+
+    /// Updates [`ForeignPasswords::needs_plaintext`]. It stays unchanged if the directory is
+    /// unavailable.
+    pub async fn refresh(&self, directory: &dyn AccountDirectory) {
+        match self.read(directory).await {
+            Ok(needs_plaintext) => self
+                .needs_plaintext
+                .store(needs_plaintext, Ordering::Relaxed),
+            Err(error) => tracing::debug!(%error, "cannot read if SCRAM may be offered"),
+        }
+    }
+
+    async fn read(&self, directory: &dyn AccountDirectory) -> Result<bool, StoreError> {
+        if !self.has_level.load(Ordering::Relaxed) {
+            if feature_level(directory).await? < LEVEL_FOREIGN_PASSWORDS {
+                return Ok(false);
+            }
+            self.has_level.store(true, Ordering::Relaxed);
+        }
+        match directory.query(MetaQuery::NeedsPlaintextPasswords).await? {
+            MetaAnswer::NeedsPlaintextPasswords(needs_plaintext) => Ok(needs_plaintext),
+            other => Err(unexpected_reply(&other)),
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Logins of users who live at a back end, which a proxy must pass on.
+//!
+//! A password goes to the back end, which alone decides. Any other proof (SCRAM, a token, an app
+//! password, a master login) is verified here, and the proxy then logs in with the back end's own
+//! master credentials.
+
+use std::time::Duration;
+
+use mailrook_net::{LoginAttemptFacts, SessionRegistration};
+use mailrook_sasl::Password;
+use mailrook_store_api::{
+    AccountDirectory,
+    meta::{AccountHome, BackendRecord, CredentialScope, LoginAccount, LoginTarget},
+};
+use mailrook_types::{AccountId, Address};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    LoggedInUser, LoginFailure, LoginServices, LoginStep, confirm_login, learn_password,
+    log_refused_login_as, login::log_unavailable,
+};
+
+/// Time for which a login waits while its account is switching. Clients wait a minute or more.
+pub const SWITCH_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// Interval at which a waiting login reads its account. The read is local, under the node's lease.
+const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Login that must be passed on to a back end. The session reports the back end's verdict with
+/// [`ForwardedLogin::confirm`] or [`ForwardedLogin::reject`].
+pub struct ForwardedLogin {
+    /// Address of the user.
+    pub address: Address,
+    /// The back end.
+    pub backend: Box<BackendRecord>,
+    /// Login name at the back end.
+    pub login_name: String,
+    /// Password for the back end to check; `None` if the user was authenticated here.
+    pub password: Option<Password>,
+    /// `None` for a user without an account.
+    pub(crate) user: Option<Box<LoggedInUser>>,
+    /// Attempt that the throttle has yet to count.
+    pub(crate) attempt: Option<LoginAttemptFacts>,
+    pub(crate) protocol: &'static str,
+}
+
+/// Looks up a login name. Except for submission, waits while the account is switching.
+pub(crate) async fn settled_target(
+    directory: &dyn AccountDirectory,
+    name: &str,
+    scope: CredentialScope,
+) -> Result<LoginTarget, LoginFailure> {
+    let deadline = Instant::now() + SWITCH_WAIT_MAX;
+    loop {
+        let target = directory.login_target(name).await;
+        let target = target.map_err(|error| log_unavailable(&error))?;
+        let is_switching = matches!(&target, LoginTarget::Account(account)
+            if account.record.enabled && matches!(account.record.home, AccountHome::Switching(_)));
+        if !is_switching || scope == CredentialScope::Smtp {
+            return Ok(target);
+        }
+        if Instant::now() >= deadline {
+            return Err(log_unavailable(&format!("{name} is still switching homes")));
+        }
+        sleep(SWITCH_POLL_INTERVAL).await;
+    }
+}
+
+impl ForwardedLogin {
+    /// Prepares the login of `target` at its back end; `None` if it has none that takes logins, or
+    /// may not log in.
+    pub(crate) async fn prepare(
+        target: &LoginTarget,
+        protocol: &'static str,
+        directory: &dyn AccountDirectory,
+    ) -> Result<Option<Box<ForwardedLogin>>, LoginFailure> {
+        let (address, name, account) = match target {
+            LoginTarget::Backend { address, backend } => (address.to_lowercase(), backend, None),
+            LoginTarget::Account(account) => match account.record.home.external() {
+                Some(home) if account.record.enabled => (
+                    account.record.address.clone(),
+                    &home.backend,
+                    Some((account, home)),
+                ),
+                _ => return Ok(None),
+            },
+            LoginTarget::Unknown => return Ok(None),
+        };
+        let backend = directory.backend(name).await;
+        let backend = backend.map_err(|error| log_unavailable(&error))?;
+        // The home has changed since it was read.
+        let backend = backend.ok_or(LoginFailure::Unavailable)?;
+        let login_name = match account {
+            Some((_, home)) => home.login_name(&backend.backend, &address),
+            None if backend.backend.takes_logins() => backend.backend.login_name(&address),
+            None => return Ok(None),
+        };
+        Ok(Some(Box::new(ForwardedLogin {
+            address,
+            backend,
+            login_name,
+            password: None,
+            user: account.map(|(account, _)| unverified_user(account)),
+            attempt: None,
+            protocol,
+        })))
+    }
+
+    /// Prepares the login of a user who was authenticated here, and whose home is not here.
+    pub(crate) async fn of_verified(
+        user: Box<LoggedInUser>,
+        protocol: &'static str,
+        directory: &dyn AccountDirectory,
+    ) -> Result<Box<ForwardedLogin>, LoginFailure> {
+        // Only a master's login has not waited for the switch.
+        if matches!(user.account.record.home, AccountHome::Switching(_)) {
+            return Err(LoginFailure::Unavailable);
+        }
+        let target = LoginTarget::Account(Box::new(user.account.clone()));
+        let login = ForwardedLogin::prepare(&target, protocol, directory).await?;
+        let mut login = login.ok_or(LoginFailure::Unavailable)?;
+        login.user = Some(user);
+        Ok(login)
+    }
+
+    /// Counts and logs the back end's rejection of the password.
+    pub fn reject(self, logins: &LoginServices) -> LoginFailure {
+        if let Some(attempt) = self.attempt {
+            logins.throttle.record_failure(attempt);
+        }
+        let ip = self.attempt.map(|attempt| attempt.address);
+        let user = self.address.to_string();
+        log_refused_login_as(self.protocol, ip, Some(&user), "wrong password");
+        LoginFailure::Credentials
+    }
+
+    /// Registers the session after the back end has accepted the login, as [`confirm_login`] does.
+    ///
+    /// # Errors
+    /// Fails if the user has too many sessions, or the home has changed meanwhile. Nothing may then
+    /// be sent to the back end.
+    pub async fn confirm(
+        self,
+        logins: &LoginServices,
+        registration: &SessionRegistration,
+        directory: &dyn AccountDirectory,
+    ) -> Result<(), LoginFailure> {
+        if let Some(attempt) = self.attempt {
+            logins.throttle.record_success(attempt);
+        }
+        let backend = &self.backend.backend.name;
+        let Some(user) = self.user else {
+            let confirmed =
+                confirm_without_account(&self.address, backend, registration, directory);
+            return confirmed.await.inspect_err(|_| registration.clear_user());
+        };
+        if let Some(password) = &self.password {
+            learn_password(&user.account.record, password, logins, directory).await;
+        }
+        match confirm_login(LoginStep::Done(user), registration, directory).await {
+            LoginStep::Done(_) => {
+                registration.set_backend(backend);
+                Ok(())
+            }
+            LoginStep::Failed(LoginFailure::TooManySessions) => Err(LoginFailure::TooManySessions),
+            // The password is correct, whatever has changed here.
+            _ => Err(LoginFailure::Unavailable),
+        }
+    }
+}
+
+fn unverified_user(account: &LoginAccount) -> Box<LoggedInUser> {
+    Box::new(LoggedInUser {
+        account: account.clone(),
+        password: None,
+        master: None,
+    })
+}
+
+async fn confirm_without_account(
+    address: &Address,
+    backend: &str,
+    registration: &SessionRegistration,
+    directory: &dyn AccountDirectory,
+) -> Result<(), LoginFailure> {
+    let name = address.to_string();
+    registration.set_user(&name, None);
+    registration.set_backend(backend);
+    let target = directory.login_target(&name).await;
+    match target.map_err(|error| log_unavailable(&error))? {
+        LoginTarget::Backend { backend: now, .. } if now == backend => {}
+        _ => return Err(LoginFailure::Unavailable),
+    }
+    // The limit is kept by account id. No real account has the top bit set.
+    let hash = blake3::hash(name.as_bytes());
+    let bytes = hash.as_bytes().iter().take(8);
+    let id = bytes.fold(0, |id, byte| (id << 8) | u64::from(*byte));
+    match registration.count_for_user(AccountId(id | (1 << 63))) {
+        true => Ok(()),
+        false => Err(LoginFailure::TooManySessions),
+    }
+}

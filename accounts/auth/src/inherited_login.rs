@@ -1,0 +1,214 @@
+//! Logins with passwords that came from another mail server.
+//!
+//! Such a password is checked in plaintext once, against its imported hash or at its back end, and
+//! then replaced by a verifier of ours. The replacement keeps the password's version, so no session
+//! ends, and it applies only to the verifier that was read, so it never undoes a concurrent
+//! password change.
+
+use std::{net::IpAddr, sync::Arc, time::Duration};
+
+use mailrook_foreign_hashes::ForeignHash;
+use mailrook_sasl::{Password, PasswordCheck, PasswordSalt, PasswordVerifier};
+use mailrook_store_api::{
+    AccountDirectory, StoreError,
+    meta::{
+        AccountHome, AccountRecord, Credential, CredentialScope, ExternalHome, ForeignPassword,
+        LoginAccount, LoginTarget, MetaCommand, MetaReply, NewAccount, inherited_verifier,
+    },
+};
+use mailrook_types::Address;
+use tokio::time::timeout;
+
+use crate::{
+    AccountChangeError, LoginFailure, LoginServices,
+    login::{log_unavailable, needs_second_factor, passwords_for_scope},
+    stored_passwords::salt_of,
+};
+
+/// Time for which a login waits for its password to be stored. The next login tries again.
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Plaintext password that matches none of our verifiers.
+pub(crate) struct InheritedLogin<'a> {
+    pub(crate) password: &'a Password,
+    pub(crate) client: Option<IpAddr>,
+    pub(crate) logins: &'a LoginServices,
+    pub(crate) directory: &'a dyn AccountDirectory,
+}
+
+/// Stores a password that the account's back end has just accepted, so that submission needs no
+/// back end and the user can log in after a cutover. Does nothing if the password is known, or if
+/// the account's password was set here. `record` must have been read before the login.
+pub async fn learn_password(
+    record: &AccountRecord,
+    password: &Password,
+    logins: &LoginServices,
+    directory: &dyn AccountDirectory,
+) {
+    let scope = CredentialScope::Imap;
+    let Some((_, known)) = inherited_password(record, scope) else {
+        return;
+    };
+    if known.foreign().is_none() {
+        let verifiers = passwords_for_scope(record, scope).map(|(verifiers, _)| verifiers);
+        let no_salt = PasswordSalt::from_bytes([0; 16]);
+        let check = PasswordCheck::new(password.clone(), verifiers, no_salt);
+        if check.check_cache(&logins.cache).is_some() {
+            return;
+        }
+        let cache = Arc::clone(&logins.cache);
+        let verdict = logins.hashing.run(move || check.check_hash(&cache)).await;
+        if !verdict.is_ok_and(|verdict| verdict.credential().is_none()) {
+            return;
+        }
+    }
+    let login = InheritedLogin {
+        password,
+        client: None,
+        logins,
+        directory,
+    };
+    login.store(record, known).await;
+}
+
+/// The inherited password of an account that may log in, if it applies to `scope`, and its index
+/// in the record. An account has at most one.
+pub(crate) fn inherited_password(
+    record: &AccountRecord,
+    scope: CredentialScope,
+) -> Option<(usize, &Credential)> {
+    let applies = |known: &Credential| known.opens(scope) || needs_second_factor(known);
+    let mut passwords = record.credentials.iter().enumerate();
+    passwords.find(|(_, known)| record.enabled && known.is_inherited() && applies(known))
+}
+
+impl InheritedLogin<'_> {
+    /// Checks the password against the account's inherited one. If it is correct, stores it and
+    /// returns its index in the record.
+    pub(crate) async fn check(
+        &self,
+        record: &AccountRecord,
+        scope: CredentialScope,
+    ) -> Result<Option<usize>, LoginFailure> {
+        let Some((index, known)) = inherited_password(record, scope) else {
+            return Ok(None);
+        };
+        let foreign = known.foreign();
+        let mut is_correct = match &foreign {
+            Some(ForeignPassword::Hash(hash)) => self.matches_hash(&record.address, hash).await?,
+            _ => false,
+        };
+        // While the account lives at a back end, the password may have been changed there.
+        let authority = match &foreign {
+            Some(ForeignPassword::AtBackend(home)) => Some(home),
+            _ => record.home.external(),
+        };
+        if !is_correct && let Some(home) = authority {
+            is_correct = self.is_accepted_at(home, &record.address).await?;
+        }
+        if is_correct {
+            self.store(record, known).await;
+        }
+        Ok(is_correct.then_some(index))
+    }
+
+    /// Checks the password of a user without an account at the domain's back end. If it is correct,
+    /// adds an account that lives there: submission needs one for its limits, its queue entries
+    /// and the revocation of its sessions. Returns the account and the index of its password.
+    pub(crate) async fn enrol(
+        &self,
+        name: &str,
+    ) -> Result<Option<(Box<LoginAccount>, usize)>, LoginFailure> {
+        let directory = self.directory;
+        let unavailable = |error: StoreError| log_unavailable(&error);
+        let target = directory.login_target(name).await.map_err(unavailable)?;
+        let mut accepted_at = None;
+        if let LoginTarget::Backend { address, backend } = target {
+            let (address, login) = (address.to_lowercase(), None);
+            let home = ExternalHome { backend, login };
+            if !address.is_strictly_valid() || !self.is_accepted_at(&home, &address).await? {
+                return Ok(None);
+            }
+            let command = MetaCommand::AddAccountWithHome {
+                account: NewAccount {
+                    address,
+                    credential: None,
+                    quota_storage_bytes: None,
+                    quota_messages: None,
+                },
+                home: AccountHome::Backend(home.clone()),
+            };
+            let reply = directory.command(command).await.map_err(unavailable)?;
+            if let MetaReply::Account(record) = reply {
+                tracing::info!(account = %record.address, backend = home.backend, "added an account for a user of a back end");
+            }
+            accepted_at = Some(home);
+        } else if target == LoginTarget::Unknown {
+            return Ok(None);
+        }
+        // A concurrent login, or the administrator, may have added the account first.
+        let Some(account) = directory.login_account(name).await.map_err(unavailable)? else {
+            return Ok(None);
+        };
+        let (record, scope) = (&account.record, CredentialScope::Smtp);
+        let index = match inherited_password(record, scope) {
+            Some((index, known))
+                if accepted_at.is_some() && record.home.external() == accepted_at.as_ref() =>
+            {
+                self.store(record, known).await;
+                Some(index)
+            }
+            _ => self.check(record, scope).await?,
+        };
+        Ok(index.map(|index| (account, index)))
+    }
+
+    async fn matches_hash(&self, account: &Address, hash: &str) -> Result<bool, LoginFailure> {
+        let hash = match ForeignHash::parse(hash) {
+            Ok(hash) => hash,
+            Err(error) => {
+                tracing::error!(%account, %error, "cannot read an imported password; set it again");
+                return Ok(false);
+            }
+        };
+        let password = self.password.clone();
+        let verify = move || hash.verify(password.as_sent());
+        let verdict = self.logins.hashing.run(verify).await;
+        verdict.map_err(|_| LoginFailure::Unavailable)
+    }
+
+    async fn is_accepted_at(
+        &self,
+        home: &ExternalHome,
+        address: &Address,
+    ) -> Result<bool, LoginFailure> {
+        let Some(backends) = &self.logins.foreign_passwords.backends else {
+            return Err(log_unavailable(&"this node cannot log in to back ends"));
+        };
+        let accepted = backends.accepts(home, address, self.password, self.client, self.directory);
+        accepted.await
+    }
+
+    /// Replaces the verifier of `known` by one of ours. A failure does not fail the login.
+    async fn store(&self, record: &AccountRecord, known: &Credential) {
+        let store = async {
+            let (password, salt) = (self.password.clone(), salt_of(Some(record))?);
+            let hash = move || PasswordVerifier::new(&password, salt);
+            let verifier = self.logins.hashing.run(hash).await?;
+            let command = MetaCommand::ReplaceVerifier {
+                account: record.id,
+                name: known.name.clone(),
+                before: known.verifier.clone(),
+                verifier: inherited_verifier(&verifier.to_bytes()),
+            };
+            self.directory.command(command).await?;
+            Ok::<(), AccountChangeError>(())
+        };
+        let error = match timeout(STORE_TIMEOUT, store).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(elapsed) => elapsed.to_string(),
+        };
+        tracing::warn!(account = %record.address, error, "cannot store a verified password; the next login tries again");
+    }
+}

@@ -1,0 +1,425 @@
+//! Imported hashes, passwords at back ends and master logins, over the in-memory store.
+
+use std::{net::IpAddr, sync::Arc};
+
+use futures::future::BoxFuture;
+use mailrook_net::{
+    ClientConnection, ConnectionLimiter, ConnectionLimits, PeerAddress, SessionId, SessionRegistry,
+    ShutdownSignal, Stream,
+};
+use mailrook_sasl::{ChannelBindings, Password};
+use mailrook_store_api::{
+    AccountDirectory,
+    memory::MemoryCluster,
+    meta::{
+        AccountHome, AccountRecord, Backend, BackendEndpoint, BackendRecord, BackendTls,
+        Credential,
+        CredentialScope::{self, Browser, Imap, Jmap, Pop3, Smtp},
+        ExternalHome, MetaCommand, MetaReply, NewAccount,
+    },
+};
+use mailrook_types::{Address, Domain};
+use parking_lot::Mutex;
+
+use crate::{
+    BackendPasswordChecker, ForeignPasswords, LoggedInUser, LoginContext, LoginDriver,
+    LoginFailure::{self, Credentials, Unavailable},
+    LoginServices, LoginStep, REVOCATION_DELAY_MAX, RevocationWatcher,
+    browser_tests::{Front, change, cluster, main_password},
+    confirm_login, import_hash, learn_password,
+};
+
+/// SHA-1 of `ﬁle`, whose ligature SASLprep would replace.
+const HASH: &str = "{SHA.HEX}94e1ecc747d471ab9ddd69fcf2e2d2899d39aa7b";
+const ANN: &str = "ann@a.test";
+
+/// Back end with the user `ann`.
+#[derive(Clone, Default)]
+struct OldServer(Arc<Mutex<OldState>>);
+
+#[derive(Default)]
+struct OldState {
+    /// `None` while the server is down.
+    password: Option<&'static str>,
+    checks: usize,
+    /// Command that is applied while a check is in progress.
+    meanwhile: Option<(MemoryCluster, MetaCommand)>,
+}
+
+impl BackendPasswordChecker for OldServer {
+    fn check<'a>(
+        &'a self,
+        _: &'a BackendRecord,
+        login: &'a str,
+        password: &'a str,
+        _: Option<IpAddr>,
+    ) -> BoxFuture<'a, Result<bool, String>> {
+        let mut state = self.0.lock();
+        state.checks += 1;
+        let (known, meanwhile) = (state.password, state.meanwhile.take());
+        Box::pin(async move {
+            if let Some((cluster, command)) = meanwhile {
+                change(&cluster, command).await;
+            }
+            let known = known.ok_or_else(|| "connection refused".to_owned())?;
+            Ok(login == "ann" && password == known)
+        })
+    }
+}
+
+/// Cluster with the master `u@a.test` and the back end `old`.
+struct Site {
+    cluster: MemoryCluster,
+    services: LoginServices,
+    old: OldServer,
+}
+
+fn address(text: &str) -> Address {
+    Address::parse(text).unwrap()
+}
+
+fn at_old() -> AccountHome {
+    AccountHome::Backend(ExternalHome {
+        backend: "old".to_owned(),
+        login: None,
+    })
+}
+
+fn set_password(user: &str, text: &str) -> MetaCommand {
+    MetaCommand::PutCredential {
+        address: address(user),
+        credential: main_password(text),
+    }
+}
+
+fn outcome(step: LoginStep) -> Result<Box<LoggedInUser>, LoginFailure> {
+    match step {
+        LoginStep::Done(user) => Ok(user),
+        LoginStep::Failed(failure) => Err(failure),
+        _ => panic!("the login should end here"),
+    }
+}
+
+impl Site {
+    async fn new() -> Site {
+        let (cluster, old) = (cluster().await, OldServer::default());
+        let mut backend = Box::new(Backend::new("old"));
+        backend.login_format = "%n".to_owned();
+        backend.imap = Some(BackendEndpoint {
+            host: "old.test".to_owned(),
+            port: 993,
+            tls: BackendTls::Implicit,
+        });
+        let epoch_before = 0;
+        change(
+            &cluster,
+            MetaCommand::PutBackend {
+                backend,
+                epoch_before,
+            },
+        )
+        .await;
+        let services = LoginServices {
+            foreign_passwords: Arc::new(ForeignPasswords::new(Arc::new(old.clone()))),
+            masters: vec![address("U@a.test")],
+            ..Front::new(&cluster).services
+        };
+        let site = Site {
+            cluster,
+            services,
+            old,
+        };
+        site.set_old_password(Some("first"));
+        site
+    }
+
+    async fn with_ann(credential: Option<Credential>, home: AccountHome) -> Site {
+        let site = Site::new().await;
+        let account = NewAccount {
+            address: address(ANN),
+            credential,
+            quota_storage_bytes: None,
+            quota_messages: None,
+        };
+        change(
+            &site.cluster,
+            MetaCommand::AddAccountWithHome { account, home },
+        )
+        .await;
+        site
+    }
+
+    fn set_old_password(&self, password: Option<&'static str>) {
+        self.old.0.lock().password = password;
+    }
+
+    fn checks(&self) -> usize {
+        self.old.0.lock().checks
+    }
+
+    async fn ann(&self) -> Box<AccountRecord> {
+        let record = self.cluster.account_by_address(&address(ANN)).await;
+        record.unwrap().unwrap()
+    }
+
+    async fn cut_over(&self) {
+        let ann = self.ann().await;
+        let command = MetaCommand::SetHome {
+            account: ann.id,
+            epoch_before: ann.home_epoch,
+            home: AccountHome::Here,
+        };
+        change(&self.cluster, command).await;
+    }
+
+    fn context(&self, scope: CredentialScope) -> LoginContext<'_> {
+        LoginContext {
+            logins: &self.services,
+            directory: &self.cluster,
+            scope,
+            ip: None,
+            bindings: ChannelBindings::default(),
+        }
+    }
+
+    async fn step(&self, scope: CredentialScope, user: &str, password: &str) -> LoginStep {
+        LoginDriver::with_password(user.as_bytes(), password.as_bytes(), self.context(scope)).await
+    }
+
+    /// Logs in as Ann.
+    async fn log_in(&self, scope: CredentialScope, password: &str) -> Result<(), LoginFailure> {
+        outcome(self.step(scope, ANN, password).await).map(drop)
+    }
+
+    async fn offers_scram(&self) -> bool {
+        self.services.foreign_passwords.refresh(&self.cluster).await;
+        let offered = self.services.offered(&ChannelBindings::default(), true);
+        match offered.collect::<Vec<_>>()[..] {
+            ["SCRAM-SHA-256", "PLAIN", "LOGIN"] => true,
+            ["PLAIN", "LOGIN"] => false,
+            ref other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_first_login_upgrades_a_hash_and_ends_no_session() {
+    let site = Site::with_ann(import_hash("main", HASH).ok(), AccountHome::Here).await;
+    let before = site.ann().await;
+    assert_eq!(
+        before.credentials[0].verifier,
+        format!("3 {HASH}").as_bytes()
+    );
+    assert!(!site.offers_scram().await);
+    assert_eq!(site.log_in(Imap, "wrong").await, Err(Credentials));
+    assert_eq!(site.ann().await, before);
+
+    assert_eq!(site.log_in(Imap, "ﬁle").await, Ok(()));
+    let mut after = site.ann().await;
+    assert!(
+        after.credentials[0]
+            .verifier
+            .starts_with(b"5 1 SCRAM-SHA-256$")
+    );
+    (after.credentials[0].verifier).clone_from(&before.credentials[0].verifier);
+    assert_eq!(after, before, "no version may change");
+    assert!(site.offers_scram().await);
+    assert_eq!(site.log_in(Browser, "ﬁle").await, Ok(()));
+    assert_eq!(site.log_in(Imap, "wrong").await, Err(Credentials));
+    assert_eq!(site.checks(), 0);
+    assert!(import_hash("main", "{PLAIN}secret").is_err());
+}
+
+#[tokio::test]
+async fn a_disabled_account_neither_logs_in_nor_rules_out_scram() {
+    let site = Site::with_ann(import_hash("main", HASH).ok(), AccountHome::Here).await;
+    let enable = |enabled| MetaCommand::SetEnabled {
+        address: address(ANN),
+        enabled,
+    };
+    change(&site.cluster, enable(false)).await;
+    assert_eq!(site.log_in(Imap, "ﬁle").await, Err(Credentials));
+    assert!(site.offers_scram().await);
+    change(&site.cluster, enable(true)).await;
+    assert!(!site.offers_scram().await);
+    change(&site.cluster, MetaCommand::RemoveAccount(address(ANN))).await;
+    assert!(site.offers_scram().await);
+}
+
+#[tokio::test]
+async fn submission_asks_the_back_end_once_and_follows_its_changes() {
+    let site = Site::with_ann(None, at_old()).await;
+    assert_eq!(site.ann().await.credentials[0].verifier, b"4 old");
+    site.set_old_password(None);
+    assert_eq!(site.log_in(Smtp, "first").await, Err(Unavailable));
+    site.set_old_password(Some("first"));
+    assert_eq!(site.log_in(Smtp, "wrong").await, Err(Credentials));
+    assert_eq!(site.log_in(Smtp, "first").await, Ok(()));
+    site.set_old_password(None);
+    assert_eq!(site.log_in(Smtp, "first").await, Ok(()));
+    assert_eq!(site.checks(), 3);
+
+    site.set_old_password(Some("second"));
+    assert_eq!(site.log_in(Smtp, "second").await, Ok(()));
+    assert_eq!(site.log_in(Smtp, "first").await, Err(Credentials));
+    assert!(!site.offers_scram().await);
+
+    site.cut_over().await;
+    site.set_old_password(Some("third"));
+    assert_eq!(site.log_in(Imap, "third").await, Err(Credentials));
+    assert_eq!(site.log_in(Imap, "second").await, Ok(()));
+    assert!(site.offers_scram().await);
+}
+
+#[tokio::test]
+async fn a_password_is_still_learned_after_the_cutover() {
+    let site = Site::with_ann(None, at_old()).await;
+    site.cut_over().await;
+    assert!(!site.offers_scram().await);
+    let remove = || MetaCommand::RemoveBackend("old".to_owned());
+    let reply = site.cluster.command(remove()).await.unwrap();
+    assert!(matches!(reply, MetaReply::Refused(why) if why.to_string().contains(ANN)));
+    assert_eq!(site.log_in(Imap, "first").await, Ok(()));
+    change(&site.cluster, remove()).await;
+    assert_eq!(site.log_in(Pop3, "first").await, Ok(()));
+    assert!(site.offers_scram().await);
+}
+
+#[tokio::test]
+async fn a_proxied_login_teaches_the_current_password() {
+    let site = Site::with_ann(import_hash("main", HASH).ok(), at_old()).await;
+    let learn = async |text: &str| {
+        let password = Password::prepare(text.as_bytes()).unwrap();
+        learn_password(&*site.ann().await, &password, &site.services, &site.cluster).await;
+    };
+    learn("first").await;
+    learn("second").await;
+    site.cut_over().await;
+    assert_eq!(site.log_in(Imap, "first").await, Err(Credentials));
+    assert_eq!(site.log_in(Imap, "second").await, Ok(()));
+    assert_eq!(site.checks(), 0);
+}
+
+#[tokio::test]
+async fn a_password_that_is_set_here_is_never_replaced() {
+    let site = Site::with_ann(None, at_old()).await;
+    site.old.0.lock().meanwhile = Some((site.cluster.clone(), set_password(ANN, "reset")));
+    let step = site.step(Smtp, ANN, "first").await;
+    let registration = SessionRegistry::new().register("smtp", &connection());
+    let step = confirm_login(step, &registration, &site.cluster).await;
+    assert_eq!(outcome(step).map(drop), Err(Credentials));
+
+    let password = Password::prepare(b"first").unwrap();
+    learn_password(&*site.ann().await, &password, &site.services, &site.cluster).await;
+    assert_eq!(site.log_in(Smtp, "first").await, Err(Credentials));
+    assert_eq!(site.log_in(Smtp, "reset").await, Ok(()));
+    assert_eq!(site.checks(), 1);
+}
+
+#[tokio::test]
+async fn submission_adds_an_account_for_a_user_of_the_domains_back_end() {
+    let site = Site::new().await;
+    assert!(site.offers_scram().await);
+    let command = MetaCommand::SetDomainBackend {
+        domain: Domain::parse("a.test").unwrap(),
+        backend: Some("old".to_owned()),
+    };
+    change(&site.cluster, command).await;
+    assert!(!site.offers_scram().await);
+    assert_eq!(site.log_in(Smtp, "wrong").await, Err(Credentials));
+    site.set_old_password(None);
+    assert_eq!(site.log_in(Smtp, "first").await, Err(Unavailable));
+    assert_eq!(site.cluster.login_account(ANN).await.unwrap(), None);
+
+    site.set_old_password(Some("first"));
+    let user = outcome(site.step(Smtp, "Ann@a.test", "first").await).unwrap();
+    assert_eq!(user.account.senders, [address(ANN)]);
+    assert_eq!(site.ann().await.home, at_old());
+    assert_eq!(site.log_in(Smtp, "first").await, Ok(()));
+    assert_eq!(site.checks(), 3);
+}
+
+#[tokio::test]
+async fn only_a_listed_master_acts_as_another_user_and_only_to_read_mail() {
+    let mut site = Site::with_ann(Some(main_password("own")), AccountHome::Here).await;
+    let plain = async |site: &Site, scope: CredentialScope, message: &str| {
+        let start = LoginDriver::start("PLAIN", Some(message.as_bytes()), site.context(scope));
+        outcome(start.await.1).map(|user| user.account.record.address)
+    };
+    let (ann, master) = (Ok(address(ANN)), Ok(address("u@a.test")));
+    for (scope, message, expected) in [
+        (Imap, "ann@a.test\0u@a.test\0secret", ann.clone()),
+        (Pop3, "\0ann@a.test*u@a.test\0secret", ann.clone()),
+        (Imap, "\0u@a.test\0secret", master),
+        (Imap, "ann@a.test\0u@a.test\0own", Err(Credentials)),
+        (Imap, "\0ann@a.test*u@a.test\0own", Err(Credentials)),
+        (Imap, "nobody@a.test\0u@a.test\0secret", Err(Credentials)),
+        (Imap, "u@a.test\0ann@a.test\0own", Err(Credentials)),
+        (Imap, "\0u@a.test*ann@a.test\0own", Err(Credentials)),
+        (Smtp, "ann@a.test\0u@a.test\0secret", Err(Credentials)),
+        (Jmap, "\0ann@a.test*u@a.test\0secret", Err(Credentials)),
+        (Browser, "\0ann@a.test*u@a.test\0secret", Err(Credentials)),
+    ] {
+        assert_eq!(
+            plain(&site, scope, message).await,
+            expected,
+            "{scope:?} {message:?}"
+        );
+    }
+    site.services.default_domain = Domain::parse("a.test").ok();
+    assert_eq!(plain(&site, Imap, "\0ann*u\0secret").await, ann);
+    site.services.masters.clear();
+    assert_eq!(plain(&site, Imap, "ann\0u\0secret").await, Err(Credentials));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_of_the_masters_password_ends_its_sessions() {
+    let site = Site::with_ann(Some(main_password("own")), AccountHome::Here).await;
+    let registry = SessionRegistry::new();
+    let mut sessions = Vec::new();
+    for (user, password) in [(ANN, "own"), ("ann@a.test*u@a.test", "secret")] {
+        let registration = registry.register("imap", &connection());
+        let step = site.step(Imap, user, password).await;
+        outcome(confirm_login(step, &registration, &site.cluster).await).unwrap();
+        sessions.push(registration);
+    }
+    let late = site.step(Imap, "ann@a.test*u@a.test", "secret").await;
+    let watcher = RevocationWatcher::default();
+    let revoke = async {
+        tokio::time::sleep(REVOCATION_DELAY_MAX).await;
+        change(&site.cluster, set_password("u@a.test", "new")).await;
+        tokio::time::sleep(REVOCATION_DELAY_MAX).await;
+    };
+    tokio::select! {
+        () = watcher.run(&site.cluster, &registry) => {}
+        () = revoke => {}
+    }
+    assert_eq!(registry.list().len(), sessions.len());
+    for session in registry.list() {
+        assert_eq!(session.end_message.is_some(), session.master.is_some());
+    }
+    assert!(
+        registry
+            .list()
+            .iter()
+            .any(|session| session.master.is_some())
+    );
+    let late = confirm_login(
+        late,
+        &registry.register("imap", &connection()),
+        &site.cluster,
+    )
+    .await;
+    assert_eq!(outcome(late).map(drop), Err(Credentials));
+}
+
+fn connection() -> ClientConnection {
+    let limiter = ConnectionLimiter::new(ConnectionLimits::default());
+    ClientConnection {
+        stream: Stream::duplex(1).0,
+        peer: PeerAddress::Unix,
+        id: SessionId::next(),
+        permit: limiter.admit(None).unwrap(),
+        shutdown: ShutdownSignal::never(),
+    }
+}

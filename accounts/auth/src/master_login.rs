@@ -1,0 +1,94 @@
+//! Master logins: an account in [`LoginServices::masters`] opens another user's mail with its own
+//! password.
+//!
+//! The client names the user as the authorization identity (RFC 4422 §3.4.1), or logs in as
+//! `user*master`, which is Dovecot's syntax for clients without SASL. A master cannot send mail or
+//! use the web login.
+
+use std::net::IpAddr;
+
+use mailrook_store_api::{
+    AccountDirectory,
+    meta::{AccountRecord, CredentialScope},
+};
+use mailrook_types::{AccountId, Address};
+
+use crate::{
+    LoggedInUser, LoginFailure, LoginServices, LoginStep, log_refused_login_as,
+    login::log_unavailable,
+};
+
+const SEPARATOR: char = '*';
+
+/// Account that logged in for another user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MasterGrant {
+    /// Account of the master.
+    pub account: AccountId,
+    /// Credentials version of that account at the login. Any change ends the session.
+    pub credentials_version: u64,
+}
+
+impl MasterGrant {
+    /// True if the master's record no longer allows the session.
+    pub(crate) fn is_revoked(self, master: Option<&AccountRecord>) -> bool {
+        master.is_none_or(|master| master.credentials_version > self.credentials_version)
+    }
+}
+
+/// True if the login name belongs to a master, and the protocol has master logins.
+pub(crate) fn is_master(name: &str, scope: CredentialScope, logins: &LoginServices) -> bool {
+    let is_listed = |name: Address| {
+        let mut masters = logins.masters.iter();
+        masters.any(|master| master.to_lowercase() == name.to_lowercase())
+    };
+    !logins.masters.is_empty()
+        && matches!(scope, CredentialScope::Imap | CredentialScope::Pop3)
+        && Address::parse(name).is_ok_and(is_listed)
+}
+
+/// Splits `user*master` into two complete names; `None` unless the second is a master's.
+pub(crate) fn split_name(
+    name: &str,
+    scope: CredentialScope,
+    logins: &LoginServices,
+) -> Option<(String, String)> {
+    let complete = |name: &str| match &logins.default_domain {
+        Some(domain) if !name.contains('@') => format!("{name}@{domain}"),
+        _ => name.to_owned(),
+    };
+    let (user, master) = name.rsplit_once(SEPARATOR)?;
+    let master = complete(master);
+    is_master(&master, scope, logins).then(|| (complete(user), master))
+}
+
+/// Turns the login of an authenticated master into one of `user`, and logs it.
+pub(crate) async fn act_as(
+    master: &AccountRecord,
+    user: &str,
+    protocol: &'static str,
+    client: Option<IpAddr>,
+    directory: &dyn AccountDirectory,
+) -> LoginStep {
+    let refuse = |reason| {
+        let name = format!("{user}{SEPARATOR}{}", master.address);
+        log_refused_login_as(protocol, client, Some(&name), reason);
+        LoginStep::Failed(LoginFailure::Credentials)
+    };
+    let account = match directory.login_account(user).await {
+        Ok(Some(account)) if account.record.enabled => account,
+        Ok(Some(_)) => return refuse("master login to a disabled account"),
+        Ok(None) => return refuse("master login to an unknown user"),
+        Err(error) => return LoginStep::Failed(log_unavailable(&error)),
+    };
+    let client = client.map_or_else(|| "-".to_owned(), |ip| ip.to_canonical().to_string());
+    tracing::info!(%client, protocol, master = %master.address, user = %account.record.address, "master login");
+    LoginStep::Done(Box::new(LoggedInUser {
+        account: *account,
+        password: None,
+        master: Some(MasterGrant {
+            account: master.id,
+            credentials_version: master.credentials_version,
+        }),
+    }))
+}

@@ -1,0 +1,92 @@
+//! Accounts that are imported from another server.
+
+use mailrook_types::Address;
+use serde::{Deserialize, Serialize};
+
+use crate::Secret;
+
+/// Maximum number of accounts in one request. Each may need a password hash.
+pub const IMPORTED_ACCOUNTS_MAX: usize = 50;
+
+/// Account to add, or to bring up to date.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ImportedAccount {
+    pub address: Address,
+    /// Never replaces a password that was set, or has been used, here.
+    #[serde(default)]
+    pub password: Option<ImportedSecret>,
+    /// 0 is unlimited; `None` keeps the present quota.
+    #[serde(default)]
+    pub quota_bytes: Option<u64>,
+    /// 0 is unlimited; `None` keeps the present quota.
+    #[serde(default)]
+    pub quota_messages: Option<u64>,
+    /// True disables logins. An import never enables them.
+    #[serde(default)]
+    pub disabled: bool,
+    /// Back end at which a new account lives. An import never changes a home.
+    #[serde(default)]
+    pub backend: Option<String>,
+    /// Login name at the back end, if its login format does not give it.
+    #[serde(default)]
+    pub backend_login: Option<String>,
+}
+
+/// Password of an imported account.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ImportedSecret {
+    /// The password itself. Only its hash is stored.
+    Plaintext(Secret),
+    /// `{SCHEME}hash`.
+    Hash(Secret),
+}
+
+/// Result of importing one account, or the expected result of a dry run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImportOutcome {
+    pub result: ImportResult,
+    /// Changes to an existing account, values that were not applied, or the reason for a failure.
+    pub notes: Vec<String>,
+}
+
+/// Effect of importing one item.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ImportResult {
+    Added,
+    Updated,
+    Unchanged,
+    Skipped,
+    Failed,
+}
+
+impl ImportedAccount {
+    /// Returns an account of which only the address is known.
+    pub fn new(address: Address) -> ImportedAccount {
+        ImportedAccount {
+            address,
+            password: None,
+            quota_bytes: None,
+            quota_messages: None,
+            disabled: false,
+            backend: None,
+            backend_login: None,
+        }
+    }
+}
+
+impl ImportOutcome {
+    /// Returns an outcome without notes.
+    pub fn new(result: ImportResult) -> ImportOutcome {
+        let notes = Vec::new();
+        ImportOutcome { result, notes }
+    }
+
+    /// Returns an outcome with one note.
+    pub fn noted(result: ImportResult, note: impl Into<String>) -> ImportOutcome {
+        let notes = vec![note.into()];
+        ImportOutcome { result, notes }
+    }
+}

@@ -1,0 +1,179 @@
+//! External back ends: other mail servers that hold the mail of some users.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Secret;
+
+/// Settings of a back end to change. Those that are absent stay as they are.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct BackendChange {
+    pub imap: Option<BackendServer>,
+    pub pop3: Option<BackendServer>,
+    pub managesieve: Option<BackendServer>,
+    pub delivery: Option<BackendDeliveryTarget>,
+    /// True to ask the delivery server about each recipient. A new server starts with true.
+    pub verify_recipients: Option<bool>,
+    /// Trusted certificates in PEM, in place of the system's CAs.
+    pub ca: Option<String>,
+    /// Name that the servers' certificates must have.
+    pub tls_name: Option<String>,
+    pub client_address: Option<ClientAddressMethod>,
+    /// Template of login names, with `%u`, `%n` and `%d`.
+    pub login_format: Option<String>,
+    pub credentials: Option<BackendLogin>,
+    /// Settings to remove, before the others are applied.
+    pub unset: Vec<BackendSetting>,
+}
+
+/// Address of one of a back end's servers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BackendServer {
+    pub host: String,
+    pub port: u16,
+    pub security: BackendSecurity,
+}
+
+/// Encryption of connections to a back end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum BackendSecurity {
+    /// Implicit TLS.
+    Tls,
+    /// Mandatory STARTTLS.
+    StartTls,
+    /// No encryption.
+    Plaintext,
+}
+
+/// Destination of the mail for a back end's users.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum BackendDeliveryTarget {
+    Lmtp(BackendServer),
+    Smtp(BackendServer),
+    /// The MX hosts of this domain that are preferred to the cluster.
+    BackupMx(mailrook_types::Domain),
+}
+
+/// Method of telling a back end the address of the client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[serde(rename_all = "kebab-case")]
+pub enum ClientAddressMethod {
+    /// IMAP ID or XCLIENT, if the server announces it
+    Xclient,
+    /// A PROXY protocol header on every connection
+    ProxyProtocol,
+    /// Do not pass the address on
+    Off,
+}
+
+/// Credentials with which the cluster can log in to a back end as any user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum BackendLogin {
+    Master {
+        user: String,
+        password: Secret,
+        /// `plain`, `user*master` with any separator, or `master\user`.
+        format: String,
+    },
+    /// XOAUTH2 with the client credentials grant.
+    Microsoft {
+        token_url: String,
+        client_id: String,
+        client_secret: Secret,
+    },
+    /// XOAUTH2 with a service account.
+    Google {
+        token_url: String,
+        client_email: String,
+        private_key: Secret,
+    },
+}
+
+/// Optional setting of a back end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[serde(rename_all = "kebab-case")]
+pub enum BackendSetting {
+    Imap,
+    Pop3,
+    Managesieve,
+    Delivery,
+    Ca,
+    TlsName,
+    Credentials,
+}
+
+/// A back end, without its secrets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackendInfo {
+    pub name: String,
+    pub imap: Option<BackendServer>,
+    pub pop3: Option<BackendServer>,
+    pub managesieve: Option<BackendServer>,
+    pub delivery: Option<BackendDeliveryTarget>,
+    pub verify_recipients: bool,
+    /// True if the back end has trusted certificates of its own.
+    pub own_ca: bool,
+    pub tls_name: Option<String>,
+    pub client_address: ClientAddressMethod,
+    pub login_format: String,
+    /// Description of the master or OAuth credentials.
+    pub credentials: Option<String>,
+    /// Number of accounts that live there.
+    pub accounts: u64,
+    /// Number of domains whose unknown users live there.
+    pub domains: u64,
+}
+
+/// Result of probing one of a back end's servers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackendProbe {
+    /// `imap`, `pop3`, `managesieve`, `lmtp`, `smtp`, or `login` for a master login.
+    pub service: String,
+    /// Host and port; for `login`, the user.
+    pub address: String,
+    /// Reason for the failure; `None` if the probe succeeded.
+    pub error: Option<String>,
+}
+
+/// Home of an account that does not live in this cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccountHomeInfo {
+    pub backend: String,
+    /// Login name there, if it does not follow the back end's format.
+    pub login: Option<String>,
+    /// True during a cutover or rollback.
+    pub switching: bool,
+}
+
+/// Prints the form that the command line accepts.
+impl fmt::Display for BackendServer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scheme = match self.security {
+            BackendSecurity::Tls => "tls",
+            BackendSecurity::StartTls => "starttls",
+            BackendSecurity::Plaintext => "plaintext",
+        };
+        match self.host.contains(':') {
+            true => write!(f, "{scheme}://[{}]:{}", self.host, self.port),
+            false => write!(f, "{scheme}://{}:{}", self.host, self.port),
+        }
+    }
+}
+
+impl fmt::Display for AccountHomeInfo {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "back end {}", self.backend)?;
+        if let Some(login) = &self.login {
+            write!(f, ", as {login}")?;
+        }
+        f.write_str(if self.switching { " (switching)" } else { "" })
+    }
+}

@@ -1,0 +1,189 @@
+//! Migrations of accounts from an external back end.
+
+use mailrook_types::Address;
+use serde::{Deserialize, Serialize};
+
+use crate::Secret;
+
+/// Maximum number of accounts in one migration request.
+pub const MIGRATION_BATCH_MAX: usize = 200;
+
+/// Maximum number of accounts in a dry run of `migration-start`, which logs in to each of them.
+pub const MIGRATION_PREVIEW_MAX: usize = 4;
+
+/// Account to migrate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MigrationAccount {
+    pub user: Address,
+    /// Login name at the back end, if it differs from the one that the back end's rule gives.
+    #[serde(default)]
+    pub login: Option<String>,
+    /// Password at the back end; without one, its master or OAuth credentials are used.
+    #[serde(default)]
+    pub password: Option<Secret>,
+}
+
+/// Change to a running migration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MigrationAction {
+    /// Makes this cluster the account's home.
+    Cutover {
+        /// Length of the rollback period.
+        rollback_seconds: u64,
+        /// True to cut over even if some items could not be copied.
+        #[serde(default)]
+        force: bool,
+    },
+    /// Returns the account to the back end, with the changes since the cutover.
+    Rollback {
+        /// True to roll back even if some changes could not be copied.
+        #[serde(default)]
+        force: bool,
+    },
+    /// Ends a migration before the cutover.
+    Cancel,
+    /// Ends the rollback period now.
+    Finish {
+        /// True to finish even if the last check for stragglers fails.
+        #[serde(default)]
+        force: bool,
+    },
+}
+
+/// Stage of a migration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MigrationState {
+    /// The first copy is waiting or running.
+    Copying,
+    /// The account has been copied, and changes are followed.
+    Following,
+    /// A cutover is waiting or running.
+    CuttingOver,
+    /// The account lives here, and can still be rolled back.
+    CutOver,
+    /// A rollback is waiting or running.
+    RollingBack,
+    /// The account has returned to the back end.
+    RolledBack,
+    /// The migration was ended before the cutover.
+    Cancelled,
+    /// The account lives here, and the rollback period has ended.
+    Finished,
+}
+
+impl MigrationState {
+    /// States of migrations that have not ended.
+    pub const ACTIVE: [MigrationState; 5] = [
+        MigrationState::Copying,
+        MigrationState::Following,
+        MigrationState::CuttingOver,
+        MigrationState::CutOver,
+        MigrationState::RollingBack,
+    ];
+
+    /// Name in JSON, in tables and in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            MigrationState::Copying => "copying",
+            MigrationState::Following => "following",
+            MigrationState::CuttingOver => "cutting-over",
+            MigrationState::CutOver => "cut-over",
+            MigrationState::RollingBack => "rolling-back",
+            MigrationState::RolledBack => "rolled-back",
+            MigrationState::Cancelled => "cancelled",
+            MigrationState::Finished => "finished",
+        }
+    }
+}
+
+/// Migration of one account.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MigrationInfo {
+    pub user: Address,
+    pub backend: String,
+    pub state: MigrationState,
+    /// True until the last command for this account has succeeded or failed.
+    pub pending: bool,
+    /// Number of messages that have been copied.
+    pub messages: u64,
+    /// Number of messages at the back end; 0 until they have been counted.
+    pub messages_total: u64,
+    /// Bytes that have been copied.
+    pub bytes: u64,
+    /// Estimated time until the running copy is complete.
+    pub seconds_left: Option<u64>,
+    /// Time of `migration-start` (RFC 3339).
+    pub started: String,
+    /// End of the last complete pass (RFC 3339).
+    pub synced: Option<String>,
+    /// End of the rollback period (RFC 3339).
+    pub rollback_until: Option<String>,
+    /// Time for which the last cutover or rollback held logins.
+    pub pause_ms: Option<u64>,
+    /// Error that ended the last pass. The pass is retried.
+    pub error: Option<String>,
+    /// Reason why the last cutover or rollback was aborted. It is not retried.
+    pub aborted: Option<String>,
+    /// Number of items that the last pass could not copy.
+    pub failed: u64,
+    /// The first of these items, each with its reason. Only for accounts that a request names.
+    #[serde(default)]
+    pub failures: Vec<String>,
+    /// Changes that were necessary, such as renamed folders. Only for accounts that a request names.
+    #[serde(default)]
+    pub notes: Vec<String>,
+}
+
+impl MigrationInfo {
+    /// True if the migration needs an administrator.
+    pub fn has_problem(&self) -> bool {
+        MigrationState::ACTIVE.contains(&self.state)
+            && (self.error.is_some() || self.aborted.is_some() || self.failed > 0)
+    }
+}
+
+/// Result of a migration request for one account.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MigrationOutcome {
+    pub user: Address,
+    /// Reason why the request was refused for this account.
+    pub error: Option<String>,
+    /// True if the request does not apply to the account, such as a cutover of an account that has
+    /// always lived here. `error` says why.
+    #[serde(default)]
+    pub skipped: bool,
+    /// Contents of the account at the back end; only in a dry run of `migration-start`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preview: Option<MigrationPreview>,
+}
+
+/// Contents of an account at its back end.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MigrationPreview {
+    pub folders: u64,
+    pub messages: u64,
+    /// Size as the back end reports it, which may be an estimate.
+    pub bytes: u64,
+    /// Items that could not be copied, each with its reason.
+    pub failures: Vec<String>,
+    /// Changes that would be necessary, such as renamed folders.
+    pub notes: Vec<String>,
+}
+
+/// Summary of the migrations that have not ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MigrationSummary {
+    /// Name of the node that runs the migrations; `None` if no node does.
+    pub node: Option<String>,
+    /// True if no node has run the migrations for a minute. The counts are from that time.
+    pub is_abandoned: bool,
+    /// Number of migrations in each state.
+    pub states: std::collections::BTreeMap<MigrationState, u64>,
+    /// Number of migrations that need an administrator.
+    pub failing: u64,
+    /// Problem of one of them, beginning with its address.
+    pub example: Option<String>,
+}

@@ -1,0 +1,367 @@
+//! Tables with a header row: spreadsheets, and database exports such as PostfixAdmin's `mailbox`
+//! and `alias`. The header tells the separator and the meaning of each column.
+
+use csv::{ReaderBuilder, StringRecord};
+use mailrook_admin_api::ImportedAccount;
+use mailrook_types::{Address, Domain};
+
+use super::{AccountFile, Defaults, Entry, values};
+
+const SEPARATORS: [u8; 4] = *b",;\t|";
+/// Number of lines in which the header is looked for: titles may precede it.
+const HEADER_LINES_MAX: usize = 20;
+/// NULL, as MySQL and PostgreSQL export it.
+const NULLS: [&str; 2] = ["NULL", "\\N"];
+
+/// Names of each column without case and punctuation, the preferred one first.
+const NAMES: [(Column, &str); 11] = [
+    (
+        Column::Address,
+        "address emailaddress email mailaddress primaryemail emailadresse mailadresse mail username \
+         user login account mailbox userprincipalname benutzername benutzer adresse source alias",
+    ),
+    (Column::Domain, "domain"),
+    (
+        Column::Password,
+        "password passwordhash passwd pass pw hash crypt passwort kennwort",
+    ),
+    (Column::Quota, "quota storagequota quotasize kontingent"),
+    (Column::Messages, "quotamessages messagequota maxmessages"),
+    (Column::Active, "active enabled status aktiv"),
+    (Column::Disabled, "disabled locked suspended gesperrt"),
+    (Column::Aliases, "aliases alias aliase"),
+    (Column::Targets, "goto destination targets target"),
+    (Column::Backend, "backend"),
+    (Column::BackendLogin, "backendlogin"),
+];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Column {
+    Address,
+    Domain,
+    Password,
+    Quota,
+    Messages,
+    Active,
+    Disabled,
+    Aliases,
+    /// Makes the table one of aliases.
+    Targets,
+    Backend,
+    BackendLogin,
+}
+
+/// Layout of a table.
+struct Header {
+    line: usize,
+    separator: u8,
+    titles: Vec<String>,
+    columns: Vec<(Column, usize)>,
+    quota_unit: Option<String>,
+    /// True if cells are padded with spaces, as in `address, password`.
+    is_padded: bool,
+}
+
+/// Row of a table.
+struct Cells<'a> {
+    header: &'a Header,
+    record: &'a StringRecord,
+    line: usize,
+    defaults: &'a Defaults,
+}
+
+/// Parses a table; `None` if the text has no header row.
+pub(super) fn parse(text: &str, defaults: &Defaults) -> Result<Option<AccountFile>, String> {
+    let Some(header) = Header::find(text) else {
+        return Ok(None);
+    };
+    let mut file = AccountFile::default();
+    for (index, title) in header.titles.iter().enumerate() {
+        if !title.is_empty() && !header.columns.iter().any(|(_, used)| *used == index) {
+            file.ignored.insert(title.clone());
+        }
+    }
+    let above: usize = (text.split_inclusive('\n').take(header.line))
+        .map(str::len)
+        .sum();
+    let body = &text[above..];
+    let (mut line, mut counted) = (header.line + 1, 0);
+    for record in reader(body, header.separator).into_records() {
+        let record = record.map_err(|_| format!("the table is malformed after line {line}"))?;
+        // The reader's position includes the empty lines before a record.
+        let start = record.position().map_or(counted, |at| at.byte() as usize);
+        let start = body.len() - body[start..].trim_start_matches('\n').len();
+        line += body[counted..start].matches('\n').count();
+        counted = start;
+        let cells = Cells {
+            header: &header,
+            record: &record,
+            line,
+            defaults,
+        };
+        if cells.is_filler() {
+            continue;
+        }
+        let read = cells
+            .check_shape()
+            .and_then(|()| match header.index(Column::Targets) {
+                Some(_) => cells.read_alias(&mut file),
+                None => cells.read_account(&mut file),
+            });
+        if let Err(reason) = read {
+            let address = cells.check_shape().and_then(|()| cells.address());
+            file.fail(line, address.ok().as_ref(), reason);
+        }
+    }
+    Ok(Some(file))
+}
+
+fn reader(text: &str, separator: u8) -> csv::Reader<&[u8]> {
+    let mut builder = ReaderBuilder::new();
+    builder
+        .delimiter(separator)
+        .has_headers(false)
+        .flexible(true);
+    builder.from_reader(text.as_bytes())
+}
+
+impl Header {
+    /// Finds the line and separator that name the most columns, before the first address.
+    fn find(text: &str) -> Option<Header> {
+        let mut best: Option<Header> = None;
+        for (number, line) in (1..).zip(text.lines()).take(HEADER_LINES_MAX) {
+            if best.is_some() && line.contains('@') {
+                break;
+            }
+            for separator in SEPARATORS {
+                let found = Header::parse(number, line, separator);
+                let width = |header: &Header| (header.columns.len(), header.titles.len());
+                if found.as_ref().map(width) > best.as_ref().map(width) {
+                    best = found;
+                }
+            }
+        }
+        // In a plain list of names, `mail` is a user unless it comes first.
+        let first = text.lines().position(|line| !line.trim().is_empty())? + 1;
+        best.filter(|header| header.titles.len() > 1 || header.line == first)
+    }
+
+    fn parse(number: usize, line: &str, separator: u8) -> Option<Header> {
+        let record = reader(line, separator).into_records().next()?.ok()?;
+        let titles: Vec<String> = record.iter().map(|title| title.trim().to_owned()).collect();
+        if line.contains('@') || titles.iter().all(|title| title.contains(':')) {
+            return None;
+        }
+        let (names, units): (Vec<String>, Vec<Option<String>>) =
+            titles.iter().map(|title| name_and_unit(title)).unzip();
+        let mut columns: Vec<(Column, usize)> = Vec::new();
+        for (column, known) in NAMES {
+            let is_free = |index: &usize| columns.iter().all(|(_, used)| used != index);
+            let position = |known: &str| names.iter().position(|name| name == known);
+            let index = known.split(' ').filter_map(position).find(is_free);
+            columns.extend(index.map(|index| (column, index)));
+        }
+        let mut header = Header {
+            line: number,
+            separator,
+            is_padded: record.iter().any(|title| title != title.trim()),
+            titles,
+            columns,
+            quota_unit: None,
+        };
+        header.index(Column::Address)?;
+        let is_postfixadmin = names
+            .iter()
+            .any(|name| name == "maildir" || name == "localpart");
+        let unit = header
+            .index(Column::Quota)
+            .and_then(|index| units[index].clone());
+        header.quota_unit = unit.or_else(|| is_postfixadmin.then(|| "B".to_owned()));
+        Some(header)
+    }
+
+    fn index(&self, column: Column) -> Option<usize> {
+        let found = self.columns.iter().find(|(known, _)| *known == column);
+        found.map(|(_, index)| *index)
+    }
+}
+
+/// Reduces `Quota (MB)` and `quota_mb` to `quota` and `MB`, and `E-Mail [required]` to `email`.
+fn name_and_unit(title: &str) -> (String, Option<String>) {
+    let letters = |text: &str| -> String {
+        let letters = text.chars().filter(|c| c.is_alphanumeric());
+        letters.flat_map(char::to_lowercase).collect()
+    };
+    let (name, remark) = title.split_once(['(', '[']).unwrap_or((title, ""));
+    let (name, remark) = (letters(name), letters(remark));
+    let unit = |text: &str| values::unit(text.trim_start_matches("in")).ok();
+    match name.strip_prefix("quota").and_then(unit) {
+        Some(unit) => ("quota".to_owned(), Some(unit)),
+        None => (name, unit(&remark)),
+    }
+}
+
+impl Cells<'_> {
+    /// True for empty rows, comments, rules, and repetitions of the header.
+    fn is_filler(&self) -> bool {
+        let cells = || self.record.iter().map(str::trim);
+        cells().all(|cell| cell.chars().all(|c| matches!(c, '-' | '+')))
+            || cells().next().is_some_and(|cell| cell.starts_with('#'))
+            || cells().eq(self.header.titles.iter().map(String::as_str))
+    }
+
+    /// Refuses a row whose cells may be in the wrong columns, or that has swallowed further rows.
+    fn check_shape(&self) -> Result<(), String> {
+        let width = self.header.titles.len();
+        let separator = char::from(self.header.separator);
+        if self
+            .record
+            .iter()
+            .skip(width)
+            .any(|cell| !cell.trim().is_empty())
+        {
+            return Err(format!(
+                "the row has more cells than the header; put a cell that contains {separator:?} in \
+                 double quotes"
+            ));
+        }
+        let is_row = |line: &str| line.contains('@') && line.split(separator).count() >= width;
+        let has_rows = |cell: &str| cell.lines().skip(1).any(is_row);
+        match self.record.iter().any(has_rows) {
+            true => Err("a double quote is not closed, and hides the following rows".to_owned()),
+            false => Ok(()),
+        }
+    }
+
+    fn raw(&self, column: Column) -> Option<&str> {
+        let cell = self
+            .record
+            .get(self.header.index(column)?)
+            .unwrap_or_default();
+        Some(if NULLS.contains(&cell.trim()) {
+            ""
+        } else {
+            cell
+        })
+    }
+
+    /// Trimmed content of a cell, unless it is empty or the table lacks the column.
+    fn get(&self, column: Column) -> Option<&str> {
+        self.raw(column)
+            .map(str::trim)
+            .filter(|cell| !cell.is_empty())
+    }
+
+    fn domain(&self) -> Option<Domain> {
+        match self.get(Column::Domain) {
+            Some(domain) => Domain::parse(domain).ok(),
+            None => self.defaults.domain.clone(),
+        }
+    }
+
+    fn address(&self) -> Result<Address, String> {
+        let text = self.get(Column::Address).unwrap_or_default();
+        values::address(text, self.domain().as_ref())
+    }
+
+    fn is_disabled(&self) -> Result<bool, String> {
+        let state = |column, yes_disables| match self.raw(column) {
+            Some(cell) => values::is_disabled(cell.trim(), yes_disables),
+            None => Ok(false),
+        };
+        Ok(state(Column::Active, false)? || state(Column::Disabled, true)?)
+    }
+
+    fn list(&self, column: Column) -> impl Iterator<Item = &str> {
+        let cell = self.get(column).unwrap_or_default();
+        let items = cell.split(|c: char| c.is_whitespace() || matches!(c, ',' | ';'));
+        items.filter(|item| !item.is_empty())
+    }
+
+    fn read_account(&self, file: &mut AccountFile) -> Result<(), String> {
+        let mut account = ImportedAccount::new(self.address()?);
+        let user = self.get(Column::Address).unwrap_or_default();
+        let password = match self.header.is_padded {
+            true => self.get(Column::Password),
+            false => self.raw(Column::Password),
+        };
+        let scheme = self.defaults.scheme.as_deref();
+        account.password = values::password(password.unwrap_or_default(), scheme, user)?;
+        let unit = self.header.quota_unit.as_deref();
+        let unit = self.defaults.quota_unit.as_deref().or(unit);
+        let quota = self
+            .get(Column::Quota)
+            .map(|text| values::quota(text, unit));
+        account.quota_bytes = quota.transpose()?;
+        account.quota_messages = self.get(Column::Messages).map(values::count).transpose()?;
+        account.disabled = self.is_disabled()?;
+        let backend = self.get(Column::Backend).map(str::to_owned);
+        account.backend = backend.or_else(|| self.defaults.backend.clone());
+        account.backend_login = self.get(Column::BackendLogin).map(str::to_owned);
+        if account.backend.is_none() && account.backend_login.is_some() {
+            return Err(
+                "a login at a back end needs the back end; give it with --backend".to_owned(),
+            );
+        }
+        let owner = account.address.clone();
+        file.push(self.line, Entry::Account(account));
+        for alias in self.list(Column::Aliases) {
+            match values::address(alias, Some(&owner.domain)) {
+                Ok(address) if address.to_lowercase() == owner.to_lowercase() => {}
+                Ok(address) => {
+                    let alias = Entry::Alias {
+                        address,
+                        targets: vec![owner.clone()],
+                        may_forward: false,
+                    };
+                    file.push(self.line, alias);
+                }
+                Err(why) => file.fail(self.line, Some(&owner), format!("alias {alias:?}: {why}")),
+            }
+        }
+        Ok(())
+    }
+
+    fn read_alias(&self, file: &mut AccountFile) -> Result<(), String> {
+        let name = self.get(Column::Address).unwrap_or_default();
+        if self.is_disabled()? {
+            file.skip(self.line, name, "not active");
+            return Ok(());
+        }
+        let catch_all = name.strip_prefix('@').or(name.strip_prefix("*@"));
+        let domain = match catch_all {
+            Some(domain) => Domain::parse(domain).map_err(|error| error.to_string())?,
+            None => self.address()?.domain,
+        };
+        let mut targets = Vec::new();
+        for target in self.list(Column::Targets) {
+            // PostfixAdmin's vacation service: `user#domain@autoreply.domain`.
+            if target.contains(&format!("#{domain}@")) {
+                file.skip(self.line, name, "has a vacation reply; set it again here");
+                continue;
+            }
+            let target = values::address(target, Some(&domain))
+                .map_err(|why| format!("target {target:?}: {why}"))?;
+            targets.push(target);
+        }
+        let entry = match (catch_all, targets.as_slice()) {
+            (_, []) => return Err("the alias has no target".to_owned()),
+            (Some(_), [target]) => {
+                let target = target.clone();
+                Entry::CatchAll { domain, target }
+            }
+            (Some(_), _) => {
+                return Err(format!(
+                    "the catch-all of {domain} takes one target; add an alias for these, and name that"
+                ));
+            }
+            (None, _) => Entry::Alias {
+                address: self.address()?,
+                targets,
+                may_forward: true,
+            },
+        };
+        file.push(self.line, entry);
+        Ok(())
+    }
+}

@@ -1,0 +1,241 @@
+//! `mailrook account import`
+//!
+//! The file is read here, and only what was understood is sent to the server. No message quotes a
+//! cell that may hold a password: in a damaged row, that includes the address.
+
+mod aliases;
+mod csv_file;
+mod passwd_file;
+mod report;
+#[cfg(test)]
+mod tests;
+pub(crate) mod text;
+mod values;
+
+use std::{
+    collections::{BTreeSet, HashMap, HashSet},
+    fs::File,
+    io::{self, Read},
+    path::{Path, PathBuf},
+};
+
+use clap::Args;
+use mailrook_admin_api::{
+    AdminReply, AdminRequest, IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult, ImportedAccount,
+};
+use mailrook_types::{Address, Domain};
+
+use super::{CliError, Context, alias, counted, unexpected_reply};
+
+/// Enough for a million accounts.
+const FILE_BYTES_MAX: u64 = 256 << 20;
+
+/// Arguments of `mailrook account import`.
+#[derive(Debug, Args)]
+pub struct ImportArguments {
+    /// A Dovecot passwd-file, /etc/shadow, or a CSV file with a header row; - for standard input
+    file: PathBuf,
+    #[command(flatten)]
+    defaults: Defaults,
+    /// Show what was understood and what would change, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Values for rows that lack them.
+#[derive(Debug, Default, Args)]
+struct Defaults {
+    /// Domain of user names that have none
+    #[arg(long, value_parser = Domain::parse)]
+    domain: Option<Domain>,
+    /// Scheme of passwords without a prefix, such as PLAIN, CRYPT or SHA512
+    #[arg(long, value_parser = values::scheme)]
+    scheme: Option<String>,
+    /// Unit of quotas that are plain numbers, such as B, KiB or MB
+    #[arg(long, value_parser = values::unit, value_name = "UNIT")]
+    quota_unit: Option<String>,
+    /// Back end at which the new accounts live until they are migrated
+    #[arg(long, value_name = "NAME")]
+    backend: Option<String>,
+}
+
+/// Content of a file.
+#[derive(Debug, Default)]
+struct AccountFile {
+    rows: Vec<Row>,
+    /// Names of the columns and fields that have no meaning here.
+    ignored: BTreeSet<String>,
+}
+
+/// One item of a file. A line may have several: an account and its aliases.
+#[derive(Debug)]
+struct Row {
+    line: usize,
+    entry: Entry,
+    /// Known from the start if the row is not to be imported.
+    outcome: Option<ImportOutcome>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Entry {
+    Account(ImportedAccount),
+    Alias {
+        address: Address,
+        targets: Vec<Address>,
+        /// True if the row means forwarding in case an account has the address.
+        may_forward: bool,
+    },
+    CatchAll {
+        domain: Domain,
+        target: Address,
+    },
+    /// A row that is not imported, with its name if that is safe to print.
+    Other(Option<String>),
+}
+
+/// Runs the command.
+pub fn run(arguments: &ImportArguments, context: &Context) -> Result<(), CliError> {
+    let refused = |why: String| CliError::Refused(format!("{}: {why}", arguments.file.display()));
+    let bytes = read(&arguments.file).map_err(|error| refused(error.to_string()))?;
+    let text = text::decode(&bytes).map_err(refused)?;
+    if text.is_guessed {
+        let warning = "the file is not UTF-8, and is read as Windows-1252; check names and plaintext \
+                       passwords that are not ASCII";
+        context.output.warn(warning);
+    }
+    let mut file = parse(&text.content, &arguments.defaults).map_err(refused)?;
+    let stopped = import(&mut file.rows, arguments.dry_run, context);
+    let has_succeeded = |row: &Row| {
+        !matches!(
+            report::result(row),
+            ImportResult::Failed | ImportResult::Skipped
+        )
+    };
+    // If the server refused to begin, its reason says it all.
+    if stopped.is_ok() || file.rows.iter().any(has_succeeded) {
+        report::print(&file, arguments.dry_run, context);
+    }
+    stopped?;
+    let has_failed = |row: &&Row| report::result(row) == ImportResult::Failed;
+    match file.rows.iter().filter(has_failed).count() as u64 {
+        0 => Ok(()),
+        failed => Err(CliError::Refused(format!(
+            "{} failed; correct the file and import it again",
+            counted(failed, "item", "items")
+        ))),
+    }
+}
+
+pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let source: Box<dyn Read> = match path == Path::new("-") {
+        true => Box::new(io::stdin()),
+        false => Box::new(File::open(path)?),
+    };
+    let mut bytes = Vec::new();
+    source.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    match bytes.len() as u64 > FILE_BYTES_MAX {
+        true => Err(io::Error::other(
+            "the file is larger than 256 MiB; split it",
+        )),
+        false => Ok(bytes),
+    }
+}
+
+fn parse(text: &str, defaults: &Defaults) -> Result<AccountFile, String> {
+    let mut file = match csv_file::parse(text, defaults)? {
+        Some(file) => file,
+        None if passwd_file::is_plausible(text) => passwd_file::parse(text, defaults),
+        None => {
+            return Err(
+                "expected lines of the form user:password, or a table whose header row \
+                        names the columns, such as: address,password,quota"
+                    .to_owned(),
+            );
+        }
+    };
+    if file.rows.is_empty() {
+        return Err("the file has no accounts or aliases".to_owned());
+    }
+    mark_duplicates(&mut file.rows);
+    Ok(file)
+}
+
+/// Skips repetitions of an account, and fails those that contradict the first.
+fn mark_duplicates(rows: &mut [Row]) {
+    let mut first: HashMap<Address, (usize, ImportedAccount)> = HashMap::new();
+    for row in rows {
+        let Entry::Account(account) = &row.entry else {
+            continue;
+        };
+        let address = account.address.to_lowercase();
+        let Some((line, known)) = first.get(&address) else {
+            first.insert(address, (row.line, account.clone()));
+            continue;
+        };
+        row.outcome = Some(match known == account {
+            true => ImportOutcome::noted(ImportResult::Skipped, format!("repeats line {line}")),
+            false => failed(format!("line {line} has this address with other values")),
+        });
+    }
+}
+
+/// Gives each row its outcome, unless the server becomes unavailable.
+fn import(rows: &mut [Row], dry_run: bool, context: &Context) -> Result<(), CliError> {
+    let aliases = alias::all(None, context)?;
+    let taken: HashSet<Address> = aliases
+        .iter()
+        .map(|known| known.alias.to_lowercase())
+        .collect();
+    let mut pending = Vec::new();
+    for row in rows.iter_mut().filter(|row| row.outcome.is_none()) {
+        match &row.entry {
+            Entry::Account(account) if taken.contains(&account.address.to_lowercase()) => {
+                row.outcome = Some(failed("an alias has this address"));
+            }
+            Entry::Account(account) => pending.push((account.clone(), &mut row.outcome)),
+            _ => {}
+        }
+    }
+    for batch in pending.chunks_mut(IMPORTED_ACCOUNTS_MAX) {
+        let accounts = batch.iter().map(|(account, _)| account.clone()).collect();
+        let outcomes = match context.ask(&AdminRequest::AccountImport { accounts, dry_run })? {
+            AdminReply::AccountsImported { imported_accounts } => imported_accounts,
+            other => return Err(unexpected_reply(&other)),
+        };
+        for ((_, slot), outcome) in batch.iter_mut().zip(outcomes) {
+            **slot = Some(outcome);
+        }
+    }
+    aliases::import(rows, aliases, dry_run, context)
+}
+
+fn failed(reason: impl Into<String>) -> ImportOutcome {
+    ImportOutcome::noted(ImportResult::Failed, reason)
+}
+
+impl AccountFile {
+    fn push(&mut self, line: usize, entry: Entry) {
+        let outcome = None;
+        self.rows.push(Row {
+            line,
+            entry,
+            outcome,
+        });
+    }
+
+    fn skip(&mut self, line: usize, name: &str, reason: &str) {
+        self.rows.push(Row {
+            line,
+            entry: Entry::Other(Some(name.to_owned())),
+            outcome: Some(ImportOutcome::noted(ImportResult::Skipped, reason)),
+        });
+    }
+
+    fn fail(&mut self, line: usize, address: Option<&Address>, reason: String) {
+        self.rows.push(Row {
+            line,
+            entry: Entry::Other(address.map(Address::to_string)),
+            outcome: Some(failed(reason)),
+        });
+    }
+}

@@ -1,0 +1,142 @@
+//! Lines of a Dovecot passwd-file, `user:password:uid:gid:gecos:home:shell:extra fields`, and of
+//! shadow(5), `user:password:changed:min:max:warn:inactive:expires:`.
+
+use std::collections::BTreeSet;
+
+use mailrook_admin_api::ImportedAccount;
+use mailrook_types::Timestamp;
+
+use super::{AccountFile, Defaults, Entry, values};
+
+const DAY_MS: i64 = 86_400_000;
+
+/// True if the text is made of such lines, or is a plain list of names, and not a table.
+pub(super) fn is_plausible(text: &str) -> bool {
+    let has_one_name = |line: &str| {
+        let user = line.split(':').next().unwrap_or_default();
+        !user.trim().contains([',', ';', '\t', '|'])
+    };
+    let (fitting, others): (Vec<_>, Vec<_>) = lines(text).partition(|(_, line)| has_one_name(line));
+    fitting.len() > others.len() || others.is_empty()
+}
+
+pub(super) fn parse(text: &str, defaults: &Defaults) -> AccountFile {
+    let mut file = AccountFile::default();
+    for (number, line) in lines(text) {
+        let fields: Vec<&str> = line.splitn(8, ':').collect();
+        let field = |index: usize| fields.get(index).copied().unwrap_or_default();
+        let (user, password) = (field(0).trim(), field(1));
+        let shadow = shadow_expiry(line);
+        let unlocked = password.trim_start_matches('!');
+        let has_no_password = matches!(unlocked.trim(), "" | "*" | "x");
+        if shadow.is_some() && (user == "root" || has_no_password) {
+            file.skip(number, user, "a system account, or one without a password");
+            continue;
+        }
+        let address = match values::address(user, defaults.domain.as_ref()) {
+            Ok(address) => address,
+            Err(reason) => {
+                file.fail(number, None, reason);
+                continue;
+            }
+        };
+        let mut account = ImportedAccount::new(address);
+        account.backend.clone_from(&defaults.backend);
+        // A user without a domain has none at the old server either.
+        account.backend_login =
+            (account.backend.is_some() && !user.contains('@')).then(|| user.to_owned());
+        let scheme = shadow.map(|_| "CRYPT").or(defaults.scheme.as_deref());
+        // `passwd -l` puts a `!` before the hash. A plaintext password may begin with one, too.
+        let is_plaintext = scheme.is_some_and(|name| {
+            ["PLAIN", "CLEAR", "CLEARTEXT"].contains(&name.to_ascii_uppercase().as_str())
+        });
+        account.disabled = unlocked != password && !is_plaintext;
+        let password = match (has_no_password, account.disabled) {
+            (true, _) => "",
+            (false, true) => unlocked,
+            (false, false) => password,
+        };
+        let read = values::password(password, scheme, user).and_then(|password| {
+            account.password = password;
+            match shadow {
+                Some(expiry) => {
+                    let today = Timestamp::now().0 / DAY_MS;
+                    account.disabled |= expiry.is_some_and(|day| day <= today);
+                    Ok(())
+                }
+                None => read_extra_fields(field(7), &mut account, &mut file.ignored),
+            }
+        });
+        match read {
+            Ok(()) => file.push(number, Entry::Account(account)),
+            Err(reason) => file.fail(number, Some(&account.address), reason),
+        }
+    }
+    file
+}
+
+/// Lines with their numbers, except empty ones and comments.
+fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let numbered = (1..).zip(text.lines());
+    numbered.filter(|(_, line)| !line.trim().is_empty() && !line.trim_start().starts_with('#'))
+}
+
+/// For a line of shadow(5), returns the day on which the account expires, if it does.
+fn shadow_expiry(line: &str) -> Option<Option<i64>> {
+    let fields: Vec<&str> = line.trim().split(':').collect();
+    let is_number = |field: &&str| field.is_empty() || field.parse::<i64>().is_ok();
+    let is_shadow = fields.len() == 9
+        && !fields[0].contains('@')
+        && !fields[1].starts_with('{')
+        && fields[2..].iter().all(is_number);
+    is_shadow.then(|| fields[7].parse::<i64>().ok().filter(|day| *day > 0))
+}
+
+fn read_extra_fields(
+    fields: &str,
+    account: &mut ImportedAccount,
+    ignored: &mut BTreeSet<String>,
+) -> Result<(), String> {
+    for field in fields.split_whitespace() {
+        let (name, value) = field.split_once('=').unwrap_or((field, ""));
+        // Further quota rules are numbered.
+        let key = name.trim_start_matches("userdb_");
+        match key.trim_end_matches(|c: char| c.is_ascii_digit()) {
+            // Dovecot does not look at the value of this flag.
+            "nologin" => account.disabled = true,
+            "quota_rule" if value.starts_with("*:") => {
+                read_quota_rule(&value[2..], account)?;
+            }
+            "quota_storage_size" => account.quota_bytes = Some(dovecot_size(value, "B")?),
+            "quota_message_count" => account.quota_messages = Some(values::count(value)?),
+            _ => {
+                ignored.insert(name.to_owned());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Reads limits such as `storage=2G:messages=1000`.
+fn read_quota_rule(rule: &str, account: &mut ImportedAccount) -> Result<(), String> {
+    for limit in rule.split(':') {
+        match limit.split_once('=') {
+            Some(("storage", size)) => account.quota_bytes = Some(dovecot_size(size, "K")?),
+            Some(("bytes", size)) => account.quota_bytes = Some(dovecot_size(size, "B")?),
+            Some(("messages", count)) => account.quota_messages = Some(values::count(count)?),
+            _ => {
+                return Err(format!(
+                    "the quota rule {limit:?} is not storage=, bytes= or messages="
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Parses a size of Dovecot, to which `GB` is as binary as `G`.
+fn dovecot_size(text: &str, default_unit: &str) -> Result<u64, String> {
+    let upper = text.to_ascii_uppercase();
+    let short = (upper.strip_suffix('B')).filter(|size| size.ends_with(['K', 'M', 'G', 'T']));
+    values::quota(short.unwrap_or(text), Some(default_unit))
+}

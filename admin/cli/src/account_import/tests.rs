@@ -1,0 +1,211 @@
+//! Files as Dovecot, PostfixAdmin and spreadsheets write them.
+
+use mailrook_admin_api::ImportedSecret;
+
+use super::*;
+
+const HASH: &str = "$1$saltsalt$15VxDvBX85yzTFrHby9gS/";
+
+fn plaintext() -> Defaults {
+    Defaults {
+        scheme: Some("PLAIN".to_owned()),
+        ..Defaults::default()
+    }
+}
+
+fn file(bytes: &[u8], defaults: &Defaults) -> Result<AccountFile, String> {
+    parse(&text::decode(bytes)?.content, defaults)
+}
+
+/// One line for each row: its number, its name, and what it says or why it is not imported.
+fn lines(text: &str, defaults: &Defaults) -> Vec<String> {
+    let line = |row: &Row| {
+        let details = match &row.outcome {
+            Some(outcome) => format!("{:?}: {}", outcome.result, outcome.notes.join("; ")),
+            None => report::describe(&row.entry).join("; "),
+        };
+        let name = report::name(&row.entry).unwrap_or_else(|| "-".to_owned());
+        format!("{} {name} {details}", row.line)
+    };
+    let file = file(text.as_bytes(), defaults).unwrap();
+    file.rows.iter().map(line).collect()
+}
+
+#[test]
+fn a_passwd_file_gives_hashes_quotas_and_states() {
+    let text = format!(
+        "# users\n\
+         a@a.test:{HASH}:5000:5000::/srv/a::userdb_quota_rule=*:storage=2GB:messages=9 nologin allow_nets=::1\n\n\
+         b@a.test:{{PLAIN}}secret::::::userdb_quota_rule=*:storage=1000 userdb_quota_rule2=Trash:storage=+1G\n\
+         c@a.test:!{HASH}\n\
+         d@a.test:hunter2\n\
+         e@a.test\n\
+         e@a.test\n\
+         E@a.test:{HASH}\n\
+         f@a.test,hunter2\n"
+    );
+    let expected = [
+        "2 a@a.test password MD5-CRYPT; quota 2.1 GB; 9 messages; disabled",
+        "4 b@a.test password PLAIN; quota 1.0 MB",
+        "5 c@a.test password MD5-CRYPT; disabled",
+        "6 d@a.test Failed: the password has no {SCHEME} prefix and is not a crypt(3) hash; name its \
+         scheme, such as --scheme PLAIN for plaintext",
+        "7 e@a.test no password",
+        "8 e@a.test Skipped: repeats line 7",
+        "9 E@a.test Failed: line 7 has this address with other values",
+        "10 - Failed: the address is not valid",
+    ];
+    assert_eq!(lines(&text, &Defaults::default()), expected);
+    let ignored = file(text.as_bytes(), &Defaults::default()).unwrap().ignored;
+    assert_eq!(
+        Vec::from_iter(ignored),
+        ["allow_nets", "userdb_quota_rule2"]
+    );
+}
+
+#[test]
+fn shadow_leaves_out_system_accounts_and_keeps_locks() {
+    let text = format!(
+        "root:{HASH}:19000:0:99999:7:::\nmail:*:19000:0:99999:7:::\nsshd:!:19000::::::\n\
+         ann:X5Na1386BDVAo:19000:0:99999:7:::\nbob:!{HASH}:19000:0:99999:7:::\n\
+         eve:{HASH}:19000:0:99999:7::19001:\n"
+    );
+    let defaults = Defaults {
+        domain: Some(Domain::parse("a.test").unwrap()),
+        backend: Some("old".to_owned()),
+        ..Defaults::default()
+    };
+    let found = lines(&text, &defaults);
+    assert!(
+        found[..3]
+            .iter()
+            .all(|line| line.contains("Skipped: a system account"))
+    );
+    let expected = [
+        "4 ann@a.test password DES-CRYPT; back end old; login ann",
+        "5 bob@a.test password MD5-CRYPT; disabled; back end old; login bob",
+        "6 eve@a.test password MD5-CRYPT; disabled; back end old; login eve",
+    ];
+    assert_eq!(found[3..], expected);
+    assert!(lines(&text, &Defaults::default())[3].ends_with("give one with --domain"));
+}
+
+#[test]
+fn postfixadmin_exports_give_accounts_and_aliases() {
+    let mailbox = format!(
+        "username\tpassword\tname\tmaildir\tquota\tlocal_part\tdomain\tactive\temail_other\n\
+         a@a.test\t{HASH}\tAnn\ta.test/a/\t1024000000\ta\ta.test\t1\tann@b.test\n\
+         b@a.test\t{{MD5-CRYPT}}{HASH}\tNULL\ta.test/b/\t0\tb\ta.test\t0\tNULL\n"
+    );
+    let expected = [
+        "2 a@a.test password MD5-CRYPT; quota 1.0 GB",
+        "3 b@a.test password MD5-CRYPT; disabled",
+    ];
+    assert_eq!(lines(&mailbox, &Defaults::default()), expected);
+    let alias = "address,goto,domain,active\n\
+                 all@a.test,\"a@a.test,x@b.test\",a.test,t\n\
+                 @a.test,a@a.test,a.test,t\n\
+                 old@a.test,a@a.test,a.test,f\n\
+                 a@a.test,\"a@a.test,a#a.test@autoreply.a.test\",a.test,t\n";
+    let expected = [
+        "2 all@a.test to a@a.test, x@b.test",
+        "3 @a.test to a@a.test",
+        "4 old@a.test Skipped: not active",
+        "5 a@a.test Skipped: has a vacation reply; set it again here",
+        "5 a@a.test to a@a.test",
+    ];
+    assert_eq!(lines(alias, &Defaults::default()), expected);
+}
+
+#[test]
+fn a_spreadsheet_reads_the_same_however_it_is_saved() {
+    let sheet = "Mail;;;;\r\n;;;;\r\nE-Mail;Passwort;Quota (GB);Aktiv;Aliases\r\n\r\n\
+                 a@a.test ;\"grün;1\";1,5;WAHR;\"info,\nsales@b.test\"\r\n;;;;\r\n";
+    let utf16 = sheet.encode_utf16().flat_map(u16::to_le_bytes);
+    for bytes in [
+        sheet.as_bytes().to_vec(),
+        format!("\u{feff}{sheet}").into_bytes(),
+        sheet.replace("\r\n", "\r").into_bytes(),
+        sheet.chars().map(|c| u8::try_from(c).unwrap()).collect(),
+        [0xff, 0xfe].into_iter().chain(utf16).collect(),
+    ] {
+        let rows = file(&bytes, &plaintext()).unwrap().rows;
+        let names: Vec<_> = rows
+            .iter()
+            .filter_map(|row| report::name(&row.entry))
+            .collect();
+        assert_eq!(names, ["a@a.test", "info@a.test", "sales@b.test"]);
+        let Entry::Account(account) = &rows[0].entry else {
+            panic!("{rows:?}");
+        };
+        assert_eq!(
+            (rows[0].line, account.quota_bytes),
+            (5, Some(1_500_000_000))
+        );
+        let password = account.password.as_ref();
+        assert!(
+            matches!(password, Some(ImportedSecret::Plaintext(text)) if text.reveal() == "grün;1")
+        );
+    }
+}
+
+#[test]
+fn a_damaged_row_fails_alone_and_shows_no_password() {
+    let text = "address,password,quota\n\
+                a@a.test,hunter,2,1GB\n\
+                hunter2,b@a.test,1GB\n\
+                c@a.test,hunter2 ,1GB\n\
+                d@a.test,hunter2,500\n\
+                e@a.test,hunter2,1GB\n\
+                f@a.test,\"hunter2,1GB\n\
+                g@a.test,hunter2,1GB\n";
+    let found = lines(text, &plaintext());
+    let expected = [
+        "2 - Failed: the row has more cells than the header",
+        "3 - Failed: the user name has no domain",
+        "4 c@a.test Failed: the password begins or ends with a space",
+        "5 d@a.test Failed: the quota \"500\" has no unit",
+        "6 e@a.test password PLAIN; quota 1.0 GB",
+        "7 - Failed: a double quote is not closed",
+    ];
+    assert_eq!(found.len(), expected.len());
+    for (line, start) in found.iter().zip(expected) {
+        assert!(
+            line.starts_with(start) && !line.contains("hunter"),
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn files_that_cannot_be_understood_are_refused() {
+    for (bytes, reason) in [
+        (&b"a@a.test,secret\nb@a.test,secret\n"[..], "header row"),
+        (b"PK\x03\x04", "save the sheet as CSV"),
+        (b"address,password\n", "no accounts"),
+        (b"", "no accounts"),
+    ] {
+        let error = file(bytes, &plaintext()).unwrap_err();
+        assert!(error.contains(reason), "{error}");
+    }
+}
+
+#[test]
+fn quotas_are_read_or_refused_but_never_guessed() {
+    for (text, unit, bytes) in [
+        ("5G", None, Some(5 << 30)),
+        ("1,5 GB", None, Some(1_500_000_000)),
+        ("1.024.000", Some("B"), Some(1_024_000)),
+        ("1,024", Some("B"), Some(1_024)),
+        ("1 024", Some("MB"), Some(1_024_000_000)),
+        ("1,024.5", Some("KB"), Some(1_024_500)),
+        ("Unlimited", None, Some(0)),
+        ("1,024", Some("MB"), None),
+        ("1,02E+09", Some("B"), None),
+        ("500", None, None),
+        ("-5GB", None, None),
+        ("lots", Some("B"), None),
+    ] {
+        assert_eq!(values::quota(text, unit).ok(), bytes, "{text}");
+    }
+}

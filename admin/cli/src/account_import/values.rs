@@ -1,0 +1,168 @@
+//! Addresses, passwords, quotas and flags, as people and databases write them.
+
+use mailrook_admin_api::{ImportedSecret, Secret};
+use mailrook_config::ByteSize;
+use mailrook_foreign_hashes::{ForeignHashError, ImportedPassword, is_supported_scheme};
+use mailrook_types::{Address, Domain};
+
+use crate::new_address;
+
+/// Ways to write that there is no limit.
+const UNLIMITED: [&str; 6] = ["0", "-1", "none", "unlimited", "unbegrenzt", "∞"];
+const YES: [&str; 13] = [
+    "1", "y", "yes", "t", "true", "on", "x", "ja", "j", "wahr", "oui", "vrai", "1.0",
+];
+const NO: [&str; 12] = [
+    "0", "n", "no", "f", "false", "off", "nein", "falsch", "non", "faux", "0.0", "-",
+];
+const ENABLED: [&str; 3] = ["active", "enabled", "aktiv"];
+const DISABLED: [&str; 6] = [
+    "inactive",
+    "disabled",
+    "locked",
+    "suspended",
+    "inaktiv",
+    "gesperrt",
+];
+
+/// Parses `--scheme`.
+pub(super) fn scheme(text: &str) -> Result<String, String> {
+    let name = text.trim_matches(['{', '}']);
+    match is_supported_scheme(name) {
+        true => Ok(name.to_owned()),
+        false => Err("expected a scheme such as PLAIN, CRYPT, PLAIN-MD5 or SSHA512".to_owned()),
+    }
+}
+
+/// Parses the name of a unit of size.
+pub(super) fn unit(text: &str) -> Result<String, String> {
+    let unit = match text.to_lowercase().as_str() {
+        "byte" | "bytes" => "B",
+        _ => text,
+    };
+    let is_unit = unit.chars().all(char::is_alphabetic);
+    match is_unit && ByteSize::parse(&format!("1{unit}")).is_ok() {
+        true => Ok(unit.to_owned()),
+        false => Err("expected a unit such as B, KiB, MB or GiB".to_owned()),
+    }
+}
+
+/// Parses the address of a new account or alias.
+pub(super) fn address(text: &str, domain: Option<&Domain>) -> Result<Address, String> {
+    let text = text.trim();
+    let text = text.strip_prefix("mailto:").unwrap_or(text);
+    let complete = match domain {
+        _ if text.is_empty() => return Err("the address is missing".to_owned()),
+        _ if text.contains('@') => text.to_owned(),
+        Some(domain) => format!("{text}@{domain}"),
+        None => return Err("the user name has no domain; give one with --domain".to_owned()),
+    };
+    match new_address::parse(&complete) {
+        Ok(address) if address.is_strictly_valid() => Ok(address),
+        Err(why) if why.starts_with("character ") => Err(format!("in the address, {why}")),
+        // The parser's own error quotes the text.
+        _ => Err("the address is not valid".to_owned()),
+    }
+}
+
+/// Parses a password field. `user` is the login name as the file has it.
+pub(super) fn password(
+    field: &str,
+    default_scheme: Option<&str>,
+    user: &str,
+) -> Result<Option<ImportedSecret>, String> {
+    let trimmed = field.trim();
+    let secret = |text: &str| Secret::new(text.to_owned());
+    match ImportedPassword::parse(trimmed, default_scheme, user.trim()) {
+        _ if trimmed.is_empty() => Ok(None),
+        Ok(ImportedPassword::Hash(hash)) => Ok(Some(ImportedSecret::Hash(secret(hash.reveal())))),
+        Ok(ImportedPassword::Plaintext(_)) if trimmed != field => Err(
+            "the password begins or ends with a space; remove it, or write the password in Base64 \
+             after {PLAIN.B64}"
+                .to_owned(),
+        ),
+        Ok(ImportedPassword::Plaintext(text)) if text.is_empty() => Ok(None),
+        Ok(ImportedPassword::Plaintext(text)) => Ok(Some(ImportedSecret::Plaintext(secret(&text)))),
+        Err(error @ ForeignHashError::NoScheme) => Err(format!(
+            "{error}; name its scheme, such as --scheme PLAIN for plaintext"
+        )),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Parses a storage quota; 0 is unlimited. `default_unit` applies to a plain number.
+pub(super) fn quota(text: &str, default_unit: Option<&str>) -> Result<u64, String> {
+    if UNLIMITED.contains(&text.to_lowercase().as_str()) {
+        return Ok(0);
+    }
+    let invalid = || format!("the quota {text:?} is not a size such as 500MB or 1.5GB");
+    let (number, given_unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    if number.is_empty() {
+        return Err(invalid());
+    }
+    if given_unit.to_lowercase().starts_with("e+") {
+        return Err(format!(
+            "a spreadsheet has rounded the quota {text:?}; format the column as text"
+        ));
+    }
+    let unit = match (given_unit, default_unit) {
+        ("", Some(unit)) => unit.to_owned(),
+        ("", None) if number.chars().all(|c| matches!(c, '0' | '.' | ',')) => return Ok(0),
+        ("", None) => {
+            return Err(format!(
+                "the quota {text:?} has no unit; give one with --quota-unit, such as B or MB"
+            ));
+        }
+        (given, _) => unit(given).map_err(|_| invalid())?,
+    };
+    let number = plain_number(number, unit.eq_ignore_ascii_case("B"))
+        .ok_or_else(|| format!("the quota {text:?} is ambiguous; write it without separators"))?;
+    let size = ByteSize::parse(&format!("{number}{unit}"));
+    size.map(|size| size.0).map_err(|_| invalid())
+}
+
+/// Parses a limit on messages; 0 is unlimited.
+pub(super) fn count(text: &str) -> Result<u64, String> {
+    if UNLIMITED.contains(&text.to_lowercase().as_str()) {
+        return Ok(0);
+    }
+    let number = plain_number(text, true).unwrap_or_default();
+    let (whole, fraction) = number.split_once('.').unwrap_or((number.as_str(), ""));
+    let count = whole.parse::<u64>().ok();
+    let count = count.filter(|_| fraction.chars().all(|digit| digit == '0'));
+    count.ok_or_else(|| format!("the message limit {text:?} is not a whole number"))
+}
+
+/// Removes thousands separators, and turns a decimal comma into a point. Returns `None` for
+/// `1,024` and `1.024`, unless the number must be whole.
+fn plain_number(text: &str, is_whole: bool) -> Option<String> {
+    let text: String = (text.chars())
+        .filter(|c| !c.is_whitespace() && !matches!(c, '\'' | '’'))
+        .collect();
+    let mut groups: Vec<&str> = text.split(['.', ',']).collect();
+    let fraction = match groups[..] {
+        [_, .., last] if last.len() < 3 => groups.pop(),
+        [_, _] if !is_whole => return None,
+        _ => None,
+    };
+    let is_grouped = groups[1..].iter().all(|group| group.len() == 3);
+    is_grouped.then(|| match fraction {
+        Some(fraction) => format!("{}.{fraction}", groups.concat()),
+        None => groups.concat(),
+    })
+}
+
+/// Parses a cell of a column such as `active` or `disabled`, and returns true if the row is
+/// disabled. `yes_disables` is true for the latter kind.
+pub(super) fn is_disabled(text: &str, yes_disables: bool) -> Result<bool, String> {
+    match text.to_lowercase().as_str() {
+        // In a column of marks, an empty cell may mean either.
+        "" if !yes_disables => Err("the state is empty; write yes or no".to_owned()),
+        "" => Ok(false),
+        word if YES.contains(&word) => Ok(yes_disables),
+        word if NO.contains(&word) => Ok(!yes_disables),
+        word if ENABLED.contains(&word) => Ok(false),
+        word if DISABLED.contains(&word) => Ok(true),
+        _ => Err(format!("the state {text:?} is neither yes nor no")),
+    }
+}

@@ -1,0 +1,36 @@
+//! `mailrook migrate config`
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::{CliError, Context, counted};
+
+/// Directories to translate.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = true)]
+pub struct Arguments {
+    /// Directory with Postfix's main.cf, such as /etc/postfix
+    #[arg(long, value_name = "DIR")]
+    postfix: Option<PathBuf>,
+    /// Directory with dovecot.conf, such as /etc/dovecot
+    #[arg(long, value_name = "DIR")]
+    dovecot: Option<PathBuf>,
+}
+
+/// Prints the translation. Needs no server.
+pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<(), CliError> {
+    let (postfix, dovecot) = (arguments.postfix.as_deref(), arguments.dovecot.as_deref());
+    let translation =
+        mailrook_migrate_config::translate(postfix, dovecot).map_err(CliError::Refused)?;
+    let output = &context.output;
+    output.print(&translation, || translation.to_script());
+    let left = translation.not_translated.len() as u64;
+    if left > 0 && !output.is_json() {
+        let settings = counted(left, "setting", "settings");
+        output.warn(&format!(
+            "not translated: {settings}; see the end of the script"
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,204 @@
+//! Result of a `mailrook migrate` command, and the exit status that follows from it.
+
+use std::collections::BTreeMap;
+
+use mailrook_admin_api::{
+    AdminReply, MigrationAction, MigrationInfo, MigrationOutcome, MigrationState,
+};
+use mailrook_types::Address;
+use serde_json::json;
+
+use super::{selection::Selection, status::migration_table};
+use crate::{
+    CliError, Context,
+    output::{counted, human_bytes, table},
+    unexpected_reply,
+};
+
+/// Outcomes of a command for all its accounts.
+pub(super) struct Report {
+    /// `None` for `start`.
+    action: Option<MigrationAction>,
+    /// True if the accounts were selected by domain, which may include some that the command does
+    /// not apply to.
+    allows_skipping: bool,
+    dry_run: bool,
+    outcomes: Vec<MigrationOutcome>,
+    migrations: BTreeMap<Address, MigrationInfo>,
+}
+
+impl Report {
+    pub(super) fn new(
+        action: Option<MigrationAction>,
+        selection: &Selection,
+        dry_run: bool,
+    ) -> Report {
+        Report {
+            action,
+            allows_skipping: selection.domain.is_some(),
+            dry_run,
+            outcomes: Vec::new(),
+            migrations: BTreeMap::new(),
+        }
+    }
+
+    /// Adds the server's reply to one batch.
+    pub(super) fn add(&mut self, reply: AdminReply) -> Result<(), CliError> {
+        match reply {
+            AdminReply::MigrationOutcomes { outcomes } => self.outcomes.extend(outcomes),
+            other => return Err(unexpected_reply(&other)),
+        }
+        Ok(())
+    }
+
+    /// Accounts for which the command has been carried out or scheduled.
+    pub(super) fn accepted(&self) -> Vec<Address> {
+        let is_accepted = |outcome: &&MigrationOutcome| outcome.error.is_none() && !self.dry_run;
+        let accepted = self.outcomes.iter().filter(is_accepted);
+        accepted.map(|outcome| outcome.user.clone()).collect()
+    }
+
+    pub(super) fn set_migrations(&mut self, migrations: Vec<MigrationInfo>) {
+        let by_user = migrations.into_iter().map(|it| (it.user.clone(), it));
+        self.migrations = by_user.collect();
+    }
+
+    /// Prints the report, and fails if the command failed for any account.
+    pub(super) fn print(&self, context: &Context) -> Result<(), CliError> {
+        let migrations: Vec<_> = self.migrations.values().cloned().collect();
+        let value = json!({"accounts": self.outcomes, "migrations": migrations});
+        context.output.print(&value, || {
+            let table = match self.dry_run {
+                true => self.dry_run_text(),
+                false => migration_table(&migrations, ""),
+            };
+            let refusal = |outcome: &MigrationOutcome| {
+                let word = if outcome.skipped { "skipped" } else { "error" };
+                let error = outcome.error.as_ref()?;
+                Some(format!("{}: {word}: {error}\n", outcome.user))
+            };
+            table + &self.outcomes.iter().filter_map(refusal).collect::<String>()
+        });
+        match self.failed_accounts() {
+            0 => Ok(()),
+            failed => Err(CliError::Refused(format!(
+                "failed for {failed} of {}",
+                counted(self.outcomes.len() as u64, "account", "accounts")
+            ))),
+        }
+    }
+
+    fn failed_accounts(&self) -> usize {
+        let has_failed = |outcome: &&MigrationOutcome| match &outcome.error {
+            Some(_) => !(outcome.skipped && self.allows_skipping),
+            None if self.dry_run => (outcome.preview.iter()).any(|it| !it.failures.is_empty()),
+            None => (self.migrations.get(&outcome.user)).is_none_or(|it| !self.succeeded(it)),
+        };
+        self.outcomes.iter().filter(has_failed).count()
+    }
+
+    /// Judges by the state that the migration has reached, not by the request having been accepted.
+    fn succeeded(&self, migration: &MigrationInfo) -> bool {
+        use MigrationState::{Cancelled, CutOver, Finished, RolledBack};
+        let state = migration.state;
+        migration.pending
+            || match self.action {
+                None => !migration.has_problem() && state != Cancelled,
+                Some(MigrationAction::Cutover { .. }) => matches!(state, CutOver | Finished),
+                Some(MigrationAction::Rollback { .. }) => state == RolledBack,
+                Some(MigrationAction::Cancel) => state == Cancelled,
+                Some(MigrationAction::Finish { .. }) => state == Finished,
+            }
+    }
+
+    fn dry_run_text(&self) -> String {
+        let accepted = self.outcomes.iter().filter(|it| it.error.is_none());
+        let verb = match self.action {
+            None => return previews(accepted),
+            Some(MigrationAction::Cutover { .. }) => "cut over",
+            Some(MigrationAction::Rollback { .. }) => "rolled back",
+            Some(MigrationAction::Cancel) => "cancelled",
+            Some(MigrationAction::Finish { .. }) => "finished",
+        };
+        let line = |outcome: &MigrationOutcome| format!("{}: would be {verb}\n", outcome.user);
+        accepted.map(line).collect()
+    }
+}
+
+fn previews<'a>(outcomes: impl Iterator<Item = &'a MigrationOutcome>) -> String {
+    let (mut rows, mut details) = (Vec::new(), String::new());
+    for MigrationOutcome { user, preview, .. } in outcomes {
+        let Some(preview) = preview else { continue };
+        rows.push(vec![
+            user.to_string(),
+            preview.folders.to_string(),
+            preview.messages.to_string(),
+            human_bytes(preview.bytes),
+        ]);
+        for failure in &preview.failures {
+            details += &format!("{user}: cannot be copied: {failure}\n");
+        }
+        for note in &preview.notes {
+            details += &format!("{user}: note: {note}\n");
+        }
+    }
+    table(&["USER", "FOLDERS", "MESSAGES", "SIZE"], &rows, "") + &details
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::status::tests::migration, *};
+
+    fn report(action: Option<MigrationAction>, reached: Option<MigrationInfo>) -> Report {
+        let outcome = MigrationOutcome {
+            user: migration("a").user,
+            error: None,
+            skipped: false,
+            preview: None,
+        };
+        let mut report = Report {
+            action,
+            allows_skipping: false,
+            dry_run: false,
+            outcomes: vec![outcome],
+            migrations: BTreeMap::new(),
+        };
+        report.set_migrations(reached.into_iter().collect());
+        report
+    }
+
+    #[test]
+    fn exit_status_follows_the_state_that_was_reached() {
+        let cutover = Some(MigrationAction::Cutover {
+            rollback_seconds: 60,
+            force: false,
+        });
+        let cut_over = MigrationInfo {
+            state: MigrationState::CutOver,
+            ..migration("a")
+        };
+        let incomplete = MigrationInfo {
+            failed: 1,
+            ..migration("a")
+        };
+        for (action, reached, failed) in [
+            (None, Some(migration("a")), 0),
+            (None, Some(incomplete), 1),
+            (None, None, 1),
+            (cutover, Some(cut_over), 0),
+            (cutover, Some(migration("a")), 1),
+        ] {
+            assert_eq!(report(action, reached).failed_accounts(), failed);
+        }
+    }
+
+    #[test]
+    fn skipped_account_fails_only_if_it_was_named() {
+        let mut report = report(None, None);
+        report.outcomes[0].error = Some("the account lives here".to_owned());
+        report.outcomes[0].skipped = true;
+        assert_eq!(report.failed_accounts(), 1);
+        report.allows_skipping = true;
+        assert_eq!(report.failed_accounts(), 0);
+    }
+}

@@ -1,0 +1,74 @@
+//! The accounts that a `mailrook migrate` command applies to.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use mailrook_admin_api::{AdminClient, MigrationAccount};
+use mailrook_types::{Address, Domain};
+
+use super::list_file;
+use crate::{CliError, moves::accounts_of};
+
+/// Accounts, given by address, by domain or in a file.
+#[derive(Debug, Args)]
+pub struct Selection {
+    /// Addresses of the accounts
+    #[arg(value_parser = Address::parse, value_name = "USER")]
+    pub(super) users: Vec<Address>,
+    /// All accounts of this domain
+    #[arg(long, value_parser = Domain::parse, conflicts_with_all = ["users", "file"])]
+    pub(super) domain: Option<Domain>,
+    /// The accounts in this file: one address per line, or a table with the columns address, login
+    /// and password
+    #[arg(long, value_name = "FILE", conflicts_with = "users")]
+    file: Option<PathBuf>,
+}
+
+impl Selection {
+    /// True if no account was given in any way.
+    pub(super) fn is_empty(&self) -> bool {
+        self.users.is_empty() && self.domain.is_none() && self.file.is_none()
+    }
+
+    /// Fails unless accounts were given.
+    pub(super) fn require(&self) -> Result<(), CliError> {
+        match self.is_empty() {
+            true => Err(CliError::Usage(
+                "specify the accounts: addresses, --domain DOMAIN or --file FILE".to_owned(),
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the accounts, at least one.
+    pub(super) async fn accounts(
+        &self,
+        client: &AdminClient,
+    ) -> Result<Vec<MigrationAccount>, CliError> {
+        let mut users = match (&self.domain, &self.file) {
+            (_, Some(file)) => return list_file::read(file),
+            (Some(domain), None) => match accounts_of(client, domain).await? {
+                none if none.is_empty() => {
+                    return Err(CliError::Refused(format!(
+                        "{domain} has no accounts here; create them with `mailrook account import`"
+                    )));
+                }
+                users => users,
+            },
+            (None, None) => self.users.clone(),
+        };
+        users.dedup();
+        let account = |user| MigrationAccount {
+            user,
+            login: None,
+            password: None,
+        };
+        Ok(users.into_iter().map(account).collect())
+    }
+
+    /// Returns the addresses of the accounts.
+    pub(super) async fn addresses(&self, client: &AdminClient) -> Result<Vec<Address>, CliError> {
+        let accounts = self.accounts(client).await?;
+        Ok(accounts.into_iter().map(|account| account.user).collect())
+    }
+}

@@ -1,0 +1,260 @@
+//! Administration of the cluster.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use futures::future::{BoxFuture, FutureExt};
+use mailrook_admin_api::{
+    ClientDrainStatus, ClusterStatus, LocalClusterView, Secret, ShardVerification,
+};
+use mailrook_admin_server::{AdminError, ClusterHost, fetch_auto_rebalance, find_node};
+use mailrook_cluster::Node;
+use mailrook_control::{
+    ClusterState, LEVEL_CA_ROTATION, LEVEL_LOST_NODES, LEVEL_SLOT_MOVES, NodeCredentialStore,
+    PeerAdmission, begin_ca_rotation, cluster_trust, compare_replicas, describe_slot_moves,
+    fetch_cluster_state, fetch_credential_statuses, fetch_leader_preference, highest_common_level,
+};
+use mailrook_store_api::{
+    AccountDirectory, StoreError,
+    meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply, NodeRecord},
+};
+use mailrook_transport::{ClusterCertificate, ClusterNetwork, JoinToken, LinkRoute};
+use mailrook_types::{NodeId, Timestamp};
+use murder_proxy::ClientDrain;
+
+use crate::{
+    ClusterPeers, NodeFaults, ScrubService,
+    cluster_status::{names, status, verified_shard},
+    faults::fetch_faults,
+    refusals::{check_replaceable, needs_level, nothing_to_raise},
+};
+
+/// Timeout for the cluster CA to appear; a newly started node creates it within a second.
+const MADE_WITHIN: Duration = Duration::from_secs(10);
+
+/// Interval between checks for the CA.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// Number of member addresses in a join token, so that at least one is likely to be reachable.
+const TOKEN_MEMBERS: usize = 3;
+
+/// Implementation of the cluster administration commands.
+pub struct ClusterAdministration {
+    /// Replicas on this node.
+    pub node: Arc<Node>,
+    /// Network to the other nodes.
+    pub network: Arc<dyn ClusterNetwork>,
+    /// The cluster's account directory.
+    pub directory: Arc<dyn AccountDirectory>,
+    /// The account directory, with a shorter timeout for status requests.
+    pub looking: Arc<dyn AccountDirectory>,
+    /// The account directory, read under this node's lease. Used for settings, because a status
+    /// request reads two per node.
+    pub settings: Arc<dyn AccountDirectory>,
+    /// Credentials of this node.
+    pub keeper: Arc<NodeCredentialStore>,
+    /// State of the other nodes.
+    pub neighbours: Arc<ClusterPeers>,
+    /// Peer admission, which tracks the peers' clock offsets.
+    pub introductions: Arc<PeerAdmission>,
+    /// This node's scrub service, which tracks its damaged replicas.
+    pub scrub: Arc<ScrubService>,
+}
+
+impl ClusterAdministration {
+    async fn view(&self) -> Result<ClusterState, StoreError> {
+        fetch_cluster_state(&*self.directory, &self.node, &self.network).await
+    }
+
+    /// Returns the name of a peer that can reach `node`, if the local node cannot.
+    fn reached_by(&self, node: NodeId) -> Option<String> {
+        match self.network.route(node) {
+            LinkRoute::OutOfRange(by) => Some(self.neighbours.name(by.0)),
+            LinkRoute::Direct | LinkRoute::Relayed(_) | LinkRoute::Unreached => None,
+        }
+    }
+
+    async fn make_token(&self, lifetime: Duration) -> Result<(Secret, Timestamp), AdminError> {
+        let begun = Instant::now();
+        let ca = loop {
+            match self.directory.query(MetaQuery::ClusterCa).await? {
+                MetaAnswer::ClusterCa(Some(ca)) => break ca,
+                MetaAnswer::ClusterCa(None) if begun.elapsed() < MADE_WITHIN => {
+                    tokio::time::sleep(LOOK_EVERY).await;
+                }
+                MetaAnswer::ClusterCa(None) => {
+                    let text = "the cluster is still initialising: try again in a moment";
+                    return Err(AdminError::Unavailable(text.into()));
+                }
+                other => return Err(misfit(&other)),
+            }
+        };
+        let internal = |error: &dyn std::fmt::Display| AdminError::Internal(error.to_string());
+        let certificate = ClusterCertificate::from_pem(&ca.signer.certificate)
+            .map_err(|error| internal(&error))?;
+        let view = self.view().await?;
+        // During CA rotation, a joining node would not trust members whose certificate is not
+        // signed by the token's CA.
+        let all =
+            fetch_credential_statuses(&view, self.node.node_id(), &self.keeper, &self.network)
+                .await;
+        let signed = |id| all.get(&id).and_then(|papers| papers.as_ref()?.issuer);
+        let signer = Some(certificate.fingerprint());
+        let reachable = |record: &&NodeRecord| {
+            view.reports.contains_key(&record.id) && signed(record.id) == signer
+        };
+        let members = view.nodes.iter().filter(reachable);
+        let addresses = members.map(|record| record.address.clone());
+        let addresses: Vec<String> = addresses.take(TOKEN_MEMBERS).collect();
+        let token = JoinToken::new(certificate.fingerprint(), self.node.cluster_id(), addresses)
+            .map_err(|error| internal(&error))?;
+        let expires = Timestamp::now().saturating_add(lifetime);
+        let command = MetaCommand::AddJoinToken {
+            secret_hash: token.secret_hash(),
+            expires,
+        };
+        match self.directory.command(command).await? {
+            MetaReply::Done => Ok((Secret::new(token.encode().to_string()), expires)),
+            MetaReply::Refused(refusal) => Err(refusal.into()),
+            other => Err(misfit(&other)),
+        }
+    }
+
+    async fn remove_lost(&self, name: &str, force: bool) -> Result<(), AdminError> {
+        let view = self.view().await?;
+        needs_level(&view, LEVEL_LOST_NODES, "node replace")?;
+        let members = view.nodes.iter().filter(|node| node.is_member());
+        let record = find_node(members, |node| &node.name, name)?;
+        check_replaceable(&view, record, self.reached_by(record.id), force)?;
+        let command = MetaCommand::RemoveLostNode(record.id);
+        match self.directory.command(command).await? {
+            MetaReply::Node(_) => Ok(()),
+            MetaReply::Refused(refusal) => Err(refusal.into()),
+            other => Err(misfit(&other)),
+        }
+    }
+
+    async fn begin_rotation(&self) -> Result<(), AdminError> {
+        let view = self.view().await?;
+        needs_level(&view, LEVEL_CA_ROTATION, "cluster rotate-ca")?;
+        match begin_ca_rotation(&*self.directory, self.node.cluster_id()).await {
+            Err(StoreError::Unacceptable(why)) => Err(AdminError::Refused(why)),
+            other => Ok(other?),
+        }
+    }
+
+    async fn raise_level(&self) -> Result<u32, AdminError> {
+        let view = self.view().await?;
+        let Some(to) = highest_common_level(&view) else {
+            return Err(nothing_to_raise(&view));
+        };
+        match self
+            .directory
+            .command(MetaCommand::RaiseFeatureLevel { to })
+            .await?
+        {
+            MetaReply::Done => Ok(to),
+            MetaReply::Refused(refusal) => Err(refusal.into()),
+            other => Err(misfit(&other)),
+        }
+    }
+
+    async fn look(&self) -> Result<ClusterStatus, StoreError> {
+        let view = fetch_cluster_state(&*self.looking, &self.node, &self.network).await?;
+        let trust = cluster_trust(&*self.looking).await?;
+        let papers =
+            fetch_credential_statuses(&view, self.node.node_id(), &self.keeper, &self.network)
+                .await;
+        let (preference, auto_rebalance) = futures::try_join!(
+            fetch_leader_preference(&*self.settings, &view.nodes),
+            fetch_auto_rebalance(&*self.settings),
+        )?;
+        let own = NodeFaults::local(&*self.network, &self.neighbours.members(), &self.scrub);
+        let faults = fetch_faults(&view, &self.network, own).await;
+        let mut status = status(&view, trust.as_ref(), &papers, preference, faults);
+        status.auto_rebalance = auto_rebalance;
+        for node in &mut status.nodes {
+            node.reached_by = self.reached_by(NodeId(node.id));
+            node.clock_ahead_ms = self.introductions.clock_offset_ms(NodeId(node.id));
+        }
+        self.add_client_drains(&mut status).await?;
+        if view.settings.feature_level >= LEVEL_SLOT_MOVES {
+            let slots = describe_slot_moves(&*self.looking, &view.shards_with_accounts).await?;
+            status.healing.extend(slots);
+        }
+        Ok(status)
+    }
+
+    /// Adds each node's client drain state to `status`.
+    async fn add_client_drains(&self, status: &mut ClusterStatus) -> Result<(), StoreError> {
+        let members = status
+            .nodes
+            .iter_mut()
+            .filter(|node| node.state != "removed");
+        let fetched = members.map(async |node| {
+            let drain = ClientDrain::fetch(&*self.settings, NodeId(node.id)).await?;
+            node.client_drain = drain.map(|drain| ClientDrainStatus {
+                sessions_until: drain.sessions_until.map(Timestamp::rfc3339),
+            });
+            Ok::<_, StoreError>(())
+        });
+        futures::future::try_join_all(fetched).await.map(drop)
+    }
+
+    async fn compare(&self) -> Result<Vec<ShardVerification>, StoreError> {
+        let view = self.view().await?;
+        let names = names(&view);
+        let mut verified = Vec::new();
+        for group in &view.groups {
+            let compared =
+                compare_replicas(&*self.directory, group.shard, &self.node, &self.network);
+            let (verdict, copies) = compared.await?;
+            verified.push(verified_shard(group.shard, verdict, copies, &names));
+        }
+        Ok(verified)
+    }
+}
+
+impl ClusterHost for ClusterAdministration {
+    fn status(&self) -> BoxFuture<'_, Result<ClusterStatus, LocalClusterView>> {
+        async {
+            self.look().await.map_err(|error| {
+                let cause = match error {
+                    StoreError::Unavailable(_) => "no leader of the meta group responds".to_owned(),
+                    error => error.to_string(),
+                };
+                let text = format!("the cluster's account directory is unreachable: {cause}");
+                self.neighbours.look(text, Some(&self.node.status()))
+            })
+        }
+        .boxed()
+    }
+
+    fn verify(&self) -> BoxFuture<'_, Result<Vec<ShardVerification>, StoreError>> {
+        self.compare().boxed()
+    }
+
+    fn token(&self, lifetime: Duration) -> BoxFuture<'_, Result<(Secret, Timestamp), AdminError>> {
+        self.make_token(lifetime).boxed()
+    }
+
+    fn replace(&self, name: String, force: bool) -> BoxFuture<'_, Result<(), AdminError>> {
+        async move { self.remove_lost(&name, force).await }.boxed()
+    }
+
+    fn rotate_ca(&self) -> BoxFuture<'_, Result<(), AdminError>> {
+        self.begin_rotation().boxed()
+    }
+
+    fn upgrade(&self) -> BoxFuture<'_, Result<u32, AdminError>> {
+        self.raise_level().boxed()
+    }
+}
+
+fn misfit(answer: &dyn std::fmt::Debug) -> AdminError {
+    AdminError::Internal(format!(
+        "unexpected response from the account directory: {answer:?}"
+    ))
+}

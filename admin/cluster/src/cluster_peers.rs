@@ -1,0 +1,144 @@
+//! This node's view of its peers, built from its member list, connections and local replicas. It is
+//! available even when the account directory is not.
+
+use std::sync::Arc;
+
+use mailrook_admin_api::{LocalClusterView, LocalReplicaStatus, PeerNodeStatus};
+use mailrook_cluster::{GroupStatus, NodeStatus, RaftRole};
+use mailrook_control::MemberList;
+use mailrook_transport::{LinkState, PeerStatus, TlsNetwork};
+use mailrook_types::NodeId;
+
+/// This node's view of its peers.
+pub struct ClusterPeers {
+    /// ID and name of this node.
+    own: (NodeId, String),
+    book: Arc<MemberList>,
+    tls: Arc<TlsNetwork>,
+}
+
+impl ClusterPeers {
+    /// Creates the view for the node `own`, named `name`.
+    pub fn new(
+        own: NodeId,
+        name: &str,
+        book: Arc<MemberList>,
+        tls: Arc<TlsNetwork>,
+    ) -> ClusterPeers {
+        ClusterPeers {
+            own: (own, name.to_owned()),
+            book,
+            tls,
+        }
+    }
+
+    /// Persists the last known state of the peers before this node stops.
+    pub fn remember(&self) {
+        if let Err(error) = self.book.save_generations() {
+            tracing::warn!(%error, "cannot save the last known state of the other nodes");
+        }
+    }
+
+    /// Returns the local view of the cluster, including `error`, for when the account directory is
+    /// unreachable.
+    pub fn look(&self, error: String, node: Option<&NodeStatus>) -> LocalClusterView {
+        let groups = node.map_or(&[][..], |node| &node.groups);
+        LocalClusterView {
+            error,
+            nodes: self.others(),
+            copies: groups.iter().map(|group| self.copy(group)).collect(),
+        }
+    }
+
+    /// IDs and names of the other nodes.
+    pub fn members(&self) -> Vec<(NodeId, String)> {
+        let known = self.book.others().into_iter();
+        let present = known.filter(|(_, known)| !known.removed);
+        present.map(|(id, known)| (id, known.name)).collect()
+    }
+
+    /// Describes why peers are unreachable, one clause per node; empty if all are reachable.
+    pub fn troubles(&self) -> String {
+        let away = self.others().into_iter().filter(|node| node.link != UP);
+        away.map(|node| node.in_words())
+            .collect::<Vec<_>>()
+            .join("; ")
+    }
+
+    /// True if there are other nodes, and none of them is connected.
+    pub fn reaches_nobody(&self) -> bool {
+        let others = self.others();
+        !others.is_empty() && others.iter().all(|node| node.link != UP)
+    }
+
+    /// True if the unreachable peers could form a quorum without this node, as in a partition. A
+    /// peer that refuses connections is known to be down and does not count.
+    pub fn may_go_on_without_this(&self) -> bool {
+        let others = self.others();
+        let is_away = |node: &&PeerNodeStatus| node.link != UP && node.link != REFUSED;
+        let away = others.iter().filter(is_away).count();
+        away * 2 > others.len()
+    }
+
+    fn others(&self) -> Vec<PeerNodeStatus> {
+        let peers = self.tls.peers();
+        let known = self.book.others().into_iter();
+        let present = known.filter(|(_, known)| !known.removed);
+        present
+            .map(|(id, known)| {
+                let peer = peers.iter().find(|peer| peer.node == id);
+                PeerNodeStatus {
+                    id: id.0,
+                    name: known.name,
+                    address: known.address,
+                    link: link(peer).to_owned(),
+                    trouble: peer.and_then(|peer| peer.unreachable_cause.clone()),
+                }
+            })
+            .collect()
+    }
+
+    fn copy(&self, group: &GroupStatus) -> LocalReplicaStatus {
+        let names = |ids: &[u64]| ids.iter().map(|id| self.name(*id)).collect();
+        LocalReplicaStatus {
+            shard: group.shard.0,
+            role: match &group.role {
+                RaftRole::Leader => "leader",
+                RaftRole::Follower => "follower",
+                RaftRole::Learner => "learner",
+                RaftRole::Candidate => "candidate",
+                RaftRole::Stopped { .. } => "stopped",
+            }
+            .to_owned(),
+            stopped_because: match &group.role {
+                RaftRole::Stopped { cause } => Some(cause.clone()),
+                _ => None,
+            },
+            leader: group.leader.map(|leader| self.name(leader)),
+            term: group.term,
+            last_index: group.last_index,
+            voters: names(&group.voters),
+        }
+    }
+
+    /// Name of a node, or its ID if it has none.
+    pub fn name(&self, id: u64) -> String {
+        match NodeId(id) {
+            own if own == self.own.0 => self.own.1.clone(),
+            other => self.book.name(other).unwrap_or_else(|| other.to_string()),
+        }
+    }
+}
+
+const UP: &str = "up";
+const REFUSED: &str = "refused";
+
+fn link(peer: Option<&PeerStatus>) -> &'static str {
+    match peer.map(|peer| peer.link) {
+        Some(LinkState::Up) => UP,
+        // No connection has been attempted yet.
+        Some(LinkState::Down) | None => "down",
+        Some(LinkState::Refused) => REFUSED,
+        Some(LinkState::Silent) => "silent",
+    }
+}

@@ -1,0 +1,334 @@
+//! Snapshot of the cluster state, for `mailrook status`.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use mailrook_admin_api::{
+    BlockedReplicaMoves, ClusterCaStatus, ClusterNodeStatus, ClusterStatus, MissingReplicas,
+    NodeLossImpact, RaftGroupStatus, ReplicaDigest, ShardVerification, VerificationVerdict,
+    ZoneLossImpact,
+};
+use mailrook_cluster::RaftRole;
+use mailrook_control::{
+    ClusterState, MemberCredentialStatuses, NodeReport, ReplicaChecks, ReplicaComparison,
+    highest_common_level, members_awaited,
+};
+use mailrook_placement::{
+    LeaderPreference, LossImpact, MaskedFaults, PlacementInput, UnderReplicatedGroup,
+    node_loss_impacts, plan, stuck_replicas, under_replicated_groups, zone_loss_impacts,
+};
+use mailrook_store_api::meta::{ClusterTrust, NodeRecord, NodeState, StorelessNodeRoles};
+use mailrook_transport::ClusterCertificate;
+use mailrook_types::{NodeId, NodeRole, ShardId, Timestamp};
+
+/// Returns the display name of a Raft group.
+pub fn group_name(shard: ShardId) -> String {
+    match shard {
+        ShardId::META => "the meta group".to_owned(),
+        shard => format!("shard {shard}"),
+    }
+}
+
+/// Names of the nodes.
+pub type NodeNames = BTreeMap<NodeId, String>;
+
+/// Reads the nodes' names.
+pub fn names(view: &ClusterState) -> NodeNames {
+    let names = view.nodes.iter();
+    names
+        .map(|record| (record.id, record.name.clone()))
+        .collect()
+}
+
+/// Name of a node, or its ID if it has none.
+fn name_of(names: &NodeNames, node: NodeId) -> String {
+    names
+        .get(&node)
+        .cloned()
+        .unwrap_or_else(|| node.to_string())
+}
+
+/// Full status of the cluster.
+pub fn status(
+    view: &ClusterState,
+    trust: Option<&ClusterTrust>,
+    papers: &MemberCredentialStatuses,
+    leader_preference: LeaderPreference,
+    masked_faults: MaskedFaults,
+) -> ClusterStatus {
+    let names = names(view);
+    // Only the controller knows how long a node has been down, so its healing steps appear only
+    // once it has started them.
+    let mut plans = view.to_planner_view(|_| Duration::ZERO);
+    plans.leader_preference = leader_preference;
+    plans.masked_faults = masked_faults;
+    let witnesses = &plans.leader_preference.witnesses;
+    let missing = under_replicated_groups(&plans);
+    ClusterStatus {
+        copies: view.settings.copies,
+        heal_after_ms: view.settings.heal_after_ms,
+        feature_level: view.settings.feature_level,
+        feature_level_possible: highest_common_level(view),
+        ca: trust.and_then(|trust| ca(trust, papers, &names)),
+        nodes: (view.nodes.iter())
+            .map(|record| ClusterNodeStatus {
+                witness: witnesses.contains(&record.id),
+                ..node(view, record, papers)
+            })
+            .collect(),
+        groups: groups(view, &names),
+        few_copies: few_copies(&missing),
+        under_replicated: (missing.into_iter())
+            .map(|group| {
+                let name = group_name(group.shard);
+                let (have, want, why) = (
+                    group.replicas_available,
+                    group.replicas_wanted,
+                    group.reason,
+                );
+                format!("{name} has {have} of {want} replicas: {why}")
+            })
+            .collect(),
+        healing: steps(&plans),
+        stuck: stuck_copies(&plans, &names),
+        losing: losing(&plans, &names),
+        losing_zones: losing_zones(&plans),
+        preferred_zone: plans.leader_preference.zone.clone(),
+        auto_rebalance: None,
+    }
+}
+
+/// Groups the missing replicas by reason, because a node that is down is missing from all of its
+/// shards.
+fn few_copies(missing: &[UnderReplicatedGroup]) -> Vec<MissingReplicas> {
+    let mut found: Vec<MissingReplicas> = Vec::new();
+    for group in missing {
+        let UnderReplicatedGroup {
+            shard,
+            replicas_available: have,
+            replicas_wanted: want,
+            reason: why,
+        } = group;
+        let known = (found.iter_mut()).find(|one| (one.have, &one.why) == (*have, why));
+        match known {
+            Some(known) => known.shards.push(shard.0),
+            None => found.push(MissingReplicas {
+                shards: vec![shard.0],
+                have: *have,
+                want: *want,
+                why: why.clone(),
+            }),
+        }
+    }
+    found
+}
+
+/// Lists the planner's next steps, grouped by reason, with their shards.
+fn steps(plans: &PlacementInput) -> Vec<String> {
+    let mut found: Vec<(String, Vec<ShardId>)> = Vec::new();
+    for step in plan(plans) {
+        let shard = step.action.shard();
+        match found.iter_mut().find(|(reason, _)| *reason == step.reason) {
+            Some((_, shards)) => shards.push(shard),
+            None => found.push((step.reason, vec![shard])),
+        }
+    }
+    let words = found.into_iter();
+    words
+        .map(|(reason, shards)| format!("{}: {reason}", mailrook_admin_api::list_shards(&shards)))
+        .collect()
+}
+
+/// Lists the reasons why new mail is refused although all shards have leaders: a leader's disk is
+/// full, and no replica with free space could take over.
+pub fn refused_mail(cluster: &ClusterStatus) -> Vec<String> {
+    let full = cluster.nodes.iter().filter(|node| node.disk_full);
+    let refusals = full.filter_map(|node| {
+        let led = cluster.groups.iter();
+        let led = led.filter(|group| group.leader.as_ref() == Some(&node.name));
+        let led: Vec<ShardId> = led.map(|group| ShardId(group.shard)).collect();
+        let (name, shards) = (&node.name, mailrook_admin_api::list_shards(&led));
+        (!led.is_empty()).then(|| {
+            format!("new mail is refused for {shards}, because the disk of {name} is full")
+        })
+    });
+    refusals.collect()
+}
+
+fn ca(
+    trust: &ClusterTrust,
+    papers: &MemberCredentialStatuses,
+    names: &NodeNames,
+) -> Option<ClusterCaStatus> {
+    let signer = ClusterCertificate::from_pem(&trust.signer).ok()?;
+    let waits_for: Vec<String> = members_awaited(trust, papers)
+        .into_iter()
+        .map(|node| name_of(names, node))
+        .collect();
+    let doing = match (trust.is_rotating(), &trust.successor) {
+        (false, _) => None,
+        (true, Some(_)) => Some("step 1 of 2, distributing the new CA to all nodes"),
+        (true, None) => Some("step 2 of 2, issuing certificates from the new CA to all nodes"),
+    };
+    let rotation = doing.map(|doing| match waits_for.is_empty() {
+        true => doing.to_owned(),
+        false => format!("{doing}: waiting for {}", waits_for.join(", ")),
+    });
+    Some(ClusterCaStatus {
+        fingerprint: hex::encode(signer.fingerprint()),
+        rotation,
+    })
+}
+
+fn node(
+    view: &ClusterState,
+    record: &NodeRecord,
+    papers: &MemberCredentialStatuses,
+) -> ClusterNodeStatus {
+    let expires = papers.get(&record.id).and_then(|papers| {
+        let seconds = papers.as_ref()?.expires_s;
+        i64::try_from(seconds).ok().map(Timestamp::from_secs)
+    });
+    let report = view.reports.get(&record.id);
+    let leads = |report: &NodeReport| {
+        let led = report.groups.iter();
+        led.filter(|group| group.role == RaftRole::Leader).count()
+    };
+    ClusterNodeStatus {
+        id: record.id.0,
+        name: record.name.clone(),
+        address: record.address.clone(),
+        zone: record.zone.clone(),
+        state: match record.state {
+            NodeState::Active | NodeState::Storeless(_) => "active",
+            NodeState::Draining => "draining",
+            NodeState::Removed { .. } => "removed",
+        }
+        .to_owned(),
+        front: match record.state {
+            NodeState::Storeless(roles) => Some(front_roles(roles)),
+            NodeState::Active | NodeState::Draining | NodeState::Removed { .. } => None,
+        },
+        witness: false,
+        feature_level_max: Some(record.levels.highest),
+        disk_free_bytes: (report.filter(|_| record.has_store()))
+            .map(|report| report.disk_free_bytes),
+        client_drain: None,
+        reachable: report.is_some(),
+        reached_by: None,
+        disk_full: report.is_some_and(|report| report.disk_full),
+        clock_ahead_ms: None,
+        copies: report.map_or(0, |report| report.groups.len()),
+        leads: report.map_or(0, leads),
+        lag: report.map_or(0, |report| lag(view, report)),
+        certificate_expires: expires.map(Timestamp::rfc3339),
+    }
+}
+
+/// Returns the role names used in the configuration.
+fn front_roles(roles: StorelessNodeRoles) -> Vec<String> {
+    let all = [
+        (roles.front, NodeRole::Front),
+        (roles.proxy, NodeRole::Proxy),
+    ];
+    let had = all.into_iter().filter(|(has, _)| *has);
+    had.map(|(_, role)| role.name().to_owned()).collect()
+}
+
+/// Returns the total number of Raft log entries by which a node's replicas lag behind their
+/// leaders.
+fn lag(view: &ClusterState, report: &NodeReport) -> u64 {
+    let behind = report.groups.iter().filter_map(|copy| {
+        let group = view.groups.iter().find(|group| group.shard == copy.shard)?;
+        let leader = group.status.as_ref()?;
+        Some(leader.committed_index.saturating_sub(copy.applied_index))
+    });
+    behind.sum()
+}
+
+fn groups(view: &ClusterState, names: &NodeNames) -> Vec<RaftGroupStatus> {
+    let all = |ids: &[u64]| ids.iter().map(|id| name_of(names, NodeId(*id))).collect();
+    let group = |group: &mailrook_control::ReportedGroup| {
+        let status = group.status.as_ref();
+        RaftGroupStatus {
+            shard: group.shard.0,
+            leader: group.leader.map(|leader| name_of(names, leader)),
+            term: status.map_or(0, |status| status.term),
+            voters: status.map_or(Vec::new(), |status| all(&status.voters)),
+            learners: status.map_or(Vec::new(), |status| all(&status.learners)),
+            changing: status.is_some_and(|status| status.changing),
+            last_index: status.map_or(0, |status| status.last_index),
+        }
+    };
+    view.groups.iter().map(group).collect()
+}
+
+/// Groups the blocked replica moves by node, because all replicas of a node are blocked for the
+/// same reason.
+fn stuck_copies(plans: &PlacementInput, names: &NodeNames) -> Vec<BlockedReplicaMoves> {
+    let mut found: BTreeMap<NodeId, BlockedReplicaMoves> = BTreeMap::new();
+    for stuck in stuck_replicas(plans) {
+        let copies = found
+            .entry(stuck.node)
+            .or_insert_with(|| BlockedReplicaMoves {
+                node: name_of(names, stuck.node),
+                shards: Vec::new(),
+                why: stuck.reason,
+            });
+        copies.shards.push(stuck.shard.0);
+    }
+    found.into_values().collect()
+}
+
+fn numbers(shards: Vec<ShardId>) -> Vec<u32> {
+    shards.into_iter().map(|shard| shard.0).collect()
+}
+
+fn losing_zones(plans: &PlacementInput) -> Vec<ZoneLossImpact> {
+    let losing = |(zone, lost): (&str, LossImpact)| ZoneLossImpact {
+        zone: zone.to_owned(),
+        without_quorum: numbers(lost.without_quorum),
+        without_room: numbers(lost.without_room),
+        without_copy: numbers(lost.without_copy),
+    };
+    zone_loss_impacts(plans).into_iter().map(losing).collect()
+}
+
+fn losing(plans: &PlacementInput, names: &NodeNames) -> Vec<NodeLossImpact> {
+    let losing = |(node, lost): (NodeId, LossImpact)| NodeLossImpact {
+        node: name_of(names, node),
+        without_quorum: numbers(lost.without_quorum),
+        without_room: numbers(lost.without_room),
+        without_copy: numbers(lost.without_copy),
+        elections: lost.elections,
+    };
+    node_loss_impacts(plans).into_iter().map(losing).collect()
+}
+
+/// Result of comparing a group's replicas.
+pub fn verified_shard(
+    shard: ShardId,
+    verdict: ReplicaComparison,
+    copies: ReplicaChecks,
+    names: &NodeNames,
+) -> ShardVerification {
+    let copies = copies.into_iter().map(|(node, copy)| {
+        let read = copy.as_ref().ok();
+        let digest = read.and_then(|copy| copy.digest);
+        ReplicaDigest {
+            node: name_of(names, node),
+            applied_index: read.map(|copy| copy.applied_index),
+            digest: digest.map(hex::encode),
+            error: copy.err(),
+        }
+    });
+    ShardVerification {
+        shard: shard.0,
+        verdict: match verdict {
+            ReplicaComparison::Equal => VerificationVerdict::Equal,
+            ReplicaComparison::Differ => VerificationVerdict::Differ,
+            ReplicaComparison::Unreadable => VerificationVerdict::Unreadable,
+            ReplicaComparison::NotComparable => VerificationVerdict::NotComparable,
+        },
+        copies: copies.collect(),
+    }
+}

@@ -1,0 +1,99 @@
+//! Collects the broken links and damaged replicas of all nodes, to predict the impact of losing a
+//! node.
+//!
+//! Requests and responses are JSON, and fields may only be added. An older version refuses the
+//! request: it has no scrub, and does not relay.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use mailrook_control::{ClusterState, PeerService, call_peer};
+use mailrook_placement::MaskedFaults;
+use mailrook_transport::{ClusterNetwork, LinkRoute};
+use mailrook_types::{NodeId, ShardId};
+use serde::{Deserialize, Serialize};
+
+use crate::ScrubService;
+
+/// Timeout for a node's response, which the node builds from memory.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Request for a node's [`NodeFaults`].
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "ask", rename_all = "kebab-case")]
+pub enum FaultsRequest {
+    /// Requests the node's broken links and damaged replicas.
+    Faults,
+}
+
+/// Broken links and damaged replicas of one node, which only that node can detect.
+#[derive(Serialize, Deserialize)]
+pub struct NodeFaults {
+    /// Running nodes to which this node has no direct connection.
+    broken_links: Vec<NodeId>,
+    /// Shards whose replica has unrepaired damage.
+    damaged_shards: Vec<ShardId>,
+}
+
+impl NodeFaults {
+    /// Reads this node's faults; `members` are the other nodes.
+    pub fn local(
+        network: &dyn ClusterNetwork,
+        members: &[(NodeId, String)],
+        scrub: &ScrubService,
+    ) -> NodeFaults {
+        let is_broken = |node: &NodeId| {
+            matches!(
+                network.route(*node),
+                LinkRoute::Relayed(_) | LinkRoute::OutOfRange(_)
+            )
+        };
+        let damage = scrub.status().into_iter().flat_map(|status| status.damage);
+        NodeFaults {
+            broken_links: members
+                .iter()
+                .map(|(node, _)| *node)
+                .filter(is_broken)
+                .collect(),
+            damaged_shards: damage.map(|damage| ShardId(damage.shard)).collect(),
+        }
+    }
+}
+
+/// Adds the faults of the other reachable nodes to this node's own.
+pub(crate) async fn fetch_faults(
+    view: &ClusterState,
+    network: &Arc<dyn ClusterNetwork>,
+    own: NodeFaults,
+) -> MaskedFaults {
+    let own_id = network.node_id();
+    let others: Vec<NodeId> = view
+        .reports
+        .keys()
+        .copied()
+        .filter(|node| *node != own_id)
+        .collect();
+    let calls = others.into_iter().map(|node| async move {
+        let request = FaultsRequest::Faults;
+        let call = call_peer::<NodeFaults>(
+            network,
+            node,
+            PeerService::Faults,
+            &request,
+            REQUEST_TIMEOUT,
+        );
+        call.await.ok().map(|faults| (node, faults))
+    });
+    let responses = join_all(calls).await;
+    let mut all = MaskedFaults::default();
+    for (node, faults) in responses.into_iter().flatten().chain([(own_id, own)]) {
+        let links = faults.broken_links.into_iter().map(|peer| (node, peer));
+        all.broken_links.extend(links);
+        let replicas = faults.damaged_shards.into_iter().map(|shard| (shard, node));
+        all.damaged_replicas.extend(replicas);
+        let record = view.nodes.iter().find(|record| record.id == node);
+        all.relays
+            .extend(record.map(|record| (node, record.zone.clone())));
+    }
+    all
+}

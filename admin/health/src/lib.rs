@@ -1,0 +1,27 @@
+//! Health checks that a running node performs on itself and collects from its peers, for `status`,
+//! `doctor`, the readiness probes and the metrics.
+//!
+//! Each check turns the state of one subsystem into findings. Nodes exchange theirs as a
+//! [`HealthReport`], so that every node gives the same verdict.
+//!
+//! *Architecture Invariant:* this crate only observes. It repairs nothing, and does not know how a
+//! verdict is shown.
+
+mod catch_up;
+mod garbage;
+mod leaderless;
+mod partial_partition;
+mod peers;
+mod quarantine;
+mod queue_cache;
+mod queue_metrics;
+mod settings;
+
+pub use catch_up::{catch_ups, failing_catch_up};
+pub use garbage::{add_garbage_metrics, garbage_problems};
+pub use leaderless::LeaderlessGroups;
+pub use partial_partition::{is_cut_off_from_leader, link_problems, probe_shards};
+pub use peers::{HealthReport, HealthRequest, fetch_reports, merge_reports};
+pub use quarantine::forgotten_quarantine;
+pub use queue_cache::QueueOverviewCache;
+pub use queue_metrics::QueueMetrics;

@@ -1,0 +1,227 @@
+//! Imports accounts from another server.
+//!
+//! An import may be repeated at any time, also after users have moved. It therefore never enables
+//! an account, changes its home, or replaces a password that was set or has been used here.
+
+use futures::{StreamExt, stream};
+use mailrook_admin_api::{
+    AdminReply, FIRST_PASSWORD, IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult,
+    ImportedAccount, ImportedSecret,
+};
+use mailrook_auth::{import_hash, import_password};
+use mailrook_store_api::meta::{
+    AccountHome, AccountRecord, Credential, ExternalHome, ForeignPassword, LEVEL_FOREIGN_PASSWORDS,
+    MetaAnswer, MetaCommand, MetaQuery, MetaRefusal, NewAccount,
+};
+
+use super::request_handler::{AdminError, AdminResult, RequestHandler, unexpected_answer};
+
+/// Number of accounts in progress. Their commands share log writes, and logins still find room in
+/// the hashing pool.
+const CONCURRENCY: usize = 8;
+
+/// Commands for one account, and their description.
+struct ImportPlan {
+    commands: Vec<MetaCommand>,
+    outcome: ImportOutcome,
+}
+
+impl RequestHandler {
+    pub(super) async fn import_accounts(
+        &self,
+        accounts: Vec<ImportedAccount>,
+        dry_run: bool,
+    ) -> AdminResult {
+        if accounts.len() > IMPORTED_ACCOUNTS_MAX {
+            let text = format!("one request imports at most {IMPORTED_ACCOUNTS_MAX} accounts");
+            return Err(AdminError::Invalid(text));
+        }
+        match self.directory.query(MetaQuery::ClusterSettings).await? {
+            MetaAnswer::ClusterSettings(now) if now.feature_level >= LEVEL_FOREIGN_PASSWORDS => {}
+            MetaAnswer::ClusterSettings(_) => {
+                return Err(AdminError::Refused(format!(
+                    "importing accounts needs feature level {LEVEL_FOREIGN_PASSWORDS}, which the \
+                     cluster has once all nodes run this version"
+                )));
+            }
+            other => return Err(unexpected_answer(&other)),
+        }
+        let import = |account: ImportedAccount| async move {
+            let outcome = self.import_account(account, dry_run).await;
+            outcome
+                .unwrap_or_else(|why| ImportOutcome::noted(ImportResult::Failed, why.to_string()))
+        };
+        let outcomes = stream::iter(accounts).map(import).buffered(CONCURRENCY);
+        Ok(AdminReply::AccountsImported {
+            imported_accounts: outcomes.collect().await,
+        })
+    }
+
+    async fn import_account(
+        &self,
+        account: ImportedAccount,
+        dry_run: bool,
+    ) -> Result<ImportOutcome, AdminError> {
+        let plan = match self.directory.account_by_address(&account.address).await? {
+            Some(record) => self.plan_update(&account, &record).await?,
+            None => self.plan_addition(&account).await?,
+        };
+        if !dry_run {
+            for command in plan.commands {
+                self.change(command).await?;
+            }
+        }
+        Ok(plan.outcome)
+    }
+
+    async fn plan_addition(&self, account: &ImportedAccount) -> Result<ImportPlan, AdminError> {
+        let address = account.address.clone();
+        if !self.directory.has_domain(&address.domain).await? {
+            return Err(AdminError::Refused(format!(
+                "there is no domain {0}; add it: mailrook domain add {0}",
+                address.domain
+            )));
+        }
+        if let Some(name) = &account.backend
+            && self.directory.backend(name).await?.is_none()
+        {
+            return Err(MetaRefusal::NoSuchBackend(name.clone()).into());
+        }
+        let credential = match &account.password {
+            Some(password) => Some(self.imported_credential(None, password).await?),
+            None => None,
+        };
+        let new = NewAccount {
+            address: address.clone(),
+            credential,
+            quota_storage_bytes: limit(account.quota_bytes, None),
+            quota_messages: limit(account.quota_messages, None),
+        };
+        let mut commands = vec![match account.backend.clone() {
+            Some(backend) => MetaCommand::AddAccountWithHome {
+                account: new,
+                home: AccountHome::Backend(ExternalHome {
+                    backend,
+                    login: account.backend_login.clone(),
+                }),
+            },
+            None => MetaCommand::AddAccount(new),
+        }];
+        if account.disabled {
+            let enabled = false;
+            commands.push(MetaCommand::SetEnabled { address, enabled });
+        }
+        let outcome = ImportOutcome::new(ImportResult::Added);
+        Ok(ImportPlan { commands, outcome })
+    }
+
+    async fn plan_update(
+        &self,
+        account: &ImportedAccount,
+        record: &AccountRecord,
+    ) -> Result<ImportPlan, AdminError> {
+        let mut plan = ImportPlan {
+            commands: Vec::new(),
+            outcome: ImportOutcome::new(ImportResult::Unchanged),
+        };
+        if account.disabled && record.enabled {
+            let (address, enabled) = (record.address.clone(), false);
+            plan.change(
+                "logins disabled",
+                MetaCommand::SetEnabled { address, enabled },
+            );
+        } else if !account.disabled && !record.enabled {
+            plan.note("stays disabled");
+        }
+        let storage_bytes = limit(account.quota_bytes, record.quota_storage_bytes);
+        let messages = limit(account.quota_messages, record.quota_messages);
+        if (storage_bytes, messages) != (record.quota_storage_bytes, record.quota_messages) {
+            let command = MetaCommand::SetQuota {
+                address: record.address.clone(),
+                storage_bytes,
+                messages,
+            };
+            plan.change("quota changed", command);
+        }
+        if let Some(password) = &account.password {
+            self.plan_password(record, password, &mut plan).await?;
+        }
+        let backend = record.home.external().map(|home| &home.backend);
+        if account.backend.is_some() && account.backend.as_ref() != backend {
+            plan.note("keeps its present home");
+        }
+        Ok(plan)
+    }
+
+    async fn plan_password(
+        &self,
+        record: &AccountRecord,
+        password: &ImportedSecret,
+        plan: &mut ImportPlan,
+    ) -> Result<(), AdminError> {
+        let foreign = (record.credentials.iter()).find(|known| known.foreign().is_some());
+        if foreign.is_none() && !record.credentials.is_empty() {
+            plan.note("keeps its present password");
+            return Ok(());
+        }
+        let credential = self.imported_credential(Some(record), password).await?;
+        let command = match foreign {
+            Some(known) if known.verifier == credential.verifier => return Ok(()),
+            Some(known) => MetaCommand::ReplaceVerifier {
+                account: record.id,
+                name: known.name.clone(),
+                before: known.verifier.clone(),
+                verifier: credential.verifier,
+            },
+            None => MetaCommand::PutCredential {
+                address: record.address.clone(),
+                credential,
+            },
+        };
+        plan.change("password changed", command);
+        Ok(())
+    }
+
+    async fn imported_credential(
+        &self,
+        record: Option<&AccountRecord>,
+        password: &ImportedSecret,
+    ) -> Result<Credential, AdminError> {
+        Ok(match password {
+            ImportedSecret::Hash(hash) => import_hash(FIRST_PASSWORD, hash.reveal())?,
+            ImportedSecret::Plaintext(text) => {
+                import_password(&self.hashing, record, FIRST_PASSWORD, text.reveal()).await?
+            }
+        })
+    }
+}
+
+impl ImportPlan {
+    fn change(&mut self, note: &str, command: MetaCommand) {
+        self.commands.push(command);
+        self.outcome.result = ImportResult::Updated;
+        self.note(note);
+    }
+
+    fn note(&mut self, note: &str) {
+        self.outcome.notes.push(note.to_owned());
+    }
+}
+
+/// Describes the account's password if it still awaits its first login.
+pub(super) fn foreign_password(record: &AccountRecord) -> Option<String> {
+    Some(
+        match record.credentials.iter().find_map(Credential::foreign)? {
+            ForeignPassword::AtBackend(home) => format!("at back end {}", home.backend),
+            ForeignPassword::Hash(hash) => {
+                let hash = mailrook_foreign_hashes::ForeignHash::parse(&hash);
+                format!("{} hash", hash.map_or("unreadable", |hash| hash.scheme()))
+            }
+        },
+    )
+}
+
+/// Applies an imported limit, of which 0 means none, to the present one.
+fn limit(imported: Option<u64>, present: Option<u64>) -> Option<u64> {
+    imported.map_or(present, |limit| (limit > 0).then_some(limit))
+}

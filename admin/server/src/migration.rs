@@ -1,0 +1,73 @@
+//! Handlers for migration requests.
+
+use futures::future::BoxFuture;
+use mailrook_admin_api::{AdminReply, AdminRequest};
+use mailrook_migrate_mailbox::{AccountMail, FolderList, MailError, MigrationFence};
+use mailrook_types::AccountId;
+
+use super::request_handler::{AdminError, AdminResult, RequestHandler};
+
+/// Migrations of the cluster.
+pub trait MigrationHost: Send + Sync + 'static {
+    /// Handles one of the `migration-…` requests.
+    fn handle(&self, request: AdminRequest) -> BoxFuture<'_, Result<AdminReply, AdminError>>;
+    /// True if the account has a migration that has not ended.
+    fn is_migrating(&self, account: AccountId) -> BoxFuture<'_, Result<bool, AdminError>>;
+    /// Deletes the migration of a removed account, with its password.
+    fn forget(&self, account: AccountId) -> BoxFuture<'_, Result<(), AdminError>>;
+}
+
+impl RequestHandler {
+    pub(super) async fn handle_migration(&self, request: AdminRequest) -> AdminResult {
+        let missing = || AdminError::Unavailable("the store is closed".to_owned());
+        let migrations = self.host.migrations().ok_or_else(missing)?;
+        migrations.handle(request).await
+    }
+
+    /// Makes the shard of an account that now lives elsewhere defer deliveries that were already
+    /// under way. An account with mail stays open: a migration takes whatever is behind an exclusive
+    /// fence for copies.
+    pub(super) async fn fence_empty_account(&self, account: AccountId) -> Result<(), AdminError> {
+        let failed = |error: MailError| {
+            AdminError::Unavailable(format!(
+                "the home was changed, but the mailboxes here are not closed yet; repeat the command: {error}"
+            ))
+        };
+        let mail = AccountMail::open(self.stores(), account);
+        let is_empty = |list: FolderList| list.folders.iter().all(|folder| folder.messages == 0);
+        let fence = mail.fence().await.map_err(failed)?;
+        if fence.is_some_and(|fence| fence.is_exclusive)
+            || !is_empty(mail.folders().await.map_err(failed)?)
+        {
+            return Ok(());
+        }
+        let fence = MigrationFence {
+            token: fence.map_or(0, |fence| fence.token) + 1,
+            is_exclusive: true,
+        };
+        AccountMail::claim(self.stores(), account, fence)
+            .await
+            .map_err(failed)?;
+        match is_empty(mail.folders().await.map_err(failed)?) {
+            true => Ok(()),
+            false => self.lift_migration_fence(account).await,
+        }
+    }
+
+    /// Opens the shard of an account that is to live here without a cutover. After a cancelled or
+    /// rolled-back migration, it still defers deliveries.
+    pub(super) async fn lift_migration_fence(&self, account: AccountId) -> Result<(), AdminError> {
+        let lift = async {
+            let fence = AccountMail::open(self.stores(), account).fence().await?;
+            if let Some(fence) = fence.filter(|fence| fence.is_exclusive) {
+                let lifted = MigrationFence {
+                    token: fence.token + 1,
+                    is_exclusive: false,
+                };
+                AccountMail::claim(self.stores(), account, lifted).await?;
+            }
+            Ok(())
+        };
+        (lift.await).map_err(|error: MailError| AdminError::Unavailable(error.to_string()))
+    }
+}

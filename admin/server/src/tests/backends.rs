@@ -1,0 +1,101 @@
+//! External back ends, and the homes of accounts.
+
+use mailrook_admin_api::AdminClient;
+use mailrook_migrate_mailbox::AccountMail;
+use mailrook_store_api::{
+    AccountDirectory, Mailstore,
+    shard::{AdoptionAnswer, AdoptionQuery},
+};
+use serde_json::{Value, json};
+
+use super::start;
+
+fn add(settings: Value) -> Value {
+    json!({"command": "backend-add", "name": "old", "settings": settings})
+}
+
+fn imap(host: &str) -> Value {
+    json!({"host": host, "port": 993, "security": "tls"})
+}
+
+#[tokio::test]
+async fn a_change_keeps_other_settings_and_shows_no_secret() {
+    let server = start();
+    let master =
+        json!({"master": {"user": "admin", "password": "s3cret", "format": "user*master"}});
+    let settings =
+        json!({"imap": imap("Old.Test."), "pop3": imap("old.test"), "credentials": master});
+    server.ask(add(settings)).await;
+    let settings = json!({"unset": ["pop3"], "delivery": {"lmtp": imap("old.test")}});
+    let set = json!({"command": "backend-set", "name": "old", "settings": settings});
+    let reply = server.ask(set).await;
+    let backend = &reply["backend"];
+    assert_eq!(backend["imap"], imap("old.test"), "{reply}");
+    assert_eq!(backend["pop3"], Value::Null);
+    assert_eq!(backend["verify_recipients"], true);
+    assert_eq!(backend["credentials"], "master user admin (user*master)");
+    assert!(!reply.to_string().contains("s3cret"));
+}
+
+#[tokio::test]
+async fn unusable_settings_are_refused() {
+    let server = start();
+    let master = json!({"master": {"user": "admin", "password": "x", "format": "dovecot"}});
+    let google = json!({"token_url": "https://a.test/", "client_email": "a", "private_key": "x"});
+    for (mut settings, expected) in [
+        (json!({"pop3": imap("a b")}), "neither a host name"),
+        (json!({"ca": "text"}), "no certificate"),
+        (json!({"verify_recipients": true}), "needs an LMTP"),
+        (json!({"credentials": master}), "user*master"),
+        (json!({"credentials": {"google": google}}), "not an RSA key"),
+    ] {
+        settings["imap"] = imap("old.test");
+        let reply = server.ask(add(settings)).await.to_string();
+        assert!(reply.contains(expected), "{reply}");
+    }
+    let list = server.ask(json!({"command": "backend-list"})).await;
+    assert_eq!(list, json!({"backends": []}));
+}
+
+#[tokio::test]
+async fn a_home_is_set_and_shown() {
+    let server = start();
+    server.ask(add(json!({"imap": imap("old.test")}))).await;
+    let domain = json!({"command": "domain-add", "domain": "a.test", "without_keys": true});
+    server.ask(domain).await;
+    let home = |backend: Option<&str>| json!({"command": "account-home", "address": "u@a.test", "backend": backend});
+    let missing = server.ask(home(None)).await;
+    assert_eq!(missing, json!({"refused": "there is no account u@a.test"}));
+    let typo = server.ask(home(Some("odl"))).await;
+    assert_eq!(typo, json!({"refused": "there is no back end odl"}));
+    let added = server.ask(home(Some("old"))).await;
+    assert_eq!(added["note"], "u@a.test had no account, and one was added.");
+    let list = server.ask(json!({"command": "account-list"})).await;
+    assert_eq!(list["accounts"][0]["home"]["backend"], "old");
+    let here = server.ask(home(None)).await;
+    assert_eq!(here["account"]["user"], "u@a.test");
+    assert_eq!(here["account"]["home"], Value::Null);
+
+    // The shard defers late deliveries for as long as the account lives elsewhere.
+    let user = mailrook_types::Address::parse("u@a.test").unwrap();
+    let socket = server.folder.path().join("admin.sock");
+    let import = AccountMail::connect(AdminClient::new(&socket), user.clone());
+    server.ask(home(Some("old"))).await;
+    let refused = import.folders().await.unwrap_err().to_string();
+    assert!(refused.contains("lives on a back end"), "{refused}");
+    let id = server
+        .twin
+        .account_by_address(&user)
+        .await
+        .unwrap()
+        .unwrap()
+        .id;
+    let store: &dyn Mailstore = &server.twin;
+    let fence = store
+        .query_adoption(id, AdoptionQuery::Fence)
+        .await
+        .unwrap();
+    assert!(matches!(fence, Some(AdoptionAnswer::Fence(Some(fence))) if fence.is_exclusive));
+    server.ask(home(None)).await;
+    assert!(!import.fence().await.unwrap().unwrap().is_exclusive);
+}

@@ -1,0 +1,286 @@
+//! Generates a new configuration file, containing only non-default settings, each with a comment.
+
+use std::{
+    fmt::Write as _,
+    io,
+    path::{Path, PathBuf},
+};
+
+use mailrook_config::{self, Config, ConfigError, DEFAULT_DATA_DIR, DEFAULT_PATH, DEFAULT_SPOOL};
+use mailrook_types::Domain;
+
+use super::answers::ServiceAddress;
+
+/// Default port for connections between nodes.
+pub const CLUSTER_PORT: u16 = 7424;
+
+/// Settings that may differ from the defaults.
+#[derive(Clone, Debug)]
+pub struct ConfigurationSettings<'a> {
+    pub host_name: &'a Domain,
+    /// User that the server switches to; `None` if an unprivileged user starts it.
+    pub user: Option<&'a str>,
+    /// Data directory, if it is not the default one.
+    pub data_dir: Option<&'a Path>,
+    /// Spool for mail from local programs, if it is not the default.
+    pub spool: Option<&'a Path>,
+    /// Paths of the certificate chain and the private key.
+    pub certificate: (PathBuf, PathBuf),
+    /// Services with non-default listen addresses.
+    pub listen: &'a [ServiceAddress],
+    /// DNS servers, if they are not the system's.
+    pub dns_servers: &'a [String],
+    /// Listen address for other nodes, if this server is part of a cluster.
+    pub cluster_listen: Option<&'a str>,
+}
+
+impl ConfigurationSettings<'_> {
+    /// Text of the file.
+    pub fn text(&self) -> String {
+        let mut text = format!(
+            "# Mailrook configuration. Settings not listed here use their defaults; `mailrook \
+             config example` documents them all.\n# After a change, run `mailrook config check`, \
+             then `mailrook reload`, which lists settings that need a restart.\n\n# DNS name of \
+             this server, also used in greetings and as the HELO name.\nhostname = {}\n",
+            quoted(self.host_name)
+        );
+        if let Some(user) = self.user {
+            let user = quoted(user);
+            // Writing to a string cannot fail, here and below.
+            let _ = write!(
+                text,
+                "\n# User that the server runs as after opening its ports.\nuser = {user}\n"
+            );
+        }
+        if let Some(data_dir) = self.data_dir {
+            let data_dir = quoted(data_dir.display());
+            let _ = write!(
+                text,
+                "\n# Directory for mail and all other persistent data.\ndata_dir = {data_dir}\n"
+            );
+        }
+        let (chain, key) = &self.certificate;
+        let _ = write!(
+            text,
+            "\n# TLS certificate presented to mail clients and remote \
+             hosts.\n[[tls.certificate]]\nchain = {}\nkey = {}\n",
+            quoted(chain.display()),
+            quoted(key.display())
+        );
+        if let Some(spool) = self.spool {
+            let spool = quoted(spool.display());
+            let _ = write!(
+                text,
+                "\n# Spool for mail from local programs, which cannot access the data \
+                 directory.\n[local]\nspool = {spool}\n"
+            );
+        }
+        let listen = ServiceAddress::gathered(self.listen);
+        if !listen.is_empty() {
+            text += "\n# Listen addresses that differ from the defaults.\n[listen]\n";
+        }
+        for (service, addresses) in listen {
+            let addresses: Vec<String> = addresses.iter().map(quoted).collect();
+            let _ = writeln!(text, "{service} = [{}]", addresses.join(", "));
+        }
+        if !self.dns_servers.is_empty() {
+            let servers: Vec<String> = self.dns_servers.iter().map(quoted).collect();
+            let servers = servers.join(", ");
+            let _ = write!(text, "\n# DNS resolvers.\n[dns]\nservers = [{servers}]\n");
+        }
+        match self.cluster_listen {
+            Some(address) => with_cluster(&text, address),
+            None => text,
+        }
+    }
+}
+
+fn quoted(value: impl ToString) -> String {
+    toml::Value::String(value.to_string()).to_string()
+}
+
+/// Returns the default spool path for a system-wide server with a non-default data directory. Other
+/// servers keep their spool inside their own data directory.
+pub fn spool(config: &Path, data_dir: Option<&Path>, is_root: bool) -> Option<&'static Path> {
+    let is_elsewhere = data_dir.is_some_and(|dir| dir != Path::new(DEFAULT_DATA_DIR));
+    (is_root && is_elsewhere && config == Path::new(DEFAULT_PATH)).then(|| Path::new(DEFAULT_SPOOL))
+}
+
+/// Adds `[cluster] listen` to the text of a configuration file, leaving the rest unchanged.
+pub fn with_cluster(text: &str, address: &str) -> String {
+    let setting = format!(
+        "# Address that the other cluster nodes connect to.\nlisten = [{}]\n",
+        quoted(address)
+    );
+    let mut at = 0;
+    for line in text.split_inclusive('\n') {
+        at += line.len();
+        if line
+            .split('#')
+            .next()
+            .is_some_and(|line| line.trim() == "[cluster]")
+        {
+            let end = if line.ends_with('\n') { "" } else { "\n" };
+            return format!("{}{end}{setting}{}", &text[..at], &text[at..]);
+        }
+    }
+    let end = if text.ends_with('\n') { "" } else { "\n" };
+    format!("{text}{end}\n[cluster]\n{setting}")
+}
+
+/// State of the configuration file before setup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ExistingConfiguration {
+    /// The file does not exist.
+    Nothing,
+    /// The file is valid.
+    Right(Box<Config>),
+    /// The file is invalid; holds the first error.
+    Wrong(String),
+}
+
+impl ExistingConfiguration {
+    /// Reads the file.
+    pub fn at(path: &Path) -> ExistingConfiguration {
+        match Config::load(path) {
+            Ok(config) => ExistingConfiguration::Right(Box::new(config)),
+            Err(ConfigError::Read { error, .. }) if error.kind() == io::ErrorKind::NotFound => {
+                ExistingConfiguration::Nothing
+            }
+            Err(ConfigError::Read { error, .. }) => ExistingConfiguration::Wrong(error.to_string()),
+            Err(ConfigError::Invalid(problems)) => {
+                let first = problems.to_string();
+                ExistingConfiguration::Wrong(first.lines().next().unwrap_or_default().to_owned())
+            }
+        }
+    }
+}
+
+/// Appends the default cluster port to a node address, if it has no port.
+///
+/// # Errors
+/// Returns a message that explains the expected format.
+pub fn node_address(text: &str) -> Result<String, String> {
+    let with_port = match text.parse::<std::net::IpAddr>() {
+        Ok(ip) => std::net::SocketAddr::new(ip, CLUSTER_PORT).to_string(),
+        Err(_) => text.to_owned(),
+    };
+    match mailrook_config::ListenAddress::parse(&with_port) {
+        Ok(mailrook_config::ListenAddress::Tcp(address)) if !address.ip().is_unspecified() => {
+            Ok(with_port)
+        }
+        _ => Err(format!(
+            "other nodes cannot connect to {text:?}; use one of this machine's IP addresses, such \
+             as 10.0.0.1 or 10.0.0.1:{CLUSTER_PORT}"
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings<'a>(
+        host_name: &'a Domain,
+        listen: &'a [ServiceAddress],
+    ) -> ConfigurationSettings<'a> {
+        ConfigurationSettings {
+            host_name,
+            user: Some("mailrook"),
+            data_dir: None,
+            spool: None,
+            certificate: ("/etc/mailrook/tls/server.pem".into(), "server.key".into()),
+            listen,
+            dns_servers: &[],
+            cluster_listen: None,
+        }
+    }
+
+    fn parsed(text: &str) -> Config {
+        Config::parse(text, Path::new("/etc/mailrook/mailrook.toml"))
+            .unwrap_or_else(|error| panic!("{error}\n{text}"))
+    }
+
+    #[test]
+    fn what_is_written_is_short_and_right() {
+        let host = Domain::parse("mail.example.org").unwrap();
+        let plain = settings(&host, &[]);
+        let text = plain.text();
+        assert!(text.lines().count() < 20, "{text}");
+        let config = parsed(&text);
+        assert_eq!(
+            (config.hostname.as_str(), config.user.as_deref()),
+            ("mail.example.org", Some("mailrook"))
+        );
+        assert_eq!(config.data_dir, Path::new("/var/lib/mailrook"));
+        assert!(config.cluster.listen.is_empty());
+
+        let listen = ["smtp=127.0.0.1:2525", "pop3=none"];
+        let listen = listen.map(|text| ServiceAddress::parse(text).unwrap());
+        let other = ConfigurationSettings {
+            user: None,
+            data_dir: Some(Path::new("/srv/a \"quoted\" folder")),
+            spool: Some(Path::new(DEFAULT_SPOOL)),
+            dns_servers: &["192.0.2.53".to_owned()],
+            cluster_listen: Some("10.0.0.1:7424"),
+            ..settings(&host, &listen)
+        };
+        let config = parsed(&other.text());
+        assert_eq!(config.data_dir, Path::new("/srv/a \"quoted\" folder"));
+        assert_eq!(config.local.spool, parsed(&text).local.spool);
+        assert!(ServiceAddress::are_in(&listen, &config.listen));
+        assert!(!ServiceAddress::are_in(&listen, &parsed(&text).listen));
+        assert_eq!(config.cluster.advertise, "10.0.0.1:7424");
+        assert_eq!(config.dns.servers.len(), 1);
+    }
+
+    #[test]
+    fn programs_reach_the_spool_wherever_the_mail_is() {
+        let usual = Path::new(DEFAULT_PATH);
+        let (srv, own) = (Path::new("/srv/mail"), Path::new(DEFAULT_DATA_DIR));
+        let of_all = Some(Path::new("/var/spool/mailrook"));
+        assert_eq!(spool(usual, Some(srv), true), of_all);
+        for (config, data_dir, is_root) in [
+            (usual, Some(own), true),
+            (usual, None, true),
+            (usual, Some(srv), false),
+            (Path::new("/home/alice/m.toml"), Some(srv), true),
+        ] {
+            assert_eq!(spool(config, data_dir, is_root), None);
+        }
+    }
+
+    #[test]
+    fn a_configuration_gets_a_cluster_and_keeps_the_rest() {
+        let host = Domain::parse("mail.example.org").unwrap();
+        let text = settings(&host, &[]).text();
+        for text in [
+            text.clone(),
+            text.trim_end().to_owned(),
+            format!("{text}[cluster] # of ours\nzone = \"a\"\n[log]\nlevel = \"warn\"\n"),
+            format!("{text}[cluster]"),
+        ] {
+            let with = with_cluster(&text, "10.0.0.1:7424");
+            let (before, config) = (parsed(&text), parsed(&with));
+            assert_eq!(config.cluster.listen.len(), 1, "{with}");
+            assert_eq!(
+                (config.log, &config.cluster.zone),
+                (before.log, &before.cluster.zone)
+            );
+            assert!(text.lines().all(|line| with.contains(line)));
+        }
+    }
+
+    #[test]
+    fn other_nodes_dial_an_address() {
+        assert_eq!(node_address("10.0.0.1").unwrap(), "10.0.0.1:7424");
+        assert_eq!(node_address("fd00::1").unwrap(), "[fd00::1]:7424");
+        assert_eq!(node_address("127.0.0.1:9000").unwrap(), "127.0.0.1:9000");
+        for wrong in ["", "*:7424", "0.0.0.0", "node1", "unix:/run/x"] {
+            assert!(
+                node_address(wrong).unwrap_err().contains("10.0.0.1"),
+                "{wrong}"
+            );
+        }
+    }
+}

@@ -1,0 +1,339 @@
+//! Report after a setup: how to log in, which certificate to trust, which DNS records to publish,
+//! and open problems.
+
+use std::{
+    fmt::Write as _,
+    net::IpAddr,
+    path::{Path, PathBuf},
+};
+
+use mailrook_admin_api::{DnsRecord, Finding, zone_text};
+use mailrook_admin_cli::troubles_text;
+use mailrook_config::{self, Config, DEFAULT_PATH};
+use mailrook_types::{Address, Domain};
+use serde::Serialize;
+
+use super::certificate::for_shell;
+
+/// `mailrook doctor` checks to omit from the report, which already lists these records as still to
+/// be published.
+const PUBLISHED: [&str; 5] = ["mx", "spf", "dkim", "dmarc", "tlsrpt"];
+
+/// Results of a setup.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct SetupReport {
+    pub host_name: String,
+    /// Path of the configuration.
+    pub config: PathBuf,
+    /// True if the server keeps running after the setup.
+    pub runs: bool,
+    /// True if other nodes can join this server's cluster.
+    pub takes_nodes: bool,
+    /// First mail domain.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub domain: Option<Domain>,
+    /// First account.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub account: Option<Address>,
+    /// Password of the account, if it was generated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub password: Option<String>,
+    /// Self-signed certificate, which mail clients do not trust by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub self_signed: Option<SelfSignedCertificate>,
+    /// DNS records to publish.
+    pub records: Vec<DnsRecord>,
+    /// Findings of `mailrook doctor`.
+    pub findings: Vec<Finding>,
+    /// Message that explains why `mailrook doctor` did not run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub not_examined: Option<String>,
+}
+
+/// A certificate that users must trust manually.
+#[derive(Clone, Debug, Serialize)]
+pub struct SelfSignedCertificate {
+    /// Fingerprint, formatted as mail clients show it.
+    pub sha256: String,
+    /// Path of the issuing CA's certificate.
+    pub ca: PathBuf,
+}
+
+/// DNS records with the server's own addresses.
+pub fn host_records(host: &Domain, addresses: &[IpAddr]) -> Vec<DnsRecord> {
+    let record = |ip: &IpAddr| DnsRecord {
+        name: host.to_string(),
+        kind: if ip.is_ipv4() { "A" } else { "AAAA" }.to_owned(),
+        value: ip.to_string(),
+        purpose:
+            "address of this server; ask your provider to set the matching reverse DNS (PTR) record"
+                .to_owned(),
+    };
+    addresses.iter().map(record).collect()
+}
+
+impl SetupReport {
+    /// Formats the report as human-readable text.
+    pub fn text(&self, config: &Config) -> String {
+        let mut text = String::new();
+        if let Some(account) = &self.account {
+            text += &self.programs(account, config);
+        }
+        text += &self.trust();
+        if !self.runs {
+            let _ = write!(text, "\nStart the server:\n  {} serve\n", self.program());
+        }
+        if self.takes_nodes {
+            text += "\nTo add a machine, run `mailrook node token` here and `mailrook setup --join -` on \
+             that machine.\n";
+        }
+        if let Some(account) = &self.account {
+            text += &self.trial(account, config);
+        }
+        if let (Some(domain), false) = (&self.domain, self.records.is_empty()) {
+            let _ = write!(
+                text,
+                "\nPublish these DNS records for {domain} (`mailrook domain dns {domain}` shows \
+                 them again):\n\n{}",
+                zone_text(&self.records)
+            );
+        }
+        text + &self.left()
+    }
+
+    /// Formats the mail client settings.
+    fn programs(&self, account: &Address, config: &Config) -> String {
+        let mut text = format!("\nMail client settings:\n  user      {account}\n");
+        if let Some(password) = &self.password {
+            let _ = writeln!(text, "  password  {password}");
+        }
+        for (what, services) in [
+            (
+                "reading",
+                [("imaps", "IMAP, TLS"), ("imap", "IMAP, STARTTLS")],
+            ),
+            (
+                "sending",
+                [
+                    ("submissions", "SMTP, TLS"),
+                    ("submission", "SMTP, STARTTLS"),
+                ],
+            ),
+        ] {
+            let found = services
+                .iter()
+                .find_map(|(service, how)| Some((place(config, service)?, how)));
+            if let Some(((_, port), how)) = found {
+                let _ = writeln!(text, "  {what}   {}, port {port} ({how})", self.host_name);
+            }
+        }
+        text
+    }
+
+    fn trust(&self) -> String {
+        let Some(own) = &self.self_signed else {
+            return String::new();
+        };
+        format!(
+            "\nThe certificate is self-signed, so mail clients will ask whether to trust it. \
+             Accept it if the SHA-256 fingerprint is:\n  {}\nFor programs that need a CA file, \
+             use {}.\nTo get a certificate from Let's Encrypt, add this to the configuration (it \
+             accepts their terms) and restart the server:\n  [acme]\n  accept_terms = true\n",
+            own.sha256,
+            own.ca.display()
+        )
+    }
+
+    /// Formats example commands that send and read a test message.
+    fn trial(&self, account: &Address, config: &Config) -> String {
+        let (Some((smtp, smtp_port)), Some((imap, imap_port))) =
+            (place(config, "smtp"), place(config, "imaps"))
+        else {
+            return String::new();
+        };
+        let trust = match &self.self_signed {
+            Some(own) => format!("--cacert {}", for_shell(&own.ca)),
+            None => format!(
+                "--resolve {}:{imap_port}:{}",
+                self.host_name,
+                numeric(&imap)
+            ),
+        };
+        let host = match self.self_signed {
+            Some(_) => &imap,
+            None => &self.host_name,
+        };
+        let at = |port: u16, usual: u16| match port == usual {
+            true => String::new(),
+            false => format!(":{port}"),
+        };
+        format!(
+            "\nTo send and read a test message on this machine:\n  swaks --server {smtp}{} --from \
+             you@example.net --to {account} --header 'Subject: hello'\n  curl {trust} --user \
+             {account} 'imaps://{host}{}/INBOX;MAILINDEX=1'\n",
+            at(smtp_port, 25),
+            at(imap_port, 993)
+        )
+    }
+
+    fn left(&self) -> String {
+        if let Some(why) = &self.not_examined {
+            return format!("\n{why}\n");
+        }
+        if self.domain.is_none() {
+            return String::new();
+        }
+        let has_address =
+            (self.records.iter()).any(|record| ["A", "AAAA"].contains(&&*record.kind));
+        let is_said = |finding: &Finding| match finding.check.as_str() {
+            "hostname" => has_address,
+            "certificate" => self.self_signed.is_some(),
+            check => PUBLISHED.contains(&check),
+        };
+        let others = self.findings.iter().filter(|finding| !is_said(finding));
+        let others = troubles_text(&others.cloned().collect::<Vec<_>>());
+        match others.is_empty() {
+            true => "\nRun `mailrook doctor` to check that these records are visible. It found no other problems.\n".to_owned(),
+            false => format!("\nRun `mailrook doctor` to check that these records are visible. It found these \
+             other problems:\n\n{others}"),
+        }
+    }
+
+    fn program(&self) -> String {
+        match self.config == Path::new(DEFAULT_PATH) {
+            true => "mailrook".to_owned(),
+            false => format!("mailrook --config {}", for_shell(&self.config)),
+        }
+    }
+}
+
+/// Host and port at which this machine reaches one of its services.
+fn place(config: &Config, service: &str) -> Option<(String, u16)> {
+    let services = config.listen.services();
+    let (_, addresses) = services.iter().find(|(name, _)| *name == service)?;
+    addresses.iter().find_map(|address| match address {
+        mailrook_config::ListenAddress::Any(port) => Some(("localhost".to_owned(), *port)),
+        mailrook_config::ListenAddress::Tcp(address) if address.ip().is_unspecified() => {
+            Some(("localhost".to_owned(), address.port()))
+        }
+        mailrook_config::ListenAddress::Tcp(address) => {
+            let host = match address.ip() {
+                IpAddr::V4(ip) => ip.to_string(),
+                IpAddr::V6(ip) => format!("[{ip}]"),
+            };
+            Some((host, address.port()))
+        }
+        mailrook_config::ListenAddress::Unix(_) | mailrook_config::ListenAddress::Systemd(_) => {
+            None
+        }
+    })
+}
+
+fn numeric(host: &str) -> &str {
+    match host {
+        "localhost" => "127.0.0.1",
+        address => address,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(listen: &str) -> Config {
+        let text = format!(
+            "hostname = \"mail.example.org\"\n[[tls.certificate]]\nchain = \"a.pem\"\nkey = \"a.key\"\n[listen]\n{listen}"
+        );
+        Config::parse(&text, Path::new(DEFAULT_PATH)).unwrap()
+    }
+
+    fn report() -> SetupReport {
+        let account = Address::parse("alice@example.org").unwrap();
+        SetupReport {
+            host_name: "mail.example.org".to_owned(),
+            config: DEFAULT_PATH.into(),
+            runs: true,
+            domain: Some(account.domain.clone()),
+            account: Some(account),
+            ..SetupReport::default()
+        }
+    }
+
+    #[test]
+    fn a_newcomer_is_told_what_to_type() {
+        let own = SelfSignedCertificate {
+            sha256: "AB:CD".to_owned(),
+            ca: "/etc/mailrook/tls/ca.pem".into(),
+        };
+        let first = SetupReport {
+            self_signed: Some(own),
+            runs: false,
+            ..report()
+        };
+        let text = first.text(&config(""));
+        for line in [
+            "  reading   mail.example.org, port 993 (IMAP, TLS)\n",
+            "  sending   mail.example.org, port 465 (SMTP, TLS)\n",
+            "fingerprint is:\n  AB:CD\n",
+            "  [acme]\n  accept_terms = true\n",
+            "  mailrook serve\n",
+            "--server localhost --from",
+            "curl --cacert /etc/mailrook/tls/ca.pem --user alice@example.org 'imaps://localhost/INBOX;MAILINDEX=1'",
+        ] {
+            assert!(text.contains(line), "{line}\n{text}");
+        }
+        assert!(!text.contains("password  "), "{text}");
+    }
+
+    #[test]
+    fn a_trusted_certificate_and_other_ports_are_used() {
+        let text = report().text(&config(
+            "smtp = [\"127.0.0.1:2525\"]\nimaps = [\"*:9993\"]\n",
+        ));
+        assert!(text.contains("--server 127.0.0.1:2525 "), "{text}");
+        assert!(
+            text.contains("curl --resolve mail.example.org:9993:127.0.0.1 --user alice@example.org 'imaps://mail.example.org:9993/INBOX"),
+            "{text}"
+        );
+        assert!(
+            !text.contains("fingerprint") && !text.contains("Start the server"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn nothing_is_said_twice() {
+        let finding = |check: &str, found: &str| {
+            Finding::new(
+                mailrook_admin_api::Severity::Broken,
+                check,
+                &"example.org",
+                found,
+            )
+        };
+        let findings = vec![finding("mx", "No MX."), finding("ptr", "No PTR.")];
+        let text = SetupReport {
+            findings,
+            ..report()
+        }
+        .text(&config(""));
+        assert!(
+            text.contains("No PTR. (ptr)") && !text.contains("No MX."),
+            "{text}"
+        );
+        let text = report().text(&config(""));
+        assert!(text.ends_with("It found no other problems.\n"), "{text}");
+    }
+
+    #[test]
+    fn the_server_has_a_record_for_each_address() {
+        let host = Domain::parse("mail.example.org").unwrap();
+        let addresses = ["192.0.2.1", "2001:db8::1"].map(|ip| ip.parse().unwrap());
+        let kinds: Vec<_> = host_records(&host, &addresses)
+            .into_iter()
+            .map(|record| (record.kind, record.value))
+            .collect();
+        assert_eq!(kinds[0], ("A".to_owned(), "192.0.2.1".to_owned()));
+        assert_eq!(kinds[1].0, "AAAA");
+    }
+}

@@ -1,0 +1,254 @@
+//! Runs the steps of a setup. Each step may already have been completed or interrupted in an
+//! earlier run.
+
+use std::{
+    fs, io,
+    os::unix::fs::{MetadataExt, PermissionsExt, chown},
+    path::Path,
+    process::Command,
+};
+
+use mailrook_admin_cli::CliError;
+use mailrook_privileges::{self as privileges, UnixIdentity, make_data_dir, make_open_folder};
+use mailrook_transport::JoinToken;
+
+use super::{
+    certificate::{self, CertificateSource},
+    files::free_name,
+    machine::{self, ServerStarter, USER},
+    plan::{FileChange, SetupGoal, SetupStep},
+    temporary_server::{self, TemporaryServer},
+};
+
+/// Drop-in that lets the unit use a non-default data directory; see the comments in the unit.
+const DROP_IN: &str = "/etc/systemd/system/mailrook.service.d/data-dir.conf";
+
+/// Inputs that the setup steps need in addition to the [`SetupGoal`].
+pub struct StepContext<'a> {
+    /// Text of the configuration, if it is to be written.
+    pub text: &'a str,
+    /// Path of this program.
+    pub program: &'a Path,
+    /// Token with which this machine joins a cluster.
+    pub token: Option<&'a JoinToken>,
+    /// Method of starting the server.
+    pub starter: ServerStarter,
+}
+
+/// Runs one step, and returns the temporary server if the step started it.
+pub fn carry_out(
+    step: &SetupStep,
+    wanted: &SetupGoal<'_>,
+    means: &StepContext<'_>,
+) -> Result<Option<TemporaryServer>, CliError> {
+    let failed = |what: &str, path: &Path| {
+        let what = format!("cannot {what} {}", path.display());
+        move |error| CliError::Refused(explain(&what, &error))
+    };
+    let folder = certificate::folder(wanted.path);
+    match step {
+        SetupStep::MakeUser(name) => make_user(name, &wanted.config.data_dir)?,
+        SetupStep::MakeCertificate => {
+            make_certificate(wanted, means).map_err(failed("create a certificate in", &folder))?
+        }
+        SetupStep::TakeCertificate(lineage) => {
+            let owner = owner(wanted, means.starter)?;
+            certificate::take_certbots(lineage, wanted.path, means.program, owner.as_ref())
+                .map_err(failed("copy the certificate to", &folder))?;
+        }
+        SetupStep::WriteConfiguration(path) => {
+            match wanted.certificate {
+                // An interrupted setup may not have made the key readable by the server's user.
+                CertificateSource::Own => make_certificate(wanted, means)
+                    .map_err(failed("create a certificate in", &folder))?,
+                // The administrator's certificate, which root has put where this configuration
+                // expects it.
+                CertificateSource::Configured if wanted.file != FileChange::Amended => {
+                    let owner = owner(wanted, means.starter)?;
+                    certificate::give_key(&folder, owner.as_ref())
+                        .map_err(failed("change the owner of the key in", &folder))?;
+                }
+                _ => {}
+            }
+            write(path, means.text, wanted.file).map_err(failed("write", path))?;
+        }
+        SetupStep::FoundCluster => {
+            temporary_server::run(mailrook(wanted, means).args(["cluster", "init"]))?
+        }
+        SetupStep::Join => join(wanted, means)?,
+        SetupStep::PermitDataDir(path) => {
+            // The unit creates only the default data directory.
+            let owner = UnixIdentity::find(Some(USER)).map_err(CliError::Refused)?;
+            make_data_dir(path, owner.as_ref()).map_err(failed("make", path))?;
+            let drop_in = Path::new(DROP_IN);
+            permit(path, drop_in).map_err(failed("write", drop_in))?;
+        }
+        SetupStep::StartService { restart } => temporary_server::start_service(*restart)?,
+        SetupStep::StartForNow => {
+            return TemporaryServer::start(means.program, wanted.path).map(Some);
+        }
+    }
+    Ok(None)
+}
+
+/// Adds a remedy to an error, where one is known.
+fn explain(what: &str, error: &io::Error) -> String {
+    let remedy = match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            "; free space on that disk, then run setup again"
+        }
+        io::ErrorKind::PermissionDenied => "; run setup as root: `sudo mailrook setup`",
+        io::ErrorKind::ReadOnlyFilesystem => "; mount the file system read-write",
+        io::ErrorKind::AlreadyExists => {
+            "; another process has just created it: check it, then run setup again"
+        }
+        _ => "",
+    };
+    format!("{what}: {error}{remedy}")
+}
+
+/// User who must be able to read the server's key; `None` for this process's user.
+fn owner(wanted: &SetupGoal<'_>, starter: ServerStarter) -> Result<Option<UnixIdentity>, CliError> {
+    match user(wanted.config.user.as_deref(), starter) {
+        Some(user) => UnixIdentity::find(Some(user)).map_err(CliError::Refused),
+        None if privileges::is_root() => Ok(UnixIdentity::owner(&wanted.config.data_dir)),
+        None => Ok(None),
+    }
+}
+
+/// User that the server runs as, if known.
+fn user(configured: Option<&str>, starter: ServerStarter) -> Option<&str> {
+    // The unit names a user, too.
+    configured.or((starter == ServerStarter::Systemd).then_some(USER))
+}
+
+fn make_certificate(wanted: &SetupGoal<'_>, means: &StepContext<'_>) -> io::Result<()> {
+    let owner =
+        owner(wanted, means.starter).map_err(|error| io::Error::other(error.to_string()))?;
+    certificate::make_own(
+        &certificate::folder(wanted.path),
+        &wanted.config.hostname,
+        &machine::addresses(),
+        owner.as_ref(),
+    )
+}
+
+fn make_user(name: &str, home: &Path) -> Result<(), CliError> {
+    let mut command = Command::new("useradd");
+    command.args(["--system", "--user-group", "--no-create-home", "--home-dir"]);
+    command
+        .arg(home)
+        .args(["--shell", "/usr/sbin/nologin", name]);
+    temporary_server::run(&mut command).map_err(|error| {
+        CliError::Refused(format!(
+            "the user {name} does not exist and cannot be created ({error}); create it by hand, \
+             then run setup again"
+        ))
+    })
+}
+
+fn mailrook(wanted: &SetupGoal<'_>, means: &StepContext<'_>) -> Command {
+    let mut command = Command::new(means.program);
+    command.arg("--config").arg(wanted.path);
+    command
+}
+
+fn join(wanted: &SetupGoal<'_>, means: &StepContext<'_>) -> Result<(), CliError> {
+    let Some(token) = means.token else {
+        return Err(CliError::Refused("a token is needed to join".to_owned()));
+    };
+    // Passed on standard input, as every user of the machine can read a command's arguments.
+    let mut command = mailrook(wanted, means);
+    temporary_server::run_with_input(
+        command.args(["node", "join", "-"]),
+        token.encode().as_bytes(),
+    )
+}
+
+/// Writes the configuration atomically.
+fn write(path: &Path, text: &str, change: FileChange) -> io::Result<()> {
+    let folder = path.parent().unwrap_or(Path::new("/"));
+    make_open_folder(folder)?;
+    let mut file = tempfile::NamedTempFile::new_in(folder)?;
+    io::Write::write_all(&mut file, text.as_bytes())?;
+    let permissions = fs::Permissions::from_mode(0o644);
+    file.as_file().set_permissions(permissions)?;
+    match (change, fs::metadata(path)) {
+        (FileChange::Replaced, Ok(_)) => {
+            fs::copy(path, free_name(path))?;
+        }
+        (FileChange::Amended, Ok(present)) => {
+            file.as_file().set_permissions(present.permissions())?;
+            chown(file.path(), Some(present.uid()), Some(present.gid()))?;
+        }
+        _ => {}
+    }
+    file.as_file().sync_all()?;
+    match change {
+        FileChange::Made => file.persist_noclobber(path),
+        _ => file.persist(path),
+    }
+    .map_err(|error| error.error)?;
+    fs::File::open(folder)?.sync_all()
+}
+
+fn permit(data_dir: &Path, drop_in: &Path) -> io::Result<()> {
+    // systemd expands "%", and ends an unquoted path at a space.
+    let path = format!("\"{}\"", data_dir.display().to_string().replace('%', "%%"));
+    let text = format!(
+        "# Written by `mailrook setup`: wait for the data directory to be mounted, and allow \
+         writes to it.\n[Unit]\nRequiresMountsFor={path}\n[Service]\nReadWritePaths={path}\n"
+    );
+    fs::create_dir_all(drop_in.parent().unwrap_or(Path::new("/")))?;
+    fs::write(drop_in, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_configuration_is_never_overwritten_by_the_way() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("etc/mailrook.toml");
+        let old = |name: &str| fs::read_to_string(path.with_file_name(name)).unwrap();
+        write(&path, "one", FileChange::Made).unwrap();
+        let error = write(&path, "two", FileChange::Made).unwrap_err();
+        assert!(
+            explain("cannot write it", &error).contains("; another process has just created it")
+        );
+        assert_eq!(old("mailrook.toml"), "one");
+        for text in ["two", "three"] {
+            write(&path, text, FileChange::Replaced).unwrap();
+        }
+        assert_eq!(old("mailrook.toml"), "three");
+        assert_eq!(old("mailrook.toml.old"), "one");
+        assert_eq!(old("mailrook.toml.old2"), "two");
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+        write(&path, "four", FileChange::Amended).unwrap();
+        assert_eq!(
+            fs::metadata(&path).unwrap().permissions().mode() & 0o777,
+            0o600
+        );
+        assert_eq!(fs::read_dir(path.parent().unwrap()).unwrap().count(), 3);
+    }
+
+    #[test]
+    fn the_key_is_for_whom_the_server_runs_as() {
+        assert_eq!(user(Some("mail"), ServerStarter::Systemd), Some("mail"));
+        assert_eq!(user(None, ServerStarter::Systemd), Some("mailrook"));
+        assert_eq!(user(None, ServerStarter::Nobody), None);
+    }
+
+    #[test]
+    fn the_service_is_let_to_another_disk() {
+        let folder = tempfile::tempdir().unwrap();
+        let drop_in = folder.path().join("mailrook.service.d/data-dir.conf");
+        permit(Path::new("/srv/mail 100%"), &drop_in).unwrap();
+        let text = fs::read_to_string(&drop_in).unwrap();
+        assert!(
+            text.contains("\nReadWritePaths=\"/srv/mail 100%%\"\n"),
+            "{text}"
+        );
+    }
+}

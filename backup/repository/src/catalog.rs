@@ -1,0 +1,48 @@
+//! Access to a repository without the secret key.
+
+use std::collections::HashMap;
+
+use crate::{
+    BackupError, BackupTarget, SnapshotSummary, Verified, VerifyDepth, rate::RateLimit,
+    repository::Repository, storage, verify::verify,
+};
+
+/// Lists backups and verifies their integrity.
+///
+/// Without the secret key, it cannot detect that an attacker has replaced the entire repository,
+/// including the signing key.
+pub struct BackupCatalog {
+    repository: Repository,
+    rate: RateLimit,
+}
+
+impl BackupCatalog {
+    /// Opens the repository at `target`.
+    pub fn open(target: &BackupTarget) -> Result<BackupCatalog, BackupError> {
+        let repository =
+            Repository::open(storage::open(target)?, target).map_err(BackupError::for_reader)?;
+        Ok(BackupCatalog {
+            repository,
+            rate: RateLimit::default(),
+        })
+    }
+
+    /// Limits the average read rate of verification; 0 means unlimited.
+    pub fn set_rate_limit(&self, bytes_per_second: u64) {
+        self.rate.set(Some(bytes_per_second));
+    }
+
+    /// Lists snapshots, oldest first.
+    pub fn snapshots(&self) -> Result<Vec<SnapshotSummary>, BackupError> {
+        Ok(self.repository.snapshots(&HashMap::new())?.0)
+    }
+
+    /// Checks the repository, as [`BackupWriter::verify`](crate::BackupWriter::verify) does.
+    pub fn verify(
+        &self,
+        depth: VerifyDepth,
+        progress: &(dyn Fn(u64, u64) + Sync),
+    ) -> Result<Verified, BackupError> {
+        verify(&self.repository, depth, &self.rate, progress)
+    }
+}

@@ -1,0 +1,227 @@
+//! Reading objects from packs.
+
+use std::{collections::HashMap, ops::Range, sync::Arc};
+
+use parking_lot::{Mutex, RwLock};
+
+use crate::{
+    BackupError, Identity,
+    age::{self, PayloadKey},
+    known::{KnownObjects, KnownPack},
+    pack::PackId,
+    parallel,
+    rate::RateLimit,
+    repository::Repository,
+    secrets::ObjectId,
+};
+
+/// Objects separated by at most this many bytes are read in one request.
+const GAP_BYTES_MAX: u64 = 256 * 1024;
+/// Maximum bytes read by one request.
+const REQUEST_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// Number of concurrent requests.
+const REQUESTS: usize = 8;
+/// Maximum number of packs whose keys and indexes are cached, about 50 MB.
+const OPEN_PACKS_MAX: usize = 256;
+
+/// Reads objects by id.
+pub(crate) struct ObjectReader {
+    pub(crate) repository: Repository,
+    pub(crate) identity: Identity,
+    known: RwLock<KnownObjects>,
+    packs: Mutex<HashMap<PackId, Arc<OpenPack>>>,
+    pub(crate) rate: RateLimit,
+}
+
+/// Pack whose header is decrypted.
+struct OpenPack {
+    header_len: u64,
+    plain_len: u64,
+    key: PayloadKey,
+    /// Object locations, sorted by id.
+    objects: Vec<(ObjectId, Range<u64>)>,
+}
+
+/// An object's location in a decrypted pack, and its position in the result.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    pack: PackId,
+    begin: u64,
+    end: u64,
+    at: usize,
+}
+
+impl ObjectReader {
+    /// Reads the index of every pack.
+    pub(crate) fn new(
+        repository: Repository,
+        identity: Identity,
+    ) -> Result<ObjectReader, BackupError> {
+        let known = RwLock::default();
+        repository.refresh(&known)?;
+        Ok(ObjectReader {
+            repository,
+            identity,
+            known,
+            packs: Mutex::default(),
+            rate: RateLimit::default(),
+        })
+    }
+
+    /// Returns the first of `ids` that is stored.
+    pub(crate) fn find_one(&self, ids: impl Iterator<Item = ObjectId>) -> Option<ObjectId> {
+        let known = self.known.read();
+        ids.into_iter().find(|id| known.find(*id).next().is_some())
+    }
+
+    /// Reads objects, in the order of `ids`.
+    pub(crate) fn read(&self, ids: &[ObjectId]) -> Result<Vec<Vec<u8>>, BackupError> {
+        let mut places = Vec::with_capacity(ids.len());
+        for (at, id) in ids.iter().enumerate() {
+            let (pack, range) = self.locate(*id)?;
+            places.push(Place {
+                pack,
+                begin: range.start,
+                end: range.end,
+                at,
+            });
+        }
+        places.sort_unstable();
+        let objects = Mutex::new(vec![Vec::new(); ids.len()]);
+        parallel::for_each(REQUESTS, &requests(&places), |places| {
+            let (Some(first), Some(end)) =
+                (places.first(), places.iter().map(|place| place.end).max())
+            else {
+                return Ok(());
+            };
+            let content = match self.read_pack(first.pack, first.begin..end) {
+                // The damage may lie between the objects, or a later backup may have stored them
+                // again.
+                Err(error) if error.is_damage() => {
+                    for place in *places {
+                        let object = self.read_any_copy(ids[place.at])?;
+                        objects.lock()[place.at] = object;
+                    }
+                    return Ok(());
+                }
+                content => content?,
+            };
+            let mut objects = objects.lock();
+            for place in *places {
+                let range =
+                    (place.begin - first.begin) as usize..(place.end - first.begin) as usize;
+                objects[place.at] = content[range].to_vec();
+            }
+            Ok(())
+        })?;
+        Ok(objects.into_inner())
+    }
+
+    /// Finds the pack that contains an object, and the object's range in it.
+    fn locate(&self, id: ObjectId) -> Result<(PackId, Range<u64>), BackupError> {
+        self.try_copies(id, |pack, place| Ok((pack, place)))
+    }
+
+    fn read_any_copy(&self, id: ObjectId) -> Result<Vec<u8>, BackupError> {
+        self.try_copies(id, |pack, place| self.read_pack(pack, place))
+    }
+
+    /// Calls `attempt` for each copy of an object until one succeeds. Packs known to be damaged are
+    /// tried last.
+    fn try_copies<T>(
+        &self,
+        id: ObjectId,
+        attempt: impl Fn(PackId, Range<u64>) -> Result<T, BackupError>,
+    ) -> Result<T, BackupError> {
+        let mut packs: Vec<KnownPack> = self.known.read().find(id).copied().collect();
+        packs.sort_by_key(|pack| pack.is_damaged);
+        let mut failure: Option<BackupError> = None;
+        for pack in packs {
+            let result = self.open_pack(pack.id).and_then(|open| {
+                let found = open.objects.binary_search_by_key(&id, |(id, _)| *id);
+                let found = found.map_err(|_| self.damaged(id))?;
+                attempt(pack.id, open.objects[found].1.clone())
+            });
+            match result {
+                Ok(found) => return Ok(found),
+                // Do not report an object as lost while one of its copies is merely unreachable.
+                Err(error) if failure.as_ref().is_none_or(BackupError::is_damage) => {
+                    failure = Some(error);
+                }
+                Err(_) => {}
+            }
+        }
+        Err(failure.unwrap_or_else(|| self.damaged(id)))
+    }
+
+    fn open_pack(&self, pack: PackId) -> Result<Arc<OpenPack>, BackupError> {
+        if let Some(open) = self.packs.lock().get(&pack) {
+            return Ok(open.clone());
+        }
+        let index = self.repository.read_index(pack)?;
+        let (header_len, key) =
+            age::open_header(&self.identity, &index.header).map_err(|error| {
+                self.repository
+                    .undecryptable(&pack.file(), &self.identity, error)
+            })?;
+        let mut objects: Vec<_> = index.objects().collect();
+        objects.sort_unstable_by_key(|(id, _)| *id);
+        let open = Arc::new(OpenPack {
+            header_len: header_len as u64,
+            plain_len: index.plain_len,
+            key,
+            objects,
+        });
+        let mut packs = self.packs.lock();
+        if packs.len() >= OPEN_PACKS_MAX {
+            packs.clear();
+        }
+        packs.insert(pack, open.clone());
+        Ok(open)
+    }
+
+    /// Reads and decrypts a part of a pack.
+    fn read_pack(&self, pack: PackId, plain: Range<u64>) -> Result<Vec<u8>, BackupError> {
+        let open = self.open_pack(pack)?;
+        let (first, sealed, to_end) = age::sealed_range(plain.clone(), open.plain_len);
+        self.rate.take((sealed.end - sealed.start) as usize);
+        let place = open.header_len + sealed.start..open.header_len + sealed.end;
+        let sealed = self.repository.storage.read_range(&pack.file(), place)?;
+        let mut content = open
+            .key
+            .open(first, &sealed, to_end)
+            .map_err(|error| self.repository.damaged(&pack.file(), error.to_string()))?;
+        let skip = (plain.start - first * age::CHUNK_BYTES as u64) as usize;
+        let len = (plain.end - plain.start) as usize;
+        content.truncate(skip + len);
+        content.drain(..skip);
+        Ok(content)
+    }
+
+    pub(crate) fn damaged(&self, id: ObjectId) -> BackupError {
+        let name = format!("object {}", hex::encode(id.0));
+        self.repository
+            .damaged(&name, "no pack contains an intact copy")
+    }
+}
+
+/// Groups sorted object locations into read requests.
+fn requests(mut places: &[Place]) -> Vec<&[Place]> {
+    let mut requests = Vec::new();
+    while let Some(first) = places.first() {
+        let mut end = first.end;
+        let mut count = 0;
+        for place in places {
+            let near = place.pack == first.pack && place.begin <= end + GAP_BYTES_MAX;
+            if count > 0 && !(near && place.end - first.begin <= REQUEST_BYTES_MAX) {
+                break;
+            }
+            end = end.max(place.end);
+            count += 1;
+        }
+        let (request, rest) = places.split_at(count);
+        requests.push(request);
+        places = rest;
+    }
+    requests
+}

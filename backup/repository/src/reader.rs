@@ -1,0 +1,526 @@
+//! Reading backups with the administrator's secret key.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    ops::{ControlFlow, Range},
+    path::Path,
+    sync::Arc,
+};
+
+use mailrook_kv::KeySpace;
+use parking_lot::Mutex;
+
+use crate::{
+    ArchivedEntry, BackupError, BackupTarget, GroupPosition, GroupSummary, Identity, SnapshotId,
+    SnapshotSummary, age,
+    archive::{self, GroupLog, LogPart},
+    group_writer::space_number,
+    index_cache::IndexCache,
+    latest::unless_damaged,
+    object_reader::ObjectReader,
+    parallel,
+    records::{self, RecordVisitor},
+    recovery_points::{self, MissingEntries},
+    repository::Repository,
+    secrets::{ObjectId, ObjectNames},
+    storage,
+};
+
+/// Number of record runs read in one batch.
+const RUNS_AT_A_TIME: usize = 64;
+/// Size of the run cache for single-record lookups.
+const KEPT_RUN_BYTES: usize = 64 * 1024 * 1024;
+/// Number of log files read in one batch, to hide S3 request latency.
+const LOG_FILES_AT_A_TIME: usize = 64;
+/// Maximum size of a batch of log files; a single file can hold 8 MB.
+const LOG_BYTES_AT_A_TIME: u64 = 32 * 1024 * 1024;
+/// Number of threads that read log files.
+const LOG_READERS: usize = 16;
+
+/// Reads backups. Calls block, and may come from several threads.
+pub struct BackupReader {
+    objects: Arc<ObjectReader>,
+    names: Arc<[ObjectNames]>,
+    /// Cache of snapshots, which are immutable.
+    snapshots: Mutex<HashMap<SnapshotId, SnapshotSummary>>,
+}
+
+impl BackupReader {
+    /// Opens the repository at `target` with the secret key.
+    pub fn open(target: &BackupTarget, identity: &Identity) -> Result<BackupReader, BackupError> {
+        BackupReader::open_in(
+            Repository::open(storage::open(target)?, target).map_err(BackupError::for_reader)?,
+            identity,
+        )
+    }
+
+    /// Opens the repository, using the index cache that a local server keeps under `folder`, if
+    /// any. See [`BackupWriter::cache_indexes`](crate::BackupWriter::cache_indexes).
+    pub fn open_with_copies(
+        target: &BackupTarget,
+        identity: &Identity,
+        folder: &Path,
+    ) -> Result<BackupReader, BackupError> {
+        let repository =
+            Repository::open(storage::open(target)?, target).map_err(BackupError::for_reader)?;
+        if let Some(cache) = IndexCache::find(folder, repository.format.repository) {
+            // Cannot fail: the cache is not set yet.
+            let _ = repository.cache.set(cache);
+        }
+        BackupReader::open_in(repository, identity)
+    }
+
+    fn open_in(repository: Repository, identity: &Identity) -> Result<BackupReader, BackupError> {
+        let names = repository.format.unlock(repository.target(), identity)?;
+        Ok(BackupReader {
+            objects: Arc::new(ObjectReader::new(repository, identity.clone())?),
+            names: names.into(),
+            snapshots: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn repository(&self) -> &Repository {
+        &self.objects.repository
+    }
+
+    /// Limits the average rate of pack reads; 0 means unlimited.
+    pub fn set_rate_limit(&self, bytes_per_second: u64) {
+        self.objects.rate.set(Some(bytes_per_second));
+    }
+
+    /// Lists snapshots, oldest first.
+    pub fn snapshots(&self) -> Result<Vec<SnapshotSummary>, BackupError> {
+        let mut read = self.snapshots.lock();
+        let (snapshots, _) = self.repository().snapshots(&read)?;
+        *read = snapshots
+            .iter()
+            .map(|snapshot| (snapshot.id.clone(), snapshot.clone()))
+            .collect();
+        Ok(snapshots)
+    }
+
+    /// Returns the newest snapshot in which no Raft group is later than `time_ms`.
+    pub fn snapshot_before(&self, time_ms: i64) -> Result<SnapshotSummary, BackupError> {
+        let snapshots = self.snapshots()?;
+        let oldest_ms = snapshots.first().map(SnapshotSummary::recovery_point_ms);
+        let reaches = |snapshot: &&SnapshotSummary| snapshot.recovery_point_ms() <= time_ms;
+        let newest = match time_ms {
+            i64::MAX => snapshots.last(),
+            _ => snapshots
+                .iter()
+                .filter(reaches)
+                .max_by_key(|one| one.time_ms),
+        };
+        newest.cloned().ok_or_else(|| {
+            BackupError::NoSnapshot(match oldest_ms {
+                None => "there is no complete backup yet: create one with `mailrook backup create`"
+                    .to_owned(),
+                Some(oldest_ms) => format!(
+                    "no backup is that old: the earliest time that can be restored is {}",
+                    recovery_points::argument(oldest_ms)
+                ),
+            })
+        })
+    }
+
+    /// Time up to which the backup is known to be complete for every group, in Unix milliseconds.
+    pub fn complete_until_ms(&self) -> Result<i64, BackupError> {
+        // A damaged `log-end` only makes the result conservative. Verification reports the damage.
+        let end = self.repository().log_end().ok().flatten();
+        let archived_ms = end.map_or(i64::MIN, |end| end.time_ms);
+        let snapshots = self.snapshots()?;
+        let newest = snapshots.last().map(SnapshotSummary::recovery_point_ms);
+        Ok(archived_ms.max(newest.unwrap_or(i64::MIN)))
+    }
+
+    /// Decrypts the snapshot's private metadata.
+    pub fn private_facts(&self, snapshot: &SnapshotSummary) -> Result<Vec<u8>, BackupError> {
+        age::decrypt(&self.objects.identity, &snapshot.private).map_err(|error| {
+            let file = snapshot.id.file();
+            self.repository()
+                .undecryptable(&file, &self.objects.identity, error)
+        })
+    }
+
+    /// Opens one group of a snapshot.
+    pub fn group(&self, snapshot: &SnapshotId, group: u32) -> Result<GroupReader, BackupError> {
+        let summary = self.objects.repository.snapshot(snapshot)?;
+        let found = summary
+            .groups
+            .into_iter()
+            .find(|found| found.group == group);
+        match found {
+            Some(summary) => Ok(GroupReader {
+                objects: self.objects.clone(),
+                names: self.names.clone(),
+                summary,
+                kept_runs: Mutex::default(),
+            }),
+            None => Err(BackupError::NoSnapshot(format!(
+                "the backup {snapshot} has no group {group}"
+            ))),
+        }
+    }
+
+    /// Calls `visit` for each entry of a group's log after `position` and up to `until_ms`, in
+    /// order and without gaps, until `visit` breaks. Returns the position of the last visited
+    /// entry.
+    ///
+    /// Fails at the end if entries of that period may be missing, or follow entries with wrong
+    /// timestamps.
+    pub fn entries(
+        &self,
+        group: u32,
+        mut position: GroupPosition,
+        until_ms: i64,
+        visit: &mut dyn FnMut(ArchivedEntry) -> Result<ControlFlow<()>, BackupError>,
+    ) -> Result<GroupPosition, BackupError> {
+        // List snapshots before the log, so that the log listing includes all entries that they
+        // refer to.
+        let snapshots = self.snapshots()?;
+        let last_entries = self.repository().last_entries(snapshots.last())?;
+        let log = self.repository().expected_log(group, &last_entries)?;
+        let lacks_entries = |part: &LogPart| {
+            let reason = "it lacks log entries in the range given by its name";
+            self.repository().damaged(&log_file(group, part), reason)
+        };
+        let parts = log.parts(position, until_ms);
+        let (mut parts, mut at_once) = (&parts[..], 1);
+        while !parts.is_empty() {
+            let (now, later) = parts.split_at(count_at_once(parts, at_once));
+            let read = match self.read_parts(group, now) {
+                // The files before a damaged one are still visited.
+                Err(BackupError::Damaged { .. } | BackupError::Missing { .. }) if now.len() > 1 => {
+                    at_once = now.len() / 2;
+                    continue;
+                }
+                read => read?,
+            };
+            for (part, entries) in now.iter().zip(read) {
+                for entry in entries {
+                    if entry.index <= position.index || entry.index > part.last {
+                        continue;
+                    }
+                    if entry.index != position.index + 1 {
+                        return Err(lacks_entries(part));
+                    }
+                    if entry.time_ms > until_ms {
+                        recovery_points::check_none_later(
+                            group, &log, position, &snapshots, until_ms,
+                        )?;
+                        return Ok(position);
+                    }
+                    position = GroupPosition {
+                        index: entry.index,
+                        term: entry.term,
+                        time_ms: entry.time_ms,
+                    };
+                    if visit(entry)?.is_break() {
+                        return Ok(position);
+                    }
+                }
+                if position.index < part.last {
+                    return Err(lacks_entries(part));
+                }
+            }
+            // Batch only from the second read, because some callers need just the first entry.
+            (parts, at_once) = (later, LOG_FILES_AT_A_TIME);
+        }
+        match recovery_points::missing_after(group, &log, position, &snapshots) {
+            Some(missing) if missing.whole_until_ms < until_ms => {
+                Err(gap(&snapshots, &[(group, log)], group, missing, until_ms))
+            }
+            _ => Ok(position),
+        }
+    }
+
+    /// Checks that every group can be restored to `until_ms`, before any data is read.
+    pub fn check_recoverable(&self, until_ms: i64) -> Result<(), BackupError> {
+        let snapshots = self.snapshots()?;
+        let from = self.snapshot_before(until_ms)?;
+        let groups = snapshots.iter().flat_map(|snapshot| &snapshot.groups);
+        let groups: BTreeSet<u32> = groups.map(|group| group.group).collect();
+        let last_entries = self.repository().last_entries(snapshots.last())?;
+        let logs = groups.into_iter().map(|group| {
+            let log = self.repository().expected_log(group, &last_entries)?;
+            Ok((group, log))
+        });
+        let logs: Vec<(u32, GroupLog)> = logs.collect::<Result<_, BackupError>>()?;
+        for (group, log) in &logs {
+            let parts = log.parts(recovery_points::position_in(&from, *group), until_ms);
+            let end = parts
+                .last()
+                .map_or(recovery_points::position_in(&from, *group), LogPart::end);
+            if end.time_ms > until_ms {
+                recovery_points::check_none_later(*group, log, end, &snapshots, until_ms)?;
+                continue;
+            }
+            match recovery_points::missing_after(*group, log, end, &snapshots) {
+                Some(missing) if missing.whole_until_ms < until_ms => {
+                    return Err(gap(&snapshots, &logs, *group, missing, until_ms));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the position from which a log continues after [`BackupReader::entries`] failed at `position`: the end
+    /// of the damaged file, or of the gap. `None` if no file follows.
+    pub fn skip_damage(
+        &self,
+        group: u32,
+        position: GroupPosition,
+    ) -> Result<Option<GroupPosition>, BackupError> {
+        let log = self.repository().log(group)?;
+        Ok(match log.next_part(position) {
+            Some(damaged) => Some(damaged.end()),
+            None => log.first_after_gap(position).map(|first| GroupPosition {
+                index: first - 1,
+                ..position
+            }),
+        })
+    }
+
+    /// True if entries of a group are recorded as archived, whether or not their files exist.
+    pub fn expects_log(&self, group: u32) -> Result<bool, BackupError> {
+        let last_entries = self.repository().last_entries(self.snapshots()?.last())?;
+        Ok(last_entries.contains_key(&group))
+    }
+
+    /// Returns the errors of the damaged snapshot files that [`BackupReader::snapshots`] skips, and
+    /// an error if the newest snapshot is missing.
+    pub fn damaged_snapshots(&self) -> Result<Vec<BackupError>, BackupError> {
+        let repository = self.repository();
+        let latest = unless_damaged(repository.latest())?;
+        let (snapshots, mut damaged) = repository.snapshots(&self.snapshots.lock())?;
+        if let Some(latest) = latest
+            && snapshots
+                .last()
+                .is_none_or(|newest| newest.time_ms < latest.time_ms)
+            && snapshots.iter().all(|other| other.id != latest.id)
+            && damaged.iter().all(|(id, _)| *id != latest.id)
+        {
+            let error = repository.damaged(&latest.id.file(), "it is missing");
+            damaged.push((latest.id, error));
+        }
+        Ok(damaged.into_iter().map(|(_, error)| error).collect())
+    }
+
+    /// Reads a batch of a group's log files.
+    fn read_parts(
+        &self,
+        group: u32,
+        parts: &[LogPart],
+    ) -> Result<Vec<Vec<ArchivedEntry>>, BackupError> {
+        let read = Mutex::new(vec![Vec::new(); parts.len()]);
+        let numbers: Vec<usize> = (0..parts.len()).collect();
+        parallel::for_each(LOG_READERS, &numbers, |number| {
+            let repository = self.repository();
+            let name = log_file(group, &parts[*number]);
+            let sealed = repository.read_signed(&name)?;
+            let entries = age::decrypt(&self.objects.identity, &sealed)
+                .map_err(|error| repository.undecryptable(&name, &self.objects.identity, error))?;
+            let entries = archive::decode(&entries)
+                .ok_or_else(|| repository.damaged(&name, "its entries cannot be read"))?;
+            read.lock()[*number] = entries;
+            Ok(())
+        })?;
+        Ok(read.into_inner())
+    }
+}
+
+fn log_file(group: u32, part: &LogPart) -> String {
+    format!("{}/{}", archive::folder(group), part.file.name())
+}
+
+/// Number of leading parts to read in one batch: at most `files`, and at most
+/// [`LOG_BYTES_AT_A_TIME`] unless a single part is larger.
+fn count_at_once(parts: &[LogPart], files: usize) -> usize {
+    let mut bytes = 0;
+    let fits = |part: &&LogPart| {
+        bytes += part.bytes;
+        bytes <= LOG_BYTES_AT_A_TIME
+    };
+    parts.iter().take(files).take_while(fits).count().max(1)
+}
+
+fn gap(
+    snapshots: &[SnapshotSummary],
+    logs: &[(u32, GroupLog)],
+    group: u32,
+    missing: MissingEntries,
+    wanted_ms: i64,
+) -> BackupError {
+    BackupError::LogGap {
+        group,
+        first: missing.first,
+        last: missing.last,
+        nearest: recovery_points::nearest(snapshots, logs, wanted_ms),
+    }
+}
+
+/// Reads one group of a snapshot.
+pub struct GroupReader {
+    objects: Arc<ObjectReader>,
+    names: Arc<[ObjectNames]>,
+    summary: GroupSummary,
+    kept_runs: Mutex<KeptRuns>,
+}
+
+/// Cache of record runs read for single-record lookups.
+#[derive(Default)]
+struct KeptRuns {
+    runs: HashMap<ObjectId, Arc<Vec<u8>>>,
+    bytes: usize,
+}
+
+impl KeptRuns {
+    fn insert(&mut self, id: ObjectId, run: &Arc<Vec<u8>>) {
+        if self.bytes + run.len() > KEPT_RUN_BYTES {
+            *self = KeptRuns::default();
+        }
+        self.bytes += run.len();
+        self.runs.insert(id, Arc::clone(run));
+    }
+}
+
+impl GroupReader {
+    /// Position of the last log entry applied to this state.
+    pub fn position(&self) -> GroupPosition {
+        self.summary.position
+    }
+
+    /// Summary statistics of the group.
+    pub fn summary(&self) -> &GroupSummary {
+        &self.summary
+    }
+
+    /// Calls `visit` for each record with `start <= key < end`, in order, until it breaks.
+    pub fn records(
+        &self,
+        space: KeySpace,
+        range: Range<&[u8]>,
+        visit: &mut RecordVisitor<'_>,
+    ) -> Result<(), BackupError> {
+        if let Some(root) = self.summary.roots[space_number(space)] {
+            let runs = [ObjectId(root.run)];
+            // An early break by the visitor is not an error.
+            let _ = self.visit_runs(&runs, root.height, &range, visit)?;
+        }
+        Ok(())
+    }
+
+    fn visit_runs(
+        &self,
+        runs: &[ObjectId],
+        height: u8,
+        range: &Range<&[u8]>,
+        visit: &mut RecordVisitor<'_>,
+    ) -> Result<ControlFlow<()>, BackupError> {
+        for some in runs.chunks(RUNS_AT_A_TIME) {
+            for (id, run) in some.iter().zip(self.read_runs(some)?) {
+                let damaged = || self.objects.damaged(*id);
+                let mut flow = ControlFlow::Continue(());
+                if height == 0 {
+                    let mut visit_record = |key: &[u8], value: &[u8]| {
+                        if key < range.start {
+                            return ControlFlow::Continue(());
+                        }
+                        flow = if key < range.end {
+                            visit(key, value)
+                        } else {
+                            ControlFlow::Break(())
+                        };
+                        flow
+                    };
+                    records::visit_run(&run, &mut visit_record).ok_or_else(damaged)?;
+                } else {
+                    let below = runs_in_range(&run, range).ok_or_else(damaged)?;
+                    flow = self.visit_runs(&below, height - 1, range, visit)?;
+                }
+                if flow.is_break() {
+                    return Ok(flow);
+                }
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Reads record runs. A single run is cached, because the next lookup may need it too.
+    fn read_runs(&self, ids: &[ObjectId]) -> Result<Vec<Arc<Vec<u8>>>, BackupError> {
+        if let [id] = ids
+            && let Some(run) = self.kept_runs.lock().runs.get(id)
+        {
+            return Ok(vec![Arc::clone(run)]);
+        }
+        let stored = self.objects.read(ids)?.into_iter().zip(ids);
+        let runs = stored.map(|(stored, id)| {
+            let run = records::decompress(&stored).ok_or_else(|| self.objects.damaged(*id))?;
+            Ok(Arc::new(run))
+        });
+        let runs: Vec<_> = runs.collect::<Result<_, BackupError>>()?;
+        if let ([id], [run]) = (ids, &runs[..]) {
+            self.kept_runs.lock().insert(*id, run);
+        }
+        Ok(runs)
+    }
+
+    /// Reads a large value.
+    pub fn large_value(&self, key: &[u8]) -> Result<Vec<u8>, BackupError> {
+        let mut values = self.large_values(&[key])?;
+        Ok(values.pop().unwrap_or_default())
+    }
+
+    /// Reads several large values with few requests, and returns them in the order of `keys`.
+    ///
+    /// # Errors
+    /// Fails if a value is missing or unreadable.
+    pub fn large_values(&self, keys: &[&[u8]]) -> Result<Vec<Vec<u8>>, BackupError> {
+        let found = keys.iter().zip(self.stored_values(keys)?);
+        let found = found.map(|(key, value)| {
+            value.ok_or_else(|| {
+                let name = format!("the value of {}", hex::encode(key));
+                self.objects.repository.missing(&name)
+            })
+        });
+        found.collect()
+    }
+
+    /// Reads several large values with few requests, and returns them in the order of `keys`. A
+    /// value that is not stored is `None`.
+    pub fn stored_values(&self, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, BackupError> {
+        let group = self.summary.group;
+        let id = |key: &&[u8]| {
+            let ids = self.names.iter().map(|names| names.large_value(group, key));
+            self.objects.find_one(ids)
+        };
+        let ids: Vec<Option<ObjectId>> = keys.iter().map(id).collect();
+        let stored: Vec<ObjectId> = ids.iter().flatten().copied().collect();
+        let mut values = self.objects.read(&stored)?.into_iter();
+        let values = ids.iter().map(|id| id.and_then(|_| values.next()));
+        Ok(values.collect())
+    }
+}
+
+/// Returns the IDs of the children of `run` in the record tree that may hold keys in the range.
+fn runs_in_range(run: &[u8], range: &Range<&[u8]>) -> Option<Vec<ObjectId>> {
+    let mut below: Vec<ObjectId> = Vec::new();
+    let mut whole = true;
+    let mut visit = |first_key: &[u8], id: &[u8]| {
+        if first_key >= range.end {
+            return ControlFlow::Break(());
+        }
+        if first_key <= range.start {
+            // All earlier runs end before this one starts, so they are outside the range.
+            below.clear();
+        }
+        match id.try_into() {
+            Ok(id) => below.push(ObjectId(id)),
+            Err(_) => whole = false,
+        }
+        ControlFlow::Continue(())
+    };
+    records::visit_run(run, &mut visit)?;
+    whole.then_some(below)
+}

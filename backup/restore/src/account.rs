@@ -1,0 +1,306 @@
+//! `mailrook restore account`: restores mail into a running cluster.
+//!
+//! The secret key never leaves this command. The command rebuilds the account from the backup,
+//! compares it with the live account, and uploads what is missing.
+
+use clap::Args;
+use mailrook_admin_cli::{CliError, Context, counted};
+use mailrook_store_api::meta::AccountRecord;
+use mailrook_types::{Address, MailboxName, Timestamp};
+
+use super::{
+    SourceArguments,
+    account_report::AccountReport,
+    account_state::{AccountState, DirectoryState},
+    comparison::PresentMessages,
+    live_account::LiveAccount,
+    live_directory::{LiveDirectory, is_same_account},
+    losses::Losses,
+    mail_transfer::MailTransfer,
+    progress::Progress,
+    repository::RepositorySource,
+    routes::{Route, by_account, past_routes},
+    selection::{Selection, SelectionArguments},
+    sieve::SieveTransfer,
+};
+
+/// Arguments of `mailrook restore account`.
+#[derive(Debug, Args)]
+pub struct AccountArguments {
+    /// Address of the account, either now or at the time of the backup
+    #[arg(value_parser = Address::parse)]
+    address: Address,
+    #[command(flatten)]
+    source: SourceArguments,
+    #[command(flatten)]
+    selection: SelectionArguments,
+    /// Restore the mail into this existing account
+    #[arg(long, value_name = "ADDRESS", value_parser = Address::parse)]
+    into: Option<Address>,
+    /// Restore a copy of the mailboxes under this folder, separate from existing mail
+    #[arg(long, value_name = "MAILBOX", value_parser = MailboxName::parse)]
+    into_folder: Option<MailboxName>,
+    /// Show what is missing without restoring it
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Restores an account.
+pub(super) fn run_account(arguments: &AccountArguments, context: &Context) -> Result<(), CliError> {
+    let (source, selection) = arguments.selection.open(&arguments.source, context)?;
+    let result = DirectoryState::salvage(&source, |directory| {
+        let mut losses = Losses::default();
+        directory.report(&mut losses)?;
+        let restore = AccountRestore {
+            source: &source,
+            directory,
+            live: &LiveDirectory::load(context)?,
+            selection: &selection,
+            into_folder: arguments.into_folder.as_ref(),
+            dry_run: arguments.dry_run,
+            context,
+        };
+        let record = restore.find_record(arguments)?;
+        let destination = restore.destination(&record, arguments.into.as_ref())?;
+        let mut report = restore.run(&record, destination.as_ref())?;
+        if arguments.into.is_none() {
+            let routes =
+                by_account(&past_routes(directory)?).remove(&record.address.to_lowercase());
+            restore.restore_routes(
+                &routes.unwrap_or_default(),
+                &record,
+                destination.as_ref(),
+                &mut report,
+            )?;
+        }
+        let addresses = [&record.address, &arguments.address].map(Address::to_lowercase);
+        for (address, loss) in directory.removals_since(selection.deleted_since) {
+            if addresses.contains(&address) {
+                report.losses.push(loss);
+            }
+        }
+        losses.add_all(&record.address, &report.losses);
+        source.warn_if_short(context);
+        report.print(&source, &losses, context);
+        losses.check(report.restored(), arguments.dry_run)?;
+        match destination {
+            Some(destination) if report.missing() == 0 && !report.creates => {
+                let is_at_end = arguments.source.at.is_none();
+                restore.check_empty_result(&record, &destination, &report, is_at_end)
+            }
+            _ => Ok(()),
+        }
+    });
+    source.warn_of_damage(context);
+    result
+}
+
+pub(super) fn unexpected() -> CliError {
+    CliError::Refused("unexpected response from the server".to_owned())
+}
+
+/// Settings for restoring one or more accounts.
+#[derive(Clone, Copy)]
+pub(super) struct AccountRestore<'a> {
+    pub(super) source: &'a RepositorySource,
+    pub(super) directory: &'a DirectoryState<'a>,
+    pub(super) live: &'a LiveDirectory,
+    pub(super) selection: &'a Selection,
+    pub(super) into_folder: Option<&'a MailboxName>,
+    pub(super) dry_run: bool,
+    pub(super) context: &'a Context,
+}
+
+impl AccountRestore<'_> {
+    /// Finds the account in the backup. If the address has a live account, searches by id, because
+    /// the account may have been renamed.
+    fn find_record(&self, arguments: &AccountArguments) -> Result<AccountRecord, CliError> {
+        let address = &arguments.address;
+        let by_address = self.directory.account(address)?.map(|record| *record);
+        let by_id = match self.live.account(address) {
+            Some(live) => {
+                let mut accounts = self.directory.accounts()?.into_iter();
+                accounts.find(|record| is_same_account(live, record))
+            }
+            None => None,
+        };
+        let record = match arguments.into {
+            Some(_) => by_address.or(by_id),
+            None => by_id.or(by_address),
+        };
+        record.ok_or_else(|| {
+            self.directory
+                .no_account(address, &self.source.target_time_text())
+        })
+    }
+
+    /// Current address of the account that receives the mail; `None` if the account must be
+    /// created.
+    fn destination(
+        &self,
+        record: &AccountRecord,
+        into: Option<&Address>,
+    ) -> Result<Option<Address>, CliError> {
+        let Some(into) = into else {
+            return self.live.locate(record, self.context);
+        };
+        match self.live.account(into) {
+            Some(account) => Ok(Some(account.user.clone())),
+            None => Err(CliError::Refused(format!(
+                "there is no account {into}: add it with `mailrook account add {into}`"
+            ))),
+        }
+    }
+
+    /// Restores an account's mail into `destination`, or into a new account with its address and passwords.
+    pub(super) fn run(
+        &self,
+        record: &AccountRecord,
+        destination: Option<&Address>,
+    ) -> Result<AccountReport, CliError> {
+        let progress = Progress::new(self.context);
+        progress.show(&format!("{}: reading the backup", record.address));
+        let (place, since) = ((record.shard, record.id), self.selection.deleted_since);
+        AccountState::salvage(self.source, place, since, |state| {
+            let had = self.selection.candidates(state)?;
+            let names: Vec<&str> = had.iter().map(|of| of.info.name.as_str()).collect();
+            if let Some(folder) = &self.selection.folder
+                && since.is_none()
+                && state.replay.problems.is_empty()
+                && !names.iter().any(|name| self.selection.takes_folder(name))
+            {
+                return Err(CliError::Refused(format!(
+                    "{} had no mailbox {folder:?} {}; it had: {}",
+                    record.address,
+                    self.source.target_time_text(),
+                    names.join(", ")
+                )));
+            }
+            let address = destination.unwrap_or(&record.address);
+            let is_staged = destination.is_none() && !self.dry_run;
+            let mut target = match is_staged {
+                true => LiveAccount::stage(self.directory, self.live, record, self.context)?,
+                false => LiveAccount::new(address.clone(), self.context),
+            };
+            let mut present = match destination {
+                Some(_) => target.list_messages(self.into_folder.map(MailboxName::as_str))?,
+                None => PresentMessages::default(),
+            };
+            // Ids from the backup are meaningless in another account.
+            let live = self.live.account(address);
+            if since.is_some() && live.is_some_and(|live| is_same_account(live, record)) {
+                present.exclude(&state.replay.deletions.lookalikes(&state.contents()?));
+            }
+            let mut report = AccountReport {
+                address: address.clone(),
+                dry_run: self.dry_run,
+                mailboxes: Vec::new(),
+                selected: 0,
+                creates: destination.is_none(),
+                first_deletion: state.replay.deletions.first,
+                notes: Vec::new(),
+                losses: state.replay.problems.clone(),
+            };
+            if *address != record.address {
+                report
+                    .notes
+                    .push(format!("The account in the backup is {}.", record.address));
+            }
+            let transfer = MailTransfer {
+                restore: self,
+                state,
+                target: &mut target,
+                is_staged,
+                progress: &progress,
+                report: &mut report,
+            };
+            let mut result = transfer.run(&had, present);
+            let sieve = SieveTransfer {
+                restore: self,
+                target: &target,
+                is_new: destination.is_none(),
+                report: &mut report,
+            };
+            result = result.and_then(|()| sieve.run(state));
+            if is_staged {
+                result = result.and_then(|()| target.publish(record));
+                if result.is_err() && target.remove().is_err() {
+                    self.context.output.warn(&format!(
+                        "the partly restored account {} may remain: the next restore of {address} replaces it",
+                        target.address
+                    ));
+                }
+            }
+            result.map(|()| report)
+        })
+    }
+
+    /// Adds the aliases and catch-alls that were removed with an account. For an existing account they are only
+    /// listed: they may have been removed on purpose.
+    pub(super) fn restore_routes(
+        &self,
+        routes: &[Route],
+        record: &AccountRecord,
+        destination: Option<&Address>,
+        report: &mut AccountReport,
+    ) -> Result<(), CliError> {
+        // Routes follow a renamed account.
+        if destination.is_some_and(|address| *address != record.address) {
+            return Ok(());
+        }
+        for route in routes.iter().filter(|route| !route.exists(self.live)) {
+            if destination.is_some() || route.is_superseded(self.live) {
+                report.notes.push(format!(
+                    "Changed since the backup, and left unchanged: {route}."
+                ));
+            } else if self.dry_run {
+                report.notes.push(format!("Missing: {route}."));
+            } else {
+                match route.add(self.context)? {
+                    Ok(()) => report.notes.push(format!("Restored: {route}.")),
+                    Err(refusal) => report.losses.push(refusal),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a restore found nothing missing and that is unlikely to be what the user intended.
+    fn check_empty_result(
+        &self,
+        record: &AccountRecord,
+        destination: &Address,
+        report: &AccountReport,
+        is_at_end: bool,
+    ) -> Result<(), CliError> {
+        if is_at_end && self.selection.deleted_since.is_none() {
+            // The latest recovery point includes the deletion that the restore is meant to undo.
+            let selection = Selection {
+                deleted_since: Some(Timestamp(i64::MIN)),
+                ..self.selection.clone()
+            };
+            let search = AccountRestore {
+                selection: &selection,
+                dry_run: true,
+                ..*self
+            };
+            let deleted = search.run(record, Some(destination))?;
+            if let (count @ 1.., Some(first)) = (deleted.missing(), deleted.first_deletion) {
+                return Err(CliError::Refused(format!(
+                    "nothing was restored, because the latest recovery point includes the \
+                     deletion of {}. To undo the deletion, add --deleted-since {}",
+                    counted(count as u64, "message", "messages"),
+                    super::point_in_time::argument(first)
+                )));
+            }
+        }
+        match report.selected {
+            0 => Err(CliError::Refused(format!(
+                "nothing was restored: {} had no matching message {}. Try another --at, or --deleted-since",
+                record.address,
+                self.source.target_time_text()
+            ))),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,635 @@
+//! State of an account at a point in time, rebuilt offline from a backup.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::ControlFlow,
+};
+
+use mailrook_admin_cli::{CliError, one_line};
+use mailrook_kv::{KvError, ReadView, StateMachine, WriteOverlay};
+use mailrook_mime::decode_header;
+use mailrook_store_api::{
+    ParsedMessageDetail, StoreError, copy_body_range,
+    meta::{
+        AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaStateMachine, answer_query,
+        decode_log_command,
+    },
+    shard::{
+        AdoptionAnswer, AdoptionQuery, BodyChunk, BodySource, MailboxInfo, MailboxList,
+        MessageDetail, MessageIndexEntry, NewMessage, NewMessageBody, ScriptSelection, ShardAnswer,
+        ShardQuery, SieveSnapshot, StoredUidl, account_keys, body_chunk_keys,
+        check_account_digests, execute_query, single_chunk_key,
+    },
+};
+use mailrook_types::{
+    AccountId, Address, BlobHash, HeaderAddress, MailboxId, ShardId, Timestamp, Uid, UidSet,
+};
+
+use super::{
+    account_replay::{ReplayOutcome, replay_account},
+    batch::BATCH_MESSAGES,
+    comparison::MessageMark,
+    log_replay::{LogGap, visit_until_gap},
+    losses::Losses,
+    removed_accounts::RemovedAccount,
+    shard_view::{BackupView, LoadedRecords},
+    source::{GroupSource, newest_readable},
+};
+
+/// Maximum length of a sender or subject in a report.
+const TEXT_CHARS_MAX: usize = 60;
+
+/// Messages per query page.
+const PAGE: u32 = 1_000;
+
+/// Uncompressed bytes of message bodies to read ahead. The bodies of all accounts in a shard are
+/// interleaved in the packs, so a few large reads transfer less than many small ones.
+const READ_AHEAD_BYTES: u64 = 64 << 20;
+
+/// Account directory of the backed-up cluster as of the restore's point in time.
+pub(super) struct DirectoryState<'a> {
+    view: &'a dyn ReadView,
+    /// Backup to read from; `None` if the directory is already restored.
+    pub(super) source: Option<&'a dyn GroupSource>,
+    /// Gap in the archived log at which the replay of the directory stopped.
+    pub(super) gap: Option<LogGap>,
+    /// Accounts that were removed after the snapshot, in order.
+    pub(super) removals: Vec<RemovedAccount>,
+}
+
+impl<'a> DirectoryState<'a> {
+    /// Wraps a directory that is already restored.
+    pub(super) fn of_view(view: &'a dyn ReadView) -> DirectoryState<'a> {
+        DirectoryState {
+            view,
+            source: None,
+            gap: None,
+            removals: Vec::new(),
+        }
+    }
+
+    /// Builds the directory, and passes it to `read`. Fails on any damage.
+    pub(super) fn with<T>(
+        source: &dyn GroupSource,
+        read: impl FnOnce(&DirectoryState<'_>) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        let records = LoadedRecords::load(source, ShardId::META, &[])?;
+        DirectoryState::build(source, records, |directory| match &directory.gap {
+            Some(gap) => Err(CliError::Refused(gap.cause.clone())),
+            None => read(directory),
+        })
+    }
+
+    /// Builds the intact part of the directory. [`DirectoryState::report`] reports the rest.
+    pub(super) fn salvage<T>(
+        source: &dyn GroupSource,
+        read: impl FnOnce(&DirectoryState<'_>) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        let (records, older) = newest_readable(source, |source| {
+            LoadedRecords::load(source, ShardId::META, &[])
+        })?;
+        DirectoryState::build(older.as_deref().unwrap_or(source), records, read)
+    }
+
+    fn build<T>(
+        source: &dyn GroupSource,
+        records: LoadedRecords,
+        read: impl FnOnce(&DirectoryState<'_>) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        let base = BackupView::new(source, records);
+        let mut view = WriteOverlay::new(&base as &dyn ReadView);
+        let position = source.position(ShardId::META)?;
+        let (mut time_ms, mut removals) = (position.time_ms, Vec::new());
+        let gap = visit_until_gap(source, ShardId::META, position, &mut |entry| {
+            if !entry.command.is_empty() {
+                time_ms = MetaStateMachine.log_time_at(time_ms, entry.time_ms, &entry.command);
+                let removed = match decode_log_command(&entry.command) {
+                    Ok(MetaCommand::RemoveAccount(address)) => {
+                        DirectoryState::of_view(&view).account(&address)?
+                    }
+                    _ => None,
+                };
+                let applied = MetaStateMachine.apply(&mut view, time_ms, &entry.command);
+                applied.map_err(|error| base.explain(error))?;
+                // The command may have been refused.
+                if let Some(record) = removed
+                    && DirectoryState::of_view(&view)
+                        .account(&record.address)?
+                        .is_none()
+                {
+                    removals.push(RemovedAccount {
+                        record: *record,
+                        removed: Some(Timestamp(time_ms)),
+                        last_seen: Timestamp(time_ms - 1),
+                    });
+                }
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        read(&DirectoryState {
+            view: &view,
+            source: Some(source),
+            gap,
+            removals,
+        })
+    }
+
+    /// True if no part of the directory is intact.
+    pub(super) fn is_lost(&self) -> bool {
+        self.gap.as_ref().is_some_and(LogGap::is_at_start)
+    }
+
+    /// Adds the lost parts of the account directory to `losses`. Fails if it is lost entirely.
+    pub(super) fn report(&self, losses: &mut Losses) -> Result<(), CliError> {
+        self.gap
+            .as_ref()
+            .map_or(Ok(()), |gap| gap.report_for_directory(losses))
+    }
+
+    /// Error for an address without an account, with the time of its removal if that is known.
+    pub(super) fn no_account(&self, address: &Address, target_time: &str) -> CliError {
+        let wanted = address.to_lowercase();
+        let removed = match self.removed_accounts(&|other| *other == wanted, 1) {
+            Ok(removed) => removed,
+            Err(error) => return error,
+        };
+        let advice = match (removed.first(), &self.gap) {
+            (Some(account), _) => account.advice(),
+            (None, Some(gap)) => format!("the list of accounts is incomplete: {}", gap.cause),
+            (None, None) => {
+                "`mailrook backup browse` lists the accounts, and --at selects another time"
+                    .to_owned()
+            }
+        };
+        CliError::Refused(format!(
+            "there was no account {address} {target_time}: {advice}"
+        ))
+    }
+
+    /// All accounts.
+    pub(super) fn accounts(&self) -> Result<Vec<AccountRecord>, CliError> {
+        let mut accounts: Vec<AccountRecord> = Vec::new();
+        loop {
+            let query = MetaQuery::Accounts {
+                domain: None,
+                after: accounts.last().map(|record| record.address.clone()),
+                limit: PAGE,
+            };
+            match self.ask(&query)? {
+                MetaAnswer::Accounts(page) if !page.is_empty() => accounts.extend(page),
+                _ => return Ok(accounts),
+            }
+        }
+    }
+
+    /// Runs a query against the directory.
+    pub(super) fn ask(&self, query: &MetaQuery) -> Result<MetaAnswer, CliError> {
+        let answer = answer_query(self.view, i64::MAX, query);
+        answer.map_err(|error| CliError::Refused(error.to_string()))
+    }
+
+    /// Account with this address.
+    pub(super) fn account(
+        &self,
+        address: &Address,
+    ) -> Result<Option<Box<AccountRecord>>, CliError> {
+        match self.ask(&MetaQuery::Account(address.clone()))? {
+            MetaAnswer::Account(record) => Ok(record),
+            other => Err(unexpected(&other)),
+        }
+    }
+}
+
+fn unexpected(answer: &dyn std::fmt::Debug) -> CliError {
+    CliError::Refused(format!(
+        "unexpected query result from the backup: {answer:?}"
+    ))
+}
+
+/// A mailbox as of the restore's point in time, with all or selected messages.
+#[derive(Clone)]
+pub(super) struct PastMailbox {
+    pub(super) info: MailboxInfo,
+    pub(super) subscribed: bool,
+    /// Messages in ascending UID order.
+    pub(super) messages: Vec<PastMessage>,
+}
+
+/// Callback for a message and its stored form, which is `None` if the body is lost.
+pub(super) type StoredMessageVisitor<'a> =
+    &'a mut dyn FnMut(&PastMessage, Option<NewMessage>) -> Result<ControlFlow<()>, CliError>;
+
+/// A message as of the restore's point in time.
+#[derive(Clone)]
+pub(super) struct PastMessage {
+    pub(super) entry: MessageIndexEntry,
+    pub(super) detail: MessageDetail,
+}
+
+impl PastMessage {
+    pub(super) fn mark(&self) -> MessageMark {
+        MessageMark {
+            id: self.entry.message.to_string(),
+            digest: self.detail.hash.to_string(),
+        }
+    }
+
+    /// Size of the body alone.
+    fn body_bytes(&self) -> u64 {
+        self.detail.body_size.into()
+    }
+
+    /// Sender and subject, formatted for display.
+    pub(super) fn sender_and_subject(&self) -> (String, String) {
+        let Ok(parsed) = ParsedMessageDetail::decode(&self.detail.detail) else {
+            return Default::default();
+        };
+        let from = parsed.envelope.from.first().map(address_text);
+        let subject = parsed.envelope.subject.map(|text| decode_header(&text));
+        (from.unwrap_or_default(), subject.unwrap_or_default())
+    }
+
+    /// Line for the report on a message whose body is lost.
+    pub(super) fn loss_text(&self, mailbox: &MailboxInfo) -> String {
+        let (from, subject) = self.sender_and_subject();
+        format!(
+            "message in {}, UID {}, received {}, from {:?}, subject {:?}",
+            mailbox.name,
+            self.entry.uid,
+            self.entry.internal_date.rfc3339(),
+            one_line(&from, TEXT_CHARS_MAX),
+            one_line(&subject, TEXT_CHARS_MAX)
+        )
+    }
+
+    /// True if each of these lowercase words occurs in an address or in the subject.
+    pub(super) fn has_words(&self, words: &[String]) -> bool {
+        if words.is_empty() {
+            return true;
+        }
+        let Ok(parsed) = ParsedMessageDetail::decode(&self.detail.detail) else {
+            return false;
+        };
+        let envelope = parsed.envelope;
+        let people = [&envelope.from, &envelope.to, &envelope.cc, &envelope.bcc];
+        let mut text: Vec<String> = people.into_iter().flatten().map(address_text).collect();
+        text.extend(envelope.subject.map(|text| decode_header(&text)));
+        let text = text.join("\n").to_lowercase();
+        words.iter().all(|word| text.contains(word))
+    }
+}
+
+fn address_text(address: &HeaderAddress) -> String {
+    let part = |text: &Option<Box<[u8]>>| text.as_deref().map(decode_header).unwrap_or_default();
+    let (name, mailbox, host) = (
+        part(&address.name),
+        part(&address.mailbox),
+        part(&address.host),
+    );
+    match name.is_empty() {
+        true => format!("{mailbox}@{host}"),
+        false => format!("{name} <{mailbox}@{host}>"),
+    }
+}
+
+/// An account of the backed-up cluster as of the restore's point in time.
+pub(super) struct AccountState<'a> {
+    view: &'a dyn ReadView,
+    /// Backup underlying the view, if any.
+    base: Option<&'a BackupView<'a>>,
+    account: AccountId,
+    pub(super) replay: ReplayOutcome,
+}
+
+impl<'a> AccountState<'a> {
+    /// Reads an account in a shard's state.
+    pub(super) fn of_view(view: &'a dyn ReadView, account: AccountId) -> AccountState<'a> {
+        AccountState {
+            view,
+            base: None,
+            account,
+            replay: ReplayOutcome::default(),
+        }
+    }
+
+    /// Builds the account's state, and passes it to `read`. Fails on damage in its records or its log.
+    pub(super) fn with<T>(
+        source: &dyn GroupSource,
+        record: &AccountRecord,
+        read: impl FnOnce(&AccountState<'_>) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        let records = LoadedRecords::load(source, record.shard, &account_keys(record.id))?;
+        let place = (record.shard, record.id);
+        AccountState::build(source, records, place, None, |state| {
+            match state.replay.problems.first() {
+                Some(problem) => Err(CliError::Refused(format!("{}: {problem}", record.address))),
+                None => read(state),
+            }
+        })
+    }
+
+    /// Builds the intact part of an account; [`ReplayOutcome::problems`] lists the rest. With
+    /// `deleted_since`, also collects the messages deleted since that time.
+    pub(super) fn salvage<T>(
+        source: &dyn GroupSource,
+        (shard, account): (ShardId, AccountId),
+        deleted_since: Option<Timestamp>,
+        read: impl FnOnce(&AccountState<'_>) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        let prefix = account_keys(account);
+        let (records, older) =
+            newest_readable(source, |source| LoadedRecords::load(source, shard, &prefix))?;
+        let source = older.as_deref().unwrap_or(source);
+        AccountState::build(source, records, (shard, account), deleted_since, read)
+    }
+
+    fn build<T>(
+        source: &dyn GroupSource,
+        records: LoadedRecords,
+        (shard, account): (ShardId, AccountId),
+        deleted_since: Option<Timestamp>,
+        read: impl FnOnce(&AccountState<'_>) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        let base = BackupView::new(source, records);
+        let mut view = WriteOverlay::new(&base as &dyn ReadView);
+        let replay = replay_account(source, &base, &mut view, (shard, account), deleted_since)?;
+        read(&AccountState {
+            view: &view,
+            base: Some(&base),
+            account,
+            replay,
+        })
+    }
+
+    fn explain(&self, error: KvError) -> CliError {
+        match self.base {
+            Some(base) => base.explain(error),
+            None => CliError::Refused(error.to_string()),
+        }
+    }
+
+    fn ask(&self, query: &ShardQuery) -> Result<ShardAnswer, CliError> {
+        let answer: Result<ShardAnswer, KvError> = execute_query(self.view, 0, query);
+        match answer.map_err(|error| self.explain(error))? {
+            ShardAnswer::AccountNotHere => Err(CliError::Refused(
+                "the account was being moved to another shard at that time: choose a time a few \
+                 seconds earlier or later"
+                    .to_owned(),
+            )),
+            answer => Ok(answer),
+        }
+    }
+
+    /// Compares the account's records with the digests that its shard recorded, and returns the
+    /// differences.
+    pub(super) fn check(&self) -> Result<Vec<String>, CliError> {
+        let checked = check_account_digests(self.view, self.account);
+        checked.map_err(|error| self.explain(error))
+    }
+
+    /// All mailboxes. An account that was never used has none.
+    pub(super) fn mailboxes(&self) -> Result<MailboxList, CliError> {
+        let account = self.account;
+        match self.ask(&ShardQuery::Mailboxes { account })? {
+            ShardAnswer::Mailboxes(list) => Ok(list),
+            ShardAnswer::NoSuchAccount => Ok(MailboxList::default()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Sieve scripts with their texts, vacation and forwarding.
+    pub(super) fn sieve(&self) -> Result<SieveSnapshot, CliError> {
+        let (account, texts) = (self.account, ScriptSelection::All);
+        match self.ask(&ShardQuery::Sieve { account, texts })? {
+            ShardAnswer::Sieve(snapshot) => Ok(*snapshot),
+            ShardAnswer::NoSuchAccount => Ok(SieveSnapshot::default()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Calls `visit` with the POP3 UIDLs that a mailbox's messages had on another server, a
+    /// thousand at a time.
+    pub(super) fn visit_uidls(
+        &self,
+        mailbox: MailboxId,
+        visit: &mut dyn FnMut(&[StoredUidl]) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        let (account, mut after) = (self.account, None);
+        loop {
+            let query = AdoptionQuery::Uidls(mailbox, after);
+            let page = match self.ask(&ShardQuery::Adoption { account, query })? {
+                ShardAnswer::Adoption(AdoptionAnswer::Uidls(page)) => page,
+                other => return Err(unexpected(&other)),
+            };
+            page.chunks(PAGE as usize).try_for_each(&mut *visit)?;
+            match page.last() {
+                Some(last) => after = Some(last.uid),
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// All mailboxes with their messages.
+    pub(super) fn contents(&self) -> Result<Vec<PastMailbox>, CliError> {
+        let list = self.mailboxes()?;
+        let read = |info: MailboxInfo| {
+            Ok(PastMailbox {
+                subscribed: list.subscriptions.contains(&info.name),
+                messages: self.messages(&info)?,
+                info,
+            })
+        };
+        list.mailboxes.into_iter().map(read).collect()
+    }
+
+    /// UIDs in a mailbox.
+    pub(super) fn uids(&self, mailbox: MailboxId) -> Result<UidSet, CliError> {
+        let account = self.account;
+        match self.ask(&ShardQuery::Uids { account, mailbox })? {
+            ShardAnswer::Uids(uids) => Ok(uids),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Messages of a mailbox, ascending by UID.
+    pub(super) fn messages(&self, mailbox: &MailboxInfo) -> Result<Vec<PastMessage>, CliError> {
+        self.messages_in(mailbox, UidSet::from_range(Uid::MIN..=Uid::MAX))
+    }
+
+    /// Messages of a mailbox with these UIDs, ascending.
+    pub(super) fn messages_in(
+        &self,
+        mailbox: &MailboxInfo,
+        mut wanted: UidSet,
+    ) -> Result<Vec<PastMessage>, CliError> {
+        let mut messages = Vec::new();
+        while !wanted.is_empty() {
+            let entries = self.index(mailbox.status.id, wanted.clone())?;
+            let end = entries.last().map_or(Uid::MAX, |last| last.uid);
+            wanted = wanted.difference(&UidSet::from_range(Uid::MIN..=end));
+            let mut uids: UidSet = entries.iter().map(|entry| entry.uid).collect();
+            let mut entries = entries.into_iter();
+            while !uids.is_empty() {
+                let details = self.details(mailbox.status.id, uids.clone())?;
+                let Some(last) = details.last().map(|detail| detail.uid) else {
+                    break;
+                };
+                uids = uids.difference(&UidSet::from_range(Uid::MIN..=last));
+                let found = details.into_iter().filter_map(|detail| {
+                    let entry = entries.find(|entry| entry.uid == detail.uid)?;
+                    Some(PastMessage { entry, detail })
+                });
+                messages.extend(found);
+            }
+        }
+        Ok(messages)
+    }
+
+    fn index(&self, mailbox: MailboxId, uids: UidSet) -> Result<Vec<MessageIndexEntry>, CliError> {
+        let query = ShardQuery::Index {
+            account: self.account,
+            mailbox,
+            uids,
+            limit: PAGE,
+        };
+        match self.ask(&query)? {
+            ShardAnswer::Index(entries) => Ok(entries),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    fn details(&self, mailbox: MailboxId, uids: UidSet) -> Result<Vec<MessageDetail>, CliError> {
+        let query = ShardQuery::Details {
+            account: self.account,
+            mailbox,
+            uids,
+            limit: PAGE,
+        };
+        match self.ask(&query)? {
+            ShardAnswer::Details(details) => Ok(details),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Prefetches the leading `messages`, a few megabytes at a time, and returns how many were
+    /// read.
+    pub(super) fn read_ahead(&self, messages: &[&PastMessage]) -> Result<usize, CliError> {
+        let mut bytes = 0;
+        let fits = |message: &&&PastMessage| {
+            bytes += message.body_bytes();
+            bytes <= READ_AHEAD_BYTES
+        };
+        let count = messages.iter().take_while(fits).count().max(1);
+        let count = count.min(messages.len());
+        let messages = messages[..count].iter();
+        let few = messages.filter(|message| message.body_bytes() <= READ_AHEAD_BYTES);
+        // Sorted, to match the order of the body records.
+        let hashes: BTreeSet<BlobHash> = few.map(|message| message.detail.hash).collect();
+        let Some(base) = self.base else {
+            return Ok(count);
+        };
+        base.forget_bodies();
+        let found = base.read_ahead(hashes.iter().map(single_chunk_key).collect())?;
+        let mut keys = Vec::new();
+        for (hash, _) in hashes.iter().zip(found).filter(|(_, is_found)| !is_found) {
+            let chunks = body_chunk_keys(self.view, hash);
+            keys.extend(chunks.map_err(|error| self.explain(error))?);
+        }
+        base.read_ahead(keys)?;
+        Ok(count)
+    }
+
+    /// Visits a mailbox's messages in the form that a restore command sends, with bodies as stored
+    /// in the backup.
+    pub(super) fn visit_stored(
+        &self,
+        mailbox: MailboxId,
+        mut messages: &[&PastMessage],
+        visit: StoredMessageVisitor<'_>,
+    ) -> Result<(), CliError> {
+        while !messages.is_empty() {
+            let (now, later) = messages.split_at(self.read_ahead(messages)?);
+            for some in now.chunks(BATCH_MESSAGES) {
+                let mut signatures = self.signatures(mailbox, some)?;
+                for message in some {
+                    let PastMessage { entry, detail } = message;
+                    let stored = self.body_chunks(message)?.map(|chunks| NewMessage {
+                        body: NewMessageBody {
+                            hash: detail.hash,
+                            size: detail.body_size,
+                            crlf_growth: entry.crlf_growth,
+                            source: BodySource::Inline(chunks),
+                            detail: detail.detail.clone(),
+                            // The server recomputes a missing search signature.
+                            signature: signatures.remove(&entry.uid).unwrap_or_default(),
+                        },
+                        prefix: detail.prefix.clone(),
+                        internal_date: entry.internal_date,
+                        flags: entry.flags.clone(),
+                    });
+                    if visit(message, stored)?.is_break() {
+                        return Ok(());
+                    }
+                }
+            }
+            messages = later;
+        }
+        Ok(())
+    }
+
+    fn signatures(
+        &self,
+        mailbox: MailboxId,
+        messages: &[&PastMessage],
+    ) -> Result<BTreeMap<Uid, Vec<u8>>, CliError> {
+        let mut uids: UidSet = messages.iter().map(|message| message.entry.uid).collect();
+        let mut signatures = BTreeMap::new();
+        while !uids.is_empty() {
+            let query = ShardQuery::Signatures {
+                account: self.account,
+                mailbox,
+                uids: uids.clone(),
+                limit: PAGE,
+            };
+            let found = match self.ask(&query)? {
+                ShardAnswer::Signatures(found) => found,
+                // The messages were deleted with their mailbox.
+                ShardAnswer::NoSuchMailbox | ShardAnswer::NoSuchAccount => break,
+                other => return Err(unexpected(&other)),
+            };
+            let Some((last, _)) = found.last() else {
+                break;
+            };
+            uids = uids.difference(&UidSet::from_range(Uid::MIN..=*last));
+            signatures.extend(found);
+        }
+        Ok(signatures)
+    }
+
+    /// A message's shared body, without the per-delivery header fields.
+    pub(super) fn body(&self, message: &PastMessage) -> Result<Vec<u8>, CliError> {
+        let chunks = self.body_chunks(message)?.ok_or_else(|| {
+            CliError::Refused(format!(
+                "a message body is missing from the backup ({}): run `mailrook backup verify` to \
+                 see what else is missing",
+                message.detail.hash
+            ))
+        })?;
+        let body = copy_body_range(chunks, 0, 0, message.detail.body_size);
+        body.map_err(|error: StoreError| CliError::Refused(error.to_string()))
+    }
+
+    /// Chunks of a body; `None` if one of them is missing or damaged.
+    fn body_chunks(&self, message: &PastMessage) -> Result<Option<Vec<BodyChunk>>, CliError> {
+        let query = ShardQuery::Chunks {
+            hash: message.detail.hash,
+            first: 0,
+            count: message.detail.body_size.div_ceil(BodyChunk::RAW_LEN as u32),
+        };
+        match execute_query(self.view, 0, &query) {
+            Ok(ShardAnswer::Chunks(chunks)) => Ok(Some(chunks)),
+            Ok(_) | Err(KvError::Damaged(_)) => Ok(None),
+            Err(error) => Err(self.explain(error)),
+        }
+    }
+}

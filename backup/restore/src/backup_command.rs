@@ -1,0 +1,235 @@
+//! `mailrook backup …`: key generation, and the commands that read a repository without a server.
+//! The commands that need a server are in [`mailrook_admin_cli`].
+
+use std::{fs::OpenOptions, io::Write, os::unix::fs::OpenOptionsExt, path::PathBuf};
+
+use chrono::{DateTime, SecondsFormat};
+use clap::{Args, Subcommand};
+use mailrook_admin_api::S3Access;
+use mailrook_admin_cli::{self as admin_cli, CliError, Context, human_bytes, table};
+use mailrook_backup::{BackupCatalog, BackupTarget, Identity, SnapshotSummary};
+use mailrook_backup_service::configured_access;
+use mailrook_config::BackupConfig;
+use mailrook_types::Timestamp;
+use serde_json::json;
+use zeroize::Zeroizing;
+
+use super::{
+    browse::{self, BrowseArguments},
+    verify::{self, VerifyArguments},
+};
+
+/// Subcommands of `mailrook backup`.
+#[derive(Debug, Subcommand)]
+pub enum BackupCommand {
+    /// Generate a backup encryption key
+    #[command(
+        after_help = "Example:\n  mailrook backup key backup.key\n\nServers get the public key, so they can \
+         write backups but not read them. The file contains the secret key: WITHOUT IT \
+         NOTHING\nCAN BE RESTORED. Keep it off the servers, in two places: for example in a \
+         password manager, and printed in a safe.\nThe keys are compatible with the `age` tool."
+    )]
+    Key {
+        /// File to create for the secret key
+        file: PathBuf,
+    },
+    /// Subcommands that a running server executes.
+    #[command(flatten)]
+    Running(admin_cli::BackupCommand),
+    /// List the backups in a repository
+    #[command(
+        after_help = "Examples:\n  mailrook backup list                        list the configured \
+         repository\n  mailrook backup list --from /mnt/backup\n\nNeeds neither a server nor the \
+         key."
+    )]
+    List(RepositoryArguments),
+    /// Check all backups in a repository for missing or corrupt data
+    #[command(
+        after_help = "Examples:\n  mailrook backup verify\n  mailrook backup verify --from \
+         s3://mail-backup/example.org --max-age 2d\n  mailrook backup verify --restore 20 --key \
+         backup.key\n\nReads the entire repository, and needs neither a server nor the key. \
+         Damage is recorded, and the next backup repairs it;\nwith --key, the affected accounts \
+         are listed. With --restore and the key, a sample of accounts is restored into \
+         memory\ninstead, and compared with the digests that the servers recorded. Exits with \
+         status 1 if a problem is found."
+    )]
+    Verify(VerifyArguments),
+    /// List the accounts, mailboxes or messages in a backup
+    #[command(
+        after_help = "Examples:\n  mailrook backup browse --key backup.key\n  mailrook backup browse alice@example.org --key backup.key --at \"yesterday 14:00\"\n  mailrook backup browse alice@example.org INBOX --key backup.key"
+    )]
+    Browse(BrowseArguments),
+}
+
+/// Arguments that select a backup repository.
+#[derive(Debug, Args)]
+pub struct RepositoryArguments {
+    /// Backup repository: a directory or s3://BUCKET/PREFIX (default: backup.to)
+    #[arg(long, value_name = "DIR|s3://…")]
+    from: Option<String>,
+}
+
+/// Runs a `mailrook backup` subcommand.
+pub fn run_backup(command: BackupCommand, context: &Context) -> Result<(), CliError> {
+    match command {
+        BackupCommand::Key { file } => make_key(file, context),
+        BackupCommand::Running(command) => admin_cli::run_backup(command, context),
+        BackupCommand::List(arguments) => list(&arguments, context),
+        BackupCommand::Verify(arguments) => verify::run(&arguments, context),
+        BackupCommand::Browse(arguments) => browse::run(&arguments, context),
+    }
+}
+
+pub(super) fn refused(error: impl std::fmt::Display) -> CliError {
+    CliError::Refused(error.to_string())
+}
+
+fn make_key(path: PathBuf, context: &Context) -> Result<(), CliError> {
+    let identity = Identity::generate().map_err(refused)?;
+    let public = identity.recipient().to_string();
+    let text = Zeroizing::new(format!(
+        "# Secret key of Mailrook backups. Without it nothing can be restored. Keep it off the servers, in two places.\n\
+         # created: {}\n# public key: {public}\n{}\n",
+        Timestamp::now().rfc3339(),
+        *identity.secret_text()
+    ));
+    // Never overwrite a key file: old backups still need the old key.
+    let created = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&path);
+    let mut file = created.map_err(|error| match error.kind() {
+        std::io::ErrorKind::AlreadyExists => refused(format!(
+            "{} already exists, and may be the key of other backups: specify a new file",
+            path.display()
+        )),
+        _ => refused(format!("cannot write {}: {error}", path.display())),
+    })?;
+    let written = file
+        .write_all(text.as_bytes())
+        .and_then(|()| file.sync_all());
+    written.map_err(|error| refused(format!("cannot write {}: {error}", path.display())))?;
+    let reply = json!({ "public_key": public, "file": path });
+    context.output.print(&reply, || {
+        format!(
+            "The secret key is in {0}. WITHOUT IT NOTHING CAN BE RESTORED. Keep it off the \
+             servers, in two places: for example in a\npassword manager, and printed in a \
+             safe.\n\nServers get the public key, which can encrypt backups but not decrypt \
+             them:\n\n  {public}\n\nThe first backup:  mailrook backup create --to /mnt/backup \
+             --recipient {0}",
+            path.display()
+        )
+    });
+    Ok(())
+}
+
+/// Opens a repository for operations that need no key.
+pub(super) fn open(from: Option<&str>, context: &Context) -> Result<BackupCatalog, CliError> {
+    BackupCatalog::open(&target(from, context)?).map_err(refused)
+}
+
+/// Resolves the repository location, which defaults to the configured one.
+pub(super) fn target(from: Option<&str>, context: &Context) -> Result<BackupTarget, CliError> {
+    let (to, s3) = match from {
+        Some(from) => {
+            // Use the S3 settings from the configuration if there is one, otherwise the standard
+            // environment variables.
+            let access = context.config().ok();
+            let access = access.map(|config| access_to(from, &config.backup));
+            let access = access.transpose().map_err(CliError::Refused)?;
+            let from = match from.contains("://") {
+                true => from.to_owned(),
+                false => std::path::absolute(from)
+                    .map_err(refused)?
+                    .display()
+                    .to_string(),
+            };
+            (from, access.unwrap_or_default())
+        }
+        None => {
+            let config = context.config()?;
+            let access = configured_access(&config.backup).map_err(CliError::Refused)?;
+            let missing = || {
+                let text =
+                    "backup.to is not set: specify a repository, for example --from /mnt/backup";
+                CliError::Usage(text.to_owned())
+            };
+            (config.backup.to.ok_or_else(missing)?, access)
+        }
+    };
+    mailrook_backup_service::target(&to, &s3).map_err(CliError::Usage)
+}
+
+/// S3 settings for a repository given on the command line. For any but the configured repository,
+/// `AWS_REGION` overrides the default region, as in `backup create --to`.
+fn access_to(place: &str, config: &BackupConfig) -> Result<S3Access, String> {
+    let mut access = configured_access(config)?;
+    if !is_configured(place, config) && config.s3_region == BackupConfig::DEFAULT_S3_REGION {
+        access.region = None;
+    }
+    Ok(access)
+}
+
+/// True if `place` is the configured repository.
+pub(super) fn is_configured(place: &str, config: &BackupConfig) -> bool {
+    let to = config.to.as_ref();
+    to.is_some_and(|to| to.trim_end_matches('/') == place.trim_end_matches('/'))
+}
+
+fn list(arguments: &RepositoryArguments, context: &Context) -> Result<(), CliError> {
+    let repository = open(arguments.from.as_deref(), context)?;
+    let mut snapshots = repository.snapshots().map_err(refused)?;
+    snapshots.sort_by_key(|snapshot| snapshot.time_ms);
+    let sum = |snapshot: &SnapshotSummary| -> u64 {
+        snapshot.groups.iter().map(|group| group.new_bytes).sum()
+    };
+    let info = |snapshot: &SnapshotSummary| {
+        json!({
+            "id": snapshot.id.to_string(),
+            "time": Timestamp(snapshot.time_ms).rfc3339(),
+            "time_ms": snapshot.time_ms,
+            "new_bytes": sum(snapshot),
+            "program": snapshot.program,
+        })
+    };
+    let infos: Vec<_> = snapshots.iter().map(info).collect();
+    context.output.print(&json!({ "snapshots": infos }), || {
+        let row = |snapshot: &SnapshotSummary| {
+            // Print milliseconds: the time may be passed to --at, and there may be no archived log
+            // after it.
+            let time =
+                DateTime::from_timestamp_millis(snapshot.recovery_point_ms()).unwrap_or_default();
+            vec![
+                time.to_rfc3339_opts(SecondsFormat::Millis, true),
+                human_bytes(sum(snapshot)),
+                snapshot.id.to_string(),
+            ]
+        };
+        let rows: Vec<_> = snapshots.iter().map(row).collect();
+        table(&["TIME", "NEW", "NAME"], &rows, "There are no backups yet.")
+    });
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use mailrook_config::Config;
+
+    use super::*;
+
+    #[test]
+    fn the_default_region_does_not_outrank_the_environment() {
+        let region = |backup: &str| {
+            let text = format!(
+                "hostname = \"m.test\"\n[[tls.certificate]]\nchain = \"a\"\nkey = \"b\"\n[backup]\n{backup}"
+            );
+            let config = Config::parse(&text, Path::new("/etc/mailrook.toml")).unwrap();
+            access_to("s3://other", &config.backup).unwrap().region
+        };
+        assert_eq!(region(""), None);
+        assert_eq!(region("s3_region = \"eu\"").as_deref(), Some("eu"));
+    }
+}

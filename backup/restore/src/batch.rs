@@ -1,0 +1,106 @@
+//! Batches of restored messages to send to the server.
+
+use mailrook_admin_api::{AdminReply, RestoreBatch, RestoreReply};
+use mailrook_admin_cli::{CliError, Context};
+use mailrook_store_api::shard::{AppendBatch, BodySource, MailboxRef, NewMessage};
+use mailrook_types::{Address, MailboxName, SystemFlags, Uid, UidSet};
+
+use super::account::unexpected;
+
+/// Maximum stored size of the bodies in one request, unless a single body is larger.
+const BATCH_BYTES: usize = 8 << 20;
+/// Maximum number of messages in one request.
+pub(super) const BATCH_MESSAGES: usize = 2_000;
+
+/// Messages for one request.
+pub(super) struct MessageBatch {
+    head: RestoreBatch,
+    messages: Vec<NewMessage>,
+    /// Total size of the message bodies.
+    bytes: usize,
+}
+
+impl MessageBatch {
+    /// Starts a batch for a mailbox.
+    pub(super) fn new(user: &Address, mailbox: &str) -> MessageBatch {
+        MessageBatch {
+            head: RestoreBatch {
+                user: user.clone(),
+                mailbox: mailbox.to_owned(),
+                uids: Vec::new(),
+            },
+            messages: Vec::new(),
+            bytes: 0,
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+
+    /// True if `message` does not fit into this batch.
+    pub(super) fn is_full_with(&self, message: &NewMessage) -> bool {
+        let count = self.messages.len();
+        count >= BATCH_MESSAGES || count > 0 && self.bytes + body_len(message) > BATCH_BYTES
+    }
+
+    /// Adds a message. Its UID must be higher than all previous ones.
+    pub(super) fn push(&mut self, uid: Uid, mut message: NewMessage) {
+        // Clear `\Deleted`, or the next EXPUNGE would remove the message again.
+        message.flags.system = message.flags.system - SystemFlags::DELETED;
+        self.bytes += body_len(&message);
+        self.head.uids.push(uid.get());
+        self.messages.push(message);
+    }
+
+    /// Encodes the batch for sending. Runs while the previous batch is in flight.
+    pub(super) fn encode(self) -> Result<EncodedBatch, CliError> {
+        let head = self.head;
+        let mailbox = MailboxName::parse(&head.mailbox)
+            .map_err(|error| CliError::Refused(format!("{:?}: {error}", head.mailbox)))?;
+        let messages = AppendBatch {
+            mailbox: MailboxRef::Name(mailbox),
+            messages: self.messages,
+        };
+        Ok(EncodedBatch {
+            head,
+            octets: messages.encode(),
+        })
+    }
+}
+
+/// Request with messages, ready to be sent.
+pub(super) struct EncodedBatch {
+    head: RestoreBatch,
+    octets: Vec<u8>,
+}
+
+impl EncodedBatch {
+    /// Sends the messages, and returns how many got new UIDs.
+    pub(super) fn send(self, context: &Context) -> Result<usize, CliError> {
+        let EncodedBatch { head, octets } = &self;
+        let sent =
+            context.ask_all(|client| async move { Ok(client.restore(head, octets).await?) })?;
+        let AdminReply::Restored {
+            restored: RestoreReply::Added { uids },
+        } = sent
+        else {
+            return Err(unexpected());
+        };
+        let kept = uids == sequence_set(&head.uids);
+        Ok(if kept { 0 } else { head.uids.len() })
+    }
+}
+
+fn body_len(message: &NewMessage) -> usize {
+    match &message.body.source {
+        BodySource::Inline(chunks) => chunks.iter().map(|chunk| chunk.bytes.len()).sum(),
+        BodySource::Uploaded { .. } => 0,
+    }
+}
+
+/// Formats ascending UIDs as a sequence set, such as `4:7,9`.
+fn sequence_set(uids: &[u32]) -> String {
+    let uids: UidSet = (uids.iter()).filter_map(|uid| Uid::new(*uid)).collect();
+    uids.to_string()
+}

@@ -1,0 +1,237 @@
+//! `mailrook restore cluster`: restores all mail and settings of a cluster on a new machine.
+
+use std::{fs, path::Path};
+
+use clap::Args;
+use mailrook_admin_cli::{CliError, Context, human_bytes, table};
+use mailrook_cluster::{DataDirImport, FileSystemFreeSpace, FreeSpaceSource, Node, import_folder};
+use mailrook_config::Config;
+use mailrook_control::NodeCredentialFiles;
+use mailrook_types::{NodeRole, ShardId, Timestamp};
+use serde_json::json;
+
+use super::{
+    PrepareDataDir, SourceArguments,
+    account_state::{AccountState, DirectoryState},
+    cluster_import::{HeldJob, held_jobs, import_cluster},
+    progress::Progress,
+    repository::RepositorySource,
+    source::GroupSource,
+};
+
+/// Maximum number of held messages shown; `mailrook queue list` shows all.
+const HELD_SHOWN: usize = 50;
+
+/// Marker file in the import directory, written when the import encounters damage. It contains a
+/// timestamp.
+const DAMAGE_MARKER: &str = "import-damaged";
+
+/// Arguments of `mailrook restore cluster`.
+#[derive(Debug, Args)]
+pub struct ClusterArguments {
+    #[command(flatten)]
+    source: SourceArguments,
+    /// Show what the backup contains without restoring it
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Restores a cluster on this machine, as its only node.
+pub(super) fn run(
+    arguments: &ClusterArguments,
+    context: &Context,
+    prepare_data_dir: PrepareDataDir,
+) -> Result<(), CliError> {
+    // Read the key as the invoking user, so that the server's user needs no access to it.
+    let target = arguments.source.target(context)?;
+    let identity = arguments.source.identity()?;
+    let target_time = arguments.source.target_time(context)?;
+    let config = context.config()?;
+    if !arguments.dry_run {
+        prepare_data_dir(&config)?;
+    }
+    check_new(&config)?;
+    let source = RepositorySource::open(&target, &identity, target_time)?;
+    check_space(&config, &source)?;
+    if arguments.dry_run {
+        source.warn_of_damage(context);
+        source.check_recoverable()?;
+        let bytes = source.bytes();
+        let shards = source.shards().len() - 1;
+        let reply = json!({ "dry_run": true, "shards": shards, "bytes": bytes });
+        context.output.print(&reply, || {
+            format!(
+                "Without --dry-run, the cluster is restored into {} as it was {}: {shards} shards \
+                 with at least {}.",
+                config.data_dir.display(),
+                source.target_time_text(),
+                human_bytes(bytes)
+            )
+        });
+        return Ok(());
+    }
+    let result = restore(&config, &source, context);
+    source.warn_of_damage(context);
+    result
+}
+
+fn refused(error: impl std::fmt::Display) -> CliError {
+    CliError::Refused(error.to_string())
+}
+
+/// Fails if this machine already has a mail store.
+fn check_new(config: &Config) -> Result<(), CliError> {
+    if !config.has_role(NodeRole::Store) {
+        let text = "`roles` does not include \"store\": the first node of a restored cluster must hold replicas";
+        return Err(refused(text));
+    }
+    match Node::read_identity(&config.store_dir()).map_err(refused)? {
+        None => Ok(()),
+        Some(_) => Err(refused(format!(
+            "{} already contains a mail store, and a cluster can only be restored into a new data \
+             directory. To restore part of the mail, run `mailrook restore account` or `restore \
+             domain`; to start over, stop the server and move the directory away",
+            config.data_dir.display()
+        ))),
+    }
+}
+
+/// Fails if there is clearly not enough disk space for the restore.
+fn check_space(config: &Config, source: &RepositorySource) -> Result<(), CliError> {
+    let (path, needed) = (config.data_dir.clone(), source.bytes());
+    let Ok(free) = (FileSystemFreeSpace { path }).free_bytes() else {
+        return Ok(());
+    };
+    // An interrupted restore has already used part of the space.
+    if needed <= free || import_folder(&config.store_dir()).exists() {
+        return Ok(());
+    }
+    Err(refused(format!(
+        "the backup needs at least {}, but {} has only {} free: set data_dir to a larger disk",
+        human_bytes(needed),
+        config.data_dir.display(),
+        human_bytes(free)
+    )))
+}
+
+fn restore(config: &Config, source: &RepositorySource, context: &Context) -> Result<(), CliError> {
+    let store = config.store_dir();
+    let folder = import_folder(&store);
+    let marker = folder.join(DAMAGE_MARKER);
+    // The marker changes the plan, so that an interrupted import of a damaged backup starts over.
+    let plan = source.plan() + &fs::read_to_string(&marker).unwrap_or_default();
+    let import = DataDirImport::open(&folder, &source.shards(), &plan).map_err(refused)?;
+    let progress = Progress::new(context);
+    let losses = import_cluster(&import, source, &|text| progress.show(text), &|| {
+        mark_damaged(&marker)
+    })?;
+    drop(progress);
+    source.warn_if_short(context);
+    let (held, held_count) = held_jobs(&import, HELD_SHOWN)?;
+    let restored = match losses.is_empty() {
+        true => 0,
+        false => count_messages(&import)?,
+    };
+    if !config.cluster.listen.is_empty() {
+        // Recreated after an interruption, which is safe because the data directory is unused until
+        // the last step.
+        NodeCredentialFiles::in_folder(config.cluster_dir())
+            .create_with_new_ca(import.cluster_id(), import.node_id())
+            .map_err(refused)?;
+    }
+    import.finish(&store).map_err(refused)?;
+    // The marker usually does not exist, and the server ignores it.
+    let _ = fs::remove_file(store.join(DAMAGE_MARKER));
+    let jobs: Vec<_> = held.iter().map(held_json).collect();
+    let reply = json!({
+        "restored": true,
+        "moment": source.target_time().rfc3339(),
+        "held_jobs": held_count,
+        "held": jobs,
+        "not_restored": losses,
+    });
+    context.output.print(&reply, || {
+        format!(
+            "The cluster is restored as it was {}{}. Start it: {}\nIts backups need a \
+             new repository: change backup.to in the configuration, because the old repository \
+             belongs to the old cluster.\n{}{}{}",
+            source.target_time_text(),
+            if losses.is_empty() { "" } else { ", except for the losses below" },
+            context.start_command(config),
+            match config.cluster.listen.is_empty() {
+                true => "",
+                false => "Then add more nodes: mailrook node token. Nodes of the old cluster are refused.\n",
+            },
+            held_text(&held, held_count),
+            losses.text()
+        )
+    });
+    losses.check(restored, false)
+}
+
+/// Messages in all mailboxes of the restored cluster.
+fn count_messages(import: &DataDirImport) -> Result<usize, CliError> {
+    let Some(meta) = import.group(ShardId::META) else {
+        return Ok(0);
+    };
+    let accounts = meta.read(|view| DirectoryState::of_view(view).accounts());
+    let mut count = 0;
+    for record in accounts.map_err(refused)?? {
+        let Some(shard) = import.group(record.shard) else {
+            continue;
+        };
+        let list = shard.read(|view| AccountState::of_view(view, record.id).mailboxes());
+        // An account that is being moved to another shard has no mailbox list.
+        for info in list.map_err(refused)?.unwrap_or_default().mailboxes {
+            count += info.status.messages as usize;
+        }
+    }
+    Ok(count)
+}
+
+fn mark_damaged(marker: &Path) -> Result<(), CliError> {
+    let written = fs::write(marker, format!(" {}", Timestamp::now().0));
+    let synced = written.and_then(|()| fs::File::open(marker)?.sync_all());
+    synced.map_err(|error| refused(format!("cannot write {}: {error}", marker.display())))
+}
+
+fn held_json(held: &HeldJob) -> serde_json::Value {
+    json!({
+        "shard": held.shard.0,
+        "from": held.job.reverse_path.to_string(),
+        "to": held.job.recipients.iter().map(|to| to.address.to_string()).collect::<Vec<_>>(),
+        "received": held.job.received.rfc3339(),
+    })
+}
+
+fn held_text(held: &[HeldJob], count: usize) -> String {
+    if count == 0 {
+        return String::new();
+    }
+    let row = |held: &HeldJob| {
+        let mut to: Vec<String> = (held.job.recipients.iter())
+            .map(|to| to.address.to_string())
+            .collect();
+        let more = to.len().saturating_sub(3);
+        to.truncate(3);
+        if more > 0 {
+            to.push(format!("{more} more"));
+        }
+        vec![
+            held.job.received.rfc3339(),
+            held.job.reverse_path.to_string(),
+            to.join(", "),
+        ]
+    };
+    let rows: Vec<_> = held.iter().map(row).collect();
+    let more = match count.saturating_sub(held.len()) {
+        0 => String::new(),
+        more => format!("… and {more} more: mailrook queue list --state held\n"),
+    };
+    format!(
+        "\nThese messages were queued, and may have been sent since the backup. They are on \
+         hold:\n\n{}{more}\nmailrook queue release --state held   sends them\nmailrook queue \
+         delete --state held    deletes them\n",
+        table(&["RECEIVED", "FROM", "TO"], &rows, "")
+    )
+}

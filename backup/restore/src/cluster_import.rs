@@ -1,0 +1,626 @@
+//! Import of an entire cluster's state into a new data directory.
+//!
+//! Each group is replayed to the target time by its own log's timestamps. Leaders' clocks may
+//! differ, and one log may be archived further than another, so the groups are not exactly
+//! consistent. The requirement is that each account is complete on the shard that the directory
+//! assigns it to. An account move has three steps: copy to the target shard, reassign in the
+//! directory, drop from the source shard. The shards are therefore replayed first, and the
+//! directory stops before the first command that assumes a step which a shard has not reached
+//! ([`ShardsReached`]). The controller can repair a directory that lags behind its shards, by
+//! scanning the shards for moves that the directory lacks. The opposite cannot be repaired: the
+//! directory would point to a shard that never received the account.
+//!
+//! Damage in the backup affects only the data that depends on it. Damaged records are recovered
+//! from an older snapshot and the log after it; failing that, the shard is rebuilt
+//! ([`super::shard_rebuild`]). For bodies see [`super::lost_bodies`], and for the log
+//! [`super::log_replay`].
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::ControlFlow,
+};
+
+use mailrook_admin_cli::CliError;
+use mailrook_cluster::{DataDirImport, GroupImport, ImportPosition, ImportStage, ImportedEntry};
+use mailrook_kv::{
+    ApplyError, KeySpace, KvError, KvWriteBatch, ReadView, ScanDirection, StateMachine, StateView,
+};
+use mailrook_store_api::{
+    meta::{
+        AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaStateMachine, answer_query,
+        decode_log_command, forget_machines,
+    },
+    shard::{
+        AccountMoveStage, DeliveryJobAction, DeliveryJobId, DeliveryJobInfo, QueueAnswer,
+        QueueCommand, QueueQuery, ShardAnswer, ShardCommand, ShardQuery, ShardStateMachine,
+        SharedTableId, execute_query, limits::JOBS_LISTED_MAX, visit_chunk_keys,
+    },
+};
+use mailrook_types::{ShardId, Timestamp};
+
+use super::{
+    account_state::DirectoryState,
+    log_replay::{LogGap, visit_additions, visit_until_gap},
+    losses::Losses,
+    lost_bodies::{LostChunks, PLACEHOLDER},
+    shard_rebuild::rebuild_shard,
+    source::{GroupSource, ReadError, newest_readable},
+};
+
+/// Range of all keys.
+const ALL_KEYS: (&[u8], &[u8]) = (&[], &[0xff; 64]);
+
+/// Size of a write batch.
+const WRITE_BYTES: usize = 8 << 20;
+/// Number of body chunks read from the backup in one batch: tens of megabytes at most.
+const BODIES_AT_ONCE: usize = 200;
+/// Number of commands applied in one batch.
+const COMMANDS_AT_ONCE: usize = 512;
+/// Number of account and client ids to skip; more than can have been allocated between a backup and
+/// its restore.
+const IDS_SKIPPED: u64 = 1_000_000;
+
+/// Outbound message that is held in a restored queue, because it may have been sent since the
+/// backup.
+pub(super) struct HeldJob {
+    pub shard: ShardId,
+    pub job: DeliveryJobInfo,
+}
+
+/// Callback that reports import progress.
+pub(super) type Progress<'a> = &'a dyn Fn(&str);
+
+/// Callback for damage in the backup, called before anything that depends on the damage is stored.
+pub(super) type DamageHook<'a> = &'a dyn Fn() -> Result<(), CliError>;
+
+/// Damage encountered while importing a shard.
+#[derive(Default)]
+struct ShardDamage {
+    /// True if the shard's records could not be imported, so that it is still empty and must be
+    /// rebuilt.
+    needs_rebuild: bool,
+    chunks: LostChunks,
+    gap: Option<LogGap>,
+}
+
+/// Restores all groups to the source's target time, and prepares them for startup. Returns the
+/// losses.
+///
+/// An import must not be resumed after `on_damage` was called, because the list of losses is kept
+/// only by the run that found them.
+pub(super) fn import_cluster(
+    import: &DataDirImport,
+    source: &dyn GroupSource,
+    progress: Progress<'_>,
+    on_damage: DamageHook<'_>,
+) -> Result<Losses, CliError> {
+    let shards = || {
+        import
+            .groups()
+            .filter(|group| group.shard() != ShardId::META)
+    };
+    let mut damage = BTreeMap::new();
+    for group in shards() {
+        damage.insert(
+            group.shard(),
+            import_shard(group, source, progress, on_damage)?,
+        );
+    }
+    let meta = import
+        .group(ShardId::META)
+        .ok_or_else(|| refused("the backup contains no account directory"))?;
+    progress("the directory");
+    let mut losses = import_directory(import, meta, source, &damage, on_damage)?;
+    let accounts = meta.read(|view| DirectoryState::of_view(view).accounts());
+    let accounts = accounts.map_err(write_error)??;
+    for record in accounts
+        .iter()
+        .filter(|of| import.group(of.shard).is_none())
+    {
+        let loss = format!("all mail: the backup has no shard {}", record.shard);
+        losses.add(&record.address, loss);
+    }
+    for group in shards() {
+        let shard = group.shard();
+        let accounts: Vec<&AccountRecord> =
+            accounts.iter().filter(|of| of.shard == shard).collect();
+        let damage = damage.remove(&shard).unwrap_or_default();
+        if damage.needs_rebuild {
+            rebuild_shard(group, source, &accounts, &mut losses, progress)?;
+        }
+        if let Some(gap) = &damage.gap {
+            let time = Timestamp(gap.position.time_ms).rfc3339();
+            let loss =
+                format!("mail queued, and shares, sessions and filter data changed after {time}");
+            losses.add(format!("shard {shard}"), loss);
+            for record in &accounts {
+                losses.add(&record.address, gap.account_text());
+            }
+        }
+        progress(&format!("shard {shard}: holding outgoing mail"));
+        seal_shard(group, |view, time_ms| {
+            damage
+                .chunks
+                .remove_messages(view, time_ms, &accounts, &mut losses)
+        })?;
+    }
+    seal_directory(meta)?;
+    Ok(losses)
+}
+
+fn import_shard(
+    group: &GroupImport,
+    source: &dyn GroupSource,
+    progress: Progress<'_>,
+    on_damage: DamageHook<'_>,
+) -> Result<ShardDamage, CliError> {
+    let shard = group.shard();
+    let mut damage = ShardDamage::default();
+    if group.stage() == ImportStage::Records {
+        progress(&format!("shard {shard}: reading the backup"));
+        let newest = source.position(shard)?;
+        let (position, _) = newest_readable(source, |source| {
+            // Without the log up to the newest snapshot, an older one would roll back accounts that are intact.
+            if !log_reaches(source, shard, newest)? {
+                return Ok(None);
+            }
+            fill_records(group, source, on_damage).map(Some)
+        })?;
+        let Some(position) = position else {
+            on_damage()?;
+            damage.needs_rebuild = true;
+            return Ok(damage);
+        };
+        damage.chunks = fill_bodies(group, source)?;
+        if !damage.chunks.0.is_empty() {
+            on_damage()?;
+        }
+        group.finish_records(position).map_err(write_error)?;
+    }
+    progress(&format!("shard {shard}: replaying the archived log"));
+    damage.gap = replay(group, source, &ShardStateMachine, None)?;
+    if let Some(gap) = &damage.gap {
+        on_damage()?;
+        replay_additions(group, source, gap)?;
+    }
+    Ok(damage)
+}
+
+fn import_directory(
+    import: &DataDirImport,
+    meta: &GroupImport,
+    source: &dyn GroupSource,
+    damage: &BTreeMap<ShardId, ShardDamage>,
+    on_damage: DamageHook<'_>,
+) -> Result<Losses, CliError> {
+    if meta.stage() == ImportStage::Records {
+        let (position, _) =
+            newest_readable(source, |source| fill_records(meta, source, on_damage))?;
+        meta.finish_records(position).map_err(write_error)?;
+    }
+    let rebuilt = damage.iter().filter(|(_, damage)| damage.needs_rebuild);
+    let reached = ShardsReached {
+        import,
+        rebuilt: rebuilt.map(|(shard, _)| *shard).collect(),
+        has_gaps: damage.values().any(|damage| damage.gap.is_some()),
+    };
+    let mut losses = Losses::default();
+    if let Some(gap) = replay(meta, source, &MetaStateMachine, Some(&reached))? {
+        on_damage()?;
+        gap.report_for_directory(&mut losses)?;
+    }
+    Ok(losses)
+}
+
+/// True if the log is intact from the source's snapshot up to `end`.
+fn log_reaches(
+    source: &dyn GroupSource,
+    shard: ShardId,
+    end: ImportPosition,
+) -> Result<bool, CliError> {
+    let start = source.position(shard)?;
+    let mut reached = start.index >= end.index;
+    if !reached {
+        visit_until_gap(source, shard, start, &mut |entry| {
+            reached = entry.index >= end.index;
+            Ok(match reached {
+                true => ControlFlow::Break(()),
+                false => ControlFlow::Continue(()),
+            })
+        })?;
+    }
+    Ok(reached)
+}
+
+pub(super) fn refused(error: impl std::fmt::Display) -> CliError {
+    CliError::Refused(error.to_string())
+}
+
+/// Converts a write error, adding advice if the disk is full.
+pub(super) fn write_error(error: KvError) -> CliError {
+    refused(match error {
+        KvError::Full(cause) => format!(
+            "there is not enough space for the restored mail ({cause}): free some space or set a \
+             larger data_dir, and run this command again; it resumes where it stopped"
+        ),
+        other => other.to_string(),
+    })
+}
+
+/// Writes the records of a Raft group's snapshot, and returns their log position. If they are
+/// damaged, the group is left empty.
+fn fill_records(
+    group: &GroupImport,
+    source: &dyn GroupSource,
+    on_damage: DamageHook<'_>,
+) -> Result<ImportPosition, ReadError> {
+    let shard = group.shard();
+    for space in [KeySpace::Index, KeySpace::Detail] {
+        let mut batch = KvWriteBatch::default();
+        let mut failed = None;
+        let read = source.visit_records(shard, space, ALL_KEYS, &mut |key, value| {
+            batch.put(space, key.to_vec(), value.to_vec());
+            if batch.value_bytes() < WRITE_BYTES {
+                return ControlFlow::Continue(());
+            }
+            match group.write(std::mem::take(&mut batch)) {
+                Ok(()) => ControlFlow::Continue(()),
+                Err(error) => {
+                    failed = Some(error);
+                    ControlFlow::Break(())
+                }
+            }
+        });
+        if let Err(ReadError::Damaged(_)) = read {
+            // Prevent resuming: after a repair of the backup, a resumed import would mix records
+            // from two snapshots.
+            on_damage()?;
+            clear_records(group).map_err(write_error)?;
+        }
+        read?;
+        let written = failed.map_or_else(|| group.write(batch), Err);
+        written.map_err(write_error)?;
+    }
+    Ok(source.position(shard)?)
+}
+
+fn clear_records(group: &GroupImport) -> Result<(), KvError> {
+    for space in [KeySpace::Index, KeySpace::Detail] {
+        let mut next = Some(Vec::new());
+        while let Some(start) = next.take() {
+            let (mut batch, mut bytes) = (KvWriteBatch::default(), 0);
+            group.read(|view| {
+                view.scan(
+                    space,
+                    &start,
+                    ALL_KEYS.1,
+                    ScanDirection::Forward,
+                    &mut |key, _| {
+                        bytes += key.len();
+                        if bytes > WRITE_BYTES {
+                            next = Some(key.to_vec());
+                            return ControlFlow::Break(());
+                        }
+                        batch.delete(space, key.to_vec());
+                        ControlFlow::Continue(())
+                    },
+                )
+            })??;
+            group.write(batch)?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes the bodies that the group's records reference, and a placeholder for each lost chunk.
+fn fill_bodies(group: &GroupImport, source: &dyn GroupSource) -> Result<LostChunks, CliError> {
+    let mut lost = LostChunks::default();
+    let mut keys: Vec<Vec<u8>> = Vec::new();
+    let listed = group.read(|view| {
+        visit_chunk_keys(view, &mut |key| {
+            keys.push(key.to_vec());
+            ControlFlow::Continue(())
+        })
+    });
+    listed.flatten().map_err(write_error)?;
+    for some in keys.chunks(BODIES_AT_ONCE) {
+        let mut batch = KvWriteBatch::default();
+        for (key, value) in some.iter().zip(source.bodies(group.shard(), some)?) {
+            let value = value.unwrap_or_else(|| {
+                lost.0.insert(key.clone());
+                PLACEHOLDER.to_vec()
+            });
+            batch.put(KeySpace::Body, key.clone(), value);
+        }
+        group.write(batch).map_err(write_error)?;
+    }
+    Ok(lost)
+}
+
+/// Applies the logged commands after the snapshot, up to the first gap. For the directory, stops
+/// before an account move step that the `shards` have not completed.
+fn replay(
+    group: &GroupImport,
+    source: &dyn GroupSource,
+    machine: &dyn StateMachine,
+    shards: Option<&ShardsReached<'_>>,
+) -> Result<Option<LogGap>, CliError> {
+    let ImportStage::Replay(position) = group.stage() else {
+        return Ok(None);
+    };
+    let mut pending = PendingEntries::new(group, machine);
+    let mut stopped = false;
+    let gap = visit_until_gap(source, group.shard(), position, &mut |entry| {
+        if let Some(shards) = shards
+            && let Some(command) = ShardsReached::command_to_check(&entry)?
+        {
+            // The command is checked against the state after all earlier entries, so apply those
+            // first.
+            pending.apply()?;
+            if !shards.have_followed(group, &command).map_err(refused)? {
+                stopped = shards.has_gaps;
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        pending.push(entry)?;
+        Ok(ControlFlow::Continue(()))
+    })?;
+    pending.apply()?;
+    Ok(match group.stage() {
+        ImportStage::Replay(position) if stopped => Some(LogGap {
+            position,
+            cause: "a later move between shards is missing from a shard's log".to_owned(),
+        }),
+        _ => gap,
+    })
+}
+
+/// Applies the mail-adding commands after a gap, renumbered as if there were no gap.
+fn replay_additions(
+    group: &GroupImport,
+    source: &dyn GroupSource,
+    gap: &LogGap,
+) -> Result<(), CliError> {
+    let mut pending = PendingEntries::new(group, &ShardStateMachine);
+    let mut index = gap.position.index + 1;
+    // Skip ahead, because clients may have seen the next UIDs on other messages.
+    pending.push(ImportedEntry {
+        index,
+        term: gap.position.term,
+        time_ms: gap.position.time_ms,
+        command: ShardCommand::SkipNumbers.encode().into(),
+    })?;
+    visit_additions(source, group.shard(), gap, &mut |entry| {
+        index += 1;
+        pending.push(ImportedEntry { index, ..entry })?;
+        Ok(ControlFlow::Continue(()))
+    })?;
+    pending.apply()
+}
+
+/// Batch of entries to apply to a group.
+struct PendingEntries<'a> {
+    group: &'a GroupImport,
+    machine: &'a dyn StateMachine,
+    entries: Vec<ImportedEntry>,
+    bytes: usize,
+}
+
+impl<'a> PendingEntries<'a> {
+    fn new(group: &'a GroupImport, machine: &'a dyn StateMachine) -> PendingEntries<'a> {
+        PendingEntries {
+            group,
+            machine,
+            entries: Vec::new(),
+            bytes: 0,
+        }
+    }
+
+    fn push(&mut self, entry: ImportedEntry) -> Result<(), CliError> {
+        self.bytes += entry.command.len();
+        self.entries.push(entry);
+        if self.entries.len() >= COMMANDS_AT_ONCE || self.bytes >= WRITE_BYTES {
+            self.apply()?;
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self) -> Result<(), CliError> {
+        self.bytes = 0;
+        let entries = std::mem::take(&mut self.entries);
+        self.group.replay(self.machine, &entries).map_err(refused)
+    }
+}
+
+/// Restored shards, against which the directory's commands are checked.
+struct ShardsReached<'a> {
+    import: &'a DataDirImport,
+    /// Shards that are rebuilt after the directory, and are therefore consistent with it.
+    rebuilt: BTreeSet<ShardId>,
+    /// True if a shard's log has a gap. The shard may then be far behind the directory, so an early
+    /// end of the directory's replay must be reported.
+    has_gaps: bool,
+}
+
+impl ShardsReached<'_> {
+    /// Returns the entry's directory command if it depends on a shard having completed a step of an
+    /// account move.
+    fn command_to_check(entry: &ImportedEntry) -> Result<Option<MetaCommand>, CliError> {
+        if entry.command.is_empty() {
+            return Ok(None);
+        }
+        let command = decode_log_command(&entry.command).map_err(refused)?;
+        let is_checked = matches!(
+            command,
+            MetaCommand::CommitMove { .. }
+                | MetaCommand::EndMove { .. }
+                | MetaCommand::FinishSlotMove { .. }
+        );
+        Ok(is_checked.then_some(command))
+    }
+
+    /// True if the shards have completed the account move step that `command` depends on.
+    fn have_followed(&self, meta: &GroupImport, command: &MetaCommand) -> Result<bool, KvError> {
+        match command {
+            MetaCommand::FinishSlotMove { id } => {
+                let answer = ask_directory(meta, &MetaQuery::SlotMove)?;
+                let MetaAnswer::SlotMove(Some(pending)) = answer else {
+                    return Ok(true);
+                };
+                if self.rebuilt.contains(&pending.to) {
+                    return Ok(true);
+                }
+                let query = ShardQuery::TableScanSlots {
+                    table: SharedTableId(0),
+                    prefix: Vec::new(),
+                    slots: pending.slots.clone(),
+                    after: None,
+                    limit: 1,
+                };
+                let answer = self.ask(pending.to, &query)?;
+                Ok(pending.id != *id
+                    || matches!(answer, Some(ShardAnswer::SlotsScanned { elsewhere, .. }) if elsewhere.is_empty()))
+            }
+            MetaCommand::CommitMove { id, .. } | MetaCommand::EndMove { id, .. } => {
+                let moves = MetaQuery::AccountMoves {
+                    pending: true,
+                    after: id.saturating_sub(1),
+                    limit: 1,
+                };
+                let MetaAnswer::AccountMoves(moves) = ask_directory(meta, &moves)? else {
+                    return Ok(true);
+                };
+                // Without a pending move, the command has no effect.
+                let Some(pending) = moves.into_iter().find(|of| of.id == *id) else {
+                    return Ok(true);
+                };
+                let is_end = matches!(command, MetaCommand::EndMove { .. });
+                let shard = if is_end { pending.from } else { pending.to };
+                if self.rebuilt.contains(&shard) {
+                    return Ok(true);
+                }
+                let account = pending.account;
+                let answer = self.ask(shard, &ShardQuery::AccountMoveProgress { account })?;
+                let Some(ShardAnswer::AccountMoveProgress(Some(progress))) = answer else {
+                    return Ok(false);
+                };
+                let is_whole = match progress.stage {
+                    AccountMoveStage::Served => true,
+                    AccountMoveStage::Complete => !is_end,
+                    AccountMoveStage::Gone => is_end,
+                    _ => false,
+                };
+                let reached = progress.token.move_id;
+                Ok(reached > *id || reached == *id && is_whole)
+            }
+            _ => Ok(true),
+        }
+    }
+
+    /// Queries a shard. Returns `None` if the shard is not in the backup.
+    fn ask(&self, shard: ShardId, query: &ShardQuery) -> Result<Option<ShardAnswer>, KvError> {
+        let Some(group) = self.import.group(shard) else {
+            return Ok(None);
+        };
+        group.read(|view| execute_query(view, 0, query))?.map(Some)
+    }
+}
+
+fn ask_directory(meta: &GroupImport, query: &MetaQuery) -> Result<MetaAnswer, KvError> {
+    meta.read(|view| answer_query(view, 0, query))?
+}
+
+/// Prepares a restored shard for startup, so that UIDs and other IDs assigned after the target time
+/// are not reused and no mail is sent twice.
+fn seal_shard(
+    group: &GroupImport,
+    repair: impl FnOnce(&mut StateView<'_>, i64) -> Result<(), CliError>,
+) -> Result<(), CliError> {
+    if group.stage() == ImportStage::Sealed {
+        return Ok(());
+    }
+    let sealed = group.seal(|view, time_ms| {
+        repair(view, time_ms).map_err(|error| KvError::Engine(error.to_string()))?;
+        ShardStateMachine.apply(view, time_ms, &ShardCommand::SkipNumbers.encode())?;
+        let mut after = None;
+        loop {
+            let (jobs, next) = list_jobs(view, time_ms, after)?;
+            let hold = QueueCommand::Change {
+                jobs: jobs.iter().map(|job| job.id).collect(),
+                change: DeliveryJobAction::Hold,
+            };
+            if !jobs.is_empty() {
+                let hold = ShardCommand::Queue(hold).encode();
+                ShardStateMachine.apply(view, time_ms, &hold)?;
+            }
+            if next.is_none() {
+                return Ok::<(), ApplyError>(());
+            }
+            after = next;
+        }
+    });
+    sealed.map_err(refused)
+}
+
+/// Returns one page of a shard's queue, and the cursor for the next page.
+pub(super) fn list_jobs(
+    view: &dyn ReadView,
+    time_ms: i64,
+    after: Option<DeliveryJobId>,
+) -> Result<(Vec<DeliveryJobInfo>, Option<DeliveryJobId>), KvError> {
+    let query = ShardQuery::Queue(QueueQuery::List {
+        after,
+        destination: None,
+        limit: JOBS_LISTED_MAX,
+    });
+    match execute_query(view, time_ms, &query)? {
+        ShardAnswer::Queue(QueueAnswer::List(jobs, next)) => Ok((jobs, next)),
+        other => Err(KvError::Damaged(format!(
+            "expected a list of jobs, got {other:?}"
+        ))),
+    }
+}
+
+/// Returns up to `limit` held jobs, and their total number.
+pub(super) fn held_jobs(
+    import: &DataDirImport,
+    limit: usize,
+) -> Result<(Vec<HeldJob>, usize), CliError> {
+    let (mut held, mut count) = (Vec::new(), 0);
+    for group in import
+        .groups()
+        .filter(|group| group.shard() != ShardId::META)
+    {
+        let mut after = None;
+        loop {
+            let page = group.read(|view| list_jobs(view, 0, after));
+            let (jobs, next) = page.flatten().map_err(refused)?;
+            for job in jobs {
+                count += 1;
+                if held.len() < limit {
+                    let shard = group.shard();
+                    held.push(HeldJob { shard, job });
+                }
+            }
+            if next.is_none() {
+                break;
+            }
+            after = next;
+        }
+    }
+    Ok((held, count))
+}
+
+/// Prepares the directory for a single-node cluster.
+fn seal_directory(meta: &GroupImport) -> Result<(), CliError> {
+    if meta.stage() == ImportStage::Sealed {
+        return Ok(());
+    }
+    let sealed = meta.seal(|view, time_ms| {
+        let skip = MetaCommand::SkipIds { by: IDS_SKIPPED };
+        MetaStateMachine.apply(view, time_ms, &skip.encode())?;
+        forget_machines(view)?;
+        Ok::<(), ApplyError>(())
+    });
+    sealed.map_err(refused)
+}

@@ -1,0 +1,150 @@
+//! Collects the messages that an account deleted during the replayed period, including those that
+//! also arrived in it.
+//!
+//! A partial replay frees no bodies, so they are still readable at its end.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use mailrook_admin_cli::CliError;
+use mailrook_kv::{KvWriteBatch, ReadView, WriteOverlay};
+use mailrook_store_api::shard::{
+    AccountCommand, AccountOperation, AdoptionChange, AdoptionOperation, MailboxInfo,
+};
+use mailrook_types::{MailboxId, MessageId, SpecialUse, Timestamp};
+
+use super::{
+    account_state::{AccountState, PastMailbox, PastMessage},
+    comparison::MessageMark,
+    offline_commands::commit,
+};
+
+/// Messages that were removed from a mailbox.
+#[derive(Default)]
+pub(super) struct Deletions {
+    /// Last mailbox that each message was removed from, preferring mailboxes other than the trash.
+    messages: HashMap<MessageId, (MailboxId, PastMessage)>,
+    /// State of each of those mailboxes at its last removal.
+    mailboxes: HashMap<MailboxId, MailboxInfo>,
+    /// Time of the first removal.
+    pub(super) first: Option<Timestamp>,
+}
+
+fn is_trash(mailbox: &MailboxInfo) -> bool {
+    mailbox.special_use == Some(SpecialUse::Trash)
+}
+
+impl Deletions {
+    /// Records the messages that a command removes from mailboxes. `view` is the state before its `writes`.
+    pub(super) fn record(
+        &mut self,
+        view: &dyn ReadView,
+        command: &AccountCommand,
+        writes: &KvWriteBatch,
+        time: Timestamp,
+    ) -> Result<(), CliError> {
+        // REPLACE is excluded, because it would restore every revision of a draft.
+        let may_remove = matches!(
+            command.operation,
+            AccountOperation::Expunge { .. }
+                | AccountOperation::Remove { .. }
+                | AccountOperation::CloseMaildrop { .. }
+                | AccountOperation::DeleteMailbox(_)
+                | AccountOperation::DestroyMailbox { .. }
+                | AccountOperation::UpdateEmails(_)
+                | AccountOperation::Adopt(AdoptionOperation {
+                    change: AdoptionChange::Expunge(..)
+                        | AdoptionChange::DeleteMailbox(..)
+                        | AdoptionChange::ResetMailbox(..),
+                    ..
+                })
+                | AccountOperation::Copy {
+                    remove_originals: true,
+                    ..
+                }
+        );
+        if !may_remove {
+            return Ok(());
+        }
+        let mut changed = WriteOverlay::new(view);
+        commit(&mut changed, writes.clone());
+        let before = AccountState::of_view(view, command.account);
+        let after = AccountState::of_view(&changed, command.account);
+        let remaining = after.mailboxes()?.mailboxes;
+        for info in before.mailboxes()?.mailboxes {
+            let id = info.status.id;
+            let gone = match remaining.iter().find(|later| later.status.id == id) {
+                Some(later) if later.status == info.status => continue,
+                Some(_) => before.uids(id)?.difference(&after.uids(id)?),
+                None => before.uids(id)?,
+            };
+            for message in before.messages_in(&info, gone)? {
+                self.first.get_or_insert(time);
+                if !is_trash(&info) || !self.messages.contains_key(&message.entry.message) {
+                    self.messages.insert(message.entry.message, (id, message));
+                }
+            }
+            self.mailboxes.insert(id, info);
+        }
+        Ok(())
+    }
+
+    /// Returns the messages present at the `end` of the replay that only happen to be identical to
+    /// a deleted one, such as a repeated alert. Restored copies are excluded: they have the
+    /// original's date, and were saved after the deletion.
+    pub(super) fn lookalikes(&self, end: &[PastMailbox]) -> HashSet<MessageMark> {
+        let deleted = self.contents(end);
+        let mut ids = HashSet::new();
+        let mut dates: HashMap<_, HashSet<i64>> = HashMap::new();
+        for message in deleted.iter().flat_map(|mailbox| &mailbox.messages) {
+            ids.insert(message.entry.message);
+            let dates = dates.entry(message.detail.hash).or_default();
+            dates.insert(message.entry.internal_date.0);
+        }
+        let is_lookalike = |message: &&PastMessage| {
+            let entry = &message.entry;
+            dates.get(&message.detail.hash).is_some_and(|dates| {
+                let is_restored =
+                    dates.contains(&entry.internal_date.0) && Some(entry.saved) >= self.first;
+                !is_restored && !ids.contains(&entry.message)
+            })
+        };
+        let messages = end.iter().flat_map(|mailbox| &mailbox.messages);
+        messages
+            .filter(is_lookalike)
+            .map(PastMessage::mark)
+            .collect()
+    }
+
+    /// Returns the messages that are deleted or in the trash at the `end` of the replay, grouped by
+    /// the mailbox that they were removed from.
+    pub(super) fn contents(&self, end: &[PastMailbox]) -> Vec<PastMailbox> {
+        let filed = end.iter().filter(|mailbox| !is_trash(&mailbox.info));
+        let filed = filed.flat_map(|mailbox| &mailbox.messages);
+        let filed: HashSet<MessageId> = filed.map(|message| message.entry.message).collect();
+        let mut by_mailbox: BTreeMap<MailboxId, Vec<PastMessage>> = BTreeMap::new();
+        for (id, (mailbox, message)) in &self.messages {
+            if !filed.contains(id) {
+                by_mailbox
+                    .entry(*mailbox)
+                    .or_default()
+                    .push(message.clone());
+            }
+        }
+        let mut contents = Vec::new();
+        for (id, mut messages) in by_mailbox {
+            messages.sort_by_key(|message| message.entry.uid);
+            // The mailbox may have been renamed since.
+            let present = end.iter().find(|mailbox| mailbox.info.status.id == id);
+            let info = present
+                .map(|mailbox| &mailbox.info)
+                .or(self.mailboxes.get(&id));
+            contents.extend(info.map(|info| PastMailbox {
+                info: info.clone(),
+                subscribed: present.is_none_or(|mailbox| mailbox.subscribed),
+                messages,
+            }));
+        }
+        contents.sort_by(|a, b| a.info.name.cmp(&b.info.name));
+        contents
+    }
+}

@@ -1,0 +1,225 @@
+//! `mailrook restore domain`: restores a domain with its accounts and aliases into a running
+//! cluster.
+
+use std::collections::HashMap;
+
+use clap::Args;
+use mailrook_admin_api::AdminRequest;
+use mailrook_admin_cli::{CliError, Context};
+use mailrook_store_api::meta::AccountRecord;
+use mailrook_types::{Address, Domain};
+use serde_json::json;
+
+use super::{
+    SourceArguments,
+    account::AccountRestore,
+    account_report::AccountReport,
+    account_state::DirectoryState,
+    live_directory::{LiveDirectory, is_staging_address},
+    losses::Losses,
+    routes::{Route, RouteSource, by_account, past_domains, past_routes},
+    selection::Selection,
+    sieve::restore_domain_scripts,
+};
+
+/// Arguments of `mailrook restore domain`.
+#[derive(Debug, Args)]
+pub struct DomainArguments {
+    /// Domain to restore
+    #[arg(value_parser = Domain::parse)]
+    domain: Domain,
+    #[command(flatten)]
+    source: SourceArguments,
+    /// Match accounts by their current address, even if they were recreated since the backup
+    #[arg(long)]
+    by_address: bool,
+    /// Show what is missing without restoring it
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Restores all accounts and aliases of a domain, continuing after individual failures.
+pub(super) fn run(arguments: &DomainArguments, context: &Context) -> Result<(), CliError> {
+    let source = arguments.source.open(context)?;
+    let domain = &arguments.domain;
+    let result = DirectoryState::salvage(&source, |directory| {
+        let mut losses = Losses::default();
+        directory.report(&mut losses)?;
+        let restore = AccountRestore {
+            source: &source,
+            directory,
+            live: &LiveDirectory::load(context)?,
+            selection: &Selection::default(),
+            into_folder: None,
+            dry_run: arguments.dry_run,
+            context,
+        };
+        let result = restore_domain(&restore, arguments, &mut losses);
+        let searched = match arguments.source.at {
+            Some(_) => Ok(()),
+            None => warn_of_removed_accounts(&restore, domain),
+        };
+        source.warn_if_short(context);
+        if !losses.is_empty() {
+            let reply = json!({ "domain": domain, "not_restored": losses });
+            context.output.print(&reply, || losses.text());
+        }
+        losses.check(result?, arguments.dry_run).and(searched)
+    });
+    source.warn_of_damage(context);
+    result
+}
+
+/// Warns about accounts that were removed before the latest recovery point. The removal may have
+/// been intentional.
+fn warn_of_removed_accounts(restore: &AccountRestore<'_>, domain: &Domain) -> Result<(), CliError> {
+    let is_wanted = |address: &Address| address.domain == *domain;
+    for account in restore.directory.removed_accounts(&is_wanted, usize::MAX)? {
+        let record = &account.record;
+        let is_back = matches!(restore.live.locate(record, restore.context), Ok(Some(_)));
+        if !is_back && !is_staging_address(&record.address) {
+            restore.context.output.warn(&format!(
+                "{} is not restored: {} to this command or to `mailrook restore account {}`",
+                record.address,
+                account.advice(),
+                record.address
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Restores the domain, and returns the number of restored messages.
+fn restore_domain(
+    restore: &AccountRestore<'_>,
+    arguments: &DomainArguments,
+    losses: &mut Losses,
+) -> Result<usize, CliError> {
+    let (live, context, domain) = (restore.live, restore.context, &arguments.domain);
+    let domains = past_domains(restore.directory)?;
+    if !domains.iter().any(|record| record.domain == *domain) {
+        return Err(CliError::Refused(format!(
+            "the domain {domain} did not exist {}: select another time with --at",
+            restore.source.target_time_text()
+        )));
+    }
+    if !restore.dry_run && !live.has_domain(domain) {
+        let add = AdminRequest::DomainAdd {
+            domain: domain.clone(),
+            without_keys: false,
+        };
+        context.ask(&add)?;
+        context.output.warn(&format!(
+            "{domain} was created again, and may have new DKIM keys: publish the records that \
+             `mailrook domain dns {domain}` prints"
+        ));
+    }
+    restore_domain_scripts(restore, domain, losses)?;
+    // Removed aliases are restored completely, after the accounts. Existing aliases only regain
+    // restored accounts as targets.
+    let is_gone = |route: &Route| match &route.from {
+        RouteSource::Alias(alias) => alias.domain == *domain && live.alias(alias).is_none(),
+        RouteSource::CatchAll(of) => of == domain && live.catch_all(of).is_none(),
+    };
+    let (gone, others): (Vec<Route>, Vec<Route>) = past_routes(restore.directory)?
+        .into_iter()
+        .partition(is_gone);
+    let others = by_account(&others);
+    // Current address of each account; `None` if it has none.
+    let mut addresses: HashMap<Address, Option<Address>> = HashMap::new();
+    let accounts = restore.directory.accounts()?;
+    let mut restored = 0;
+    for record in accounts
+        .iter()
+        .filter(|record| record.address.domain == *domain)
+    {
+        let key = record.address.to_lowercase();
+        let routes = others.get(&key).map(Vec::as_slice).unwrap_or_default();
+        let address = addresses.entry(key).or_default();
+        match restore_account(restore, record, arguments.by_address, routes, address) {
+            Ok(report) => {
+                restored += report.restored();
+                losses.add_all(&record.address, &report.losses);
+                report.print(restore.source, &Losses::default(), context);
+            }
+            Err(CliError::Refused(why)) => losses.add(&record.address, why),
+            Err(error) => return Err(error),
+        }
+    }
+    let mut routes = Vec::new();
+    for mut route in gone {
+        let account = route
+            .accounts()
+            .into_iter()
+            .find_map(|key| addresses.get_key_value(&key));
+        match account {
+            // The address may now belong to someone else.
+            Some((past, None)) => {
+                losses.add(past, route.to_string());
+                continue;
+            }
+            Some((past, Some(present))) if *past != present.to_lowercase() => {
+                route.target = present.clone()
+            }
+            _ => {}
+        }
+        routes.push(route);
+    }
+    restore_routes(restore, routes, domain, losses)?;
+    Ok(restored)
+}
+
+/// Restores one account, and sets `address` once the account exists in the running cluster.
+fn restore_account(
+    restore: &AccountRestore<'_>,
+    record: &AccountRecord,
+    by_address: bool,
+    routes: &[Route],
+    address: &mut Option<Address>,
+) -> Result<AccountReport, CliError> {
+    let destination = match restore.live.account(&record.address) {
+        Some(account) if by_address => Some(account.user.clone()),
+        _ => restore.live.locate(record, restore.context)?,
+    };
+    address.clone_from(&destination);
+    let mut report = restore.run(record, destination.as_ref())?;
+    *address = Some(report.address.clone());
+    restore.restore_routes(routes, record, destination.as_ref(), &mut report)?;
+    Ok(report)
+}
+
+/// Restores aliases and catch-alls in rounds until no more progress is made, because an alias must
+/// be added after the alias that it points to.
+fn restore_routes(
+    restore: &AccountRestore<'_>,
+    mut routes: Vec<Route>,
+    domain: &Domain,
+    losses: &mut Losses,
+) -> Result<(), CliError> {
+    let output = restore.context.output;
+    let print = |verb: &str, route: &Route| {
+        if !output.is_json() {
+            output.raw(&format!("{verb}: {route}.\n"));
+        }
+    };
+    if restore.dry_run {
+        routes.iter().for_each(|route| print("Missing", route));
+        return Ok(());
+    }
+    loop {
+        let (count, mut refusals) = (routes.len(), Vec::new());
+        for route in std::mem::take(&mut routes) {
+            match route.add(restore.context)? {
+                Ok(()) => print("Restored", &route),
+                Err(refusal) => {
+                    refusals.push(refusal);
+                    routes.push(route);
+                }
+            }
+        }
+        if routes.len() == count {
+            losses.add_all(domain, &refusals);
+            return Ok(());
+        }
+    }
+}

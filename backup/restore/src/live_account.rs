@@ -1,0 +1,208 @@
+//! Account in the running cluster that receives restored mail.
+
+use std::collections::BTreeSet;
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use mailrook_admin_api::{
+    AdminReply, AdminRequest, MailboxInfo, PasswordScope, RestoreReply, RestoreStep,
+    RestoredPassword, RestoredSecondFactor, Secret,
+};
+use mailrook_admin_cli::{CliError, Context};
+use mailrook_store_api::meta::{
+    AccountRecord, CredentialScope, MetaAnswer, MetaQuery, SecondFactor,
+};
+use mailrook_types::Address;
+
+use super::{
+    account::unexpected,
+    account_state::DirectoryState,
+    comparison::{MessageMark, PresentMessages},
+    live_directory::{LiveDirectory, origin, staging_address},
+    selection::is_within,
+};
+
+/// Name suffix of a mailbox that is still being restored.
+pub(super) const UNFINISHED: &str = " (being restored)";
+
+/// Account in the running cluster.
+pub(super) struct LiveAccount<'c> {
+    pub(super) context: &'c Context,
+    /// The account's address, or a staging address while a removed account is being restored.
+    pub(super) address: Address,
+    pub(super) mailboxes: BTreeSet<String>,
+}
+
+impl<'c> LiveAccount<'c> {
+    /// Creates a handle without loading any state.
+    pub(super) fn new(address: Address, context: &'c Context) -> LiveAccount<'c> {
+        LiveAccount {
+            context,
+            address,
+            mailboxes: BTreeSet::new(),
+        }
+    }
+
+    /// Recreates a removed account under its staging address, with login disabled.
+    pub(super) fn stage(
+        directory: &DirectoryState<'_>,
+        live: &LiveDirectory,
+        record: &AccountRecord,
+        context: &'c Context,
+    ) -> Result<LiveAccount<'c>, CliError> {
+        let mut account = LiveAccount::new(staging_address(record)?, context);
+        if live.account(&account.address).is_some() {
+            // Remove the leftovers of an interrupted restore.
+            account.remove()?;
+        }
+        let scope = |scope: &CredentialScope| match scope {
+            CredentialScope::Imap => PasswordScope::Imap,
+            CredentialScope::Pop3 => PasswordScope::Pop3,
+            CredentialScope::Smtp => PasswordScope::Smtp,
+            CredentialScope::Jmap => PasswordScope::Jmap,
+            CredentialScope::Browser => PasswordScope::Browser,
+        };
+        let passwords = record
+            .credentials
+            .iter()
+            .map(|credential| RestoredPassword {
+                name: credential.name.clone(),
+                scopes: credential.scopes.iter().map(scope).collect(),
+                verifier: Secret::new(STANDARD.encode(&credential.verifier)),
+            });
+        account.step(RestoreStep::Account {
+            enabled: false,
+            // Quotas are set after the restore, because the account may have exceeded them.
+            quota_bytes: None,
+            quota_messages: None,
+            passwords: passwords.collect(),
+            second_factor: past_second_factor(directory, record)?,
+        })?;
+        account.list_mailboxes()?;
+        Ok(account)
+    }
+
+    /// Activates a staging account: sets its quota and home, enables login, and renames it to its real
+    /// address.
+    pub(super) fn publish(&self, record: &AccountRecord) -> Result<(), CliError> {
+        self.context.ask(&AdminRequest::AccountQuota {
+            address: self.address.clone(),
+            quota_bytes: record.quota_storage_bytes,
+            quota_messages: record.quota_messages,
+        })?;
+        self.step(RestoreStep::MarkRestored {
+            origin: origin(record),
+        })?;
+        if let Some(home) = record.home.external() {
+            let request = AdminRequest::AccountHome {
+                address: self.address.clone(),
+                backend: Some(home.backend.clone()),
+                login: home.login.clone(),
+                force: true,
+            };
+            match self.context.ask(&request) {
+                Err(CliError::Refused(why)) => self.context.output.warn(&format!(
+                    "{} lived at a back end, and now lives here with only the mail that the backup has: {why}",
+                    record.address
+                )),
+                other => other.map(drop)?,
+            }
+        }
+        // Rename last: a restore that is retried after the rename does not touch the account's
+        // settings.
+        self.context.ask(&AdminRequest::AccountEnable {
+            address: self.address.clone(),
+            enabled: record.enabled,
+        })?;
+        self.context.ask(&AdminRequest::AccountRename {
+            from: self.address.clone(),
+            to: record.address.clone(),
+        })?;
+        Ok(())
+    }
+
+    /// Removes a staged account.
+    pub(super) fn remove(&self) -> Result<(), CliError> {
+        let address = self.address.clone();
+        self.context
+            .ask(&AdminRequest::AccountRemove { address })
+            .map(drop)
+    }
+
+    pub(super) fn step(&self, step: RestoreStep) -> Result<RestoreReply, CliError> {
+        let user = self.address.clone();
+        match self.context.ask(&AdminRequest::Restore { user, step })? {
+            AdminReply::Restored { restored } => Ok(restored),
+            _ => Err(unexpected()),
+        }
+    }
+
+    fn list_mailboxes(&mut self) -> Result<Vec<MailboxInfo>, CliError> {
+        let address = self.address.clone();
+        match self.context.ask(&AdminRequest::MailboxList { address })? {
+            AdminReply::Mailboxes { mailboxes, .. } => {
+                self.mailboxes = mailboxes.iter().map(|info| info.name.clone()).collect();
+                Ok(mailboxes)
+            }
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Lists the mailboxes and their messages, optionally limited to one folder.
+    pub(super) fn list_messages(
+        &mut self,
+        folder: Option<&str>,
+    ) -> Result<PresentMessages, CliError> {
+        let mut present = PresentMessages::default();
+        for mailbox in self.list_mailboxes()? {
+            let is_outside = folder.is_some_and(|folder| !is_within(&mailbox.name, folder));
+            if is_outside || mailbox.name.ends_with(UNFINISHED) {
+                continue;
+            }
+            let (mut marks, mut after) = (Vec::new(), None);
+            loop {
+                let list = RestoreStep::List {
+                    mailbox: mailbox.name.clone(),
+                    after,
+                };
+                let RestoreReply::Messages(page) = self.step(list)? else {
+                    return Err(unexpected());
+                };
+                let Some(last) = page.last() else {
+                    break;
+                };
+                after = Some(last.uid);
+                marks.extend(page.into_iter().map(|message| MessageMark {
+                    id: message.id,
+                    digest: message.digest,
+                }));
+            }
+            let is_trash = mailbox.special_use.as_deref() == Some("\\Trash");
+            present.add(&mailbox.name, is_trash, marks);
+        }
+        Ok(present)
+    }
+}
+
+/// The account's second factor in the backup.
+fn past_second_factor(
+    directory: &DirectoryState<'_>,
+    record: &AccountRecord,
+) -> Result<Option<RestoredSecondFactor>, CliError> {
+    let mut passwords = record.credentials.iter();
+    if !passwords.any(|password| password.scopes == [CredentialScope::Browser]) {
+        return Ok(None);
+    }
+    let MetaAnswer::SecondFactor(factor) = directory.ask(&MetaQuery::SecondFactor(record.id))?
+    else {
+        return Err(unexpected());
+    };
+    let restored = |factor: Box<SecondFactor>| RestoredSecondFactor {
+        totp_key: Secret::new(STANDARD.encode(factor.totp_key.reveal())),
+        recovery_codes: factor
+            .recovery_codes
+            .iter()
+            .map(|hash| STANDARD.encode(hash))
+            .collect(),
+    };
+    Ok(factor.map(restored))
+}

@@ -1,0 +1,173 @@
+//! Accounts, aliases and domains of the running cluster, as they are when a restore starts.
+
+use std::collections::HashMap;
+
+use mailrook_admin_api::{AccountInfo, AdminReply, AdminRequest, RestoreReply, RestoreStep};
+use mailrook_admin_cli::{CliError, Context};
+use mailrook_store_api::meta::AccountRecord;
+use mailrook_types::{Address, Domain};
+
+use super::account::unexpected;
+
+/// Snapshot of the running cluster's account directory. Addresses in keys are lowercase.
+#[derive(Default)]
+pub(super) struct LiveDirectory {
+    accounts: HashMap<Address, AccountInfo>,
+    /// Keys of `accounts` by account id.
+    addresses: HashMap<String, Address>,
+    aliases: HashMap<Address, Vec<Address>>,
+    /// Domains with their catch-alls.
+    domains: HashMap<Domain, Option<Address>>,
+}
+
+impl LiveDirectory {
+    pub(super) fn load(context: &Context) -> Result<LiveDirectory, CliError> {
+        let mut live = LiveDirectory::default();
+        let mut request = Some(AdminRequest::DomainList { after: None });
+        let mut rest = vec![
+            AdminRequest::AccountList {
+                domain: None,
+                after: None,
+            },
+            AdminRequest::AliasList {
+                domain: None,
+                after: None,
+            },
+        ];
+        while let Some(page) = request {
+            request = live.add_page(context.ask(&page)?)?.or_else(|| rest.pop());
+        }
+        Ok(live)
+    }
+
+    /// Adds a page of a list, and returns the request for the next page.
+    fn add_page(&mut self, page: AdminReply) -> Result<Option<AdminRequest>, CliError> {
+        let mut next = None;
+        match page {
+            AdminReply::Domains { domains } => {
+                for info in domains {
+                    let after = Some(info.domain.clone());
+                    next = Some(AdminRequest::DomainList { after });
+                    self.domains.insert(info.domain, info.catch_all);
+                }
+            }
+            AdminReply::Accounts { accounts } => {
+                for info in accounts {
+                    let after = Some(info.user.clone());
+                    next = Some(AdminRequest::AccountList {
+                        domain: None,
+                        after,
+                    });
+                    self.addresses
+                        .insert(info.id.clone(), info.user.to_lowercase());
+                    self.accounts.insert(info.user.to_lowercase(), info);
+                }
+            }
+            AdminReply::Aliases { aliases } => {
+                for info in aliases {
+                    self.aliases.insert(info.alias.to_lowercase(), info.targets);
+                    let after = Some(info.alias);
+                    next = Some(AdminRequest::AliasList {
+                        domain: None,
+                        after,
+                    });
+                }
+            }
+            _ => return Err(unexpected()),
+        }
+        Ok(next)
+    }
+
+    pub(super) fn account(&self, address: &Address) -> Option<&AccountInfo> {
+        self.accounts.get(&address.to_lowercase())
+    }
+
+    fn account_by_id(&self, id: &str) -> Option<&AccountInfo> {
+        self.accounts.get(self.addresses.get(id)?)
+    }
+
+    /// Targets of an alias.
+    pub(super) fn alias(&self, address: &Address) -> Option<&[Address]> {
+        self.aliases.get(&address.to_lowercase()).map(Vec::as_slice)
+    }
+
+    pub(super) fn has_domain(&self, domain: &Domain) -> bool {
+        self.domains.contains_key(domain)
+    }
+
+    pub(super) fn catch_all(&self, domain: &Domain) -> Option<&Address> {
+        self.domains.get(domain)?.as_ref()
+    }
+
+    /// Finds the current address of a backed-up account. Returns `None` if the account was removed
+    /// and its address is free.
+    ///
+    /// # Errors
+    /// Fails if the account was removed, and its address now belongs to another account or an
+    /// alias.
+    pub(super) fn locate(
+        &self,
+        record: &AccountRecord,
+        context: &Context,
+    ) -> Result<Option<Address>, CliError> {
+        let same = self.account_by_id(&record.id.to_string());
+        if let Some(account) = same.filter(|account| is_same_account(account, record)) {
+            return Ok(Some(account.user.clone()));
+        }
+        let address = &record.address;
+        let find = AdminRequest::Restore {
+            user: address.clone(),
+            step: RestoreStep::FindRestored {
+                origin: origin(record),
+            },
+        };
+        let AdminReply::Restored {
+            restored: RestoreReply::RestoredAs { id },
+        } = context.ask(&find)?
+        else {
+            return Err(unexpected());
+        };
+        if let Some(account) = id.and_then(|id| self.account_by_id(&id))
+            && account.user != staging_address(record)?
+        {
+            return Ok(Some(account.user.clone()));
+        }
+        if let Some(account) = self.account(address) {
+            return Err(CliError::Refused(format!(
+                "{address} now belongs to another account, created at {}. If that is the same \
+                 person, add --into {address} (for a domain: --by-address); otherwise specify \
+                 another account with `restore account --into`",
+                account.created
+            )));
+        }
+        if self.alias(address).is_some() {
+            return Err(CliError::Refused(format!(
+                "{address} is an alias now. Remove it with `mailrook alias remove {address}`, or restore into another account with --into"
+            )));
+        }
+        Ok(None)
+    }
+}
+
+/// True if the live and the backed-up account are the same. The ID alone could match an account of
+/// another cluster.
+pub(super) fn is_same_account(live: &AccountInfo, past: &AccountRecord) -> bool {
+    live.id == past.id.to_string() && live.created == past.created.rfc3339()
+}
+
+/// Key under which the server records that an account was restored.
+pub(super) fn origin(record: &AccountRecord) -> String {
+    format!("{}-{}", record.id, record.created.0)
+}
+
+/// Temporary address under which a removed account is restored, so that no new mail arrives before
+/// the old messages.
+pub(super) fn staging_address(record: &AccountRecord) -> Result<Address, CliError> {
+    let address = format!("restoring-{}@{}", record.id, record.address.domain);
+    Address::parse(&address).map_err(|error| CliError::Refused(format!("{address}: {error}")))
+}
+
+/// True for an address created by [`staging_address`].
+pub(super) fn is_staging_address(address: &Address) -> bool {
+    address.to_string().starts_with("restoring-")
+}

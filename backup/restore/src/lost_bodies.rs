@@ -1,0 +1,163 @@
+//! Removes messages from a restored shard if their bodies are damaged in the backup.
+//!
+//! A placeholder replaces each lost chunk during log replay. Afterwards the affected messages are
+//! removed and their bodies freed, so that no client sees a placeholder, and the message is stored
+//! again if it is restored from another backup.
+
+use std::collections::HashSet;
+
+use mailrook_admin_cli::CliError;
+use mailrook_kv::{KeySpace, ReadView, StateView};
+use mailrook_store_api::{
+    meta::AccountRecord,
+    shard::{
+        AccountOperation, DeliveryJobAction, QueueAnswer, QueueCommand, QueueQuery, ShardAnswer,
+        ShardCommand, ShardQuery, ShardReply, body_chunk_keys, execute_query,
+        limits::{MESSAGES_PER_COMMAND_MAX, UNREFERENCED_BODY_RETENTION_LOW_DISK},
+    },
+};
+use mailrook_types::{BlobHash, Timestamp};
+
+use super::{
+    account_state::{AccountState, PastMessage},
+    cluster_import::{list_jobs, refused},
+    losses::Losses,
+    offline_commands::{OfflineOperations, apply},
+};
+
+/// Stored form of an empty chunk, which no real body contains.
+pub(super) const PLACEHOLDER: [u8; 1] = [1];
+
+/// Keys of a shard's body chunks that were lost and replaced by a placeholder.
+#[derive(Default)]
+pub(super) struct LostChunks(pub(super) HashSet<Vec<u8>>);
+
+impl LostChunks {
+    /// Removes the messages of `accounts` and of the queue that have a lost chunk, and lists them.
+    pub(super) fn remove_messages(
+        &self,
+        view: &mut StateView<'_>,
+        time_ms: i64,
+        accounts: &[&AccountRecord],
+        losses: &mut Losses,
+    ) -> Result<(), CliError> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        finish_cleanup(view, time_ms)?;
+        // A body can be freed only several minutes after its last message is removed, so backdate
+        // the removal.
+        let delay_ms = UNREFERENCED_BODY_RETENTION_LOW_DISK.as_secs().cast_signed() * 1_000;
+        let earlier_ms = time_ms - delay_ms;
+        let mut commands = self.queue_removals(&*view, time_ms, losses)?;
+        let mut operations = OfflineOperations::new(time_ms);
+        for record in accounts {
+            match self.account_removals(&*view, record, losses) {
+                Ok(removals) => {
+                    commands.extend(
+                        removals
+                            .into_iter()
+                            .map(|remove| operations.command(record.id, remove)),
+                    );
+                }
+                Err(error) => losses.add(
+                    &record.address,
+                    format!("some messages may be unreadable: {error}"),
+                ),
+            }
+        }
+        for command in &commands {
+            apply(view, earlier_ms, command)?;
+        }
+        finish_cleanup(view, earlier_ms)?;
+        let mut from: Option<Timestamp> = None;
+        while let (ShardReply::BodiesFreed(next @ Some(_)), _) =
+            apply(view, time_ms, &ShardCommand::FreeBodies(from))?
+        {
+            from = next;
+        }
+        Ok(())
+    }
+
+    fn is_lost(&self, view: &dyn ReadView, hash: &BlobHash) -> Result<bool, CliError> {
+        for key in body_chunk_keys(view, hash).map_err(refused)? {
+            // The log may have freed the body, and stored it again.
+            if self.0.contains(&key)
+                && view
+                    .get(KeySpace::Body, &key)
+                    .map_err(refused)?
+                    .is_none_or(|chunk| chunk == PLACEHOLDER)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn account_removals(
+        &self,
+        view: &dyn ReadView,
+        record: &AccountRecord,
+        losses: &mut Losses,
+    ) -> Result<Vec<AccountOperation>, CliError> {
+        let state = AccountState::of_view(view, record.id);
+        let mut removals = Vec::new();
+        for info in state.mailboxes()?.mailboxes {
+            let mut lost: Vec<PastMessage> = Vec::new();
+            for message in state.messages(&info)? {
+                if self.is_lost(view, &message.detail.hash)? {
+                    losses.add(&record.address, message.loss_text(&info));
+                    lost.push(message);
+                }
+            }
+            for some in lost.chunks(MESSAGES_PER_COMMAND_MAX as usize) {
+                removals.push(AccountOperation::Remove {
+                    mailbox: info.status.id,
+                    uids: some.iter().map(|message| message.entry.uid).collect(),
+                });
+            }
+        }
+        Ok(removals)
+    }
+
+    fn queue_removals(
+        &self,
+        view: &dyn ReadView,
+        time_ms: i64,
+        losses: &mut Losses,
+    ) -> Result<Vec<ShardCommand>, CliError> {
+        let (mut removals, mut after) = (Vec::new(), None);
+        loop {
+            let (jobs, next) = list_jobs(view, time_ms, after).map_err(refused)?;
+            for job in jobs {
+                let query = ShardQuery::Queue(QueueQuery::Message(job.id.message));
+                if let ShardAnswer::Queue(QueueAnswer::Message(Some(message))) =
+                    execute_query(view, time_ms, &query).map_err(refused)?
+                    && self.is_lost(view, &message.hash)?
+                {
+                    let loss = format!(
+                        "message from {} to {}, received {}",
+                        job.reverse_path,
+                        job.destination,
+                        job.received.rfc3339()
+                    );
+                    losses.add("queue", loss);
+                    removals.push(ShardCommand::Queue(QueueCommand::Change {
+                        jobs: vec![job.id],
+                        change: DeliveryJobAction::Delete,
+                    }));
+                }
+            }
+            if next.is_none() {
+                return Ok(removals);
+            }
+            after = next;
+        }
+    }
+}
+
+/// Purges everything expunged or expired. A single command only does part of that work.
+fn finish_cleanup(view: &mut StateView<'_>, time_ms: i64) -> Result<(), CliError> {
+    while let (_, true) = apply(view, time_ms, &ShardCommand::Tick)? {}
+    Ok(())
+}

@@ -1,0 +1,259 @@
+//! Transfer of an account's missing messages from the backup to the server.
+
+use std::{ops::ControlFlow, sync::mpsc, thread};
+
+use mailrook_admin_api::{RestoreReply, RestoreStep, RestoredUidl};
+use mailrook_admin_cli::CliError;
+use mailrook_store_api::{
+    default_mailboxes,
+    shard::{MailboxInfo, StoredUidl},
+};
+use mailrook_types::MailboxName;
+
+use super::{
+    account::{AccountRestore, unexpected},
+    account_report::{AccountReport, MailboxResult},
+    account_state::{AccountState, PastMailbox, PastMessage},
+    batch::{EncodedBatch, MessageBatch},
+    comparison::{MessageMark, Presence, PresentMessages},
+    live_account::{LiveAccount, UNFINISHED},
+    progress::Progress,
+};
+
+/// Number of queued batches; enough to keep the server busy while the next bodies are read.
+const BATCHES_AHEAD: usize = 4;
+
+/// Transfer of one account's missing messages from the backup to the server.
+pub(super) struct MailTransfer<'a, 'c> {
+    pub(super) restore: &'a AccountRestore<'a>,
+    pub(super) state: &'a AccountState<'a>,
+    pub(super) target: &'a mut LiveAccount<'c>,
+    /// True if the account is newly created and not yet in use.
+    pub(super) is_staged: bool,
+    pub(super) progress: &'a Progress,
+    pub(super) report: &'a mut AccountReport,
+}
+
+impl MailTransfer<'_, '_> {
+    /// Compares the backed-up mailboxes (`had`) with the live account, and restores the missing
+    /// messages of the selected ones.
+    pub(super) fn run(
+        mut self,
+        had: &[PastMailbox],
+        present: PresentMessages,
+    ) -> Result<(), CliError> {
+        let marks: Vec<(String, Vec<MessageMark>)> = (had.iter())
+            .map(|of| {
+                (
+                    self.target_name(&of.info),
+                    of.messages.iter().map(PastMessage::mark).collect(),
+                )
+            })
+            .collect();
+        if self.is_staged {
+            self.discard_unknown(had)?;
+        }
+        for (mailbox, presence) in had.iter().zip(present.compare(&marks)) {
+            if self
+                .restore
+                .selection
+                .takes_folder(mailbox.info.name.as_str())
+            {
+                self.restore_mailbox(mailbox, &presence)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn target_name(&self, info: &MailboxInfo) -> String {
+        match self.restore.into_folder {
+            Some(folder) => format!("{folder}/{}", info.name),
+            None => info.name.to_string(),
+        }
+    }
+
+    /// Removes the default mailboxes of a new account, unless the backed-up account had them with
+    /// the same special use.
+    fn discard_unknown(&mut self, had: &[PastMailbox]) -> Result<(), CliError> {
+        for default in default_mailboxes() {
+            let is_known = |of: &PastMailbox| {
+                of.info.name == default.name && of.info.special_use == default.special_use
+            };
+            if !default.name.is_inbox() && !had.iter().any(is_known) {
+                let mailbox = default.name.to_string();
+                self.target.mailboxes.remove(&mailbox);
+                self.target.step(RestoreStep::Discard { mailbox })?;
+            }
+        }
+        Ok(())
+    }
+
+    fn restore_mailbox(
+        &mut self,
+        mailbox: &PastMailbox,
+        presence: &[Presence],
+    ) -> Result<(), CliError> {
+        let selection = self.restore.selection;
+        let mut missing: Vec<&PastMessage> = Vec::new();
+        for (message, presence) in mailbox.messages.iter().zip(presence) {
+            if selection.takes_message(message) {
+                self.report.selected += 1;
+                if *presence == Presence::Missing {
+                    missing.push(message);
+                }
+            }
+        }
+        let mut result = MailboxResult {
+            name: self.target_name(&mailbox.info),
+            had: mailbox.messages.len(),
+            moved: presence.iter().filter(|of| **of == Presence::Moved).count(),
+            missing: missing.len(),
+            ..MailboxResult::default()
+        };
+        let is_gone = !self.target.mailboxes.contains(&result.name);
+        // A search restores only messages, not empty mailboxes.
+        let is_search = !selection.words.is_empty() || selection.deleted_since.is_some();
+        if !missing.is_empty() || is_gone && !is_search {
+            self.report.creates |= is_gone;
+            if !self.restore.dry_run {
+                self.hand_over(mailbox, is_gone, &missing, &mut result)?;
+                self.target.mailboxes.insert(result.name.clone());
+            }
+        }
+        self.report.mailboxes.push(result);
+        Ok(())
+    }
+
+    /// Uploads the messages to the server.
+    fn hand_over(
+        &mut self,
+        mailbox: &PastMailbox,
+        is_gone: bool,
+        missing: &[&PastMessage],
+        result: &mut MailboxResult,
+    ) -> Result<(), CliError> {
+        let (info, name) = (&mailbox.info, result.name.clone());
+        // A deleted mailbox gets its name back only when it is complete, so that later messages
+        // have higher UIDs.
+        let unfinished = match is_gone {
+            true => format!("{name}{UNFINISHED}"),
+            false => name.clone(),
+        };
+        if is_gone {
+            let mailbox = unfinished.clone();
+            self.target.step(RestoreStep::Discard { mailbox })?;
+        }
+        // Keep the old UIDs only where no client has access yet. In a mailbox that is in use, mail
+        // arriving meanwhile would get UIDs that clients know from other messages.
+        let keeps_uids = if is_gone || self.is_staged {
+            let special_use = info
+                .special_use
+                .filter(|_| self.restore.into_folder.is_none());
+            let begin = RestoreStep::Begin {
+                mailbox: unfinished.clone(),
+                special_use: special_use.map(|of| of.attribute().to_owned()),
+                uid_validity: info.status.uid_validity.get(),
+                highest_modseq: info.status.highest_modseq.0,
+            };
+            match self.target.step(begin)? {
+                RestoreReply::Mailbox { keeps_uids, .. } => keeps_uids,
+                _ => return Err(unexpected()),
+            }
+        } else {
+            false
+        };
+        let (renumbered, lost) = self.send(info, &unfinished, missing)?;
+        result.lost = lost.len();
+        result.renumbered = match keeps_uids {
+            true => renumbered,
+            false => missing.len() - lost.len(),
+        };
+        self.report.losses.extend(lost);
+        if keeps_uids && renumbered == 0 && name == MailboxName::inbox().as_str() {
+            self.send_uidls(info)?;
+        }
+        if keeps_uids || is_gone {
+            self.target.step(RestoreStep::End {
+                mailbox: unfinished,
+                uid_next: info.status.uid_next.get(),
+                rename_to: is_gone.then_some(name),
+                subscribed: mailbox.subscribed,
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Sends the UIDLs that the messages of INBOX had on another server.
+    fn send_uidls(&self, inbox: &MailboxInfo) -> Result<(), CliError> {
+        let restored = |stored: &StoredUidl| RestoredUidl {
+            uid: stored.uid,
+            order: stored.order,
+            uidl: stored.uidl.to_string(),
+        };
+        self.state.visit_uidls(inbox.status.id, &mut |page| {
+            let uidls = page.iter().map(restored).collect();
+            self.target.step(RestoreStep::Uidls { uidls }).map(drop)
+        })
+    }
+
+    /// Sends a mailbox's messages to `to` while reading ahead. Returns the number of new UIDs, and
+    /// a report line for each lost message.
+    fn send(
+        &self,
+        info: &MailboxInfo,
+        to: &str,
+        messages: &[&PastMessage],
+    ) -> Result<(usize, Vec<String>), CliError> {
+        let context = self.target.context;
+        thread::scope(|scope| {
+            let (batches, to_send) = mpsc::sync_channel::<EncodedBatch>(BATCHES_AHEAD);
+            let sending = scope.spawn(move || {
+                let sent = to_send.iter().map(|batch| batch.send(context));
+                sent.sum::<Result<usize, CliError>>()
+            });
+            let read = self.read(info, to, messages, &batches);
+            drop(batches);
+            let sent = sending
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            // Report a send error first, because it is what stopped the reader.
+            Ok((sent?, read?))
+        })
+    }
+
+    /// Reads a mailbox's messages from the backup, and sends them to the channel until it is
+    /// closed.
+    fn read(
+        &self,
+        info: &MailboxInfo,
+        to: &str,
+        messages: &[&PastMessage],
+        batches: &mpsc::SyncSender<EncodedBatch>,
+    ) -> Result<Vec<String>, CliError> {
+        let new_batch = || MessageBatch::new(&self.target.address, to);
+        let (mut batch, mut lost, mut done) = (new_batch(), Vec::new(), 0);
+        self.state
+            .visit_stored(info.status.id, messages, &mut |message, stored| {
+                done += 1;
+                let Some(stored) = stored else {
+                    lost.push(message.loss_text(info));
+                    return Ok(ControlFlow::Continue(()));
+                };
+                if batch.is_full_with(&stored) {
+                    let full = std::mem::replace(&mut batch, new_batch());
+                    if batches.send(full.encode()?).is_err() {
+                        return Ok(ControlFlow::Break(()));
+                    }
+                    let text = format!("{}: {done} of {} messages", info.name, messages.len());
+                    self.progress.show(&text);
+                }
+                batch.push(message.entry.uid, stored);
+                Ok(ControlFlow::Continue(()))
+            })?;
+        if !batch.is_empty() {
+            // If the channel is closed, the sending thread reports the error.
+            let _ = batches.send(batch.encode()?);
+        }
+        Ok(lost)
+    }
+}

@@ -1,0 +1,282 @@
+//! `mailrook restore mbox`: exports mail from a backup as mbox files, without a server.
+
+use std::{
+    fs::{DirBuilder, File},
+    io::{self, BufWriter},
+    ops::ControlFlow,
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+};
+
+use clap::Args;
+use mailrook_admin_cli::{CliError, Context, counted, table};
+use mailrook_kv::{KeySpace, prefix_end};
+use mailrook_migrate_formats::mbox::{folder_path, write_plain};
+use mailrook_store_api::{
+    copy_body_range,
+    shard::{BodySource, account_keys},
+};
+use mailrook_types::{AccountId, Address, ShardId};
+use serde_json::json;
+use tempfile::NamedTempFile;
+
+use super::{
+    SourceArguments,
+    account_state::{AccountState, DirectoryState, PastMailbox, PastMessage},
+    live_directory::is_staging_address,
+    losses::Losses,
+    selection::{Selection, SelectionArguments},
+    source::{GroupSource, ReadError},
+};
+
+/// Arguments of `mailrook restore mbox`.
+#[derive(Debug, Args)]
+pub struct MboxArguments {
+    /// Address of the account at the time of the backup; omit to export all accounts
+    #[arg(value_parser = Address::parse)]
+    address: Option<Address>,
+    /// Output directory: one subdirectory per account, one file per mailbox
+    #[arg(long, value_name = "DIR")]
+    to: PathBuf,
+    #[command(flatten)]
+    source: SourceArguments,
+    #[command(flatten)]
+    selection: SelectionArguments,
+}
+
+/// Name of an account in the export, and its location in the backup.
+type ExportedAccount = (String, (ShardId, AccountId));
+
+/// Exports one account or all.
+pub(super) fn run(arguments: &MboxArguments, context: &Context) -> Result<(), CliError> {
+    let (source, selection) = arguments.selection.open(&arguments.source, context)?;
+    let mut export = MboxExport::new(&source, &selection, &arguments.to);
+    let result = export.run(arguments.address.as_ref(), &source.target_time_text());
+    source.warn_if_short(context);
+    source.warn_of_damage(context);
+    result?;
+    let MboxExport { files, losses, .. } = export;
+    let count: usize = files.iter().map(|(_, count)| count).sum();
+    let file = |(path, count): &(PathBuf, usize)| json!({ "path": path.display().to_string(), "messages": count });
+    let reply = json!({
+        "moment": source.target_time().rfc3339(),
+        "files": files.iter().map(file).collect::<Vec<_>>(),
+        "not_restored": losses,
+    });
+    context.output.print(&reply, || {
+        let row =
+            |(path, count): &(PathBuf, usize)| vec![path.display().to_string(), count.to_string()];
+        let rows: Vec<_> = files.iter().map(row).collect();
+        format!(
+            "{}Exported {}, as the mail was {}.\n{}",
+            table(&["FILE", "MESSAGES"], &rows, ""),
+            counted(count as u64, "message", "messages"),
+            source.target_time_text(),
+            losses.text()
+        )
+    });
+    losses.check(count, false)?;
+    match count {
+        0 => Err(CliError::Refused(
+            "nothing was exported: no message matches. Try another --at, or --deleted-since"
+                .to_owned(),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Export in progress.
+pub(super) struct MboxExport<'a> {
+    source: &'a dyn GroupSource,
+    selection: &'a Selection,
+    root: &'a Path,
+    /// Files that were written, with their numbers of messages.
+    pub(super) files: Vec<(PathBuf, usize)>,
+    pub(super) losses: Losses,
+}
+
+impl<'a> MboxExport<'a> {
+    pub(super) fn new(
+        source: &'a dyn GroupSource,
+        selection: &'a Selection,
+        root: &'a Path,
+    ) -> MboxExport<'a> {
+        MboxExport {
+            source,
+            selection,
+            root,
+            files: Vec::new(),
+            losses: Losses::default(),
+        }
+    }
+
+    /// Exports one account or all. `target_time` is used in error messages.
+    pub(super) fn run(
+        &mut self,
+        address: Option<&Address>,
+        target_time: &str,
+    ) -> Result<(), CliError> {
+        let (source, selection) = (self.source, self.selection);
+        for (name, place) in self.accounts(address, target_time)? {
+            let exported = AccountState::salvage(source, place, selection.deleted_since, |state| {
+                self.losses.add_all(&name, &state.replay.problems);
+                for mailbox in selection.candidates(state)? {
+                    match self.write_mailbox(&name, state, &mailbox) {
+                        Err(CliError::Refused(why)) => self.losses.add(&name, why),
+                        written => written?,
+                    }
+                }
+                Ok(())
+            });
+            match exported {
+                Err(CliError::Refused(why)) => self.losses.add(&name, why),
+                exported => exported?,
+            }
+        }
+        Ok(())
+    }
+
+    fn accounts(
+        &mut self,
+        address: Option<&Address>,
+        target_time: &str,
+    ) -> Result<Vec<ExportedAccount>, CliError> {
+        DirectoryState::salvage(self.source, |directory| {
+            if directory.is_lost() && address.is_none() {
+                let loss = "all addresses, and accounts added after the snapshot; mail is exported by account id";
+                self.losses.add(Losses::DIRECTORY, loss);
+                return self.accounts_in_shards();
+            }
+            directory.report(&mut self.losses)?;
+            for (removed, loss) in directory.removals_since(self.selection.deleted_since) {
+                let is_wanted = address.is_none_or(|address| address.to_lowercase() == removed);
+                if is_wanted && !is_staging_address(&removed) {
+                    self.losses.add(removed, loss);
+                }
+            }
+            let records = match address {
+                Some(address) => {
+                    let record = directory.account(address)?;
+                    vec![*record.ok_or_else(|| directory.no_account(address, target_time))?]
+                }
+                None => directory.accounts()?,
+            };
+            Ok(records
+                .iter()
+                .map(|of| (of.address.to_string(), (of.shard, of.id)))
+                .collect())
+        })
+    }
+
+    /// Finds the accounts by scanning the shards' record keys, which start with a tag and the
+    /// account ID.
+    fn accounts_in_shards(&mut self) -> Result<Vec<ExportedAccount>, CliError> {
+        let end = prefix_end(&account_keys(AccountId(u64::MAX)));
+        let mut accounts = Vec::new();
+        for shard in self
+            .source
+            .shards()
+            .into_iter()
+            .filter(|shard| *shard != ShardId::META)
+        {
+            let mut next = Some(0);
+            while let Some(first) = next.take() {
+                let start = account_keys(AccountId(first));
+                let read = self.source.visit_records(
+                    shard,
+                    KeySpace::Index,
+                    (&start, &end),
+                    &mut |key, _| {
+                        if let Some(id) = key.get(..start.len()).and_then(<[u8]>::last_chunk) {
+                            let id = AccountId(u64::from_be_bytes(*id));
+                            accounts.push((format!("account-{id}"), (shard, id)));
+                            next = id.0.checked_add(1);
+                        }
+                        ControlFlow::Break(())
+                    },
+                );
+                match read {
+                    Err(ReadError::Damaged(cause)) => {
+                        self.losses.add(format!("shard {shard}"), cause)
+                    }
+                    read => read?,
+                }
+            }
+        }
+        Ok(accounts)
+    }
+
+    fn write_mailbox(
+        &mut self,
+        account: &str,
+        state: &AccountState<'_>,
+        mailbox: &PastMailbox,
+    ) -> Result<(), CliError> {
+        let info = &mailbox.info;
+        let selected = mailbox
+            .messages
+            .iter()
+            .filter(|of| self.selection.takes_message(of));
+        let messages: Vec<&PastMessage> = selected.collect();
+        if messages.is_empty() || !self.selection.takes_folder(info.name.as_str()) {
+            return Ok(());
+        }
+        let levels = std::iter::once(account).chain(info.name.as_str().split('/'));
+        let path = self.root.join(folder_path(levels));
+        let failed = |error: io::Error| {
+            CliError::Refused(format!("cannot write {}: {error}", path.display()))
+        };
+        let (mut file, mut count) = (BufWriter::new(create_partial(&path).map_err(failed)?), 0);
+        state.visit_stored(info.status.id, &messages, &mut |message, stored| {
+            let body = stored.and_then(|stored| match stored.body.source {
+                BodySource::Inline(chunks) => copy_body_range(chunks, 0, 0, stored.body.size).ok(),
+                BodySource::Uploaded { .. } => None,
+            });
+            match body {
+                Some(body) => {
+                    let raw = [&message.detail.prefix[..], &body[..]].concat();
+                    write_plain(&mut file, message.entry.internal_date, &raw).map_err(failed)?;
+                    count += 1;
+                }
+                None => self.losses.add(account, message.loss_text(info)),
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        publish(file, &path).map_err(failed)?;
+        self.files.push((path, count));
+        Ok(())
+    }
+}
+
+/// Fails if `path` already exists.
+fn check_free(path: &Path) -> io::Result<()> {
+    match path.symlink_metadata() {
+        Ok(_) => Err(io::Error::other(
+            "the file already exists, and was not overwritten",
+        )),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Creates a temporary file next to `path`, and its parent directories, accessible only to the
+/// owner. The file is removed on drop.
+fn create_partial(path: &Path) -> io::Result<NamedTempFile> {
+    check_free(path)?;
+    let parent = path.parent().unwrap_or(Path::new("."));
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(parent)?;
+    NamedTempFile::with_prefix_in(".partial-", parent)
+}
+
+/// Renames a complete file to its final path.
+fn publish(file: BufWriter<NamedTempFile>, path: &Path) -> io::Result<()> {
+    let file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
+    file.as_file().sync_all()?;
+    // Not `persist_noclobber`, which fails on some network file systems.
+    check_free(path)?;
+    file.persist(path).map_err(|error| error.error)?;
+    File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
+}

@@ -1,0 +1,46 @@
+//! Progress line for a restore.
+
+use std::{
+    cell::Cell,
+    io::{self, IsTerminal, Write},
+    time::{Duration, Instant},
+};
+
+use mailrook_admin_cli::Context;
+
+/// Minimum interval between updates, unless a new phase starts.
+const INTERVAL: Duration = Duration::from_millis(100);
+
+/// Progress line on standard error, shown only on a terminal.
+pub(super) struct Progress {
+    is_shown: bool,
+    shown: Cell<Option<Instant>>,
+}
+
+impl Progress {
+    /// Creates a progress line for the output settings of `context`.
+    pub(super) fn new(context: &Context) -> Progress {
+        Progress {
+            is_shown: !context.output.is_json() && io::stderr().is_terminal(),
+            shown: Cell::new(None),
+        }
+    }
+
+    /// Replaces the line.
+    pub(super) fn show(&self, text: &str) {
+        let is_due = self.shown.get().is_none_or(|at| at.elapsed() >= INTERVAL);
+        if self.is_shown && is_due {
+            self.shown.set(Some(Instant::now()));
+            // A failure to show progress is harmless.
+            let _ = write!(io::stderr(), "\r\x1b[K{text}");
+        }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if self.shown.get().is_some() {
+            let _ = write!(io::stderr(), "\r\x1b[K");
+        }
+    }
+}

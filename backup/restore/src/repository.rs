@@ -1,0 +1,456 @@
+//! [`GroupSource`] of a backup repository.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, BTreeSet},
+    ops::ControlFlow,
+    rc::Rc,
+    time::Duration,
+};
+
+use chrono::NaiveDateTime;
+use mailrook_admin_cli::{CliError, Context};
+use mailrook_backup::{
+    ArchivedEntry, BackupError, BackupReader, BackupTarget, GroupPosition, GroupReader, Identity,
+    SnapshotId, SnapshotSummary,
+};
+use mailrook_cluster::{ImportPosition, ImportedEntry};
+use mailrook_kv::KeySpace;
+use mailrook_types::{ShardId, Timestamp};
+
+use super::source::{EntryVisitor, GroupSource, Period, ReadError, RecordVisitor};
+
+/// Tolerated difference between the groups' archive positions while an archiving round is in
+/// progress.
+const ROUND_MAX: Duration = Duration::from_secs(60);
+
+/// Maximum number of damaged files listed in warnings; `mailrook backup verify` lists all.
+const DAMAGE_SHOWN: usize = 20;
+
+/// A backup, read up to a target time.
+pub(super) struct RepositorySource {
+    reader: Rc<BackupReader>,
+    /// Errors of the damaged files encountered so far, including those in older snapshots.
+    damage: Rc<RefCell<BTreeSet<String>>>,
+    /// Error from a newer, damaged snapshot whose changes are not in the archived log either.
+    lost_snapshot: Option<String>,
+    /// Readers for the snapshot's groups; `None` for a group created after the snapshot, which is
+    /// replayed entirely from the log.
+    groups: BTreeMap<ShardId, Option<GroupReader>>,
+    /// Point in time to restore to; `None` means the latest recovery point.
+    until: Option<Timestamp>,
+    /// Snapshot to restore from; `None` if all Raft groups are replayed from the start of their
+    /// logs.
+    snapshot: Option<SnapshotId>,
+    /// Log timestamp of the last entry read, or of the snapshot.
+    reached_ms: Cell<i64>,
+    /// Time up to which the backup was complete for every group when it was opened.
+    complete_until: Timestamp,
+}
+
+fn refused(error: impl std::fmt::Display) -> CliError {
+    CliError::Refused(error.to_string())
+}
+
+/// Converts a repository error, distinguishing an outage from a refusal. A restore treats a refusal
+/// as lost mail and continues.
+fn read_error(error: BackupError) -> CliError {
+    match error {
+        BackupError::Unreachable { .. } => CliError::Unreachable(error.to_string()),
+        _ => refused(error),
+    }
+}
+
+fn to_import(position: GroupPosition) -> ImportPosition {
+    ImportPosition {
+        index: position.index,
+        term: position.term,
+        time_ms: position.time_ms,
+    }
+}
+
+fn to_group(position: ImportPosition) -> GroupPosition {
+    GroupPosition {
+        index: position.index,
+        term: position.term,
+        time_ms: position.time_ms,
+    }
+}
+
+/// Time in the name of a damaged snapshot's file, truncated to seconds.
+fn snapshot_time_ms(error: &BackupError) -> Option<i64> {
+    let BackupError::Damaged { name, .. } = error else {
+        return None;
+    };
+    let (time, _) = name.strip_prefix("snapshots/")?.split_once('Z')?;
+    let time = NaiveDateTime::parse_from_str(time, "%Y%m%dT%H%M%S").ok()?;
+    Some(time.and_utc().timestamp_millis())
+}
+
+impl RepositorySource {
+    /// Opens the newest backup that is not after `until`.
+    pub(super) fn open(
+        target: &BackupTarget,
+        identity: &Identity,
+        until: Option<Timestamp>,
+    ) -> Result<RepositorySource, CliError> {
+        let reader = BackupReader::open(target, identity).map_err(refused)?;
+        RepositorySource::read_by(reader, until)
+    }
+
+    /// Opens the backup using the local server's index cache, if there is a local
+    /// server.
+    pub(super) fn open_beside_server(
+        target: &BackupTarget,
+        identity: &Identity,
+        until: Option<Timestamp>,
+        context: &Context,
+    ) -> Result<RepositorySource, CliError> {
+        match context.config() {
+            Ok(config) => {
+                let copies = mailrook_backup_service::cache_dir(&config);
+                let reader = BackupReader::open_with_copies(target, identity, &copies);
+                RepositorySource::read_by(reader.map_err(refused)?, until)
+            }
+            Err(_) => RepositorySource::open(target, identity, until),
+        }
+    }
+
+    fn read_by(
+        reader: BackupReader,
+        until: Option<Timestamp>,
+    ) -> Result<RepositorySource, CliError> {
+        let until_ms = until.map_or(i64::MAX, |until| until.0);
+        let snapshot = reader.snapshot_before(until_ms);
+        let damaged = reader.damaged_snapshots().map_err(refused)?;
+        let snapshot = snapshot.map_err(|error| match damaged.first() {
+            Some(damage) => refused(format!("{damage}; {error}")),
+            None => refused(error),
+        })?;
+        let mut source = RepositorySource {
+            complete_until: Timestamp(reader.complete_until_ms().map_err(refused)?),
+            reader: Rc::new(reader),
+            damage: Rc::new(RefCell::new(
+                damaged.iter().map(ToString::to_string).collect(),
+            )),
+            lost_snapshot: None,
+            groups: BTreeMap::new(),
+            until,
+            snapshot: None,
+            reached_ms: Cell::new(snapshot.time_ms),
+        };
+        source.start_from(&snapshot)?;
+        source.find_new_groups()?;
+        let unarchived = source.complete_until.0.saturating_sub(999)..=until_ms;
+        let is_lost = |error: &&BackupError| {
+            snapshot_time_ms(error).is_some_and(|time_ms| unarchived.contains(&time_ms))
+        };
+        source.lost_snapshot = damaged.iter().find(is_lost).map(ToString::to_string);
+        Ok(source)
+    }
+
+    fn start_from(&mut self, snapshot: &SnapshotSummary) -> Result<(), CliError> {
+        for summary in &snapshot.groups {
+            let group = self.reader.group(&snapshot.id, summary.group);
+            self.groups
+                .insert(ShardId(summary.group), Some(group.map_err(read_error)?));
+        }
+        self.snapshot = Some(snapshot.id.clone());
+        Ok(())
+    }
+
+    /// Returns a source for the same groups and target time, based on another snapshot or on none.
+    fn rebased(&self, snapshot: Option<&SnapshotSummary>) -> Result<RepositorySource, CliError> {
+        let mut source = RepositorySource {
+            reader: Rc::clone(&self.reader),
+            damage: Rc::clone(&self.damage),
+            lost_snapshot: self.lost_snapshot.clone(),
+            groups: self.groups.keys().map(|shard| (*shard, None)).collect(),
+            until: self.until,
+            snapshot: None,
+            reached_ms: self.reached_ms.clone(),
+            complete_until: self.complete_until,
+        };
+        if let Some(snapshot) = snapshot {
+            source.start_from(snapshot)?;
+        }
+        Ok(source)
+    }
+
+    /// Returns a source for the same target time, based on a snapshot before `since`, so that the
+    /// log contains all later changes.
+    pub(super) fn rewound(
+        &self,
+        since: Timestamp,
+        context: &Context,
+    ) -> Result<RepositorySource, CliError> {
+        if self.until.is_some_and(|until| until < since) {
+            return Err(CliError::Usage(
+                "--deleted-since must be earlier than --at".to_owned(),
+            ));
+        }
+        let snapshots = self.reader.snapshots().map_err(read_error)?;
+        let before = snapshots
+            .iter()
+            .rfind(|of| of.recovery_point_ms() <= since.0);
+        if let (None, Some(oldest)) = (before, snapshots.first()) {
+            context.output.warn(&format!(
+                "the backup starts at {}: earlier deletions are not included",
+                Timestamp(oldest.recovery_point_ms()).rfc3339()
+            ));
+        }
+        self.rebased(before.or(snapshots.first()))
+    }
+
+    /// Finds groups created after the snapshot, relying on consecutive shard numbers.
+    fn find_new_groups(&mut self) -> Result<(), CliError> {
+        while let Some((last, _)) = self.groups.last_key_value() {
+            let (next, start) = (ShardId(last.0 + 1), ImportPosition::default());
+            let mut is_there = false;
+            let read = self.visit_entries(next, start, &mut |_| {
+                is_there = true;
+                Ok(ControlFlow::Break(()))
+            });
+            match read {
+                // A shard whose whole log is lost must be reported, not left out.
+                Err(ReadError::Damaged(_)) => {
+                    is_there = self.skip_damage(next, start)?.is_some()
+                        || self.reader.expects_log(next.0).map_err(read_error)?;
+                }
+                read => read?,
+            }
+            if !is_there {
+                break;
+            }
+            self.groups.insert(next, None);
+        }
+        Ok(())
+    }
+
+    /// Formats the target time for display, such as `at 2026-12-22T13:00:00Z`.
+    pub(super) fn target_time_text(&self) -> String {
+        let time = self.target_time().rfc3339();
+        match self.until {
+            Some(_) => format!("at {time}"),
+            None => format!("at the latest recovery point ({time})"),
+        }
+    }
+
+    /// Returns the requested point in time, or else the time of the last log entry read.
+    pub(super) fn target_time(&self) -> Timestamp {
+        let end = Timestamp(self.reached_ms.get()).max(self.complete_until);
+        self.until.unwrap_or(end)
+    }
+
+    /// True if a damaged or missing file was encountered.
+    pub(super) fn has_damage(&self) -> bool {
+        !self.damage.borrow().is_empty()
+    }
+
+    /// Warns about the damaged files encountered, even if they caused no loss.
+    pub(super) fn warn_of_damage(&self, context: &Context) {
+        let damage = self.damage.borrow();
+        for error in damage.iter().take(DAMAGE_SHOWN) {
+            context.output.warn(error);
+        }
+        if damage.len() > DAMAGE_SHOWN {
+            context
+                .output
+                .warn("more files are damaged: `mailrook backup verify` lists them all");
+        }
+    }
+
+    /// Classifies an error as damage, which is recorded, or as a failure that may be transient.
+    fn classify(&self, error: BackupError) -> ReadError {
+        let text = error.to_string();
+        match error {
+            BackupError::Damaged { .. } | BackupError::Missing { .. } => {
+                self.damage.borrow_mut().insert(text.clone());
+                ReadError::Damaged(text)
+            }
+            BackupError::LogGap { .. } => ReadError::Damaged(text),
+            BackupError::WrongKey { .. }
+            | BackupError::OtherKey { .. }
+            | BackupError::Key(_)
+            | BackupError::MisdatedLog { .. } => ReadError::Failed(CliError::Refused(text)),
+            _ => ReadError::Failed(CliError::Unreachable(text)),
+        }
+    }
+
+    /// Reads a batch of bodies, and bisects the keys to isolate damaged ones.
+    fn readable_bodies(
+        &self,
+        group: &GroupReader,
+        keys: &[&[u8]],
+    ) -> Result<Vec<Option<Vec<u8>>>, CliError> {
+        match group
+            .stored_values(keys)
+            .map_err(|error| self.classify(error))
+        {
+            Err(ReadError::Damaged(_)) if keys.len() > 1 => {
+                let (first, second) = keys.split_at(keys.len() / 2);
+                let mut bodies = self.readable_bodies(group, first)?;
+                bodies.extend(self.readable_bodies(group, second)?);
+                Ok(bodies)
+            }
+            Err(ReadError::Damaged(_)) => Ok(vec![None; keys.len()]),
+            read => Ok(read?),
+        }
+    }
+
+    /// Warns if the backup may be incomplete up to the target time, or if one group's log ends long
+    /// before another's.
+    pub(super) fn warn_if_short(&self, context: &Context) {
+        let is_short = match self.until {
+            Some(until) => until > self.complete_until,
+            None => {
+                Timestamp(self.reached_ms.get()).saturating_since(self.complete_until) > ROUND_MAX
+            }
+        };
+        if is_short {
+            context.output.warn(&format!(
+                "the backup is complete up to {}: later changes may be missing",
+                self.complete_until.rfc3339()
+            ));
+        }
+    }
+
+    /// Checks that every shard can be restored to the target time.
+    pub(super) fn check_recoverable(&self) -> Result<(), CliError> {
+        let until_ms = self.until.map_or(i64::MAX, |until| until.0);
+        self.reader.check_recoverable(until_ms).map_err(refused)
+    }
+
+    /// Applies the configured backup rate limit to reads.
+    pub(super) fn limit_rate(&self, context: &Context) {
+        if let Ok(config) = context.config() {
+            self.reader.set_rate_limit(config.backup.rate_max.0);
+        }
+    }
+
+    /// String that uniquely identifies the backup and the target time.
+    pub(super) fn plan(&self) -> String {
+        let snapshot = self.snapshot.as_ref().map(ToString::to_string);
+        format!("{} {:?}", snapshot.unwrap_or_default(), self.until)
+    }
+
+    /// Total size of records and bodies, according to the group summaries.
+    pub(super) fn bytes(&self) -> u64 {
+        let groups = self.groups.values().flatten();
+        groups.map(|group| group.summary().bytes).sum()
+    }
+
+    fn group(&self, shard: ShardId) -> Result<Option<&GroupReader>, CliError> {
+        match self.groups.get(&shard) {
+            Some(group) => Ok(group.as_ref()),
+            None => Err(refused(format!("the backup has no shard {shard}"))),
+        }
+    }
+}
+
+impl GroupSource for RepositorySource {
+    fn shards(&self) -> Vec<ShardId> {
+        self.groups.keys().copied().collect()
+    }
+
+    fn position(&self, shard: ShardId) -> Result<ImportPosition, CliError> {
+        let group = self.group(shard)?;
+        Ok(group.map_or_else(ImportPosition::default, |group| to_import(group.position())))
+    }
+
+    fn visit_records(
+        &self,
+        shard: ShardId,
+        space: KeySpace,
+        (start, end): (&[u8], &[u8]),
+        visit: RecordVisitor<'_>,
+    ) -> Result<(), ReadError> {
+        match self.group(shard)? {
+            Some(group) => group
+                .records(space, start..end, visit)
+                .map_err(|error| self.classify(error)),
+            None => Ok(()),
+        }
+    }
+
+    fn bodies(&self, shard: ShardId, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, CliError> {
+        let Some(group) = self.group(shard)? else {
+            return Ok(vec![None; keys.len()]);
+        };
+        let all: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
+        self.readable_bodies(group, &all)
+    }
+
+    fn visit_entries(
+        &self,
+        shard: ShardId,
+        position: ImportPosition,
+        visit: EntryVisitor<'_>,
+    ) -> Result<(), ReadError> {
+        let from = to_group(position);
+        let until_ms = self.until.map_or(i64::MAX, |until| until.0);
+        let (mut failed, mut is_stopped) = (None, false);
+        let mut visit = |entry: ArchivedEntry| {
+            self.reached_ms
+                .set(self.reached_ms.get().max(entry.time_ms));
+            let entry = ImportedEntry {
+                index: entry.index,
+                term: entry.term,
+                time_ms: entry.time_ms,
+                command: entry.command,
+            };
+            let flow = visit(entry).unwrap_or_else(|error| {
+                failed = Some(error);
+                ControlFlow::Break(())
+            });
+            is_stopped = flow.is_break();
+            Ok(flow)
+        };
+        let read = self.reader.entries(shard.0, from, until_ms, &mut visit);
+        if let Some(error) = failed {
+            return Err(error.into());
+        }
+        read.map_err(|error| self.classify(error))?;
+        match &self.lost_snapshot {
+            Some(cause) if !is_stopped => Err(ReadError::Damaged(cause.clone())),
+            _ => Ok(()),
+        }
+    }
+
+    fn skip_damage(
+        &self,
+        shard: ShardId,
+        position: ImportPosition,
+    ) -> Result<Option<ImportPosition>, CliError> {
+        let next = self.reader.skip_damage(shard.0, to_group(position));
+        Ok(next.map_err(|error| self.classify(error))?.map(to_import))
+    }
+
+    fn older(&self) -> Result<Option<Box<dyn GroupSource>>, CliError> {
+        let Some(id) = &self.snapshot else {
+            return Ok(None);
+        };
+        let snapshots = self
+            .reader
+            .snapshots()
+            .map_err(|error| self.classify(error))?;
+        let mut older = snapshots.iter().rev().skip_while(|of| of.id != *id);
+        Ok(Some(Box::new(self.rebased(older.nth(1))?)))
+    }
+
+    fn previous_period(&self) -> Result<Option<Period>, CliError> {
+        let snapshots = self.reader.snapshots().map_err(read_error)?;
+        let is_own = |of: &SnapshotSummary| Some(&of.id) == self.snapshot.as_ref();
+        let Some([previous, own]) = snapshots.windows(2).find(|pair| is_own(&pair[1])) else {
+            return Ok(None);
+        };
+        let source: Box<dyn GroupSource> = Box::new(RepositorySource {
+            until: Some(Timestamp(own.recovery_point_ms())),
+            // No mail is restored from this source, so its damage is not reported.
+            damage: Rc::default(),
+            lost_snapshot: None,
+            ..self.rebased(Some(previous))?
+        });
+        Ok(Some((Timestamp(previous.recovery_point_ms()), source)))
+    }
+}

@@ -1,0 +1,141 @@
+//! Alias targets and catch-alls. Removing an account also removes those that point to it.
+
+use std::{collections::HashMap, fmt};
+
+use mailrook_admin_api::AdminRequest;
+use mailrook_admin_cli::{CliError, Context};
+use mailrook_store_api::meta::{DomainRecord, MetaAnswer, MetaQuery};
+use mailrook_types::{Address, Domain};
+
+use super::{account_state::DirectoryState, live_directory::LiveDirectory};
+
+/// Records per query page.
+const PAGE: u32 = 1_000;
+
+/// One target of an alias, or a catch-all.
+#[derive(Clone)]
+pub(super) struct Route {
+    pub(super) from: RouteSource,
+    pub(super) target: Address,
+}
+
+/// Recipients that a [`Route`] matches: an alias address, or a domain's unknown users.
+#[derive(Clone)]
+pub(super) enum RouteSource {
+    Alias(Address),
+    CatchAll(Domain),
+}
+
+impl fmt::Display for Route {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.from {
+            RouteSource::Alias(alias) => write!(f, "alias {alias} to {}", self.target),
+            RouteSource::CatchAll(domain) => write!(f, "catch-all of {domain} to {}", self.target),
+        }
+    }
+}
+
+impl Route {
+    /// True if the route exists in the running cluster.
+    pub(super) fn exists(&self, live: &LiveDirectory) -> bool {
+        let target = self.target.to_lowercase();
+        let is_target = |other: &Address| other.to_lowercase() == target;
+        match &self.from {
+            RouteSource::Alias(alias) => live
+                .alias(alias)
+                .is_some_and(|all| all.iter().any(is_target)),
+            RouteSource::CatchAll(domain) => live.catch_all(domain).is_some_and(is_target),
+        }
+    }
+
+    /// True if the route would replace a catch-all that was set after the backup.
+    pub(super) fn is_superseded(&self, live: &LiveDirectory) -> bool {
+        matches!(&self.from, RouteSource::CatchAll(domain) if live.catch_all(domain).is_some())
+    }
+
+    /// Adds the route to the running cluster. The inner error is the server's refusal, as a report
+    /// line.
+    pub(super) fn add(&self, context: &Context) -> Result<Result<(), String>, CliError> {
+        let target = self.target.clone();
+        let request = match self.from.clone() {
+            RouteSource::Alias(address) => AdminRequest::AliasAdd {
+                address,
+                targets: vec![target],
+            },
+            RouteSource::CatchAll(domain) => AdminRequest::DomainCatchAll {
+                domain,
+                target: Some(target),
+            },
+        };
+        match context.ask(&request) {
+            Ok(_) => Ok(Ok(())),
+            Err(CliError::Refused(why)) => Ok(Err(format!("{self}: {why}"))),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Lowercase account addresses that the route may deliver to: the target, with and without its
+    /// subaddress.
+    pub(super) fn accounts(&self) -> Vec<Address> {
+        let target = self.target.to_lowercase();
+        let base = target
+            .local
+            .split_subaddress('+')
+            .map(|(local, _)| Address {
+                local,
+                domain: target.domain.clone(),
+            });
+        [Some(target), base].into_iter().flatten().collect()
+    }
+}
+
+/// Groups routes by the lowercase address of their target account.
+pub(super) fn by_account(routes: &[Route]) -> HashMap<Address, Vec<Route>> {
+    let mut found: HashMap<Address, Vec<Route>> = HashMap::new();
+    for route in routes {
+        for account in route.accounts() {
+            found.entry(account).or_default().push(route.clone());
+        }
+    }
+    found
+}
+
+/// All domains in the backup.
+pub(super) fn past_domains(directory: &DirectoryState<'_>) -> Result<Vec<DomainRecord>, CliError> {
+    let mut domains: Vec<DomainRecord> = Vec::new();
+    loop {
+        let after = domains.last().map(|record| record.domain.clone());
+        match directory.ask(&MetaQuery::Domains { after, limit: PAGE })? {
+            MetaAnswer::Domains(page) if !page.is_empty() => domains.extend(page),
+            _ => return Ok(domains),
+        }
+    }
+}
+
+/// Returns all alias targets and catch-alls in the backup.
+pub(super) fn past_routes(directory: &DirectoryState<'_>) -> Result<Vec<Route>, CliError> {
+    let (mut routes, mut after) = (Vec::new(), None);
+    loop {
+        let query = MetaQuery::Aliases {
+            domain: None,
+            after: after.take(),
+            limit: PAGE,
+        };
+        let page = match directory.ask(&query)? {
+            MetaAnswer::Aliases(page) if !page.is_empty() => page,
+            _ => break,
+        };
+        for alias in page {
+            routes.extend(alias.targets.into_iter().map(|target| Route {
+                from: RouteSource::Alias(alias.address.clone()),
+                target,
+            }));
+            after = Some(alias.address);
+        }
+    }
+    for record in past_domains(directory)? {
+        let from = RouteSource::CatchAll(record.domain);
+        routes.extend(record.catch_all.map(|target| Route { from, target }));
+    }
+    Ok(routes)
+}

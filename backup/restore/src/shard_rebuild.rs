@@ -1,0 +1,209 @@
+//! Rebuild of a shard whose records are damaged in every usable snapshot.
+//!
+//! A shard's records depend on each other through reference counts, digests and queues, so a subset
+//! is not a valid state. Instead, each account is salvaged separately, and its mail is written to
+//! an empty shard through commands.
+
+use std::ops::ControlFlow;
+
+use mailrook_admin_cli::CliError;
+use mailrook_cluster::GroupImport;
+use mailrook_store_api::{
+    meta::AccountRecord,
+    shard::{
+        AccountAdminOperation, AccountOperation, AdoptionChange, AdoptionOperation, AppendBatch,
+        MailboxInfo, MailboxRef, NewMailbox, NewMessage, QuotaLimit, ReplacementMessage,
+        RestoredNumbers, ShardReply,
+    },
+};
+use mailrook_types::{MailboxId, Uid, UidSet};
+
+use super::{
+    account_state::{AccountState, PastMailbox, PastMessage},
+    cluster_import::{Progress, refused, write_error},
+    losses::Losses,
+    offline_commands::{OfflineOperations, execute},
+    source::GroupSource,
+};
+
+/// Maximum number of messages in one command.
+const COMMAND_MESSAGES: usize = 500;
+/// Message bytes after which a command is full.
+const COMMAND_BYTES: u64 = 8 << 20;
+/// ID of a new account's INBOX, which is created first.
+const NEW_INBOX: MailboxId = MailboxId(1);
+
+/// Fills an empty group with the intact data of its `accounts`.
+pub(super) fn rebuild_shard(
+    group: &GroupImport,
+    source: &dyn GroupSource,
+    accounts: &[&AccountRecord],
+    losses: &mut Losses,
+    progress: Progress<'_>,
+) -> Result<(), CliError> {
+    let shard = group.shard();
+    let position = source.position(shard)?;
+    losses.add(
+        format!("shard {shard}"),
+        "its records are damaged, so it is rebuilt from its accounts, without its queued mail, shares, annotations, sessions and filter data",
+    );
+    let mut operations = OfflineOperations::new(position.time_ms);
+    for record in accounts {
+        progress(&format!("shard {shard}: rebuilding {}", record.address));
+        let mut writer = AccountWriter {
+            group,
+            time_ms: position.time_ms,
+            operations: &mut operations,
+            record,
+            losses: &mut *losses,
+        };
+        let salvaged = AccountState::salvage(source, (shard, record.id), None, |state| {
+            let contents = state.contents()?;
+            // A write error aborts the restore.
+            Ok(writer.write_account(state, &contents))
+        });
+        match salvaged {
+            Err(CliError::Refused(why)) => losses.add(&record.address, format!("all mail: {why}")),
+            written => written??,
+        }
+    }
+    group.finish_records(position).map_err(write_error)
+}
+
+/// Writer of one account.
+struct AccountWriter<'a> {
+    group: &'a GroupImport,
+    time_ms: i64,
+    operations: &'a mut OfflineOperations,
+    record: &'a AccountRecord,
+    losses: &'a mut Losses,
+}
+
+impl AccountWriter<'_> {
+    fn write_account(
+        &mut self,
+        state: &AccountState<'_>,
+        contents: &[PastMailbox],
+    ) -> Result<(), CliError> {
+        self.losses
+            .add_all(&self.record.address, &state.replay.problems);
+        // The server creates an account in its shard when it is first used.
+        if contents.is_empty() {
+            return Ok(());
+        }
+        let new = |mailbox: &PastMailbox| NewMailbox {
+            name: mailbox.info.name.clone(),
+            special_use: mailbox.info.special_use,
+            subscribed: mailbox.subscribed,
+        };
+        let create = AccountAdminOperation::Create {
+            mailboxes: contents.iter().map(new).collect(),
+            // The account may have exceeded its quota.
+            quota: QuotaLimit::default(),
+        };
+        self.operate("mailboxes", AccountOperation::Account(create))?;
+        for mailbox in contents {
+            self.write_mailbox(state, mailbox)?;
+        }
+        let quota = AccountAdminOperation::SetQuota(QuotaLimit {
+            storage_bytes: self.record.quota_storage_bytes,
+            messages: self.record.quota_messages,
+        });
+        self.operate("quota", AccountOperation::Account(quota))
+    }
+
+    fn write_mailbox(
+        &mut self,
+        state: &AccountState<'_>,
+        mailbox: &PastMailbox,
+    ) -> Result<(), CliError> {
+        let (info, status) = (&mailbox.info, &mailbox.info.status);
+        let begin = RestoredNumbers::Begin {
+            uid_validity: status.uid_validity,
+            highest_modseq: status.highest_modseq,
+        };
+        self.restore_numbers(info, begin)?;
+        let messages: Vec<&PastMessage> = mailbox.messages.iter().collect();
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        state.visit_stored(status.id, &messages, &mut |message, stored| {
+            match stored {
+                Some(stored) => {
+                    bytes += u64::from(message.entry.size);
+                    batch.push((message.entry.uid, stored));
+                }
+                None => self
+                    .losses
+                    .add(&self.record.address, message.loss_text(info)),
+            }
+            if batch.len() >= COMMAND_MESSAGES || bytes >= COMMAND_BYTES {
+                self.append(info, std::mem::take(&mut batch))?;
+                bytes = 0;
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        self.append(info, batch)?;
+        if info.name.is_inbox() {
+            state.visit_uidls(status.id, &mut |page| {
+                let change = AdoptionChange::SetUidls(NEW_INBOX, page.to_vec());
+                let operation = AdoptionOperation {
+                    token: None,
+                    change,
+                };
+                self.operate("POP3 UIDLs", AccountOperation::Adopt(operation))
+            })?;
+        }
+        self.restore_numbers(
+            info,
+            RestoredNumbers::End {
+                uid_next: status.uid_next,
+            },
+        )
+    }
+
+    fn restore_numbers(
+        &mut self,
+        info: &MailboxInfo,
+        numbers: RestoredNumbers,
+    ) -> Result<(), CliError> {
+        let mailbox = MailboxRef::Name(info.name.clone());
+        let subject = format!("UIDs of {}", info.name);
+        self.operate(
+            &subject,
+            AccountOperation::RestoreNumbers { mailbox, numbers },
+        )
+    }
+
+    fn append(
+        &mut self,
+        info: &MailboxInfo,
+        batch: Vec<(Uid, NewMessage)>,
+    ) -> Result<(), CliError> {
+        if batch.is_empty() {
+            return Ok(());
+        }
+        let uids: UidSet = batch.iter().map(|(uid, _)| *uid).collect();
+        let subject = format!("messages in {}, UIDs {uids}", info.name);
+        let messages = ReplacementMessage::Carried(AppendBatch {
+            mailbox: MailboxRef::Name(info.name.clone()),
+            messages: batch.into_iter().map(|(_, message)| message).collect(),
+        });
+        self.operate(
+            &subject,
+            AccountOperation::RestoreMessages { messages, uids },
+        )
+    }
+
+    /// Applies an operation. If it is refused, its `subject` is reported as lost.
+    fn operate(&mut self, subject: &str, operation: AccountOperation) -> Result<(), CliError> {
+        let command = self.operations.command(self.record.id, operation).encode();
+        let executed = self
+            .group
+            .read(|view| execute(view, self.time_ms, &command));
+        let (reply, writes) = executed.map_err(write_error)?.map_err(refused)?;
+        if let ShardReply::Account(Err(refusal)) = reply {
+            self.losses
+                .add(&self.record.address, format!("{subject}: {refusal}"));
+        }
+        self.group.write(writes).map_err(write_error)
+    }
+}

@@ -1,0 +1,214 @@
+//! Read view of one account's part of a backed-up shard, for use by the state machine.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, HashMap},
+    ops::{Bound, ControlFlow},
+};
+
+use mailrook_admin_cli::CliError;
+use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, prefix_end};
+use mailrook_store_api::shard::is_cleanup_key;
+use mailrook_types::ShardId;
+
+use super::source::{GroupSource, ReadError, RecordVisitor};
+
+type Records = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// Records of a group whose keys start with one prefix.
+pub(super) struct LoadedRecords {
+    shard: ShardId,
+    prefix: Vec<u8>,
+    index: Records,
+    detail: Records,
+}
+
+impl LoadedRecords {
+    /// Loads the records. An empty prefix selects the entire group.
+    pub(super) fn load(
+        source: &dyn GroupSource,
+        shard: ShardId,
+        prefix: &[u8],
+    ) -> Result<LoadedRecords, ReadError> {
+        let load = |space| {
+            let mut records = Records::new();
+            let end = match prefix.is_empty() {
+                true => vec![0xff; 64],
+                false => prefix_end(prefix),
+            };
+            let visited = source.visit_records(shard, space, (prefix, &end), &mut |key, value| {
+                records.insert(key.to_vec(), value.to_vec());
+                ControlFlow::Continue(())
+            });
+            visited.map(|()| records)
+        };
+        Ok(LoadedRecords {
+            shard,
+            prefix: prefix.to_vec(),
+            index: load(KeySpace::Index)?,
+            detail: load(KeySpace::Detail)?,
+        })
+    }
+}
+
+/// Read view of a group in a backup. Some records are preloaded; the others are read on demand, and
+/// treated as absent if damaged.
+pub(super) struct BackupView<'a> {
+    source: &'a dyn GroupSource,
+    shard: ShardId,
+    loaded: LoadedRecords,
+    /// Prefetched bodies. Each is removed when it is read.
+    bodies: RefCell<HashMap<Vec<u8>, Vec<u8>>>,
+    /// User-facing error of the last failed read.
+    failure: RefCell<Option<CliError>>,
+    /// Error of the last damaged record that was treated as absent.
+    damage: RefCell<Option<String>>,
+}
+
+impl<'a> BackupView<'a> {
+    pub(super) fn new(source: &'a dyn GroupSource, loaded: LoadedRecords) -> BackupView<'a> {
+        BackupView {
+            source,
+            shard: loaded.shard,
+            loaded,
+            bodies: RefCell::default(),
+            failure: RefCell::new(None),
+            damage: RefCell::new(None),
+        }
+    }
+
+    /// Returns the error if a damaged record was treated as absent since the last call.
+    pub(super) fn take_damage(&self) -> Option<String> {
+        self.damage.take()
+    }
+
+    fn tolerate_damage(&self, read: Result<(), ReadError>) -> Result<(), KvError> {
+        match read {
+            Ok(()) => {}
+            Err(ReadError::Damaged(cause)) => *self.damage.borrow_mut() = Some(cause),
+            Err(ReadError::Failed(error)) => return Err(self.failed(error)),
+        }
+        Ok(())
+    }
+
+    /// Drops prefetched bodies that were never read.
+    pub(super) fn forget_bodies(&self) {
+        self.bodies.borrow_mut().clear();
+    }
+
+    /// Prefetches a batch of body chunks. Returns for each key whether it exists.
+    pub(super) fn read_ahead(&self, keys: Vec<Vec<u8>>) -> Result<Vec<bool>, CliError> {
+        let read = self.source.bodies(self.shard, &keys)?;
+        let found = read.iter().map(Option::is_some).collect();
+        let read = keys.into_iter().zip(read);
+        let read = read.filter_map(|(key, body)| Some((key, body?)));
+        self.bodies.borrow_mut().extend(read);
+        Ok(found)
+    }
+
+    /// Builds the user-facing error for a failed call that read through this view.
+    pub(super) fn explain(&self, error: impl std::fmt::Display) -> CliError {
+        let known = self.failure.borrow_mut().take();
+        known.unwrap_or_else(|| CliError::Refused(error.to_string()))
+    }
+
+    /// Saves the error, and returns a `KvError` that the state machine can propagate.
+    fn failed(&self, error: CliError) -> KvError {
+        let text = error.to_string();
+        *self.failure.borrow_mut() = Some(error);
+        KvError::Engine(text)
+    }
+
+    /// The preloaded records, if they cover the range.
+    fn held(&self, space: KeySpace, start: &[u8]) -> Option<&Records> {
+        let records = match space {
+            KeySpace::Index => &self.loaded.index,
+            KeySpace::Detail => &self.loaded.detail,
+            KeySpace::Body => return None,
+        };
+        start.starts_with(&self.loaded.prefix).then_some(records)
+    }
+}
+
+impl ReadView for BackupView<'_> {
+    fn get(&self, space: KeySpace, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
+        if let Some(records) = self.held(space, key) {
+            return Ok(records.get(key).cloned());
+        }
+        if space == KeySpace::Body {
+            if let Some(body) = self.bodies.borrow_mut().remove(key) {
+                return Ok(Some(body));
+            }
+            let found = self.source.bodies(self.shard, &[key.to_vec()]);
+            let found = found.map_err(|error| self.failed(error))?;
+            return Ok(found.into_iter().next().flatten());
+        }
+        if is_cleanup_key(key) {
+            return Ok(None);
+        }
+        let end = [key, &[0]].concat();
+        let mut found = None;
+        let mut visit = |_: &[u8], value: &[u8]| {
+            found = Some(value.to_vec());
+            ControlFlow::Break(())
+        };
+        let read = self
+            .source
+            .visit_records(self.shard, space, (key, &end), &mut visit);
+        self.tolerate_damage(read)?;
+        Ok(found)
+    }
+
+    fn scan(
+        &self,
+        space: KeySpace,
+        start: &[u8],
+        end: &[u8],
+        direction: ScanDirection,
+        visit: RecordVisitor<'_>,
+    ) -> Result<(), KvError> {
+        if start >= end {
+            return Ok(());
+        }
+        if let Some(records) = self.held(space, start) {
+            let range = (Bound::Included(start), Bound::Excluded(end));
+            let mut range = records.range::<[u8], _>(range);
+            let mut next = || match direction {
+                ScanDirection::Forward => range.next(),
+                ScanDirection::Backward => range.next_back(),
+            };
+            while let Some((key, value)) = next() {
+                if visit(key, value).is_break() {
+                    break;
+                }
+            }
+            return Ok(());
+        }
+        if is_cleanup_key(start) {
+            return Ok(());
+        }
+        let read = match direction {
+            ScanDirection::Forward => {
+                self.source
+                    .visit_records(self.shard, space, (start, end), visit)
+            }
+            ScanDirection::Backward => {
+                let mut all = Vec::new();
+                let mut collect = |key: &[u8], value: &[u8]| {
+                    all.push((key.to_vec(), value.to_vec()));
+                    ControlFlow::Continue(())
+                };
+                let range = (start, end);
+                let read = self
+                    .source
+                    .visit_records(self.shard, space, range, &mut collect);
+                let _ = all
+                    .iter()
+                    .rev()
+                    .try_for_each(|(key, value)| visit(key, value));
+                read
+            }
+        };
+        self.tolerate_damage(read)
+    }
+}

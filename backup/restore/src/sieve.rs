@@ -1,0 +1,245 @@
+//! Restore of Sieve scripts, vacation and forwarding into a running cluster.
+//!
+//! A recreated account gets everything back. In an existing account nothing is overwritten or
+//! turned on, since it may have been changed on purpose: missing scripts are added inactive, and
+//! other differences are reported.
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use mailrook_admin_api::{
+    AccountSieveInfo, AdminReply, AdminRequest, ForwardingInfo, RestoreStep, ScriptOwner,
+    SieveScriptInfo, VacationInfo,
+};
+use mailrook_admin_cli::{CliError, list_scripts};
+use mailrook_store_api::{
+    meta::{MetaAnswer, MetaQuery},
+    shard::{AccountSieve, SieveSnapshot},
+};
+use mailrook_types::{Domain, Timestamp};
+
+use super::{
+    account::{AccountRestore, unexpected},
+    account_report::AccountReport,
+    account_state::AccountState,
+    live_account::LiveAccount,
+    losses::Losses,
+};
+
+/// Characters of a name that are kept before a suffix, so that the result is a valid name.
+const NAME_CHARS_MAX: usize = 100;
+
+/// Sieve restore of one account.
+pub(super) struct SieveTransfer<'a> {
+    pub(super) restore: &'a AccountRestore<'a>,
+    pub(super) target: &'a LiveAccount<'a>,
+    /// True if the account is recreated, or would be without `--dry-run`.
+    pub(super) is_new: bool,
+    pub(super) report: &'a mut AccountReport,
+}
+
+impl SieveTransfer<'_> {
+    pub(super) fn run(mut self, state: &AccountState<'_>) -> Result<(), CliError> {
+        let past = match state.sieve() {
+            Ok(past) if past.sieve == AccountSieve::default() => return Ok(()),
+            Ok(past) => past,
+            Err(error) => {
+                let loss = format!("Sieve scripts, vacation and forwarding: {error}");
+                self.report.losses.push(loss);
+                return Ok(());
+            }
+        };
+        let live = self.live_sieve()?;
+        self.add_scripts(&past, &live.scripts)?;
+        self.set_settings(&past.sieve, &live)
+    }
+
+    fn live_sieve(&self) -> Result<AccountSieveInfo, CliError> {
+        if self.is_new {
+            return Ok(AccountSieveInfo::default());
+        }
+        let address = self.target.address.clone();
+        let request = AdminRequest::SieveShow { address };
+        match self.restore.context.ask(&request)? {
+            AdminReply::Sieve { sieve, .. } => Ok(*sieve),
+            _ => Err(unexpected()),
+        }
+    }
+
+    fn add_scripts(
+        &mut self,
+        past: &SieveSnapshot,
+        live: &[SieveScriptInfo],
+    ) -> Result<(), CliError> {
+        let is_partial =
+            !self.restore.selection.is_everything() || self.restore.into_folder.is_some();
+        for info in &past.sieve.scripts {
+            let Some(name) = restored_name(&info.name, &hex(info.digest), live) else {
+                continue;
+            };
+            let mut what = format!("Sieve script {:?}", info.name);
+            if is_partial && !self.is_new {
+                let note = format!("Restored only with the whole account: {what}.");
+                self.report.notes.push(note);
+                continue;
+            }
+            if name != info.name {
+                what += &format!(" as {name:?}, beside the newer one");
+            }
+            let script = STANDARD.encode(past.text(info.id).ok_or_else(unexpected)?);
+            self.report.creates = true;
+            self.send(&what, &self.step(RestoreStep::Script { name, script }))?;
+        }
+        Ok(())
+    }
+
+    fn set_settings(
+        &mut self,
+        past: &AccountSieve,
+        live: &AccountSieveInfo,
+    ) -> Result<(), CliError> {
+        let address = &self.target.address;
+        let mut changes = Vec::new();
+        if let Some(info) = past.active_script() {
+            let digest = hex(info.digest);
+            if !live
+                .scripts
+                .iter()
+                .any(|now| now.active && now.digest == digest)
+            {
+                let (address, name) = (address.clone(), Some(info.name.clone()));
+                let what = format!("{:?} as the active Sieve script", info.name);
+                changes.push((what, AdminRequest::SieveActivate { address, name }));
+            }
+        }
+        let vacation = VacationInfo {
+            enabled: past.vacation.is_enabled,
+            from: past.vacation.from.map(Timestamp::rfc3339),
+            until: past.vacation.until.map(Timestamp::rfc3339),
+            subject: past.vacation.subject.clone(),
+            text: past.vacation.text_body.clone(),
+            html: past.vacation.html_body.clone(),
+        };
+        if vacation != live.vacation && (vacation.enabled || self.is_new) {
+            let state = if vacation.enabled { "on" } else { "off" };
+            let address = address.clone();
+            let request = AdminRequest::VacationSet { address, vacation };
+            changes.push((format!("vacation reply ({state})"), request));
+        }
+        let forwarding = ForwardingInfo {
+            targets: past.forwarding.targets.clone(),
+            keep_copy: past.forwarding.keep_copy,
+        };
+        if forwarding != live.forwarding && !forwarding.targets.is_empty() {
+            let what = format!("forwarding {forwarding}");
+            changes.push((what, self.step(RestoreStep::Forwarding { forwarding })));
+        }
+        for (what, request) in changes {
+            if self.is_new {
+                self.send(&what, &request)?;
+            } else {
+                let note = format!("Changed since the backup, and left unchanged: {what}.");
+                self.report.notes.push(note);
+            }
+        }
+        Ok(())
+    }
+
+    fn step(&self, step: RestoreStep) -> AdminRequest {
+        let user = self.target.address.clone();
+        AdminRequest::Restore { user, step }
+    }
+
+    /// Sends a request unless this is a dry run, and reports the outcome.
+    fn send(&mut self, what: &str, request: &AdminRequest) -> Result<(), CliError> {
+        if self.restore.dry_run {
+            self.report.notes.push(format!("Missing: {what}."));
+            return Ok(());
+        }
+        match self.restore.context.ask(request) {
+            Ok(_) => self.report.notes.push(format!("Restored: {what}.")),
+            Err(CliError::Refused(why)) => self.report.losses.push(format!("{what}: {why}")),
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}
+
+/// Adds the scripts that a domain lacks. One that has changed is reported and left alone.
+pub(super) fn restore_domain_scripts(
+    restore: &AccountRestore<'_>,
+    domain: &Domain,
+    losses: &mut Losses,
+) -> Result<(), CliError> {
+    let query = MetaQuery::SharedScripts(Some(domain.clone()));
+    let MetaAnswer::SharedScripts(past) = restore.directory.ask(&query)? else {
+        return Err(unexpected());
+    };
+    let (context, owner) = (restore.context, ScriptOwner::Domain(domain.clone()));
+    let live = match !past.is_empty() && restore.live.has_domain(domain) {
+        true => list_scripts(&owner, context)?,
+        false => Vec::new(),
+    };
+    for script in past {
+        let what = format!("Sieve script {:?} of {domain}", script.name);
+        let verb = match live.iter().find(|now| now.name == script.name) {
+            Some(now) if now.digest == blake3::hash(&script.text).to_string() => continue,
+            Some(_) => "Changed since the backup, and left unchanged",
+            None if restore.dry_run => "Missing",
+            None => match context.ask(&AdminRequest::SievePut {
+                owner: owner.clone(),
+                name: script.name,
+                script: STANDARD.encode(script.text),
+            }) {
+                Ok(_) => "Restored",
+                Err(CliError::Refused(why)) => {
+                    losses.add(domain, format!("{what}: {why}"));
+                    continue;
+                }
+                Err(error) => return Err(error),
+            },
+        };
+        let note = format!("{verb}: {what}.");
+        let value = serde_json::json!({ "domain": domain, "notes": [&note] });
+        context.output.print(&value, || note.clone());
+    }
+    Ok(())
+}
+
+/// Returns the name under which a script from the backup is added, or `None` if the account has
+/// it. The suffix depends only on the text, so a repeated restore adds nothing.
+fn restored_name(name: &str, digest: &str, live: &[SieveScriptInfo]) -> Option<String> {
+    if live.iter().any(|script| script.digest == digest) {
+        return None;
+    }
+    if live.iter().all(|script| script.name != name) {
+        return Some(name.to_owned());
+    }
+    let stem: String = name.chars().take(NAME_CHARS_MAX).collect();
+    Some(format!("{stem}-restored-{digest:.8}"))
+}
+
+fn hex(digest: [u8; 32]) -> String {
+    blake3::Hash::from_bytes(digest).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restored_script_never_replaces_a_newer_one() {
+        let live = [SieveScriptInfo {
+            name: "rules".to_owned(),
+            active: true,
+            bytes: 5,
+            digest: "aaaaaaaaaa".to_owned(),
+        }];
+        let name = |name, digest| restored_name(name, digest, &live);
+        assert_eq!(name("rules", "aaaaaaaaaa"), None);
+        assert_eq!(name("renamed", "aaaaaaaaaa"), None);
+        assert_eq!(name("other", "bbbbbbbbbb").unwrap(), "other");
+        assert_eq!(
+            name("rules", "bbbbbbbbbb").unwrap(),
+            "rules-restored-bbbbbbbb"
+        );
+    }
+}

@@ -1,0 +1,112 @@
+//! Access to a cluster's Raft groups in a backup, at a point in time.
+
+use std::ops::ControlFlow;
+
+use mailrook_admin_cli::CliError;
+use mailrook_cluster::{ImportPosition, ImportedEntry};
+use mailrook_kv::KeySpace;
+use mailrook_types::{ShardId, Timestamp};
+
+/// Callback for each record of a range.
+pub(super) type RecordVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
+
+/// Callback for each entry of a log.
+pub(super) type EntryVisitor<'a> =
+    &'a mut dyn FnMut(ImportedEntry) -> Result<ControlFlow<()>, CliError>;
+
+/// Time of a snapshot, and a source that covers the period from that snapshot to the next.
+pub(super) type Period = (Timestamp, Box<dyn GroupSource>);
+
+/// Failure to read from a backup.
+#[derive(Debug)]
+pub(super) enum ReadError {
+    /// A file is damaged, truncated or missing. A retry does not help, and other files may be intact.
+    Damaged(String),
+    /// Any other failure, such as an unreachable bucket. Aborts the restore.
+    Failed(CliError),
+}
+
+impl From<CliError> for ReadError {
+    fn from(error: CliError) -> ReadError {
+        ReadError::Failed(error)
+    }
+}
+
+impl From<ReadError> for CliError {
+    fn from(error: ReadError) -> CliError {
+        match error {
+            ReadError::Damaged(cause) => CliError::Refused(cause),
+            ReadError::Failed(error) => error,
+        }
+    }
+}
+
+/// Backup of a cluster, read up to a target time.
+pub(super) trait GroupSource {
+    /// Lists all Raft groups in ascending order, starting with the meta group.
+    fn shards(&self) -> Vec<ShardId>;
+
+    /// Log position of the group's records in the snapshot.
+    fn position(&self, shard: ShardId) -> Result<ImportPosition, CliError>;
+
+    /// Visits the records with `start <= key < end`, ascending.
+    fn visit_records(
+        &self,
+        shard: ShardId,
+        space: KeySpace,
+        range: (&[u8], &[u8]),
+        visit: RecordVisitor<'_>,
+    ) -> Result<(), ReadError>;
+
+    /// Values in [`KeySpace::Body`], in the order of their keys; `None` where one is missing or damaged.
+    fn bodies(&self, shard: ShardId, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, CliError>;
+
+    /// Visits the entries after `position` up to the target time, without gaps.
+    fn visit_entries(
+        &self,
+        shard: ShardId,
+        position: ImportPosition,
+        visit: EntryVisitor<'_>,
+    ) -> Result<(), ReadError>;
+
+    /// Position at which the log resumes after the damage that follows `position`; `None` if
+    /// nothing follows.
+    fn skip_damage(
+        &self,
+        _shard: ShardId,
+        _position: ImportPosition,
+    ) -> Result<Option<ImportPosition>, CliError> {
+        Ok(None)
+    }
+
+    /// Returns a source for the same target time, based on the previous snapshot. An empty state
+    /// precedes the oldest snapshot.
+    fn older(&self) -> Result<Option<Box<dyn GroupSource>>, CliError> {
+        Ok(None)
+    }
+
+    /// Returns the period between the previous snapshot and this source's snapshot; `None` if there
+    /// is no previous one.
+    fn previous_period(&self) -> Result<Option<Period>, CliError> {
+        Ok(None)
+    }
+}
+
+/// Calls `load` with successively older snapshots until it encounters no damage. Returns its
+/// result, and the source if that is not `newest`.
+pub(super) fn newest_readable<T>(
+    newest: &dyn GroupSource,
+    mut load: impl FnMut(&dyn GroupSource) -> Result<T, ReadError>,
+) -> Result<(T, Option<Box<dyn GroupSource>>), CliError> {
+    let mut older: Option<Box<dyn GroupSource>> = None;
+    loop {
+        let source = older.as_deref().unwrap_or(newest);
+        match load(source) {
+            Ok(loaded) => return Ok((loaded, older)),
+            Err(ReadError::Damaged(cause)) => {
+                older = Some(source.older()?.ok_or(CliError::Refused(cause))?);
+            }
+            Err(ReadError::Failed(error)) => return Err(error),
+        }
+    }
+}

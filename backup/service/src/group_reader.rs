@@ -1,0 +1,171 @@
+//! Reads one group's state, and writes it into the repository.
+
+use std::ops::ControlFlow;
+
+use mailrook_backup::{BackupError, BackupWriter, GroupManifest, GroupPosition, GroupWriter};
+use mailrook_cluster::{ExportPosition, Node};
+use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection};
+use mailrook_mailbox::{message_chunk_key, visit_chunk_keys};
+use mailrook_types::ShardId;
+
+use super::progress::{Cancelled, ReadProgress};
+
+/// Upper bound of all keys, which start with a table tag.
+const KEYS_END: [u8; 1] = [0xff];
+
+/// Number of new message keys collected before their bodies are read, so that the records in
+/// between stay contiguous in the packs.
+const TEXTS_AT_A_TIME: usize = 20_000;
+
+/// Reason why a group could not be backed up.
+#[derive(Debug)]
+enum ReadFailure {
+    Cancelled,
+    Backup(BackupError),
+}
+
+impl From<BackupError> for ReadFailure {
+    fn from(error: BackupError) -> ReadFailure {
+        ReadFailure::Backup(error)
+    }
+}
+
+impl From<KvError> for ReadFailure {
+    fn from(error: KvError) -> ReadFailure {
+        ReadFailure::Backup(error.into())
+    }
+}
+
+impl From<Cancelled> for ReadFailure {
+    fn from(_: Cancelled) -> ReadFailure {
+        ReadFailure::Cancelled
+    }
+}
+
+/// Backs up this node's replica of a group, blocking until it is read. `begins` receives the log
+/// index after which this backup needs the log.
+///
+/// # Errors
+/// Returns a description of the failure.
+pub fn back_up_group(
+    node: &Node,
+    writer: &BackupWriter,
+    shard: ShardId,
+    progress: &ReadProgress,
+    begins: &dyn Fn(u64),
+) -> Result<GroupManifest, String> {
+    let mut written = None;
+    node.export_state(shard, &mut |state, position| {
+        begins(position.index);
+        let group = writer.begin_group(shard.0, group_position(position));
+        let write = |group| write_group(state, group, shard, progress);
+        written = Some(group.map_err(ReadFailure::from).and_then(write));
+    })
+    .map_err(|error| error.to_string())?;
+    match written {
+        Some(Ok(manifest)) => Ok(manifest),
+        Some(Err(ReadFailure::Backup(error))) => Err(error.to_string()),
+        Some(Err(ReadFailure::Cancelled)) => Err("the read was cancelled".to_owned()),
+        None => Err("the replica's state was not available for reading".to_owned()),
+    }
+}
+
+fn group_position(position: ExportPosition) -> GroupPosition {
+    GroupPosition {
+        index: position.index,
+        term: position.term,
+        time_ms: position.time_ms,
+    }
+}
+
+fn write_group(
+    state: &dyn ReadView,
+    mut group: GroupWriter,
+    shard: ShardId,
+    progress: &ReadProgress,
+) -> Result<GroupManifest, ReadFailure> {
+    if shard == ShardId::META {
+        // Without the directory no mail can be matched to an address.
+        group.store_records_twice();
+    }
+    for space in [KeySpace::Index, KeySpace::Detail] {
+        let mut new_texts = Vec::new();
+        let mut write = |key: &[u8], value: &[u8]| -> Result<(), ReadFailure> {
+            group.record(space, key, value)?;
+            progress.count(key.len() + value.len())?;
+            if space == KeySpace::Detail
+                && let Some(text) = message_chunk_key(key, value)
+                && !group.has_large_value(&text)
+            {
+                new_texts.push(text);
+            }
+            if new_texts.len() >= TEXTS_AT_A_TIME {
+                write_texts(state, &mut group, &mut new_texts, progress)?;
+            }
+            Ok(())
+        };
+        let mut result = Ok(());
+        let mut visit = |key: &[u8], value: &[u8]| {
+            result = write(key, value);
+            continue_if(result.is_ok())
+        };
+        state.scan(space, &[], &KEYS_END, ScanDirection::Forward, &mut visit)?;
+        result?;
+        write_texts(state, &mut group, &mut new_texts, progress)?;
+    }
+    // The directory has no bodies, and its records have a different layout.
+    if shard != ShardId::META {
+        write_chunks(state, &mut group, progress)?;
+    }
+    Ok(group.finish()?)
+}
+
+/// Writes new messages in record order, so that each account's mail is contiguous and can be
+/// restored without reading other accounts' mail.
+fn write_texts(
+    state: &dyn ReadView,
+    group: &mut GroupWriter,
+    keys: &mut Vec<Vec<u8>>,
+    progress: &ReadProgress,
+) -> Result<(), ReadFailure> {
+    for key in keys.drain(..) {
+        // An uploaded body has a different key, and is written with the remaining chunks.
+        if let Some(text) = state.get(KeySpace::Body, &key)? {
+            group.store_ahead(&key, &text)?;
+            progress.count(text.len())?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes body chunks. Chunks already in the repository are not read.
+fn write_chunks(
+    state: &dyn ReadView,
+    group: &mut GroupWriter,
+    progress: &ReadProgress,
+) -> Result<(), ReadFailure> {
+    let mut result = Ok(());
+    let mut write = |key: &[u8]| -> Result<(), ReadFailure> {
+        let mut bytes = 0;
+        group.large_value(key, &mut || {
+            let missing = || KvError::Damaged("a body chunk is missing".to_owned());
+            let chunk = state.get(KeySpace::Body, key)?.ok_or_else(missing)?;
+            bytes = chunk.len();
+            Ok(chunk)
+        })?;
+        progress.count(bytes)?;
+        Ok(())
+    };
+    visit_chunk_keys(state, &mut |key| {
+        result = write(key);
+        continue_if(result.is_ok())
+    })?;
+    result
+}
+
+fn continue_if(goes_on: bool) -> ControlFlow<()> {
+    match goes_on {
+        true => ControlFlow::Continue(()),
+        false => ControlFlow::Break(()),
+    }
+}

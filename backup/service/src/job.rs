@@ -1,0 +1,216 @@
+//! Backup job: the repository location, and everything that a node needs to write to it.
+
+use std::{env, fs, path::Path};
+
+use mailrook_admin_api::{BackupDestination, S3Access, Secret};
+use mailrook_backup::{BackupError, BackupTarget, BackupWriter, Recipient, RepositorySecrets};
+use mailrook_config::BackupConfig;
+use mailrook_types::NodeId;
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+/// Maximum length of an S3 secret key.
+const SECRET_BYTES_MAX: usize = 1024;
+
+/// Address of EC2's instance metadata service, unless `AWS_EC2_METADATA_SERVICE_ENDPOINT` names another.
+const METADATA_ENDPOINT: &str = "http://169.254.169.254";
+
+/// Destination, recipients and credentials of a backup. The coordinator sends it with each request, so that all nodes
+/// write with its settings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupJob {
+    /// Directory, or `s3://BUCKET/PREFIX`.
+    pub to: String,
+    pub s3: S3Access,
+    pub recipients: Vec<Recipient>,
+    pub secrets: RepositorySecrets,
+    /// Read rate limit per node, in bytes per second; 0 means unlimited.
+    #[serde(default)]
+    pub rate_max: u64,
+}
+
+impl BackupJob {
+    /// Builds the job for the configured repository; `None` if none is configured.
+    ///
+    /// # Errors
+    /// Returns a description of the failure, with a remedy.
+    pub fn configured(
+        config: &BackupConfig,
+        secrets: &RepositorySecrets,
+    ) -> Result<Option<BackupJob>, String> {
+        let Some(to) = &config.to else {
+            return Ok(None);
+        };
+        Ok(Some(BackupJob {
+            to: to.clone(),
+            s3: configured_access(config)?,
+            recipients: recipients(&config.recipients)?,
+            secrets: secrets.clone(),
+            rate_max: config.rate_max.0,
+        }))
+    }
+
+    /// Builds the job for a repository given by an administrator. Missing S3 settings are taken
+    /// from the configuration.
+    ///
+    /// # Errors
+    /// Returns a description of the failure, with a remedy.
+    pub fn to_destination(
+        destination: BackupDestination,
+        config: &BackupConfig,
+        secrets: &RepositorySecrets,
+    ) -> Result<BackupJob, String> {
+        let BackupDestination {
+            to,
+            recipients: given,
+            s3,
+        } = destination;
+        let known = match to.starts_with("s3://") {
+            true => configured_access(config)?,
+            false => S3Access::default(),
+        };
+        // The access key and the secret key must come from the same source.
+        let has_login = s3.access_key.is_some();
+        Ok(BackupJob {
+            to,
+            s3: S3Access {
+                endpoint: s3.endpoint.or(known.endpoint),
+                region: s3.region.or(known.region),
+                access_key: if has_login {
+                    s3.access_key
+                } else {
+                    known.access_key
+                },
+                secret_key: if has_login {
+                    s3.secret_key
+                } else {
+                    known.secret_key
+                },
+                instance_role: !has_login && (s3.instance_role || known.instance_role),
+                virtual_hosted: s3.virtual_hosted || known.virtual_hosted,
+                ca_file: s3.ca_file.or(known.ca_file),
+            },
+            recipients: recipients(match given.is_empty() {
+                true => &config.recipients,
+                false => &given,
+            })?,
+            secrets: secrets.clone(),
+            rate_max: config.rate_max.0,
+        })
+    }
+
+    /// Parses the repository location.
+    ///
+    /// # Errors
+    /// Fails if the location is neither a directory nor a bucket.
+    pub fn target(&self) -> Result<BackupTarget, String> {
+        target(&self.to, &self.s3)
+    }
+
+    /// Returns the only node that can be assumed to reach the repository: `own` for a directory,
+    /// `None` for a bucket, which all nodes share.
+    pub fn only_seen_by(&self, own: NodeId) -> Option<NodeId> {
+        (!self.to.starts_with("s3://")).then_some(own)
+    }
+
+    /// Opens the existing repository. Blocks.
+    ///
+    /// # Errors
+    /// Returns a description of the failure, with a remedy.
+    pub fn open(&self) -> Result<BackupWriter, String> {
+        self.opened(BackupWriter::open)
+    }
+
+    /// Opens or creates the repository. Blocks.
+    ///
+    /// # Errors
+    /// Returns a description of the failure, with a remedy.
+    pub fn create(&self) -> Result<BackupWriter, String> {
+        self.opened(BackupWriter::create)
+    }
+
+    fn opened(&self, open: OpenRepository) -> Result<BackupWriter, String> {
+        let writer = open(&self.target()?, &self.recipients, &self.secrets);
+        let writer = writer.map_err(|error| error.to_string())?;
+        writer.set_rate_limit(Some(self.rate_max).filter(|rate| *rate > 0));
+        Ok(writer)
+    }
+}
+
+type OpenRepository =
+    fn(&BackupTarget, &[Recipient], &RepositorySecrets) -> Result<BackupWriter, BackupError>;
+
+/// Builds a repository location, including its S3 settings.
+pub fn target(to: &str, s3: &S3Access) -> Result<BackupTarget, String> {
+    let parsed = to.parse::<BackupTarget>();
+    let mut target = parsed.map_err(|error| error.to_string())?;
+    if let BackupTarget::Bucket(bucket) = &mut target {
+        bucket.endpoint.clone_from(&s3.endpoint);
+        bucket.region.clone_from(&s3.region);
+        bucket.ca_file.clone_from(&s3.ca_file);
+        bucket.virtual_hosted = s3.virtual_hosted;
+        bucket.metadata_endpoint = s3.instance_role.then(|| {
+            env::var("AWS_EC2_METADATA_SERVICE_ENDPOINT")
+                .unwrap_or_else(|_| METADATA_ENDPOINT.to_owned())
+        });
+        let login = s3.access_key.as_ref().zip(s3.secret_key.as_ref());
+        bucket.credentials =
+            login.map(|(key, secret)| (key.clone(), Zeroizing::new(secret.reveal().to_owned())));
+    }
+    Ok(target)
+}
+
+/// Parses public keys.
+pub fn recipients(texts: &[String]) -> Result<Vec<Recipient>, String> {
+    let parse = |text: &String| text.parse::<Recipient>();
+    let parsed: Result<Vec<Recipient>, _> = texts.iter().map(parse).collect();
+    parsed.map_err(|error| error.to_string())
+}
+
+/// S3 settings from the configuration, with the secret key read from its file.
+pub fn configured_access(config: &BackupConfig) -> Result<S3Access, String> {
+    let secret = config.s3_secret_key_file.as_deref().map(read_secret);
+    Ok(S3Access {
+        endpoint: config.s3_endpoint.clone(),
+        region: Some(config.s3_region.clone()),
+        access_key: config.s3_access_key.clone(),
+        secret_key: secret.transpose()?,
+        instance_role: config.s3_instance_role,
+        virtual_hosted: config.s3_virtual_hosted,
+        ca_file: config.s3_ca_file.clone(),
+    })
+}
+
+fn read_secret(path: &Path) -> Result<Secret, String> {
+    let text = fs::read_to_string(path).map(Zeroizing::new);
+    let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    let secret = text.trim_end_matches(['\r', '\n']);
+    if secret.is_empty() || secret.len() > SECRET_BYTES_MAX || secret.contains('\n') {
+        return Err(format!(
+            "{}: expected one line that contains only the secret key",
+            path.display()
+        ));
+    }
+    Ok(Secret::new(secret.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_config::Config;
+
+    use super::*;
+
+    #[test]
+    fn s3_settings_reach_the_target() {
+        let text = "hostname = \"m.test\"\n[[tls.certificate]]\nchain = \"a\"\nkey = \"b\"\n\
+                    [backup]\ns3_ca_file = \"/etc/ca.pem\"\ns3_virtual_hosted = true\n";
+        let config = Config::parse(text, Path::new("/etc/x.toml")).unwrap();
+        let access = configured_access(&config.backup).unwrap();
+        let Ok(BackupTarget::Bucket(bucket)) = target("s3://mail", &access) else {
+            panic!("it is a bucket");
+        };
+        assert_eq!(bucket.ca_file.as_deref(), Some(Path::new("/etc/ca.pem")));
+        assert!(bucket.virtual_hosted);
+        assert_eq!(bucket.metadata_endpoint, None);
+    }
+}

@@ -1,0 +1,29 @@
+//! Backups of a running cluster.
+//!
+//! One node is the *coordinator*: the leader of the meta group, or the node that received an
+//! administrator's request. It directs the other nodes to write their replicas to the repository.
+//! If it fails, the next leader takes over, and objects that are already stored are not written
+//! again. Between snapshots, the Raft logs are archived.
+//!
+//! *Architecture Invariant:* this crate never has the secret key, and so cannot read a backup. It does not know how the
+//! server is started or put together.
+
+mod access;
+mod archive;
+mod error;
+mod group_reader;
+mod job;
+mod metrics;
+mod peers;
+mod progress;
+mod records;
+mod replicas;
+mod repository_tasks;
+mod schedule;
+mod service;
+mod snapshot;
+mod worker;
+
+pub use job::{configured_access, target};
+pub use replicas::Replicas;
+pub use service::{BackupService, cache_dir};

@@ -1,0 +1,140 @@
+//! JSON requests between nodes for backups. Variants and fields may only be added.
+
+use std::{sync::Arc, time::Duration};
+
+use mailrook_admin_api::{BackupRun, BackupStatus};
+use mailrook_control::{PeerService, call_peer};
+use mailrook_transport::ClusterNetwork;
+use mailrook_types::{NodeId, ShardId};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    error::ServiceError,
+    job::BackupJob,
+    worker::{ArchivedLog, GroupProgress},
+};
+
+/// Timeout for requests that are served from memory.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Timeout for archiving part of a log, allowing for a slow repository.
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Request to a worker or to the coordinator.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(tag = "ask")]
+pub enum BackupRequest {
+    /// Starts the backup of the node's replica of a group, or polls its progress.
+    #[serde(rename = "backup-group")]
+    Group {
+        #[serde(rename = "order")]
+        job: Box<BackupJob>,
+        run: String,
+        shard: u32,
+    },
+    /// Archives the log of a group.
+    #[serde(rename = "backup-log")]
+    Log {
+        #[serde(rename = "order")]
+        job: Box<BackupJob>,
+        shard: u32,
+        after: Option<u64>,
+        until: u64,
+    },
+    /// Discards the state of a snapshot run.
+    #[serde(rename = "backup-end")]
+    End { run: String },
+    /// Starts a snapshot in the configured repository.
+    #[serde(rename = "backup-start")]
+    Start {
+        /// True to create a new repository if the previous one is missing.
+        #[serde(default)]
+        init: bool,
+    },
+    /// Returns the state of a snapshot run that the node started.
+    #[serde(rename = "backup-run")]
+    Run { id: String },
+    /// Returns the backup status.
+    #[serde(rename = "backup-status")]
+    Status {
+        /// True to respond without probing the repository.
+        #[serde(default)]
+        cached: bool,
+    },
+}
+
+/// Response to a [`BackupRequest`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(tag = "answer", content = "value", rename_all = "kebab-case")]
+pub enum BackupResponse {
+    Group(GroupProgress),
+    Log(ArchivedLog),
+    Done,
+    /// State of a snapshot run; `None` if the node does not know the run.
+    Run(Option<Box<BackupRun>>),
+    Status(Option<Box<BackupStatus>>),
+}
+
+impl BackupRequest {
+    /// Request to back up a group.
+    pub fn group(job: &BackupJob, run: &str, shard: ShardId) -> BackupRequest {
+        BackupRequest::Group {
+            job: Box::new(job.clone()),
+            run: run.to_owned(),
+            shard: shard.0,
+        }
+    }
+
+    fn timeout(&self) -> Duration {
+        match self {
+            BackupRequest::Log { .. } => ARCHIVE_TIMEOUT,
+            _ => REQUEST_TIMEOUT,
+        }
+    }
+}
+
+/// Sends a request to another node.
+///
+/// # Errors
+/// Fails if the node is unreachable or refuses the request.
+pub async fn call(
+    network: &Arc<dyn ClusterNetwork>,
+    node: NodeId,
+    request: &BackupRequest,
+) -> Result<BackupResponse, ServiceError> {
+    let response = call_peer(
+        network,
+        node,
+        PeerService::Backup,
+        request,
+        request.timeout(),
+    );
+    Ok(response.await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_admin_api::S3Access;
+    use mailrook_backup::RepositorySecrets;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn requests_keep_the_field_names_of_older_nodes() {
+        let job = BackupJob {
+            to: "/mnt/backup".to_owned(),
+            s3: S3Access::default(),
+            recipients: Vec::new(),
+            secrets: RepositorySecrets::generate().unwrap(),
+            rate_max: 0,
+        };
+        for sent in [
+            json!({ "ask": "backup-group", "order": job, "run": "1-a", "shard": 1 }),
+            json!({ "ask": "backup-log", "order": job, "shard": 1, "after": 2, "until": 3 }),
+        ] {
+            let request: BackupRequest = serde_json::from_value(sent.clone()).unwrap();
+            assert_eq!(serde_json::to_value(request).unwrap(), sent);
+        }
+    }
+}

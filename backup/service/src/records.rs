@@ -1,0 +1,264 @@
+//! Backup state shared by all nodes, stored as settings in the account directory.
+//!
+//! These settings are backed up too. The cluster id identifies a cluster restored from the backup,
+//! which must not write to the original cluster's repository.
+
+use std::collections::BTreeMap;
+
+use mailrook_backup::{Recipient, RepositorySecrets};
+use mailrook_store_api::{
+    AccountDirectory,
+    meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply},
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::error::ServiceError;
+
+/// Name of the directory setting that stores the [`RepositorySecrets`].
+const SECRETS: &str = "backup-secrets";
+/// Name of the directory setting that stores the [`BackupRecords`].
+const RECORDS: &str = "backup-records";
+
+/// Secrets that servers write backups with, and the cluster that they belong to.
+#[derive(Serialize, Deserialize)]
+struct SecretsRecord {
+    cluster: String,
+    secrets: RepositorySecrets,
+}
+
+/// Repository that this cluster writes to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepositoryRecord {
+    /// Repository id. A different id at the same location means that a disk is not mounted.
+    pub repository: String,
+    /// Public keys of the last backup, used if the next backup specifies none.
+    pub recipients: Vec<Recipient>,
+}
+
+/// Record of a completed snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SnapshotRecord {
+    pub id: String,
+    /// Repository location.
+    pub to: String,
+    /// Time of the snapshot, in Unix milliseconds.
+    pub time_ms: i64,
+    pub bytes: u64,
+    pub new_bytes: u64,
+    /// Repository id; `None` in records written by older versions.
+    #[serde(default)]
+    pub repository: Option<String>,
+    /// Public keys that the snapshot is encrypted for; empty in records written by older versions.
+    #[serde(default)]
+    pub recipients: Vec<Recipient>,
+}
+
+/// Known repositories, and the latest results of snapshots, pruning and verification.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupRecords {
+    cluster: String,
+    #[serde(default)]
+    pub repositories: BTreeMap<String, RepositoryRecord>,
+    /// Last snapshot in the configured repository.
+    #[serde(default)]
+    pub last: Option<SnapshotRecord>,
+    /// Time of the last successful verification, in Unix milliseconds.
+    #[serde(default)]
+    pub verified_ms: Option<i64>,
+    /// Reason why the last prune of the configured repository failed.
+    #[serde(default)]
+    pub prune_failure: Option<String>,
+}
+
+impl BackupRecords {
+    /// Records a snapshot in the configured repository, and discards results for any other
+    /// repository.
+    pub fn set_last(&mut self, made: SnapshotRecord) {
+        let is_elsewhere = |last: &SnapshotRecord| {
+            last.to != made.to || (last.repository.is_some() && last.repository != made.repository)
+        };
+        if self.last.as_ref().is_some_and(is_elsewhere) {
+            self.verified_ms = None;
+            self.prune_failure = None;
+        }
+        self.last = Some(made);
+    }
+
+    /// Describes a change of repository or keys since the last snapshot. The current state cannot
+    /// be restored until the next snapshot.
+    pub fn unapplied_change(&self, to: &str, recipients: &[Recipient]) -> Option<String> {
+        let last = self.last.as_ref()?;
+        if last.to != to {
+            return Some(format!(
+                "backup.to has changed, and {to} has no snapshot yet"
+            ));
+        }
+        let before = match last.recipients.is_empty() {
+            true => &self.repositories.get(to)?.recipients,
+            false => &last.recipients,
+        };
+        let is_same = before.iter().all(|key| recipients.contains(key))
+            && recipients.iter().all(|key| before.contains(key));
+        (!is_same).then(|| {
+            "backup.recipients has changed, and there is no snapshot for the new keys yet"
+                .to_owned()
+        })
+    }
+}
+
+/// Access to the shared backup records.
+pub struct SharedRecords<'a> {
+    pub directory: &'a dyn AccountDirectory,
+    /// Id of this cluster.
+    pub cluster: u128,
+    /// Held during an update: a snapshot, a prune and a verification may end at the same time.
+    pub updating: &'a tokio::sync::Mutex<()>,
+}
+
+impl SharedRecords<'_> {
+    /// Returns the cluster's backup secrets, generating them on first use.
+    ///
+    /// # Errors
+    /// Fails if the account directory is unreachable, or the random number generator fails.
+    pub async fn secrets(&self) -> Result<RepositorySecrets, ServiceError> {
+        // The second iteration reads what the first wrote. If two nodes generate secrets
+        // concurrently, one wins.
+        for _ in 0..2 {
+            let known: Option<SecretsRecord> = self.read(SECRETS).await?;
+            if let Some(known) = known.filter(|known| known.cluster == self.cluster_name()) {
+                return Ok(known.secrets);
+            }
+            let secrets = RepositorySecrets::generate().map_err(|error| error.to_string())?;
+            let cluster = self.cluster_name();
+            self.write(SECRETS, &SecretsRecord { cluster, secrets })
+                .await?;
+        }
+        Err(format!("the setting {SECRETS} was not persisted").into())
+    }
+
+    /// Reads the known repositories and the latest results.
+    ///
+    /// # Errors
+    /// Fails if the account directory is unreachable.
+    pub async fn records(&self) -> Result<BackupRecords, ServiceError> {
+        let known: Option<BackupRecords> = self.read(RECORDS).await?;
+        let known = known.filter(|known| known.cluster == self.cluster_name());
+        Ok(known.unwrap_or_else(|| BackupRecords {
+            cluster: self.cluster_name(),
+            ..BackupRecords::default()
+        }))
+    }
+
+    /// Updates the records. There is only one coordinator, and an update lost during a failover is
+    /// written again.
+    ///
+    /// # Errors
+    /// Fails if the account directory is unreachable.
+    pub async fn update(
+        &self,
+        change: impl FnOnce(&mut BackupRecords),
+    ) -> Result<(), ServiceError> {
+        let _updating = self.updating.lock().await;
+        let before = self.records().await?;
+        let mut records = before.clone();
+        change(&mut records);
+        match records == before {
+            true => Ok(()),
+            false => self.write(RECORDS, &records).await,
+        }
+    }
+
+    fn cluster_name(&self) -> String {
+        format!("{:032x}", self.cluster)
+    }
+
+    async fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, ServiceError> {
+        let query = MetaQuery::Setting(name.to_owned());
+        match self.directory.query(query).await {
+            Ok(MetaAnswer::Setting(None)) => Ok(None),
+            Ok(MetaAnswer::Setting(Some(value))) => {
+                let read = serde_json::from_slice(&value);
+                read.map(Some)
+                    .map_err(|error| format!("the setting {name} is damaged: {error}").into())
+            }
+            Ok(other) => {
+                Err(format!("unexpected response from the account directory: {other:?}").into())
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn write(&self, name: &str, value: &impl Serialize) -> Result<(), ServiceError> {
+        let value = serde_json::to_vec(value).map_err(|error| error.to_string())?;
+        let command = MetaCommand::PutSetting {
+            name: name.to_owned(),
+            value: Some(value),
+        };
+        match self.directory.command(command).await {
+            Ok(MetaReply::Refused(refusal)) => Err(refusal.to_string().into()),
+            Ok(_) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_store_api::memory::MemoryCluster;
+
+    use super::*;
+
+    #[test]
+    fn a_change_of_place_or_key_needs_a_snapshot() {
+        let key = || vec![mailrook_backup::Identity::generate().unwrap().recipient()];
+        let (old, new) = (key(), key());
+        let made = |repository: &str| SnapshotRecord {
+            id: "id".to_owned(),
+            to: "/a".to_owned(),
+            time_ms: 1,
+            bytes: 1,
+            new_bytes: 1,
+            repository: Some(repository.to_owned()),
+            recipients: old.clone(),
+        };
+        let mut records = BackupRecords::default();
+        records.set_last(made("one"));
+        assert_eq!(records.unapplied_change("/a", &old), None);
+        assert!(
+            records
+                .unapplied_change("/b", &old)
+                .unwrap()
+                .contains("backup.to")
+        );
+        assert!(
+            records
+                .unapplied_change("/a", &new)
+                .unwrap()
+                .contains("backup.recipients")
+        );
+        records.verified_ms = Some(1);
+        records.set_last(made("one"));
+        assert_eq!(records.verified_ms, Some(1));
+        records.set_last(made("two"));
+        assert_eq!(records.verified_ms, None);
+    }
+
+    #[tokio::test]
+    async fn a_restored_cluster_gets_new_secrets_and_records() {
+        let store = MemoryCluster::new();
+        let updating = tokio::sync::Mutex::default();
+        let shared = |cluster| SharedRecords {
+            updating: &updating,
+            directory: &store,
+            cluster,
+        };
+        let secrets = shared(1).secrets().await.unwrap();
+        assert!(shared(1).secrets().await.unwrap() == secrets);
+        let update = |records: &mut BackupRecords| records.verified_ms = Some(7);
+        shared(1).update(update).await.unwrap();
+        assert_eq!(shared(1).records().await.unwrap().verified_ms, Some(7));
+        // The same directory under another id.
+        assert_eq!(shared(2).records().await.unwrap().verified_ms, None);
+        assert!(shared(2).secrets().await.unwrap() != secrets);
+    }
+}

@@ -1,0 +1,120 @@
+//! Raft groups of the cluster, and the replicas that a backup can be taken from.
+
+use std::sync::Arc;
+
+use mailrook_admin_api::list_shards;
+use mailrook_cluster::{GroupStatus, Node, RaftRole};
+use mailrook_control::{ClusterState, fetch_cluster_state};
+use mailrook_store_client::StoreClient;
+use mailrook_transport::ClusterNetwork;
+use mailrook_types::{NodeId, ShardId};
+
+use crate::error::ServiceError;
+
+/// A Raft group to back up.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackedUpGroup {
+    pub shard: ShardId,
+    /// Last entry that the leader has committed.
+    pub committed_index: u64,
+    /// Nodes with a running replica. Followers come first, because leaders are busier.
+    pub nodes: Vec<NodeId>,
+}
+
+/// Access to the replicas of all nodes.
+pub struct Replicas {
+    /// Back end of this node.
+    pub node: Arc<Node>,
+    /// Client for the account directory, with a short timeout.
+    pub directory: StoreClient,
+    /// Network to the other nodes.
+    pub network: Arc<dyn ClusterNetwork>,
+    /// True on a standalone node.
+    pub is_alone: bool,
+}
+
+impl Replicas {
+    /// Lists all current groups, starting with the meta group.
+    ///
+    /// # Errors
+    /// Fails if a group has no leader.
+    pub(crate) async fn groups(&self) -> Result<Vec<BackedUpGroup>, String> {
+        self.each_group().await?.into_iter().collect()
+    }
+
+    /// Lists all current groups, with an error in place of each leaderless one.
+    ///
+    /// # Errors
+    /// Fails if the cluster state is unavailable.
+    pub(crate) async fn each_group(&self) -> Result<Vec<Result<BackedUpGroup, String>>, String> {
+        if self.is_alone {
+            let status = self.node.status();
+            let own =
+                |group: &GroupStatus| seen(group.shard, Some(group), vec![self.node.node_id()]);
+            return Ok(status.groups.iter().map(own).collect());
+        }
+        let seen = fetch_cluster_state(&self.directory, &self.node, &self.network).await;
+        Ok(of_cluster(&seen.map_err(|error| error.to_string())?))
+    }
+
+    /// Finds the leader of a group, even if this node has no replica of it.
+    ///
+    /// # Errors
+    /// Fails if the account directory is unreachable, or the group has no leader.
+    pub(crate) async fn leader(&self, shard: ShardId) -> Result<NodeId, ServiceError> {
+        let seen = fetch_cluster_state(&self.directory, &self.node, &self.network).await;
+        let groups = seen?.groups;
+        let group = groups.into_iter().find(|group| group.shard == shard);
+        let leader = group.and_then(|group| group.leader);
+        leader.ok_or_else(|| {
+            ServiceError::Unavailable(format!("{} has no leader", list_shards(&[shard])))
+        })
+    }
+}
+
+fn of_cluster(cluster: &ClusterState) -> Vec<Result<BackedUpGroup, String>> {
+    let groups = cluster.groups.iter().filter(|group| {
+        // A group that has not been created yet holds no data.
+        group.status.is_some() || group.record.as_ref().is_some_and(|record| record.epoch > 0)
+    });
+    let of_group = |group: &mailrook_control::ReportedGroup| {
+        let leader = group.status.as_ref().filter(|_| group.leader.is_some());
+        let committed = leader.map_or(0, |leader| leader.committed_index);
+        let replicas = cluster.reports.iter().filter_map(|(node, report)| {
+            let replica = (report.groups.iter()).find(|replica| replica.shard == group.shard)?;
+            let lag = committed.saturating_sub(replica.applied_index);
+            let rank = match replica.role {
+                RaftRole::Follower => (0, lag),
+                RaftRole::Leader => (1, 0),
+                // A learner is either still catching up or about to be removed.
+                RaftRole::Learner | RaftRole::Candidate | RaftRole::Stopped { .. } => return None,
+            };
+            Some((rank, *node))
+        });
+        let mut replicas: Vec<_> = replicas.collect();
+        replicas.sort();
+        let nodes = replicas.into_iter().map(|(_, node)| node).collect();
+        seen(group.shard, leader, nodes)
+    };
+    groups.map(of_group).collect()
+}
+
+fn seen(
+    shard: ShardId,
+    leader: Option<&GroupStatus>,
+    nodes: Vec<NodeId>,
+) -> Result<BackedUpGroup, String> {
+    let stopped = leader.and_then(|leader| match &leader.role {
+        RaftRole::Stopped { cause } => Some(cause),
+        _ => None,
+    });
+    match (leader, stopped) {
+        (_, Some(cause)) => Err(format!("{} is stopped: {cause}", list_shards(&[shard]))),
+        (None, None) => Err(format!("{} has no leader", list_shards(&[shard]))),
+        (Some(leader), None) => Ok(BackedUpGroup {
+            shard,
+            committed_index: leader.committed_index,
+            nodes,
+        }),
+    }
+}

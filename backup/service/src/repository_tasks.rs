@@ -1,0 +1,95 @@
+//! Repository maintenance: pruning and periodic verification.
+
+use mailrook_admin_api::BackupPruned;
+use mailrook_backup::{Retention, VerifyDepth};
+use mailrook_config::BackupConfig;
+use mailrook_types::{Timestamp, millis};
+use tracing::{info, warn};
+
+use super::{job::BackupJob, records::SnapshotRecord, worker::lower_priority};
+
+/// Maximum number of problems listed individually.
+const PROBLEMS_MAX: usize = 5;
+
+/// Prunes according to the configured retention, or only reports what that would free. Blocks.
+///
+/// # Errors
+/// Returns a description of the failure.
+pub fn prune(job: &BackupJob, config: &BackupConfig, is_dry: bool) -> Result<BackupPruned, String> {
+    const DAY_SECONDS: u64 = 86_400;
+    let number = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
+    let retention = Retention {
+        all_days: number(config.keep.0.as_secs().div_ceil(DAY_SECONDS)),
+        daily: number(config.keep_daily),
+        weekly: number(config.keep_weekly),
+        monthly: number(config.keep_monthly),
+    };
+    // A clock that has wrongly jumped ahead must not expire backups.
+    let jump_ms = millis(Timestamp::unconfirmed_jump());
+    let (writer, now_ms) = (job.open()?, Timestamp::now().0 - jump_ms);
+    let pruned = match is_dry {
+        true => writer.plan_prune(&retention, now_ms),
+        false => writer.prune(&retention, now_ms),
+    };
+    let pruned = pruned.map_err(|error| error.to_string())?;
+    if !is_dry && (pruned.snapshots > 0 || pruned.bytes > 0) {
+        let (snapshots, bytes) = (pruned.snapshots, pruned.bytes);
+        info!(to = job.to, snapshots, bytes, "pruned old backups");
+    }
+    Ok(BackupPruned {
+        to: job.to.clone(),
+        dry_run: is_dry,
+        removed: pruned.snapshots,
+        kept: pruned.kept,
+        freed_bytes: pruned.bytes,
+        later_bytes: pruned.bytes_to_come,
+    })
+}
+
+/// Reads and verifies the entire repository. Blocks until done.
+///
+/// # Errors
+/// Returns the problems found, or the reason why the repository could not be read.
+pub fn verify(job: &BackupJob) -> Result<(), String> {
+    lower_priority();
+    let verified = job.open()?.verify(VerifyDepth::Contents, &|_, _| {});
+    let verified = verified.map_err(|error| error.to_string())?;
+    if let Some(losses) = summary(job, &verified.losses) {
+        warn!(losses, "older backups are incomplete");
+    }
+    let mut problems = verified.problems;
+    if let Some(cause) = verified.unrecorded {
+        problems.insert(
+            0,
+            format!("the damage cannot be recorded for repair: {cause}"),
+        );
+    }
+    summary(job, &problems).map_or(Ok(()), Err)
+}
+
+/// Checks for damage that a new snapshot would repair. `last` is the most recent snapshot. Blocks.
+///
+/// # Errors
+/// Fails if the repository cannot be read.
+pub fn check(job: &BackupJob, last: &SnapshotRecord) -> Result<Option<String>, String> {
+    let mut health = job.open()?.health().map_err(|error| error.to_string())?;
+    if !health.snapshots.iter().any(|id| id.to_string() == last.id) {
+        let lost = format!("the last backup, {}, is missing or damaged", last.id);
+        health.problems.insert(0, lost);
+    }
+    Ok(summary(job, &health.problems))
+}
+
+/// One-line summary of a repository's problems; `None` if there are none.
+pub fn summary(job: &BackupJob, problems: &[String]) -> Option<String> {
+    let count = match problems.len() {
+        0 => return None,
+        1 => "1 problem".to_owned(),
+        count => format!("{count} problems"),
+    };
+    let first = problems[..problems.len().min(PROBLEMS_MAX)].join("; ");
+    Some(format!(
+        "{count} in {}: {first}. `mailrook backup verify` lists all problems",
+        job.to
+    ))
+}

@@ -1,0 +1,444 @@
+//! Creation of one snapshot: each group is read on some node, and all logs are archived up to a
+//! common point in time.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use futures::{
+    future::join_all,
+    stream::{self, StreamExt, TryStreamExt},
+};
+use mailrook_admin_api::{BackupOutcome, BackupRun};
+use mailrook_backup::{GroupManifest, GroupSummary, SnapshotFacts};
+use mailrook_types::{NodeId, ShardId, Timestamp};
+use parking_lot::Mutex;
+use tracing::warn;
+
+use super::{
+    access::BackupWorkers,
+    job::BackupJob,
+    records::SnapshotRecord,
+    replicas::{BackedUpGroup, Replicas},
+    worker::GroupProgress,
+};
+
+/// Minimum interval between polls of a node. The interval is a twentieth of the elapsed time,
+/// because most groups of a small server are read almost instantly. The local node is polled
+/// without a network request.
+const POLL_PAUSE_MIN: Duration = Duration::from_millis(5);
+const POLL_PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// Number of Raft groups that a node backs up concurrently, so that one is read while another waits
+/// for its last upload.
+const READ_AT_ONCE: usize = 2;
+
+/// Number of logs archived concurrently.
+const ARCHIVE_AT_ONCE: usize = 8;
+
+/// Interval at which logs are archived while groups are read, for a repository without continuous
+/// archiving. A small server's backup finishes sooner.
+const FOLLOW_EVERY: Duration = Duration::from_secs(3);
+
+/// Number of unanswered polls before another node takes over the group. The node may merely be
+/// busy.
+const UNANSWERED_MAX: u32 = 3;
+
+/// Maximum number of rounds of attempts to back up the Raft groups. A failed group is retried on
+/// another node if possible.
+const ROUNDS_MAX: u32 = 5;
+
+/// Delay before the next round, long enough to elect a new leader.
+const ROUND_PAUSE: Duration = Duration::from_secs(3);
+
+/// Observable state of a snapshot run.
+pub struct RunState {
+    pub id: String,
+    to: String,
+    started: Timestamp,
+    groups: AtomicU32,
+    /// Bytes read of each group, and whether the group is complete.
+    read: Mutex<BTreeMap<ShardId, (u64, bool)>>,
+    /// Log archiving progress of each Raft group whose backup has started.
+    logs: Mutex<BTreeMap<ShardId, FollowedLog>>,
+    outcome: Mutex<Option<BackupOutcome>>,
+}
+
+/// Part of a group's log that a snapshot has archived.
+#[derive(Clone, Copy)]
+struct FollowedLog {
+    /// Raft log index at which the group's state is being read.
+    position: u64,
+    last_archived: u64,
+}
+
+impl RunState {
+    /// Creates the state of a new run.
+    pub fn new(id: String, to: String) -> Arc<RunState> {
+        Arc::new(RunState {
+            id,
+            to,
+            started: Timestamp::now(),
+            groups: AtomicU32::new(0),
+            read: Mutex::default(),
+            logs: Mutex::default(),
+            outcome: Mutex::default(),
+        })
+    }
+
+    /// Converts the state for the admin API.
+    pub fn to_info(&self) -> BackupRun {
+        let read = self.read.lock();
+        let done = read.values().filter(|(_, done)| *done).count();
+        BackupRun {
+            id: self.id.clone(),
+            to: self.to.clone(),
+            started: self.started.rfc3339(),
+            groups_done: u32::try_from(done).unwrap_or(u32::MAX),
+            groups: self.groups.load(Ordering::Relaxed),
+            read_bytes: read.values().map(|(bytes, _)| bytes).sum(),
+            outcome: self.outcome.lock().clone(),
+        }
+    }
+
+    /// Repository location of the snapshot.
+    pub fn to(&self) -> &str {
+        &self.to
+    }
+
+    /// Records the outcome of the run.
+    pub fn end(&self, outcome: BackupOutcome) {
+        *self.outcome.lock() = Some(outcome);
+    }
+
+    /// Records the log index at which a group is read. The index changes if another node retries
+    /// the group.
+    fn note_position(&self, shard: ShardId, position: u64) {
+        let mut logs = self.logs.lock();
+        if logs.get(&shard).is_none_or(|log| log.position != position) {
+            logs.insert(
+                shard,
+                FollowedLog {
+                    position,
+                    last_archived: position,
+                },
+            );
+        }
+    }
+
+    /// True once the run has ended.
+    pub fn has_ended(&self) -> bool {
+        self.outcome.lock().is_some()
+    }
+}
+
+/// Executes a snapshot run.
+pub struct SnapshotMaker<'a> {
+    pub workers: &'a BackupWorkers,
+    pub replicas: &'a Replicas,
+    pub job: &'a BackupJob,
+    pub run: &'a RunState,
+    /// True if the repository has a continuous log archive, which must remain free of gaps.
+    pub has_archive: bool,
+}
+
+impl SnapshotMaker<'_> {
+    /// Creates the snapshot.
+    ///
+    /// # Errors
+    /// Returns a description of the failure. The next snapshot reuses the data written so far.
+    pub async fn make(&self) -> Result<SnapshotRecord, String> {
+        let groups = self.replicas.groups().await?;
+        self.run.groups.store(
+            u32::try_from(groups.len()).unwrap_or(u32::MAX),
+            Ordering::Relaxed,
+        );
+        let nodes: BTreeSet<NodeId> = groups
+            .iter()
+            .flat_map(|group| group.nodes.clone())
+            .collect();
+        let made = self.read_and_commit(groups).await;
+        self.workers.end_run(nodes.into_iter(), &self.run.id).await;
+        made
+    }
+
+    async fn read_and_commit(&self, groups: Vec<BackedUpGroup>) -> Result<SnapshotRecord, String> {
+        let read = tokio::select! {
+            read = self.read_all(groups) => read?,
+            never = self.follow_logs(), if !self.has_archive => match never {},
+        };
+        // Each group was read at a different time. Archiving all logs up to now makes them
+        // consistent.
+        let time = Timestamp::now();
+        let mut groups = self.replicas.groups().await?;
+        // A group created in the meantime goes into the next snapshot.
+        groups.retain(|group| read.contains_key(&group.shard));
+        let archived = groups.into_iter().map(|group| {
+            let position = read[&group.shard].summary().position.index;
+            let followed = self.run.logs.lock().get(&group.shard).copied();
+            let followed = followed.filter(|log| log.position == position);
+            let after = followed.map_or(position, |log| log.last_archived);
+            async move { self.archive(&group, after).await.map(drop) }
+        });
+        let archived = stream::iter(archived).buffer_unordered(ARCHIVE_AT_ONCE);
+        archived.try_collect::<()>().await?;
+        let job = self.job.clone();
+        let manifests: Vec<GroupManifest> = read.into_values().collect();
+        let sum = |count: fn(&GroupSummary) -> u64| -> u64 {
+            let counts = manifests.iter().map(|group| count(group.summary()));
+            counts.sum()
+        };
+        let (bytes, new_bytes) = (sum(|group| group.bytes), sum(|group| group.new_bytes));
+        let committed = tokio::task::spawn_blocking(move || {
+            let writer = job.open()?;
+            let facts = SnapshotFacts {
+                time_ms: time.0,
+                program: env!("CARGO_PKG_VERSION").to_owned(),
+                private: Vec::new(),
+            };
+            let id = writer
+                .commit(manifests, facts)
+                .map_err(|error| error.to_string())?;
+            Ok::<_, String>((id, writer.repository()))
+        });
+        let (id, repository) = committed.await.map_err(|error| error.to_string())??;
+        Ok(SnapshotRecord {
+            id: id.to_string(),
+            to: self.job.to.clone(),
+            time_ms: time.0,
+            bytes,
+            new_bytes,
+            repository: Some(repository.to_string()),
+            recipients: self.job.recipients.clone(),
+        })
+    }
+
+    /// Archives the logs while the groups are read, because reading may take longer than the nodes
+    /// can retain their logs. Failures are retried at the end.
+    async fn follow_logs(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(FOLLOW_EVERY).await;
+            for group in self.replicas.groups().await.unwrap_or_default() {
+                let known = self.run.logs.lock().get(&group.shard).copied();
+                if let Some(known) = known.filter(|log| log.last_archived < group.committed_index)
+                    && let Ok(last) = self.archive(&group, known.last_archived).await
+                    && let Some(log) = self.run.logs.lock().get_mut(&group.shard)
+                    && log.position == known.position
+                {
+                    log.last_archived = last;
+                }
+            }
+        }
+    }
+
+    /// Reads all groups, each node a few at a time.
+    async fn read_all(
+        &self,
+        mut groups: Vec<BackedUpGroup>,
+    ) -> Result<BTreeMap<ShardId, GroupManifest>, String> {
+        let mut read = BTreeMap::new();
+        let mut failed: BTreeSet<(ShardId, NodeId)> = BTreeSet::new();
+        for round in 1..=ROUNDS_MAX {
+            let assigned = assign(&groups, &failed, self.job.only_seen_by(self.workers.own_id))?;
+            let of_nodes = assigned.into_iter().map(|(node, shards)| {
+                let results = shards.into_iter().map(move |shard| async move {
+                    let read = self.read_on(node, shard).await;
+                    (shard, node, read)
+                });
+                stream::iter(results)
+                    .buffer_unordered(READ_AT_ONCE)
+                    .collect::<Vec<_>>()
+            });
+            let mut causes = Vec::new();
+            for (shard, node, result) in join_all(of_nodes).await.into_iter().flatten() {
+                match result {
+                    Ok(group) => drop(read.insert(shard, group)),
+                    Err(cause) => {
+                        warn!(%shard, cause, "a shard could not be backed up; trying again");
+                        failed.insert((shard, node));
+                        causes.push(cause);
+                    }
+                }
+            }
+            if causes.is_empty() {
+                return Ok(read);
+            }
+            if round == ROUNDS_MAX {
+                return Err(causes.swap_remove(0));
+            }
+            tokio::time::sleep(ROUND_PAUSE).await;
+            groups = self.replicas.groups().await?;
+            groups.retain(|group| !read.contains_key(&group.shard));
+        }
+        Err("no Raft group could be backed up".to_owned())
+    }
+
+    /// Reads a group on `node`, and waits for the result.
+    async fn read_on(&self, node: NodeId, shard: ShardId) -> Result<GroupManifest, String> {
+        let (mut unanswered, begun) = (0, Instant::now());
+        loop {
+            let response = self
+                .workers
+                .back_up(node, self.job, &self.run.id, shard)
+                .await;
+            let note = |bytes, done| {
+                self.run.read.lock().insert(shard, (bytes, done));
+            };
+            match response {
+                Ok(GroupProgress::Reading { bytes, position }) => {
+                    if let Some(position) = position {
+                        self.run.note_position(shard, position);
+                    }
+                    unanswered = 0;
+                    note(bytes, false);
+                }
+                Ok(GroupProgress::Done { bytes, manifest }) => {
+                    note(bytes, true);
+                    let manifest = STANDARD
+                        .decode(manifest)
+                        .map_err(|error| error.to_string())?;
+                    let manifest =
+                        GroupManifest::decode(&manifest).map_err(|error| error.to_string())?;
+                    self.run
+                        .note_position(shard, manifest.summary().position.index);
+                    return Ok(manifest);
+                }
+                Ok(GroupProgress::Failed { cause }) => return Err(cause),
+                Err(cause) => {
+                    unanswered += 1;
+                    if unanswered >= UNANSWERED_MAX {
+                        return Err(cause);
+                    }
+                }
+            }
+            let pause = match node == self.workers.own_id {
+                true => POLL_PAUSE_MIN,
+                false => (begun.elapsed() / 20).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX),
+            };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Archives the log of a group up to what is committed, and returns the last entry.
+    async fn archive(&self, group: &BackedUpGroup, after: u64) -> Result<u64, String> {
+        let mut cause = format!("no node has a running replica of shard {}", group.shard);
+        for node in own_first(&group.nodes, self.job.only_seen_by(self.workers.own_id)) {
+            let archive = |after, until| {
+                self.workers
+                    .archive_log(node, self.job, group.shard, after, until)
+            };
+            let archived = async {
+                // The next coordinator resumes after the last file, so there must be no gap before
+                // it.
+                if self.has_archive {
+                    archive(None, group.committed_index).await?;
+                }
+                archive(Some(after), group.committed_index).await
+            };
+            match archived.await {
+                Ok(archived) if archived.gap.is_none() => return Ok(archived.index),
+                Ok(_) => {
+                    cause = format!(
+                        "the Raft log of shard {} was purged before it was archived: the backup \
+                         cannot keep up with incoming changes. Raise store.log_max or \
+                         backup.rate_max",
+                        group.shard
+                    );
+                }
+                Err(error) => cause = error,
+            }
+        }
+        Err(cause)
+    }
+}
+
+/// Returns `nodes` in order, with `own` moved to the front.
+pub fn own_first(nodes: &[NodeId], own: Option<NodeId>) -> Vec<NodeId> {
+    let mut nodes = nodes.to_vec();
+    nodes.sort_by_key(|node| Some(*node) != own);
+    nodes
+}
+
+/// Assigns each Raft group to a node whose backup of it has not failed, preferring the least loaded
+/// follower.
+fn assign(
+    groups: &[BackedUpGroup],
+    failed: &BTreeSet<(ShardId, NodeId)>,
+    own: Option<NodeId>,
+) -> Result<BTreeMap<NodeId, Vec<ShardId>>, String> {
+    let mut assigned: BTreeMap<NodeId, Vec<ShardId>> = BTreeMap::new();
+    for group in groups {
+        let nodes = own_first(&group.nodes, own);
+        let fresh = |node: &&NodeId| !failed.contains(&(group.shard, **node));
+        let candidates: Vec<&NodeId> = match nodes.iter().any(|node| fresh(&node)) {
+            true => nodes.iter().filter(fresh).collect(),
+            false => nodes.iter().collect(),
+        };
+        let load = |node: &NodeId| assigned.get(node).map_or(0, Vec::len);
+        let chosen = match own.filter(|own| candidates.contains(&own)) {
+            Some(own) => Some(own),
+            // The leader comes last, and reads only what no follower can.
+            None => (candidates[..candidates
+                .len()
+                .saturating_sub(1)
+                .max(1)
+                .min(candidates.len())]
+                .iter())
+            .min_by_key(|node| load(node))
+            .map(|node| **node),
+        };
+        let missing = || format!("no node has a running replica of shard {}", group.shard);
+        assigned
+            .entry(chosen.ok_or_else(missing)?)
+            .or_default()
+            .push(group.shard);
+    }
+    Ok(assigned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn group(shard: u32, nodes: &[u64]) -> BackedUpGroup {
+        BackedUpGroup {
+            shard: ShardId(shard),
+            committed_index: 1,
+            nodes: nodes.iter().copied().map(NodeId).collect(),
+        }
+    }
+
+    #[test]
+    fn followers_share_the_work_and_a_failed_node_is_spared() {
+        let groups = [
+            group(0, &[2, 3, 1]),
+            group(1, &[2, 3, 1]),
+            group(2, &[1, 3, 2]),
+            group(3, &[1]),
+        ];
+        let none = BTreeSet::new();
+        let assigned = assign(&groups, &none, None).unwrap();
+        let of = |node: u64| assigned[&NodeId(node)].clone();
+        assert_eq!(of(2), [ShardId(0)]);
+        assert_eq!(of(3), [ShardId(1)]);
+        assert_eq!(of(1), [ShardId(2), ShardId(3)]);
+        // A folder may be here alone.
+        let assigned = assign(&groups, &none, Some(NodeId(1))).unwrap();
+        assert_eq!(assigned.len(), 1);
+        let failed = BTreeSet::from([(ShardId(0), NodeId(1)), (ShardId(3), NodeId(1))]);
+        let assigned = assign(&groups, &failed, Some(NodeId(1))).unwrap();
+        assert_eq!(assigned[&NodeId(2)], [ShardId(0)]);
+        assert!(
+            assigned[&NodeId(1)].contains(&ShardId(3)),
+            "there is no other"
+        );
+        assert!(assign(&[group(4, &[])], &none, None).is_err());
+    }
+}

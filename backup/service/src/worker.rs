@@ -1,0 +1,455 @@
+//! Backup worker: reads this node's replicas and Raft logs, and writes them to the repository on
+//! behalf of the coordinator.
+
+use std::{
+    collections::BTreeMap,
+    ops::RangeInclusive,
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+    time::{Duration, Instant},
+};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use mailrook_backup::{ArchivedEntry, BackupWriter, GroupManifest, RepositoryId};
+use mailrook_cluster::{CommittedEntries, CommittedEntry, Node};
+use mailrook_types::{ShardId, Timestamp};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tracing::{info, warn};
+
+use super::{group_reader::back_up_group, job::BackupJob, progress::ReadProgress};
+
+/// Nice value of the threads that read, encrypt and upload. Under CPU contention, each gets a tenth
+/// of a session thread's share. At a lower priority, even a small backup takes minutes on a busy
+/// machine.
+const NICENESS: i32 = 10;
+
+/// Size of the parts in which a log is archived.
+const LOG_PART_BYTES: usize = 8 << 20;
+
+/// Timeout for a replica to apply the entries that its leader has committed. An idle leader sends
+/// its commit index every 1.5 s.
+const APPLIED_WITHIN: Duration = Duration::from_secs(10);
+
+/// Maximum number of results that the coordinator has not fetched yet; the oldest are dropped.
+const TASKS_MAX: usize = 256;
+
+/// State of a group's backup on this node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(tag = "state", rename_all = "kebab-case")]
+pub enum GroupProgress {
+    /// The group is being read.
+    Reading {
+        bytes: u64,
+        /// Log index of the state being read, once known.
+        #[serde(default)]
+        position: Option<u64>,
+    },
+    /// The group is stored. `manifest` is its Base64-encoded part of the snapshot.
+    Done { bytes: u64, manifest: String },
+    /// The backup of the group failed.
+    Failed { cause: String },
+}
+
+/// Archived part of a group's log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchivedLog {
+    /// Last entry in the archive.
+    pub index: u64,
+    /// Entries that were purged before they were archived: first and last.
+    #[serde(default)]
+    pub gap: Option<(u64, u64)>,
+}
+
+/// Task that reads one group for one snapshot.
+struct GroupTask {
+    /// Repository location of the snapshot.
+    to: String,
+    progress: Arc<ReadProgress>,
+    /// Raft log index at which the group's state is being read.
+    position: OnceLock<u64>,
+    result: OnceLock<Result<GroupManifest, String>>,
+}
+
+impl GroupTask {
+    fn poll(&self) -> GroupProgress {
+        let bytes = self.progress.poll();
+        match self.result.get() {
+            None => GroupProgress::Reading {
+                bytes,
+                position: self.position.get().copied(),
+            },
+            Some(Ok(manifest)) => GroupProgress::Done {
+                bytes,
+                manifest: STANDARD.encode(manifest.encode()),
+            },
+            Some(Err(cause)) => GroupProgress::Failed {
+                cause: cause.clone(),
+            },
+        }
+    }
+}
+
+/// This node's backup worker.
+pub struct BackupWorker {
+    node: Arc<Node>,
+    /// Tasks, keyed by snapshot run and group.
+    tasks: Mutex<BTreeMap<(String, ShardId), Arc<GroupTask>>>,
+    /// Writer for the last snapshot run. Its groups share one index of stored objects.
+    run: Mutex<Option<(String, Arc<BackupWriter>)>>,
+    /// Writer for log archiving.
+    archive: Mutex<Option<(BackupJob, Arc<BackupWriter>)>>,
+    /// Raft log retention marks: for each repository the last archived index, and for each running
+    /// snapshot its starting index. Later entries are not purged.
+    archived: Mutex<BTreeMap<(ShardId, String), u64>>,
+    /// Directory of the pack index cache.
+    cache: PathBuf,
+}
+
+impl BackupWorker {
+    /// Creates the worker for this node's replicas. `cache` is the directory of the pack index
+    /// cache.
+    pub fn new(node: Arc<Node>, cache: PathBuf) -> Arc<BackupWorker> {
+        Arc::new(BackupWorker {
+            node,
+            tasks: Mutex::default(),
+            run: Mutex::default(),
+            archive: Mutex::default(),
+            archived: Mutex::default(),
+            cache,
+        })
+    }
+
+    /// Starts backing up a group for a snapshot, or returns its progress.
+    pub fn back_up(self: &Arc<Self>, job: &BackupJob, run: &str, shard: ShardId) -> GroupProgress {
+        let name = (run.to_owned(), shard);
+        let mut tasks = self.tasks.lock();
+        if let Some(task) = tasks.get(&name) {
+            let progress = task.poll();
+            if matches!(progress, GroupProgress::Failed { .. }) {
+                // The next request tries again.
+                tasks.remove(&name);
+            }
+            return progress;
+        }
+        while tasks.len() >= TASKS_MAX {
+            tasks.pop_first();
+        }
+        let task = Arc::new(GroupTask {
+            to: job.to.clone(),
+            progress: ReadProgress::new(),
+            position: OnceLock::new(),
+            result: OnceLock::new(),
+        });
+        let (worker, job, reading) = (Arc::clone(self), job.clone(), Arc::clone(&task));
+        let run = run.to_owned();
+        // Use a dedicated thread, because its priority cannot be raised again.
+        let spawned = std::thread::Builder::new()
+            .name("backup".to_owned())
+            .spawn(move || {
+                let result = worker.read_group(&job, &run, shard, &reading);
+                if let Err(cause) = &result {
+                    warn!(%shard, cause, "the backup of a shard failed on this node");
+                }
+                // Cannot fail: the result is only set here.
+                let _ = reading.result.set(result);
+            });
+        if let Err(error) = spawned {
+            return GroupProgress::Failed {
+                cause: format!("cannot spawn a thread: {error}"),
+            };
+        }
+        tasks.insert(name, task);
+        GroupProgress::Reading {
+            bytes: 0,
+            position: None,
+        }
+    }
+
+    fn read_group(
+        &self,
+        job: &BackupJob,
+        run: &str,
+        shard: ShardId,
+        task: &GroupTask,
+    ) -> Result<GroupManifest, String> {
+        lower_priority();
+        let writer = self.writer_of_run(job, run)?;
+        // Archiving continues meanwhile and releases entries that this snapshot still needs, so the
+        // snapshot has its own retention mark.
+        let begins = |index| {
+            self.record_archived(shard, run, Some(index));
+            task.position.get_or_init(|| index);
+        };
+        let read = back_up_group(&self.node, &writer, shard, &task.progress, &begins);
+        if read.is_err() {
+            self.record_archived(shard, run, None);
+        }
+        read
+    }
+
+    /// Discards a snapshot run, and cancels its remaining reads.
+    pub fn end_run(&self, run: &str) {
+        self.tasks.lock().retain(|(of, _), task| {
+            if of == run {
+                task.progress.cancel();
+            }
+            of != run
+        });
+        self.release_logs(run);
+        let mut open = self.run.lock();
+        if open.as_ref().is_some_and(|(of, _)| of == run) {
+            *open = None;
+        }
+    }
+
+    /// Cancels all reads.
+    pub fn stop(&self) {
+        for task in self.tasks.lock().values() {
+            task.progress.cancel();
+        }
+    }
+
+    /// Archives a group's log after index `after`, at least up to `until`. Without `after`, an
+    /// existing archive resumes where it ends, and a new one starts at the group's first entry, or
+    /// at the next entry if the first ones are purged. Blocks.
+    ///
+    /// # Errors
+    /// Returns a description of the failure.
+    pub fn archive_log(
+        &self,
+        job: &BackupJob,
+        shard: ShardId,
+        after: Option<u64>,
+        until: u64,
+    ) -> Result<ArchivedLog, String> {
+        let writer = self.archive(job)?;
+        let text = |error: &dyn std::fmt::Display| error.to_string();
+        let mut archived = match after {
+            Some(index) => ArchivedLog { index, gap: None },
+            None => self.archive_end(&writer, shard, until)?,
+        };
+        let (first, begun) = (archived.index, Instant::now());
+        loop {
+            let read = self.node.export_log(shard, archived.index, LOG_PART_BYTES);
+            match read.map_err(|error| text(&error))? {
+                CommittedEntries::Purged { last_index } => {
+                    let stored = writer.archived_after(shard.0, archived.index);
+                    let stored = stored.map_err(|error| text(&error))?;
+                    if stored > archived.index {
+                        archived.index = stored;
+                        continue;
+                    }
+                    let first = archived.gap.map_or(archived.index + 1, |(first, _)| first);
+                    archived.gap = Some((first, last_index));
+                    archived.index = last_index;
+                }
+                CommittedEntries::Read(entries) => match entries.last() {
+                    Some(last) => {
+                        let last_index = last.index;
+                        let entries: Vec<ArchivedEntry> =
+                            entries.into_iter().map(archived_entry).collect();
+                        writer
+                            .archive(shard.0, &entries)
+                            .map_err(|error| text(&error))?;
+                        archived.index = last_index;
+                        // Under load there are always more entries; leave them to the next round.
+                        if last_index >= until {
+                            break;
+                        }
+                    }
+                    None if archived.index >= until => break,
+                    None if begun.elapsed() < APPLIED_WITHIN => {
+                        std::thread::sleep(Duration::from_millis(50));
+                    }
+                    None => return Err("the local replica is lagging".to_owned()),
+                },
+            }
+        }
+        self.record_archived(shard, &job.to, Some(archived.index));
+        self.release_log_of_snapshots(&job.to, shard, first..=archived.index);
+        Ok(archived)
+    }
+
+    /// Releases the retention marks of running snapshots once their repository's archive has passed
+    /// their starting index. The archive's own mark retains the remaining entries.
+    fn release_log_of_snapshots(&self, to: &str, shard: ShardId, archived: RangeInclusive<u64>) {
+        let tasks = self.tasks.lock();
+        let of_place = tasks
+            .iter()
+            .filter(|((_, of), task)| *of == shard && task.to == to);
+        for ((run, _), task) in of_place {
+            if task
+                .position
+                .get()
+                .is_some_and(|position| archived.contains(position))
+            {
+                self.record_archived(shard, run, None);
+            }
+        }
+    }
+
+    /// Records in the repository that all logs are archived up to this time and these indexes.
+    /// Blocks.
+    ///
+    /// # Errors
+    /// Returns a description of the failure.
+    pub fn record_all_archived(
+        &self,
+        job: &BackupJob,
+        until: Timestamp,
+        last_entries: &BTreeMap<ShardId, u64>,
+    ) -> Result<(), String> {
+        let last_entries = last_entries.iter().map(|(shard, index)| (shard.0, *index));
+        let recorded = self
+            .archive(job)?
+            .record_all_archived(until.0, last_entries.collect());
+        recorded.map_err(|error| error.to_string())
+    }
+
+    /// Id of the repository that is currently at the job's location. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the location is unreachable or has no repository.
+    pub fn repository(&self, job: &BackupJob) -> Result<RepositoryId, String> {
+        Ok(self.archive(job)?.repository())
+    }
+
+    /// Damage recorded in the job's repository since the snapshot at `snapshot_ms`. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the location is unreachable or has no repository.
+    pub fn damage_since(&self, job: &BackupJob, snapshot_ms: i64) -> Result<Vec<String>, String> {
+        let damage = self.archive(job)?.damage_since(snapshot_ms);
+        damage.map_err(|error| error.to_string())
+    }
+
+    /// Index after which archiving resumes for a group.
+    fn archive_end(
+        &self,
+        writer: &BackupWriter,
+        shard: ShardId,
+        until: u64,
+    ) -> Result<ArchivedLog, String> {
+        let last = writer.resume_position(shard.0);
+        let Some(last) = last.map_err(|error| error.to_string())? else {
+            let index = match self.log_begin(shard)? {
+                // A new group is in no snapshot, so its entire log is needed.
+                0 => 0,
+                _ => (self.node.group(shard)).map_or(0, |group| group.status().applied_index),
+            };
+            return Ok(ArchivedLog { index, gap: None });
+        };
+        // Terms never decrease. If the log has a higher term at an archived index, a recovery lost
+        // that entry and its index was reused.
+        let index = last.index.min(until);
+        let is_lost = match self.node.export_log(shard, index.saturating_sub(1), 1) {
+            Ok(CommittedEntries::Read(entries)) => {
+                (entries.first()).is_some_and(|entry| entry.term > last.term)
+            }
+            _ => false,
+        };
+        Ok(match is_lost {
+            // Archive the entire log again; its higher term supersedes the lost entries. Snapshots
+            // may contain those too, so report a gap, which triggers a new snapshot immediately.
+            true => ArchivedLog {
+                index: self.log_begin(shard)?,
+                gap: Some((index, last.index)),
+            },
+            false => ArchivedLog {
+                index: last.index,
+                gap: None,
+            },
+        })
+    }
+
+    /// Returns the index just before the first entry in this node's Raft log of a group.
+    fn log_begin(&self, shard: ShardId) -> Result<u64, String> {
+        match self.node.export_log(shard, 0, 1) {
+            Ok(CommittedEntries::Read(_)) => Ok(0),
+            Ok(CommittedEntries::Purged { last_index }) => Ok(last_index),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Prevents purging of the Raft logs for a repository whose archive position is not known yet.
+    pub fn keep_logs(&self, to: &str) {
+        let shards: Vec<ShardId> = self.node.groups().map(|group| group.shard()).collect();
+        for shard in shards {
+            self.record_archived(shard, to, Some(0));
+        }
+    }
+
+    /// Releases the logs retained for a repository or a snapshot.
+    pub fn release_logs(&self, to: &str) {
+        let shards: Vec<ShardId> = (self.archived.lock().keys())
+            .filter(|(_, of)| of == to)
+            .map(|(shard, _)| *shard)
+            .collect();
+        for shard in shards {
+            self.record_archived(shard, to, None);
+        }
+    }
+
+    /// Records how far a repository or snapshot has stored a group's log, which protects later
+    /// entries from purging.
+    fn record_archived(&self, shard: ShardId, to: &str, index: Option<u64>) {
+        let mut archived = self.archived.lock();
+        let name = (shard, to.to_owned());
+        match index {
+            Some(index) => {
+                archived.insert(name, index);
+            }
+            None => {
+                archived.remove(&name);
+            }
+        }
+        let all = archived.iter().filter(|((of, _), _)| *of == shard);
+        self.node
+            .keep_log_after(shard, all.map(|(_, index)| *index).min());
+    }
+
+    fn writer_of_run(&self, job: &BackupJob, run: &str) -> Result<Arc<BackupWriter>, String> {
+        let mut open = self.run.lock();
+        match &*open {
+            Some((of, writer)) if of == run => Ok(Arc::clone(writer)),
+            _ => {
+                let writer = Arc::new(job.open()?);
+                writer.cache_indexes(&self.cache);
+                *open = Some((run.to_owned(), Arc::clone(&writer)));
+                Ok(writer)
+            }
+        }
+    }
+
+    /// Returns the writer for archiving. It is reused only while the same repository is at the
+    /// location, because files signed for another repository would be unreadable.
+    fn archive(&self, job: &BackupJob) -> Result<Arc<BackupWriter>, String> {
+        let open = self.archive.lock().clone();
+        if let Some((of, writer)) = open
+            && of == *job
+            && writer.is_current().map_err(|error| error.to_string())?
+        {
+            return Ok(writer);
+        }
+        let writer = Arc::new(job.open()?);
+        *self.archive.lock() = Some((job.clone(), Arc::clone(&writer)));
+        Ok(writer)
+    }
+}
+
+/// Lowers the current thread's priority. This cannot be undone, so the thread must not be reused.
+pub fn lower_priority() {
+    if let Err(error) = rustix::process::nice(NICENESS) {
+        info!(%error, "cannot lower the backup's priority; it runs at normal priority");
+    }
+}
+
+fn archived_entry(entry: CommittedEntry) -> ArchivedEntry {
+    ArchivedEntry {
+        index: entry.index,
+        term: entry.term,
+        time_ms: entry.time_ms,
+        command: entry.command.unwrap_or_default(),
+    }
+}

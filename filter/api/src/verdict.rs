@@ -1,0 +1,73 @@
+//! Verdict of a filter on a message, with instructions for its delivery.
+
+use bytes::Bytes;
+use mailrook_mailauth::AuthenticationResults;
+use mailrook_smtp_proto::{NotifyParameter, SmtpReply};
+use mailrook_types::{AccountId, Address, ReversePath};
+
+/// Verdict of the filter on a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MessageVerdict {
+    /// Deliver the message with these instructions.
+    Deliver(DeliveryInstructions),
+    /// Defer (4yz) or reject (5yz) the message for all recipients.
+    Refuse(SmtpReply),
+    /// Accept the message and silently discard it.
+    Discard,
+}
+
+/// Change of a message's recipients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RecipientChange {
+    /// Add a recipient, under the same rules as at RCPT.
+    Add {
+        /// Address of the recipient.
+        address: Address,
+        /// DSN `NOTIFY` parameter for this recipient.
+        notify: Option<NotifyParameter>,
+    },
+    /// Remove a recipient.
+    Remove(Address),
+}
+
+/// Instructions for the delivery of a message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DeliveryInstructions {
+    /// Header fields to insert after this server's Return-Path and Received, as complete lines with
+    /// `<CR><LF>`.
+    pub header_fields: Vec<u8>,
+    /// Accounts that get the message in their Junk mailbox.
+    pub junk_accounts: Vec<AccountId>,
+    /// True to file the message into Junk for all accounts, including added recipients.
+    pub is_junk_for_all: bool,
+    /// Rejection to send if the message would be forwarded to a remote host. `None` allows
+    /// forwarding.
+    pub forwarding_refusal: Option<SmtpReply>,
+    /// Changes of the recipients, in order.
+    pub recipient_changes: Vec<RecipientChange>,
+    /// Replacement envelope sender.
+    pub reverse_path: Option<ReversePath>,
+    /// Replacement message content. Duplicate detection still uses the content as received.
+    pub replacement: Option<Bytes>,
+    /// True to suppress bounces, because the sender is probably forged.
+    pub suppress_reports: bool,
+    /// Spam score as a percentage of the spam threshold, from 0 to 100; `None` if not scored.
+    pub spam_percent: Option<u8>,
+    /// Authentication results for the sender.
+    pub authentication: SenderAuthentication,
+}
+
+/// Authentication status of a message's origin. Limits what this server may vouch for when it
+/// forwards the message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum SenderAuthentication {
+    /// No filter has checked the message.
+    #[default]
+    NotChecked,
+    /// The client is trusted to use any sender.
+    Trusted,
+    /// The authentication checks could not be run.
+    Unavailable,
+    /// Results of SPF, DKIM, DMARC and ARC.
+    Checked(Box<AuthenticationResults>),
+}

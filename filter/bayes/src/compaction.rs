@@ -1,0 +1,189 @@
+//! Compaction: writes a model's token counts as a new snapshot that replaces the journal so far.
+//!
+//! A snapshot has a random ID and takes effect when the root points to it. Concurrent compactions
+//! are safe: one root wins, and the other snapshot is deleted.
+
+use std::sync::Arc;
+
+use mailrook_filter_tokens::TokenHash;
+use mailrook_store_api::{StoreError, shard::SharedTableReply, unexpected_reply};
+use mailrook_types::Timestamp;
+use rand::random;
+
+use crate::{
+    counts::{ModelCounts, TokenCount},
+    model_copy::{JournalPosition, ModelCopy},
+    rows::{ModelRoot, PAGE_TOKENS, SNAPSHOT_AGE_MAX, TableChange, encode},
+};
+
+/// Minimum journal size worth compacting, in changed token counts. 20,000 of them (100 KB) are
+/// quick to read.
+const CHANGED_COUNTS_MIN: usize = 20_000;
+
+/// Snapshot pages written per table update: about 200 KB, a reasonable size for a Raft log entry.
+const PAGES_PER_UPDATE: usize = 4;
+
+/// Rows deleted per table update. Each deletion takes 40 bytes.
+const ROWS_PER_UPDATE: usize = 500;
+
+/// Maximum attempts to replace a model's root row during a reset, in case of concurrent changes.
+const FORGET_ATTEMPTS_MAX: usize = 5;
+
+/// Token counts prepared for writing as a snapshot.
+struct PreparedSnapshot {
+    /// The halved counts, if the limits were exceeded.
+    halved: Option<ModelCounts>,
+    messages: (i32, i32),
+    tokens: Vec<(TokenHash, TokenCount)>,
+}
+
+impl ModelCopy {
+    /// True if the journal has grown to the size of the snapshot or has too many entries, or if the snapshot might soon
+    /// expire.
+    pub(crate) fn is_compaction_due(&self, position: &JournalPosition) -> bool {
+        let root = &position.root;
+        let rows = position.next.saturating_sub(root.compacted_until);
+        // Write the first snapshot immediately, because its age is needed later.
+        let is_old = Timestamp::now().distance(root.made) > SNAPSHOT_AGE_MAX;
+        (is_old && position.next > 0)
+            || rows >= self.scope.journal_entries_max()
+            || position.changed_counts >= CHANGED_COUNTS_MIN.max(root.tokens as usize)
+    }
+
+    /// Compacts the journal if that is due and no other process is compacting it.
+    pub(crate) async fn compact_if_due(self: &Arc<ModelCopy>) {
+        if let Err(error) = self.try_compact().await {
+            tracing::warn!(%error, scope = ?self.scope, "cannot compact the journal of the Bayes model; will retry later");
+        }
+    }
+
+    async fn try_compact(&self) -> Result<(), StoreError> {
+        let mut position = self.position.lock().await;
+        self.catch_up(&mut position).await?;
+        if !self.is_compaction_due(&position) {
+            return Ok(());
+        }
+        let begun = self
+            .shared
+            .update(vec![self.scope.lock_compaction()])
+            .await?;
+        if !matches!(begun[..], [SharedTableReply::Done(_)]) {
+            return Ok(());
+        }
+        let result = self.compact(&mut position).await;
+        // If this fails, the lock expires on its own.
+        self.shared
+            .update(vec![self.scope.unlock_compaction()])
+            .await?;
+        result
+    }
+
+    async fn compact(&self, position: &mut JournalPosition) -> Result<(), StoreError> {
+        let counts = self.counts.read().clone();
+        let (tokens_max, round) = (self.scope.tokens_max(), position.root.rewrite_count);
+        let prepared =
+            tokio::task::spawn_blocking(move || prepare_snapshot(counts, tokens_max, round)).await;
+        let prepared = prepared.map_err(|error| StoreError::Internal(error.to_string()))?;
+        let pages: Vec<_> = prepared.tokens.chunks(PAGE_TOKENS).collect();
+        let root = ModelRoot {
+            snapshot: random(),
+            pages: pages.len() as u32,
+            tokens: prepared.tokens.len() as u32,
+            messages: prepared.messages,
+            compacted_until: position.next,
+            rewrite_count: position.root.rewrite_count + u32::from(prepared.halved.is_some()),
+            reset_count: position.root.reset_count,
+            made: Timestamp::now(),
+        };
+        for (at, some) in pages.chunks(PAGES_PER_UPDATE).enumerate() {
+            let first = at * PAGES_PER_UPDATE;
+            let put = |(at, tokens): (usize, &&[(TokenHash, TokenCount)])| {
+                self.scope
+                    .put_page(root.snapshot, (first + at) as u32, tokens)
+            };
+            self.update(some.iter().enumerate().map(put).collect())
+                .await?;
+        }
+        let Some(old) = self.replace_root(position, root).await? else {
+            return self.remove(self.page_deletions(&root).collect()).await;
+        };
+        if let Some(halved) = prepared.halved {
+            *self.counts.write() = halved;
+        }
+        self.delete_obsolete(&old, &root).await
+    }
+
+    /// Replaces the model's root row and returns the old root. Returns `None` if the row changed
+    /// concurrently.
+    async fn replace_root(
+        &self,
+        position: &mut JournalPosition,
+        root: ModelRoot,
+    ) -> Result<Option<ModelRoot>, StoreError> {
+        let put = self.scope.put_root(position.root_row.clone(), &root);
+        match self.shared.update(vec![put]).await?.pop() {
+            Some(SharedTableReply::Done(_)) => {}
+            Some(SharedTableReply::Mismatch(_)) => return Ok(None),
+            other => return Err(unexpected_reply(&other)),
+        }
+        position.root_row = Some(encode(&root));
+        position.changed_counts = 0;
+        Ok(Some(std::mem::replace(&mut position.root, root)))
+    }
+
+    /// Deletes the journal entries and snapshot pages that only the old model root referenced.
+    async fn delete_obsolete(&self, old: &ModelRoot, root: &ModelRoot) -> Result<(), StoreError> {
+        let rows = (old.compacted_until..root.compacted_until)
+            .map(|number| self.scope.clear_entry(number));
+        self.remove(rows.chain(self.page_deletions(old)).collect())
+            .await
+    }
+
+    /// Returns the table changes that delete a snapshot's pages.
+    fn page_deletions(&self, root: &ModelRoot) -> impl Iterator<Item = TableChange> + use<> {
+        let (scope, base) = (self.scope, root.snapshot);
+        (0..root.pages).map(move |page| scope.delete_page(base, page))
+    }
+
+    async fn remove(&self, changes: Vec<TableChange>) -> Result<(), StoreError> {
+        for some in changes.chunks(ROWS_PER_UPDATE) {
+            self.update(some.to_vec()).await?;
+        }
+        Ok(())
+    }
+
+    /// Resets the model, including the records of trained messages.
+    pub(crate) async fn forget(&self) -> Result<(), StoreError> {
+        let mut position = self.position.lock().await;
+        for _ in 0..FORGET_ATTEMPTS_MAX {
+            self.catch_up(&mut position).await?;
+            let root = ModelRoot {
+                compacted_until: position.next,
+                rewrite_count: position.root.rewrite_count + 1,
+                reset_count: position.root.reset_count + 1,
+                made: Timestamp::now(),
+                ..ModelRoot::default()
+            };
+            if let Some(old) = self.replace_root(&mut position, root).await? {
+                *self.counts.write() = ModelCounts::default();
+                return self.delete_obsolete(&old, &root).await;
+            }
+        }
+        let text = "the Bayes model is being modified concurrently";
+        Err(StoreError::Unavailable(text.to_owned()))
+    }
+}
+
+/// Sorts the counts, after halving them if they exceed the limits.
+fn prepare_snapshot(mut counts: ModelCounts, tokens_max: usize, round: u32) -> PreparedSnapshot {
+    let mut was_halved = false;
+    while counts.exceeds_limits(tokens_max) {
+        counts.halve(round);
+        was_halved = true;
+    }
+    PreparedSnapshot {
+        messages: counts.messages(),
+        tokens: counts.sorted(),
+        halved: was_halved.then_some(counts),
+    }
+}

@@ -1,0 +1,46 @@
+//! Bayesian spam classifier, trained by the site's users.
+//!
+//! [`MessageTokens::from_message`] reduces a message to token hashes. A [`JunkClassifier`] tracks
+//! how many spam and ham messages contained each token, for the site and for each user, and
+//! classifies new messages from those counts.
+//!
+//! The counts are stored in the cluster-wide table [`BAYES`](mailrook_store_api::table_ids::BAYES),
+//! and every process caches a copy in memory. With one row per token, each training would be
+//! hundreds of writes and loading a model a million reads. A model is therefore a *journal*: each
+//! training appends one numbered entry, and each cache reads the entries that it has not seen.
+//! Periodically a trainer *compacts* the journal into a *snapshot* of sorted pages (see [`rows`]
+//! for the layout and its cost).
+//!
+//! - `tokens` extracts tokens from a message.
+//! - `counts` holds the token counts, `model_copy` keeps a cached model up to date, and
+//!   `compaction` writes snapshots.
+//! - `training` labels messages, and `user_limit` caps one user's influence on the site model.
+//! - `classification` computes a score from the counts.
+//! - [`JunkTrainer`] trains in the background on users' mailbox actions.
+//!
+//! *Architecture Invariant:* this crate knows no sessions and no filters. It never rejects mail,
+//! and never delays it by more than [`REFRESH_TIMEOUT`]. If the store does not respond, the cached
+//! model is used; without one, the message is not classified.
+
+mod classification;
+mod compaction;
+mod counts;
+mod model;
+mod model_copy;
+mod rows;
+mod scope;
+mod trainer;
+mod training;
+mod user_action;
+mod user_limit;
+
+#[cfg(test)]
+mod tests;
+
+pub use classification::{ClassificationError, JunkClassification, JunkVerdict, TokenProbability};
+pub use mailrook_filter_tokens::{MessageTokens, TokenHash, TokenVersionError, limits};
+pub use model::{JunkClassifier, ModelStats};
+pub use model_copy::{REFRESH_INTERVAL, REFRESH_TIMEOUT};
+pub use trainer::{JunkTrainer, read_message_tokens};
+pub use training::TrainingSample;
+pub use user_action::UserMailAction;

@@ -1,0 +1,303 @@
+//! In-memory copy of a Bayes model, kept current by following the model's journal.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{StreamExt, TryStreamExt, future::try_join, stream};
+use mailrook_store_api::{
+    SharedTables, StoreError, shard::SharedTableReply, table_ids, unexpected_reply,
+};
+use parking_lot::{Mutex, RwLock};
+use rand::random;
+use tokio::time::{Instant, timeout};
+
+use crate::{
+    counts::{CountsDelta, ModelCounts},
+    rows::{JournalEntry, ModelRoot, TableChange, decode, decode_page},
+    scope::ModelScope,
+};
+
+/// Age at which a cached model is refreshed before its next use. Training on one front end reaches
+/// the others within this time, and an idle site causes no reads.
+pub const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Maximum time that a message waits for a refresh. Loading a large model continues in the
+/// background.
+pub const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Backoff after a failed refresh, so that not every message waits for an unreachable store.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// Journal entries read concurrently, once the first one is known to exist.
+const READ_AHEAD: usize = 16;
+
+/// Maximum attempts to write a change whose response was lost. Each can take the store's full
+/// timeout.
+const UPDATE_ATTEMPTS_MAX: usize = 3;
+
+/// Maximum number of entries waiting to be written; at most 16 MB.
+const UNWRITTEN_MAX: usize = 64;
+
+/// Maximum number of reads without progress, as when the snapshot is replaced during the read.
+const FRUITLESS_READS_MAX: usize = 5;
+
+/// In-memory copy of one model.
+pub(crate) struct ModelCopy {
+    pub(crate) scope: ModelScope,
+    pub(crate) shared: Arc<dyn SharedTables>,
+    pub(crate) counts: RwLock<ModelCounts>,
+    /// Locked while reading the journal or writing to it.
+    pub(crate) position: tokio::sync::Mutex<JournalPosition>,
+    refresh_times: Mutex<RefreshTimes>,
+}
+
+/// Position of a cached model in the model's journal.
+#[derive(Default)]
+pub(crate) struct JournalPosition {
+    pub(crate) root: ModelRoot,
+    /// Encoded [`ModelRoot`], as stored in the table.
+    pub(crate) root_row: Option<Vec<u8>>,
+    /// Number of the next journal entry; all earlier entries have been applied to the cached model.
+    pub(crate) next: u64,
+    /// Approximate number of counts changed by journal entries since the snapshot.
+    pub(crate) changed_counts: usize,
+    /// Entries not written yet, because the store did not reply.
+    unwritten: Vec<UnwrittenEntry>,
+}
+
+/// Journal entry that must be written exactly once.
+struct UnwrittenEntry {
+    entry: JournalEntry,
+    /// True if an earlier attempt may have written the entry at the current journal position.
+    may_be_written: bool,
+}
+
+/// Times of the last refreshes.
+#[derive(Clone, Copy, Default)]
+struct RefreshTimes {
+    /// Start of the last successful refresh.
+    succeeded: Option<Instant>,
+    failed: Option<Instant>,
+}
+
+impl RefreshTimes {
+    fn is_refresh_due(&self) -> bool {
+        let within = |at: Option<Instant>, span| at.is_some_and(|at| at.elapsed() < span);
+        !within(self.succeeded, REFRESH_INTERVAL) && !within(self.failed, RETRY_DELAY)
+    }
+}
+
+impl ModelCopy {
+    pub(crate) fn new(scope: ModelScope, shared: Arc<dyn SharedTables>) -> Arc<ModelCopy> {
+        Arc::new(ModelCopy {
+            scope,
+            shared,
+            counts: RwLock::default(),
+            position: tokio::sync::Mutex::default(),
+            refresh_times: Mutex::default(),
+        })
+    }
+
+    /// Refreshes the cached model if that is due, and returns its age. `None` if it has never been
+    /// loaded.
+    pub(crate) async fn refresh_if_due(self: &Arc<ModelCopy>) -> Option<Duration> {
+        let looked = *self.refresh_times.lock();
+        let somebody_does = looked.succeeded.is_some() && self.position.try_lock().is_err();
+        if looked.is_refresh_due() && !somebody_does {
+            let copy = Arc::clone(self);
+            // Spawn a task, so that the refresh continues after the caller stops waiting.
+            let refreshed = tokio::spawn(async move { copy.refresh().await });
+            if timeout(REFRESH_TIMEOUT, refreshed).await.is_err() {
+                tracing::debug!(scope = ?self.scope, "loading the Bayes model is slow; classifying without the latest changes");
+            }
+        }
+        let current = self.refresh_times.lock().succeeded;
+        current.map(|current| current.elapsed())
+    }
+
+    async fn refresh(self: Arc<ModelCopy>) {
+        let mut position = self.position.lock().await;
+        if !self.refresh_times.lock().is_refresh_due() {
+            return;
+        }
+        if let Err(error) = self.write_pending(&mut position).await {
+            tracing::warn!(%error, scope = ?self.scope, "cannot refresh the Bayes model; using the cached version");
+            self.refresh_times.lock().failed = Some(Instant::now());
+            return;
+        }
+        if self.is_compaction_due(&position) {
+            drop(position);
+            tokio::spawn(async move { self.compact_if_due().await });
+        }
+    }
+
+    /// Reads the model's root row and all new journal entries.
+    pub(crate) async fn catch_up(&self, position: &mut JournalPosition) -> Result<(), StoreError> {
+        let mut ahead = 1;
+        let mut fruitless = 0;
+        while fruitless < FRUITLESS_READS_MAX {
+            let begun = Instant::now();
+            let root = self.get(self.scope.root_key());
+            let (root_row, rows) = try_join(root, self.read_journal(position.next, ahead)).await?;
+            let root = match &root_row {
+                Some(row) => decode(row)?,
+                None => ModelRoot::default(),
+            };
+            ahead = READ_AHEAD;
+            let has_expired = root_row.is_none() && position.root_row.is_some();
+            let is_other = root.rewrite_count != position.root.rewrite_count || has_expired;
+            if is_other || root.compacted_until > position.next {
+                match self.read_snapshot(&root).await? {
+                    Some(counts) => {
+                        *self.counts.write() = counts;
+                        (position.next, position.changed_counts) = (root.compacted_until, 0);
+                        (position.root, position.root_row) = (root, root_row);
+                        // The snapshot may already include an in-doubt entry. Losing it is better
+                        // than counting it twice.
+                        position
+                            .unwritten
+                            .retain(|unwritten| !unwritten.may_be_written);
+                    }
+                    None => fruitless += 1,
+                }
+                continue;
+            }
+            if root.snapshot != position.root.snapshot {
+                position.changed_counts = 0;
+            }
+            (position.root, position.root_row) = (root, root_row);
+            fruitless += 1;
+            for row in rows {
+                let Some(row) = row else {
+                    *self.refresh_times.lock() = RefreshTimes {
+                        succeeded: Some(begun),
+                        failed: None,
+                    };
+                    return Ok(());
+                };
+                if row.is_empty() {
+                    // The entry was compacted after the root was read.
+                    break;
+                }
+                self.apply_entry(position, &decode(&row)?);
+                fruitless = 0;
+            }
+        }
+        let text = "the Bayes model is changing faster than it can be read";
+        Err(StoreError::Unavailable(text.to_owned()))
+    }
+
+    /// Reads a snapshot. `None` if it is being deleted because there is a newer one.
+    async fn read_snapshot(&self, root: &ModelRoot) -> Result<Option<ModelCounts>, StoreError> {
+        let pages = (0..root.pages).map(|page| self.get(self.scope.page_key(root.snapshot, page)));
+        let mut pages = stream::iter(pages).buffered(READ_AHEAD);
+        let mut counts = ModelCounts::with_capacity(root.messages, root.tokens as usize);
+        while let Some(page) = pages.try_next().await? {
+            let Some(page) = page else {
+                return Ok(None);
+            };
+            decode_page(&page, &mut counts)?;
+        }
+        Ok(Some(counts))
+    }
+
+    /// Reads `count` consecutive journal entries; missing ones are `None`.
+    async fn read_journal(
+        &self,
+        next: u64,
+        count: usize,
+    ) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
+        let numbers = next..next.saturating_add(count as u64);
+        let rows = numbers.map(|number| self.get(self.scope.journal_key(number)));
+        stream::iter(rows).buffered(READ_AHEAD).try_collect().await
+    }
+
+    async fn get(&self, key: Vec<u8>) -> Result<Option<Vec<u8>>, StoreError> {
+        self.shared.get(table_ids::BAYES, key).await
+    }
+
+    /// Applies the next journal entry.
+    fn apply_entry(&self, position: &mut JournalPosition, entry: &JournalEntry) {
+        self.counts.write().add(&entry.change);
+        position.next += 1;
+        position.changed_counts += entry.change.len();
+        position
+            .unwritten
+            .retain(|unwritten| unwritten.entry.id != entry.id);
+    }
+
+    /// Appends an entry to the journal. If the store does not respond, the entry is retried later
+    /// by this process.
+    pub(crate) async fn append(
+        self: &Arc<ModelCopy>,
+        change: CountsDelta,
+    ) -> Result<(), StoreError> {
+        let mut position = self.position.lock().await;
+        if position.unwritten.len() >= UNWRITTEN_MAX {
+            let text = "too many pending writes to the Bayes model";
+            return Err(StoreError::Unavailable(text.to_owned()));
+        }
+        let id = random();
+        position.unwritten.push(UnwrittenEntry {
+            entry: JournalEntry { id, change },
+            may_be_written: false,
+        });
+        self.write_pending(&mut position).await?;
+        let is_fold_due = self.is_compaction_due(&position);
+        drop(position);
+        if is_fold_due {
+            self.compact_if_due().await;
+        }
+        Ok(())
+    }
+
+    /// Writes the pending entries, after reading those that other processes appended first.
+    async fn write_pending(&self, position: &mut JournalPosition) -> Result<(), StoreError> {
+        self.catch_up(position).await?;
+        while let Some(unwritten) = position.unwritten.first_mut() {
+            let was_in_doubt = std::mem::replace(&mut unwritten.may_be_written, true);
+            let entry = unwritten.entry.clone();
+            let put = self.scope.put_entry(position.next, &entry);
+            let reply = self.update(vec![put]).await?.pop();
+            let is_folded = match reply {
+                Some(SharedTableReply::Done(_)) => {
+                    self.apply_entry(position, &entry);
+                    continue;
+                }
+                Some(SharedTableReply::Mismatch(Some(row))) if !row.is_empty() => {
+                    self.apply_entry(position, &decode(&row)?);
+                    false
+                }
+                Some(SharedTableReply::Mismatch(Some(_))) => true,
+                other => return Err(unexpected_reply(&other)),
+            };
+            if let Some(unwritten) = position.unwritten.first_mut()
+                && unwritten.entry.id == entry.id
+            {
+                // Another process's entry is there, so this one was not written.
+                unwritten.may_be_written = is_folded && was_in_doubt;
+            }
+            if is_folded {
+                self.catch_up(position).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Updates rows of the table. Retries if the response is lost, so each change must be able to
+    /// detect that it was already applied.
+    pub(crate) async fn update(
+        &self,
+        changes: Vec<TableChange>,
+    ) -> Result<Vec<SharedTableReply>, StoreError> {
+        let mut tries = 1;
+        loop {
+            match self.shared.update(changes.clone()).await {
+                Err(StoreError::Unavailable(_)) if tries < UPDATE_ATTEMPTS_MAX => tries += 1,
+                Ok(replies) if replies.len() != changes.len() => {
+                    return Err(unexpected_reply(&replies));
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! Table layout of a model, and its cost.
+//!
+//! | key, after scheme and scope | value |
+//! |---|---|
+//! | `r` | [`ModelRoot`]: the current snapshot, and the journal position that it covers |
+//! | `j` number | [`JournalEntry`]; empty once it is in a snapshot |
+//! | `p` snapshot, page | page of a snapshot: sorted tokens with their counts |
+//! | `m` digest | [`TrainedMessage`] |
+//! | `f` | compaction lock |
+//! | `t` kind, reset count, period | a user's contributions to the site model ([`user_limit`](crate::user_limit)) |
+//!
+//! *Size.* In a page, a token is stored as a delta from the previous token plus two counts: 5 bytes
+//! in a snapshot of a million tokens, or 5 MB in 110 pages. In the journal a token also takes 5
+//! bytes: 1 KB for a typical message of 150 to 200 tokens, written twice (site and user), plus 60
+//! bytes per record.
+//!
+//! *Cost.* Training a message takes two writes per model: the record and the journal entry. A new
+//! snapshot is written when the journal reaches the snapshot's size, or after
+//! [`ModelScope::journal_entries_max`] entries: at worst 5 MB per 1,000 trainings, or 5 KB each.
+//! Refreshing an up-to-date copy reads two rows.
+//!
+//! *Expiry.* Every row expires after [`RETENTION`], and rows in use are rewritten long before that.
+//! Models of deleted accounts and leftovers of crashed processes therefore need no cleanup.
+
+use std::time::Duration;
+
+use mailrook_filter_tokens::{TOKEN_SCHEME_VERSION, TokenHash};
+use mailrook_store_api::{
+    StoreError,
+    shard::{SharedTableId, SharedTableOp},
+    table_ids,
+};
+use mailrook_types::{BlobHash, Timestamp, TrainingLabel};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::{
+    counts::{CountsDelta, ModelCounts, TokenCount},
+    scope::ModelScope,
+};
+
+/// Retention period of a model's rows, long enough to preserve the model of a user who is inactive
+/// for a year.
+pub(crate) const RETENTION: Duration = Duration::from_secs(400 * 24 * 3600);
+
+/// Age at which the snapshot of a model in use is rewritten, half of the retention.
+pub(crate) const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(200 * 24 * 3600);
+
+/// Time for which a trained message is remembered, so that it can be relabelled and is not counted
+/// twice.
+const RECORD_RETENTION: Duration = Duration::from_secs(90 * 24 * 3600);
+
+/// Time for which a compacted journal entry remains as a tombstone, so that a lagging process does
+/// not mistake its number for a free one.
+const COMPACTED_ENTRY_RETENTION: Duration = Duration::from_secs(24 * 3600);
+
+/// Expiry of the compaction lock. Compacting a million tokens takes a few seconds.
+const COMPACTION_TIME_MAX: Duration = Duration::from_secs(600);
+
+/// Tokens per page: about 50 KB, so that several pages fit in one command and table slots stay
+/// movable.
+pub(crate) const PAGE_TOKENS: usize = 8_000;
+
+/// Change of the table.
+pub(crate) type TableChange = (SharedTableId, Vec<u8>, SharedTableOp);
+
+/// Root row of a model, which identifies and describes its current snapshot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ModelRoot {
+    /// Random ID of the snapshot.
+    pub(crate) snapshot: u64,
+    /// Number of pages in the snapshot.
+    pub(crate) pages: u32,
+    /// Number of tokens in the snapshot.
+    pub(crate) tokens: u32,
+    /// Spam and ham message counts of the snapshot.
+    pub(crate) messages: (i32, i32),
+    /// Journal entries below this number are in the snapshot.
+    pub(crate) compacted_until: u64,
+    /// Number of changes that bypassed the journal: halvings of all counts, and model resets. While
+    /// it is unchanged, a cached model that follows the journal need not read the snapshot.
+    pub(crate) rewrite_count: u32,
+    /// Number of model resets. Records of trained messages with a different value are ignored.
+    pub(crate) reset_count: u32,
+    /// Time of the snapshot.
+    pub(crate) made: Timestamp,
+}
+
+/// Journal entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct JournalEntry {
+    /// Random ID, by which the writer recognises the entry after a lost reply.
+    pub(crate) id: u64,
+    /// Delta to apply to the token counts.
+    pub(crate) change: CountsDelta,
+}
+
+/// Record of a trained message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TrainedMessage {
+    /// See [`ModelRoot::reset_count`].
+    pub(crate) reset_count: u32,
+    /// `None` if the label was removed.
+    pub(crate) label: Option<TrainingLabel>,
+    /// Random ID, as in [`JournalEntry`].
+    pub(crate) id: u64,
+}
+
+impl ModelScope {
+    fn key(self, kind: u8, rest: &[u8]) -> Vec<u8> {
+        let mut key = vec![TOKEN_SCHEME_VERSION];
+        match self {
+            ModelScope::Site => key.push(0),
+            ModelScope::User(account) => {
+                key.push(1);
+                key.extend(account.0.to_be_bytes());
+            }
+        }
+        key.push(kind);
+        key.extend(rest);
+        key
+    }
+
+    pub(crate) fn root_key(self) -> Vec<u8> {
+        self.key(b'r', &[])
+    }
+
+    pub(crate) fn journal_key(self, number: u64) -> Vec<u8> {
+        self.key(b'j', &number.to_be_bytes())
+    }
+
+    pub(crate) fn page_key(self, base: u64, page: u32) -> Vec<u8> {
+        self.key(
+            b'p',
+            &[&base.to_be_bytes()[..], &page.to_be_bytes()].concat(),
+        )
+    }
+
+    /// Returns the key of a trained message's record. Half the digest suffices, because an attacker
+    /// gains nothing from a collision between two of their own messages.
+    pub(crate) fn record_key(self, message: BlobHash) -> Vec<u8> {
+        self.key(b'm', &message.0[..16])
+    }
+
+    /// Returns the key of a counter of one user's contributions to the site model. `of` identifies
+    /// the counter.
+    pub(crate) fn user_limit_key(self, of: &[u8]) -> Vec<u8> {
+        self.key(b't', of)
+    }
+
+    fn compaction_lock_key(self) -> Vec<u8> {
+        self.key(b'f', &[])
+    }
+
+    /// Writes a journal entry if its number is free.
+    pub(crate) fn put_entry(self, number: u64, entry: &JournalEntry) -> TableChange {
+        put_if(self.journal_key(number), None, encode(entry), RETENTION)
+    }
+
+    /// Replaces a compacted journal entry with a tombstone.
+    pub(crate) fn clear_entry(self, number: u64) -> TableChange {
+        let op = SharedTableOp::Put {
+            value: Vec::new(),
+            expires: Some(Timestamp::now().saturating_add(COMPACTED_ENTRY_RETENTION)),
+        };
+        (table_ids::BAYES, self.journal_key(number), op)
+    }
+
+    /// Writes a page of a snapshot.
+    pub(crate) fn put_page(
+        self,
+        base: u64,
+        page: u32,
+        tokens: &[(TokenHash, TokenCount)],
+    ) -> TableChange {
+        let op = SharedTableOp::Put {
+            value: encode_page(tokens),
+            expires: Some(Timestamp::now().saturating_add(RETENTION)),
+        };
+        (table_ids::BAYES, self.page_key(base, page), op)
+    }
+
+    /// Deletes a page of a snapshot.
+    pub(crate) fn delete_page(self, base: u64, page: u32) -> TableChange {
+        (
+            table_ids::BAYES,
+            self.page_key(base, page),
+            SharedTableOp::Delete,
+        )
+    }
+
+    /// Replaces the model's root row if it still equals `expected`.
+    pub(crate) fn put_root(self, expected: Option<Vec<u8>>, root: &ModelRoot) -> TableChange {
+        put_if(self.root_key(), expected, encode(root), RETENTION)
+    }
+
+    /// Replaces a message's record if it is still `expected`.
+    pub(crate) fn put_record(
+        self,
+        message: BlobHash,
+        expected: Option<Vec<u8>>,
+        record: &TrainedMessage,
+    ) -> TableChange {
+        let key = self.record_key(message);
+        put_if(key, expected, encode(record), RECORD_RETENTION)
+    }
+
+    /// Takes the compaction lock if it is free.
+    pub(crate) fn lock_compaction(self) -> TableChange {
+        put_if(
+            self.compaction_lock_key(),
+            None,
+            vec![1],
+            COMPACTION_TIME_MAX,
+        )
+    }
+
+    /// Releases the compaction lock.
+    pub(crate) fn unlock_compaction(self) -> TableChange {
+        (
+            table_ids::BAYES,
+            self.compaction_lock_key(),
+            SharedTableOp::Delete,
+        )
+    }
+}
+
+fn put_if(key: Vec<u8>, expected: Option<Vec<u8>>, value: Vec<u8>, kept: Duration) -> TableChange {
+    let op = SharedTableOp::CompareAndPut {
+        expected,
+        value,
+        expires: Some(Timestamp::now().saturating_add(kept)),
+    };
+    (table_ids::BAYES, key, op)
+}
+
+/// Encodes a value of the table.
+pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
+    postcard::to_stdvec(value).expect("plain data always serialises")
+}
+
+/// Decodes a counter; a missing one is zero.
+pub(crate) fn decode_counter(row: Option<Vec<u8>>) -> Result<i64, StoreError> {
+    let Some(row) = row else {
+        return Ok(0);
+    };
+    let bytes = row.try_into().map_err(|_| damaged("invalid counter"))?;
+    Ok(i64::from_le_bytes(bytes))
+}
+
+/// Decodes a value of the table.
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StoreError> {
+    postcard::from_bytes(bytes).map_err(|error| damaged(&error.to_string()))
+}
+
+fn encode_page(tokens: &[(TokenHash, TokenCount)]) -> Vec<u8> {
+    let mut last = 0;
+    let distance = |(token, count): &(TokenHash, TokenCount)| {
+        let number = token.number();
+        let distance = number - last;
+        last = number;
+        (distance, count.junk, count.good)
+    };
+    encode(&tokens.iter().map(distance).collect::<Vec<_>>())
+}
+
+/// Decodes a page into `counts`.
+pub(crate) fn decode_page(bytes: &[u8], counts: &mut ModelCounts) -> Result<(), StoreError> {
+    let page: Vec<(u64, i16, i16)> = decode(bytes)?;
+    let mut number = 0_u64;
+    for (distance, junk, good) in page {
+        number = number.saturating_add(distance);
+        let token = TokenHash::from_number(number).ok_or_else(|| damaged("invalid token"))?;
+        counts.insert(token, TokenCount { junk, good });
+    }
+    Ok(())
+}
+
+fn damaged(why: &str) -> StoreError {
+    StoreError::Internal(format!("cannot decode a row of the Bayes model: {why}"))
+}

@@ -1,0 +1,197 @@
+//! Training, which counts each message only once.
+//!
+//! The message's record is updated first, by compare-and-put, and then the counts. Repeating a
+//! label has no effect, and a new label replaces the old one. If the process dies between the two
+//! steps, the training is lost; it is never counted twice.
+//!
+//! An *explicit* label always applies. A *guess*, inferred from a user's action, applies only if
+//! the message has no label yet.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use mailrook_filter_tokens::MessageTokens;
+use mailrook_store_api::{StoreError, shard::SharedTableReply, table_ids, unexpected_reply};
+use mailrook_types::{BlobHash, TrainingLabel};
+use rand::random;
+
+use crate::{
+    counts::CountsDelta,
+    model_copy::ModelCopy,
+    rows::{TrainedMessage, decode},
+};
+
+/// Maximum tokens per journal entry: 250 KB, which fits in a Raft log entry.
+const TOKENS_PER_ENTRY: usize = 50_000;
+
+/// Maximum attempts when the same message is labelled concurrently.
+const CONFLICT_RETRIES_MAX: usize = 8;
+
+/// Message with its label, for training.
+#[derive(Clone, Debug)]
+pub struct TrainingSample {
+    /// Digest that identifies the message.
+    pub message: BlobHash,
+    /// Tokens of the message.
+    pub tokens: MessageTokens,
+    /// Label; `None` removes an earlier one.
+    pub label: Option<TrainingLabel>,
+    /// True if the label was inferred from a user action. Such a label applies only to unlabelled
+    /// messages.
+    pub is_guess: bool,
+}
+
+/// Update of the record that holds a message's training label.
+struct LabelChange<'a> {
+    sample: &'a TrainingSample,
+    record: TrainedMessage,
+    /// Row to be replaced, as last read.
+    current_row: Option<Vec<u8>>,
+    previous_label: Option<TrainingLabel>,
+}
+
+/// Cause of a failed compare-and-put.
+enum RecordConflict<'a> {
+    /// An earlier attempt wrote this change, but its response was lost.
+    AlreadyWritten(LabelChange<'a>),
+    /// The record has a different label, which must be replaced.
+    Outdated(LabelChange<'a>),
+    /// No update is needed: the message already has this label, or the new label is only inferred.
+    Unchanged,
+}
+
+impl<'a> LabelChange<'a> {
+    fn resolve_conflict(
+        mut self,
+        present: Option<Vec<u8>>,
+    ) -> Result<RecordConflict<'a>, StoreError> {
+        let mut before = None;
+        if let Some(row) = &present {
+            let met: TrainedMessage = decode(row)?;
+            if met.id == self.record.id {
+                return Ok(RecordConflict::AlreadyWritten(self));
+            }
+            if met.reset_count == self.record.reset_count {
+                before = met.label;
+            }
+            if before == self.sample.label || (before.is_some() && self.sample.is_guess) {
+                return Ok(RecordConflict::Unchanged);
+            }
+        }
+        (self.current_row, self.previous_label) = (present, before);
+        Ok(RecordConflict::Outdated(self))
+    }
+}
+
+impl ModelCopy {
+    /// Trains on messages. Returns the number of messages whose label changed.
+    pub(crate) async fn learn(
+        self: &Arc<ModelCopy>,
+        samples: &[TrainingSample],
+    ) -> Result<usize, StoreError> {
+        let mut learnt = 0;
+        let mut rest = samples;
+        while !rest.is_empty() {
+            let mut tokens = 0;
+            let fits = |sample: &&TrainingSample| {
+                tokens += sample.tokens.training_tokens().len();
+                tokens <= TOKENS_PER_ENTRY
+            };
+            let count = rest.iter().take_while(fits).count().max(1);
+            let (some, after) = rest.split_at(count);
+            learnt += self.learn_batch(some).await?;
+            rest = after;
+        }
+        Ok(learnt)
+    }
+
+    /// Label of a message, if it was trained.
+    pub(crate) async fn learnt_label(
+        &self,
+        message: BlobHash,
+    ) -> Result<Option<TrainingLabel>, StoreError> {
+        let row = self
+            .shared
+            .get(table_ids::BAYES, self.scope.record_key(message));
+        let Some(row) = row.await? else {
+            return Ok(None);
+        };
+        let record: TrainedMessage = decode(&row)?;
+        let mut position = self.position.lock().await;
+        self.catch_up(&mut position).await?;
+        Ok(record
+            .label
+            .filter(|_| record.reset_count == position.root.reset_count))
+    }
+
+    async fn learn_batch(
+        self: &Arc<ModelCopy>,
+        samples: &[TrainingSample],
+    ) -> Result<usize, StoreError> {
+        let era = {
+            let mut position = self.position.lock().await;
+            self.catch_up(&mut position).await?;
+            position.root.reset_count
+        };
+        let wants_guesses = self.counts.read().wants_guesses();
+        let wanted = samples
+            .iter()
+            .filter(|sample| wants_guesses || !sample.is_guess);
+        // If a message occurs more than once, its last label wins.
+        let by_message = wanted.map(|sample| (sample.message, sample));
+        let samples: BTreeMap<BlobHash, &TrainingSample> = by_message.collect();
+        let relabelled = self.write_labels(era, samples.into_values()).await?;
+        let changes = relabelled
+            .iter()
+            .map(|done| (&done.sample.tokens, done.previous_label, done.sample.label));
+        let change = CountsDelta::from_label_changes(changes);
+        if !change.is_empty() {
+            self.append(change).await?;
+        }
+        Ok(relabelled.len())
+    }
+
+    /// Writes the labels. Returns the messages whose label has changed.
+    async fn write_labels<'a>(
+        &self,
+        era: u32,
+        samples: impl Iterator<Item = &'a TrainingSample>,
+    ) -> Result<Vec<LabelChange<'a>>, StoreError> {
+        let begin = |sample: &'a TrainingSample| LabelChange {
+            sample,
+            record: TrainedMessage {
+                reset_count: era,
+                label: sample.label,
+                id: random(),
+            },
+            current_row: None,
+            previous_label: None,
+        };
+        let mut open: Vec<_> = samples.map(begin).collect();
+        let mut done = Vec::new();
+        for _ in 0..CONFLICT_RETRIES_MAX {
+            if open.is_empty() {
+                break;
+            }
+            let put = |open: &LabelChange<'_>| {
+                let message = open.sample.message;
+                self.scope
+                    .put_record(message, open.current_row.clone(), &open.record)
+            };
+            let replies = self.update(open.iter().map(put).collect()).await?;
+            let tried = std::mem::take(&mut open);
+            for (one, reply) in tried.into_iter().zip(replies) {
+                match reply {
+                    SharedTableReply::Done(_) => done.push(one),
+                    SharedTableReply::Mismatch(present) => match one.resolve_conflict(present)? {
+                        RecordConflict::AlreadyWritten(one) => done.push(one),
+                        RecordConflict::Outdated(one) => open.push(one),
+                        RecordConflict::Unchanged => {}
+                    },
+                    other => return Err(unexpected_reply(&other)),
+                }
+            }
+        }
+        done.retain(|done| done.previous_label != done.sample.label);
+        Ok(done)
+    }
+}

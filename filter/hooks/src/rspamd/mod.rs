@@ -1,0 +1,186 @@
+//! HTTP client for rspamd: sends the message as the body of `POST /checkv2`, and the envelope in header fields.
+//!
+//! Replies are handled as in rspamd's own milter proxy, so that a site can migrate from Postfix
+//! without changing its rules.
+
+mod rspamd_reply;
+
+use std::{fs, io, path::Path, time::Duration};
+
+use bytes::Bytes;
+use hyper::{Request, StatusCode, header, http::request::Builder};
+use mailrook_net::send_http_request;
+use mailrook_types::ReversePath;
+use tokio::time::timeout;
+
+use crate::{
+    HookAddress, HookClientInfo, HookSettings, HookSetupError, MailFrom, RcptTo,
+    error::HookError,
+    message::{EditableMessage, MessageEdit},
+};
+
+pub use rspamd_reply::{HookVerdict, parse_reply};
+
+/// Maximum reply size. A reply lists the symbols and all addresses and URLs of a message.
+const ANSWER_BYTES_MAX: usize = 4 << 20;
+
+/// Maximum total size of the recipient fields in a request. Rspamd reads at most 80 KiB of header
+/// fields (`HTTP_MAX_HEADER_SIZE`), and rejects requests with more.
+const RECIPIENTS_BYTES_MAX: usize = 48 << 10;
+
+/// Header field with the offset of a rewritten message in the reply's body. Requires `Flags: body_block`.
+const MESSAGE_OFFSET: &str = "Message-Offset";
+
+/// Maximum size of the rspamd password file.
+const PASSWORD_BYTES_MAX: usize = 4 << 10;
+
+/// Checks whether rspamd responds.
+pub(crate) async fn ping(address: &HookAddress) -> Result<(), HookError> {
+    exchange(address, Request::get("/ping"), Bytes::new(), 0)
+        .await
+        .map(drop)
+}
+
+/// Client of one rspamd server.
+pub(crate) struct RspamdClient {
+    place: HookAddress,
+    timeout: Duration,
+    password: Option<String>,
+}
+
+impl std::fmt::Debug for RspamdClient {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Rspamd({})", self.place)
+    }
+}
+
+impl RspamdClient {
+    pub(crate) fn new(
+        settings: &HookSettings,
+        password_file: Option<&Path>,
+    ) -> Result<RspamdClient, HookSetupError> {
+        let password = password_file.map(|path| {
+            read_password(path).map_err(|error| HookSetupError::Password {
+                hook: settings.name.clone(),
+                path: path.to_owned(),
+                error,
+            })
+        });
+        Ok(RspamdClient {
+            place: settings.address.clone(),
+            timeout: settings.timeout,
+            password: password.transpose()?,
+        })
+    }
+
+    /// Submits a message for checking. Rules may replace it with one of at most `size_max` octets.
+    pub(crate) async fn check_message(
+        &self,
+        client: &HookClientInfo,
+        sender: &MailFrom,
+        recipients: &[RcptTo],
+        id: &str,
+        octets: Bytes,
+        size_max: usize,
+    ) -> Result<HookVerdict, HookError> {
+        let request = self.request(client, sender, recipients, id);
+        let asked = exchange(&self.place, request, octets, size_max);
+        let answer = timeout(self.timeout, asked).await;
+        let (answer, rewritten) = answer.map_err(|_| HookError::Timeout)??;
+        let mut verdict = parse_reply(&answer).map_err(HookError::InvalidAnswer)?;
+        if let HookVerdict::Pass { changed, .. } = &mut verdict
+            && let Some(message) = rewritten
+        {
+            // As in rspamd's proxy, only the body is taken. Header changes come from the reply itself.
+            match EditableMessage::parse(&message) {
+                Some(message) => changed
+                    .edits
+                    .push(MessageEdit::Body(message.body().clone())),
+                None => changed.unsupported.push("a body"),
+            }
+        }
+        Ok(verdict)
+    }
+
+    fn request(
+        &self,
+        client: &HookClientInfo,
+        sender: &MailFrom,
+        recipients: &[RcptTo],
+        id: &str,
+    ) -> Builder {
+        let from = match &sender.reverse_path {
+            ReversePath::Null => String::new(),
+            ReversePath::Address(address) => address.to_string(),
+        };
+        let mut request = Request::post("/checkv2")
+            .header("Queue-Id", id)
+            .header("MTA-Name", client.hostname.as_str())
+            .header("Helo", header_value(&client.helo))
+            .header("From", header_value(&from))
+            .header("Flags", "body_block");
+        let mut room = RECIPIENTS_BYTES_MAX;
+        for recipient in recipients {
+            let recipient = header_value(&recipient.address.to_string());
+            let Some(left) = room.checked_sub("Rcpt: \r\n".len() + recipient.len()) else {
+                break;
+            };
+            room = left;
+            request = request.header("Rcpt", recipient);
+        }
+        let tls = client.tls.as_ref();
+        let optional = [
+            ("IP", client.ip.map(|ip| ip.to_string())),
+            ("Hostname", client.name.clone()),
+            ("User", client.user.clone()),
+            ("TLS-Version", tls.map(|tls| tls.version.clone())),
+            ("TLS-Cipher", tls.map(|tls| tls.cipher.clone())),
+            ("Password", self.password.clone()),
+        ];
+        for (name, text) in optional {
+            if let Some(text) = text {
+                request = request.header(name, header_value(&text));
+            }
+        }
+        request
+    }
+}
+
+/// Sends a request. Returns the reply and the rewritten message, if any.
+async fn exchange(
+    address: &HookAddress,
+    request: Builder,
+    body: Bytes,
+    size_max: usize,
+) -> Result<(Bytes, Option<Bytes>), HookError> {
+    let stream = address.connect().await.map_err(HookError::Connect)?;
+    let answer = send_http_request(stream, request.header(header::HOST, "rspamd"), body).await?;
+    if answer.status() != StatusCode::OK {
+        return Err(HookError::Status(answer.status().as_u16()));
+    }
+    let offset = answer.headers().get(MESSAGE_OFFSET);
+    let offset = offset.and_then(|offset| offset.to_str().ok()?.parse().ok());
+    let mut judged = answer.body(ANSWER_BYTES_MAX + size_max).await?;
+    let message = match offset {
+        Some(offset) if offset < judged.len() => Some(judged.split_off(offset)),
+        _ => None,
+    };
+    Ok((judged, message))
+}
+
+/// Sanitises text for an HTTP header value. A HELO name may contain characters that are not allowed
+/// there.
+fn header_value(text: &str) -> Vec<u8> {
+    text.bytes().filter(|b| !b.is_ascii_control()).collect()
+}
+
+fn read_password(path: &Path) -> io::Result<String> {
+    let text = fs::read_to_string(path)?;
+    match text.trim_end_matches(['\r', '\n']) {
+        "" => Err(io::Error::other("the file is empty")),
+        password if password.len() > PASSWORD_BYTES_MAX => {
+            Err(io::Error::other("the file is too long for a password"))
+        }
+        password => Ok(password.to_owned()),
+    }
+}

@@ -1,0 +1,54 @@
+//! State of a message during filtering.
+
+use mailrook_filter_api::{DeliveryInstructions, MessageVerdict, ReceivedMessage};
+use mailrook_types::AccountId;
+
+use crate::{ReputationSubject, spam_report::SpamReport};
+
+/// Spam evidence collected for a message so far, and its delivery instructions.
+pub(crate) struct MessageAssessment {
+    pub(crate) report: SpamReport,
+    pub(crate) instructions: DeliveryInstructions,
+    /// Accounts that get the message, without duplicates.
+    pub(crate) accounts: Vec<AccountId>,
+    /// True if any recipient forwards to a remote host.
+    pub(crate) is_forwarded: bool,
+    /// True if the message is spam that must not be forwarded.
+    pub(crate) forbid_forwarding: bool,
+    /// Domain and network whose reputation the verdict updates.
+    pub(crate) reputation_subjects: Vec<ReputationSubject>,
+}
+
+/// Outcome for a message that the filter does not let through.
+pub(crate) struct RejectedMessage {
+    pub(crate) verdict: MessageVerdict,
+    pub(crate) report: SpamReport,
+    /// Short reason for the log.
+    pub(crate) reason: &'static str,
+}
+
+impl MessageAssessment {
+    pub(crate) fn new(message: &ReceivedMessage<'_>) -> MessageAssessment {
+        let recipients = message.recipients.iter();
+        let accounts = recipients.flat_map(|recipient| &recipient.accounts);
+        let mut accounts: Vec<AccountId> = accounts.copied().collect();
+        accounts.sort_unstable();
+        accounts.dedup();
+        MessageAssessment {
+            report: SpamReport::default(),
+            instructions: DeliveryInstructions::default(),
+            accounts,
+            is_forwarded: message.recipients.iter().any(|rcpt| rcpt.is_forwarded),
+            forbid_forwarding: false,
+            reputation_subjects: Vec::new(),
+        }
+    }
+
+    pub(crate) fn reject(self, judgement: MessageVerdict, why: &'static str) -> RejectedMessage {
+        RejectedMessage {
+            verdict: judgement,
+            report: self.report,
+            reason: why,
+        }
+    }
+}

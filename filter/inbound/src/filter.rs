@@ -1,0 +1,134 @@
+//! Spam filter for the SMTP server; selects the connections to filter.
+
+use std::sync::Arc;
+
+use mailrook_bayes::JunkClassifier;
+use mailrook_dns::{DnsName, DnsNameError, Resolve};
+use mailrook_filter_api::{self as mail_filter, SmtpConnectionInfo, SmtpFilter};
+use mailrook_hooks::Hooks;
+use mailrook_mailauth::MessageAuthenticator;
+use mailrook_net::BlockingPool;
+use mailrook_reports::DmarcResultCollector;
+use mailrook_smtp_proto::SmtpServiceKind;
+use mailrook_store_api::SharedTables;
+use mailrook_types::Domain;
+
+use crate::{
+    Greylist, ReputationStore, SpamFilterMetrics, SpamFilterSettings,
+    monitored_resolver::MonitoredResolver, session::SpamFilterSession,
+};
+
+/// Services of the node that the spam filter depends on.
+pub struct SpamFilterDependencies {
+    /// DNS resolver.
+    pub dns: Arc<dyn Resolve>,
+    /// Cluster-wide shared tables.
+    pub shared: Arc<dyn SharedTables>,
+    /// Classifier trained by the site's users.
+    pub classifier: Arc<JunkClassifier>,
+    /// External filters (milters, rspamd).
+    pub hooks: Hooks,
+    /// Collector for DMARC reports to other domains.
+    pub reports: Option<DmarcResultCollector>,
+    /// Threads that parse messages.
+    pub blocking_pool: BlockingPool,
+}
+
+/// Spam filter for inbound mail.
+pub struct SpamFilter(Arc<FilterState>);
+
+/// State that all sessions share.
+pub(crate) struct FilterState {
+    pub(crate) settings: SpamFilterSettings,
+    pub(crate) dns: Arc<MonitoredResolver>,
+    pub(crate) authenticator: MessageAuthenticator,
+    pub(crate) greylist: Greylist,
+    pub(crate) reputation: Arc<ReputationStore>,
+    pub(crate) classifier: Arc<JunkClassifier>,
+    pub(crate) hooks: Hooks,
+    pub(crate) reports: Option<DmarcResultCollector>,
+    pub(crate) blocking_pool: BlockingPool,
+    pub(crate) metrics: Arc<SpamFilterMetrics>,
+}
+
+impl SpamFilter {
+    /// Creates a filter for the server with this host name.
+    ///
+    /// # Errors
+    /// Fails if the host name is not a valid DNS name.
+    pub fn new(
+        settings: SpamFilterSettings,
+        hostname: &Domain,
+        services: SpamFilterDependencies,
+    ) -> Result<SpamFilter, DnsNameError> {
+        let SpamFilterDependencies {
+            dns,
+            shared,
+            classifier: words,
+            hooks,
+            reports,
+            blocking_pool: reading,
+        } = services;
+        let host = DnsName::parse(hostname.as_str())?;
+        let dns = Arc::new(MonitoredResolver::new(dns));
+        Ok(SpamFilter(Arc::new(FilterState {
+            authenticator: MessageAuthenticator::new(Arc::clone(&dns) as _, host),
+            greylist: Greylist::new(Arc::clone(&shared), settings.greylist),
+            reputation: ReputationStore::new(shared),
+            dns,
+            classifier: words,
+            hooks,
+            reports,
+            blocking_pool: reading,
+            metrics: Arc::default(),
+            settings,
+        })))
+    }
+
+    /// Counters since the start of the process.
+    pub fn metrics(&self) -> &Arc<SpamFilterMetrics> {
+        &self.0.metrics
+    }
+
+    /// Returns the external filters.
+    pub fn hooks(&self) -> &Hooks {
+        &self.0.hooks
+    }
+
+    /// Reputation of domains and networks.
+    pub fn reputation(&self) -> &Arc<ReputationStore> {
+        &self.0.reputation
+    }
+}
+
+impl SmtpFilter for SpamFilter {
+    /// Inbound mail is filtered unless it comes from a trusted network or a Unix socket. Submitted
+    /// mail goes only to the hooks that apply to it.
+    fn open_session(
+        &self,
+        client: &SmtpConnectionInfo,
+    ) -> Option<Box<dyn mail_filter::FilterSession>> {
+        let state = &self.0;
+        let visit = match client.service {
+            SmtpServiceKind::Mx => {
+                let address = client.ip?;
+                let trusted = state.settings.trusted_networks.iter();
+                if trusted.clone().any(|network| network.contains(address)) {
+                    return None;
+                }
+                if state.settings.enabled {
+                    SpamFilterSession::for_inbound(Arc::clone(state), client.clone(), address)
+                } else {
+                    let hooks = state.hooks.begin_inbound_session();
+                    SpamFilterSession::for_hooks(Arc::clone(state), client.clone(), hooks)
+                }
+            }
+            SmtpServiceKind::Submission => {
+                let hooks = state.hooks.begin_submission_session()?;
+                SpamFilterSession::for_hooks(Arc::clone(state), client.clone(), Some(hooks))
+            }
+            SmtpServiceKind::Lmtp => return None,
+        };
+        Some(Box::new(visit))
+    }
+}

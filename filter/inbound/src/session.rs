@@ -1,0 +1,260 @@
+//! Session of the spam filter for one connection of the SMTP server.
+
+use std::{net::IpAddr, sync::Arc};
+
+use futures::future::{BoxFuture, ready};
+use mailrook_filter_api::{
+    self as mail_filter, EarlyTalk, FilterResult, HelloInfo, MessageVerdict, ReceivedMessage,
+    RecipientInfo, SmtpConnectionInfo,
+};
+use mailrook_hooks as hooks;
+use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply};
+use mailrook_store_api::meta::LoginAccount;
+use tracing::info;
+
+use crate::{
+    EarlyTalkerPolicy,
+    assessment::{MessageAssessment, RejectedMessage},
+    filter::FilterState,
+    hook_adapter::{self, HelloDetails, HookAdapter},
+    inbound::{InboundConnection, is_for_abuse_contact},
+    metrics::count,
+};
+
+/// Session of the spam filter for one connection.
+pub(crate) struct SpamFilterSession {
+    state: Arc<FilterState>,
+    client: SmtpConnectionInfo,
+    greeted: Option<HelloDetails>,
+    /// Filter state of an inbound connection; `None` for other sessions.
+    inbound: Option<InboundConnection>,
+    hooks: Option<HookAdapter>,
+}
+
+impl SpamFilterSession {
+    pub(crate) fn for_inbound(
+        state: Arc<FilterState>,
+        client: SmtpConnectionInfo,
+        address: IpAddr,
+    ) -> SpamFilterSession {
+        SpamFilterSession {
+            hooks: state.hooks.begin_inbound_session().map(HookAdapter),
+            inbound: Some(InboundConnection::new(&state, address)),
+            state,
+            client,
+            greeted: None,
+        }
+    }
+
+    /// Creates a session that runs only the hooks, if there are any.
+    pub(crate) fn for_hooks(
+        state: Arc<FilterState>,
+        client: SmtpConnectionInfo,
+        hooks: Option<hooks::HookSession>,
+    ) -> SpamFilterSession {
+        SpamFilterSession {
+            state,
+            client,
+            greeted: None,
+            inbound: None,
+            hooks: hooks.map(HookAdapter),
+        }
+    }
+
+    async fn judge(&mut self, message: ReceivedMessage<'_>) -> MessageVerdict {
+        let assessment = match &mut self.inbound {
+            Some(inbound) => {
+                let hello = self.greeted.as_ref();
+                inbound.judge(&self.state, hello, &message).await
+            }
+            None => Ok(MessageAssessment::new(&message)),
+        };
+        let assessment = match (assessment, &mut self.hooks) {
+            (Ok(assessment), Some(hooks)) => {
+                run_hooks(&self.state, hooks, assessment, &message).await
+            }
+            (assessment, _) => assessment,
+        };
+        let assessment = assessment.map(|mut assessment| {
+            assessment.instructions.forwarding_refusal =
+                forwarding_refusal(&self.state, &assessment, &message);
+            match &self.inbound {
+                Some(inbound) => inbound.finish(&self.state, assessment, &message),
+                None => MessageVerdict::Deliver(assessment.instructions),
+            }
+        });
+        assessment.unwrap_or_else(|stopped| {
+            let from = &message.mail.reverse_path;
+            // Same field names as in the log lines about delivered mail.
+            let client = self.client.ip.map_or("-".to_owned(), |ip| ip.to_string());
+            let (score, tests) = (stopped.report.score(), stopped.report.matched_rules());
+            info!(mail = message.id, %from, client, outcome = stopped.reason, %score, tests, "filter verdict");
+            stopped.verdict
+        })
+    }
+}
+
+impl mail_filter::FilterSession for SpamFilterSession {
+    fn on_connect(&mut self) -> BoxFuture<'_, FilterResult> {
+        Box::pin(async move {
+            match &mut self.inbound {
+                Some(inbound) => inbound.check_client(&self.state).await,
+                None => Ok(()),
+            }
+        })
+    }
+
+    fn on_early_talk(&mut self, moment: EarlyTalk) -> FilterResult {
+        let Some(inbound) = &mut self.inbound else {
+            return Ok(());
+        };
+        inbound.spoke_early = true;
+        if self.state.settings.early_talkers == EarlyTalkerPolicy::Score {
+            return Ok(());
+        }
+        count(&self.state.metrics.refused_early_talkers);
+        info!(client = %inbound.address, ?moment, "rejected a client that talked too early");
+        let (code, text) = match moment {
+            EarlyTalk::BeforeGreeting => (
+                ReplyCode::TransactionFailed554,
+                "protocol error: data sent before the greeting",
+            ),
+            EarlyTalk::BeforeHelloReply => (
+                ReplyCode::NoMail521,
+                "protocol error: data sent before the reply to HELO or EHLO",
+            ),
+        };
+        Err(SmtpReply::new(code, EnhancedCode::INVALID_COMMAND, text))
+    }
+
+    fn on_hello<'a>(&'a mut self, hello: HelloInfo<'a>) -> BoxFuture<'a, FilterResult> {
+        self.greeted = Some(HelloDetails::new(hello));
+        Box::pin(ready(Ok(())))
+    }
+
+    fn on_mail<'a>(
+        &'a mut self,
+        mail: &'a MailCommand,
+        user: Option<&'a LoginAccount>,
+    ) -> BoxFuture<'a, FilterResult> {
+        if let Some(inbound) = &mut self.inbound {
+            let greeted = self.greeted.as_ref();
+            let hello = greeted.map_or_else(String::new, |greeted| greeted.name.clone());
+            inbound.start_spf(&self.state, hello, mail.reverse_path.clone());
+        }
+        Box::pin(async move {
+            let Some(hooks) = &mut self.hooks else {
+                return Ok(());
+            };
+            let name = match &mut self.inbound {
+                Some(inbound) => inbound.confirmed_name().await,
+                None => None,
+            };
+            let user = user.map(|user| &user.record.address);
+            let greeted = self.greeted.as_ref();
+            hooks.mail(&self.client, name, greeted, user, mail).await
+        })
+    }
+
+    fn on_rcpt<'a>(&'a mut self, rcpt: RecipientInfo<'a>) -> BoxFuture<'a, FilterResult> {
+        Box::pin(async move {
+            match &mut self.hooks {
+                Some(hooks) => hooks.rcpt(&rcpt).await,
+                None => Ok(()),
+            }
+        })
+    }
+
+    fn is_sender_authorized(&mut self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            match self
+                .inbound
+                .as_mut()
+                .and_then(|inbound| inbound.spf.as_mut())
+            {
+                Some(spf) => spf.passes_within(self.state.dns.lookup_timeout()).await,
+                None => false,
+            }
+        })
+    }
+
+    fn judge_message<'a>(
+        &'a mut self,
+        message: ReceivedMessage<'a>,
+    ) -> BoxFuture<'a, MessageVerdict> {
+        Box::pin(self.judge(message))
+    }
+
+    fn on_reset(&mut self) {
+        if let Some(inbound) = &mut self.inbound {
+            inbound.spf = None;
+        }
+        if let Some(hooks) = &mut self.hooks {
+            hooks.0.reset();
+        }
+    }
+}
+
+/// Returns the rejection for spam that would be forwarded to a remote host, unless the site allows
+/// that.
+fn forwarding_refusal(
+    state: &FilterState,
+    assessment: &MessageAssessment,
+    message: &ReceivedMessage<'_>,
+) -> Option<SmtpReply> {
+    // RFC 5321 §4.5.1: mail to the postmaster is accepted even if the address forwards to a remote
+    // host.
+    let stays = assessment.forbid_forwarding
+        && !state.settings.forward_spam
+        && !is_for_abuse_contact(message);
+    stays.then(|| {
+        SmtpReply::new(
+            ReplyCode::MailboxUnavailable550,
+            EnhancedCode::NOT_AUTHORISED,
+            "message rejected as spam for all recipients, because one of them forwards to a remote host",
+        )
+    })
+}
+
+/// Runs the hooks on the message.
+async fn run_hooks(
+    state: &FilterState,
+    hooks: &mut HookAdapter,
+    mut assessment: MessageAssessment,
+    message: &ReceivedMessage<'_>,
+) -> Result<MessageAssessment, RejectedMessage> {
+    let octets = assessment
+        .instructions
+        .replacement
+        .as_ref()
+        .unwrap_or(&message.octets);
+    match hooks.0.message(message.id, octets).await {
+        hooks::CombinedVerdict::Pass(changes) => {
+            hook_adapter::add_hook_notes(&changes.notes, &mut assessment.report);
+            let instructions = &mut assessment.instructions;
+            if changes.junk {
+                instructions.junk_accounts.clone_from(&assessment.accounts);
+                instructions.is_junk_for_all = true;
+                assessment.forbid_forwarding = true;
+            }
+            if changes.octets.is_some() {
+                instructions.replacement = changes.octets;
+            }
+            instructions.recipient_changes = changes
+                .recipients
+                .into_iter()
+                .map(hook_adapter::to_recipient_change)
+                .collect();
+            instructions.reverse_path = changes.reverse_path;
+            Ok(assessment)
+        }
+        hooks::CombinedVerdict::Refuse(reply) => {
+            count(&state.metrics.refused_by_hook);
+            Err(assessment.reject(MessageVerdict::Refuse(reply), "rejected by a hook"))
+        }
+        hooks::CombinedVerdict::Discard => {
+            count(&state.metrics.refused_by_hook);
+            Err(assessment.reject(MessageVerdict::Discard, "discarded by a hook"))
+        }
+    }
+}

@@ -1,0 +1,414 @@
+//! The delivery loop: run the scripts, send the result, and repeat for recipients whose shard
+//! corrected an assumption.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    num::NonZero,
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::future::join_all;
+use mailrook_filter_api::count;
+use mailrook_net::BlockingPool;
+use mailrook_sieve_store::SieveStore;
+use mailrook_store_api::{
+    AccountDirectory, DeliveryRequest, MailboxRecipient, Mailstore, OperationTracker, StoreError,
+    shard::{CommandRefusal, DeliveryOutcome, SieveDeliveryRefusal, TrackingId},
+};
+use mailrook_types::{AccountId, Domain, MailboxName, Timestamp};
+use moka::{policy::EvictionPolicy, sync::Cache};
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+use tracing::{info, warn};
+
+use crate::{
+    IncomingMail, IncomingRecipient, Outbound, SieveMetrics,
+    account_locks::AccountLocks,
+    message_text::MessageText,
+    plan::Plan,
+    scripts::{ScriptCache, ScriptSet},
+};
+
+/// Maximum attempts for one recipient. Each corrects an assumption, and there are few kinds.
+const ATTEMPTS_MAX: u32 = 8;
+
+/// Time after which no further command is sent, well within the two minutes for which a shard
+/// recognises a late delivery.
+const DURATION_MAX: Duration = Duration::from_secs(60);
+
+/// Maximum heavy runs that wait for a thread; each is for another account.
+const HEAVY_QUEUE_MAX: usize = 256;
+
+/// Maximum size of the edited copies of one message, over all recipients. They are in memory at the
+/// same time, and a site script that adds a field makes one for every member of a group.
+const EDITED_BYTES_MAX: u64 = 256 << 20;
+
+/// Maximum tracking IDs that this process remembers as guesses: some 20 MB.
+const GUESSES_MAX: u64 = 100_000;
+
+/// Time for which the failure of a shared script counts as a problem, unless the scripts change.
+const FAILURE_SHOWN_FOR: Duration = Duration::from_secs(3600);
+
+/// Maximum time that a status request waits for the version of the shared scripts.
+const VERSION_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// Result for each recipient of a delivery, in order.
+pub type DeliveryOutcomes = Vec<Result<DeliveryOutcome, StoreError>>;
+
+/// Parts of the node that [`SieveDelivery`] uses.
+pub struct SieveDependencies {
+    /// Scripts and settings.
+    pub store: SieveStore,
+    /// Mailboxes.
+    pub mailstore: Arc<dyn Mailstore>,
+    /// Directory; the cached one.
+    pub directory: Arc<dyn AccountDirectory>,
+    /// Rules and keys for outbound mail.
+    pub outbound: Arc<dyn Outbound>,
+    /// Name of this server.
+    pub hostname: Domain,
+    /// Queue lifetime of the mail that scripts send.
+    pub lifetime: Duration,
+}
+
+/// Delivers incoming mail through the recipients' scripts. One per process.
+pub struct SieveDelivery {
+    pub(crate) dependencies: SieveDependencies,
+    pub(crate) metrics: SieveMetrics,
+    pub(crate) heavy_accounts: AccountLocks,
+    pub(crate) heavy_pool: BlockingPool,
+    pub(crate) edited_bytes_max: u64,
+    scripts: ScriptCache,
+    /// Tracking IDs that are probably recorded. A wrong guess costs a round trip.
+    guesses: Cache<(AccountId, TrackingId), ()>,
+    /// Last failure of a shared script, with the version of the scripts and the time.
+    shared_failure: Mutex<Option<(SharedScriptFailure, u64, Instant)>>,
+}
+
+/// Recent failure of a script of the site or a domain.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SharedScriptFailure {
+    /// Name of the script, such as `site/before` or `example.org/after`.
+    pub script: String,
+    /// Line and cause.
+    pub error: String,
+}
+
+/// One attempt to deliver to one recipient.
+#[derive(Clone, Copy)]
+pub(crate) struct Attempt<'a> {
+    pub(crate) service: &'a SieveDelivery,
+    pub(crate) mail: &'a IncomingMail<'a>,
+    pub(crate) recipient: &'a IncomingRecipient<'a>,
+    pub(crate) copy: &'a MailboxRecipient,
+    pub(crate) text: &'a Arc<MessageText>,
+    pub(crate) now: Timestamp,
+    /// Version of the shared scripts.
+    version: u64,
+}
+
+/// Knowledge about a recipient that earlier attempts have gained.
+#[derive(Default)]
+pub(crate) struct Knowledge {
+    scripts: Option<Arc<ScriptSet>>,
+    is_stale: bool,
+    /// True if the scripts exceed the budget of an async thread.
+    pub(crate) is_heavy: bool,
+    /// Tracking IDs that the shard has corrected, each with true if it is recorded.
+    corrected: BTreeMap<TrackingId, bool>,
+    /// Tracking IDs that the current attempt depends on.
+    pub(crate) assumed: BTreeMap<TrackingId, bool>,
+    pub(crate) missing_mailboxes: BTreeSet<MailboxName>,
+    attempts: u32,
+    outcome: Option<Result<DeliveryOutcome, StoreError>>,
+}
+
+/// Result of preparing an attempt.
+enum Preparation {
+    NoScripts,
+    Planned(Box<Plan>),
+    TooHeavy,
+}
+
+impl SieveDelivery {
+    /// Creates the service.
+    pub fn new(dependencies: SieveDependencies) -> SieveDelivery {
+        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+        SieveDelivery {
+            scripts: ScriptCache::new(dependencies.store.clone()),
+            dependencies,
+            metrics: SieveMetrics::default(),
+            heavy_accounts: AccountLocks::default(),
+            // Half the cores stay free for other mail.
+            heavy_pool: BlockingPool::new(cores / 2, HEAVY_QUEUE_MAX),
+            edited_bytes_max: EDITED_BYTES_MAX,
+            guesses: Cache::builder()
+                .max_capacity(GUESSES_MAX)
+                .eviction_policy(EvictionPolicy::lru())
+                .build(),
+            shared_failure: Mutex::default(),
+        }
+    }
+
+    /// Counters since the start of the process.
+    pub fn metrics(&self) -> &SieveMetrics {
+        &self.metrics
+    }
+
+    /// Returns the last failure of a site or domain script on this node, if it is recent. Call
+    /// [`SieveDelivery::forget_outdated_failure`] first.
+    pub fn shared_script_failure(&self) -> Option<SharedScriptFailure> {
+        let (failure, _, at) = self.shared_failure.lock().clone()?;
+        (at.elapsed() < FAILURE_SHOWN_FOR).then_some(failure)
+    }
+
+    /// Forgets the failure of a site or domain script if those scripts have changed since. It stays
+    /// if the directory does not answer in time.
+    pub async fn forget_outdated_failure(&self) {
+        if self.shared_script_failure().is_some() {
+            let _ = timeout(VERSION_WAIT_MAX, self.shared_version()).await;
+        }
+    }
+
+    /// Reads the version of the shared scripts, and forgets the failure of another version.
+    async fn shared_version(&self) -> Result<u64, StoreError> {
+        let version = self.dependencies.store.shared_version().await?;
+        (self.shared_failure.lock()).take_if(|(_, failed, _)| *failed != version);
+        Ok(version)
+    }
+
+    /// Like [`Mailstore::deliver`], but runs each recipient's scripts. `recipients` corresponds to
+    /// those of `request`, which needs a key and a start time.
+    ///
+    /// The only [`SieveDeliveryRefusal`] among the outcomes is `Rejected`, for a recipient with
+    /// [`IncomingRecipient::may_reject`]. An error is never a script's fault: it defers.
+    pub async fn deliver(
+        &self,
+        sequence: &mut OperationTracker,
+        mut request: DeliveryRequest,
+        mail: &IncomingMail<'_>,
+        recipients: &[IncomingRecipient<'_>],
+    ) -> Result<DeliveryOutcomes, StoreError> {
+        let started = Instant::now();
+        let version = self.shared_version().await?;
+        let text = Arc::new(MessageText::new(Arc::clone(&request.message)));
+        let copies = mem::take(&mut request.recipients);
+        let now = Timestamp::now();
+        let mut all = Vec::with_capacity(copies.len());
+        for (copy, recipient) in copies.iter().zip(recipients) {
+            let attempt = Attempt {
+                service: self,
+                mail,
+                recipient,
+                copy,
+                text: &text,
+                now,
+                version,
+            };
+            let knowledge = Knowledge {
+                scripts: self.scripts.cached(copy.account),
+                ..Knowledge::default()
+            };
+            all.push((attempt, knowledge));
+        }
+        loop {
+            // Heavy scripts run last, so that other recipients have their copies first.
+            let is_light = |of: &Knowledge| of.outcome.is_none() && !of.is_heavy;
+            let has_light = all.iter().any(|(_, knowledge)| is_light(knowledge));
+            let mut due = Vec::new();
+            for (attempt, knowledge) in &mut all {
+                if knowledge.outcome.is_none() && knowledge.is_heavy != has_light {
+                    due.push((*attempt, knowledge));
+                }
+            }
+            if due.is_empty() {
+                break;
+            }
+            self.round(sequence, &mut request, due, started).await;
+            text.release_copies();
+        }
+        Ok(all.into_iter().filter_map(|(_, of)| of.outcome).collect())
+    }
+
+    /// Makes one attempt for each of these recipients, in one call to the store.
+    async fn round(
+        &self,
+        sequence: &mut OperationTracker,
+        request: &mut DeliveryRequest,
+        mut due: Vec<(Attempt<'_>, &mut Knowledge)>,
+        started: Instant,
+    ) {
+        let mut preparing = Vec::with_capacity(due.len());
+        for (attempt, knowledge) in &mut due {
+            preparing.push(attempt.prepare(knowledge));
+        }
+        let prepared = join_all(preparing).await;
+        let is_late = started.elapsed() > DURATION_MAX;
+        let (mut sent, mut copies, mut actions) = (Vec::new(), Vec::new(), Vec::new());
+        for ((attempt, knowledge), preparation) in due.into_iter().zip(prepared) {
+            knowledge.attempts += 1;
+            let plan = match preparation {
+                Ok(_) if is_late || knowledge.attempts > ATTEMPTS_MAX => {
+                    let text = "the Sieve scripts did not finish in time".to_owned();
+                    knowledge.outcome = Some(Err(StoreError::Unavailable(text)));
+                    continue;
+                }
+                Ok(Preparation::NoScripts) => None,
+                Ok(Preparation::Planned(plan)) => Some(plan),
+                Ok(Preparation::TooHeavy) => {
+                    knowledge.is_heavy = true;
+                    continue;
+                }
+                Err(error) => {
+                    knowledge.outcome = Some(Err(error));
+                    continue;
+                }
+            };
+            copies.push(match &plan {
+                Some(plan) => plan.adjust(attempt.copy),
+                None => attempt.copy.clone(),
+            });
+            actions.push(plan.as_ref().map(|plan| plan.actions.clone()));
+            sent.push((attempt, knowledge, plan));
+        }
+        if sent.is_empty() {
+            return;
+        }
+        let confirmed_acks = mem::take(&mut request.confirmed_acks);
+        let delivery = DeliveryRequest {
+            recipients: copies,
+            confirmed_acks,
+            ..request.clone()
+        };
+        let mailstore = &self.dependencies.mailstore;
+        let outcomes = mailstore.deliver_with_sieve(sequence, delivery, actions);
+        let outcomes = outcomes.await;
+        let mut outcomes = outcomes
+            .unwrap_or_else(|error| vec![Err(error); sent.len()])
+            .into_iter();
+        for (attempt, knowledge, plan) in sent {
+            let missing = || Err(StoreError::Internal("a result is missing".to_owned()));
+            let outcome = outcomes.next().unwrap_or_else(missing);
+            attempt.learn(knowledge, plan.as_deref(), outcome);
+        }
+    }
+}
+
+impl Attempt<'_> {
+    /// Guesses if a tracking ID is recorded, and notes the guess for the shard to check.
+    pub(crate) fn is_tracked(&self, id: TrackingId, knowledge: &mut Knowledge) -> bool {
+        let corrected = knowledge.corrected.get(&id).copied();
+        let guess = || self.service.guesses.contains_key(&(self.copy.account, id));
+        let assumed = knowledge.assumed.entry(id);
+        *assumed.or_insert_with(|| corrected.unwrap_or_else(guess))
+    }
+
+    async fn prepare(&self, knowledge: &mut Knowledge) -> Result<Preparation, StoreError> {
+        if knowledge.scripts.is_none() && !knowledge.is_stale && self.version == 0 {
+            return Ok(Preparation::NoScripts);
+        }
+        // Most deliveries never allocate this large future.
+        Box::pin(self.run_scripts(knowledge)).await
+    }
+
+    async fn run_scripts(&self, knowledge: &mut Knowledge) -> Result<Preparation, StoreError> {
+        // A message for many recipients must not hold the thread for all their scripts.
+        tokio::task::coop::consume_budget().await;
+        let cache = &self.service.scripts;
+        if mem::take(&mut knowledge.is_stale) {
+            let stale = knowledge.scripts.as_ref().map_or(0, |set| set.state);
+            knowledge.scripts = cache.reload(self.copy.account, stale).await?;
+        }
+        let (own, domain) = (knowledge.scripts.clone(), &self.recipient.owner.domain);
+        let chain = Arc::new(cache.chain(own, domain, self.version).await?);
+        if chain.state() == 0 && chain.scripts.is_empty() && chain.failures.is_empty() {
+            return Ok(Preparation::NoScripts);
+        }
+        knowledge.assumed.clear();
+        let Some(outcome) = self.evaluate(&chain, knowledge).await? else {
+            return Ok(Preparation::TooHeavy);
+        };
+        let plan = self.plan(&chain, &outcome, knowledge).await?;
+        Ok(Preparation::Planned(Box::new(plan)))
+    }
+
+    /// Takes the shard's reply as the outcome, or as a correction for the next attempt.
+    fn learn(
+        &self,
+        knowledge: &mut Knowledge,
+        plan: Option<&Plan>,
+        outcome: Result<DeliveryOutcome, StoreError>,
+    ) {
+        let refusal = match &outcome {
+            Ok(DeliveryOutcome::Refused(CommandRefusal::SieveDelivery(refusal))) => Some(refusal),
+            _ => None,
+        };
+        match refusal {
+            Some(SieveDeliveryRefusal::StaleState) => knowledge.is_stale = true,
+            Some(SieveDeliveryRefusal::MissingMailboxes(names)) => {
+                knowledge.missing_mailboxes.extend(names.iter().cloned());
+            }
+            Some(SieveDeliveryRefusal::WrongAssumptions(ids)) => {
+                for id in ids {
+                    let is_recorded = knowledge.assumed.get(id) != Some(&true);
+                    knowledge.corrected.insert(*id, is_recorded);
+                    self.remember(*id, is_recorded);
+                }
+            }
+            Some(SieveDeliveryRefusal::Rejected(_)) | None => {
+                let is_new = matches!(outcome, Ok(DeliveryOutcome::Delivered(_)));
+                if let Some(plan) = plan.filter(|_| is_new || refusal.is_some()) {
+                    self.report(plan);
+                }
+                knowledge.outcome = Some(outcome);
+                return;
+            }
+        }
+        count(&self.service.metrics.reruns);
+    }
+
+    fn remember(&self, id: TrackingId, is_recorded: bool) {
+        let (guesses, key) = (&self.service.guesses, (self.copy.account, id));
+        match is_recorded {
+            true => guesses.insert(key, ()),
+            false => guesses.invalidate(&key),
+        }
+    }
+
+    /// Logs and counts a plan that has taken effect.
+    fn report(&self, plan: &Plan) {
+        let metrics = &self.service.metrics;
+        let (mail, account) = (self.mail.log_id, self.recipient.owner);
+        count(&metrics.deliveries);
+        if plan.limited_recipients > 0 {
+            let outbound = &self.service.dependencies.outbound;
+            outbound.count_recipients(self.copy.account, plan.limited_recipients);
+        }
+        for (id, _) in &plan.actions.tracked {
+            self.remember(*id, true);
+        }
+        for event in &plan.events {
+            event.counter(metrics).into_iter().for_each(count);
+        }
+        if let Some(actions) = plan.summary() {
+            info!(mail, %account, actions, "Sieve actions");
+        }
+        for failure in &plan.failures {
+            let (script, error) = (failure.script.as_str(), failure.error.as_str());
+            if failure.is_users {
+                count(&metrics.user_errors);
+                info!(mail, %account, script, error, "Sieve script failed");
+                continue;
+            }
+            count(&metrics.site_errors);
+            warn!(mail, %account, script, error, "site or domain Sieve script failed");
+            let failure = SharedScriptFailure {
+                script: script.to_owned(),
+                error: error.to_owned(),
+            };
+            *self.service.shared_failure.lock() = Some((failure, self.version, Instant::now()));
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! Runs a recipient's chain and answers its questions.
+//!
+//! A run starts on the async thread with a small budget, which ordinary scripts never exhaust. One
+//! that does starts again on a separate thread, where each account has one run at a time.
+
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use mailrook_filter_api::count;
+use mailrook_sieve::{
+    Action, ActionKind, ChainEntry, DuplicateId, Envelope, Environment, Facts, Input, Limits,
+    Message, Need, Outcome, Question, Run, RuntimeError, Store,
+};
+use mailrook_store_api::{
+    StoreError,
+    shard::{MailboxInfo, TrackingId},
+};
+use mailrook_types::{MailboxName, ReversePath, SpecialUse};
+use tokio::time::timeout;
+
+use crate::{
+    delivery::{Attempt, Knowledge},
+    message_text::MessageText,
+    scripts::Chain,
+};
+
+/// Steps for each script on an async thread: about a millisecond.
+const INLINE_STEPS_MAX: u64 = 1_000_000;
+
+/// Maximum deliveries to one account that wait for a heavy run, and their maximum wait. Further
+/// ones are deferred, so that they do not occupy the connections of a sending MTA.
+const HEAVY_WAITING_MAX: usize = 16;
+const HEAVY_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Inputs of a run, owned so that it can move to another thread.
+struct Job {
+    chain: Arc<Chain>,
+    text: Arc<MessageText>,
+    prefix: Bytes,
+    from: String,
+    to: String,
+    auth: Option<String>,
+    host: String,
+    domain: String,
+    now: i64,
+    spam_percent: Option<u8>,
+    limits: Limits,
+}
+
+impl Attempt<'_> {
+    /// Runs the chain. Returns `None` if it exceeds the budget of an async thread and
+    /// [`Knowledge::is_heavy`] is not set.
+    pub(crate) async fn evaluate(
+        &self,
+        chain: &Arc<Chain>,
+        knowledge: &mut Knowledge,
+    ) -> Result<Option<Outcome>, StoreError> {
+        let job = Arc::new(self.job(chain));
+        let mut facts = Facts::default();
+        let (mut mailboxes, mut is_first) = (None, true);
+        // The engine ends this loop after `ROUNDS_MAX` runs.
+        loop {
+            let run = match knowledge.is_heavy {
+                true => self.run_heavy(&job, &mut facts).await?,
+                false => match job.run_inline(&mut facts, std::mem::take(&mut is_first))? {
+                    Some(run) => run,
+                    None => return Ok(None),
+                },
+            };
+            let needs = match run {
+                Run::Done(outcome) => return Ok(Some(outcome)),
+                Run::Needs(needs) => needs,
+            };
+            for need in needs {
+                match need {
+                    Need::Script(script) => {
+                        let found = chain.included(&script);
+                        facts.set_script(script, found);
+                    }
+                    Need::Answer(question) => {
+                        let answer = self.answer(&question, knowledge, &mut mailboxes).await?;
+                        facts.set_answer(question, answer);
+                    }
+                }
+            }
+        }
+    }
+
+    fn job(&self, chain: &Arc<Chain>) -> Job {
+        let mut limits = self.service.dependencies.store.run_limits();
+        // Zero forbids redirects to users, not to the site. `plan` enforces that.
+        if limits.redirects_max == 0 {
+            limits.redirects_max = Limits::default().redirects_max;
+        }
+        Job {
+            chain: Arc::clone(chain),
+            text: Arc::clone(self.text),
+            prefix: self.copy.prefix.clone(),
+            from: match self.mail.sender {
+                ReversePath::Null => String::new(),
+                ReversePath::Address(sender) => sender.to_string(),
+            },
+            to: self.recipient.envelope_to.to_string(),
+            auth: self.mail.submitter.map(ToString::to_string),
+            host: self.service.dependencies.hostname.to_string(),
+            domain: self.recipient.owner.domain.to_string(),
+            now: self.now.0.div_euclid(1000),
+            spam_percent: match self.recipient.is_junk {
+                true => Some(100),
+                false => self.mail.provenance.spam_percent,
+            },
+            limits,
+        }
+    }
+
+    async fn run_heavy(&self, job: &Arc<Job>, facts: &mut Facts) -> Result<Run, StoreError> {
+        let service = self.service;
+        let busy = || {
+            count(&service.metrics.throttled);
+            StoreError::Unavailable("the account's Sieve scripts are busy".to_owned())
+        };
+        let lock = service.heavy_accounts.get(self.copy.account);
+        if Arc::strong_count(&lock) > HEAVY_WAITING_MAX {
+            return Err(busy());
+        }
+        let turn = timeout(HEAVY_WAIT_MAX, lock.lock_owned()).await;
+        let turn = turn.map_err(|_elapsed| busy())?;
+        count(&service.metrics.heavy_runs);
+        let (job, mut moved) = (Arc::clone(job), std::mem::take(facts));
+        let running = service.heavy_pool.run(move || {
+            let _turn = turn;
+            let text = job.text.whole();
+            let run = text.map(|text| job.run(&text, job.limits, &mut moved));
+            (run, moved)
+        });
+        let (run, moved) = running.await.map_err(|_overloaded| busy())?;
+        *facts = moved;
+        run
+    }
+
+    /// Answers a question. `mailboxes` holds the account's mailboxes once they have been read.
+    async fn answer(
+        &self,
+        question: &Question,
+        knowledge: &mut Knowledge,
+        mailboxes: &mut Option<Vec<MailboxInfo>>,
+    ) -> Result<bool, StoreError> {
+        let (name, attribute) = match question {
+            Question::Duplicate(id) => return Ok(self.is_tracked(duplicate_id(id), knowledge)),
+            Question::MailboxExists(name) => (Some(name), None),
+            Question::SpecialUseExists { mailbox, attribute } => {
+                (mailbox.as_ref(), Some(attribute))
+            }
+        };
+        if mailboxes.is_none() {
+            let mailstore = &self.service.dependencies.mailstore;
+            let list = mailstore.mailboxes(self.copy.account).await?;
+            *mailboxes = Some(list.map(|list| list.mailboxes).unwrap_or_default());
+        }
+        let name = name.map(|name| MailboxName::parse(name).ok());
+        let special_use = attribute.map(|attribute| SpecialUse::parse(attribute));
+        Ok(mailboxes.iter().flatten().any(|mailbox| {
+            let is_named = |name: &Option<MailboxName>| name.as_ref() == Some(&mailbox.name);
+            name.as_ref().is_none_or(is_named)
+                && special_use.is_none_or(|of| of.is_some() && of == mailbox.special_use)
+        }))
+    }
+}
+
+impl Job {
+    /// Returns `None` if the run needs more than an async thread can spare.
+    fn run_inline(&self, facts: &mut Facts, is_first: bool) -> Result<Option<Run>, StoreError> {
+        let mut scripts = self.chain.scripts.iter();
+        let needs_body = scripts.any(|entry| entry.script.needs_body());
+        let Some(text) = self.text.start(needs_body)? else {
+            return Ok(None);
+        };
+        let limits = Limits {
+            steps_max: INLINE_STEPS_MAX,
+            ..self.limits
+        };
+        let run = self.run(&text, limits, facts);
+        // Earlier runs count against the budget too, and their steps are not known here.
+        let is_cut_short = match &run {
+            Run::Done(done) => {
+                done.error.is_some() && (done.steps >= INLINE_STEPS_MAX || !is_first)
+            }
+            Run::Needs(_) => false,
+        };
+        Ok((!is_cut_short).then_some(run))
+    }
+
+    fn run(&self, text: &[u8], limits: Limits, facts: &mut Facts) -> Run {
+        let entries = self.chain.scripts.iter().map(|entry| ChainEntry {
+            name: &entry.name,
+            script: &entry.script,
+            joins_next: entry.joins_next,
+        });
+        let entries: Vec<ChainEntry<'_>> = entries.collect();
+        let message = Message::parse(text).with_size(self.text.prepared.size().into());
+        let items = [("domain", &*self.domain), ("host", &*self.host)];
+        let input = Input {
+            message: &message,
+            prefix: &self.prefix,
+            envelope: Envelope {
+                from: &self.from,
+                to: &self.to,
+                auth: self.auth.as_deref(),
+            },
+            environment: Environment {
+                now: self.now,
+                spam_percent: self.spam_percent,
+                items: &items,
+                ..Environment::default()
+            },
+            limits,
+            trace: false,
+        };
+        // Otherwise the message could never be delivered, to this or any other recipient.
+        catch_unwind(AssertUnwindSafe(|| {
+            mailrook_sieve::run(&entries, &input, facts)
+        }))
+        .unwrap_or_else(|_panic| Run::Done(self.failed("internal error")))
+    }
+
+    fn failed(&self, cause: &str) -> Outcome {
+        let scripts = &self.chain.scripts;
+        let chain_index = scripts.iter().rposition(|entry| entry.is_users);
+        let chain_index = chain_index.unwrap_or(0);
+        let script = scripts.get(chain_index).map(|entry| entry.name.clone());
+        Outcome {
+            actions: vec![Action {
+                kind: ActionKind::Store(Store {
+                    keep: true,
+                    ..Store::default()
+                }),
+                chain_index,
+                line: 0,
+                header: None,
+            }],
+            error: Some(RuntimeError {
+                chain_index,
+                script: script.unwrap_or_default(),
+                line: 1,
+                message: cause.to_owned(),
+            }),
+            ..Outcome::default()
+        }
+    }
+}
+
+/// Tracking ID for the `duplicate` test.
+pub(crate) fn duplicate_id(id: &DuplicateId) -> TrackingId {
+    tracking_id(&[b"duplicate", id.handle.as_bytes(), id.id.as_bytes()])
+}
+
+/// Derives a tracking ID. It is stored, so the derivation must not change.
+pub(crate) fn tracking_id(parts: &[&[u8]]) -> TrackingId {
+    let mut hasher = blake3::Hasher::new_derive_key("mailrook sieve tracking id 1");
+    for part in parts {
+        hasher.update(&(part.len() as u64).to_le_bytes());
+        hasher.update(part);
+    }
+    TrackingId(*hasher.finalize().as_bytes())
+}

@@ -1,0 +1,77 @@
+//! Envelope and origin of an incoming message, as far as scripts need them.
+
+use mailrook_filter_api::SenderAuthentication;
+use mailrook_store_api::shard::{MessageProvenance, QueuedDsnNotify, TransportRequirements};
+use mailrook_types::{Address, ReversePath};
+
+/// Circumstances of a message that are the same for all recipients.
+#[derive(Clone, Debug)]
+pub struct IncomingMail<'a> {
+    /// ID of the message in the mail log.
+    pub log_id: &'a str,
+    /// Envelope sender.
+    pub sender: &'a ReversePath,
+    /// Findings on arrival. [`IncomingRecipient::is_junk`] takes the place of its `is_junk`.
+    pub provenance: MessageProvenance,
+    /// Full authentication results, which only the receiving session has.
+    pub authentication: Option<&'a SenderAuthentication>,
+    /// User who submitted the message, for `envelope "auth"`.
+    pub submitter: Option<&'a Address>,
+    /// ENVID (RFC 3461 §4.4).
+    pub envid: Option<&'a str>,
+    /// True if a bounce returns the whole message (RFC 3461 §4.3).
+    pub return_full: Option<bool>,
+    /// SMTP extensions that a redirect needs.
+    pub requirements: TransportRequirements,
+    /// True if another account's script redirected the message here.
+    pub is_local_redirect: bool,
+}
+
+/// Circumstances of a message for one account.
+#[derive(Clone, Debug)]
+pub struct IncomingRecipient<'a> {
+    /// Address of the account.
+    pub owner: &'a Address,
+    /// Address through which the message reached the account.
+    pub envelope_to: &'a Address,
+    /// ORCPT (RFC 3461 §4.2): type and address.
+    pub original: Option<(&'a str, &'a str)>,
+    /// NOTIFY (RFC 3461 §4.1).
+    pub notify: Option<QueuedDsnNotify>,
+    /// True if the filter sends this account's copy to Junk.
+    pub is_junk: bool,
+    /// True if the sender awaits a reply that concerns this account alone, so that `reject` can
+    /// refuse the message.
+    pub may_reject: bool,
+}
+
+impl<'a> IncomingMail<'a> {
+    /// Describes a message without SMTP parameters.
+    pub fn new(log_id: &'a str, sender: &'a ReversePath, provenance: MessageProvenance) -> Self {
+        IncomingMail {
+            log_id,
+            sender,
+            provenance,
+            authentication: None,
+            submitter: None,
+            envid: None,
+            return_full: None,
+            requirements: TransportRequirements::default(),
+            is_local_redirect: false,
+        }
+    }
+}
+
+impl<'a> IncomingRecipient<'a> {
+    /// Describes an accepted message to the account's own address.
+    pub fn new(owner: &'a Address) -> Self {
+        IncomingRecipient {
+            owner,
+            envelope_to: owner,
+            original: None,
+            notify: None,
+            is_junk: false,
+            may_reject: false,
+        }
+    }
+}

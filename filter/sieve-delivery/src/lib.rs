@@ -1,0 +1,27 @@
+//! Delivery of incoming mail through Sieve scripts. Every way into a mailbox calls
+//! [`SieveDelivery::deliver`].
+//!
+//! For each recipient, `scripts` supplies the compiled chain, `evaluation` runs it, and `plan`
+//! turns its actions into one store command. The run relies on caches and guesses; the shard checks
+//! them, and `delivery` repeats the run if one was wrong. See `docs/design/sieve.md`.
+//!
+//! *Architecture Invariant:* this crate sends nothing and keeps no state that matters. All effects
+//! of a script are committed with the delivery, or not at all. It knows no SMTP session.
+
+mod account_locks;
+mod delivery;
+mod evaluation;
+mod incoming;
+mod message_text;
+mod metrics;
+mod outbound;
+mod plan;
+mod scripts;
+#[cfg(test)]
+mod tests;
+
+pub use delivery::{DeliveryOutcomes, SharedScriptFailure, SieveDelivery, SieveDependencies};
+pub use incoming::{IncomingMail, IncomingRecipient};
+pub use message_text::offload;
+pub use metrics::SieveMetrics;
+pub use outbound::{ForwardedFields, Outbound, RemoteRedirect};

@@ -1,0 +1,106 @@
+//! Raw text of a prepared message, decompressed only as far as scripts need it.
+
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use bytes::Bytes;
+use mailrook_sieve::Message;
+use mailrook_store_api::{PreparedMessage, StoreError, decompress_chunk};
+
+/// Maximum size of a message that is hashed or signed on an async thread: well under a millisecond.
+const INLINE_BYTES_MAX: usize = 64 << 10;
+
+/// Text of a message, shared by its recipients.
+pub(crate) struct MessageText {
+    pub(crate) prepared: Arc<PreparedMessage>,
+    first_chunk: OnceLock<Result<Bytes, StoreError>>,
+    whole: OnceLock<Result<Bytes, StoreError>>,
+    /// Size of the edited copies that recipients have reserved.
+    copied_bytes: AtomicU64,
+}
+
+impl MessageText {
+    pub(crate) fn new(prepared: Arc<PreparedMessage>) -> MessageText {
+        MessageText {
+            prepared,
+            first_chunk: OnceLock::new(),
+            whole: OnceLock::new(),
+            copied_bytes: AtomicU64::new(0),
+        }
+    }
+
+    /// Reserves memory for edited copies. Returns false if other recipients have taken `bytes_max`.
+    pub(crate) fn reserve_copies(&self, copies: usize, bytes_max: u64) -> bool {
+        let bytes = copies as u64 * u64::from(self.prepared.size());
+        self.copied_bytes.fetch_add(bytes, Relaxed) < bytes_max
+    }
+
+    /// Ends all reservations.
+    pub(crate) fn release_copies(&self) {
+        self.copied_bytes.store(0, Relaxed);
+    }
+
+    /// Returns the first chunk if that is enough: it is the whole message, or it has the whole
+    /// header and the body is not needed.
+    pub(crate) fn start(&self, needs_body: bool) -> Result<Option<Bytes>, StoreError> {
+        let is_whole = self.prepared.chunks().len() <= 1;
+        if needs_body && !is_whole {
+            return Ok(None);
+        }
+        let first = self.first_chunk.get_or_init(|| self.decompress(1));
+        let first = first.clone()?;
+        Ok((is_whole || !Message::parse(&first).body().is_empty()).then_some(first))
+    }
+
+    /// Returns the whole message. For a large one this takes long, and blocks.
+    pub(crate) fn whole(&self) -> Result<Bytes, StoreError> {
+        match self.start(true)? {
+            Some(whole) => Ok(whole),
+            None => (self.whole.get_or_init(|| self.decompress(usize::MAX))).clone(),
+        }
+    }
+
+    /// Like [`MessageText::whole`], for async callers.
+    pub(crate) async fn read_whole(self: &Arc<Self>) -> Result<Bytes, StoreError> {
+        let text = Arc::clone(self);
+        offload(self.prepared.size() as usize, move || text.whole()).await?
+    }
+
+    /// Returns the header with its empty line.
+    pub(crate) async fn read_header(self: &Arc<Self>) -> Result<Bytes, StoreError> {
+        let text = match self.start(false)? {
+            Some(start) => start,
+            None => self.read_whole().await?,
+        };
+        Ok(text.slice(..Message::parse(&text).header().len()))
+    }
+
+    fn decompress(&self, chunks: usize) -> Result<Bytes, StoreError> {
+        let mut text = Vec::new();
+        for chunk in self.prepared.chunks().iter().take(chunks) {
+            let raw = decompress_chunk(chunk.clone())?;
+            match text.is_empty() {
+                true => text = raw,
+                false => text.extend_from_slice(&raw),
+            }
+        }
+        Ok(text.into())
+    }
+}
+
+/// Does work that is linear in `bytes`, on a blocking thread if there are many.
+///
+/// # Errors
+/// The work panicked, or the process is shutting down.
+pub async fn offload<T: Send + 'static>(
+    bytes: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, StoreError> {
+    if bytes <= INLINE_BYTES_MAX {
+        return Ok(work());
+    }
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| StoreError::Internal(error.to_string()))
+}

@@ -1,0 +1,363 @@
+//! Translation of a run's actions into the store's command.
+
+mod automatic;
+mod event;
+mod redirect;
+
+use std::{iter::successors, sync::Arc};
+
+use bytes::Bytes;
+use mailrook_sieve::{Action, ActionKind, Outcome, Store};
+use mailrook_sieve_mail::reject_reply_text;
+use mailrook_store_api::{
+    MailboxRecipient, PreparedActions, PreparedMessage, StoreError, batch_jobs,
+    shard::{Filing, QueuedEnvelope, QueuedRecipient, SieveMail},
+};
+use mailrook_types::{AccountId, Flags, Keyword, MailboxName, SpecialUse, SystemFlags};
+
+use self::event::Event;
+use crate::{
+    delivery::{Attempt, Knowledge},
+    evaluation::duplicate_id,
+    message_text::offload,
+    scripts::{Chain, Failure},
+};
+
+/// Maximum size of a recipient's actions with the metadata of all messages. With the inline bodies
+/// this stays below the 512 KiB of a Raft log entry.
+const COMMAND_BYTES_MAX: usize = 320 << 10;
+
+/// Maximum edited versions of one message. Each is a full copy in memory.
+const EDITED_VERSIONS_MAX: usize = 4;
+
+/// Cause of a failure when the recipients of a message have made too many edited copies.
+const EDITS_REFUSED: &str =
+    "the message is too large to change its header for each of its many recipients";
+
+/// Command for one recipient, with what to report once it has taken effect.
+pub(crate) struct Plan {
+    pub(crate) actions: PreparedActions,
+    pub(crate) events: Vec<Event>,
+    pub(crate) failures: Vec<Failure>,
+    /// Recipients that count against the account's hourly limit.
+    pub(crate) limited_recipients: u64,
+}
+
+/// Plan under construction.
+struct Planner<'a> {
+    attempt: Attempt<'a>,
+    chain: &'a Chain,
+    knowledge: &'a mut Knowledge,
+    plan: Plan,
+    /// Headers of the edited versions so far, each with the index of its body.
+    versions: Vec<(Arc<[u8]>, u32)>,
+    /// False if there is no memory for edited versions.
+    may_edit: bool,
+}
+
+impl Plan {
+    fn new(chain: &Chain) -> Plan {
+        Plan {
+            actions: PreparedActions::new(chain.state()),
+            events: Vec::new(),
+            failures: chain.failures.clone(),
+            limited_recipients: 0,
+        }
+    }
+
+    /// Returns the recipient for the command. If the script creates the mailbox that a subaddress
+    /// names, a retry will look for the delivery key there, so it must be stored there.
+    pub(crate) fn adjust(&self, copy: &MailboxRecipient) -> MailboxRecipient {
+        let created = copy.mailbox.as_ref().and_then(|asked| {
+            let asked = asked.as_str().to_lowercase();
+            let filings = self.actions.filings.iter().filter(|filing| filing.create);
+            filings
+                .flat_map(|filing| successors(filing.mailbox.clone(), MailboxName::parent))
+                .find(|name| name.as_str().to_lowercase() == asked)
+        });
+        let created = created.filter(|_| copy.instead_of.is_none());
+        MailboxRecipient {
+            mailbox: created.or_else(|| copy.mailbox.clone()),
+            ..copy.clone()
+        }
+    }
+
+    /// Describes the actions for the mail log; `None` for a plain keep.
+    pub(crate) fn summary(&self) -> Option<String> {
+        if matches!(self.events[..], [Event::Kept]) {
+            return None;
+        }
+        let events: Vec<String> = self.events.iter().map(Event::to_string).collect();
+        Some(events.join(", "))
+    }
+}
+
+impl Attempt<'_> {
+    /// Builds the command for the outcome of a run.
+    pub(crate) async fn plan(
+        &self,
+        chain: &Chain,
+        outcome: &Outcome,
+        knowledge: &mut Knowledge,
+    ) -> Result<Plan, StoreError> {
+        let mut planner = Planner {
+            attempt: *self,
+            chain,
+            knowledge,
+            plan: Plan::new(chain),
+            versions: Vec::new(),
+            may_edit: false,
+        };
+        if let Some(error) = &outcome.error {
+            planner.plan.failures.push(Failure {
+                script: error.script.clone(),
+                ..chain.failure(error.chain_index, error.line, &error.message)
+            });
+        }
+        let rejection = outcome
+            .actions
+            .iter()
+            .find_map(|action| match &action.kind {
+                ActionKind::Reject { reason, .. } => Some(reason),
+                _ => None,
+            });
+        let refusal = rejection.filter(|_| self.recipient.may_reject);
+        let is_redirect = |action: &Action| matches!(action.kind, ActionKind::Redirect { .. });
+        let failures = planner.plan.failures.clone();
+        if refusal.is_none() || outcome.actions.iter().any(is_redirect) {
+            planner.add_all(outcome).await?;
+        }
+        // An earlier step's redirect needs the message to be accepted.
+        let is_redirected = planner.has(|event| matches!(event, Event::Redirected(_)));
+        match refusal.filter(|_| !is_redirected) {
+            // The message is never accepted, so nothing else happens.
+            Some(reason) => {
+                planner.plan = Plan {
+                    failures,
+                    ..Plan::new(chain)
+                };
+                planner.plan.actions.rejection = Some(reject_reply_text(reason));
+                planner.plan.events.push(Event::Rejected(None));
+            }
+            // The notice is about a message that was kept.
+            None if planner.is_rejected() => {}
+            None => planner.tell_owner().await?,
+        }
+        let mut plan = planner.plan;
+        plan.actions.assumptions = knowledge.assumed.iter().map(|(a, b)| (*a, *b)).collect();
+        Ok(plan)
+    }
+}
+
+impl Planner<'_> {
+    async fn add_all(&mut self, outcome: &Outcome) -> Result<(), StoreError> {
+        let versions = edited_versions(&outcome.actions);
+        if versions <= EDITED_VERSIONS_MAX {
+            let Attempt { service, text, .. } = self.attempt;
+            self.may_edit = text.reserve_copies(versions, service.edited_bytes_max);
+            self.add_actions(outcome).await?;
+            if self.command_len() <= COMMAND_BYTES_MAX {
+                return Ok(());
+            }
+        }
+        self.plan = Plan::new(self.chain);
+        if let Some(last) = outcome.actions.last() {
+            self.fail(
+                last,
+                "the actions are too many or too large for one delivery",
+            );
+        }
+        self.keep();
+        Ok(())
+    }
+
+    async fn add_actions(&mut self, outcome: &Outcome) -> Result<(), StoreError> {
+        for action in &outcome.actions {
+            match &action.kind {
+                ActionKind::Store(store) => self.store(action, store).await?,
+                ActionKind::Vacation(vacation) => self.vacation(action, vacation).await?,
+                ActionKind::Notify(notify) => self.notify(action, notify).await?,
+                ActionKind::Reject { reason, .. } => self.reject_late(action, reason).await?,
+                ActionKind::Redirect { .. } | ActionKind::Discard => {}
+            }
+        }
+        let is_all_redirected = self.redirect(&outcome.actions).await?;
+        if self.plan.actions.filings.is_empty() && !self.is_rejected() {
+            if !is_all_redirected {
+                self.keep();
+            } else if self.could_vanish() {
+                self.plan.actions.filings.push(Filing::default());
+                self.plan.events.push(Event::KeptForLackOfBounce);
+            }
+        }
+        if !self.has(Event::disposes_of_message) {
+            self.plan.events.push(Event::Discarded);
+        }
+        for record in &outcome.duplicates {
+            let seconds = u32::try_from(record.seconds).unwrap_or(u32::MAX);
+            let tracked = &mut self.plan.actions.tracked;
+            tracked.push((duplicate_id(&record.id), seconds));
+        }
+        Ok(())
+    }
+
+    async fn store(&mut self, action: &Action, store: &Store) -> Result<(), StoreError> {
+        let mut filing = Filing {
+            flags: flags(&store.flags),
+            body: match &action.header {
+                Some(header) if self.may_edit => Some(self.edited(header).await?),
+                Some(_) => {
+                    self.fail(action, EDITS_REFUSED);
+                    None
+                }
+                None => None,
+            },
+            ..Filing::default()
+        };
+        let mut event = Event::Kept;
+        if !store.keep {
+            let asked = &store.mailbox;
+            match MailboxName::parse(asked) {
+                Ok(name) if self.knowledge.missing_mailboxes.contains(&name) => {
+                    let problem = match store.create {
+                        true => "cannot be created",
+                        false => "does not exist",
+                    };
+                    self.fail(action, &format!("the mailbox {asked:?} {problem}"));
+                }
+                Ok(name) => {
+                    event = Event::Filed(name.clone());
+                    filing.mailbox = Some(name);
+                    filing.create = store.create;
+                    filing.special_use = store.special_use.as_deref().and_then(SpecialUse::parse);
+                }
+                Err(error) => self.fail(action, &format!("invalid mailbox {asked:?}: {error}")),
+            }
+        }
+        self.plan.actions.filings.push(filing);
+        self.plan.events.push(event);
+        Ok(())
+    }
+
+    fn has(&self, is_wanted: impl Fn(&Event) -> bool) -> bool {
+        self.plan.events.iter().any(is_wanted)
+    }
+
+    fn is_rejected(&self) -> bool {
+        self.has(|event| matches!(event, Event::Rejected(_)))
+    }
+
+    fn keep(&mut self) {
+        self.plan.actions.filings.push(Filing::default());
+        self.plan.events.push(Event::Kept);
+    }
+
+    /// Notes that an action cannot be carried out as the script's author meant it.
+    fn fail(&mut self, action: &Action, cause: &str) {
+        let failure = self.chain.failure(action.chain_index, action.line, cause);
+        self.plan.failures.push(failure);
+    }
+
+    fn is_users(&self, action: &Action) -> bool {
+        let entry = self.chain.scripts.get(action.chain_index);
+        entry.is_none_or(|entry| entry.is_users)
+    }
+
+    /// Counts the recipients of a user's action against the hourly limit, or explains why they do
+    /// not fit.
+    fn reserve_recipients(&mut self, action: &Action, recipients: usize) -> Result<(), String> {
+        if !self.is_users(action) || recipients == 0 {
+            return Ok(());
+        }
+        let dependencies = &self.attempt.service.dependencies;
+        let max = dependencies.store.config().recipients_per_hour;
+        let sent = (dependencies.outbound).recipients_this_hour(self.attempt.copy.account);
+        let planned = self.plan.limited_recipients + recipients as u64;
+        if max > 0 && sent + planned > max {
+            return Err(format!(
+                "the account has reached its limit of {max} recipients per hour for automatic mail"
+            ));
+        }
+        self.plan.limited_recipients = planned;
+        Ok(())
+    }
+
+    /// Returns the account whose lockout holds this action's mail in the queue.
+    fn sending_account(&self, action: &Action) -> Option<AccountId> {
+        self.is_users(action).then_some(self.attempt.copy.account)
+    }
+
+    /// Returns the index of the message with this header.
+    async fn edited(&mut self, header: &Arc<[u8]>) -> Result<u32, StoreError> {
+        if let Some((_, index)) = self.versions.iter().find(|(known, _)| known == header) {
+            return Ok(*index);
+        }
+        let message = self.with_header(header).await?;
+        let index = self.add_body(message).await?;
+        self.versions.push((Arc::clone(header), index));
+        Ok(index)
+    }
+
+    /// Returns the message with another header.
+    async fn with_header(&self, header: &[u8]) -> Result<Bytes, StoreError> {
+        let text = self.attempt.text;
+        let (old, whole) = (text.read_header().await?, text.read_whole().await?);
+        Ok([header, &whole[old.len()..]].concat().into())
+    }
+
+    /// Returns the header as the script first saw it.
+    async fn original_header(&self) -> Result<Vec<u8>, StoreError> {
+        let header = self.attempt.text.read_header().await?;
+        Ok([&self.attempt.copy.prefix[..], &header[..]].concat())
+    }
+
+    async fn add_body(&mut self, message: Bytes) -> Result<u32, StoreError> {
+        let prepared = offload(message.len(), move || PreparedMessage::new(&message)).await??;
+        let bodies = &mut self.plan.actions.bodies;
+        bodies.push(Arc::new(prepared));
+        Ok(bodies.len() as u32 - 1)
+    }
+
+    fn queue(&mut self, envelope: &QueuedEnvelope, to: Vec<QueuedRecipient>, body: Option<u32>) {
+        let mails = batch_jobs(to).into_iter().map(|jobs| SieveMail {
+            envelope: envelope.clone(),
+            jobs,
+            body,
+        });
+        self.plan.actions.outgoing.extend(mails);
+    }
+
+    fn command_len(&self) -> usize {
+        let actions = &self.plan.actions;
+        let bodies = actions.bodies.iter().chain([&self.attempt.text.prepared]);
+        actions.encoded_len() + bodies.map(|body| body.metadata_len()).sum::<usize>()
+    }
+}
+
+/// Number of different headers with which the message is stored or redirected.
+fn edited_versions(actions: &[Action]) -> usize {
+    let uses_message = |action: &&Action| {
+        matches!(
+            action.kind,
+            ActionKind::Store(_) | ActionKind::Redirect { .. }
+        )
+    };
+    let actions = actions.iter().filter(uses_message);
+    let mut headers: Vec<_> = actions.filter_map(|of| of.header.as_ref()).collect();
+    headers.sort_unstable();
+    headers.dedup();
+    headers.len()
+}
+
+/// Parses flags. Those that a message cannot have are ignored (RFC 5232 §2).
+fn flags(names: &[String]) -> Flags {
+    let mut flags = Flags::default();
+    for name in names {
+        if let Some(system) = SystemFlags::parse(name) {
+            flags.system |= system;
+        } else if let Ok(keyword) = Keyword::parse(name) {
+            flags.insert_keyword(keyword);
+        }
+    }
+    flags
+}

@@ -1,0 +1,416 @@
+//! `redirect` (RFC 5228 §4.2) and forwarding.
+//!
+//! Each redirect adds `Delivered-To` with the account's address, as aliases do. A message is
+//! redirected neither from nor to an address that it has passed through.
+
+use bytes::Bytes;
+use mailrook_filter_api::SenderAuthentication;
+use mailrook_mime::{HeaderField, parse_header_fields};
+use mailrook_sieve::{Action, ActionKind};
+use mailrook_sieve_mail::{MARK_FIELD, is_redirect_loop};
+use mailrook_store_api::{
+    StoreError,
+    meta::RecipientResolution,
+    shard::{
+        MessageProvenance, QueuedDsnNotify, QueuedEnvelope, QueuedMessageOrigin, QueuedRecipient,
+        SenderStatus, TrackingId,
+    },
+};
+use mailrook_types::{Address, ReversePath};
+
+use super::{EDITS_REFUSED, Planner, event::Event};
+use crate::{ForwardedFields, RemoteRedirect, evaluation::tracking_id};
+
+/// Time for which an account remembers that it has passed on another account's redirect, as in
+/// Pigeonhole.
+const PASSED_ON_SECS: u32 = 12 * 3600;
+
+/// Redirect whose target the site allows.
+struct Redirect<'a> {
+    action: &'a Action,
+    target: Address,
+    local: Vec<Address>,
+    remote: Vec<Address>,
+}
+
+/// Reason for not redirecting.
+enum Refusal {
+    /// The owner is told, because the redirect will not work as intended.
+    Fault(String),
+    /// The redirect works as intended: it leaves out this message.
+    Expected(&'static str),
+}
+
+/// The message as it is redirected.
+struct Content {
+    head: Bytes,
+    /// The message and the index of its body, if the script edited it.
+    edited: Option<(Bytes, u32)>,
+    provenance: MessageProvenance,
+    is_author_edited: bool,
+}
+
+impl Planner<'_> {
+    /// Adds all redirects. Returns false if any was left out, so that the message must be kept.
+    pub(super) async fn redirect(&mut self, actions: &[Action]) -> Result<bool, StoreError> {
+        let mut asked = Vec::new();
+        for action in actions {
+            if let ActionKind::Redirect { address } = &action.kind {
+                asked.push((action, address));
+            }
+        }
+        if asked.is_empty() {
+            return Ok(true);
+        }
+        let original = self.original_header().await?;
+        let mut is_complete = true;
+        let mut groups: Vec<Vec<Redirect<'_>>> = Vec::new();
+        // The engine limits each script alone. `site_refusal` explains a limit of zero.
+        let max = self
+            .attempt
+            .service
+            .dependencies
+            .store
+            .run_limits()
+            .redirects_max;
+        let mut own_count = 0;
+        for (action, address) in asked {
+            own_count += usize::from(self.is_users(action));
+            let checked = match self.check(action, address, &original).await? {
+                Ok(_) if self.is_users(action) && own_count > max => Err(Refusal::Fault(format!(
+                    "forwarding and filter together may have at most {max} targets"
+                ))),
+                checked => checked,
+            };
+            match checked {
+                Ok(redirect) if self.is_passed_on(&redirect.target) => {
+                    let event = Event::RedirectedBefore(redirect.target);
+                    self.plan.events.push(event);
+                }
+                Ok(redirect) => {
+                    if let Err(why) = self.reserve_recipients(action, redirect.remote.len()) {
+                        self.refuse(action, address, Refusal::Fault(why));
+                        is_complete = false;
+                        continue;
+                    }
+                    let mut known = groups.iter();
+                    let is_alike = |other: &Action| {
+                        other.header == action.header
+                            && self.is_users(other) == self.is_users(action)
+                    };
+                    match known.position(|group| is_alike(group[0].action)) {
+                        Some(at) => groups[at].push(redirect),
+                        None => groups.push(vec![redirect]),
+                    }
+                }
+                Err(refusal) => {
+                    self.refuse(action, address, refusal);
+                    is_complete = false;
+                }
+            }
+        }
+        for group in groups {
+            is_complete &= self.redirect_group(group, &original).await?;
+        }
+        Ok(is_complete)
+    }
+
+    /// True if a redirect could fail without causing a bounce.
+    pub(super) fn could_vanish(&self) -> bool {
+        let notify = self.attempt.recipient.notify;
+        let can_bounce = *self.attempt.mail.sender != ReversePath::Null
+            && notify.is_none_or(|notify| notify.failure);
+        !can_bounce && self.has(|event| matches!(event, Event::Redirected(_)))
+    }
+
+    /// Returns the reason if the site forbids this action to send to `target`.
+    pub(super) async fn site_refusal(
+        &self,
+        action: &Action,
+        target: &Address,
+    ) -> Result<Option<String>, StoreError> {
+        let store = &self.attempt.service.dependencies.store;
+        match self.is_users(action) {
+            true => store.forwarding_refusal(target).await,
+            false => Ok(None),
+        }
+    }
+
+    async fn check<'a>(
+        &self,
+        action: &'a Action,
+        address: &str,
+        original: &[u8],
+    ) -> Result<Result<Redirect<'a>, Refusal>, StoreError> {
+        let attempt = self.attempt;
+        let Ok(target) = Address::parse_lenient(address) else {
+            return Ok(Err(Refusal::Fault("the address is invalid".to_owned())));
+        };
+        if let Some(why) = self.site_refusal(action, &target).await? {
+            return Ok(Err(Refusal::Fault(why)));
+        }
+        if attempt.recipient.is_junk {
+            return Ok(Err(Refusal::Expected("spam is not forwarded")));
+        }
+        if is_redirect_loop(original, attempt.recipient.owner, &target) {
+            return Ok(Err(Refusal::Expected("mail loop")));
+        }
+        if action.header.is_some() && !self.may_edit {
+            return Ok(Err(Refusal::Fault(EDITS_REFUSED.to_owned())));
+        }
+        let directory = &attempt.service.dependencies.directory;
+        let (local, remote) = match directory.resolve(&target).await? {
+            RecipientResolution::NotLocal => (Vec::new(), vec![target.clone()]),
+            RecipientResolution::Local {
+                accounts,
+                elsewhere,
+                external,
+            } => match &accounts[..] {
+                // A subaddress of the account itself would only run the same script again.
+                [only]
+                    if only.account == attempt.copy.account
+                        && elsewhere.is_empty()
+                        && external.is_empty() =>
+                {
+                    return Ok(Err(Refusal::Expected("mail loop")));
+                }
+                _ if elsewhere.is_empty() => (vec![target.clone()], elsewhere),
+                // An alias with remote members is expanded here, so that they pass the same checks.
+                _ => {
+                    let local = accounts.iter().map(|to| to.address.clone());
+                    let external = external.into_iter().map(|to| to.address);
+                    (local.chain(external).collect(), elsewhere)
+                }
+            },
+            RecipientResolution::NoSuchUser => {
+                return Ok(Err(Refusal::Fault("no such user".to_owned())));
+            }
+            RecipientResolution::TooManyTargets => {
+                let why = "the address has too many recipients".to_owned();
+                return Ok(Err(Refusal::Fault(why)));
+            }
+        };
+        if !remote.is_empty() && attempt.mail.provenance.is_forwarding_refused {
+            let why = "spam and binary mail are not forwarded";
+            return Ok(Err(Refusal::Expected(why)));
+        }
+        Ok(Ok(Redirect {
+            action,
+            target,
+            local,
+            remote,
+        }))
+    }
+
+    /// True if the message reached the account by another path before, and was redirected then.
+    /// Without this, accounts that forward to each other would send a copy along every path.
+    fn is_passed_on(&mut self, target: &Address) -> bool {
+        let attempt = self.attempt;
+        attempt.mail.is_local_redirect && attempt.is_tracked(self.path_id(target), self.knowledge)
+    }
+
+    fn path_id(&self, target: &Address) -> TrackingId {
+        let (mail, target) = (self.attempt.mail.log_id, target.to_string());
+        let hash = self.attempt.text.prepared.hash();
+        tracking_id(&[b"redirect", mail.as_bytes(), &hash.0, target.as_bytes()])
+    }
+
+    /// Queues redirects with the same header and owner. Returns false if any was left out.
+    async fn redirect_group(
+        &mut self,
+        mut group: Vec<Redirect<'_>>,
+        original: &[u8],
+    ) -> Result<bool, StoreError> {
+        let attempt = self.attempt;
+        let action = group[0].action;
+        let content = self.content(action, original).await?;
+        let body = content.edited.as_ref().map(|(_, index)| *index);
+        let mark = format!("{MARK_FIELD}: {}\r\n", attempt.recipient.owner);
+        let mut envelope = QueuedEnvelope {
+            reverse_path: attempt.mail.sender.clone(),
+            prefix: [mark.as_bytes(), &content.head[..]].concat(),
+            envid: attempt.mail.envid.map(str::to_owned),
+            return_full: attempt.mail.return_full,
+            requirements: attempt.mail.requirements,
+            account: None,
+            origin: QueuedMessageOrigin::LocalRedirect(content.provenance),
+            log_id: attempt.mail.log_id.to_owned(),
+            received: attempt.now,
+            expires: (attempt.now).saturating_add(attempt.service.dependencies.lifetime),
+        };
+        if let Some((message, _)) = &content.edited {
+            envelope.requirements.eight_bit |= !message.is_ascii();
+        }
+        let mut is_complete = true;
+        if group.iter().any(|redirect| !redirect.remote.is_empty()) {
+            match self.forward(&content).await? {
+                Ok(fields) => {
+                    let prefix = [mark.as_bytes(), &fields.signatures[..], &content.head[..]];
+                    let remote = QueuedEnvelope {
+                        reverse_path: fields.reverse_path,
+                        prefix: prefix.concat(),
+                        account: self.sending_account(action),
+                        origin: QueuedMessageOrigin::Forward,
+                        ..envelope.clone()
+                    };
+                    let to = self.recipients(group.iter().flat_map(|of| &of.remote));
+                    self.queue(&remote, to, body);
+                }
+                Err(why) => {
+                    for redirect in group.iter().filter(|of| !of.remote.is_empty()) {
+                        let target = redirect.target.to_string();
+                        self.refuse(redirect.action, &target, Refusal::Fault(why.clone()));
+                    }
+                    group.retain(|redirect| redirect.remote.is_empty());
+                    is_complete = false;
+                }
+            }
+        }
+        let to = self.recipients(group.iter().flat_map(|of| &of.local));
+        self.queue(&envelope, to, body);
+        for redirect in group {
+            if attempt.mail.is_local_redirect {
+                let id = self.path_id(&redirect.target);
+                self.plan.actions.tracked.push((id, PASSED_ON_SECS));
+            }
+            self.plan.events.push(Event::Redirected(redirect.target));
+        }
+        Ok(is_complete)
+    }
+
+    async fn content(&mut self, action: &Action, original: &[u8]) -> Result<Content, StoreError> {
+        let mut provenance = MessageProvenance {
+            is_junk: false,
+            ..self.attempt.mail.provenance
+        };
+        let Some(header) = &action.header else {
+            let prefix = &self.attempt.copy.prefix;
+            return Ok(Content {
+                head: prefix.slice(return_path_len(prefix)..),
+                edited: None,
+                provenance,
+                is_author_edited: false,
+            });
+        };
+        // The site must not vouch for an author that the script made up, nor sign words that a
+        // user's script has put into a local author's message.
+        let would_be_signed = provenance.sender == SenderStatus::Submitted && self.is_users(action);
+        let is_author_edited = ["From", "Resent-From"]
+            .iter()
+            .any(|name| fields(original, name) != fields(header, name))
+            || (would_be_signed && !authors_fields(original).eq(authors_fields(header)));
+        if is_author_edited {
+            provenance.is_author_verified = false;
+            if provenance.sender == SenderStatus::Submitted {
+                provenance.sender = SenderStatus::Verified;
+            }
+        }
+        // Deleting the marks must not open a loop.
+        let (mut marks, left) = (fields(original, MARK_FIELD), fields(header, MARK_FIELD));
+        marks.retain(|mark| !left.contains(mark));
+        let head = marks.concat().into();
+        let message = self.with_header(&header[return_path_len(header)..]);
+        let message = message.await?;
+        let index = self.add_body(message.clone()).await?;
+        Ok(Content {
+            head,
+            edited: Some((message, index)),
+            provenance,
+            is_author_edited,
+        })
+    }
+
+    async fn forward(
+        &self,
+        content: &Content,
+    ) -> Result<Result<ForwardedFields, String>, StoreError> {
+        let attempt = self.attempt;
+        let summary = match content.provenance.is_author_verified {
+            true => SenderAuthentication::Trusted,
+            false => SenderAuthentication::NotChecked,
+        };
+        let results = attempt.mail.authentication;
+        let redirect = RemoteRedirect {
+            sender: attempt.mail.sender,
+            domain: &attempt.recipient.owner.domain,
+            head: content.head.clone(),
+            message: match &content.edited {
+                Some((message, _)) => message.clone(),
+                None => attempt.text.read_whole().await?,
+            },
+            authentication: (results.filter(|_| !content.is_author_edited)).unwrap_or(&summary),
+            is_submitted: content.provenance.sender == SenderStatus::Submitted,
+            now: attempt.now,
+        };
+        let outbound = &attempt.service.dependencies.outbound;
+        outbound.forward(redirect).await
+    }
+
+    /// Returns the distinct recipients for the queue. Their bounces name the address that the
+    /// sender used, not the target (RFC 3461 §5.2.7).
+    fn recipients<'a>(&self, targets: impl Iterator<Item = &'a Address>) -> Vec<QueuedRecipient> {
+        let recipient = self.attempt.recipient;
+        let given = recipient.original;
+        let original = match given.filter(|(_, named)| Address::parse_lenient(named).is_ok()) {
+            Some((kind, named)) => (kind.to_owned(), named.to_owned()),
+            None => {
+                let named = recipient.envelope_to.to_string();
+                let kind = if named.is_ascii() { "rfc822" } else { "utf-8" };
+                (kind.to_owned(), named)
+            }
+        };
+        // The delivery to this account has already been reported as the success.
+        let notify = recipient.notify.map(|notify| QueuedDsnNotify {
+            success: false,
+            ..notify
+        });
+        let mut targets: Vec<&Address> = targets.collect();
+        targets.sort_unstable();
+        targets.dedup();
+        let queued = |address: &Address| QueuedRecipient {
+            address: address.clone(),
+            original_recipient: Some(original.clone()),
+            notify,
+            last_diagnostic: None,
+        };
+        targets.into_iter().map(queued).collect()
+    }
+
+    fn refuse(&mut self, action: &Action, target: &str, refusal: Refusal) {
+        let why = match refusal {
+            Refusal::Expected(why) => why.to_owned(),
+            Refusal::Fault(why) => {
+                self.fail(action, &format!("cannot forward to {target}: {why}"));
+                why
+            }
+        };
+        let event = Event::NotRedirected(target.to_owned(), why);
+        self.plan.events.push(event);
+    }
+}
+
+/// Returns the complete fields with this name.
+fn fields<'a>(header: &'a [u8], name: &str) -> Vec<&'a [u8]> {
+    let named = parse_header_fields(header).filter(|field| field.has_name(name));
+    named.map(|field| field.raw).collect()
+}
+
+/// Returns the fields that speak for the author: all but trace fields and `X-` fields.
+fn authors_fields(header: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let is_authors = |field: &HeaderField<'_>| {
+        !matches!(field.name, [b'x' | b'X', b'-', ..])
+            && !["Return-Path", "Received", MARK_FIELD]
+                .iter()
+                .any(|name| field.has_name(name))
+    };
+    parse_header_fields(header)
+        .filter(is_authors)
+        .map(|field| field.raw)
+}
+
+/// Length of a leading `Return-Path` field, which only the final delivery adds (RFC 5321 §4.4).
+fn return_path_len(header: &[u8]) -> usize {
+    let first = parse_header_fields(header).next();
+    let path = first.filter(|field| field.has_name("Return-Path"));
+    path.map_or(0, |field| field.raw.len())
+}

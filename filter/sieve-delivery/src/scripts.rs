@@ -1,0 +1,300 @@
+//! Cache of compiled scripts, and the chain that runs for a recipient.
+//!
+//! An account's entry may be stale or missing: the shard then refuses the delivery, and the entry is
+//! reloaded. Entries of the site and of domains are checked against the directory for each message.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use mailrook_sieve::{CompileErrors, CompileOptions, Script, ScriptRef, SetCompiler, compile};
+use mailrook_sieve_mail::Setting;
+use mailrook_sieve_store::{
+    AFTER, BEFORE, SieveError, SieveSnapshot, SieveStore, forwarding_script, vacation_script,
+};
+use mailrook_store_api::StoreError;
+use mailrook_types::{AccountId, Domain};
+use moka::{policy::EvictionPolicy, sync::Cache};
+use tokio::{sync::Mutex, task::spawn_blocking};
+
+use crate::account_locks::AccountLocks;
+
+/// Memory for the scripts of accounts, and again for shared ones: thousands of typical scripts.
+const CACHE_BYTES_MAX: u64 = 128 << 20;
+
+/// Estimated memory of a cache entry apart from its scripts.
+const ENTRY_OVERHEAD_BYTES: usize = 512;
+
+type Compiled = Result<Arc<Script>, CompileErrors>;
+
+/// Scripts of an account, a domain or the site.
+#[derive(Default)]
+pub(crate) struct ScriptSet {
+    /// Sieve state of the account, or version of the shared scripts.
+    pub(crate) state: u64,
+    by_name: BTreeMap<String, Compiled>,
+    /// An account's forwarding, vacation and active script.
+    active: Vec<(String, Option<Setting>, Compiled)>,
+}
+
+/// Script with its place in a chain.
+pub(crate) struct ChainScript {
+    pub(crate) name: String,
+    pub(crate) script: Arc<Script>,
+    pub(crate) joins_next: bool,
+    pub(crate) setting: Option<Setting>,
+    /// False for a script of the site or a domain.
+    pub(crate) is_users: bool,
+}
+
+/// Error of a script.
+#[derive(Clone, Debug)]
+pub(crate) struct Failure {
+    pub(crate) script: String,
+    pub(crate) setting: Option<Setting>,
+    pub(crate) error: String,
+    pub(crate) is_users: bool,
+}
+
+/// Scripts that run for one recipient.
+#[derive(Default)]
+pub(crate) struct Chain {
+    pub(crate) scripts: Vec<ChainScript>,
+    /// Scripts that no longer compile. They are left out.
+    pub(crate) failures: Vec<Failure>,
+    own: Option<Arc<ScriptSet>>,
+    site: Option<Arc<ScriptSet>>,
+}
+
+/// Compiled scripts of this process.
+pub(crate) struct ScriptCache {
+    store: SieveStore,
+    accounts: Cache<AccountId, Arc<ScriptSet>>,
+    loading_accounts: AccountLocks,
+    /// By domain; `None` for the site.
+    shared: Cache<Option<Domain>, Arc<ScriptSet>>,
+    loading_shared: Mutex<()>,
+}
+
+impl ScriptCache {
+    pub(crate) fn new(store: SieveStore) -> ScriptCache {
+        ScriptCache {
+            store,
+            accounts: new_cache(),
+            loading_accounts: AccountLocks::default(),
+            shared: new_cache(),
+            loading_shared: Mutex::new(()),
+        }
+    }
+
+    /// Returns the account's scripts as last seen; `None` is the guess that it has none.
+    pub(crate) fn cached(&self, account: AccountId) -> Option<Arc<ScriptSet>> {
+        self.accounts.get(&account)
+    }
+
+    /// Returns the account's scripts after the shard has refused the state `stale`.
+    pub(crate) async fn reload(
+        &self,
+        account: AccountId,
+        stale: u64,
+    ) -> Result<Option<Arc<ScriptSet>>, StoreError> {
+        let lock = self.loading_accounts.get(account);
+        let _loading = lock.lock().await;
+        if let Some(newer) = self.cached(account).filter(|set| set.state != stale) {
+            return Ok(Some(newer));
+        }
+        let snapshot = match self.store.for_delivery(account).await {
+            Ok(snapshot) => snapshot,
+            // The delivery reports that.
+            Err(SieveError::NoSuchAccount) => SieveSnapshot::default(),
+            Err(error) => return Err(StoreError::Unavailable(error.to_string())),
+        };
+        if snapshot.sieve.delivery_state() == 0 {
+            self.accounts.invalidate(&account);
+            return Ok(None);
+        }
+        let set = compile_off_thread(move || ScriptSet::of_account(&snapshot)).await?;
+        self.accounts.insert(account, Arc::clone(&set));
+        Ok(Some(set))
+    }
+
+    /// Puts the site's and the domain's scripts of `version` around an account's `own`.
+    pub(crate) async fn chain(
+        &self,
+        own: Option<Arc<ScriptSet>>,
+        domain: &Domain,
+        version: u64,
+    ) -> Result<Chain, StoreError> {
+        let site = self.shared(None, version).await?;
+        let of_domain = self.shared(Some(domain), version).await?;
+        let mut chain = Chain::default();
+        chain.push_shared(site.as_deref(), "site", BEFORE);
+        chain.push_shared(of_domain.as_deref(), domain.as_str(), BEFORE);
+        for (name, setting, compiled) in own.iter().flat_map(|own| &own.active) {
+            chain.push(name.clone(), *setting, compiled, true);
+        }
+        // Forwarding, vacation and the user's script act as one script.
+        if let Some(last) = chain.scripts.last_mut() {
+            last.joins_next = false;
+        }
+        chain.push_shared(of_domain.as_deref(), domain.as_str(), AFTER);
+        chain.push_shared(site.as_deref(), "site", AFTER);
+        Ok(Chain { own, site, ..chain })
+    }
+
+    async fn shared(
+        &self,
+        domain: Option<&Domain>,
+        version: u64,
+    ) -> Result<Option<Arc<ScriptSet>>, StoreError> {
+        if version == 0 {
+            return Ok(None);
+        }
+        let key = domain.cloned();
+        let cached = || self.shared.get(&key).filter(|set| set.state == version);
+        if let Some(set) = cached() {
+            return Ok(Some(set));
+        }
+        let _loading = self.loading_shared.lock().await;
+        if let Some(set) = cached() {
+            return Ok(Some(set));
+        }
+        let scripts = self.store.shared_scripts(domain).await?;
+        let set = compile_off_thread(move || ScriptSet {
+            state: version,
+            by_name: (scripts.into_iter())
+                .map(|script| (script.name, compiled(&script.text)))
+                .collect(),
+            active: Vec::new(),
+        });
+        let set = set.await?;
+        self.shared.insert(key, Arc::clone(&set));
+        Ok(Some(set))
+    }
+}
+
+impl Chain {
+    /// Sieve state of the account.
+    pub(crate) fn state(&self) -> u64 {
+        self.own.as_ref().map_or(0, |own| own.state)
+    }
+
+    /// Looks up a script for `include`.
+    pub(crate) fn included(&self, script: &ScriptRef) -> Option<Compiled> {
+        let set = if script.global { &self.site } else { &self.own };
+        set.as_ref()?.by_name.get(&script.name).cloned()
+    }
+
+    /// Describes an error in a line of the script at `index`. A setting has no lines to show.
+    pub(crate) fn failure(&self, index: usize, line: u32, cause: &str) -> Failure {
+        let entry = self.scripts.get(index);
+        let setting = entry.and_then(|entry| entry.setting);
+        Failure {
+            script: entry.map(|entry| entry.name.clone()).unwrap_or_default(),
+            setting,
+            error: match setting {
+                Some(_) => cause.to_owned(),
+                None => format!("line {line}: {cause}"),
+            },
+            is_users: entry.is_none_or(|entry| entry.is_users),
+        }
+    }
+
+    fn push_shared(&mut self, set: Option<&ScriptSet>, owner: &str, name: &str) {
+        if let Some(compiled) = set.and_then(|set| set.by_name.get(name)) {
+            self.push(format!("{owner}/{name}"), None, compiled, false);
+        }
+    }
+
+    fn push(
+        &mut self,
+        name: String,
+        setting: Option<Setting>,
+        compiled: &Compiled,
+        is_users: bool,
+    ) {
+        match compiled {
+            Ok(script) => self.scripts.push(ChainScript {
+                name,
+                script: Arc::clone(script),
+                joins_next: is_users,
+                setting,
+                is_users,
+            }),
+            Err(errors) => self.failures.push(Failure {
+                script: name,
+                setting,
+                error: (errors.0.first().map(|error| match setting {
+                    Some(_) => error.message.clone(),
+                    None => error.to_string(),
+                }))
+                .unwrap_or_default(),
+                is_users,
+            }),
+        }
+    }
+}
+
+impl ScriptSet {
+    fn of_account(snapshot: &SieveSnapshot) -> ScriptSet {
+        let sieve = &snapshot.sieve;
+        let mut set = ScriptSet {
+            state: sieve.delivery_state(),
+            ..ScriptSet::default()
+        };
+        for (name, setting, text) in [
+            (
+                "forwarding",
+                Setting::Forwarding,
+                forwarding_script(&sieve.forwarding),
+            ),
+            ("vacation", Setting::Vacation, vacation_script(sieve)),
+        ] {
+            let script =
+                text.map(|text| (name.to_owned(), Some(setting), compiled(text.as_bytes())));
+            set.active.extend(script);
+        }
+        // The active script comes first, so that the others cannot use up its memory.
+        let mut scripts = Vec::from_iter(&sieve.scripts);
+        scripts.sort_by_key(|info| sieve.active != Some(info.id));
+        let mut compiler = SetCompiler::default();
+        for info in scripts {
+            let Some(text) = snapshot.text(info.id) else {
+                continue;
+            };
+            let script = compiler.compile(text).map(Arc::new);
+            if sieve.active == Some(info.id) {
+                set.active.push((info.name.clone(), None, script.clone()));
+            }
+            set.by_name.insert(info.name.clone(), script);
+        }
+        set
+    }
+
+    fn memory_bytes(&self) -> usize {
+        let active = self.active.iter().map(|(.., script)| script);
+        let mut scripts = Vec::from_iter(self.by_name.values().chain(active).flatten());
+        // The active script counts once: an entry that outweighs the cache would never be kept.
+        scripts.sort_by_key(|script| Arc::as_ptr(script));
+        scripts.dedup_by_key(|script| Arc::as_ptr(script));
+        let bytes = scripts.iter().map(|script| script.memory_bytes());
+        ENTRY_OVERHEAD_BYTES + bytes.sum::<usize>()
+    }
+}
+
+fn compiled(text: &[u8]) -> Compiled {
+    compile(text, &CompileOptions::default()).map(Arc::new)
+}
+
+async fn compile_off_thread(
+    work: impl FnOnce() -> ScriptSet + Send + 'static,
+) -> Result<Arc<ScriptSet>, StoreError> {
+    let set = spawn_blocking(work).await.map(Arc::new);
+    set.map_err(|error| StoreError::Internal(error.to_string()))
+}
+
+fn new_cache<K: std::hash::Hash + Eq + Send + Sync + 'static>() -> Cache<K, Arc<ScriptSet>> {
+    Cache::builder()
+        .max_capacity(CACHE_BYTES_MAX)
+        .eviction_policy(EvictionPolicy::lru())
+        .weigher(|_, set: &Arc<ScriptSet>| u32::try_from(set.memory_bytes()).unwrap_or(u32::MAX))
+        .build()
+}

@@ -1,0 +1,5 @@
+//! Deliveries through scripts, on the in-memory store.
+
+mod actions;
+mod exactly_once;
+mod rig;

@@ -1,0 +1,101 @@
+//! Errors, with their codes in ManageSieve and JMAP.
+
+use mailrook_sieve::CompileErrors;
+use mailrook_store_api::{
+    StoreError,
+    shard::{LEVEL_SIEVE, ScriptId, SieveRefusal, limits::SCRIPTS_BYTES_MAX},
+};
+use thiserror::Error;
+
+/// Failure of a [`SieveStore`](crate::SieveStore) call. Nothing has changed, except perhaps after
+/// [`SieveError::Store`]. All texts but that variant's are meant for the user.
+///
+/// Each variant names its ManageSieve response code (RFC 5804 §1.3) and its JMAP error (RFC 9661
+/// §2.4, RFC 8620 §5.3).
+#[derive(Clone, Debug, Error)]
+pub enum SieveError {
+    /// `NONEXISTENT`; `notFound`.
+    #[error("no such script")]
+    NoSuchScript,
+    /// `ACTIVE`; `sieveIsActive`.
+    #[error("the script is active; deactivate it first")]
+    ScriptIsActive,
+    /// `ALREADYEXISTS`; `alreadyExists` with this `existingId`.
+    #[error("a script with that name already exists")]
+    AlreadyExists(ScriptId),
+    /// `QUOTA/MAXSIZE`; `tooLarge`. Holds the limit in bytes.
+    #[error("the script is larger than {0} bytes")]
+    TooLarge(u64),
+    /// `QUOTA/MAXSCRIPTS`; `overQuota`.
+    #[error("the account has the maximum number of scripts; delete one first")]
+    TooManyScripts,
+    /// `QUOTA`; `overQuota`.
+    #[error("the account's scripts would exceed {SCRIPTS_BYTES_MAX} bytes in total")]
+    NoSpace,
+    /// No code; `invalidProperties` for `name`.
+    #[error("invalid script name: {0}")]
+    InvalidName(&'static str),
+    /// No code; `invalidSieve`. Displays one error per line.
+    #[error("{0}")]
+    InvalidScript(CompileErrors),
+    /// Invalid or forbidden vacation or forwarding: `invalidProperties`.
+    #[error("{reason}")]
+    InvalidSetting {
+        /// JMAP name of the property: `subject`, `textBody`, `htmlBody`, `fromDate`, `toDate` or
+        /// `targets`.
+        property: &'static str,
+        /// Explanation for the user.
+        reason: String,
+    },
+    /// `stateMismatch`.
+    #[error("the scripts or settings were changed by someone else")]
+    StateMismatch,
+    /// The account was removed: `accountNotFound`.
+    #[error("the account does not exist")]
+    NoSuchAccount,
+    /// Not all nodes support Sieve yet: `TRYLATER`; `forbidden`.
+    #[error(
+        "Sieve needs feature level {LEVEL_SIEVE}, which the cluster has once all nodes are upgraded"
+    )]
+    NotSupportedYet,
+    /// Any other permanent refusal: no code; `forbidden`.
+    #[error("{0}")]
+    Refused(String),
+    /// `TRYLATER`; `serverUnavailable` or `serverFail`.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl SieveError {
+    /// ManageSieve response code (RFC 5804 §1.3), if there is one.
+    pub fn response_code(&self) -> Option<&'static str> {
+        match self {
+            SieveError::NoSuchScript => Some("NONEXISTENT"),
+            SieveError::ScriptIsActive => Some("ACTIVE"),
+            SieveError::AlreadyExists(_) => Some("ALREADYEXISTS"),
+            SieveError::TooLarge(_) => Some("QUOTA/MAXSIZE"),
+            SieveError::TooManyScripts => Some("QUOTA/MAXSCRIPTS"),
+            SieveError::NoSpace => Some("QUOTA"),
+            SieveError::NotSupportedYet | SieveError::Store(_) => Some("TRYLATER"),
+            SieveError::InvalidName(_)
+            | SieveError::InvalidScript(_)
+            | SieveError::InvalidSetting { .. }
+            | SieveError::StateMismatch
+            | SieveError::NoSuchAccount
+            | SieveError::Refused(_) => None,
+        }
+    }
+}
+
+impl From<SieveRefusal> for SieveError {
+    fn from(refusal: SieveRefusal) -> SieveError {
+        match refusal {
+            SieveRefusal::StateMismatch => SieveError::StateMismatch,
+            SieveRefusal::NoSuchScript => SieveError::NoSuchScript,
+            SieveRefusal::ScriptIsActive => SieveError::ScriptIsActive,
+            SieveRefusal::NameTaken(id) => SieveError::AlreadyExists(id),
+            SieveRefusal::TooManyScripts => SieveError::TooManyScripts,
+            SieveRefusal::NoSpace => SieveError::NoSpace,
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! The one interface through which ManageSieve, JMAP, administrators and delivery read and change
+//! Sieve scripts, vacation and forwarding: [`SieveStore`].
+//!
+//! | data | stored | methods |
+//! |---|---|---|
+//! | a user's scripts | with the account | `list`, `get`, `check`, `have_space`, `put`, `create`, `update`, `rename`, `activate`, `delete` |
+//! | vacation, forwarding | with the account | `list`, `set_vacation`, `set_forwarding` |
+//! | scripts of the site and of domains | in the directory | `shared_scripts`, `put_shared`, `delete_shared` |
+//!
+//! Every change is validated first, is applied exactly once, and wakes the account's watchers.
+//! Scripts, vacation and forwarding each have a state number in [`AccountSieve`]; in decimal it is
+//! the JMAP state string. `if_in_state` makes a change conditional on it.
+//!
+//! Delivery reads [`SieveStore::for_delivery`] and caches the result by
+//! [`AccountSieve::delivery_state`], and reads [`SieveStore::shared_scripts`] and caches it by
+//! [`SieveStore::shared_version`]. [`vacation_script`] and [`forwarding_script`] turn the settings
+//! into Sieve.
+//!
+//! *Architecture Invariant:* this crate knows no protocol and runs no script. It reaches the store
+//! only through the traits of `store/api`.
+
+mod error;
+mod generate;
+mod includes;
+mod name;
+mod redirects;
+mod restore;
+mod settings;
+mod shared;
+mod store;
+#[cfg(test)]
+mod tests;
+
+pub use error::SieveError;
+pub use generate::{forwarding_script, vacation_script};
+pub use mailrook_config::SieveConfig;
+pub use mailrook_sieve::{CompileErrors, Diagnostic};
+pub use mailrook_store_api::{
+    meta::SharedScript,
+    shard::{
+        AccountSieve, Forwarding, LEVEL_SIEVE, ScriptId, ScriptInfo, ScriptRef, ScriptSelection,
+        SieveChanged, SieveSnapshot, Vacation,
+    },
+};
+pub use name::{SCRIPT_NAME_BYTES_MAX, check_script_name};
+pub use settings::{VACATION_BODY_BYTES_MAX, VACATION_SUBJECT_BYTES_MAX};
+pub use shared::{AFTER, BEFORE};
+pub use store::{SavedScript, SieveStore, StoredScript};

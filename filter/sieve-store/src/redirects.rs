@@ -1,0 +1,136 @@
+//! Checks of the targets of redirects and forwarding. Delivery has the last word, so a target that
+//! is already stored is never refused: the user must be able to change the rest.
+
+use std::collections::HashSet;
+
+use mailrook_sieve::{CompileErrors, Diagnostic, Script};
+use mailrook_store_api::{StoreError, meta::RecipientResolution};
+use mailrook_types::{AccountId, Address};
+
+use crate::{ScriptSelection, SieveError, SieveStore};
+
+/// Maximum distinct redirect addresses of a script that are looked up on upload. Delivery checks
+/// all of them anyway.
+const REDIRECT_LOOKUPS_MAX: usize = 100;
+
+/// Treatment of a new `redirect` whose target is allowed, but cannot be reached.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BadTarget {
+    Warn,
+    Refuse,
+}
+
+impl SieveStore {
+    /// Returns the reason if the site forbids users to forward or redirect to `target`.
+    pub async fn forwarding_refusal(&self, target: &Address) -> Result<Option<String>, StoreError> {
+        let config = self.config();
+        if config.redirects_max == 0 {
+            return Ok(Some("this site does not allow forwarding".to_owned()));
+        }
+        if config.remote_forwarding || self.directory.has_domain(&target.domain).await? {
+            return Ok(None);
+        }
+        Ok(Some(format!(
+            "this site does not allow forwarding to remote addresses such as {target}"
+        )))
+    }
+
+    /// Returns the reason if delivery would keep the account's mail instead of sending it to
+    /// `target`.
+    pub async fn forwarding_obstacle(
+        &self,
+        account: AccountId,
+        target: &Address,
+    ) -> Result<Option<String>, StoreError> {
+        if let Some(reason) = self.forwarding_refusal(target).await? {
+            return Ok(Some(reason));
+        }
+        Ok(match self.directory.resolve(target).await? {
+            RecipientResolution::NoSuchUser => Some(format!("the address {target} does not exist")),
+            RecipientResolution::TooManyTargets => {
+                Some(format!("{target} has too many recipients"))
+            }
+            RecipientResolution::Local {
+                accounts,
+                elsewhere,
+                external,
+            } if elsewhere.is_empty()
+                && external.iter().all(|to| to.account == Some(account))
+                && accounts.iter().all(|to| to.account == account) =>
+            {
+                Some(format!("{target} is this account's own address"))
+            }
+            RecipientResolution::Local { .. } | RecipientResolution::NotLocal => None,
+        })
+    }
+
+    /// Returns the reason if the account's mail would not reach `target`.
+    pub(crate) async fn target_problem(
+        &self,
+        account: AccountId,
+        target: &Address,
+    ) -> Result<Option<String>, StoreError> {
+        if let Some(reason) = self.forwarding_obstacle(account, target).await? {
+            return Ok(Some(reason));
+        }
+        let domain = target.domain.as_str();
+        // A bracket starts an address literal (RFC 5321 §4.1.3).
+        let is_complete = domain.contains(['.', '['])
+            || self.routed_domains.iter().any(|routed| routed == domain)
+            || self.directory.has_domain(&target.domain).await?;
+        Ok((!is_complete).then(|| {
+            format!("the domain of {target} is incomplete: it needs an ending such as .com")
+        }))
+    }
+
+    /// Returns warnings about a script's literal redirects, or refuses the first new one that the
+    /// site forbids or that `bad_target` rules out. Targets of the `stored` scripts are not new.
+    pub(crate) async fn check_redirects(
+        &self,
+        account: AccountId,
+        script: &Script,
+        stored: ScriptSelection,
+        bad_target: BadTarget,
+    ) -> Result<Vec<Diagnostic>, SieveError> {
+        let mut seen = HashSet::new();
+        let distinct: Vec<(u32, Address)> = targets(script)
+            .filter(|(_, target)| seen.insert(target.to_lowercase()))
+            .take(REDIRECT_LOOKUPS_MAX)
+            .collect();
+        let (mut warnings, mut refusals) = (Vec::new(), Vec::new());
+        for (line, target) in distinct {
+            let Some(message) = self.target_problem(account, &target).await? else {
+                continue;
+            };
+            let warning = Diagnostic {
+                line,
+                column: 1,
+                message,
+            };
+            if bad_target == BadTarget::Refuse || self.forwarding_refusal(&target).await?.is_some()
+            {
+                refusals.push((target.to_lowercase(), warning.clone()));
+            }
+            warnings.push(warning);
+        }
+        if !refusals.is_empty() {
+            for (_, text) in self.snapshot(account, stored).await?.texts {
+                let script = self.compile_stored(&text).await?.unwrap_or_default();
+                for (_, known) in targets(&script) {
+                    let known = known.to_lowercase();
+                    refusals.retain(|(target, _)| *target != known);
+                }
+            }
+        }
+        match refusals.into_iter().next() {
+            Some((_, error)) => Err(SieveError::InvalidScript(CompileErrors(vec![error]))),
+            None => Ok(warnings),
+        }
+    }
+}
+
+/// Line and target of each `redirect` without variables.
+fn targets(script: &Script) -> impl Iterator<Item = (u32, Address)> {
+    let redirects = script.redirects().iter();
+    redirects.filter_map(|(line, target)| Some((*line, Address::parse_lenient(target).ok()?)))
+}

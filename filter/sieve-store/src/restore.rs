@@ -1,0 +1,36 @@
+//! Restore of an account's data from a backup. The data was valid when it was saved, so it is not
+//! checked against today's configuration and addresses; delivery enforces those.
+
+use mailrook_store_api::shard::{ScriptText, SieveChange, limits::SCRIPTS_MAX};
+use mailrook_types::AccountId;
+
+use crate::{Forwarding, SieveError, SieveStore, check_script_name};
+
+impl SieveStore {
+    /// Adds an inactive script. An existing one is never replaced.
+    pub async fn restore_script(
+        &self,
+        account: AccountId,
+        name: &str,
+        text: Vec<u8>,
+    ) -> Result<(), SieveError> {
+        check_script_name(name)?;
+        let change = SieveChange::Put {
+            name: name.to_owned(),
+            text: ScriptText::Inline(text),
+            may_replace: false,
+            scripts_max: SCRIPTS_MAX,
+        };
+        self.change(account, change, None).await.map(drop)
+    }
+
+    /// Sets the forwarding of an account that has never had one. Its targets may be restored later.
+    pub async fn restore_forwarding(
+        &self,
+        account: AccountId,
+        forwarding: Forwarding,
+    ) -> Result<(), SieveError> {
+        let change = SieveChange::SetForwarding(forwarding);
+        self.change(account, change, Some(0)).await.map(drop)
+    }
+}

@@ -1,0 +1,110 @@
+//! Validation and storage of vacation and forwarding.
+
+use mailrook_store_api::shard::SieveChange;
+use mailrook_types::{AccountId, Address, Timestamp};
+
+use crate::{Forwarding, SieveChanged, SieveError, SieveStore, Vacation};
+
+/// Maximum length of a vacation subject: one header line (RFC 5322 §2.1.1).
+pub const VACATION_SUBJECT_BYTES_MAX: usize = 998;
+
+/// Maximum size of a vacation's text body, and of its HTML body: several pages.
+pub const VACATION_BODY_BYTES_MAX: usize = 32 << 10;
+
+/// End of the year 9999, the last that a Sieve date can express.
+const DATE_MAX: Timestamp = Timestamp::from_secs(253_402_300_799);
+
+impl SieveStore {
+    /// Replaces the vacation. `if_in_state` refers to `vacation_state`. To change only some fields,
+    /// read it with [`SieveStore::list`] and pass that state.
+    pub async fn set_vacation(
+        &self,
+        account: AccountId,
+        vacation: Vacation,
+        if_in_state: Option<u64>,
+    ) -> Result<SieveChanged, SieveError> {
+        check_vacation(&vacation)?;
+        let change = SieveChange::SetVacation(vacation);
+        self.change(account, change, if_in_state).await
+    }
+
+    /// Replaces the forwarding, without repeated targets. `if_in_state` refers to
+    /// `forwarding_state`.
+    ///
+    /// # Errors
+    /// [`SieveError::InvalidSetting`] if there are more targets than `redirects_max`, or one is
+    /// forbidden, is an unknown local address, has an incomplete domain, or is the account itself.
+    /// Targets that are already stored may stay.
+    pub async fn set_forwarding(
+        &self,
+        account: AccountId,
+        forwarding: Forwarding,
+        if_in_state: Option<u64>,
+    ) -> Result<SieveChanged, SieveError> {
+        let stored = self.list(account).await?.forwarding.targets;
+        let mut has_new = false;
+        let mut targets: Vec<Address> = Vec::new();
+        for target in forwarding.targets {
+            let folded = target.to_lowercase();
+            if targets.iter().any(|known| known.to_lowercase() == folded) {
+                continue;
+            }
+            if !stored.iter().any(|known| known.to_lowercase() == folded) {
+                has_new = true;
+                if let Some(reason) = self.target_problem(account, &target).await? {
+                    return Err(invalid("targets", reason));
+                }
+            }
+            targets.push(target);
+            let max = self.config().redirects_max;
+            if has_new && targets.len() as u64 > max {
+                let reason = format!("this site allows at most {max} forwarding targets");
+                return Err(invalid("targets", reason));
+            }
+        }
+        let change = SieveChange::SetForwarding(Forwarding {
+            targets,
+            keep_copy: forwarding.keep_copy,
+        });
+        self.change(account, change, if_in_state).await
+    }
+}
+
+fn check_vacation(vacation: &Vacation) -> Result<(), SieveError> {
+    let subject = vacation.subject.as_deref().unwrap_or_default();
+    if subject.len() > VACATION_SUBJECT_BYTES_MAX || subject.chars().any(char::is_control) {
+        let reason =
+            format!("the subject must be one line of at most {VACATION_SUBJECT_BYTES_MAX} bytes");
+        return Err(invalid("subject", reason));
+    }
+    for (property, body) in [
+        ("textBody", &vacation.text_body),
+        ("htmlBody", &vacation.html_body),
+    ] {
+        let body = body.as_deref().unwrap_or_default();
+        if body.len() > VACATION_BODY_BYTES_MAX || body.contains('\0') {
+            let reason =
+                format!("the text must have at most {VACATION_BODY_BYTES_MAX} bytes, and no NUL");
+            return Err(invalid(property, reason));
+        }
+    }
+    for (property, date) in [("fromDate", vacation.from), ("toDate", vacation.until)] {
+        if date.is_some_and(|date| date < Timestamp(0) || date > DATE_MAX) {
+            return Err(invalid(
+                property,
+                "the year must be 1970 to 9999".to_owned(),
+            ));
+        }
+    }
+    match vacation.from.zip(vacation.until) {
+        Some((from, until)) if vacation.is_enabled && until <= from => {
+            let reason = "the vacation must end after it starts".to_owned();
+            Err(invalid("toDate", reason))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn invalid(property: &'static str, reason: String) -> SieveError {
+    SieveError::InvalidSetting { property, reason }
+}

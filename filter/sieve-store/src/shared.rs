@@ -1,0 +1,108 @@
+//! Scripts of the site and of domains. Those named [`BEFORE`] and [`AFTER`] run around every
+//! user's own; the site's other scripts are for `include :global` (RFC 6609).
+
+use mailrook_store_api::{
+    StoreError,
+    meta::{
+        MetaAnswer, MetaCommand, MetaQuery, MetaReply, SETTING_SHARED_SCRIPTS_VERSION,
+        SHARED_SCRIPT_BYTES_MAX,
+    },
+    unexpected_reply,
+};
+use mailrook_types::Domain;
+
+use crate::{Diagnostic, LEVEL_SIEVE, SharedScript, SieveError, SieveStore, check_script_name};
+
+/// Name of the site's or a domain's script that runs before the user's.
+pub const BEFORE: &str = "before";
+
+/// Name of the site's or a domain's script that runs after the user's.
+pub const AFTER: &str = "after";
+
+impl SieveStore {
+    /// Returns a number that changes with every change of a site or domain script; zero if there
+    /// has never been one. This is a local read under the node's directory lease. Scripts read
+    /// afterwards are at least as new, and may be cached under it.
+    pub async fn shared_version(&self) -> Result<u64, StoreError> {
+        let value = self.directory.setting(SETTING_SHARED_SCRIPTS_VERSION);
+        let Some(value) = value.await? else {
+            return Ok(0);
+        };
+        let bytes = value.try_into().map_err(|value| unexpected_reply(&value))?;
+        Ok(u64::from_be_bytes(bytes))
+    }
+
+    /// Reads all scripts of a domain, or of the site, ascending by name. This queries the
+    /// directory's leader.
+    pub async fn shared_scripts(
+        &self,
+        domain: Option<&Domain>,
+    ) -> Result<Vec<SharedScript>, StoreError> {
+        if !self.mailstore.has_feature_level(LEVEL_SIEVE).await? {
+            return Ok(Vec::new());
+        }
+        let query = MetaQuery::SharedScripts(domain.cloned());
+        match self.directory.query(query).await? {
+            MetaAnswer::SharedScripts(scripts) => Ok(scripts),
+            other => Err(unexpected_reply(&other)),
+        }
+    }
+
+    /// Checks and stores a script of a domain, or of the site, and returns its warnings.
+    pub async fn put_shared(
+        &self,
+        domain: Option<&Domain>,
+        name: &str,
+        text: &[u8],
+    ) -> Result<Vec<Diagnostic>, SieveError> {
+        check_script_name(name)?;
+        if domain.is_some() && name != BEFORE && name != AFTER {
+            let problem = "a domain's script must be named \"before\" or \"after\"";
+            return Err(SieveError::InvalidName(problem));
+        }
+        let is_miscased = |special: &str| name != special && name.eq_ignore_ascii_case(special);
+        if is_miscased(BEFORE) || is_miscased(AFTER) {
+            let problem =
+                "write \"before\" and \"after\" in lower case, or the script will not run";
+            return Err(SieveError::InvalidName(problem));
+        }
+        if text.len() > SHARED_SCRIPT_BYTES_MAX {
+            return Err(SieveError::TooLarge(SHARED_SCRIPT_BYTES_MAX as u64));
+        }
+        let script = self.compile_unrestricted(text).await?;
+        self.write_shared(domain, name, Some(text.to_vec())).await?;
+        Ok(script.warnings().to_vec())
+    }
+
+    /// Deletes a script of a domain, or of the site.
+    pub async fn delete_shared(
+        &self,
+        domain: Option<&Domain>,
+        name: &str,
+    ) -> Result<(), SieveError> {
+        let scripts = self.shared_scripts(domain).await?;
+        if !scripts.iter().any(|script| script.name == name) {
+            return Err(SieveError::NoSuchScript);
+        }
+        self.write_shared(domain, name, None).await
+    }
+
+    async fn write_shared(
+        &self,
+        domain: Option<&Domain>,
+        name: &str,
+        text: Option<Vec<u8>>,
+    ) -> Result<(), SieveError> {
+        self.require_level().await?;
+        let command = MetaCommand::PutSharedScript {
+            domain: domain.cloned(),
+            name: name.to_owned(),
+            text,
+        };
+        match self.directory.command(command).await? {
+            MetaReply::Done => Ok(()),
+            MetaReply::Refused(refusal) => Err(SieveError::Refused(refusal.to_string())),
+            other => Err(unexpected_reply(&other).into()),
+        }
+    }
+}

@@ -1,0 +1,388 @@
+//! The service, and its methods for users' scripts.
+
+use std::sync::Arc;
+
+use mailrook_config::{MailRouteConfig, MailRouteDomain, SieveConfig};
+use mailrook_sieve::{CompileOptions, Diagnostic, Limits, Script};
+use mailrook_store_api::{
+    AccountDirectory, Mailstore, StoreError,
+    shard::{
+        AccountOperation, AccountOperationReply, CommandRefusal, ScriptText, ShardAnswer,
+        ShardQuery, SieveChange, SieveOperation, limits::SCRIPTS_BYTES_MAX,
+    },
+    unexpected_reply,
+};
+use mailrook_types::AccountId;
+use tokio::sync::Semaphore;
+
+use crate::{
+    AccountSieve, LEVEL_SIEVE, ScriptId, ScriptInfo, ScriptRef, ScriptSelection, SieveChanged,
+    SieveError, SieveSnapshot, check_script_name, redirects::BadTarget,
+};
+
+/// Maximum concurrent compilations, so that uploads of large scripts cannot occupy all cores.
+const COMPILATIONS_MAX: usize = 2;
+
+/// Access to Sieve scripts, vacation and forwarding. Clones are cheap.
+///
+/// Below [`LEVEL_SIEVE`], reads find nothing and changes fail with
+/// [`SieveError::NotSupportedYet`].
+#[derive(Clone)]
+pub struct SieveStore {
+    pub(crate) mailstore: Arc<dyn Mailstore>,
+    pub(crate) directory: Arc<dyn AccountDirectory>,
+    config: Arc<SieveConfig>,
+    /// Domains with a route of their own, in lower case.
+    pub(crate) routed_domains: Arc<[String]>,
+    compilations: Arc<Semaphore>,
+}
+
+/// Script with its text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredScript {
+    /// ID, name, size and digest.
+    pub info: ScriptInfo,
+    /// True if it runs at delivery.
+    pub is_active: bool,
+    /// Text, byte for byte as it was stored.
+    pub text: Vec<u8>,
+}
+
+/// Result of storing or renaming a script.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SavedScript {
+    /// ID of the script.
+    pub id: ScriptId,
+    /// State numbers before and after.
+    pub changed: SieveChanged,
+    /// Warnings of the compiler, and about the targets of redirects.
+    pub warnings: Vec<Diagnostic>,
+}
+
+impl SieveStore {
+    /// Creates the service. `directory` should be the cached one.
+    pub fn new(
+        mailstore: Arc<dyn Mailstore>,
+        directory: Arc<dyn AccountDirectory>,
+        config: SieveConfig,
+    ) -> SieveStore {
+        SieveStore {
+            mailstore,
+            directory,
+            config: Arc::new(config),
+            routed_domains: Arc::new([]),
+            compilations: Arc::new(Semaphore::new(COMPILATIONS_MAX)),
+        }
+    }
+
+    /// Accepts targets in the domains that these routes name, even without a dot.
+    pub fn with_routes(mut self, routes: &[MailRouteConfig]) -> SieveStore {
+        let named = routes.iter().filter_map(|route| match &route.domain {
+            MailRouteDomain::Exactly(name) => Some(name.to_string().to_lowercase()),
+            MailRouteDomain::Below(_) | MailRouteDomain::All => None,
+        });
+        self.routed_domains = named.collect();
+        self
+    }
+
+    /// Table `[sieve]` of the configuration.
+    pub fn config(&self) -> &SieveConfig {
+        &self.config
+    }
+
+    /// Configured limits for running a script.
+    pub fn run_limits(&self) -> Limits {
+        Limits {
+            actions_max: self.config.actions_max as usize,
+            redirects_max: self.config.redirects_max as usize,
+            ..Limits::default()
+        }
+    }
+
+    /// Reads the script list, vacation and forwarding, with their state numbers.
+    pub async fn list(&self, account: AccountId) -> Result<AccountSieve, SieveError> {
+        Ok(self.snapshot(account, ScriptSelection::None).await?.sieve)
+    }
+
+    /// Reads one script.
+    pub async fn get(
+        &self,
+        account: AccountId,
+        script: ScriptRef,
+    ) -> Result<StoredScript, SieveError> {
+        let selection = ScriptSelection::One(script.clone());
+        let SieveSnapshot { sieve, mut texts } = self.snapshot(account, selection).await?;
+        let found = sieve.script(&script).zip(texts.pop());
+        let (info, (_, text)) = found.ok_or(SieveError::NoSuchScript)?;
+        Ok(StoredScript {
+            info: info.clone(),
+            is_active: sieve.active == Some(info.id),
+            text,
+        })
+    }
+
+    /// Reads all that delivery needs in one round trip: the settings, and if a script is active,
+    /// the texts of all scripts, since it may include them. Compile them with
+    /// [`CompileOptions::default`], so that lowering `script_size_max` breaks no stored script.
+    pub async fn for_delivery(&self, account: AccountId) -> Result<SieveSnapshot, SieveError> {
+        self.snapshot(account, ScriptSelection::ForDelivery).await
+    }
+
+    /// Reads the script list and the settings together with the selected texts.
+    pub async fn snapshot(
+        &self,
+        account: AccountId,
+        texts: ScriptSelection,
+    ) -> Result<SieveSnapshot, SieveError> {
+        if !self.mailstore.has_feature_level(LEVEL_SIEVE).await? {
+            return Ok(SieveSnapshot::default());
+        }
+        let query = ShardQuery::Sieve { account, texts };
+        match self.mailstore.query(account, query).await? {
+            ShardAnswer::Sieve(snapshot) => Ok(*snapshot),
+            ShardAnswer::NoSuchAccount => Err(SieveError::NoSuchAccount),
+            other => Err(unexpected_reply(&other).into()),
+        }
+    }
+
+    /// Checks a user's script without storing it (RFC 5804 §2.12), and returns its warnings. A
+    /// `redirect` that the site forbids is an error, unless one of the account's scripts has it.
+    pub async fn check(
+        &self,
+        account: AccountId,
+        text: &[u8],
+    ) -> Result<Vec<Diagnostic>, SieveError> {
+        self.check_script(account, text, ScriptSelection::All, BadTarget::Warn)
+            .await
+    }
+
+    /// Checks that a script of `size` bytes could be stored under `name` (RFC 5804 §2.5).
+    pub async fn have_space(
+        &self,
+        account: AccountId,
+        name: &str,
+        size: u64,
+    ) -> Result<(), SieveError> {
+        check_script_name(name)?;
+        self.check_size(size)?;
+        self.require_level().await?;
+        let sieve = self.list(account).await?;
+        let replaced = sieve.script(&ScriptRef::Name(name.to_owned()));
+        if replaced.is_none() && sieve.scripts.len() as u64 >= self.config.scripts_max {
+            return Err(SieveError::TooManyScripts);
+        }
+        let freed = replaced.map_or(0, |info| u64::from(info.size));
+        match sieve.script_bytes() - freed + size > SCRIPTS_BYTES_MAX {
+            true => Err(SieveError::NoSpace),
+            false => Ok(()),
+        }
+    }
+
+    /// Checks and stores a script. One with the same name is replaced, and keeps its ID and
+    /// whether it is active (RFC 5804 §2.6). A `redirect` to an unknown address is only a warning,
+    /// so that scripts can be imported before all accounts exist.
+    pub async fn put(
+        &self,
+        account: AccountId,
+        name: &str,
+        text: &[u8],
+        if_in_state: Option<u64>,
+    ) -> Result<SavedScript, SieveError> {
+        self.store(account, name, text, true, if_in_state).await
+    }
+
+    /// Like [`SieveStore::put`], but fails with [`SieveError::AlreadyExists`] instead of replacing.
+    /// JMAP has no warnings, so a `redirect` to an unknown address is refused.
+    pub async fn create(
+        &self,
+        account: AccountId,
+        name: &str,
+        text: &[u8],
+        if_in_state: Option<u64>,
+    ) -> Result<SavedScript, SieveError> {
+        self.store(account, name, text, false, if_in_state).await
+    }
+
+    /// Atomically changes the name or the text of a script, or both. A `redirect` to an unknown
+    /// address is refused, unless the script has it already.
+    pub async fn update(
+        &self,
+        account: AccountId,
+        script: ScriptRef,
+        name: Option<&str>,
+        text: Option<&[u8]>,
+        if_in_state: Option<u64>,
+    ) -> Result<SavedScript, SieveError> {
+        name.map_or(Ok(()), check_script_name)?;
+        let warnings = match text {
+            Some(text) => {
+                let stored = ScriptSelection::One(script.clone());
+                self.check_script(account, text, stored, BadTarget::Refuse)
+                    .await?
+            }
+            None => Vec::new(),
+        };
+        let change = SieveChange::Update {
+            script,
+            name: name.map(str::to_owned),
+            text: text.map(|text| ScriptText::Inline(text.to_vec())),
+        };
+        saved(self.change(account, change, if_in_state).await?, warnings)
+    }
+
+    /// Renames a script. An active one stays active (RFC 5804 §2.11.1).
+    pub async fn rename(
+        &self,
+        account: AccountId,
+        script: ScriptRef,
+        name: &str,
+        if_in_state: Option<u64>,
+    ) -> Result<SieveChanged, SieveError> {
+        let saved = self.update(account, script, Some(name), None, if_in_state);
+        Ok(saved.await?.changed)
+    }
+
+    /// Makes a script the only active one; `None` deactivates the active one, if any (RFC 5804
+    /// §2.8).
+    pub async fn activate(
+        &self,
+        account: AccountId,
+        script: Option<ScriptRef>,
+        if_in_state: Option<u64>,
+    ) -> Result<SieveChanged, SieveError> {
+        let change = SieveChange::Activate(script);
+        self.change(account, change, if_in_state).await
+    }
+
+    /// Deletes an inactive script (RFC 5804 §2.10).
+    pub async fn delete(
+        &self,
+        account: AccountId,
+        script: ScriptRef,
+        if_in_state: Option<u64>,
+    ) -> Result<SieveChanged, SieveError> {
+        let change = SieveChange::Delete(script);
+        self.change(account, change, if_in_state).await
+    }
+
+    async fn store(
+        &self,
+        account: AccountId,
+        name: &str,
+        text: &[u8],
+        may_replace: bool,
+        if_in_state: Option<u64>,
+    ) -> Result<SavedScript, SieveError> {
+        check_script_name(name)?;
+        let stored = ScriptSelection::One(ScriptRef::Name(name.to_owned()));
+        let bad_target = match may_replace {
+            true => BadTarget::Warn,
+            false => BadTarget::Refuse,
+        };
+        let warnings = self.check_script(account, text, stored, bad_target).await?;
+        let change = SieveChange::Put {
+            name: name.to_owned(),
+            text: ScriptText::Inline(text.to_vec()),
+            may_replace,
+            scripts_max: u32::try_from(self.config.scripts_max).unwrap_or(u32::MAX),
+        };
+        saved(self.change(account, change, if_in_state).await?, warnings)
+    }
+
+    pub(crate) async fn change(
+        &self,
+        account: AccountId,
+        change: SieveChange,
+        if_in_state: Option<u64>,
+    ) -> Result<SieveChanged, SieveError> {
+        self.require_level().await?;
+        if let SieveChange::Update { script, .. }
+        | SieveChange::Activate(Some(script))
+        | SieveChange::Delete(script) = &change
+            && matches!(script, ScriptRef::Name(name) if check_script_name(name).is_err())
+        {
+            return Err(SieveError::NoSuchScript);
+        }
+        let mut sequence = self.mailstore.open_operation_sequence().await?;
+        let operation = AccountOperation::Sieve(SieveOperation {
+            if_in_state,
+            change,
+        });
+        let outcome = self
+            .mailstore
+            .execute_operation(&mut sequence, account, operation);
+        match outcome.await? {
+            Ok(AccountOperationReply::Sieve(outcome)) => Ok(outcome?),
+            Ok(other) => Err(unexpected_reply(&other).into()),
+            Err(CommandRefusal::NoSuchAccount) => Err(SieveError::NoSuchAccount),
+            Err(refusal @ CommandRefusal::Limit(_)) => {
+                Err(SieveError::Refused(refusal.to_string()))
+            }
+            Err(refusal) => Err(StoreError::Unavailable(refusal.to_string()).into()),
+        }
+    }
+
+    pub(crate) async fn require_level(&self) -> Result<(), SieveError> {
+        match self.mailstore.has_feature_level(LEVEL_SIEVE).await? {
+            true => Ok(()),
+            false => Err(SieveError::NotSupportedYet),
+        }
+    }
+
+    /// Checks a user's script that replaces `stored`, and returns its warnings.
+    async fn check_script(
+        &self,
+        account: AccountId,
+        text: &[u8],
+        stored: ScriptSelection,
+        bad_target: BadTarget,
+    ) -> Result<Vec<Diagnostic>, SieveError> {
+        self.check_size(text.len() as u64)?;
+        let script = self.compile_unrestricted(text).await?;
+        let mut warnings = self
+            .check_redirects(account, &script, stored, bad_target)
+            .await?;
+        warnings.extend_from_slice(script.warnings());
+        warnings.sort_by_key(|warning| warning.line);
+        Ok(warnings)
+    }
+
+    /// Compiles a stored script. Returns `None` if it is invalid, as a restored one may be.
+    pub(crate) async fn compile_stored(&self, text: &[u8]) -> Result<Option<Script>, SieveError> {
+        match self.compile_unrestricted(text).await {
+            Ok(script) => Ok(Some(script)),
+            Err(SieveError::InvalidScript(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn check_size(&self, size: u64) -> Result<(), SieveError> {
+        let size_max = self.config.script_size_max.0;
+        match size > size_max {
+            true => Err(SieveError::TooLarge(size_max)),
+            false => Ok(()),
+        }
+    }
+
+    /// Compiles on a blocking thread, without the limits that apply to users.
+    pub(crate) async fn compile_unrestricted(&self, text: &[u8]) -> Result<Script, SieveError> {
+        let permit = Arc::clone(&self.compilations).acquire_owned().await;
+        let text = text.to_vec();
+        let compiling = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            mailrook_sieve::compile(&text, &CompileOptions::default())
+        });
+        let compiled = compiling.await;
+        let compiled = compiled.map_err(|error| StoreError::Internal(error.to_string()))?;
+        compiled.map_err(SieveError::InvalidScript)
+    }
+}
+
+fn saved(changed: SieveChanged, warnings: Vec<Diagnostic>) -> Result<SavedScript, SieveError> {
+    let id = changed.script.ok_or_else(|| unexpected_reply(&changed))?;
+    Ok(SavedScript {
+        id,
+        changed,
+        warnings,
+    })
+}

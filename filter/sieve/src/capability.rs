@@ -1,0 +1,60 @@
+//! Extensions and their names.
+
+/// Extensions to announce in ManageSieve and JMAP.
+pub const CAPABILITIES: &[&str] = &[
+    "body",
+    "comparator-i;ascii-casemap",
+    "comparator-i;ascii-numeric",
+    "comparator-i;octet",
+    "copy",
+    "date",
+    "duplicate",
+    "editheader",
+    "encoded-character",
+    "enotify",
+    "envelope",
+    "environment",
+    "ereject",
+    "extracttext",
+    "fileinto",
+    "foreverypart",
+    "ihave",
+    "imap4flags",
+    "include",
+    "index",
+    "mailbox",
+    "mime",
+    "regex",
+    "reject",
+    "relational",
+    "spamtest",
+    "spamtestplus",
+    "special-use",
+    "subaddress",
+    "vacation",
+    "vacation-seconds",
+    "variables",
+];
+
+/// URI schemes that `notify` supports.
+pub const NOTIFY_METHODS: &[&str] = &["mailto"];
+
+/// Drafts that old scripts require. They are accepted, but not announced.
+const DEPRECATED: &[&str] = &["imapflags", "notify"];
+
+/// Extensions that another one brings with it.
+const IMPLIED: &[(&str, &str)] = &[
+    ("imapflags", "imap4flags"),
+    ("spamtestplus", "spamtest"),
+    ("vacation-seconds", "vacation"),
+];
+
+/// Returns the extensions that requiring `name` enables; none if it is unknown.
+pub(crate) fn enabled_by(name: &[u8]) -> Vec<&'static str> {
+    let known = CAPABILITIES.iter().chain(DEPRECATED).copied();
+    let implied = IMPLIED.iter().filter(|(by, _)| by.as_bytes() == name);
+    known
+        .filter(|known| known.as_bytes() == name)
+        .chain(implied.map(|(_, implied)| *implied))
+        .collect()
+}

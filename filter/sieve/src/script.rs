@@ -1,0 +1,65 @@
+//! Compiled script.
+
+use crate::limits::SCRIPT_BYTES_MAX;
+use crate::program::Block;
+use crate::{Diagnostic, ScriptRef};
+
+/// Options of [`compile`](crate::compile).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CompileOptions {
+    /// Maximum size of the source; [`SCRIPT_BYTES_MAX`] by default.
+    pub script_bytes_max: usize,
+    /// Capabilities that `require` refuses and `ihave` denies.
+    pub disabled_extensions: Vec<String>,
+}
+
+impl Default for CompileOptions {
+    fn default() -> Self {
+        Self {
+            script_bytes_max: SCRIPT_BYTES_MAX,
+            disabled_extensions: Vec::new(),
+        }
+    }
+}
+
+/// Compiled script. It is `Send` and `Sync`, and does not borrow its source.
+#[derive(Debug, Default)]
+pub struct Script {
+    pub(crate) commands: Block,
+    pub(crate) has_variables: bool,
+    /// Hash of the source, by which an `include` recognises the script that the chain started with.
+    pub(crate) fingerprint: u64,
+    pub(crate) warnings: Vec<Diagnostic>,
+    pub(crate) includes: Vec<ScriptRef>,
+    pub(crate) redirects: Vec<(u32, String)>,
+    pub(crate) needs_body: bool,
+    pub(crate) memory_bytes: usize,
+}
+
+impl Script {
+    /// Returns the warnings in source order.
+    pub fn warnings(&self) -> &[Diagnostic] {
+        &self.warnings
+    }
+
+    /// Returns the scripts that `include` commands name. They need not exist until the run.
+    pub fn includes(&self) -> &[ScriptRef] {
+        &self.includes
+    }
+
+    /// Returns line and address of each `redirect` whose address has no variable, so that a
+    /// forbidden target can be refused on upload.
+    pub fn redirects(&self) -> &[(u32, String)] {
+        &self.redirects
+    }
+
+    /// True if the script may read more than the header, or includes another script.
+    pub fn needs_body(&self) -> bool {
+        self.needs_body
+    }
+
+    /// Estimates the memory held, as a weight for caches.
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+}

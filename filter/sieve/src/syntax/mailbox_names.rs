@@ -1,0 +1,84 @@
+//! Rewriting of the mailbox names in a script, for an account that changes servers.
+
+use super::lexer::{Lexer, Token};
+use super::{Argument, Node, parse};
+
+/// Replaces each mailbox name in `source` for which `rename` returns a new one, and keeps all other
+/// bytes. Names with variables are passed as they are written. A script with a syntax error is
+/// returned unchanged.
+pub fn rename_mailboxes(source: &[u8], rename: &dyn Fn(&[u8]) -> Option<Vec<u8>>) -> Vec<u8> {
+    let mut starts = Vec::new();
+    find_names(&parse(source).unwrap_or_default(), &mut starts);
+    starts.sort_unstable();
+    let (mut renamed, mut copied) = (Vec::new(), 0);
+    for start in starts {
+        let mut lexer = Lexer::new(&source[start..]);
+        if let Ok((_, Token::String(name))) = lexer.next_token()
+            && let Some(new) = rename(&name).filter(|new| *new != name)
+        {
+            renamed.extend_from_slice(&source[copied..start]);
+            renamed.push(b'"');
+            for byte in new {
+                if matches!(byte, b'"' | b'\\') {
+                    renamed.push(b'\\');
+                }
+                renamed.push(byte);
+            }
+            renamed.push(b'"');
+            copied = start + lexer.offset();
+        }
+    }
+    renamed.extend_from_slice(&source[copied..]);
+    renamed
+}
+
+/// Collects the offsets of the strings that name a mailbox.
+fn find_names(nodes: &[Node], starts: &mut Vec<usize>) {
+    for node in nodes {
+        let count = node.arguments.len();
+        let positional = match node.name.as_str() {
+            // RFC 5228 §4.1, RFC 5490 §3.1.
+            "fileinto" | "mailboxexists" => count.checked_sub(1),
+            // RFC 5490 §3.4, RFC 8579 §3.
+            "metadataexists" | "specialuse_exists" => count.checked_sub(2),
+            // RFC 5490 §3.3.
+            "metadata" => count.checked_sub(3),
+            _ => None,
+        };
+        // RFC 8580 §3.
+        let is_fcc =
+            |(_, argument): &(_, Argument)| matches!(argument, Argument::Tag(tag) if tag == "fcc");
+        let fcc = node.arguments.iter().position(is_fcc).map(|tag| tag + 1);
+        match positional.or(fcc).and_then(|at| node.arguments.get(at)) {
+            Some((at, Argument::String(_))) => starts.push(at.offset),
+            Some((_, Argument::List(names))) => {
+                starts.extend(names.iter().map(|(at, _)| at.offset))
+            }
+            _ => {}
+        }
+        find_names(&node.tests, starts);
+        find_names(node.block.as_deref().unwrap_or_default(), starts);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_mailbox_names_are_renamed() {
+        let rename = |name: &[u8]| Some([name.strip_prefix(b"INBOX.")?, b"\""].concat());
+        let script = r#"# fileinto "INBOX.a";
+            if allof (mailboxexists ["INBOX.a", "b"], header :is "subject" "INBOX.a") {
+                FileInto :flags "INBOX.a" :copy "INBOX.${c}"; }
+            vacation :fcc "INBOX.d" "INBOX.a";"#;
+        let expected = r#"# fileinto "INBOX.a";
+            if allof (mailboxexists ["a\"", "b"], header :is "subject" "INBOX.a") {
+                FileInto :flags "INBOX.a" :copy "${c}\""; }
+            vacation :fcc "d\"" "INBOX.a";"#;
+        let renamed = rename_mailboxes(script.as_bytes(), &rename);
+        assert_eq!(String::from_utf8(renamed).unwrap(), expected);
+        let broken = b"fileinto \"INBOX.a\"; }";
+        assert_eq!(rename_mailboxes(broken, &rename), broken);
+    }
+}

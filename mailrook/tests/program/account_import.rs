@@ -1,0 +1,130 @@
+//! Accounts from another server, imported and then used.
+
+use std::{
+    fs, thread,
+    time::{Duration, Instant},
+};
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::harness::{Dev, Session, files_below};
+
+const SAMPLES: &str = include_str!("../../../accounts/hashes/src/dovecot-passwd");
+const PASSWORD: &str = "sample-pässword";
+
+/// Imports `text`, and returns the exit status and the report.
+fn import(dev: &Dev, text: &str, options: &[&str]) -> (i32, Value) {
+    let arguments = [&["account", "import", "-", "--json"], options].concat();
+    let (code, report, said) = dev.admin_with_input(&arguments, text);
+    assert!(!format!("{report}{said}").contains(['$', 'ä']), "{report}");
+    (code, serde_json::from_str(&report).expect(&said))
+}
+
+fn results(report: &Value) -> String {
+    let items = report["items"].as_array().unwrap().iter();
+    let results: Vec<&str> = items.map(|item| item["result"].as_str().unwrap()).collect();
+    results.join(" ")
+}
+
+fn json_of(dev: &Dev, arguments: &[&str]) -> Value {
+    let (_, printed, said) = dev.admin(&[arguments, &["--json"]].concat());
+    serde_json::from_str(&printed).expect(&said)
+}
+
+fn logs_in(dev: &Dev, user: &str, password: &str) -> bool {
+    let (mut imap, _) = Session::open(dev.port("imap"));
+    let login = format!("LOGIN {user} {{{}+}}\r\n{password}", password.len());
+    imap.tagged("a", &login).contains("a OK")
+}
+
+#[test]
+fn imported_hashes_log_in_and_a_second_import_undoes_nothing() {
+    let dev = Dev::start(&["--plaintext"], &[]);
+    let account = |user: &str| json_of(&dev, &["account", "show", user])["account"].clone();
+    let offers_scram = || {
+        let (mut imap, _) = Session::open(dev.port("imap"));
+        imap.tagged("a", "CAPABILITY").contains("AUTH=SCRAM")
+    };
+    let (code, report) = import(&dev, SAMPLES, &["--dry-run"]);
+    assert_eq!((code, &report["counts"]["added"]), (0, &json!(44)));
+    assert!(offers_scram());
+
+    let (code, report) = import(&dev, &format!("a@elsewhere.test\n{SAMPLES}"), &[]);
+    assert_eq!((code, &report["counts"]["added"]), (1, &json!(44)));
+    assert_eq!(report["items"][0]["result"], "failed");
+    let with_fields = account("with-fields@example.test");
+    assert_eq!(with_fields["quota_bytes"], 2u64 << 30);
+    assert_eq!(with_fields["enabled"], false);
+    assert_eq!(with_fields["imported_password"], "SSHA hash");
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while offers_scram() {
+        assert!(Instant::now() < deadline, "SCRAM is still offered");
+        thread::sleep(Duration::from_millis(50));
+    }
+
+    for user in ["yescrypt", "digest-md5", "plain"] {
+        let user = format!("{user}@example.test");
+        assert!(logs_in(&dev, &user, PASSWORD), "{user}");
+        assert_eq!(account(&user)["imported_password"], Value::Null);
+    }
+    assert!(!logs_in(&dev, "with-fields@example.test", PASSWORD));
+    assert_eq!(dev.admin(&["account", "disable", "sha@example.test"]).0, 0);
+    let (code, report) = import(&dev, SAMPLES, &[]);
+    assert_eq!((code, &report["counts"]["unchanged"]), (0, &json!(44)));
+    assert_eq!(account("sha@example.test")["enabled"], false);
+
+    let changed = "plain@example.test:{PLAIN}other\nssha@example.test:{PLAIN}other\n";
+    assert_eq!(results(&import(&dev, changed, &[]).1), "unchanged updated");
+    assert!(logs_in(&dev, "plain@example.test", PASSWORD));
+    assert!(logs_in(&dev, "ssha@example.test", "other"));
+    for file in files_below(dev.config().parent().unwrap()) {
+        let content = fs::read(&file).unwrap_or_default();
+        let content = String::from_utf8_lossy(&content);
+        assert!(!content.contains(PASSWORD), "{}", file.display());
+    }
+    assert_eq!(dev.end(Signal::TERM), Some(0));
+}
+
+#[test]
+fn an_alias_export_gives_aliases_forwarding_and_a_catch_all() {
+    let dev = Dev::start(&[], &[]);
+    let accounts = "address,aliases\nann@example.test,info\nbob@example.test,ann\n";
+    let (code, report) = import(&dev, accounts, &[]);
+    assert_eq!((code, &*results(&report)), (1, "added added added failed"));
+
+    let aliases = "address,goto\n\
+                   all@example.test,\"team@example.test,gone@example.test\"\n\
+                   team@example.test,\"ann@example.test,bob@example.test\"\n\
+                   ann@example.test,ann@example.test\n\
+                   bob@example.test,\"bob@example.test,ann@example.test\"\n";
+    for (options, expected) in [
+        (&["--dry-run"][..], "failed added unchanged added"),
+        (&[], "failed added unchanged added"),
+        (&[], "failed unchanged unchanged unchanged"),
+    ] {
+        let (code, report) = import(&dev, aliases, options);
+        assert_eq!((code, &*results(&report)), (1, expected), "{report}");
+    }
+    let list = json_of(&dev, &["alias", "list"]);
+    let all = json!({"alias": "all@example.test", "targets": ["team@example.test"]});
+    assert!(list.as_array().unwrap().contains(&all), "{list}");
+    let bob = json_of(&dev, &["account", "forward", "show", "bob@example.test"]);
+    let forwarding = json!({"targets": ["ann@example.test"], "keep_copy": true});
+    assert_eq!(bob["forwarding"], forwarding);
+
+    for expected in ["added", "unchanged"] {
+        let (code, report) = import(&dev, "address,goto\n@example.test,team\n", &[]);
+        assert_eq!((code, &*results(&report)), (0, expected));
+    }
+    assert_eq!(dev.end(Signal::TERM), Some(0));
+}
+
+#[test]
+fn the_import_waits_for_its_feature_level() {
+    let dev = Dev::start(&[], &[("MAILROOK_FEATURE_LEVEL_MAX", "12")]);
+    let (code, report, said) = dev.admin_with_input(&["account", "import", "-"], SAMPLES);
+    assert_eq!((code, &*report), (1, ""));
+    assert!(said.contains("needs feature level 13"), "{said}");
+    assert_eq!(dev.end(Signal::TERM), Some(0));
+}

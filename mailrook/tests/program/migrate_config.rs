@@ -1,0 +1,86 @@
+//! `mailrook migrate config` on Debian's stock files with a small site added: a server accepts what
+//! it prints.
+
+use std::{fs, path::Path, process::Command};
+
+use crate::{
+    by_hand::Machines,
+    harness::{failing_dns, mailrook, outcome},
+};
+
+const SITE: &str = "
+myhostname = mail.a.test
+relay_domains = office.test backup.test
+transport_maps = hash:/etc/postfix/transport
+virtual_mailbox_domains = a.test
+virtual_mailbox_maps = hash:/etc/postfix/boxes
+virtual_alias_maps = hash:/etc/postfix/virtual
+";
+
+#[test]
+fn translation_of_debians_files_runs_against_a_server() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path();
+    let mut copy = Command::new("cp");
+    copy.args([
+        "-r",
+        "/usr/share/dovecot/conf.d",
+        "/usr/share/dovecot/dovecot.conf",
+    ]);
+    copy.arg("/usr/share/postfix/master.cf.dist").arg(dir);
+    assert!(copy.status().unwrap().success());
+    fs::rename(dir.join("master.cf.dist"), dir.join("master.cf")).unwrap();
+    let stock = fs::read_to_string("/usr/share/postfix/main.cf.debian").unwrap();
+    for (name, text) in [
+        ("main.cf", &*format!("{stock}{SITE}")),
+        ("transport", "office.test smtp:[127.0.0.1]:1\n"),
+        ("boxes", "ann@a.test ann/\nbob@a.test bob/\n"),
+        (
+            "virtual",
+            "all@a.test o'team@a.test\no'team@a.test ann@a.test bob@a.test\n@a.test bob@a.test\n",
+        ),
+        ("users", "ann@a.test:{PLAIN}a long secret::::::\n"),
+        (
+            "local.conf",
+            "passdb {\n  driver = passwd-file\n  args = /etc/dovecot/users\n}\n",
+        ),
+    ] {
+        fs::write(dir.join(name), text).unwrap();
+    }
+    let path = dir.to_str().unwrap();
+    let arguments = ["migrate", "config", "--postfix", path, "--dovecot", path];
+    let (code, script, warning) = outcome(&mailrook(&arguments).output().unwrap());
+    assert!(code == 0 && warning.contains("not translated"), "{warning}");
+    assert!(
+        script.contains("mail_location: bring the mail over"),
+        "{script}"
+    );
+    assert!(
+        !script.contains("not understood") && !script.contains("secret"),
+        "{script}"
+    );
+
+    let mut machines = Machines::new(1);
+    machines.nodes[0].configure(&failing_dns());
+    machines.start(1);
+    let node = &machines.nodes[0];
+    let programs = Path::new(env!("CARGO_BIN_EXE_mailrook")).parent().unwrap();
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-ec", &script]).current_dir(dir);
+    shell.env("PATH", format!("{}:/usr/bin:/bin", programs.display()));
+    let (code, _, said) = outcome(
+        &shell
+            .env("MAILROOK_CONFIG", node.config())
+            .output()
+            .unwrap(),
+    );
+    assert_eq!(code, 0, "{said}\n{script}");
+    assert!(node.done(&["alias", "list"]).contains("o'team@a.test"));
+    let backends = node.done(&["backend", "list"]);
+    assert!(backends.contains("backup MX for backup.test"), "{backends}");
+    let settings = fs::read_to_string(dir.join("mailrook-migrated.toml")).unwrap();
+    assert!(
+        settings.contains("hostname = \"mail.a.test\""),
+        "{settings}"
+    );
+}

@@ -1,0 +1,68 @@
+//! Access to the files of a configuration directory, and the settings found in them.
+
+use std::{
+    fs::File,
+    io::Read,
+    path::{Path, PathBuf},
+};
+
+/// Maximum size of a file: enough for a table of a million aliases.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// Configuration directory, which may be a copy from another machine.
+pub(crate) struct ConfigDir {
+    dir: PathBuf,
+    /// Usual place of the directory, by which its files refer to each other.
+    original: &'static str,
+}
+
+/// Setting or table entry.
+#[derive(Clone, Debug)]
+pub(crate) struct Setting {
+    pub(crate) name: String,
+    pub(crate) value: String,
+    /// File and line, as in `/etc/postfix/main.cf:12`.
+    pub(crate) location: String,
+}
+
+impl ConfigDir {
+    pub(crate) fn new(dir: &Path, original: &'static str) -> ConfigDir {
+        ConfigDir {
+            dir: std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned()),
+            original,
+        }
+    }
+
+    /// Finds a file that the configuration names. A relative path, and a path below the directory's
+    /// usual place, lead into this directory.
+    pub(crate) fn locate(&self, path: impl AsRef<Path>) -> PathBuf {
+        let path = path.as_ref();
+        self.dir
+            .join(path.strip_prefix(self.original).unwrap_or(path))
+    }
+}
+
+/// Reads a text file. Comments are often in Latin-1, so invalid UTF-8 is replaced.
+pub(crate) fn read_text(path: &Path) -> Result<String, String> {
+    let failed = |why: &dyn std::fmt::Display| format!("cannot read {}: {why}", path.display());
+    // Opening a FIFO would block.
+    if !path.metadata().map_err(|error| failed(&error))?.is_file() {
+        return Err(failed(&"not a regular file"));
+    }
+    let mut bytes = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+        .map_err(|error| failed(&error))?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(failed(&format!("more than {FILE_BYTES_MAX} bytes")));
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+impl Setting {
+    /// Items of a list that is separated by commas or white space.
+    pub(crate) fn items(&self) -> impl Iterator<Item = &str> {
+        let items = self.value.split(|c: char| c == ',' || c.is_whitespace());
+        items.filter(|item| !item.is_empty())
+    }
+}

@@ -1,0 +1,204 @@
+//! Collects the settings, commands and notes of a translation.
+//!
+//! Each setting passes through the parser of the configuration file. One that it refuses is left
+//! out, and gets a note with the parser's reason.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashSet},
+    path::Path,
+};
+
+use mailrook_config::{Config, DEFAULT_PATH};
+use mailrook_types::{Address, Domain};
+use toml::{Table, Value};
+
+use crate::{Note, Translation, config_dir::Setting};
+
+/// Settings without which no configuration is valid.
+const MINIMAL_CONFIG: &str = r#"
+hostname = "mail.example.org"
+tls.certificate = [{ chain = "chain.pem", key = "key.pem" }]
+"#;
+
+/// Steps of the script, in the order of their dependencies.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Step {
+    Domains,
+    Backends,
+    Accounts,
+    Homes,
+    Aliases,
+}
+
+/// Translation in progress.
+#[derive(Default)]
+pub(crate) struct Plan {
+    settings: Table,
+    commands: BTreeMap<Step, Vec<Vec<String>>>,
+    notes: Vec<Note>,
+    not_needed: BTreeSet<String>,
+    domains: HashSet<Domain>,
+    /// Accounts that the commands create, in lowercase.
+    pub(crate) accounts: HashSet<Address>,
+}
+
+impl Plan {
+    /// Sets a key, such as `smtp.message_size_max`.
+    pub(crate) fn set(&mut self, from: &Setting, key: &str, value: impl Into<Value>) {
+        let value = value.into();
+        if self.is_valid(from, key, value.clone()) {
+            insert(&mut self.settings, key, value);
+        }
+    }
+
+    /// Appends to an array of tables, such as `outgoing.route`, unless it has that table already.
+    pub(crate) fn append(&mut self, from: &Setting, key: &str, fields: Vec<(&str, Value)>) {
+        let fields = fields.into_iter();
+        let entry = Value::Table(fields.map(|(k, value)| (k.to_owned(), value)).collect());
+        if !self.is_valid(from, key, Value::Array(vec![entry.clone()])) {
+            return;
+        }
+        let (table, name) = parent_table(&mut self.settings, key);
+        let array = table.entry(name).or_insert(Value::Array(Vec::new()));
+        if let Value::Array(entries) = array
+            && !entries.contains(&entry)
+        {
+            entries.push(entry);
+        }
+    }
+
+    /// Adds a certificate, with the paths that it has on the old server.
+    pub(crate) fn add_certificate(&mut self, from: &Setting, chain: &str, key: &str) {
+        let fields = vec![("chain", chain.into()), ("key", key.into())];
+        self.append(from, "tls.certificate", fields);
+    }
+
+    /// Adds a command. Operands that look like options are preceded by `--`.
+    pub(crate) fn command(&mut self, step: Step, words: &[&str], operands: &[impl ToString]) {
+        let operands: Vec<String> = operands.iter().map(ToString::to_string).collect();
+        let mut command: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
+        if operands.iter().any(|operand| operand.starts_with('-')) {
+            command.push("--".to_owned());
+        }
+        command.extend(operands);
+        self.commands.entry(step).or_default().push(command);
+    }
+
+    pub(crate) fn add_domain(&mut self, domain: &Domain) {
+        if self.domains.insert(domain.clone()) {
+            self.command(Step::Domains, &["domain", "add"], &[domain]);
+        }
+    }
+
+    pub(crate) fn has_domain(&self, domain: &Domain) -> bool {
+        self.domains.contains(domain)
+    }
+
+    pub(crate) fn note(&mut self, about: &Setting, reason: impl Into<String>) {
+        self.notes.push(Note {
+            location: about.location.clone(),
+            name: about.name.clone(),
+            reason: reason.into(),
+        });
+    }
+
+    pub(crate) fn not_needed(&mut self, setting: &Setting) {
+        self.not_needed.insert(setting.name.clone());
+    }
+
+    /// Accounts for a setting that no rule has translated. The names in `not_needed` and `advice` are
+    /// separated by spaces, and may contain one `*`.
+    pub(crate) fn classify(
+        &mut self,
+        setting: &Setting,
+        not_needed: &str,
+        advice: &[(&str, &str)],
+    ) {
+        let is_in = |patterns: &str| {
+            let mut patterns = patterns.split_whitespace();
+            patterns.any(|pattern| matches_pattern(pattern, &setting.name))
+        };
+        match advice.iter().find(|(patterns, _)| is_in(patterns)) {
+            Some((_, advice)) => self.note(setting, *advice),
+            None if is_in(not_needed) => self.not_needed(setting),
+            None => self.note(setting, "not understood"),
+        }
+    }
+
+    pub(crate) fn finish(mut self) -> Translation {
+        // Settings that are valid one by one may conflict, or lack a host name or certificate.
+        for reason in parse(&self.settings).map_or_else(|errors| errors, |config| config.warnings())
+        {
+            self.notes.push(Note {
+                location: DEFAULT_PATH.to_owned(),
+                name: "to complete".to_owned(),
+                reason,
+            });
+        }
+        Translation {
+            settings: self.settings.to_string(),
+            commands: self.commands.into_values().flatten().collect(),
+            not_translated: self.notes,
+            not_needed: self.not_needed.into_iter().collect(),
+        }
+    }
+
+    fn is_valid(&mut self, from: &Setting, key: &str, value: Value) -> bool {
+        let mut config: Table = MINIMAL_CONFIG.parse().expect("the constant is valid TOML");
+        let reason = match has_control_character(&value) {
+            true => Some("the value contains a control character".to_owned()),
+            false => {
+                insert(&mut config, key, value);
+                parse(&config)
+                    .err()
+                    .and_then(|errors| errors.into_iter().next())
+            }
+        };
+        reason.map(|reason| self.note(from, reason)).is_none()
+    }
+}
+
+/// True if `name` matches `pattern`, in which the first `*` stands for any text.
+pub(crate) fn matches_pattern(pattern: &str, name: &str) -> bool {
+    match pattern.split_once('*') {
+        Some((start, end)) => name
+            .strip_prefix(start)
+            .is_some_and(|rest| rest.ends_with(end)),
+        None => pattern == name,
+    }
+}
+
+fn has_control_character(value: &Value) -> bool {
+    match value {
+        Value::String(text) => text.contains(char::is_control),
+        Value::Array(values) => values.iter().any(has_control_character),
+        Value::Table(table) => table.values().any(has_control_character),
+        _ => false,
+    }
+}
+
+fn parse(config: &Table) -> Result<Config, Vec<String>> {
+    let parsed = Config::parse(&config.to_string(), Path::new(DEFAULT_PATH));
+    parsed.map_err(|refused| {
+        refused
+            .problems
+            .into_iter()
+            .map(|one| one.message)
+            .collect()
+    })
+}
+
+fn insert(root: &mut Table, key: &str, value: Value) {
+    let (table, name) = parent_table(root, key);
+    table.insert(name.to_owned(), value);
+}
+
+/// Returns the table that holds a key, and the key's name in it.
+fn parent_table<'t, 'k>(root: &'t mut Table, key: &'k str) -> (&'t mut Table, &'k str) {
+    let Some((section, name)) = key.split_once('.') else {
+        return (root, key);
+    };
+    let section = root.entry(section).or_insert(Value::Table(Table::new()));
+    let table = section.as_table_mut();
+    (table.expect("no key has the name of a section"), name)
+}

@@ -1,0 +1,232 @@
+//! Translates domains, mailboxes and aliases: see virtual(5) and aliases(5).
+
+use std::collections::{BTreeMap, HashSet};
+
+use mailrook_types::{Address, Domain};
+
+use super::main_cf::MainCf;
+use crate::{
+    config_dir::{Setting, read_text},
+    plan::{Plan, Step},
+};
+
+/// Domains and tables that the aliases depend on.
+pub(super) struct HostedDomains {
+    /// Domains of `mydestination`, to which `alias_maps` applies.
+    local: Vec<Domain>,
+    mailboxes: Vec<Setting>,
+    virtual_aliases: Vec<Setting>,
+}
+
+/// Aliases by lowercase address.
+type Aliases = BTreeMap<Address, Vec<Address>>;
+
+pub(super) fn add_domains(main: &mut MainCf<'_>, plan: &mut Plan) -> HostedDomains {
+    let local = listed_domains(main, "mydestination", plan);
+    for domain in &local {
+        plan.add_domain(domain);
+    }
+    let mut table = |maps: &str, domains: &str| {
+        let list = main.take(maps, plan);
+        let mut entries = list.map_or(Vec::new(), |list| main.tables(&list, plan));
+        // By default, the domains are those keys of the table that are not addresses.
+        let is_default = !main.is_set(domains);
+        let mut hosted = listed_domains(main, domains, plan);
+        entries.retain(|entry| {
+            let domain = Domain::parse(&entry.name).ok();
+            let domain = domain.filter(|domain| domain.as_str().contains('.'));
+            let domain = domain.filter(|domain| is_default || hosted.contains(domain));
+            hosted.extend(domain.clone());
+            domain.is_none()
+        });
+        hosted.iter().for_each(|domain| plan.add_domain(domain));
+        entries
+    };
+    HostedDomains {
+        local,
+        mailboxes: table("virtual_mailbox_maps", "virtual_mailbox_domains"),
+        virtual_aliases: table("virtual_alias_maps", "virtual_alias_domains"),
+    }
+}
+
+/// Takes a list of domains. Names of the machine that the Internet cannot reach are left out.
+pub(super) fn listed_domains(main: &mut MainCf<'_>, name: &str, plan: &mut Plan) -> Vec<Domain> {
+    let Some(list) = main.take(name, plan) else {
+        return Vec::new();
+    };
+    let mut domains = Vec::new();
+    let names = main.names(&list, plan);
+    for name in names.iter().filter(|name| !name.contains('@')) {
+        let is_internal = name.starts_with("localhost") || name.ends_with(".localdomain");
+        match Domain::parse(name) {
+            Ok(_) if is_internal || !name.contains('.') => {}
+            Ok(domain) if domains.contains(&domain) => {}
+            Ok(domain) => domains.push(domain),
+            Err(_) => plan.note(&list, format!("{name} is not a domain")),
+        }
+    }
+    if domains.is_empty() && !names.is_empty() {
+        plan.note(
+            &list,
+            "names no public domain: add yours with `mailrook domain add`",
+        );
+    }
+    domains
+}
+
+pub(super) fn translate(main: &mut MainCf<'_>, hosted: &HostedDomains, plan: &mut Plan) {
+    for entry in &hosted.mailboxes {
+        match hosted_address(&entry.name, plan) {
+            Ok(address) if plan.accounts.contains(&address) => {}
+            Ok(address) => {
+                let words = ["account", "add", "--no-password"];
+                plan.command(Step::Accounts, &words, &[&address]);
+                plan.accounts.insert(address);
+            }
+            Err(reason) => plan.note(entry, reason),
+        }
+    }
+    let origin = origin(main);
+    let (mut aliases, mut catch_alls) = (Aliases::new(), Vec::new());
+    for entry in &hosted.virtual_aliases {
+        let added = match entry.name.strip_prefix('@') {
+            Some(domain) => catch_all(entry, domain, &origin, plan).map(|c| catch_alls.extend(c)),
+            None => hosted_address(&entry.name, plan).and_then(|address| {
+                aliases.insert(address, targets(entry, &origin)?);
+                Ok(())
+            }),
+        };
+        added.unwrap_or_else(|reason| plan.note(entry, reason));
+    }
+    if let Some(list) = main.take("alias_maps", plan) {
+        local_aliases(&main.tables(&list, plan), &hosted.local, &mut aliases, plan);
+    }
+    add_aliases(&aliases, plan);
+    for operands in catch_alls {
+        plan.command(Step::Aliases, &["domain", "catch-all"], &operands);
+    }
+}
+
+/// Domain that completes addresses without one. Debian keeps it in a file.
+fn origin(main: &MainCf<'_>) -> String {
+    let origin = main.expand("$myorigin");
+    match origin.starts_with('/') {
+        true => read_text(&main.dir.locate(&origin)).map_or(origin, |text| text.trim().to_owned()),
+        false => origin,
+    }
+}
+
+fn hosted_address(text: &str, plan: &Plan) -> Result<Address, String> {
+    let address = Address::parse(text).map_err(|_| "not a full address".to_owned())?;
+    match plan.has_domain(&address.domain) {
+        true => Ok(address.to_lowercase()),
+        false => Err(format!("{} is not a local domain", address.domain)),
+    }
+}
+
+/// Parses the targets of an alias. One that cannot be translated leaves out the whole alias, which
+/// would otherwise lose mail unnoticed.
+fn targets(entry: &Setting, origin: &str) -> Result<Vec<Address>, String> {
+    let target = |item: &str| {
+        if item.trim_start_matches('"').starts_with(['|', '/', ':']) {
+            return Err("delivery to commands, files and :include: lists has no equivalent".into());
+        }
+        let item = item.trim_start_matches(['\\', '<']).trim_end_matches('>');
+        let address = match item.contains('@') {
+            true => item.to_owned(),
+            false => format!("{item}@{origin}"),
+        };
+        Address::parse(&address).map_err(|_| format!("{address} is not an address"))
+    };
+    let targets: Vec<Address> = entry.items().map(target).collect::<Result<_, String>>()?;
+    match targets.is_empty() {
+        true => Err("has no targets".to_owned()),
+        false => Ok(targets),
+    }
+}
+
+/// Translates an entry for a whole domain. Returns the operands of `domain catch-all`, or `None`
+/// for a domain alias, which becomes a rewrite rule.
+fn catch_all(
+    entry: &Setting,
+    domain: &str,
+    origin: &str,
+    plan: &mut Plan,
+) -> Result<Option<[String; 2]>, String> {
+    if entry.value.starts_with('@') {
+        let fields = vec![
+            ("from", entry.name.as_str().into()),
+            ("to", entry.value.as_str().into()),
+            ("of", vec!["recipients"].into()),
+        ];
+        plan.append(entry, "rewrite", fields);
+        return Ok(None);
+    }
+    let domain = hosted_address(&format!("postmaster@{domain}"), plan)?.domain;
+    match &targets(entry, origin)?[..] {
+        [target] => Ok(Some([domain.to_string(), target.to_string()])),
+        _ => Err("a catch-all has one target: make that an alias for these".to_owned()),
+    }
+}
+
+fn local_aliases(entries: &[Setting], domains: &[Domain], aliases: &mut Aliases, plan: &mut Plan) {
+    let has_root = entries.iter().any(|entry| entry.name == "root");
+    for entry in entries {
+        if entry.value == "root" && !has_root {
+            let reason = "root has no mailbox: mail for system users goes to local.mail_to";
+            plan.note(entry, reason);
+            continue;
+        }
+        if entry.name == "root" {
+            let origin = domains.first().map_or("", Domain::as_str);
+            if let Ok([target]) = targets(entry, origin).as_deref() {
+                plan.set(entry, "local.mail_to", target.to_string());
+            }
+        }
+        if domains.is_empty() {
+            plan.note(entry, "mydestination names no public domain");
+        }
+        let added = domains.iter().try_for_each(|domain| {
+            let address = hosted_address(&format!("{}@{domain}", entry.name), plan)?;
+            // Postfix applies virtual aliases first.
+            let targets = targets(entry, domain.as_str())?;
+            aliases.entry(address).or_insert(targets);
+            Ok::<(), String>(())
+        });
+        added.unwrap_or_else(|reason| plan.note(entry, reason));
+    }
+}
+
+/// Adds the commands for the aliases, each after those of its targets.
+fn add_aliases(aliases: &Aliases, plan: &mut Plan) {
+    let mut seen = HashSet::new();
+    let mut stack: Vec<(&Address, bool)> = aliases.keys().rev().map(|key| (key, false)).collect();
+    while let Some((address, has_targets)) = stack.pop() {
+        if has_targets {
+            add_alias(address, &aliases[address], plan);
+        } else if seen.insert(address) {
+            stack.push((address, true));
+            let targets = aliases[address].iter();
+            let nested = targets.filter_map(|target| aliases.get_key_value(&target.to_lowercase()));
+            stack.extend(nested.map(|(key, _)| (key, false)));
+        }
+    }
+}
+
+/// An alias that names itself, or has the address of an account, is the account's forwarding.
+fn add_alias(address: &Address, targets: &[Address], plan: &mut Plan) {
+    let others = targets.iter().filter(|to| to.to_lowercase() != *address);
+    let operands: Vec<&Address> = [address].into_iter().chain(others).collect();
+    let keeps_copy = operands.len() <= targets.len();
+    if keeps_copy && plan.accounts.insert(address.clone()) {
+        let words = ["account", "add", "--no-password"];
+        plan.command(Step::Accounts, &words, &[address]);
+    }
+    let words: &[&str] = match (keeps_copy, plan.accounts.contains(address)) {
+        (true, _) if operands.len() == 1 => return,
+        (true, _) => &["account", "forward", "set", "--keep-copy"],
+        (false, true) => &["account", "forward", "set"],
+        (false, false) => &["alias", "add"],
+    };
+    plan.command(Step::Aliases, words, &operands);
+}

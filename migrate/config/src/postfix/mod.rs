@@ -1,0 +1,72 @@
+//! Translates the configuration of Postfix.
+
+mod addresses;
+mod main_cf;
+mod master_cf;
+mod routes;
+mod settings;
+
+use self::main_cf::MainCf;
+use crate::{config_dir::ConfigDir, plan::Plan};
+
+/// Parameters that are built in, or only concern Postfix's own workings.
+const NOT_NEEDED: &str = "
+    alias_database append_dot_mydomain biff broken_sasl_auth_clients compatibility_level
+    debug_peer_level debugger_command disable_vrfy_command *_directory mail_name mail_owner
+    mailq_path mydomain myorigin newaliases_path sendmail_path setgid_group milter_protocol
+    smtp_sasl_auth_enable smtp_sasl_security_options smtp_sasl_tls_security_options
+    smtp_tls_CApath smtp_tls_loglevel smtp_tls_note_starttls_offer smtp_use_tls
+    smtp_dns_support_level *_session_cache_database *_session_cache_timeout smtpd_banner
+    smtpd_helo_required smtpd_sasl_* smtpd_tls_auth_only smtpd_tls_dh* smtpd_tls_loglevel
+    smtpd_tls_received_header smtpd_tls_security_level smtpd_use_tls tls_random_source
+    unknown_local_recipient_reject_code virtual_uid_maps virtual_gid_maps virtual_minimum_uid
+";
+
+/// Advice for parameters that have no direct translation.
+const ADVICE: &[(&str, &str)] = &[
+    (
+        "home_mailbox mail_spool_directory virtual_mailbox_base",
+        "bring the mail over with `mailrook migrate start` or `mailrook import`",
+    ),
+    (
+        "content_filter *_header_checks header_checks body_checks *_bcc_maps always_bcc",
+        "no equivalent; use a milter or rspamd as a [[hook]]",
+    ),
+    (
+        "*canonical_maps masquerade_domains smtp_generic_maps",
+        "write [[rewrite]] rules",
+    ),
+    (
+        "*_protocols *_ciphers *_cipherlist",
+        "not configurable: TLS 1.2 and 1.3 with modern ciphers",
+    ),
+    (
+        "smtpd_sender_login_maps",
+        "users may send from their own address, and from aliases that lead only to them",
+    ),
+    (
+        "smtp_tls_policy_maps",
+        "set tls in an [[outgoing.route]] for each domain",
+    ),
+    (
+        "relay_recipient_maps",
+        "not read: the back end is asked whether a recipient exists",
+    ),
+    ("postscreen_*", "see [filter] and [[filter.list]]"),
+];
+
+pub(crate) fn translate(dir: &ConfigDir, plan: &mut Plan) -> Result<(), String> {
+    let mut main = MainCf::read(dir, plan)?;
+    settings::translate(&mut main, plan);
+    master_cf::translate(&mut main, plan);
+    let domains = addresses::add_domains(&mut main, plan);
+    routes::translate(&mut main, plan);
+    addresses::translate(&mut main, &domains, plan);
+    for setting in &main.remaining {
+        match setting.value.is_empty() {
+            true => plan.not_needed(setting),
+            false => plan.classify(setting, NOT_NEEDED, ADVICE),
+        }
+    }
+    Ok(())
+}

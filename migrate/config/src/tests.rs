@@ -1,0 +1,319 @@
+//! Translations of whole configurations.
+
+use std::{fs, process::Command};
+
+use super::*;
+
+const CERTIFICATE: &str = "smtpd_tls_cert_file = /c.pem\nsmtpd_tls_key_file = /k.pem\n";
+const MASTER_CF: &str = "\
+smtp       inet n - y - - smtpd
+submission inet n - y - - smtpd
+  -o syslog_name=postfix/submission
+  -o content_filter=amavis:[127.0.0.1]:10024
+127.0.0.1:10025 inet n - y - - smtpd
+qmgr       unix n - n 300 1 qmgr
+";
+
+/// Translates files, by name and content, as the directory of each program that has its main file.
+fn translate_files(files: &[(&str, &str)]) -> Translation {
+    let dir = tempfile::tempdir().unwrap();
+    for (name, text) in files {
+        let path = dir.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+    let having = |name| Some(dir.path()).filter(|dir| dir.join(name).exists());
+    translate(having("main.cf"), having("dovecot.conf")).unwrap()
+}
+
+fn postfix(main_cf: &str, tables: &[(&str, &str)]) -> Translation {
+    let main_cf = format!("myhostname = mail.example.org\n{CERTIFICATE}{main_cf}");
+    let master_cf = "smtp inet n - y - - smtpd\n";
+    translate_files(&[&[("main.cf", &*main_cf), ("master.cf", master_cf)], tables].concat())
+}
+
+fn commands(translation: &Translation) -> Vec<String> {
+    translation
+        .commands
+        .iter()
+        .map(|words| words.join(" "))
+        .collect()
+}
+
+fn noted(translation: &Translation) -> Vec<&str> {
+    translation
+        .not_translated
+        .iter()
+        .map(|note| &*note.name)
+        .collect()
+}
+
+/// Asserts that the settings have these keys with these values.
+fn assert_settings(translation: &Translation, expected: &str) {
+    fn contains(actual: Option<&toml::Value>, expected: &toml::Value) -> bool {
+        match expected.as_table() {
+            Some(table) => (table.iter())
+                .all(|(key, value)| contains(actual.and_then(|actual| actual.get(key)), value)),
+            None => actual == Some(expected),
+        }
+    }
+    let parse = |text: &str| toml::Value::Table(text.parse().unwrap());
+    let actual = parse(&translation.settings);
+    assert!(
+        contains(Some(&actual), &parse(expected)),
+        "{translation:#?}"
+    );
+}
+
+#[test]
+fn parameters_become_settings_or_notes() {
+    let main_cf = format!(
+        "myhostname = wrong.example.org\nname = mail\nmyhostname = ${{name}}.example.org\n{CERTIFICATE}\
+         # a comment\nmessage_size_limit =\n  20480000\nmaximal_queue_lifetime = 3\n\
+         smtpd_recipient_limit = 5\ninet_protocols = ipv4\nrecipient_delimiter = -\nbiff = no\n\
+         smtpd_milters = inet:localhost:11332, unix:opendkim/opendkim.sock\n\
+         smtpd_recipient_restrictions = permit_mynetworks, reject_rbl_client zen.example.net,\n \
+         check_policy_service unix:private/spf\nfrobnicate = yes\n"
+    );
+    let translation = translate_files(&[("main.cf", &main_cf), ("master.cf", MASTER_CF)]);
+    assert_settings(
+        &translation,
+        r#"
+        hostname = "mail.example.org"
+        tls.certificate = [{ chain = "/c.pem", key = "/k.pem" }]
+        listen = { smtp = ["0.0.0.0:25"], submission = ["0.0.0.0:587"], submissions = [] }
+        smtp.message_size_max = "20480000B"
+        outgoing = { expire_after = "3d", ipv6 = false }
+        filter.list = [{ zone = "zen.example.net", points = 5.0, refuse = true }]
+        [[hook]]
+        kind = "milter"
+        address = "localhost:11332"
+        applies_to = ["inbound", "submission"]
+        on_failure = "defer"
+        "#,
+    );
+    let expected = [
+        "smtpd_recipient_limit",
+        "recipient_delimiter",
+        "smtpd_milters",
+        "smtpd_recipient_restrictions",
+        "service submission",
+        "service 127.0.0.1:10025",
+        "name",
+        "frobnicate",
+    ];
+    assert_eq!(noted(&translation), expected);
+    assert!(
+        translation.not_translated[7]
+            .location
+            .ends_with("main.cf:17")
+    );
+    assert_eq!(translation.not_needed, ["biff"]);
+}
+
+#[test]
+fn tables_become_commands_in_a_workable_order() {
+    let translation = postfix(
+        "mydestination = $myhostname, localhost\nmyorigin = $mydomain\n\
+         virtual_mailbox_domains = /etc/postfix/domains\n\
+         virtual_mailbox_maps = hash:$config_directory/vmailbox\n\
+         virtual_alias_maps = hash:/etc/postfix/virtual, proxy:mysql:/etc/postfix/sql.cf\n\
+         alias_maps = hash:/etc/postfix/aliases\n",
+        &[
+            ("domains", "example.org\n"),
+            (
+                "vmailbox",
+                "Ann@example.org ann/\nbob@example.org bob/\nx@other.test x/\n",
+            ),
+            (
+                "virtual",
+                "example.net anything\nall@example.org team@example.org,\n  far@remote.test\n\
+                 team@example.org ann, bob\nann@example.org ann@example.org ann@home.test\n\
+                 bob@example.org bob@example.org\n@example.org ann\n@example.net @example.org\n",
+            ),
+            (
+                "aliases",
+                "root: ann@example.org\nnoc:root\nlist: \"|/usr/bin/list\"\n",
+            ),
+        ],
+    );
+    let expected = [
+        "domain add mail.example.org",
+        "domain add example.org",
+        "domain add example.net",
+        "account add --no-password ann@example.org",
+        "account add --no-password bob@example.org",
+        "account forward set --keep-copy ann@example.org ann@home.test",
+        "alias add team@example.org ann@example.org bob@example.org",
+        "alias add all@example.org team@example.org far@remote.test",
+        "alias add root@mail.example.org ann@example.org",
+        "alias add noc@mail.example.org root@mail.example.org",
+        "domain catch-all example.org ann@example.org",
+    ];
+    assert_eq!(commands(&translation), expected);
+    assert_eq!(
+        noted(&translation),
+        ["virtual_alias_maps", "x@other.test", "list"]
+    );
+    assert_settings(
+        &translation,
+        r#"local.mail_to = "ann@example.org"
+        rewrite = [{ from = "@example.net", to = "@example.org", of = ["recipients"] }]"#,
+    );
+}
+
+#[test]
+fn transports_become_routes_and_back_ends_without_passwords() {
+    let translation = postfix(
+        "relayhost = [smtp.isp.test]:submission\nrelay_domains = office.test backup.test\n\
+         smtp_sasl_password_maps = hash:/etc/postfix/sasl inline:{a=b:hunter2}\n\
+         transport_maps = hash:/etc/postfix/transport\n",
+        &[
+            (
+                "sasl",
+                "[smtp.isp.test]:submission site:hunter2\nunused.test u:hunter2\n",
+            ),
+            (
+                "transport",
+                "office.test relay:[10.0.0.7]\nceo@office.test lmtp:inet:vip.test:2003\n\
+                 .lan.test smtp:gate.test\nfax.test pipe:\n",
+            ),
+        ],
+    );
+    let expected = [
+        "domain add office.test",
+        "domain add backup.test",
+        "backend add --smtp 10.0.0.7:25 10.0.0.7-25",
+        "backend add --lmtp vip.test:2003 vip.test-2003",
+        "backend add --backup-mx backup.test backup.test",
+        "backend assign 10.0.0.7-25 office.test",
+        "backend assign vip.test-2003 ceo@office.test",
+        "backend assign backup.test backup.test",
+    ];
+    assert_eq!(commands(&translation), expected);
+    assert_settings(
+        &translation,
+        r#"[[outgoing.route]]
+        domain = "*.lan.test"
+        mx_of = "gate.test"
+        [[outgoing.route]]
+        domain = "*"
+        host = "smtp.isp.test"
+        port = 587
+        user = "site"
+        password_file = "/etc/mailrook/smtp.isp.test.password""#,
+    );
+    for name in ["fax.test", "unused.test", "[smtp.isp.test]:submission"] {
+        assert!(noted(&translation).contains(&name), "{translation:#?}");
+    }
+    assert!(!translation.to_script().contains("hunter2"));
+}
+
+#[test]
+fn dovecot_includes_listeners_and_users_are_translated() {
+    let translation = translate_files(&[
+        (
+            "dovecot.conf",
+            "protocols = imap\n!include conf.d/*.conf\n!include_try local.conf\n!include gone.conf\n\
+             doveadm_password = hunter2\n",
+        ),
+        (
+            "conf.d/10-all.conf",
+            "protocols = $protocols \\\n sieve # more\nlisten = 192.0.2.1\n\
+             ssl_cert = </c.pem\nssl_key = </k.pem\nauth_mechanisms = plain cram-md5\n\
+             service imap-login {\n  inet_listener imap {\n    port = 0\n  }\n}\n\
+             passdb {\n  driver = passwd-file\n  args = /etc/dovecot/masters\n  master = yes\n}\n\
+             passdb {\n  driver = passwd-file\n  args = scheme=SHA512-CRYPT /etc/dovecot/users\n}\n\
+             namespace inbox {\n  mailbox Sent {\n    special_use = \\Sent\n  }\n}\n",
+        ),
+        ("users", "ann@example.org:$6$hunter2::::\n"),
+        ("masters", "admin@example.org:{PLAIN}hunter2\n"),
+        (
+            "main.cf",
+            "myhostname = mail.example.org\nvirtual_mailbox_maps = hash:/etc/postfix/boxes\n",
+        ),
+        ("master.cf", ""),
+        ("boxes", "ann@example.org ann/\n"),
+    ]);
+    assert_settings(
+        &translation,
+        r#"tls.certificate = [{ chain = "/c.pem", key = "/k.pem" }]
+        listen = { imap = [], imaps = ["192.0.2.1:993"], pop3 = [], managesieve = ["192.0.2.1:4190"] }"#,
+    );
+    let commands = commands(&translation);
+    let [domain, import] = &commands[..] else {
+        panic!("{commands:?}")
+    };
+    assert_eq!(domain, "domain add example.org");
+    assert!(
+        import.starts_with("account import --scheme SHA512-CRYPT /") && import.ends_with("/users")
+    );
+    let expected = [
+        "!include gone.conf",
+        "passdb 1/driver",
+        "auth_mechanisms",
+        "doveadm_password",
+    ];
+    assert_eq!(noted(&translation), expected);
+    assert!(!translation.to_script().contains("hunter2"));
+}
+
+#[test]
+fn cycles_and_missing_files_end_in_notes_or_errors() {
+    let translation = translate_files(&[
+        ("dovecot.conf", "!include dovecot.conf\n"),
+        (
+            "main.cf",
+            "a = $a$a\nmyhostname = $a\nalias_maps = hash:/etc/postfix/gone\nstray\n",
+        ),
+    ]);
+    for name in [
+        "!include dovecot.conf",
+        "myhostname",
+        "services",
+        "alias_maps",
+        "line",
+    ] {
+        assert!(
+            noted(&translation).contains(&name),
+            "{name}: {translation:#?}"
+        );
+    }
+    assert_eq!(noted(&postfix("myhostname = vm\n", &[])), ["to complete"]);
+    let empty = tempfile::tempdir().unwrap();
+    assert!(
+        translate(Some(empty.path()), None)
+            .unwrap_err()
+            .contains("main.cf")
+    );
+}
+
+#[test]
+fn script_passes_every_word_to_the_command_unchanged() {
+    let translation = postfix(
+        "virtual_alias_domains = example.org\nvirtual_alias_maps = hash:/etc/postfix/virtual\n\
+         smtp_tls_CAfile = /$(id)/`id`\nodd\x0bname = 1\n",
+        &[(
+            "virtual",
+            "-o'neil@example.org `id`@a.test ${HOME}&*@a.test\n",
+        )],
+    );
+    let dir = tempfile::tempdir().unwrap();
+    let script = format!(
+        "mailrook() {{ printf '%s\\n' \"$@\"; }}\n{}",
+        translation.to_script()
+    );
+    let mut shell = Command::new("sh");
+    let output = shell
+        .args(["-ec", &script])
+        .current_dir(&dir)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let printed = String::from_utf8(output.stdout).unwrap();
+    let expected =
+        "domain add example.org alias add -- -o'neil@example.org `id`@a.test ${HOME}&*@a.test ";
+    assert_eq!(printed.replace('\n', " "), expected);
+    let written = fs::read_to_string(dir.path().join("mailrook-migrated.toml")).unwrap();
+    assert_eq!(written, translation.settings);
+}

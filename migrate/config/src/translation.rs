@@ -1,0 +1,80 @@
+//! Result of a translation, and its form as a shell script.
+
+use std::borrow::Cow;
+
+use serde::Serialize;
+
+/// File to which the script writes the settings, in the current directory.
+const SETTINGS_FILE: &str = "mailrook-migrated.toml";
+
+/// Equivalent of a Postfix and Dovecot configuration.
+#[derive(Clone, Debug, Serialize)]
+pub struct Translation {
+    /// Content of the configuration file.
+    pub settings: String,
+    /// Commands in the order in which to run them, each as its arguments after `mailrook`.
+    pub commands: Vec<Vec<String>>,
+    /// Settings and table entries that were not translated, or only in part.
+    pub not_translated: Vec<Note>,
+    /// Names of the settings that are built in, or meaningless in Mailrook.
+    pub not_needed: Vec<String>,
+}
+
+/// Setting that needs the administrator's attention.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Note {
+    /// File and line.
+    pub location: String,
+    /// Name of the setting, or key of the table entry.
+    pub name: String,
+    /// Reason, or advice.
+    pub reason: String,
+}
+
+impl Translation {
+    /// Formats the translation as a POSIX shell script, with the notes as comments.
+    pub fn to_script(&self) -> String {
+        // No line of TOML can equal the delimiter: strings are written without line breaks.
+        let mut script = format!(
+            "# Settings. Review them, then merge them into {}.\n\
+             cat > {SETTINGS_FILE} <<'END OF SETTINGS'\n{}END OF SETTINGS\n",
+            mailrook_config::DEFAULT_PATH,
+            self.settings
+        );
+        if !self.commands.is_empty() {
+            script.push_str("\n# Domains, accounts and aliases. The server must be running.\n");
+        }
+        for command in &self.commands {
+            let words: Vec<_> = command.iter().map(|word| shell_quote(word)).collect();
+            script.push_str(&format!("mailrook {}\n", words.join(" ")));
+        }
+        if !self.not_needed.is_empty() {
+            script.push_str("\n# Not needed:\n");
+        }
+        for names in self.not_needed.chunks(4) {
+            script.push_str(&comment(&names.join(", ")));
+        }
+        if !self.not_translated.is_empty() {
+            script.push_str("\n# Not translated:\n");
+        }
+        for note in &self.not_translated {
+            let text = format!("{}: {}: {}", note.location, note.name, note.reason);
+            script.push_str(&comment(&text));
+        }
+        script
+    }
+}
+
+/// Formats one comment line. A line break in the text would start a command.
+fn comment(text: &str) -> String {
+    format!("#   {}\n", text.replace(char::is_control, " "))
+}
+
+/// Quotes a word for a POSIX shell, if needed.
+fn shell_quote(word: &str) -> Cow<'_, str> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"@%+=:,./_-".contains(&byte);
+    match !word.is_empty() && word.bytes().all(is_plain) {
+        true => Cow::Borrowed(word),
+        false => Cow::Owned(format!("'{}'", word.replace('\'', r"'\''"))),
+    }
+}

@@ -1,0 +1,98 @@
+//! `mailrook export`: copies an account to files or to another IMAP server.
+
+mod files;
+mod imap;
+mod pages;
+
+use std::{collections::HashSet, path::PathBuf};
+
+use clap::Args;
+use mailrook_admin_cli::{CliError, Context};
+use mailrook_migrate_formats::Problem;
+use mailrook_migrate_mailbox::{AccountMail, Folder, FolderList};
+use mailrook_types::Address;
+
+use crate::{
+    location::Destination,
+    report::{Report, fatal},
+};
+
+/// Arguments of `mailrook export`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  mailrook export alice@example.org --to maildir:/srv/export/alice\n  \
+     mailrook export alice@example.org --to mbox:alice\n  \
+     mailrook export alice@example.org --to imaps://alice@example.net@imap.example.net\n\n\
+     A directory must be new or empty. An IMAP server gets only the messages that it lacks.\n\
+     Exits with status 1 if any mail was not exported, and names it."
+)]
+pub struct ExportArguments {
+    /// Address of the account
+    #[arg(value_parser = Address::parse)]
+    address: Address,
+    /// Destination: maildir:DIR, mbox:DIR, imaps://USER@HOST:PORT, or imap://… for STARTTLS
+    // Parsed later, because clap would print a password that is in a refused value.
+    #[arg(long, value_name = "DESTINATION")]
+    to: String,
+    /// Read the IMAP password from the first line of standard input, instead of prompting
+    #[arg(long)]
+    password_stdin: bool,
+    /// CA certificates for the IMAP server, in PEM, instead of the system's
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+}
+
+/// Runs `mailrook export`.
+///
+/// # Errors
+/// Fails if any mail was not exported.
+pub fn run_export(arguments: &ExportArguments, context: &Context) -> Result<(), CliError> {
+    let destination = Destination::parse(&arguments.to);
+    let destination = destination.map_err(|why| CliError::Usage(format!("invalid --to: {why}")))?;
+    let remedy = match destination {
+        Destination::Files(_) if arguments.password_stdin || arguments.ca_file.is_some() => {
+            let text = "--password-stdin and --ca-file apply only to an IMAP server";
+            return Err(CliError::Usage(text.to_owned()));
+        }
+        Destination::Files(_) => "the export is incomplete; repeat it with a new directory",
+        Destination::Imap(_) => "run the export again to add what is missing",
+    };
+    let mut report = Report::default();
+    let result = context.ask_all(|client| async {
+        let address = &arguments.address;
+        let mail = AccountMail::connect(client, address.clone());
+        let account = mail
+            .folders()
+            .await
+            .map_err(|error| fatal(address, error))?;
+        match &destination {
+            Destination::Files(to) => {
+                files::export(&mail, address, &account, to, &mut report).await?
+            }
+            Destination::Imap(to) => {
+                imap::export(&mail, arguments, &account, to, &mut report).await?
+            }
+        }
+        let after = mail
+            .folders()
+            .await
+            .map_err(|error| fatal(address, error))?;
+        warn_of_new_mail(&account, &after, &mut report);
+        Ok(())
+    });
+    report.finish(&context.output, result, "exported", remedy)
+}
+
+/// An export is no snapshot: a message that is moved meanwhile may be missed in both folders.
+fn warn_of_new_mail(before: &FolderList, after: &FolderList, report: &mut Report) {
+    let state = |folder: &Folder| (folder.id, folder.uid_next);
+    let known: HashSet<_> = before.folders.iter().map(state).collect();
+    for folder in after
+        .folders
+        .iter()
+        .filter(|folder| !known.contains(&state(folder)))
+    {
+        let reason = "mail that was delivered or moved here during the export is not included";
+        report.warn(Problem::new(&folder.name, reason));
+    }
+}

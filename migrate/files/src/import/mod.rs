@@ -1,0 +1,155 @@
+//! `mailrook import`: adds the mail in a Maildir or in mbox files to an account.
+//!
+//! The store recognises a message by its UID and content, or by its origin, so a repeated run adds
+//! only what is missing and keeps no state of its own.
+
+mod batches;
+mod folder;
+mod names;
+
+use clap::Args;
+use mailrook_admin_cli::{CliError, Context};
+use mailrook_migrate_formats::{Problem, Source};
+use mailrook_migrate_mailbox::{AccountMail, FolderList, MailError};
+use mailrook_types::{Address, MailboxName, Uid};
+
+use self::{folder::FolderImport, names::Names};
+use crate::{
+    location::Files,
+    report::{Report, fatal},
+};
+
+/// Arguments of `mailrook import`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  mailrook import alice@example.org --from maildir:/home/alice/Maildir --dry-run\n  \
+     mailrook import alice@example.org --from mbox:/var/mail/alice\n  \
+     mailrook import alice@example.org --from mbox:old.mbox.gz --into Archive/2015\n\n\
+     Keeps UIDs, flags, keywords and dates, and changes no file. A second run adds only what is missing.\n\
+     Exits with status 1 if any mail was not imported, and names it."
+)]
+pub struct ImportArguments {
+    /// Address of the account
+    #[arg(value_parser = Address::parse)]
+    address: Address,
+    /// Mail to import: maildir:DIR, mbox:FILE, or mbox:DIR for a directory of mbox files
+    #[arg(long, value_name = "SOURCE", value_parser = Files::parse)]
+    from: Files,
+    /// Folder instead of INBOX for a single mbox file or the root of a Maildir, and parent of all others
+    #[arg(long, value_name = "FOLDER", value_parser = MailboxName::parse)]
+    into: Option<MailboxName>,
+    /// Read all mail and show what would be imported, but change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// State of an import that all its folders share.
+struct Import<'a> {
+    arguments: &'a ImportArguments,
+    mail: AccountMail,
+    /// The account before the import.
+    before: FolderList,
+    names: Names,
+    report: &'a mut Report,
+}
+
+/// Runs `mailrook import`.
+///
+/// # Errors
+/// Fails if any mail was not imported.
+pub fn run_import(arguments: &ImportArguments, context: &Context) -> Result<(), CliError> {
+    let source = Source::open(arguments.from.format, &arguments.from.path);
+    let source = source.map_err(|problem| CliError::Refused(problem.to_string()))?;
+    let mut report = Report::default();
+    report.dry_run = arguments.dry_run;
+    let result = context.ask_all(|client| async {
+        let mail = AccountMail::connect(client, arguments.address.clone());
+        let result = import(arguments, source, mail, &mut report).await;
+        result.map_err(|error| fatal(&arguments.address, error))
+    });
+    report.finish(
+        &context.output,
+        result,
+        "imported",
+        "run the import again to add what is missing",
+    )
+}
+
+async fn import(
+    arguments: &ImportArguments,
+    source: Source,
+    mail: AccountMail,
+    report: &mut Report,
+) -> Result<(), MailError> {
+    let before = mail.folders().await?;
+    let names = Names::new(arguments.into.clone());
+    let targets = names.map_folders(&source, report);
+    let subscriptions = names.map_subscriptions(&source, &targets);
+    let mut import = Import {
+        arguments,
+        mail,
+        before,
+        names,
+        report,
+    };
+    source
+        .problems
+        .into_iter()
+        .for_each(|problem| import.report.fail(problem));
+
+    let mut folders: Vec<_> = source.folders.into_iter().zip(targets).collect();
+    // A default folder gives up its special use only as long as it is unused.
+    folders.sort_by_key(|(_, target)| target.special_use.is_none());
+    for (folder, target) in folders {
+        let name = target.name.clone();
+        // Files that record no subscriptions show all their folders.
+        let result = FolderImport::run(&mut import, folder, target, subscriptions.is_none()).await;
+        import.report.isolate(&name, result)?;
+    }
+    match subscriptions {
+        Some(names) if !arguments.dry_run => {
+            import
+                .subscribe(&names, source.is_export && arguments.into.is_none())
+                .await
+        }
+        _ => Ok(()),
+    }
+}
+
+impl Import<'_> {
+    /// Adds subscriptions. If `is_complete`, also removes those of unused folders, which a new account
+    /// has by default.
+    async fn subscribe(
+        &mut self,
+        names: &[MailboxName],
+        is_complete: bool,
+    ) -> Result<(), MailError> {
+        let current = self.mail.folders().await?.subscriptions;
+        let missing = names
+            .iter()
+            .filter(|name| current.binary_search(name).is_err());
+        let unused = self
+            .before
+            .folders
+            .iter()
+            .filter(|folder| is_complete && folder.uid_next == Uid::MIN);
+        let extra = unused.map(|folder| &folder.name);
+        let extra =
+            extra.filter(|name| current.binary_search(name).is_ok() && !names.contains(name));
+        for (name, is_subscribed) in missing
+            .map(|name| (name, true))
+            .chain(extra.map(|name| (name, false)))
+        {
+            match self.mail.subscribe(name, is_subscribed).await {
+                Err(MailError::Refused(why)) => {
+                    self.report.warn(Problem::new(
+                        name,
+                        format!("cannot change the subscription: {why}"),
+                    ));
+                }
+                other => other?,
+            }
+        }
+        Ok(())
+    }
+}

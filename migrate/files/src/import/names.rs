@@ -1,0 +1,110 @@
+//! Names and special uses that the source's folders get here.
+
+use std::collections::HashMap;
+
+use mailrook_migrate_formats::{Label, Levels, Problem, Source};
+use mailrook_migrate_mailbox::{
+    FolderList, ForeignFolder, MappedFolder, NameEncoding, map_folders,
+};
+use mailrook_types::{MailboxName, SpecialUse};
+
+use crate::report::Report;
+
+pub(super) struct Names {
+    /// Parent of all imported folders.
+    into: Option<MailboxName>,
+}
+
+impl Names {
+    pub(super) fn new(into: Option<MailboxName>) -> Names {
+        Names { into }
+    }
+
+    /// Maps the source's folders, in their order.
+    pub(super) fn map_folders(&self, source: &Source, report: &mut Report) -> Vec<MappedFolder> {
+        let foreign: Vec<_> = source
+            .folders
+            .iter()
+            .map(|of| self.foreign(&of.levels))
+            .collect();
+        let mut mapped = map_folders(&foreign, NameEncoding::Utf8);
+        for (target, folder) in mapped.iter_mut().zip(&source.folders) {
+            if self.into.is_some() {
+                target.special_use = None;
+            } else if source.is_export {
+                target.special_use = folder.listed.special_use;
+            }
+            if let Some(reason) = target.renamed {
+                report.warn(Problem::at(
+                    &folder.path,
+                    format!("imported as {}: {reason}", target.name),
+                ));
+            }
+        }
+        mapped
+    }
+
+    /// Maps the subscribed names, so that a renamed folder keeps its subscription.
+    pub(super) fn map_subscriptions(
+        &self,
+        source: &Source,
+        targets: &[MappedFolder],
+    ) -> Option<Vec<MailboxName>> {
+        let folders = source.folders.iter().map(|folder| &folder.levels);
+        let known: HashMap<&Levels, &MappedFolder> = folders.zip(targets).collect();
+        let map = |levels: &Levels| {
+            let is_inbox = matches!(&levels[..], [only] if only.eq_ignore_ascii_case(b"INBOX"));
+            let root = known.get(&Levels::new()).filter(|_| is_inbox);
+            match known.get(levels).or(root) {
+                Some(target) => target.name.clone(),
+                None => self.map_one(levels).name,
+            }
+        };
+        Some(source.subscriptions.as_ref()?.iter().map(map).collect())
+    }
+
+    /// Maps a Gmail label. Gmail's own labels go to the account's folders with those uses.
+    pub(super) fn map_label(&self, label: &Label, account: &FolderList) -> MappedFolder {
+        let (name, special_use) = match label {
+            Label::Inbox => ("INBOX", None),
+            Label::Named(name) => (name.as_str(), None),
+            Label::Special(special_use) => {
+                (self.special_name(*special_use, account), Some(*special_use))
+            }
+        };
+        let levels = name
+            .split(MailboxName::SEPARATOR)
+            .map(|level| level.as_bytes().to_vec());
+        MappedFolder {
+            special_use: special_use.filter(|_| self.into.is_none()),
+            ..self.map_one(&levels.collect())
+        }
+    }
+
+    fn special_name<'a>(&self, special_use: SpecialUse, account: &'a FolderList) -> &'a str {
+        let holder = account
+            .folders
+            .iter()
+            .find(|of| of.special_use == Some(special_use));
+        match holder.filter(|_| self.into.is_none()) {
+            Some(folder) => folder.name.as_str(),
+            None => special_use.attribute().trim_start_matches('\\'),
+        }
+    }
+
+    fn map_one(&self, levels: &Levels) -> MappedFolder {
+        map_folders(&[self.foreign(levels)], NameEncoding::Utf8).remove(0)
+    }
+
+    fn foreign(&self, levels: &Levels) -> ForeignFolder {
+        let parent = self
+            .into
+            .iter()
+            .flat_map(|into| into.as_str().split(MailboxName::SEPARATOR));
+        let parent = parent.map(|level| level.as_bytes().to_vec());
+        ForeignFolder {
+            levels: parent.chain(levels.iter().cloned()).collect(),
+            special_use: None,
+        }
+    }
+}

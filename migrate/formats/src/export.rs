@@ -1,0 +1,105 @@
+//! Writes an account into a new directory.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io::{self, Write},
+    path::{Path, PathBuf},
+};
+
+use mailrook_types::MailboxName;
+
+use crate::{
+    Folder, Message, files, maildir,
+    manifest::{Manifest, ManifestFolder},
+    mbox,
+};
+
+/// Format of mail in files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// A directory per folder and a file per message. Exports use the Maildir++ layout, with
+    /// Dovecot's metadata.
+    Maildir,
+    /// A file per folder (RFC 4155). Exports use the mboxrd variant.
+    Mbox,
+}
+
+/// Export in progress.
+pub struct Export {
+    format: Format,
+    root: PathBuf,
+    folders: BTreeMap<String, ManifestFolder>,
+}
+
+/// Writer of one folder.
+pub trait FolderWriter {
+    /// Adds a message. UIDs must ascend.
+    fn write(&mut self, message: &Message) -> io::Result<()>;
+    /// Completes the folder.
+    fn finish(self: Box<Self>) -> io::Result<()>;
+}
+
+impl Export {
+    /// Starts an export.
+    ///
+    /// # Errors
+    /// Fails unless `root` is missing or empty, so that nothing is overwritten, and no link in it
+    /// leads elsewhere.
+    pub fn create(format: Format, root: &Path) -> io::Result<Export> {
+        files::create_directory(root)?;
+        if fs::read_dir(root)?.next().is_some() {
+            return Err(io::Error::other(
+                "the directory is not empty; export to a new one",
+            ));
+        }
+        Ok(Export {
+            format,
+            root: root.to_owned(),
+            folders: BTreeMap::new(),
+        })
+    }
+
+    /// Starts a folder. Its name is escaped, so that the path stays inside the export.
+    pub fn add_folder(
+        &mut self,
+        name: &MailboxName,
+        folder: &Folder,
+    ) -> io::Result<Box<dyn FolderWriter>> {
+        let relative = match self.format {
+            Format::Maildir => maildir::folder_path(name),
+            Format::Mbox => mbox::folder_path(name.as_str().split(MailboxName::SEPARATOR)),
+        };
+        let path = self.root.join(&relative);
+        let writer: Box<dyn FolderWriter> = match self.format {
+            Format::Maildir => Box::new(maildir::Writer::create(path, name, folder)?),
+            Format::Mbox => Box::new(mbox::Writer::create(&path, folder)?),
+        };
+        let (name, folder) = (name.clone(), folder.clone());
+        self.folders
+            .insert(relative, ManifestFolder { name, folder });
+        Ok(writer)
+    }
+
+    /// Completes the export, and returns once it is on disk.
+    pub fn finish(self, subscriptions: Vec<MailboxName>) -> io::Result<()> {
+        // One call for all files; an fsync for each message would take far longer.
+        let root = File::open(&self.root)?;
+        rustix::fs::syncfs(&root)?;
+        self.write_manifest(subscriptions)?;
+        Ok(rustix::fs::syncfs(&root)?)
+    }
+
+    pub(crate) fn write_manifest(self, subscriptions: Vec<MailboxName>) -> io::Result<()> {
+        if self.format == Format::Maildir {
+            maildir::write_subscriptions(&self.root, &subscriptions)?;
+        }
+        let manifest = Manifest {
+            version: Manifest::VERSION,
+            folders: self.folders,
+            subscriptions,
+        };
+        let mut file = files::create(&self.root.join(Manifest::FILE))?;
+        file.write_all(&serde_json::to_vec_pretty(&manifest)?)
+    }
+}

@@ -1,0 +1,121 @@
+//! File system access that follows no symbolic link, and creates only private files.
+
+use std::{
+    ffi::OsString,
+    fs::{self, DirBuilder, File, FileType, OpenOptions},
+    io::{self, Read},
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    path::Path,
+};
+
+use mailrook_imap_proto::utf7;
+use rustix::{
+    fs::{CWD, Mode, OFlags, ResolveFlags},
+    io::Errno,
+};
+
+use crate::{MESSAGE_BYTES_MAX, Problem};
+
+/// Reason for not reading a symbolic link.
+pub(crate) const SYMLINK: &str =
+    "symbolic links are not followed; import the target itself, or copy it here";
+
+/// Opens a regular file for reading. No level of the path may be a symbolic link: the owner could
+/// replace a directory after it was listed. A FIFO does not block.
+pub(crate) fn open(path: &Path) -> io::Result<File> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let opened =
+        match rustix::fs::openat2(CWD, path, flags, Mode::empty(), ResolveFlags::NO_SYMLINKS) {
+            // Kernels before 5.6 and some containers lack the call; only the last level is checked then.
+            Err(Errno::NOSYS | Errno::PERM) => rustix::fs::open(path, flags, Mode::empty()),
+            opened => opened,
+        };
+    let file = match opened {
+        Err(Errno::LOOP) => return Err(io::Error::other(SYMLINK)),
+        opened => File::from(opened?),
+    };
+    match file.metadata()?.is_file() {
+        true => Ok(file),
+        false => Err(io::Error::other("not a regular file")),
+    }
+}
+
+/// Reads a whole file that is no larger than a message may be.
+pub(crate) fn read(file: &File) -> io::Result<Vec<u8>> {
+    let len = file.metadata()?.len();
+    if len > MESSAGE_BYTES_MAX as u64 {
+        return Err(io::Error::other("the file is larger than 1 GiB"));
+    }
+    let mut content = Vec::with_capacity(len as usize);
+    file.take(MESSAGE_BYTES_MAX as u64)
+        .read_to_end(&mut content)?;
+    Ok(content)
+}
+
+/// Reads a file of metadata, without a byte order mark; `None` if it does not exist.
+pub(crate) fn read_optional(path: &Path) -> Result<Option<Vec<u8>>, Problem> {
+    match open(path).and_then(|file| read(&file)) {
+        Ok(content) => Ok(Some(match content.strip_prefix(b"\xef\xbb\xbf") {
+            Some(rest) => rest.to_vec(),
+            None => content,
+        })),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(Problem::at(path, error)),
+    }
+}
+
+/// Like [`read_optional`], for text.
+pub(crate) fn read_text(path: &Path) -> Result<Option<String>, Problem> {
+    Ok(read_optional(path)?.map(|content| String::from_utf8_lossy(&content).into_owned()))
+}
+
+/// Lists a directory, ascending by name; empty if it does not exist.
+pub(crate) fn list(directory: &Path) -> Result<Vec<(OsString, FileType)>, Problem> {
+    if directory.is_symlink() {
+        return Err(Problem::at(directory, SYMLINK));
+    }
+    let failed = |error| Problem::at(directory, error);
+    let entries = match fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(failed)?,
+    };
+    let mut listed = Vec::new();
+    for entry in entries {
+        let entry = entry.map_err(failed)?;
+        match entry.file_type() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            kind => listed.push((entry.file_name(), kind.map_err(failed)?)),
+        }
+    }
+    listed.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+    Ok(listed)
+}
+
+/// Decodes one level of a folder's name. Dovecot, Thunderbird's IMAP cache and Courier before
+/// version 5 use modified UTF-7 (RFC 3501 §5.1.3); anything else is taken as it is.
+pub(crate) fn decode_level(level: &[u8]) -> Vec<u8> {
+    utf7::decode(level).map_or_else(|| level.to_vec(), String::into_bytes)
+}
+
+/// Shortens a file name that would not fit into the usual limit of 255 bytes with a suffix. The
+/// digest keeps different names apart.
+pub(crate) fn shorten(name: String) -> String {
+    const LEN_MAX: usize = 240;
+    if name.len() <= LEN_MAX {
+        return name;
+    }
+    let digest = blake3::hash(name.as_bytes()).to_hex();
+    let kept = &name[..name.floor_char_boundary(LEN_MAX - 17)];
+    format!("{kept}-{}", &digest[..16])
+}
+
+/// Creates a file for its owner only. Fails if the name exists, even as a symbolic link.
+pub(crate) fn create(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.write(true).create_new(true).mode(0o600).open(path)
+}
+
+/// Creates a directory and its parents, for their owner only.
+pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}

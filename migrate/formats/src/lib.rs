@@ -1,0 +1,32 @@
+//! Readers and writers of Maildirs and mbox files, with the metadata that Dovecot, Courier,
+//! Thunderbird and Google Takeout keep in and beside them.
+//!
+//! [`Source`] finds the folders, and reads each as a stream of [`Entry`] values, in which a message
+//! that cannot be read is one entry among the others. [`Export`] writes an account so that
+//! [`Source`] reads back exactly the same. Only one message is in memory at a time; a Maildir's
+//! reader also holds the file names of one folder.
+//!
+//! The files may belong to a user while the reader runs as root, so no symbolic link below the
+//! given path is followed.
+//!
+//! *Architecture Invariant:* this crate knows files only: no store, no socket and no async runtime.
+
+mod compression;
+mod export;
+mod files;
+mod line_endings;
+mod maildir;
+mod manifest;
+pub mod mbox;
+mod message;
+mod source;
+#[cfg(test)]
+mod tests;
+
+pub use compression::read_decompressed;
+pub use export::{Export, FolderWriter, Format};
+pub use message::{AclEntry, Entry, Folder, Label, Levels, Message, Problem};
+pub use source::{FolderReader, Source, SourceFolder};
+
+/// Maximum size of a message: the most that the store accepts.
+pub const MESSAGE_BYTES_MAX: usize = 1 << 30;

@@ -1,0 +1,126 @@
+//! UIDs and POP3 UIDLs as Dovecot and Courier store them.
+//!
+//! | file | first line | other lines |
+//! |---|---|---|
+//! | `dovecot-uidlist` | `3 V<validity> N<next> …` | `<uid> [P<uidl>] [O<order>] … :<name>` |
+//! | `courierimapuiddb`, and Dovecot's version 1 | `1 <validity> <next>` | `<uid> <name>` |
+//! | `courierpop3dsizelist` | `/3 <next> <validity>` | `<name> <size> <number>:<validity>…` |
+
+use std::{collections::HashMap, path::Path};
+
+use mailrook_types::{Uid, UidValidity};
+
+use super::file_name;
+use crate::{Problem, files};
+
+pub(super) const DOVECOT_FILE: &str = "dovecot-uidlist";
+
+/// Numbers of a folder and its messages.
+#[derive(Debug, Default)]
+pub(super) struct UidList {
+    pub(super) validity: Option<UidValidity>,
+    pub(super) next: Option<Uid>,
+    /// True if the list is Dovecot's, which derives the UIDLs that it does not list.
+    pub(super) is_dovecot: bool,
+    /// Messages by their unique name.
+    pub(super) messages: HashMap<String, Numbers>,
+}
+
+/// Numbers of a message.
+#[derive(Debug, Default)]
+pub(super) struct Numbers {
+    pub(super) uid: Option<Uid>,
+    pub(super) uidl: Option<String>,
+    pub(super) pop3_order: Option<u32>,
+}
+
+impl UidList {
+    /// Reads a folder's lists. Dovecot's wins, because it reads Courier's only until it has its own.
+    pub(super) fn read(folder: &Path, warnings: &mut Vec<Problem>) -> Result<UidList, Problem> {
+        let mut list = UidList::default();
+        for file in [DOVECOT_FILE, "courierimapuiddb"] {
+            let path = folder.join(file);
+            if let Some(text) = files::read_text(&path)? {
+                list.is_dovecot = file == DOVECOT_FILE;
+                if let Err(reason) = list.parse(&text) {
+                    warnings.push(Problem::at(&path, reason));
+                }
+                break;
+            }
+        }
+        // After a move to Dovecot, clients have the UIDLs that Dovecot served.
+        if !list.is_dovecot
+            && let Some(text) = files::read_text(&folder.join("courierpop3dsizelist"))?
+        {
+            list.add_courier_uidls(&text);
+        }
+        Ok(list)
+    }
+
+    /// Takes all lines that are valid, and describes the first that is not.
+    fn parse(&mut self, text: &str) -> Result<(), String> {
+        let lines = (1..).zip(text.lines().map(str::trim));
+        let mut lines = lines.filter(|(_, line)| !line.is_empty());
+        let header = lines.next().and_then(|(_, line)| parse_header(line));
+        let (validity, next) =
+            header.ok_or("the first line is invalid, so all messages get new UIDs")?;
+        let (mut last, mut result) = (None, Ok(()));
+        for (number, line) in lines {
+            let is_valid = |(_, of): &(&str, Numbers)| of.uid > last && of.uid < Some(Uid::MAX);
+            if let Some((unique, numbers)) = parse_line(line).filter(is_valid) {
+                last = numbers.uid;
+                self.messages.insert(unique.to_owned(), numbers);
+            } else if result.is_ok() {
+                result = Err(format!(
+                    "line {number} is invalid, so its message gets a new UID"
+                ));
+            }
+        }
+        self.validity = Some(validity);
+        // Dovecot appends lines without updating the header.
+        self.next = next.max(last.and_then(Uid::next));
+        result
+    }
+
+    fn add_courier_uidls(&mut self, text: &str) {
+        for line in text.lines().skip(1) {
+            let mut words = line.split_whitespace();
+            let (Some(name), Some(numbers)) = (words.next(), words.nth(1)) else {
+                continue;
+            };
+            let unique = file_name::split(name).0;
+            let mut numbers = numbers.split(':');
+            let uidl = match (numbers.next(), numbers.next()) {
+                (Some("0") | None, _) => unique.to_owned(),
+                (Some(number), Some("0") | None) => format!("UID{number}"),
+                (Some(number), Some(validity)) => format!("UID{number}-{validity}"),
+            };
+            self.messages.entry(unique.to_owned()).or_default().uidl = Some(uidl);
+        }
+    }
+}
+
+fn parse_header(line: &str) -> Option<(UidValidity, Option<Uid>)> {
+    let words: Vec<&str> = line.split_whitespace().collect();
+    let field = |key: char| words.iter().find_map(|word| word.strip_prefix(key));
+    let (validity, next) = match words[..] {
+        ["1", validity, next, ..] => (validity, Some(next)),
+        ["3", ..] => (field('V')?, field('N')),
+        _ => return None,
+    };
+    let next = next.and_then(|next| Uid::new(next.parse().ok()?));
+    Some((UidValidity::new(validity.parse().ok()?)?, next))
+}
+
+fn parse_line(line: &str) -> Option<(&str, Numbers)> {
+    let (fields, name) = line.split_once(" :").or_else(|| line.split_once(' '))?;
+    let mut fields = fields.split(' ');
+    let uid = Uid::new(fields.next()?.parse().ok()?)?;
+    let field = |key: char| fields.clone().find_map(|field| field.strip_prefix(key));
+    let numbers = Numbers {
+        uid: Some(uid),
+        uidl: field('P').map(str::to_owned),
+        pop3_order: field('O').and_then(|order| order.parse().ok()),
+    };
+    Some((file_name::split(name).0, numbers))
+}

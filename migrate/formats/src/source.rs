@@ -1,0 +1,143 @@
+//! The folders of a Maildir or of mbox files.
+
+use std::{
+    ffi::OsString,
+    fs::{self, FileType},
+    path::{Path, PathBuf},
+};
+
+use mailrook_types::MailboxName;
+
+use crate::{Entry, Folder, Format, Levels, Problem, maildir, manifest::Manifest, mbox};
+
+/// Mail of one account in files.
+#[derive(Debug, Default)]
+pub struct Source {
+    /// Folders, ascending by path.
+    pub folders: Vec<SourceFolder>,
+    /// Subscribed names; `None` if the files do not record subscriptions.
+    pub subscriptions: Option<Vec<Levels>>,
+    /// Files and directories that may hold mail, but cannot be read.
+    pub problems: Vec<Problem>,
+    /// True if [`Export`](crate::Export) wrote the files, so that special uses need no guessing.
+    pub is_export: bool,
+}
+
+/// Folder that has been found, but not yet read.
+#[derive(Debug)]
+pub struct SourceFolder {
+    /// Name.
+    pub levels: Levels,
+    /// Directory or file.
+    pub path: PathBuf,
+    /// Metadata from the manifest of an export.
+    pub listed: Folder,
+    format: Format,
+}
+
+/// Open folder.
+pub struct FolderReader {
+    /// Metadata.
+    pub folder: Folder,
+    /// Messages and problems.
+    pub entries: Box<dyn Iterator<Item = Entry>>,
+}
+
+impl Source {
+    /// Finds the folders at `path`.
+    ///
+    /// # Errors
+    /// Fails if there is no folder in this format.
+    pub fn open(format: Format, path: &Path) -> Result<Source, Problem> {
+        let mut root = fs::canonicalize(path).map_err(|error| Problem::at(path, error))?;
+        if format == Format::Maildir {
+            root = maildir::find_root(root);
+        }
+        let mut manifest = None;
+        if root.is_dir() {
+            manifest = Manifest::read(&root)?;
+        }
+        let mut source = Source {
+            is_export: manifest.is_some(),
+            ..Source::default()
+        };
+        match format {
+            Format::Maildir => maildir::find_folders(&root, &mut source)?,
+            Format::Mbox => mbox::find_folders(&root, &mut source)?,
+        }
+        source.folders.sort_by(|a, b| a.path.cmp(&b.path));
+        if let Some(manifest) = manifest {
+            source.apply(manifest, &root);
+        }
+        Ok(source)
+    }
+
+    pub(crate) fn add(&mut self, format: Format, levels: Levels, path: PathBuf) {
+        self.folders.push(SourceFolder {
+            levels,
+            path,
+            listed: Folder::default(),
+            format,
+        });
+    }
+
+    /// Fails if a directory's entries show a format that keeps flags and UIDs in binary indexes.
+    pub(crate) fn check_format(
+        &self,
+        directory: &Path,
+        entries: &[(OsString, FileType)],
+    ) -> Result<(), Problem> {
+        let format = entries.iter().find_map(|(name, _)| match name.to_str()? {
+            "dbox-Mails" | "dovecot.map.index.log" => Some("Dovecot's sdbox or mdbox format"),
+            "cyrus.header" | "cyrus.index" => Some("a Cyrus spool"),
+            _ => None,
+        });
+        match format.filter(|_| !self.is_export) {
+            None => Ok(()),
+            Some(format) => Err(Problem::at(
+                directory,
+                format!(
+                    "this is {format}, which keeps flags in its indexes; copy the account over IMAP with `mailrook migrate`"
+                ),
+            )),
+        }
+    }
+
+    fn apply(&mut self, manifest: Manifest, root: &Path) {
+        for (path, listed) in manifest.folders {
+            let path = root.join(path);
+            match self.folders.binary_search_by(|of| of.path.cmp(&path)) {
+                Ok(at) => {
+                    self.folders[at].levels = levels(&listed.name);
+                    self.folders[at].listed = listed.folder;
+                }
+                Err(_) => self.problems.push(Problem::at(
+                    &path,
+                    format!("the folder is listed in {}, but missing", Manifest::FILE),
+                )),
+            }
+        }
+        let subscriptions = manifest.subscriptions.iter().map(levels).collect();
+        self.subscriptions.get_or_insert(subscriptions);
+    }
+}
+
+impl SourceFolder {
+    /// Reads the folder's metadata, and starts reading its messages.
+    ///
+    /// # Errors
+    /// Fails if no message of the folder can be read, or its UIDs cannot.
+    pub fn open(&self) -> Result<FolderReader, Problem> {
+        let mut reader = match self.format {
+            Format::Maildir => maildir::open_folder(&self.path)?,
+            Format::Mbox => mbox::open_file(&self.path, &self.listed)?,
+        };
+        reader.folder.special_use = self.listed.special_use;
+        Ok(reader)
+    }
+}
+
+fn levels(name: &MailboxName) -> Levels {
+    let levels = name.as_str().split(MailboxName::SEPARATOR);
+    levels.map(|level| level.as_bytes().to_vec()).collect()
+}

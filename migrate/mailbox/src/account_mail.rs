@@ -1,0 +1,284 @@
+//! Handle to the mail of one account, in the store or behind the admin API.
+
+use std::sync::Arc;
+
+use mailrook_admin_api::AdminClient;
+use mailrook_store_api::shard::{
+    ForeignNumbers, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl,
+};
+use mailrook_types::{
+    AccountId, Address, Flags, Keyword, MailboxName, Rights, SpecialUse, Uid, UidSet,
+};
+
+use crate::{
+    AddedMessages, Folder, FolderList, ForeignMessage, Grantee, MailError, OpenedFolder,
+    StoredMessage, Stores,
+    local::LocalAccount,
+    request::{Request, Response, WireRequest, WireResponse},
+};
+
+/// Size at which a batch of messages is full: large enough that parsing overlaps with commits. A
+/// single message may be larger, up to 1 GiB.
+pub const BATCH_BYTES: usize = 8 << 20;
+
+/// Number of messages at which a batch is full.
+pub const BATCH_MESSAGES: usize = 2_000;
+
+/// Reader and writer of one account's mail. Clones share their state, and calls may run
+/// concurrently. Neither the quota nor the size limit for new mail applies.
+#[derive(Clone)]
+pub struct AccountMail(Arc<Target>);
+
+enum Target {
+    Local(LocalAccount),
+    Remote { client: AdminClient, user: Address },
+}
+
+/// Sends a request, and unpacks the expected variant of the response.
+macro_rules! call {
+    ($mail:expr, $request:expr) => {
+        match $mail.call($request).await? {
+            Response::Done => Ok(()),
+            _ => Err(wrong_response()),
+        }
+    };
+    ($mail:expr, $request:expr, $variant:ident) => {
+        match $mail.call($request).await? {
+            Response::$variant(value) => Ok(value),
+            _ => Err(wrong_response()),
+        }
+    };
+}
+
+impl AccountMail {
+    /// Opens an account through the admin API, for import and export. All calls are refused unless
+    /// the account's home is here.
+    pub fn connect(client: AdminClient, user: Address) -> AccountMail {
+        AccountMail(Arc::new(Target::Remote { client, user }))
+    }
+
+    /// Opens an account in the store without a fencing token, for reading, or for writing
+    /// while no migration holds it exclusively.
+    pub fn open(stores: Stores, account: AccountId) -> AccountMail {
+        let local = LocalAccount::new(stores, account, None);
+        AccountMail(Arc::new(Target::Local(local)))
+    }
+
+    /// Opens an account for its migration, and stores `fence` in its shard. From then on, writes
+    /// with a lower token fail with [`MailError::Superseded`].
+    ///
+    /// An exclusive fence is for the time that the account's home is elsewhere: the shard defers
+    /// deliveries, refuses other writers and hides the account's shares. It stays until a claim
+    /// that is not exclusive, which the cutover (or an abandoned migration) must make. Sieve
+    /// scripts are not fenced.
+    ///
+    /// Tokens must rise over the account's whole life, also from one migration to the next. A
+    /// token that has given up exclusivity cannot take it again, so that a delayed claim cannot
+    /// undo a later one: a rollback needs a higher token. Repeating a claim is harmless.
+    pub async fn claim(
+        stores: Stores,
+        account: AccountId,
+        fence: MigrationFence,
+    ) -> Result<AccountMail, MailError> {
+        let local = LocalAccount::new(stores, account, Some(fence.token));
+        local.claim(fence.is_exclusive).await?;
+        Ok(AccountMail(Arc::new(Target::Local(local))))
+    }
+
+    /// Reads the last claim; `None` if there never was one.
+    pub async fn fence(&self) -> Result<Option<MigrationFence>, MailError> {
+        call!(self, Request::Fence, Fence)
+    }
+
+    /// Lists all folders and subscriptions.
+    pub async fn folders(&self) -> Result<FolderList, MailError> {
+        call!(self, Request::Folders, Folders)
+    }
+
+    /// Returns all UIDs of a folder.
+    pub async fn uids(&self, folder: &Folder) -> Result<UidSet, MailError> {
+        call!(self, Request::Uids(folder.id), Uids)
+    }
+
+    /// Returns flags, date, size and MODSEQ of the first few thousand messages among `uids`,
+    /// ascending. Continue after the last one until a page is empty.
+    pub async fn index(
+        &self,
+        folder: &Folder,
+        uids: UidSet,
+    ) -> Result<Vec<MessageIndexEntry>, MailError> {
+        call!(self, Request::Index(folder.id, uids), Index)
+    }
+
+    /// Reads the first messages among `uids`, ascending: about [`BATCH_BYTES`], or one larger
+    /// message. Continue after the last one until a page is empty.
+    pub async fn read_messages(
+        &self,
+        folder: &Folder,
+        uids: UidSet,
+    ) -> Result<Vec<StoredMessage>, MailError> {
+        call!(self, Request::Read(folder.id, uids), Messages)
+    }
+
+    /// Returns, for each origin, the new UID under which its message was added to the folder, even
+    /// if it has been expunged since. `None` if it was never added, or kept its own UID.
+    pub async fn find_origins(
+        &self,
+        folder: &Folder,
+        origins: Vec<MessageOrigin>,
+    ) -> Result<Vec<Option<Uid>>, MailError> {
+        call!(self, Request::Origins(folder.id, origins), Origins)
+    }
+
+    /// Returns a page of the stored POP3 UIDLs, by ascending UID. Continue after the last one until
+    /// a page is empty. For a message without one, POP3 serves [`Uidl::derived`](crate::Uidl::derived).
+    pub async fn uidls(
+        &self,
+        inbox: &Folder,
+        after: Option<Uid>,
+    ) -> Result<Vec<StoredUidl>, MailError> {
+        call!(self, Request::Uidls(inbox.id, after), Uidls)
+    }
+
+    /// Returns a folder's ACL, without the owner.
+    pub async fn acl(&self, folder: &Folder) -> Result<Vec<(Grantee, Rights)>, MailError> {
+        call!(self, Request::Acl(folder.id), Acl)
+    }
+
+    /// Creates a folder and its parents if they are missing, and adopts the source's `numbers` if
+    /// the folder has never held a message. Call it again in each pass with the current numbers.
+    ///
+    /// Under an exclusive fence, UIDNEXT is adopted at once, and a folder is reset first if it is
+    /// empty, or holds only copies from under another UIDVALIDITY. A folder that has received any
+    /// other message is never reset: it reports `keeps_uids: false`, also after a rollback. Then
+    /// rename it (renaming INBOX moves its messages) or reset it, and open it again.
+    ///
+    /// The folder takes `special_use` from a folder that has never held a message, or from any under
+    /// an exclusive fence, so open the folders with special uses first. An unused default folder
+    /// that loses its use is deleted. `None` leaves the folder's use as it is.
+    pub async fn open_folder(
+        &self,
+        name: &MailboxName,
+        special_use: Option<SpecialUse>,
+        numbers: Option<ForeignNumbers>,
+    ) -> Result<OpenedFolder, MailError> {
+        let request = Request::Open(name.clone(), special_use, numbers);
+        call!(self, request, Opened)
+    }
+
+    /// Raises UIDNEXT to the value that [`AccountMail::open_folder`] was given. Not needed under an
+    /// exclusive fence.
+    pub async fn finish_folder(&self, folder: &Folder) -> Result<(), MailError> {
+        call!(self, Request::Finish(folder.id))
+    }
+
+    /// Replaces a folder, even INBOX, with an empty one that has never held a message. Its messages,
+    /// ACL and UIDLs are deleted; its children stay. Requires an exclusive fence.
+    pub async fn reset_folder(&self, folder: &Folder) -> Result<(), MailError> {
+        call!(self, Request::Reset(folder.clone()))
+    }
+
+    /// Deletes a folder with its messages, if it still exists. Its children and its subscription
+    /// stay.
+    pub async fn delete_folder(&self, folder: &Folder) -> Result<(), MailError> {
+        call!(self, Request::Delete(folder.clone()))
+    }
+
+    /// Renames a folder with its children, as IMAP's RENAME does.
+    pub async fn rename_folder(
+        &self,
+        from: &MailboxName,
+        to: &MailboxName,
+    ) -> Result<(), MailError> {
+        call!(self, Request::Rename(from.clone(), to.clone()))
+    }
+
+    /// Subscribes to a name or unsubscribes from it. The folder need not exist.
+    pub async fn subscribe(&self, name: &MailboxName, subscribed: bool) -> Result<(), MailError> {
+        call!(self, Request::Subscribe(name.clone(), subscribed))
+    }
+
+    /// Replaces a folder's ACL. An entry for the owner is ignored. Returns the grantees that were
+    /// left out, each with the reason.
+    pub async fn set_acl(
+        &self,
+        folder: &Folder,
+        entries: Vec<(Grantee, Rights)>,
+    ) -> Result<Vec<(Grantee, String)>, MailError> {
+        call!(self, Request::SetAcl(folder.id, entries), SkippedGrantees)
+    }
+
+    /// Adds a batch of messages in order; see [`BATCH_BYTES`] and [`BATCH_MESSAGES`].
+    ///
+    /// Without an exclusive fence, a UID can only be kept if no higher one has been assigned: send
+    /// one batch at a time by ascending UID, and messages without a UID last. Under an exclusive
+    /// fence, any order works.
+    pub async fn add_messages(
+        &self,
+        folder: &Folder,
+        messages: Vec<ForeignMessage>,
+    ) -> Result<AddedMessages, MailError> {
+        call!(self, Request::Add(folder.clone(), messages), Added)
+    }
+
+    /// Replaces the flags of messages; unknown UIDs are ignored. Returns the keywords that were
+    /// left out because the folder has reached its limit.
+    pub async fn set_flags(
+        &self,
+        folder: &Folder,
+        flags: Vec<(Uid, Flags)>,
+    ) -> Result<Vec<Keyword>, MailError> {
+        call!(self, Request::SetFlags(folder.id, flags), DroppedKeywords)
+    }
+
+    /// Expunges messages regardless of their flags; unknown UIDs are ignored.
+    pub async fn expunge(&self, folder: &Folder, uids: UidSet) -> Result<(), MailError> {
+        call!(self, Request::Expunge(folder.id, uids))
+    }
+
+    /// Stores the POP3 UIDLs of messages in INBOX, replacing earlier ones; unknown UIDs are
+    /// ignored.
+    pub async fn set_uidls(&self, inbox: &Folder, uidls: Vec<StoredUidl>) -> Result<(), MailError> {
+        call!(self, Request::SetUidls(inbox.id, uidls))
+    }
+
+    async fn call(&self, request: Request) -> Result<Response, MailError> {
+        match &*self.0 {
+            Target::Local(local) => local.execute(request).await,
+            Target::Remote { client, user } => {
+                let user = user.clone();
+                let body = WireRequest { user, request }.encode();
+                let response = WireResponse::decode(&client.mail(body).await?);
+                response.map_err(|_| wrong_response())?.0
+            }
+        }
+    }
+}
+
+/// Executes a request that [`AccountMail::connect`] has sent to the admin API, and returns the body
+/// of the response.
+pub async fn serve_request(stores: Stores, body: &[u8]) -> Vec<u8> {
+    let response = async {
+        let WireRequest { user, request } = WireRequest::decode(body).map_err(|error| {
+            MailError::Refused(format!(
+                "{error}; is the server running a different version?"
+            ))
+        })?;
+        let account = stores.directory.account_by_address(&user).await?;
+        let account = account.ok_or(MailError::NoSuchAccount)?;
+        // An import would be invisible, and an export incomplete.
+        if !account.home.is_here() {
+            return Err(MailError::Refused(format!(
+                "{user} lives on a back end, not here: use `mailrook migrate` to move the account first"
+            )));
+        }
+        let local = LocalAccount::new(stores, account.id, None);
+        local.execute(request).await
+    };
+    WireResponse(response.await).encode()
+}
+
+fn wrong_response() -> MailError {
+    let text = "cannot parse the server's response; is the server running a different version?";
+    MailError::Refused(text.to_owned())
+}

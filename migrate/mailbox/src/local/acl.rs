@@ -1,0 +1,104 @@
+//! ACLs of folders (RFC 4314), with grantees by address.
+
+use std::collections::BTreeMap;
+
+use mailrook_store_api::{
+    SHARING_OWNERS_MAX, ShareAudience, SharingOwners,
+    shard::{AclEntry, AclGrantee, AdoptionAnswer, AdoptionChange, AdoptionQuery, MailboxRef},
+    unexpected_reply,
+};
+use mailrook_types::{MailboxId, Rights};
+
+use super::LocalAccount;
+use crate::{Grantee, MailError};
+
+impl LocalAccount {
+    pub(super) async fn acl(&self, id: MailboxId) -> Result<Vec<(Grantee, Rights)>, MailError> {
+        let mut named = Vec::new();
+        for AclEntry { grantee, rights } in self.stored_acl(id).await? {
+            match grantee {
+                AclGrantee::Anyone => named.push((Grantee::Anyone, rights)),
+                AclGrantee::Account(user) => {
+                    // A removed account has no rights.
+                    let user = self.stores.directory.account_by_id(user).await?;
+                    named.extend(user.map(|user| (Grantee::User(user.address), rights)));
+                }
+            }
+        }
+        Ok(named)
+    }
+
+    pub(super) async fn set_acl(
+        &self,
+        id: MailboxId,
+        entries: Vec<(Grantee, Rights)>,
+    ) -> Result<Vec<(Grantee, String)>, MailError> {
+        let stored = self.stored_acl(id).await?.into_iter();
+        let mut stale: BTreeMap<_, _> = stored.map(|of| (of.grantee, of.rights)).collect();
+        let mut skipped = Vec::new();
+        for (named, rights) in entries {
+            let Some((grantee, audience)) = self.resolve(&named).await? else {
+                skipped.push((named, "there is no such account here".to_owned()));
+                continue;
+            };
+            let before = stale.remove(&grantee).unwrap_or(Rights::NONE);
+            if before == rights || grantee == AclGrantee::Account(self.id) {
+                continue;
+            }
+            // Record the share first, so that anyone who has rights can find the folder.
+            if !SharingOwners::record_owner(&*self.stores.tables, &audience, self.id).await? {
+                let why = format!("{SHARING_OWNERS_MAX} accounts already share folders with it");
+                skipped.push((named, why));
+                continue;
+            }
+            match self
+                .change(AdoptionChange::SetAcl(id, grantee, rights))
+                .await
+            {
+                Ok(_) => {}
+                Err(MailError::Refused(why)) => skipped.push((named, why)),
+                Err(error) => return Err(error),
+            }
+        }
+        for grantee in stale.into_keys() {
+            let revoke = AdoptionChange::SetAcl(id, grantee, Rights::NONE);
+            self.change(revoke).await?;
+        }
+        Ok(skipped)
+    }
+
+    async fn stored_acl(&self, id: MailboxId) -> Result<Vec<AclEntry>, MailError> {
+        if !self.has_level().await? {
+            let entries = self.store().access_list(self.id, MailboxRef::Id(id));
+            return entries.await?.ok_or(MailError::NoSuchFolder);
+        }
+        match self.query(AdoptionQuery::Acl(id)).await? {
+            AdoptionAnswer::Acl(entries) => Ok(entries),
+            other => Err(unexpected_reply(&other).into()),
+        }
+    }
+
+    /// Looks a grantee up; `None` for an unknown user.
+    async fn resolve(
+        &self,
+        grantee: &Grantee,
+    ) -> Result<Option<(AclGrantee, ShareAudience)>, MailError> {
+        let directory = &self.stores.directory;
+        Ok(match grantee {
+            Grantee::Anyone => {
+                let owner = directory.account_by_id(self.id).await?;
+                let domain = owner.ok_or(MailError::NoSuchAccount)?.address.domain;
+                Some((AclGrantee::Anyone, ShareAudience::Domain(domain)))
+            }
+            Grantee::User(address) => {
+                let user = directory.account_by_address(address).await?;
+                user.map(|user| {
+                    (
+                        AclGrantee::Account(user.id),
+                        ShareAudience::Account(user.id),
+                    )
+                })
+            }
+        })
+    }
+}

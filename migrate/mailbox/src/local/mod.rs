@@ -1,0 +1,172 @@
+//! Execution of requests on the store.
+
+mod acl;
+mod read;
+mod write;
+
+use std::sync::Arc;
+
+use mailrook_store_api::{
+    AccountDirectory, Mailstore, OperationTracker, SharedTables,
+    shard::{
+        AccountOperation, AccountOperationReply, AdoptionAnswer, AdoptionChange, AdoptionOperation,
+        AdoptionQuery, AdoptionReply, LEVEL_ADOPTION,
+    },
+    unexpected_reply,
+};
+use mailrook_types::AccountId;
+use parking_lot::Mutex;
+
+use crate::{
+    Folder, MailError, OpenedFolder,
+    request::{Request, Response},
+};
+
+/// Parts of the store that hold an account's mail and its shares.
+#[derive(Clone)]
+pub struct Stores {
+    /// Mailboxes and messages.
+    pub mailstore: Arc<dyn Mailstore>,
+    /// Directory, in which the grantees of ACLs are looked up.
+    pub directory: Arc<dyn AccountDirectory>,
+    /// Tables with the index of shares.
+    pub tables: Arc<dyn SharedTables>,
+}
+
+/// Account in the store, with the fencing token of its writer.
+pub(crate) struct LocalAccount {
+    stores: Stores,
+    id: AccountId,
+    token: Option<u64>,
+    /// Idle operation sequences. The shard caches a reply for each for a day, so they are reused.
+    sequences: Mutex<Vec<OperationTracker>>,
+}
+
+impl LocalAccount {
+    pub(crate) fn new(stores: Stores, id: AccountId, token: Option<u64>) -> LocalAccount {
+        LocalAccount {
+            stores,
+            id,
+            token,
+            sequences: Mutex::default(),
+        }
+    }
+
+    pub(crate) async fn claim(&self, is_exclusive: bool) -> Result<(), MailError> {
+        let claim = AdoptionChange::Claim { is_exclusive };
+        self.change(claim).await.map(drop)
+    }
+
+    pub(crate) async fn execute(&self, request: Request) -> Result<Response, MailError> {
+        let change = match request {
+            Request::Fence => return self.fence().await.map(Response::Fence),
+            Request::Folders => return self.folders().await.map(Response::Folders),
+            Request::Uids(id) => return self.uids(id).await.map(Response::Uids),
+            Request::Index(id, uids) => return self.index(id, uids).await.map(Response::Index),
+            Request::Read(id, uids) => return self.read(id, uids).await.map(Response::Messages),
+            Request::Origins(id, origins) => {
+                return self.origins(id, &origins).await.map(Response::Origins);
+            }
+            Request::Uidls(id, after) => return self.uidls(id, after).await.map(Response::Uidls),
+            Request::Acl(id) => return self.acl(id).await.map(Response::Acl),
+            Request::SetAcl(id, entries) => {
+                return self
+                    .set_acl(id, entries)
+                    .await
+                    .map(Response::SkippedGrantees);
+            }
+            Request::Add(folder, messages) => {
+                return self.add(folder, messages).await.map(Response::Added);
+            }
+            Request::SetFlags(id, flags) => {
+                return self
+                    .set_flags(id, flags)
+                    .await
+                    .map(Response::DroppedKeywords);
+            }
+            Request::Expunge(id, uids) => {
+                return self.expunge(id, &uids).await.map(|()| Response::Done);
+            }
+            Request::SetUidls(id, uidls) => {
+                return self.set_uidls(id, &uidls).await.map(|()| Response::Done);
+            }
+            Request::Open(name, special_use, numbers) => {
+                let open = AdoptionChange::OpenMailbox {
+                    name: name.clone(),
+                    special_use,
+                    numbers,
+                };
+                return match self.change(open).await? {
+                    AccountOperationReply::Adopted(AdoptionReply::Opened {
+                        status,
+                        special_use,
+                        keeps_uids,
+                    }) => {
+                        let folder = Folder::new(name, special_use, &status);
+                        Ok(Response::Opened(OpenedFolder { folder, keeps_uids }))
+                    }
+                    other => Err(unexpected_reply(&other).into()),
+                };
+            }
+            Request::Delete(folder) => {
+                let delete = AdoptionChange::DeleteMailbox(folder.name, folder.id);
+                return match self.change(delete).await {
+                    Ok(_) | Err(MailError::NoSuchFolder) => Ok(Response::Done),
+                    Err(error) => Err(error),
+                };
+            }
+            Request::Finish(id) => AdoptionChange::FinishMailbox(id),
+            Request::Reset(folder) => AdoptionChange::ResetMailbox(folder.name, folder.id),
+            Request::Rename(from, to) => AdoptionChange::RenameMailbox(from, to),
+            Request::Subscribe(name, subscribed) => AdoptionChange::Subscribe(name, subscribed),
+        };
+        self.change(change).await.map(|_| Response::Done)
+    }
+
+    fn store(&self) -> &(dyn Mailstore + 'static) {
+        &*self.stores.mailstore
+    }
+
+    /// True if the cluster can hold adopted data at all.
+    async fn has_level(&self) -> Result<bool, MailError> {
+        Ok(self.store().has_feature_level(LEVEL_ADOPTION).await?)
+    }
+
+    async fn require_level(&self) -> Result<(), MailError> {
+        match self.has_level().await? {
+            true => Ok(()),
+            false => Err(MailError::Refused(format!(
+                "import and migration require feature level {LEVEL_ADOPTION}: upgrade every node, \
+                 then run `mailrook cluster upgrade`"
+            ))),
+        }
+    }
+
+    /// Takes an operation sequence for a write.
+    async fn take_sequence(&self) -> Result<OperationTracker, MailError> {
+        self.require_level().await?;
+        let idle = self.sequences.lock().pop();
+        match idle {
+            Some(sequence) => Ok(sequence),
+            None => Ok(self.store().open_operation_sequence().await?),
+        }
+    }
+
+    async fn change(&self, change: AdoptionChange) -> Result<AccountOperationReply, MailError> {
+        let token = self.token;
+        let operation = AccountOperation::Adopt(AdoptionOperation { token, change });
+        let mut sequence = self.take_sequence().await?;
+        let reply = self
+            .store()
+            .execute_operation(&mut sequence, self.id, operation);
+        let reply = reply.await?;
+        self.sequences.lock().push(sequence);
+        Ok(reply?)
+    }
+
+    async fn query(&self, query: AdoptionQuery) -> Result<AdoptionAnswer, MailError> {
+        self.require_level().await?;
+        let answer = self.store().query_adoption(self.id, query).await?;
+        answer.ok_or(MailError::NoSuchFolder)
+    }
+}

@@ -1,0 +1,168 @@
+//! Reading an account in bounded pages.
+
+use futures::{StreamExt, TryStreamExt, stream};
+use mailrook_store_api::{
+    BODY_READ_MAX, StoreError,
+    shard::{
+        AdoptionAnswer, AdoptionQuery, MailboxInfo, MessageDetail, MessageIndexEntry,
+        MessageOrigin, MigrationFence, StoredUidl,
+    },
+    unexpected_reply,
+};
+use mailrook_types::{MailboxId, Uid, UidSet};
+
+use super::LocalAccount;
+use crate::{BATCH_BYTES, BATCH_MESSAGES, Folder, FolderList, MailError, StoredMessage};
+
+/// Number of index entries or origins in a page: a few hundred KB.
+const PAGE: u32 = 4_096;
+
+/// Number of bodies that are read concurrently, so that a page does not take a round trip per
+/// message.
+const BODIES_AT_ONCE: usize = 32;
+
+impl LocalAccount {
+    pub(super) async fn fence(&self) -> Result<Option<MigrationFence>, MailError> {
+        if !self.has_level().await? {
+            return Ok(None);
+        }
+        match self
+            .store()
+            .query_adoption(self.id, AdoptionQuery::Fence)
+            .await?
+        {
+            Some(AdoptionAnswer::Fence(fence)) => Ok(fence),
+            Some(other) => Err(unexpected_reply(&other).into()),
+            None => Err(MailError::NoSuchAccount),
+        }
+    }
+
+    pub(super) async fn folders(&self) -> Result<FolderList, MailError> {
+        let list = self.store().mailboxes(self.id).await?;
+        let list = list.ok_or(MailError::NoSuchAccount)?;
+        let folder = |info: MailboxInfo| Folder::new(info.name, info.special_use, &info.status);
+        Ok(FolderList {
+            folders: list.mailboxes.into_iter().map(folder).collect(),
+            subscriptions: list.subscriptions,
+        })
+    }
+
+    pub(super) async fn uids(&self, id: MailboxId) -> Result<UidSet, MailError> {
+        let uids = self.store().uids(self.id, id).await?;
+        uids.ok_or(MailError::NoSuchFolder)
+    }
+
+    pub(super) async fn index(
+        &self,
+        id: MailboxId,
+        uids: UidSet,
+    ) -> Result<Vec<MessageIndexEntry>, MailError> {
+        let entries = self.store().index(self.id, id, uids, PAGE).await?;
+        entries.ok_or(MailError::NoSuchFolder)
+    }
+
+    pub(super) async fn origins(
+        &self,
+        id: MailboxId,
+        origins: &[MessageOrigin],
+    ) -> Result<Vec<Option<Uid>>, MailError> {
+        let mut all = Vec::with_capacity(origins.len());
+        for page in origins.chunks(PAGE as usize) {
+            match self
+                .query(AdoptionQuery::Origins(id, page.to_vec()))
+                .await?
+            {
+                AdoptionAnswer::Origins(uids) => all.extend(uids),
+                other => return Err(unexpected_reply(&other).into()),
+            }
+        }
+        Ok(all)
+    }
+
+    pub(super) async fn uidls(
+        &self,
+        id: MailboxId,
+        after: Option<Uid>,
+    ) -> Result<Vec<StoredUidl>, MailError> {
+        if !self.has_level().await? {
+            return Ok(Vec::new());
+        }
+        let uidls = self.store().uidls(self.id, id, after).await?;
+        uidls.ok_or(MailError::NoSuchFolder)
+    }
+
+    pub(super) async fn read(
+        &self,
+        id: MailboxId,
+        uids: UidSet,
+    ) -> Result<Vec<StoredMessage>, MailError> {
+        // An empty page means the end, so try again if all its messages were expunged meanwhile.
+        loop {
+            let entries = self
+                .store()
+                .index(self.id, id, uids.clone(), BATCH_MESSAGES as u32);
+            let mut entries = entries.await?.ok_or(MailError::NoSuchFolder)?;
+            if entries.is_empty() {
+                return Ok(Vec::new());
+            }
+            let mut bytes = 0;
+            entries.retain(|entry| {
+                let is_first = bytes == 0;
+                bytes += entry.size as usize;
+                is_first || bytes <= BATCH_BYTES
+            });
+            let page = entries.iter().map(|entry| entry.uid).collect();
+            let details = self
+                .store()
+                .details(self.id, id, page, BATCH_MESSAGES as u32);
+            let mut reads = Vec::with_capacity(entries.len());
+            for detail in details.await?.ok_or(MailError::NoSuchFolder)? {
+                if let Ok(at) = entries.binary_search_by_key(&detail.uid, |entry| entry.uid) {
+                    reads.push(self.read_message(entries[at].clone(), detail));
+                }
+            }
+            if !reads.is_empty() {
+                let messages = stream::iter(reads).buffered(BODIES_AT_ONCE);
+                return messages.try_collect().await;
+            }
+        }
+    }
+
+    async fn read_message(
+        &self,
+        entry: MessageIndexEntry,
+        detail: MessageDetail,
+    ) -> Result<StoredMessage, MailError> {
+        let (content, damage) = match self.read_content(detail).await {
+            Ok(content) => (content, None),
+            Err(error @ (StoreError::Damaged(_) | StoreError::Internal(_))) => {
+                (Vec::new(), Some(error.to_string()))
+            }
+            Err(error) => return Err(error.into()),
+        };
+        Ok(StoredMessage {
+            entry,
+            content,
+            damage,
+        })
+    }
+
+    async fn read_content(&self, detail: MessageDetail) -> Result<Vec<u8>, StoreError> {
+        let mut content = detail.prefix;
+        content.reserve_exact(detail.body_size as usize);
+        let mut start = 0;
+        while start < detail.body_size {
+            let end = detail.body_size.min(start.saturating_add(BODY_READ_MAX));
+            let part = self
+                .store()
+                .read_body(self.id, detail.hash, start, end)
+                .await?;
+            if part.len() != (end - start) as usize {
+                return Err(StoreError::Damaged("the body is incomplete".to_owned()));
+            }
+            content.extend_from_slice(&part);
+            start = end;
+        }
+        Ok(content)
+    }
+}

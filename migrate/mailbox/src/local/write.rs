@@ -1,0 +1,211 @@
+//! Writing messages, flags and UIDLs, in commands that fit into an entry of the Raft log.
+
+use std::{collections::BTreeMap, mem, sync::Arc};
+
+use futures::{StreamExt, stream};
+use mailrook_store_api::{
+    AdoptionRequest, AppendRequest, PreparedMessage, StoreError,
+    shard::{
+        AccountOperationReply, AdoptionChange, AdoptionOutcome, AdoptionReply, MailboxRef,
+        StoredUidl, UidChoice,
+    },
+    unexpected_reply,
+};
+use mailrook_types::{Flags, Keyword, MailboxId, Timestamp, Uid, UidSet};
+use tokio::task::{JoinHandle, spawn_blocking};
+
+use super::LocalAccount;
+use crate::{AddOutcome, AddedMessages, Folder, ForeignMessage, MailError, internal_date};
+
+/// Size at which a command is full. The store client sends up to 384 KiB inline; more would be
+/// uploaded first, and so be written twice.
+const COMMAND_BYTES: usize = 360 << 10;
+
+/// Maximum number of UIDLs or UID ranges in a command: 260 KB at most.
+const COMMAND_ITEMS: usize = 1_000;
+
+/// Size of the messages that one task parses and compresses.
+const PREPARED_BYTES: usize = 1 << 20;
+
+/// Number of such tasks that run while earlier messages are being committed.
+const PREPARED_AT_ONCE: usize = 2;
+
+type Prepared = (UidChoice, Arc<PreparedMessage>, Flags, Timestamp);
+
+/// Splits items into runs of at most `limit` in total, or of one larger item.
+fn split_by_size<T>(
+    items: impl IntoIterator<Item = T>,
+    limit: usize,
+    size: impl Fn(&T) -> usize,
+) -> Vec<Vec<T>> {
+    let (mut runs, mut total) = (Vec::<Vec<T>>::new(), 0);
+    for item in items {
+        let len = size(&item);
+        total += len;
+        match runs.last_mut() {
+            Some(run) if total <= limit => run.push(item),
+            _ => {
+                total = len;
+                runs.push(vec![item]);
+            }
+        }
+    }
+    runs
+}
+
+fn prepare(foreign: ForeignMessage) -> Result<Prepared, StoreError> {
+    let message = Arc::new(PreparedMessage::new(&foreign.content)?);
+    let date = internal_date(foreign.date, &foreign.content);
+    Ok((foreign.uid, message, foreign.flags, date))
+}
+
+fn add_dropped(all: &mut Vec<Keyword>, dropped: Vec<Keyword>) {
+    for keyword in dropped {
+        if !all.contains(&keyword) {
+            all.push(keyword);
+        }
+    }
+}
+
+impl LocalAccount {
+    pub(super) async fn add(
+        &self,
+        folder: Folder,
+        messages: Vec<ForeignMessage>,
+    ) -> Result<AddedMessages, MailError> {
+        let runs = split_by_size(messages, PREPARED_BYTES, |message| message.content.len());
+        let mut prepared = stream::iter(runs)
+            .map(spawn_prepare)
+            .buffered(PREPARED_AT_ONCE);
+        let mut added = AddedMessages::default();
+        let (mut command, mut bytes) = (Vec::new(), 0);
+        while let Some(run) = prepared.next().await {
+            for message in run.map_err(|error| StoreError::Internal(error.to_string()))? {
+                let len = message.as_ref().ok().map(|(_, message, flags, _)| {
+                    message.stored_len() + AppendRequest::message_metadata_len(message, flags)
+                });
+                // A failure also ends the command, so that the outcomes stay in order.
+                if len.is_none_or(|len| bytes + len > COMMAND_BYTES) {
+                    self.commit(&folder, mem::take(&mut command), &mut added)
+                        .await?;
+                    bytes = 0;
+                }
+                bytes += len.unwrap_or(0);
+                match message {
+                    Ok(message) => command.push(message),
+                    Err(error) => added.outcomes.push(AddOutcome::Failed(error.to_string())),
+                }
+            }
+        }
+        self.commit(&folder, command, &mut added).await?;
+        Ok(added)
+    }
+
+    /// Sends one command, and appends its outcomes to `added`.
+    async fn commit(
+        &self,
+        folder: &Folder,
+        messages: Vec<Prepared>,
+        added: &mut AddedMessages,
+    ) -> Result<(), MailError> {
+        if messages.is_empty() {
+            return Ok(());
+        }
+        let request = AdoptionRequest {
+            token: self.token,
+            // A replay of the log across a gap can rely on names, but not on IDs.
+            mailbox: MailboxRef::Name(folder.name.clone()),
+            uid_validity: folder.uid_validity,
+            messages,
+        };
+        let mut sequence = self.take_sequence().await?;
+        let reply = self.store().adopt_messages(&mut sequence, self.id, request);
+        let reply = reply.await?;
+        self.sequences.lock().push(sequence);
+        let adopted = match reply? {
+            AccountOperationReply::Adopted(AdoptionReply::Added(adopted)) => adopted,
+            other => return Err(unexpected_reply(&other).into()),
+        };
+        add_dropped(&mut added.dropped_keywords, adopted.dropped_keywords);
+        let outcomes = adopted.outcomes.into_iter().map(|outcome| match outcome {
+            AdoptionOutcome::Added(uid) => AddOutcome::Added(uid),
+            AdoptionOutcome::Present(uid) => AddOutcome::Present(uid),
+            AdoptionOutcome::UidUnavailable => {
+                AddOutcome::Failed("its UID is no longer available in the folder here".to_owned())
+            }
+        });
+        added.outcomes.extend(outcomes);
+        Ok(())
+    }
+
+    pub(super) async fn set_flags(
+        &self,
+        id: MailboxId,
+        flags: Vec<(Uid, Flags)>,
+    ) -> Result<Vec<Keyword>, MailError> {
+        let mut dropped = Vec::new();
+        for sets in flag_commands(flags) {
+            match self.change(AdoptionChange::SetFlags(id, sets)).await? {
+                AccountOperationReply::Adopted(AdoptionReply::FlagsSet(keywords)) => {
+                    add_dropped(&mut dropped, keywords);
+                }
+                other => return Err(unexpected_reply(&other).into()),
+            }
+        }
+        Ok(dropped)
+    }
+
+    pub(super) async fn expunge(&self, id: MailboxId, uids: &UidSet) -> Result<(), MailError> {
+        let runs = split_by_size(uids.ranges(), COMMAND_ITEMS, |_| 1);
+        for ranges in runs {
+            let mut part = UidSet::new();
+            ranges
+                .into_iter()
+                .for_each(|range| part.insert_range(range));
+            self.change(AdoptionChange::Expunge(id, part)).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn set_uidls(
+        &self,
+        id: MailboxId,
+        uidls: &[StoredUidl],
+    ) -> Result<(), MailError> {
+        for part in uidls.chunks(COMMAND_ITEMS) {
+            self.change(AdoptionChange::SetUidls(id, part.to_vec()))
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+fn spawn_prepare(run: Vec<ForeignMessage>) -> JoinHandle<Vec<Result<Prepared, StoreError>>> {
+    spawn_blocking(move || run.into_iter().map(prepare).collect())
+}
+
+/// Groups messages by their flags, and the groups into commands. The last entry for a UID counts.
+fn flag_commands(flags: Vec<(Uid, Flags)>) -> Vec<Vec<(UidSet, Flags)>> {
+    /// Size of a UID in a command, at most.
+    const UID_BYTES: usize = 10;
+    let size = |(_, flags): &(Uid, Flags)| {
+        let keywords = flags
+            .keywords
+            .iter()
+            .map(|keyword| keyword.as_str().len() + 2);
+        // Counted generously, which also bounds the time that a command takes.
+        4 * UID_BYTES + keywords.sum::<usize>()
+    };
+    let group = |run: Vec<(Uid, Flags)>| -> Vec<(UidSet, Flags)> {
+        let mut sets: BTreeMap<_, (UidSet, Flags)> = BTreeMap::new();
+        for (uid, flags) in run {
+            let keywords: Vec<String> = flags.keywords.iter().map(Keyword::to_string).collect();
+            let set = sets.entry((flags.system, keywords));
+            set.or_insert((UidSet::new(), flags)).0.insert(uid);
+        }
+        sets.into_values().collect()
+    };
+    let by_uid: BTreeMap<Uid, Flags> = flags.into_iter().collect();
+    let runs = split_by_size(by_uid, COMMAND_BYTES, size);
+    runs.into_iter().map(group).collect()
+}

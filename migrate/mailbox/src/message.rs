@@ -1,0 +1,63 @@
+//! Messages on their way into and out of the store.
+
+use mailrook_store_api::shard::{MessageIndexEntry, UidChoice};
+use mailrook_types::{Flags, Keyword, Timestamp, Uid};
+use serde::{Deserialize, Serialize};
+
+/// Message from another server or a file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForeignMessage {
+    /// UID to store it under, and its identity for a repeated run.
+    pub uid: UidChoice,
+    /// Flags; see [`map_flags`](crate::map_flags).
+    pub flags: Flags,
+    /// INTERNALDATE as the source states it. The writer passes it through
+    /// [`internal_date`](crate::internal_date).
+    pub date: Option<Timestamp>,
+    /// The message, which is stored byte for byte.
+    #[serde(with = "serde_bytes")]
+    pub content: Vec<u8>,
+}
+
+/// Result of adding a batch of messages.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AddedMessages {
+    /// Outcome for each message, in order.
+    pub outcomes: Vec<AddOutcome>,
+    /// Keywords that were left out because the folder has reached its limit. To be reported.
+    pub dropped_keywords: Vec<Keyword>,
+}
+
+/// Outcome of adding one message.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AddOutcome {
+    /// The message was stored under this UID.
+    Added(Uid),
+    /// An earlier run stored the message under this UID. Its flags are unchanged. For a migration,
+    /// the user may have expunged it since; an import adds an expunged message again.
+    Present(Uid),
+    /// The message was not stored, for this reason.
+    Failed(String),
+}
+
+impl AddOutcome {
+    /// UID of the message, unless it failed.
+    pub fn uid(&self) -> Option<Uid> {
+        match self {
+            AddOutcome::Added(uid) | AddOutcome::Present(uid) => Some(*uid),
+            AddOutcome::Failed(_) => None,
+        }
+    }
+}
+
+/// Message read from the store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredMessage {
+    /// UID, flags, date and size.
+    pub entry: MessageIndexEntry,
+    /// The message as IMAP serves it; empty if it is damaged.
+    #[serde(with = "serde_bytes")]
+    pub content: Vec<u8>,
+    /// Reason why the message cannot be read. To be reported.
+    pub damage: Option<String>,
+}

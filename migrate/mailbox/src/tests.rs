@@ -1,0 +1,197 @@
+//! Tests of [`AccountMail`] on the in-memory store.
+
+use std::sync::Arc;
+
+use mailrook_store_api::{
+    AccountDirectory, ShareAudience, SharingOwners,
+    memory::MemoryCluster,
+    meta::{MetaCommand, MetaReply, NewAccount},
+};
+use mailrook_types::{
+    AccountId, Address, Domain, Flags, MailboxName, ModSeq, Rights, SystemFlags, Timestamp, Uid,
+    UidSet, UidValidity,
+};
+
+use crate::*;
+
+const FENCE: MigrationFence = MigrationFence {
+    token: 1,
+    is_exclusive: true,
+};
+
+fn address(user: &str) -> Address {
+    Address::parse(&format!("{user}@example.test")).unwrap()
+}
+
+async fn add_account(cluster: &MemoryCluster, user: &str) -> AccountId {
+    let new = MetaCommand::AddAccount(NewAccount {
+        address: address(user),
+        credential: None,
+        quota_storage_bytes: Some(1),
+        quota_messages: None,
+    });
+    match cluster.command(new).await.unwrap() {
+        MetaReply::Account(record) => record.id,
+        other => panic!("{other:?}"),
+    }
+}
+
+async fn start() -> (MemoryCluster, Stores, AccountId) {
+    let cluster = MemoryCluster::new();
+    let domain = MetaCommand::AddDomain(Domain::parse("example.test").unwrap());
+    cluster.command(domain).await.unwrap();
+    let account = add_account(&cluster, "alice").await;
+    let stores = Stores {
+        mailstore: Arc::new(cluster.clone()),
+        directory: Arc::new(cluster.clone()),
+        tables: Arc::new(cluster.clone()),
+    };
+    (cluster, stores, account)
+}
+
+async fn open_inbox(mail: &AccountMail) -> Result<Folder, MailError> {
+    let numbers = ForeignNumbers {
+        uid_validity: UidValidity::MIN,
+        uid_next: Uid::new(5_000).unwrap(),
+        highest_modseq: ModSeq::ZERO,
+    };
+    let inbox = MailboxName::inbox();
+    Ok(mail.open_folder(&inbox, None, Some(numbers)).await?.folder)
+}
+
+/// Message that does not compress.
+fn message(uid: u32, len: usize) -> ForeignMessage {
+    let mut content = vec![0; len];
+    let mut hasher = blake3::Hasher::new();
+    hasher
+        .update(&uid.to_le_bytes())
+        .finalize_xof()
+        .fill(&mut content);
+    ForeignMessage {
+        uid: UidChoice::Keep(Uid::new(uid).unwrap()),
+        flags: Flags::default(),
+        date: Some(Timestamp::from_secs(uid.into())),
+        content,
+    }
+}
+
+async fn read_all(mail: &AccountMail, folder: &Folder) -> Vec<StoredMessage> {
+    let (mut left, mut all) = (UidSet::from_range(Uid::MIN..=Uid::MAX), Vec::new());
+    loop {
+        let page = mail.read_messages(folder, left.clone()).await.unwrap();
+        let Some(last) = page.last() else {
+            return all;
+        };
+        left = left.difference(&UidSet::from_range(Uid::MIN..=last.entry.uid));
+        all.extend(page);
+    }
+}
+
+#[tokio::test]
+async fn a_batch_arrives_once_and_byte_for_byte_although_replies_are_lost() {
+    let (cluster, stores, account) = start().await;
+    let mail = AccountMail::claim(stores, account, FENCE).await.unwrap();
+    let inbox = open_inbox(&mail).await.unwrap();
+    let lens = [200_000, 0, 200_000, 1_100_000, 10];
+    let batch: Vec<_> = (1..)
+        .zip(lens)
+        .map(|(n, len)| message(n * 900, len))
+        .collect();
+    cluster.set_loses_replies(true);
+    let lost = mail.add_messages(&inbox, batch.clone()).await;
+    assert!(matches!(lost, Err(MailError::Unavailable(_))), "{lost:?}");
+    cluster.set_loses_replies(false);
+    let outcomes = mail
+        .add_messages(&inbox, batch.clone())
+        .await
+        .unwrap()
+        .outcomes;
+    let is_added = |outcome: &AddOutcome| matches!(outcome, AddOutcome::Added(_));
+    let added: Vec<_> = outcomes.iter().map(is_added).collect();
+    assert_eq!(added, [false, false, true, true, true]);
+    let stored = read_all(&mail, &inbox)
+        .await
+        .into_iter()
+        .map(|of| ForeignMessage {
+            uid: UidChoice::Keep(of.entry.uid),
+            flags: of.entry.flags,
+            date: Some(of.entry.internal_date),
+            content: of.content,
+        });
+    assert!(stored.eq(batch));
+}
+
+#[tokio::test]
+async fn flags_expunges_and_uidls_span_several_commands() {
+    let (_, stores, account) = start().await;
+    let mail = AccountMail::claim(stores, account, FENCE).await.unwrap();
+    let inbox = open_inbox(&mail).await.unwrap();
+    let batch = [1, 2, 3, 4_001].map(|uid| message(uid, 10));
+    mail.add_messages(&inbox, batch.into()).await.unwrap();
+    let uids = || (1..12_000).filter_map(Uid::new);
+    let seen = |uid: Uid| Flags::system(SystemFlags::from_bits(uid.get() as u8));
+    let flags = uids().map(|uid| (uid, seen(uid))).collect();
+    assert_eq!(mail.set_flags(&inbox, flags).await, Ok(Vec::new()));
+    let uidl = |uid| StoredUidl {
+        uid,
+        order: 0,
+        uidl: Uidl::derived(UidValidity::MAX, uid),
+    };
+    mail.set_uidls(&inbox, uids().map(uidl).collect())
+        .await
+        .unwrap();
+    assert_eq!(mail.uidls(&inbox, None).await.unwrap().len(), 4);
+    let index = mail.index(&inbox, uids().collect()).await.unwrap();
+    assert!(index.len() == 4 && index.iter().all(|of| of.flags == seen(of.uid)));
+    mail.expunge(&inbox, uids().step_by(2).collect())
+        .await
+        .unwrap();
+    assert_eq!(mail.uids(&inbox).await.unwrap().to_string(), "2");
+}
+
+#[tokio::test]
+async fn an_acl_is_replaced_and_unknown_users_are_named() {
+    let (cluster, stores, account) = start().await;
+    let bob = add_account(&cluster, "bob").await;
+    let mail = AccountMail::claim(stores, account, FENCE).await.unwrap();
+    let inbox = open_inbox(&mail).await.unwrap();
+    let anyone = vec![(Grantee::Anyone, Rights::LOOKUP)];
+    assert_eq!(mail.set_acl(&inbox, anyone).await, Ok(Vec::new()));
+    let entry = |user: &str| (Grantee::User(address(user)), Rights::READ);
+    let skipped = mail.set_acl(&inbox, ["alice", "bob", "carol"].map(entry).into());
+    let skipped: Vec<_> = skipped.await.unwrap().into_iter().map(|of| of.0).collect();
+    assert_eq!(skipped, [entry("carol").0]);
+    assert_eq!(mail.acl(&inbox).await, Ok(vec![entry("bob")]));
+    let audience = ShareAudience::Account(bob);
+    let owners = SharingOwners::read(&cluster, &audience).await.unwrap();
+    assert!(owners.owners().eq([account]));
+}
+
+#[tokio::test]
+async fn a_deposed_worker_and_an_import_are_refused() {
+    let (_, stores, account) = start().await;
+    let deposed = AccountMail::claim(stores.clone(), account, FENCE)
+        .await
+        .unwrap();
+    let later = MigrationFence { token: 2, ..FENCE };
+    AccountMail::claim(stores.clone(), account, later)
+        .await
+        .unwrap();
+    assert_eq!(open_inbox(&deposed).await, Err(MailError::Superseded));
+    let import = AccountMail::open(stores, account);
+    assert_eq!(import.fence().await, Ok(Some(later)));
+    let refused = open_inbox(&import).await.unwrap_err().to_string();
+    assert!(refused.contains("being migrated"), "{refused}");
+}
+
+#[tokio::test]
+async fn below_the_feature_level_only_reading_works() {
+    let (cluster, stores, account) = start().await;
+    cluster.set_level(12);
+    let mail = AccountMail::open(stores, account);
+    let refused = open_inbox(&mail).await.unwrap_err().to_string();
+    assert!(refused.contains("mailrook cluster upgrade"), "{refused}");
+    let folder = &mail.folders().await.unwrap().folders[0];
+    assert_eq!(mail.uidls(folder, None).await, Ok(Vec::new()));
+    assert_eq!(mail.acl(folder).await, Ok(Vec::new()));
+}

@@ -1,0 +1,388 @@
+//! Admin commands. They only write requests into the records, so any node can handle them.
+
+use std::time::Duration;
+
+use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
+use mailrook_admin_api::{
+    AdminReply, AdminRequest, MIGRATION_BATCH_MAX, MIGRATION_PREVIEW_MAX, MigrationAccount,
+    MigrationAction, MigrationInfo, MigrationOutcome, MigrationPreview,
+};
+use mailrook_admin_server::{AdminError, MigrationHost};
+use mailrook_migrate_sync::SyncError;
+use mailrook_store_api::{
+    StoreError,
+    meta::{
+        AccountHome, AccountRecord, BackendSecret, ExternalHome, MetaCommand, MetaRefusal,
+        MetaReply,
+    },
+};
+use mailrook_types::{AccountId, Address};
+use tokio::time::timeout;
+
+use crate::{
+    MigrationService,
+    engine::Source,
+    record::{Findings, Migration, Phase, Request},
+    service::{SETTING_CHANGES, SETTING_RATE},
+};
+
+/// Number of accounts that a command handles concurrently.
+const CONCURRENCY: usize = 32;
+
+/// Time for a dry run of one account, within the timeout of an admin request.
+const PREVIEW_TIMEOUT: Duration = Duration::from_secs(50);
+
+/// Reason why a command does nothing for one account.
+#[derive(Debug)]
+enum Refusal {
+    /// The account is already where the command would take it.
+    Unneeded,
+    /// The command does not apply to such an account.
+    Skipped(&'static str),
+    Refused(String),
+}
+
+impl From<StoreError> for Refusal {
+    fn from(error: StoreError) -> Refusal {
+        Refusal::Refused(error.to_string())
+    }
+}
+
+impl From<SyncError> for Refusal {
+    fn from(error: SyncError) -> Refusal {
+        Refusal::Refused(error.to_string())
+    }
+}
+
+fn refused<T>(why: impl Into<String>) -> Result<T, Refusal> {
+    Err(Refusal::Refused(why.into()))
+}
+
+impl MigrationHost for MigrationService {
+    fn handle(&self, request: AdminRequest) -> BoxFuture<'_, Result<AdminReply, AdminError>> {
+        self.handle_request(request).boxed()
+    }
+
+    fn is_migrating(&self, account: AccountId) -> BoxFuture<'_, Result<bool, AdminError>> {
+        async move { Ok(self.find(account).await?.is_some_and(|it| !it.has_ended())) }.boxed()
+    }
+
+    fn forget(&self, account: AccountId) -> BoxFuture<'_, Result<(), AdminError>> {
+        async move {
+            if self.find(account).await?.is_some() {
+                let failed = |error: SyncError| AdminError::Unavailable(error.to_string());
+                self.erase(account).await.map_err(failed)?;
+                self.announce_change().await?;
+            }
+            Ok(())
+        }
+        .boxed()
+    }
+}
+
+impl MigrationService {
+    async fn handle_request(&self, request: AdminRequest) -> Result<AdminReply, AdminError> {
+        let (outcomes, dry_run) = match request {
+            AdminRequest::MigrationStart { accounts, dry_run } => {
+                let limit = match dry_run {
+                    true => MIGRATION_PREVIEW_MAX,
+                    false => MIGRATION_BATCH_MAX,
+                };
+                check_batch(accounts.len(), limit)?;
+                let start = |account: MigrationAccount| async move {
+                    let result = self.start(&account, dry_run).await;
+                    outcome(account.user, result)
+                };
+                let outcomes = stream::iter(accounts).map(start).buffered(CONCURRENCY);
+                (outcomes.collect::<Vec<_>>().await, dry_run)
+            }
+            AdminRequest::MigrationChange {
+                users,
+                action,
+                dry_run,
+            } => {
+                check_batch(users.len(), MIGRATION_BATCH_MAX)?;
+                let change = |user: Address| async move {
+                    let result = self.change(&user, action, dry_run).await;
+                    outcome(user, result.map(|()| None))
+                };
+                let outcomes = stream::iter(users).map(change).buffered(CONCURRENCY);
+                (outcomes.collect::<Vec<_>>().await, dry_run)
+            }
+            AdminRequest::MigrationList { users } => {
+                check_batch(users.len(), MIGRATION_BATCH_MAX)?;
+                return Ok(AdminReply::Migrations {
+                    migrations: self.list(users).await?,
+                    rate_bytes_per_second: self.rate().await?,
+                });
+            }
+            AdminRequest::MigrationRate { bytes_per_second } => {
+                if bytes_per_second == Some(0) {
+                    return Err(AdminError::Invalid("the rate must be above 0".to_owned()));
+                }
+                let value = bytes_per_second.map(|rate| rate.to_string().into_bytes());
+                self.put_setting(SETTING_RATE, value).await?;
+                if self.directory.setting(SETTING_CHANGES).await?.is_some() {
+                    self.announce_change().await?;
+                }
+                return Ok(AdminReply::Done { done: true });
+            }
+            other => {
+                let text = format!("no handler for {}", other.name());
+                return Err(AdminError::Internal(text));
+            }
+        };
+        if !dry_run && outcomes.iter().any(|outcome| outcome.error.is_none()) {
+            self.announce_change().await?;
+        }
+        Ok(AdminReply::MigrationOutcomes { outcomes })
+    }
+
+    /// Reads a record, without a request if the cluster has never had a migration.
+    async fn find(&self, account: AccountId) -> Result<Option<Migration>, StoreError> {
+        match self.directory.setting(SETTING_CHANGES).await? {
+            Some(_) => self.table.get(account).await,
+            None => Ok(None),
+        }
+    }
+
+    async fn account(&self, user: &Address) -> Result<Box<AccountRecord>, Refusal> {
+        match self.directory.account_by_address(user).await? {
+            Some(account) => Ok(account),
+            None => refused(MetaRefusal::NoSuchAccount(user.clone()).to_string()),
+        }
+    }
+
+    async fn list(&self, users: Vec<Address>) -> Result<Vec<MigrationInfo>, StoreError> {
+        if users.is_empty() {
+            let mut records = self.table.all().await?;
+            records.sort_by_cached_key(|it| (it.user.domain.to_string(), it.user.to_string()));
+            let info = |record: &Migration| record.info(Findings::default());
+            return Ok(records.iter().map(info).collect());
+        }
+        let found = stream::iter(users).map(|user| self.describe(user));
+        let found: Vec<_> = found.buffered(CONCURRENCY).try_collect().await?;
+        Ok(found.into_iter().flatten().collect())
+    }
+
+    /// Describes a migration, under the address by which it was asked for.
+    async fn describe(&self, user: Address) -> Result<Option<MigrationInfo>, StoreError> {
+        let Some(account) = self.directory.account_by_address(&user).await? else {
+            return Ok(None);
+        };
+        let Some(record) = self.table.get(account.id).await? else {
+            return Ok(None);
+        };
+        let info = record.info(self.table.findings(&record).await?);
+        Ok(Some(MigrationInfo { user, ..info }))
+    }
+
+    /// Starts a migration. For one that is running, replaces its password and asks for a pass.
+    async fn start(
+        &self,
+        wanted: &MigrationAccount,
+        dry_run: bool,
+    ) -> Result<Option<MigrationPreview>, Refusal> {
+        let account = self.account(&wanted.user).await?;
+        let known = self.table.get(account.id).await?;
+        let known = known.filter(|record| !record.has_ended());
+        let mut home = match (&known, &account.home) {
+            (Some(record), _) if record.is_changing() => return busy(record),
+            (_, AccountHome::Backend(home)) => home.clone(),
+            (Some(record), _) => record.home.clone(),
+            (None, AccountHome::Here) => {
+                return Err(Refusal::Skipped(
+                    "the account lives here; to copy it from a back end, first run `mailrook \
+                     backend assign`",
+                ));
+            }
+            (None, AccountHome::Switching(_)) => {
+                return refused(
+                    "the account is switching; repair it with `mailrook backend assign`",
+                );
+            }
+        };
+        let is_new_login = wanted.login.is_some() && wanted.login != home.login;
+        if is_new_login {
+            home.login.clone_from(&wanted.login);
+        }
+        let password = (wanted.password.as_ref()).map(|it| BackendSecret::new(it.reveal()));
+        let password = password.or(known.and_then(|record| record.password));
+        let source = Source::find(&*self.directory, &home, &account.address, password).await?;
+        if dry_run {
+            return self.preview(account.id, &source).await.map(Some);
+        }
+        if is_new_login {
+            self.set_login(&account, &home).await?;
+        }
+        let start = |record| self.started(record, &account, &home, &source);
+        self.table.update(account.id, start).await?;
+        Ok(None)
+    }
+
+    /// Stores a login name in the account's home, where the proxy finds it too.
+    async fn set_login(&self, account: &AccountRecord, home: &ExternalHome) -> Result<(), Refusal> {
+        if !matches!(account.home, AccountHome::Backend(_)) {
+            return refused("the login name cannot be changed after the cutover");
+        }
+        let command = MetaCommand::SetHome {
+            account: account.id,
+            epoch_before: account.home_epoch,
+            home: AccountHome::Backend(home.clone()),
+        };
+        match self.directory.command(command).await? {
+            MetaReply::Refused(refusal) => refused(refusal.to_string()),
+            _ => Ok(()),
+        }
+    }
+
+    fn started(
+        &self,
+        record: Option<Migration>,
+        account: &AccountRecord,
+        home: &ExternalHome,
+        source: &Source,
+    ) -> Result<Migration, Refusal> {
+        let new = Migration::new(
+            account.id,
+            account.address.clone(),
+            home.clone(),
+            self.now(),
+        );
+        let mut record = match record {
+            None => new,
+            // The numbers go on, so that no job of the earlier migration matches the record.
+            Some(ended) if ended.has_ended() => Migration {
+                request_number: ended.request_number,
+                token: ended.token,
+                ..new
+            },
+            Some(running) if running.is_changing() => return busy(&running),
+            Some(running) => running,
+        };
+        record.password.clone_from(&source.password);
+        record.submit(Request::Sync);
+        Ok(record)
+    }
+
+    async fn preview(
+        &self,
+        account: AccountId,
+        source: &Source,
+    ) -> Result<MigrationPreview, Refusal> {
+        let survey = timeout(PREVIEW_TIMEOUT, self.engine.survey(account, source));
+        let Ok(survey) = survey.await else {
+            let seconds = PREVIEW_TIMEOUT.as_secs();
+            return refused(format!("the back end took more than {seconds} seconds"));
+        };
+        let survey = survey?;
+        let (folders, report) = (&survey.folders, &survey.report);
+        Ok(MigrationPreview {
+            folders: folders.len() as u64,
+            messages: folders.iter().map(|folder| folder.messages).sum(),
+            bytes: (folders.iter()).fold(0, |sum: u64, folder| sum.saturating_add(folder.bytes)),
+            failures: report.failures.iter().map(ToString::to_string).collect(),
+            notes: report.notes.iter().map(ToString::to_string).collect(),
+        })
+    }
+
+    async fn change(
+        &self,
+        user: &Address,
+        action: MigrationAction,
+        dry_run: bool,
+    ) -> Result<(), Refusal> {
+        let account = self.account(user).await?;
+        let change = |record: Option<Migration>| {
+            let mut record = match record {
+                Some(record) => record,
+                None if account.home.is_here() => {
+                    return Err(Refusal::Skipped("the account has no migration"));
+                }
+                None => {
+                    return refused("the account has no migration; run `mailrook migrate start`");
+                }
+            };
+            record.submit(self.request_for(&record, action)?);
+            Ok(record)
+        };
+        match dry_run {
+            true => change(self.table.get(account.id).await?).map(drop),
+            false => self.table.update(account.id, change).await.map(drop),
+        }
+    }
+
+    /// Checks that an action fits the migration's phase.
+    fn request_for(&self, record: &Migration, action: MigrationAction) -> Result<Request, Refusal> {
+        let request = match action {
+            MigrationAction::Cutover {
+                rollback_seconds,
+                force,
+            } => Request::Cutover {
+                period: Duration::from_secs(rollback_seconds),
+                force,
+            },
+            MigrationAction::Rollback { force } => Request::Rollback { force },
+            MigrationAction::Cancel => Request::Cancel,
+            MigrationAction::Finish { force } => Request::Finish { force },
+        };
+        use Phase::{Cancelled, Copying, CutOver, Finished, Following, RolledBack};
+        match (request, record.phase) {
+            _ if record.request == Some(request) => Err(Refusal::Unneeded),
+            (Request::Cutover { .. }, CutOver { .. } | Finished)
+            | (Request::Rollback { .. }, RolledBack)
+            | (Request::Cancel, Cancelled)
+            | (Request::Finish { .. }, Finished) => Err(Refusal::Unneeded),
+            (Request::Cutover { .. }, Following)
+            | (Request::Cancel, Copying | Following)
+            | (Request::Finish { .. }, CutOver { .. }) => Ok(request),
+            (Request::Rollback { .. }, CutOver { until, .. }) if self.now() < until => Ok(request),
+            (Request::Rollback { .. }, CutOver { .. } | Finished) => {
+                refused("the rollback period has ended; use `mailrook export` to move the mail")
+            }
+            (Request::Cutover { .. }, Copying) => refused("the first copy has not finished"),
+            (Request::Cutover { .. }, _) => {
+                refused("the migration has ended; run `mailrook migrate start` again")
+            }
+            (Request::Cancel, CutOver { .. }) => Err(Refusal::Skipped(
+                "the account has been cut over; use `mailrook migrate rollback` or `finish`",
+            )),
+            (_, Copying | Following) => Err(Refusal::Skipped(
+                "the account has not been cut over; `mailrook migrate cancel` ends its migration",
+            )),
+            _ => Err(Refusal::Skipped("the migration has ended")),
+        }
+    }
+}
+
+fn busy<T>(record: &Migration) -> Result<T, Refusal> {
+    let state = record.state().name();
+    refused(format!(
+        "an earlier command is still running ({state}); try again when it has finished"
+    ))
+}
+
+fn check_batch(accounts: usize, limit: usize) -> Result<(), AdminError> {
+    match accounts <= limit {
+        true => Ok(()),
+        false => Err(AdminError::Invalid(format!(
+            "this request can name at most {limit} accounts"
+        ))),
+    }
+}
+
+fn outcome(user: Address, result: Result<Option<MigrationPreview>, Refusal>) -> MigrationOutcome {
+    let skipped = matches!(result, Err(Refusal::Skipped(_)));
+    let (preview, error) = match result {
+        Ok(preview) => (preview, None),
+        Err(Refusal::Unneeded) => (None, None),
+        Err(Refusal::Skipped(why)) => (None, Some(why.to_owned())),
+        Err(Refusal::Refused(why)) => (None, Some(why)),
+    };
+    MigrationOutcome {
+        user,
+        error,
+        skipped,
+        preview,
+    }
+}

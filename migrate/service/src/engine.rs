@@ -1,0 +1,221 @@
+//! The boundary to `mailrook-migrate-sync`, which tests replace with a model.
+
+use std::sync::Arc;
+
+use futures::{FutureExt, future::BoxFuture};
+use mailrook_imap_client::{ClientError, ImapClient, Login, Pop3Client, SieveClient};
+use mailrook_imap_server::ProxiedProtocol;
+use mailrook_migrate_sync::{
+    AccountSync, Connecting, OldServer, OldServerEndpoints, Survey, SyncError, SyncOptions,
+    SyncReport, SyncStores,
+};
+use mailrook_store_api::{
+    AccountDirectory,
+    meta::{BackendRecord, BackendSecret, ExternalHome, MetaRefusal},
+};
+use mailrook_types::{AccountId, Address};
+use murder_proxy::ExternalBackends;
+use tokio::sync::Mutex;
+
+/// Operation on an account; see the methods of [`AccountSync`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    Sync,
+    Verify,
+    FinalDelta,
+    Stragglers,
+    SyncBack,
+}
+
+impl Step {
+    /// True if the step makes the local account a copy of the one at the back end.
+    pub fn is_mirroring(self) -> bool {
+        matches!(self, Step::Sync | Step::Verify | Step::FinalDelta)
+    }
+}
+
+/// An account at its back end.
+pub(crate) struct Source {
+    pub backend: BackendRecord,
+    pub login: String,
+    /// The user's own password; `None` to use the back end's credentials.
+    pub password: Option<BackendSecret>,
+}
+
+impl Source {
+    /// Looks up the back end, and checks that there is a way to log in.
+    pub async fn find(
+        directory: &dyn AccountDirectory,
+        home: &ExternalHome,
+        user: &Address,
+        password: Option<BackendSecret>,
+    ) -> Result<Source, SyncError> {
+        let name = &home.backend;
+        let why = match directory.backend(name).await? {
+            None => MetaRefusal::NoSuchBackend(name.clone()).to_string(),
+            Some(record) if record.backend.imap.is_none() => {
+                format!("back end {name} has no IMAP server")
+            }
+            Some(record) if password.is_none() && record.backend.credentials.is_none() => format!(
+                "back end {name} has no master or OAuth credentials; add them, or give the \
+                 account's password with --password-stdin or --file"
+            ),
+            Some(record) => {
+                return Ok(Source {
+                    login: home.login_name(&record.backend, user),
+                    backend: *record,
+                    password,
+                });
+            }
+        };
+        Err(SyncError::Refused(why))
+    }
+}
+
+/// Copies accounts.
+pub(crate) trait Engine: Send + Sync + 'static {
+    /// Prepares the work on one account. Does no I/O.
+    fn open(
+        &self,
+        account: AccountId,
+        source: &Source,
+        options: SyncOptions,
+    ) -> Result<Box<dyn AccountEngine>, SyncError>;
+
+    /// Lists what would be copied.
+    fn survey<'a>(
+        &'a self,
+        account: AccountId,
+        source: &'a Source,
+    ) -> BoxFuture<'a, Result<Survey, SyncError>>;
+
+    /// Opens the account's shard to its user and to deliveries. Does not need the back end.
+    fn release(&self, account: AccountId, token: u64) -> BoxFuture<'_, Result<(), SyncError>>;
+
+    /// Deletes the account's checkpoint.
+    fn forget(&self, account: AccountId) -> BoxFuture<'_, Result<(), SyncError>>;
+}
+
+/// Copies one account, on a connection that stays open between steps.
+pub(crate) trait AccountEngine: Send + Sync {
+    fn run(&mut self, step: Step) -> BoxFuture<'_, Result<SyncReport, SyncError>>;
+
+    fn disconnect(&mut self) -> BoxFuture<'_, ()>;
+}
+
+/// The real engine.
+pub(crate) struct SyncEngine {
+    pub stores: SyncStores,
+    /// Keeps TLS sessions and OAuth tokens across accounts.
+    pub backends: Arc<ExternalBackends>,
+}
+
+impl SyncEngine {
+    fn account_sync(
+        &self,
+        account: AccountId,
+        source: &Source,
+        options: SyncOptions,
+    ) -> Result<AccountSync, SyncError> {
+        let connector = self.backends.connector(&source.backend);
+        let connector = connector.map_err(SyncError::Refused)?;
+        let login = match &source.password {
+            Some(password) => Some(Login::password(&source.login, password.reveal())),
+            None => connector.master_login(&source.login),
+        };
+        let endpoint = |protocol| connector.endpoint(protocol, None);
+        let (imap, login) = (endpoint(ProxiedProtocol::Imap).zip(login))
+            .expect("a source has an IMAP server, and a password or the back end's credentials");
+        let server = Arc::new(OldServerEndpoints {
+            imap,
+            pop3: endpoint(ProxiedProtocol::Pop3),
+            managesieve: endpoint(ProxiedProtocol::ManageSieve),
+            login,
+        });
+        Ok(AccountSync::new(
+            self.stores.clone(),
+            account,
+            server,
+            options,
+        ))
+    }
+}
+
+impl Engine for SyncEngine {
+    fn open(
+        &self,
+        account: AccountId,
+        source: &Source,
+        options: SyncOptions,
+    ) -> Result<Box<dyn AccountEngine>, SyncError> {
+        let sync = self.account_sync(account, source, options)?;
+        Ok(Box::new(Mutex::new(sync)))
+    }
+
+    fn survey<'a>(
+        &'a self,
+        account: AccountId,
+        source: &'a Source,
+    ) -> BoxFuture<'a, Result<Survey, SyncError>> {
+        let options = SyncOptions {
+            login: source.login.clone(),
+            ..SyncOptions::default()
+        };
+        async move {
+            let mut sync = self.account_sync(account, source, options)?;
+            let survey = sync.survey().await;
+            sync.disconnect().await;
+            survey
+        }
+        .boxed()
+    }
+
+    fn release(&self, account: AccountId, token: u64) -> BoxFuture<'_, Result<(), SyncError>> {
+        let options = SyncOptions {
+            fencing_token: token,
+            ..SyncOptions::default()
+        };
+        let no_server = Arc::new(NoServer);
+        let mut sync = AccountSync::new(self.stores.clone(), account, no_server, options);
+        async move { sync.release().await }.boxed()
+    }
+
+    fn forget(&self, account: AccountId) -> BoxFuture<'_, Result<(), SyncError>> {
+        mailrook_migrate_sync::forget(&*self.stores.tables, account).boxed()
+    }
+}
+
+/// The mutex is never locked. It only makes the connections `Sync`.
+impl AccountEngine for Mutex<AccountSync> {
+    fn run(&mut self, step: Step) -> BoxFuture<'_, Result<SyncReport, SyncError>> {
+        let sync = self.get_mut();
+        match step {
+            Step::Sync => sync.sync().boxed(),
+            Step::Verify => sync.verify().boxed(),
+            Step::FinalDelta => sync.final_delta().boxed(),
+            Step::Stragglers => sync.fetch_stragglers().boxed(),
+            Step::SyncBack => sync.sync_back().boxed(),
+        }
+    }
+
+    fn disconnect(&mut self) -> BoxFuture<'_, ()> {
+        self.get_mut().disconnect().boxed()
+    }
+}
+
+/// Stands in for the back end in calls that only write here.
+struct NoServer;
+
+impl OldServer for NoServer {
+    fn imap(&self) -> Connecting<'_, ImapClient> {
+        async { Err(ClientError::Temporary("no back end".to_owned())) }.boxed()
+    }
+
+    fn pop3(&self) -> Connecting<'_, Option<Pop3Client>> {
+        async { Ok(None) }.boxed()
+    }
+
+    fn managesieve(&self) -> Connecting<'_, Option<SieveClient>> {
+        async { Ok(None) }.boxed()
+    }
+}

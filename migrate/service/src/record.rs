@@ -1,0 +1,201 @@
+//! Stored state of one account's migration.
+//!
+//! Invariant: the account's home is the one that the [`Phase`] implies, except that it may be
+//! *switching* while there is a [`Request`]. A request is cleared only after the home is settled, so
+//! whoever finds a request also finds every unfinished switch.
+
+use std::time::Duration;
+
+use mailrook_admin_api::{MigrationInfo, MigrationState};
+use mailrook_store_api::meta::{BackendSecret, ExternalHome};
+use mailrook_types::{AccountId, Address, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// Migration of one account.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Migration {
+    pub account: AccountId,
+    /// Address of the account when a job last claimed the record.
+    pub user: Address,
+    pub home: ExternalHome,
+    /// The user's own password at the back end. Erased when the migration ends.
+    pub password: Option<BackendSecret>,
+    pub phase: Phase,
+    pub request: Option<Request>,
+    /// Number of requests so far. A job stops when it changes.
+    pub request_number: u64,
+    /// Number of jobs that have claimed the current request.
+    pub attempts: u32,
+    /// Fencing token of the last job: a home epoch of the account.
+    pub token: u64,
+    /// Number of writes, which tells the newer of two versions.
+    pub revision: u64,
+    pub started: Timestamp,
+    /// End of the last pass that had no error.
+    pub synced: Option<Timestamp>,
+    pub pause_ms: Option<u64>,
+    pub progress: Counts,
+    /// Number of items that the last pass could not copy.
+    pub failed: u64,
+    /// True if [`Findings`] are stored for the account.
+    pub has_findings: bool,
+    /// Error that ended the last pass.
+    pub error: Option<String>,
+    /// Reason why the last request was aborted.
+    pub aborted: Option<String>,
+}
+
+/// Committed stage of a migration. Stored, so variants are only appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Phase {
+    Copying,
+    Following,
+    CutOver { at: Timestamp, until: Timestamp },
+    RolledBack,
+    Cancelled,
+    Finished,
+}
+
+/// Work that an administrator has asked for. Stored, so variants are only appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Request {
+    /// Runs a pass now.
+    Sync,
+    Cutover {
+        period: Duration,
+        force: bool,
+    },
+    Rollback {
+        force: bool,
+    },
+    Cancel,
+    Finish {
+        force: bool,
+    },
+}
+
+/// Progress of the copy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Counts {
+    pub messages: u64,
+    pub messages_total: u64,
+    pub bytes: u64,
+    pub seconds_left: Option<u64>,
+}
+
+/// Named failures and notes. They are kept apart from the record, which must stay small.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Findings {
+    /// Failures of the last pass.
+    pub failures: Vec<String>,
+    /// Notes of all passes.
+    pub notes: Vec<String>,
+}
+
+impl Phase {
+    /// True if the account's home is this cluster.
+    pub fn lives_here(self) -> bool {
+        matches!(self, Phase::CutOver { .. } | Phase::Finished)
+    }
+
+    pub fn is_final(self) -> bool {
+        matches!(self, Phase::RolledBack | Phase::Cancelled | Phase::Finished)
+    }
+}
+
+impl Migration {
+    pub fn new(account: AccountId, user: Address, home: ExternalHome, now: Timestamp) -> Migration {
+        Migration {
+            account,
+            user,
+            home,
+            password: None,
+            phase: Phase::Copying,
+            request: None,
+            request_number: 0,
+            attempts: 0,
+            token: 0,
+            revision: 0,
+            started: now,
+            synced: None,
+            pause_ms: None,
+            progress: Counts::default(),
+            failed: 0,
+            has_findings: false,
+            error: None,
+            aborted: None,
+        }
+    }
+
+    /// True if nothing is left to do, ever.
+    pub fn has_ended(&self) -> bool {
+        self.phase.is_final() && self.request.is_none()
+    }
+
+    /// True if there is a request that may leave the account *switching*, or may have to repair that.
+    pub fn is_changing(&self) -> bool {
+        self.request.is_some_and(|request| request != Request::Sync)
+    }
+
+    /// Replaces the request.
+    pub fn submit(&mut self, request: Request) {
+        self.request = Some(request);
+        self.request_number += 1;
+        self.attempts = 0;
+        self.aborted = None;
+    }
+
+    /// State as administrators see it. A switch is shown until the home is settled.
+    pub fn state(&self) -> MigrationState {
+        match (self.request, self.phase) {
+            (Some(Request::Cutover { .. }), _) => MigrationState::CuttingOver,
+            (Some(Request::Rollback { .. }), _) => MigrationState::RollingBack,
+            (_, Phase::Copying) => MigrationState::Copying,
+            (_, Phase::Following) => MigrationState::Following,
+            (_, Phase::CutOver { .. }) => MigrationState::CutOver,
+            (_, Phase::RolledBack) => MigrationState::RolledBack,
+            (_, Phase::Cancelled) => MigrationState::Cancelled,
+            (_, Phase::Finished) => MigrationState::Finished,
+        }
+    }
+
+    /// Describes the most urgent problem, if there is one.
+    pub fn problem(&self) -> Option<String> {
+        let failed = (self.failed > 0).then(|| not_copied(self.failed));
+        self.aborted.clone().or(self.error.clone()).or(failed)
+    }
+
+    pub fn info(&self, findings: Findings) -> MigrationInfo {
+        MigrationInfo {
+            user: self.user.clone(),
+            backend: self.home.backend.clone(),
+            state: self.state(),
+            pending: self.request.is_some(),
+            messages: self.progress.messages,
+            messages_total: self.progress.messages_total,
+            bytes: self.progress.bytes,
+            seconds_left: self.progress.seconds_left,
+            started: self.started.rfc3339(),
+            synced: self.synced.map(Timestamp::rfc3339),
+            rollback_until: match self.phase {
+                Phase::CutOver { until, .. } => Some(until.rfc3339()),
+                _ => None,
+            },
+            pause_ms: self.pause_ms,
+            error: self.error.clone(),
+            aborted: self.aborted.clone(),
+            failed: self.failed,
+            failures: match self.failed {
+                0 => Vec::new(),
+                _ => findings.failures,
+            },
+            notes: findings.notes,
+        }
+    }
+}
+
+/// Says how many items have failed.
+pub(crate) fn not_copied(failed: u64) -> String {
+    let noun = if failed == 1 { "item" } else { "items" };
+    format!("{failed} {noun} could not be copied")
+}

@@ -1,0 +1,280 @@
+//! Decides which migration runs when, on the node that holds the lease.
+//!
+//! The schedule is only in memory. A new holder starts with every migration due.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+    time::Duration,
+};
+
+use mailrook_admin_api::MigrationState;
+use mailrook_store_api::StoreError;
+use mailrook_types::{AccountId, Timestamp};
+use parking_lot::Mutex;
+use tokio::{
+    task::{AbortHandle, Id, JoinError, JoinSet},
+    time::{Instant, sleep},
+};
+use tracing::{debug, warn};
+
+use crate::{
+    MigrationService,
+    job::{self, JobError, JobOutcome},
+    lease::Tally,
+    record::{Migration, Phase},
+    service::SETTING_CHANGES,
+};
+
+/// Interval between passes over an account, and so the longest delay of a straggler.
+pub(crate) const FOLLOW_INTERVAL: Duration = Duration::from_secs(300);
+
+/// First delay after an error, and after a cutover, when deliveries may still be in flight.
+const DELAY_MIN: Duration = Duration::from_secs(1);
+
+/// Interval at which [`SETTING_CHANGES`] is read, which costs no request.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Interval at which the table is read in any case: a command may have died before announcing its
+/// change.
+const RESCAN_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Kind of work. Each has its own slots, so that first copies, which may take days, delay neither a
+/// cutover nor a straggler.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lane {
+    Change,
+    FirstCopy,
+    Follow,
+}
+
+impl Lane {
+    const ALL: [Lane; 3] = [Lane::Change, Lane::FirstCopy, Lane::Follow];
+
+    fn of(record: &Migration) -> Lane {
+        match record.phase {
+            _ if record.is_changing() => Lane::Change,
+            Phase::Copying => Lane::FirstCopy,
+            _ => Lane::Follow,
+        }
+    }
+
+    /// Number of concurrent jobs. Each holds a connection and a few batches of messages.
+    fn slots(self) -> usize {
+        match self {
+            Lane::Change | Lane::FirstCopy => 8,
+            Lane::Follow => 4,
+        }
+    }
+}
+
+struct Entry {
+    record: Migration,
+    due: Instant,
+    /// Consecutive failed jobs.
+    failures: u32,
+    /// Error that the last job could not store in the record.
+    error: Option<String>,
+    /// Fencing token of this process's last job.
+    token: Option<u64>,
+}
+
+struct Running {
+    account: AccountId,
+    lane: Lane,
+    request_number: u64,
+    task: AbortHandle,
+}
+
+/// Schedule of all migrations that have not ended. Dropping it aborts their jobs.
+pub(crate) struct Scheduler {
+    service: Arc<MigrationService>,
+    tally: Arc<Mutex<Tally>>,
+    entries: BTreeMap<AccountId, Entry>,
+    jobs: JoinSet<Result<JobOutcome, JobError>>,
+    running: HashMap<Id, Running>,
+    /// Value of [`SETTING_CHANGES`] before the last scan, and the time of that scan.
+    scanned: Option<(Vec<u8>, Instant)>,
+}
+
+impl Scheduler {
+    pub fn new(service: Arc<MigrationService>, tally: Arc<Mutex<Tally>>) -> Scheduler {
+        Scheduler {
+            service,
+            tally,
+            entries: BTreeMap::new(),
+            jobs: JoinSet::new(),
+            running: HashMap::new(),
+            scanned: None,
+        }
+    }
+
+    /// Runs jobs until all migrations have ended. Returns the value of [`SETTING_CHANGES`] for which
+    /// that is true.
+    pub async fn run(mut self) -> Vec<u8> {
+        loop {
+            if let Err(error) = self.refresh().await {
+                debug!(%error, "cannot read the migrations");
+            }
+            if let Some((changes, _)) = &self.scanned {
+                *self.tally.lock() = self.count();
+                if self.entries.is_empty() {
+                    return changes.clone();
+                }
+            }
+            Lane::ALL.into_iter().for_each(|lane| self.fill(lane));
+            tokio::select! {
+                Some(ended) = self.jobs.join_next_with_id() => self.reschedule(ended),
+                () = self.service.changed.notified() => {}
+                () = sleep(POLL_INTERVAL) => {}
+            }
+        }
+    }
+
+    async fn refresh(&mut self) -> Result<(), StoreError> {
+        let changes = self.service.directory.setting(SETTING_CHANGES).await?;
+        let changes = changes.unwrap_or_default();
+        if (self.scanned.as_ref())
+            .is_some_and(|(seen, at)| *seen == changes && at.elapsed() < RESCAN_INTERVAL)
+        {
+            return Ok(());
+        }
+        self.service.rate_limit.set(self.service.rate().await?);
+        let (records, now) = (self.service.table.all().await?, Instant::now());
+        let mut before = std::mem::take(&mut self.entries);
+        for record in records.into_iter().filter(|record| !record.has_ended()) {
+            let entry = match before.remove(&record.account) {
+                Some(known) if known.record.request_number == record.request_number => {
+                    Entry { record, ..known }
+                }
+                _ => Entry {
+                    record,
+                    due: now,
+                    failures: 0,
+                    error: None,
+                    token: None,
+                },
+            };
+            self.entries.insert(entry.record.account, entry);
+        }
+        self.scanned = Some((changes, now));
+        // To a job, this is the same as a crash.
+        for running in self.running.values() {
+            let entry = self.entries.get(&running.account);
+            if entry.is_none_or(|entry| entry.record.request_number != running.request_number) {
+                running.task.abort();
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts due jobs in the free slots of a lane.
+    fn fill(&mut self, lane: Lane) {
+        let busy = self.running.values().filter(|job| job.lane == lane).count();
+        let now = Instant::now();
+        let is_ready = |entry: &&Entry| {
+            entry.due <= now
+                && Lane::of(&entry.record) == lane
+                && !(self.running.values()).any(|job| job.account == entry.record.account)
+        };
+        if busy >= lane.slots() {
+            return;
+        }
+        let mut ready: Vec<&Entry> = self.entries.values().filter(is_ready).collect();
+        // An interrupted request comes first, because its account may be switching.
+        ready.sort_by_key(|Entry { record, due, .. }| {
+            (record.request.is_none(), record.attempts == 0, *due)
+        });
+        for entry in ready.into_iter().take(lane.slots() - busy) {
+            let (service, account) = (Arc::clone(&self.service), entry.record.account);
+            let task = self.jobs.spawn(job::run(service, account, entry.token));
+            let running = Running {
+                account,
+                lane,
+                request_number: entry.record.request_number,
+                task,
+            };
+            self.running.insert(running.task.id(), running);
+        }
+    }
+
+    fn reschedule(&mut self, ended: Result<(Id, Result<JobOutcome, JobError>), JoinError>) {
+        let (id, result) = match ended {
+            Ok(ended) => ended,
+            Err(error) if error.is_cancelled() => (error.id(), Err(JobError::Superseded)),
+            Err(error) => {
+                let panic = StoreError::Internal(error.to_string());
+                (error.id(), Err(panic.into()))
+            }
+        };
+        let Some(job) = self.running.remove(&id) else {
+            return;
+        };
+        let Some(entry) = self.entries.get_mut(&job.account) else {
+            return;
+        };
+        if entry.record.request_number != job.request_number {
+            // The new request is due already.
+            return;
+        }
+        let delay = match result {
+            Ok(JobOutcome::Ended) => {
+                self.entries.remove(&job.account);
+                return;
+            }
+            Ok(JobOutcome::Continues {
+                record,
+                retry_after,
+            }) => {
+                entry.failures = record.error.as_ref().map_or(0, |_| entry.failures + 1);
+                (entry.token, entry.error) = (Some(record.token), None);
+                entry.record = *record;
+                retry_after.unwrap_or(match entry.failures {
+                    0 => interval(&entry.record, self.service.now()),
+                    failures => backoff(failures),
+                })
+            }
+            Err(JobError::Superseded) => DELAY_MIN,
+            Err(JobError::Store(error)) => {
+                if entry.error.is_none() {
+                    warn!(user = %entry.record.user, %error, "a migration was interrupted");
+                }
+                entry.error = Some(error.to_string());
+                entry.failures += 1;
+                match entry.record.is_changing() {
+                    true => DELAY_MIN,
+                    false => backoff(entry.failures),
+                }
+            }
+        };
+        entry.due = Instant::now() + delay;
+    }
+
+    fn count(&self) -> Tally {
+        let mut tally = Tally::default();
+        for Entry { record, error, .. } in self.entries.values() {
+            let state = record.state();
+            if let Some(at) = MigrationState::ACTIVE.iter().position(|it| *it == state) {
+                tally.states[at] += 1;
+            }
+            if let Some(problem) = error.clone().or_else(|| record.problem()) {
+                tally.failing += 1;
+                (tally.example).get_or_insert_with(|| format!("{}: {problem}", record.user));
+            }
+        }
+        tally
+    }
+}
+
+/// Time until the next pass, after one that had no error.
+fn interval(record: &Migration, now: Timestamp) -> Duration {
+    match record.phase {
+        // Stragglers are most likely just after the cutover.
+        Phase::CutOver { at, .. } => (now.distance(at) / 2).clamp(DELAY_MIN, FOLLOW_INTERVAL),
+        _ => FOLLOW_INTERVAL,
+    }
+}
+
+fn backoff(failures: u32) -> Duration {
+    (DELAY_MIN * 2_u32.pow(failures.min(16))).min(FOLLOW_INTERVAL)
+}

@@ -1,0 +1,126 @@
+//! The migration service of one node.
+
+use std::sync::Arc;
+
+use mailrook_admin_server::SessionHost;
+use mailrook_migrate_sync::{RateLimit, SyncError, SyncStores};
+use mailrook_net::ShutdownSignal;
+use mailrook_store_api::{
+    AccountDirectory, SharedTables, StoreError,
+    meta::{MetaCommand, MetaReply},
+    unexpected_reply,
+};
+use mailrook_types::{AccountId, Timestamp};
+use murder_proxy::ExternalBackends;
+use tokio::sync::Notify;
+
+use crate::{
+    engine::{Engine, SyncEngine},
+    lease::Runner,
+    metrics::Metrics,
+    sessions::{ClusterSessionCloser, SessionCloser},
+    table::MigrationTable,
+};
+
+/// Directory setting that gets a new random value after every admin command. Nodes read it under
+/// their lease on the directory, so a cluster without migrations pays no request for them.
+pub(crate) const SETTING_CHANGES: &str = "migration-changes";
+
+/// Directory setting with the rate limit of all migrations, in bytes per second, as decimal digits.
+pub(crate) const SETTING_RATE: &str = "migration-rate";
+
+/// Handles admin requests for migrations, and runs the migrations while this node has the lease.
+pub struct MigrationService {
+    /// Name of this node.
+    pub(crate) node: String,
+    pub(crate) directory: Arc<dyn AccountDirectory>,
+    pub(crate) table: MigrationTable,
+    pub(crate) engine: Box<dyn Engine>,
+    pub(crate) sessions: Box<dyn SessionCloser>,
+    pub(crate) clock: Box<dyn Fn() -> Timestamp + Send + Sync>,
+    pub(crate) rate_limit: RateLimit,
+    pub(crate) metrics: Metrics,
+    /// Signals an admin command on this node, which spares it the wait for the next poll.
+    pub(crate) changed: Notify,
+}
+
+impl MigrationService {
+    /// Creates the service of the node called `node`.
+    pub fn new(
+        node: String,
+        stores: SyncStores,
+        backends: Arc<ExternalBackends>,
+        sessions: Arc<dyn SessionHost>,
+    ) -> Arc<Self> {
+        let (directory, tables) = (Arc::clone(&stores.directory), Arc::clone(&stores.tables));
+        let engine = Box::new(SyncEngine { stores, backends });
+        let sessions = Box::new(ClusterSessionCloser(sessions));
+        Arc::new(Self::with(node, directory, tables, engine, sessions))
+    }
+
+    pub(crate) fn with(
+        node: String,
+        directory: Arc<dyn AccountDirectory>,
+        tables: Arc<dyn SharedTables>,
+        engine: Box<dyn Engine>,
+        sessions: Box<dyn SessionCloser>,
+    ) -> MigrationService {
+        MigrationService {
+            node,
+            directory,
+            table: MigrationTable(tables),
+            engine,
+            sessions,
+            clock: Box::new(Timestamp::now),
+            rate_limit: RateLimit::default(),
+            metrics: Metrics::default(),
+            changed: Notify::new(),
+        }
+    }
+
+    /// Competes for the lease and runs the migrations, until the server stops.
+    pub async fn run(self: Arc<Self>, mut shutdown: ShutdownSignal) {
+        let mut runner = Runner::new(self);
+        tokio::select! {
+            () = runner.run() => {}
+            () = shutdown.wait_for_request() => {}
+        }
+        runner.hand_over().await;
+    }
+
+    pub(crate) fn now(&self) -> Timestamp {
+        (self.clock)()
+    }
+
+    /// Tells all nodes that the table has changed.
+    pub(crate) async fn announce_change(&self) -> Result<(), StoreError> {
+        let value = rand::random::<[u8; 8]>().to_vec();
+        self.put_setting(SETTING_CHANGES, Some(value)).await?;
+        self.changed.notify_one();
+        Ok(())
+    }
+
+    pub(crate) async fn put_setting(
+        &self,
+        name: &str,
+        value: Option<Vec<u8>>,
+    ) -> Result<(), StoreError> {
+        let name = name.to_owned();
+        let command = MetaCommand::PutSetting { name, value };
+        match self.directory.command(command).await? {
+            MetaReply::Done => Ok(()),
+            other => Err(unexpected_reply(&other)),
+        }
+    }
+
+    pub(crate) async fn rate(&self) -> Result<Option<u64>, StoreError> {
+        let text = self.directory.text_setting(SETTING_RATE).await?;
+        Ok(text.and_then(|text| text.parse().ok()))
+    }
+
+    /// Deletes all that is stored about the migration of a removed account.
+    pub(crate) async fn erase(&self, account: AccountId) -> Result<(), SyncError> {
+        self.engine.forget(account).await?;
+        Ok(self.table.remove(account).await?)
+    }
+}

@@ -1,0 +1,130 @@
+//! Cutover and rollback.
+//!
+//! Both take the same steps:
+//!
+//! 1. Catch up while the account is in service.
+//! 2. Set the home to *switching*, and wait until the account's sessions have ended.
+//! 3. Copy the last changes, within a time limit.
+//! 4. **Commit** by changing the phase in the record.
+//! 5. Settle the home: set it to the one that the phase implies.
+//! 6. Clear the request.
+//!
+//! A failure before the commit skips to step 5, which restores the old home. Every job also starts
+//! with step 5, so the job after a crash completes a committed switch and undoes any other.
+
+use std::time::Duration;
+
+use mailrook_store_api::meta::AccountHome;
+use tokio::time::{Instant, timeout};
+use tracing::info;
+
+use crate::{
+    engine::Step,
+    job::{Job, JobError, StepOutcome, objection},
+    record::Phase,
+};
+
+/// Time for the last changes of a cutover: less than the 30 seconds that a login waits.
+pub(crate) const CUTOVER_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Time for copying the changes back. Days of mail cannot be copied beforehand, because the back
+/// end must not change while the account may still stay here. A later rollback continues.
+pub(crate) const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Number of interruptions after which a switch is aborted. Each attempt disconnects the user.
+pub(crate) const ATTEMPTS_MAX: u32 = 5;
+
+impl Job {
+    pub async fn cut_over(&mut self, period: Duration, force: bool) -> Result<(), JobError> {
+        if let Some(why) = self.prepare(Step::Verify, force).await? {
+            return self.abort("cutover", &why).await;
+        }
+        let at = self.service.now();
+        let until = at.saturating_add(period);
+        let phase = Phase::CutOver { at, until };
+        match self.switch(phase, force).await? {
+            Some(why) => self.abort("cutover", &why).await,
+            None => self.complete(None).await,
+        }
+    }
+
+    pub async fn roll_back(&mut self, force: bool) -> Result<(), JobError> {
+        // This pass shows that the back end works. Items that it cannot fetch are there anyway.
+        if let Some(why) = self.prepare(Step::Stragglers, true).await? {
+            return self.abort("rollback", &why).await;
+        }
+        match self.switch(Phase::RolledBack, force).await? {
+            Some(why) => self.abort("rollback", &why).await,
+            None => self.end(Phase::RolledBack).await,
+        }
+    }
+
+    /// Ends *switching*, in favour of the home that the record's phase implies.
+    pub async fn settle_home(&mut self) -> Result<(), JobError> {
+        let AccountHome::Switching(home) = self.account.home.clone() else {
+            return Ok(());
+        };
+        if !self.record.phase.lives_here() {
+            return self.set_home(AccountHome::Backend(home)).await;
+        }
+        let (account, token) = (self.account.id, self.account.home_epoch);
+        self.service.engine.release(account, token).await?;
+        self.set_home(AccountHome::Here).await
+    }
+
+    /// Runs step 1. Returns the reason to abort, if there is one.
+    async fn prepare(&mut self, step: Step, force: bool) -> Result<Option<String>, JobError> {
+        if self.record.attempts > ATTEMPTS_MAX {
+            return Ok(Some(format!("it was interrupted {ATTEMPTS_MAX} times")));
+        }
+        Ok(objection(&self.pass(step).await?, force))
+    }
+
+    /// Runs steps 2 to 5. Returns the reason why the switch was not committed, if it was not.
+    async fn switch(&mut self, phase: Phase, force: bool) -> Result<Option<String>, JobError> {
+        let (step, limit) = match phase.lives_here() {
+            true => (Step::FinalDelta, CUTOVER_TIMEOUT),
+            false => (Step::SyncBack, ROLLBACK_TIMEOUT),
+        };
+        let began = Instant::now();
+        let home = AccountHome::Switching(self.record.home.clone());
+        self.set_home(home).await?;
+        let outcome = match timeout(limit, self.copy_last_changes(step)).await {
+            Ok(outcome) => outcome?,
+            Err(_) => Err(format!(
+                "the last changes were not copied within {} seconds",
+                limit.as_secs()
+            )),
+        };
+        let objection = objection(&outcome, force);
+        if objection.is_none() {
+            self.save(|record| record.phase = phase).await?;
+        }
+        self.settle_home().await?;
+
+        let pause = began.elapsed();
+        let pause_ms = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
+        self.service.metrics.add_pause(pause);
+        self.save(|record| record.pause_ms = Some(pause_ms)).await?;
+        if outcome.is_ok() {
+            self.store_outcome(step, &outcome).await?;
+        }
+        if objection.is_none() {
+            let (user, here) = (&self.record.user, phase.lives_here());
+            info!(%user, here, pause_ms, "the account has changed its home");
+        }
+        Ok(objection)
+    }
+
+    async fn copy_last_changes(&mut self, step: Step) -> Result<StepOutcome, JobError> {
+        if let Err(why) = self.service.sessions.close(&self.account).await {
+            return Ok(Err(why));
+        }
+        self.run_step(step).await
+    }
+
+    async fn abort(&mut self, what: &str, why: &str) -> Result<(), JobError> {
+        self.complete(Some(format!("the {what} was aborted: {why}")))
+            .await
+    }
+}

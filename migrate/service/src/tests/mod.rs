@@ -1,0 +1,376 @@
+//! Tests with paused time, against a model of the mail.
+
+mod crashes;
+mod world;
+
+use std::time::Duration;
+
+use mailrook_admin_api::{AdminRequest, MigrationAction, MigrationState, MigrationSummary};
+use mailrook_admin_server::MigrationHost;
+use mailrook_net::ShutdownTrigger;
+use mailrook_store_api::{
+    AccountDirectory, SharedTables,
+    meta::{AccountHome, BackendSecret, ExternalHome, MetaCommand},
+    table_ids::MIGRATIONS,
+};
+use mailrook_types::{AccountId, Address, Timestamp};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    engine::Step,
+    fetch_summary,
+    job::REFUSED_DELAY,
+    lease::{Holder, LEASE, Lease, Tally},
+    record::{Findings, Migration, Phase, Request},
+    scheduler::FOLLOW_INTERVAL,
+    switch::{ATTEMPTS_MAX, CUTOVER_TIMEOUT},
+    table::{decode, encode},
+};
+use world::{Node, PASSWORD, Trouble, World, add_account, at_backend};
+
+const PERIOD: Duration = Duration::from_secs(900);
+const CUTOVER: MigrationAction = MigrationAction::Cutover {
+    rollback_seconds: PERIOD.as_secs(),
+    force: false,
+};
+const ROLLBACK: MigrationAction = MigrationAction::Rollback { force: false };
+const FINISH: MigrationAction = MigrationAction::Finish { force: false };
+
+/// Returns a world whose account has been copied, and the node that runs its migration.
+async fn following() -> (World, Node) {
+    let world = World::new().await;
+    assert_eq!(world.start().await.error, None);
+    let node = world.start_node("first");
+    assert_eq!(world.settled().await.state, MigrationState::Following);
+    (world, node)
+}
+
+async fn summary(world: &World) -> Option<MigrationSummary> {
+    sleep(Duration::from_secs(2)).await;
+    fetch_summary(&world.cluster, &world.cluster).await.unwrap()
+}
+
+async fn holds_password(world: &World) -> bool {
+    let entries = world.cluster.scan(MIGRATIONS, Vec::new(), 100).await;
+    let has_it = |(_, value): &(_, Vec<u8>)| String::from_utf8_lossy(value).contains(PASSWORD);
+    entries.unwrap().iter().any(has_it)
+}
+
+#[tokio::test(start_paused = true)]
+async fn migration_fetches_stragglers_then_ends_and_erases_the_password() {
+    let (world, _node) = following().await;
+    sleep(Duration::from_secs(1)).await;
+    let info = world.change(CUTOVER).await;
+    assert_eq!(info.state, MigrationState::CutOver);
+    assert!(info.pause_ms.is_some() && info.rollback_until.is_some());
+    let first = [Step::Sync, Step::Verify, Step::FinalDelta];
+    assert_eq!(world.mail.lock().steps[..3], first);
+    let states = summary(&world).await.unwrap().states;
+    assert_eq!(states, [(MigrationState::CutOver, 1)].into());
+
+    world.log_out();
+    sleep(PERIOD - Duration::from_secs(10)).await;
+    assert!(holds_password(&world).await);
+    world.mail.lock().old.insert(0);
+    world.mail.lock().ledger.insert(0);
+    sleep(FOLLOW_INTERVAL + Duration::from_secs(20)).await;
+    assert_eq!(world.info().await.state, MigrationState::Finished);
+    world.assert_intact(&AccountHome::Here, "finished").await;
+    assert!(!holds_password(&world).await);
+    assert!(!world.mail.lock().has_checkpoint);
+    assert_eq!(summary(&world).await, None);
+    let late = world.request(ROLLBACK).await.error.unwrap();
+    assert!(late.contains("period has ended"), "{late}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_cutover_returns_the_account_to_its_back_end() {
+    for (step, trouble, why) in [
+        (Step::Verify, Trouble::Down, "unavailable"),
+        (Step::Verify, Trouble::BadMessage, "1 item could not"),
+        (Step::FinalDelta, Trouble::Down, "unavailable"),
+        (Step::FinalDelta, Trouble::BadMessage, "1 item could not"),
+        (Step::FinalDelta, Trouble::Hangs, "within 20 seconds"),
+    ] {
+        let (world, _node) = following().await;
+        world.mail.lock().trouble = Some((step, trouble));
+        let info = world.change(CUTOVER).await;
+        assert_eq!(info.state, MigrationState::Following);
+        assert!(info.aborted.unwrap().contains(why), "{why}");
+        assert_eq!(info.pause_ms.is_some(), step == Step::FinalDelta);
+        let problem = summary(&world).await.unwrap().example.unwrap();
+        assert!(problem.starts_with("alice@example.org: the cutover was aborted"));
+        world.assert_intact(&at_backend(), why).await;
+        assert!(world.mail.lock().longest_switch < CUTOVER_TIMEOUT + Duration::from_secs(1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_rollback_leaves_the_account_here() {
+    for trouble in [Trouble::Down, Trouble::BadMessage] {
+        let (world, _node) = following().await;
+        world.change(CUTOVER).await;
+        world.mail.lock().trouble = Some((Step::SyncBack, trouble));
+        let info = world.change(ROLLBACK).await;
+        assert_eq!(info.state, MigrationState::CutOver);
+        assert!(info.aborted.is_some());
+        sleep(Duration::from_secs(1)).await;
+        world.assert_intact(&AccountHome::Here, "rollback").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn force_accepts_failed_items_but_no_error() {
+    let forced = MigrationAction::Cutover {
+        rollback_seconds: 60,
+        force: true,
+    };
+    let (world, _node) = following().await;
+    world.mail.lock().trouble = Some((Step::FinalDelta, Trouble::Down));
+    assert_eq!(world.change(forced).await.state, MigrationState::Following);
+    world.mail.lock().trouble = Some((Step::FinalDelta, Trouble::BadMessage));
+    assert_eq!(world.change(forced).await.state, MigrationState::CutOver);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rollback_period_is_extended_while_stragglers_cannot_be_fetched() {
+    let (world, _node) = following().await;
+    world.change(CUTOVER).await;
+    world.log_out();
+    world.mail.lock().trouble = Some((Step::Stragglers, Trouble::Down));
+    sleep(PERIOD + FOLLOW_INTERVAL).await;
+    assert_eq!(summary(&world).await.unwrap().failing, 1);
+    assert!(world.change(FINISH).await.aborted.is_some());
+    let info = world.change(MigrationAction::Finish { force: true }).await;
+    assert_eq!(info.state, MigrationState::Finished);
+    assert!(!info.has_problem() && !holds_password(&world).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_item_is_named_and_retried() {
+    let world = World::new().await;
+    world.log_out();
+    world.mail.lock().trouble = Some((Step::Sync, Trouble::BadMessage));
+    let _node = world.start_node("first");
+    world.start().await;
+    let info = world.settled().await;
+    assert_eq!(info.failures, ["UID 7 in \"INBOX\": no body"]);
+    assert_eq!(summary(&world).await.unwrap().failing, 1);
+    world.mail.lock().trouble = None;
+    sleep(FOLLOW_INTERVAL).await;
+    let info = world.info().await;
+    assert!(!info.has_problem() && info.failures.is_empty());
+    assert_eq!(summary(&world).await.unwrap().failing, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn outage_is_retried_soon_and_a_refused_login_only_on_request() {
+    for (trouble, is_retried) in [(Trouble::Down, true), (Trouble::WrongPassword, false)] {
+        let world = World::new().await;
+        world.log_out();
+        world.mail.lock().trouble = Some((Step::Sync, trouble));
+        let node = world.start_node("first");
+        world.start().await;
+        let info = world.settled().await;
+        assert!(info.error.is_some() && info.state == MigrationState::Copying);
+        world.mail.lock().trouble = None;
+        sleep(REFUSED_DELAY / 10).await;
+        assert_eq!(world.info().await.error.is_none(), is_retried);
+        // The stored password is kept.
+        world.start_of(&world.user, None).await;
+        assert_eq!(world.settled().await.state, MigrationState::Following);
+        node.kill();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn progress_has_an_estimate() {
+    let world = World::new().await;
+    world.mail.lock().trouble = Some((Step::Sync, Trouble::Slow));
+    world.start().await;
+    let _node = world.start_node("first");
+    sleep(Duration::from_millis(4_500)).await;
+    let info = world.info().await;
+    let seen = (info.messages, info.messages_total, info.seconds_left);
+    assert_eq!(seen, (400, 1_000, Some(6)));
+    let info = world.settled().await;
+    let seen = (info.messages, info.bytes, info.seconds_left);
+    assert_eq!(seen, (1_000, 10_000, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn cancel_interrupts_the_first_copy_and_start_begins_again() {
+    let world = World::new().await;
+    world.mail.lock().trouble = Some((Step::Sync, Trouble::Hangs));
+    let _node = world.start_node("first");
+    world.start().await;
+    sleep(Duration::from_secs(5)).await;
+    let early = world.request(CUTOVER).await.error.unwrap();
+    assert_eq!(early, "the first copy has not finished");
+    let info = world.change(MigrationAction::Cancel).await;
+    assert_eq!(info.state, MigrationState::Cancelled);
+    assert_eq!(summary(&world).await, None);
+
+    world.mail.lock().trouble = None;
+    let refusal = world.start_of(&world.user, None).await.error.unwrap();
+    assert!(refusal.contains("no master or OAuth"), "{refusal}");
+    world.start().await;
+    assert_eq!(world.settled().await.state, MigrationState::Following);
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_copies_do_not_delay_a_cutover() {
+    let (world, _node) = following().await;
+    world.mail.lock().trouble = Some((Step::Sync, Trouble::Hangs));
+    for number in 0..20 {
+        let user = Address::parse(&format!("user{number}@example.org")).unwrap();
+        add_account(&world.cluster, &user, at_backend()).await;
+        assert_eq!(world.start_of(&user, Some(PASSWORD)).await.error, None);
+    }
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(world.mail.lock().steps.len(), 1 + 8);
+    assert_eq!(world.change(CUTOVER).await.state, MigrationState::CutOver);
+}
+
+#[tokio::test(start_paused = true)]
+async fn switch_that_keeps_killing_its_node_is_aborted() {
+    let (world, mut node) = following().await;
+    world.mail.lock().trouble = Some((Step::FinalDelta, Trouble::Hangs));
+    world.request(CUTOVER).await;
+    for _ in 0..ATTEMPTS_MAX {
+        sleep(Duration::from_secs(1)).await;
+        assert!(matches!(world.home().await, AccountHome::Switching(_)));
+        node.kill();
+        // A restarted node does not wait for its own lease.
+        node = world.start_node("first");
+    }
+    let aborted = world.settled().await.aborted.unwrap();
+    assert!(aborted.contains("interrupted"), "{aborted}");
+    assert_eq!(world.home().await, at_backend());
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_shuts_down_hands_over_at_once() {
+    let world = World::new().await;
+    world.start().await;
+    let (stop, shutdown) = ShutdownTrigger::new();
+    let _first = world.start_node_until("first", shutdown);
+    world.settled().await;
+    let _second = world.start_node("second");
+    sleep(LEASE * 2).await;
+    assert_eq!(summary(&world).await.unwrap().node.unwrap(), "first");
+    let began = Instant::now();
+    stop.shut_down();
+    assert_eq!(summary(&world).await.unwrap().node.unwrap(), "second");
+    assert!(began.elapsed() < LEASE);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lease_that_nobody_renews_is_reported() {
+    let (world, node) = following().await;
+    assert!(!summary(&world).await.unwrap().is_abandoned);
+    node.kill();
+    sleep(Duration::from_secs(1)).await;
+    let stored = world.cluster.get(MIGRATIONS, b"l".to_vec()).await.unwrap();
+    let mut lease: Lease = decode(stored.as_ref().unwrap()).unwrap();
+    lease.written.0 -= 120_000;
+    let swap = world.admin.table.swap(b"l", stored, encode(&lease), None);
+    swap.await.unwrap().unwrap();
+    let summary = summary(&world).await.unwrap();
+    assert!(summary.is_abandoned && summary.node.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn account_that_was_given_another_home_is_not_overwritten() {
+    let (world, _node) = following().await;
+    world.log_out();
+    let account = world.cluster.account_by_id(world.account).await;
+    let command = MetaCommand::SetHome {
+        account: world.account,
+        epoch_before: account.unwrap().unwrap().home_epoch,
+        home: AccountHome::Here,
+    };
+    let set = AccountDirectory::command(&world.cluster, command);
+    set.await.unwrap();
+    sleep(FOLLOW_INTERVAL * 2).await;
+    assert!(
+        world
+            .info()
+            .await
+            .error
+            .unwrap()
+            .contains("home was changed")
+    );
+    assert_eq!(world.mail.lock().steps, [Step::Sync]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn removed_account_leaves_nothing_behind() {
+    let (world, _node) = following().await;
+    let remove = MetaCommand::RemoveAccount(world.user.clone());
+    let removed = AccountDirectory::command(&world.cluster, remove);
+    removed.await.unwrap();
+    sleep(FOLLOW_INTERVAL).await;
+    assert_eq!(summary(&world).await, None);
+    assert_eq!(world.admin.table.all().await.unwrap(), []);
+    assert!(!world.mail.lock().has_checkpoint);
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_run_and_refusals_change_nothing() {
+    let (world, _node) = following().await;
+    let before = world.admin.table.all().await.unwrap();
+    let dry_run = AdminRequest::MigrationChange {
+        users: vec![world.user.clone()],
+        action: CUTOVER,
+        dry_run: true,
+    };
+    assert_eq!(world.ask(dry_run).await.error, None);
+    assert!(world.request(ROLLBACK).await.skipped);
+    assert!(world.request(FINISH).await.skipped);
+    let local = Address::parse("bob@example.org").unwrap();
+    let unknown = world.start_of(&local, Some(PASSWORD)).await;
+    assert!(unknown.error.is_some() && !unknown.skipped);
+    let id = add_account(&world.cluster, &local, AccountHome::Here).await;
+    assert!(world.start_of(&local, Some(PASSWORD)).await.skipped);
+    assert_eq!(world.admin.table.all().await.unwrap(), before);
+    assert!(!world.admin.is_migrating(id).await.unwrap());
+    assert!(world.admin.is_migrating(world.account).await.unwrap());
+}
+
+#[test]
+fn stored_values_of_version_0_are_readable() {
+    let home = ExternalHome {
+        backend: "old".to_owned(),
+        login: None,
+    };
+    let user = Address::parse("a@b.org").unwrap();
+    let record = Migration {
+        password: Some(BackendSecret::new("pw")),
+        phase: Phase::CutOver {
+            at: Timestamp(2),
+            until: Timestamp(3),
+        },
+        request: Some(Request::Rollback { force: true }),
+        ..Migration::new(AccountId(5), user, home, Timestamp(1))
+    };
+    let findings = Findings {
+        failures: vec!["f".to_owned()],
+        notes: vec!["n".to_owned()],
+    };
+    let lease = Lease {
+        holder: Holder::Node("n1".to_owned()),
+        nonce: 9,
+        written: Timestamp(1),
+        tally: Tally::default(),
+    };
+    let stored = [encode(&record), encode(&findings), encode(&lease)].map(hex::encode);
+    assert_eq!(
+        stored,
+        [
+            "0005076140622e6f7267036f6c640001027077020406010201000000000200000000000000000000",
+            "0001016601016e",
+            "0000026e31090200000000000000"
+        ]
+    );
+}

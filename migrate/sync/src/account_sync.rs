@@ -1,0 +1,192 @@
+//! The public operations on one account.
+
+use std::sync::Arc;
+
+use mailrook_migrate_mailbox::Stores;
+use mailrook_sieve_store::SieveStore;
+use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables};
+use mailrook_types::AccountId;
+
+use crate::{
+    OldServer, ProgressHandle, RateLimit, Survey, SyncError, SyncReport,
+    mirror::Depth,
+    mirror_folder::GmailIndex,
+    pass::{Claim, Pass, Purpose},
+    remote::Remote,
+    survey::survey,
+};
+
+/// Services of the cluster.
+#[derive(Clone)]
+pub struct SyncStores {
+    /// Mail of the accounts.
+    pub mailstore: Arc<dyn Mailstore>,
+    /// Directory, for the users named in ACLs.
+    pub directory: Arc<dyn AccountDirectory>,
+    /// Cluster-wide tables, for the checkpoint and the index of shared mailboxes.
+    pub tables: Arc<dyn SharedTables>,
+    /// Sieve scripts.
+    pub sieve: SieveStore,
+}
+
+impl SyncStores {
+    pub(crate) fn for_mail(&self) -> Stores {
+        Stores {
+            mailstore: Arc::clone(&self.mailstore),
+            directory: Arc::clone(&self.directory),
+            tables: Arc::clone(&self.tables),
+        }
+    }
+}
+
+/// Parameters of an [`AccountSync`].
+#[derive(Clone, Debug, Default)]
+pub struct SyncOptions {
+    /// Fencing token of the caller's lease. After the first call with a higher token, calls with a
+    /// lower one fail with [`SyncError::Fenced`]. Tokens must rise until [`forget`](crate::forget) is called.
+    pub fencing_token: u64,
+    /// Login name on the old server, which identifies the owner in its ACLs.
+    pub login: String,
+    /// Limit for [`AccountSync::sync`] and [`AccountSync::fetch_stragglers`]. Cutover and rollback
+    /// ignore it, because the user is waiting.
+    pub rate_limit: RateLimit,
+    /// Counters to update.
+    pub progress: ProgressHandle,
+}
+
+/// Synchronizer of one account. It connects on first use, keeps the connection between calls, and
+/// reconnects when necessary.
+pub struct AccountSync {
+    worker: Worker,
+    gmail: GmailIndex,
+}
+
+struct Worker {
+    stores: SyncStores,
+    account: AccountId,
+    options: SyncOptions,
+    remote: Remote,
+}
+
+impl AccountSync {
+    /// Creates a synchronizer. Does no I/O.
+    pub fn new(
+        stores: SyncStores,
+        account: AccountId,
+        old_server: Arc<dyn OldServer>,
+        options: SyncOptions,
+    ) -> AccountSync {
+        let remote = Remote::new(old_server);
+        AccountSync {
+            worker: Worker {
+                stores,
+                account,
+                options,
+                remote,
+            },
+            gmail: GmailIndex::default(),
+        }
+    }
+
+    /// Lists what would be copied. Writes nothing on either side; the account need not exist here.
+    pub async fn survey(&mut self) -> Result<Survey, SyncError> {
+        survey(&mut self.worker.remote).await
+    }
+
+    /// Makes the local account a mirror of the old one, including ACLs, scripts and UIDLs. A later
+    /// pass reads only the folders that have changed. The first pass is refused if the account
+    /// already has mail here, which the mirror would remove.
+    pub async fn sync(&mut self) -> Result<SyncReport, SyncError> {
+        let mut pass = self.worker.begin(Purpose::Mirror, Pace::Limited).await?;
+        pass.mirror(Depth::Changes, &mut self.gmail).await?;
+        pass.finish().await
+    }
+
+    /// Compares the UIDs, flags and dates of every message on both sides, and repairs differences.
+    /// Takes time in proportion to the account, so call it in place of the last
+    /// [`AccountSync::sync`] before the account is switching.
+    pub async fn verify(&mut self) -> Result<SyncReport, SyncError> {
+        let mut pass = self.worker.begin(Purpose::Mirror, Pace::Limited).await?;
+        pass.mirror(Depth::Everything, &mut self.gmail).await?;
+        pass.finish().await
+    }
+
+    /// Copies the last changes on the open connections, verifies each folder's UIDVALIDITY, UIDNEXT
+    /// and message count on both sides, and records the cutover point. If the report is complete,
+    /// the home may change. If it does not change, [`AccountSync::sync`] continues as before.
+    pub async fn final_delta(&mut self) -> Result<SyncReport, SyncError> {
+        let mut pass = self.worker.begin(Purpose::Mirror, Pace::Urgent).await?;
+        pass.cut_over(&mut self.gmail).await?;
+        pass.finish().await
+    }
+
+    /// Adds the messages that reached the old server after the cutover, or failed before it. Each
+    /// is added once, with a new UID.
+    pub async fn fetch_stragglers(&mut self) -> Result<SyncReport, SyncError> {
+        let mut pass = self
+            .worker
+            .begin(Purpose::Stragglers, Pace::Limited)
+            .await?;
+        pass.fetch_stragglers().await?;
+        pass.finish().await
+    }
+
+    /// Applies the changes since the cutover to the old server. Nothing else may write to the
+    /// account here meanwhile. If the report is complete, the home may change back; then call
+    /// [`forget`](crate::forget). Otherwise the account can return to service here, and a later call continues.
+    pub async fn sync_back(&mut self) -> Result<SyncReport, SyncError> {
+        let mut pass = self.worker.begin(Purpose::Rollback, Pace::Urgent).await?;
+        pass.sync_back().await?;
+        pass.finish().await
+    }
+
+    /// Lifts the exclusive fence that the other calls put on the account's shard, so that the user
+    /// and deliveries can write here. Call it whenever the home becomes "here": after a cutover or
+    /// an incomplete rollback. [`AccountSync::fetch_stragglers`] implies it. The caller must not
+    /// claim the shard's fence itself: this crate derives those tokens.
+    pub async fn release(&mut self) -> Result<(), SyncError> {
+        let worker = &mut self.worker;
+        let token = worker.options.fencing_token;
+        Claim::take(&worker.stores, worker.account, token, Purpose::Release)
+            .await
+            .map(drop)
+    }
+
+    /// Logs out. The next call connects again.
+    pub async fn disconnect(&mut self) {
+        self.worker.remote.disconnect().await;
+    }
+}
+
+enum Pace {
+    Limited,
+    /// The user is waiting.
+    Urgent,
+}
+
+impl Worker {
+    async fn begin(&mut self, purpose: Purpose, pace: Pace) -> Result<Pass<'_>, SyncError> {
+        let claim = Claim::take(
+            &self.stores,
+            self.account,
+            self.options.fencing_token,
+            purpose,
+        )
+        .await?;
+        Ok(Pass {
+            remote: &mut self.remote,
+            stores: &self.stores,
+            account: self.account,
+            login: &self.options.login,
+            rate: match pace {
+                Pace::Limited => self.options.rate_limit.clone(),
+                Pace::Urgent => RateLimit::default(),
+            },
+            progress: &self.options.progress,
+            mail: claim.mail,
+            checkpoint: claim.checkpoint,
+            entry: claim.entry,
+            report: SyncReport::default(),
+        })
+    }
+}

@@ -1,0 +1,276 @@
+//! Access control lists (RFC 4314), in both directions. An entry that has no equivalent here is
+//! noted, and stays as it is on the old server.
+
+use std::collections::HashMap;
+
+use mailrook_imap_client::AclEntry;
+use mailrook_migrate_mailbox::{Folder, Grantee};
+use mailrook_types::{Address, Rights, RightsUpdate};
+
+use crate::{
+    SyncError, SyncItem, checkpoint::SharedRights, error::Fault, pass::Pass, plan::readable,
+    remote::imap,
+};
+
+/// Prefix of a user's name in Courier's ACLs.
+const COURIER_USER: &str = "user=";
+
+/// Users of the old server, as far as they have been looked up in the directory.
+struct Users {
+    owner: Address,
+    addresses: HashMap<String, Option<Address>>,
+}
+
+impl Pass<'_> {
+    pub async fn mirror_acls(&mut self) -> Result<(), SyncError> {
+        let sources: Vec<_> = self
+            .checkpoint
+            .links
+            .iter()
+            .map(|link| link.source.clone())
+            .collect();
+        let names: Vec<_> = sources.iter().map(Vec::as_slice).collect();
+        let lists = match imap!(self.remote, client => client.acls(&names)) {
+            Ok(lists) => lists.into_iter().map(Result::ok).collect(),
+            Err(fault) => fault.into_reason().map(|_| vec![None; names.len()])?,
+        };
+        let mut users = self.users().await?;
+        for (at, folder) in self.linked_folders().await? {
+            let result = self
+                .mirror_acl(at, &folder, lists[at].clone(), &mut users)
+                .await;
+            self.settle(SyncItem::Acl(readable(&sources[at])), result)?;
+        }
+        Ok(())
+    }
+
+    pub async fn return_acls(&mut self) -> Result<(), SyncError> {
+        let owner = self.users().await?.owner;
+        for (at, folder) in self.linked_folders().await? {
+            let result = self.return_acl(at, &folder, &owner).await;
+            self.settle(SyncItem::Acl(folder.name.to_string()), result)?;
+        }
+        Ok(())
+    }
+
+    async fn users(&mut self) -> Result<Users, SyncError> {
+        let record = self.stores.directory.account_by_id(self.account).await?;
+        let record =
+            record.ok_or_else(|| SyncError::Refused("there is no such account".to_owned()))?;
+        Ok(Users {
+            owner: record.address.clone(),
+            addresses: HashMap::new(),
+        })
+    }
+
+    async fn linked_folders(&mut self) -> Result<Vec<(usize, Folder)>, SyncError> {
+        let folders = self.mail.folders().await?.folders;
+        let mut folders: HashMap<_, _> = folders
+            .into_iter()
+            .map(|folder| (folder.id, folder))
+            .collect();
+        let links = self.checkpoint.links.iter().enumerate();
+        Ok(links
+            .filter_map(|(at, link)| Some((at, folders.remove(&link.mailbox?)?)))
+            .collect())
+    }
+
+    async fn mirror_acl(
+        &mut self,
+        at: usize,
+        folder: &Folder,
+        entries: Option<Vec<AclEntry>>,
+        users: &mut Users,
+    ) -> Result<(), Fault> {
+        let source = self.checkpoint.links[at].source.clone();
+        let item = SyncItem::Acl(readable(&source));
+        let entries = match entries {
+            Some(entries) => entries,
+            None => imap!(self.remote, client => client.acl(&source))?,
+        };
+        let mut shared = Vec::new();
+        for entry in &entries {
+            match self.map_entry(&item, entry, &entries, users).await? {
+                Ok(rights) => shared.extend(rights),
+                Err(reason) => self.report.note(
+                    item.clone(),
+                    format!("{} is left out: {reason}", entry.identifier),
+                ),
+            }
+        }
+        if self.checkpoint.links[at].acl.as_ref() == Some(&shared) {
+            return Ok(());
+        }
+        // A crash must not leave a record that differs from the store.
+        if self.checkpoint.links[at].acl.take().is_some() {
+            self.save().await?;
+        }
+        let local = shared
+            .iter()
+            .map(|entry| (entry.grantee.clone(), entry.rights))
+            .collect();
+        for (grantee, reason) in self.mail.set_acl(folder, local).await? {
+            self.report
+                .note(item.clone(), format!("{grantee} is left out: {reason}"));
+            shared.retain(|entry| entry.grantee != grantee);
+        }
+        self.checkpoint.links[at].acl = Some(shared);
+        Ok(())
+    }
+
+    /// Returns the equivalent of an entry, `None` if it needs none, or the reason why it has none.
+    async fn map_entry(
+        &mut self,
+        item: &SyncItem,
+        entry: &AclEntry,
+        all: &[AclEntry],
+        users: &mut Users,
+    ) -> Result<Result<Option<SharedRights>, &'static str>, Fault> {
+        let identifier = entry.identifier.as_str();
+        let mut rights = parse_rights(&entry.rights);
+        // Cyrus grants `p` to anyone by default, which only concerns delivery.
+        if identifier.starts_with('-')
+            || matches!(identifier, "owner" | "administrators")
+            || identifier == self.login
+            || Rights::POST.contains(rights)
+        {
+            return Ok(Ok(None));
+        }
+        let grantee = if matches!(identifier, "anyone" | "authenticated") {
+            Grantee::Anyone
+        } else if identifier.starts_with(['$', '!', '#'])
+            || identifier.starts_with("group") && identifier.contains([':', '='])
+        {
+            return Ok(Err("there are no groups here"));
+        } else {
+            match self.address_of(identifier, users).await? {
+                Some(address) if address == users.owner => return Ok(Ok(None)),
+                Some(address) => Grantee::User(address),
+                None => return Ok(Err("there is no such account here")),
+            }
+        };
+        // Negative rights (RFC 4314 §2) do not exist here. Nobody may gain a right by that.
+        for denied in all.iter().filter(|other| other.identifier.starts_with('-')) {
+            let name = &denied.identifier[1..];
+            let is_other_user = name != identifier && self.address_of(name, users).await?.is_some();
+            if grantee == Grantee::Anyone || !is_other_user {
+                let denied = parse_rights(&denied.rights);
+                if rights.has_any(denied) {
+                    rights = rights.with_update(RightsUpdate::Remove, denied);
+                    let reason = format!("{identifier} loses the rights that are denied to {name}");
+                    self.report.note(item.clone(), reason);
+                }
+            }
+        }
+        let identifier = identifier.to_owned();
+        Ok(Ok((!rights.is_empty()).then_some(SharedRights {
+            identifier,
+            grantee,
+            rights,
+        })))
+    }
+
+    /// Finds a user's account. A name without a domain is in the owner's.
+    async fn address_of(
+        &mut self,
+        name: &str,
+        users: &mut Users,
+    ) -> Result<Option<Address>, Fault> {
+        let name = name.strip_prefix(COURIER_USER).unwrap_or(name);
+        if let Some(address) = users.addresses.get(name) {
+            return Ok(address.clone());
+        }
+        let address = match name.contains('@') {
+            true => Address::parse(name),
+            false => Address::parse(&format!("{name}@{}", users.owner.domain)),
+        };
+        let mut found = None;
+        if let Ok(address) = address {
+            let record = self.stores.directory.account_by_address(&address).await?;
+            found = record.map(|record| record.address.clone());
+        }
+        users.addresses.insert(name.to_owned(), found.clone());
+        Ok(found)
+    }
+
+    async fn return_acl(
+        &mut self,
+        at: usize,
+        folder: &Folder,
+        owner: &Address,
+    ) -> Result<(), Fault> {
+        let here = self.mail.acl(folder).await?;
+        let is_courier = self.remote.client().await?.has_capability("ACL2=UNION");
+        let prefix = if is_courier { COURIER_USER } else { "" };
+        let link = &self.checkpoint.links[at];
+        let (source, before) = (link.source.clone(), link.acl.clone().unwrap_or_default());
+        let mut changes = Vec::new();
+        for entry in before
+            .iter()
+            .filter(|entry| here.iter().all(|(grantee, _)| *grantee != entry.grantee))
+        {
+            changes.push(SharedRights {
+                rights: Rights::NONE,
+                ..entry.clone()
+            });
+        }
+        for (grantee, rights) in here {
+            let known = before.iter().find(|entry| entry.grantee == grantee);
+            let identifier = match (known, &grantee) {
+                (Some(known), _) if known.rights == rights => continue,
+                (Some(known), _) => known.identifier.clone(),
+                (None, Grantee::User(address))
+                    if !self.login.contains('@') && address.domain == owner.domain =>
+                {
+                    format!("{prefix}{}", address.local)
+                }
+                (None, Grantee::User(address)) => format!("{prefix}{address}"),
+                (None, Grantee::Anyone) => grantee.to_string(),
+            };
+            changes.push(SharedRights {
+                identifier,
+                grantee,
+                rights,
+            });
+        }
+        if !changes.is_empty() && !self.remote.client().await?.has_capability("ACL") {
+            let reason = "the folder is no longer shared: the old server has no ACLs";
+            self.report
+                .note(SyncItem::Acl(folder.name.to_string()), reason);
+            return Ok(());
+        }
+        for change in changes {
+            // Until the command has succeeded, the record says that the old server's entry differs.
+            self.record_rights(
+                at,
+                SharedRights {
+                    rights: Rights::NONE,
+                    ..change.clone()
+                },
+            );
+            self.save().await?;
+            let letters = change.rights.to_string();
+            imap!(self.remote, client => client.set_acl(&source, &change.identifier, &letters))?;
+            self.record_rights(at, change);
+        }
+        Ok(())
+    }
+
+    fn record_rights(&mut self, at: usize, entry: SharedRights) {
+        let acl = self.checkpoint.links[at].acl.get_or_insert_default();
+        acl.retain(|other| other.grantee != entry.grantee);
+        acl.push(entry);
+    }
+}
+
+/// Parses rights, without the site-defined digits and Cyrus' `n` (RFC 4314 §2, RFC 5257 §4.10).
+fn parse_rights(letters: &str) -> Rights {
+    // RFC 4314 §2.1.1: beside the new rights, `c` and `d` only summarize them.
+    let is_summary =
+        |letter: &char| matches!(letter, 'c' | 'd') && letters.contains(['k', 'x', 't', 'e']);
+    let each = letters
+        .chars()
+        .filter(|letter| !is_summary(letter))
+        .filter_map(|letter| Rights::parse(letter.encode_utf8(&mut [0; 4])).ok());
+    each.fold(Rights::NONE, Rights::union)
+}

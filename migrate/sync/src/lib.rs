@@ -1,0 +1,49 @@
+//! Synchronization of one account between an IMAP server (the *old server*) and the store.
+//!
+//! | stage | home | call |
+//! |---|---|---|
+//! | dry run | any | [`AccountSync::survey`] |
+//! | copy and follow | old server | [`AccountSync::sync`], [`AccountSync::verify`] |
+//! | cutover | switching | [`AccountSync::final_delta`], then [`AccountSync::release`] |
+//! | rollback period | here | [`AccountSync::fetch_stragglers`] |
+//! | rollback | switching | [`AccountSync::sync_back`] |
+//! | end | any | [`forget`] |
+//!
+//! Every call may be cancelled, or its process killed, at any point: the same call on any node then
+//! continues without loss or duplicates. The crate keeps its own checkpoint in replicated state.
+//!
+//! *Architecture Invariant:* this crate knows no homes, leases or schedules. Its caller guarantees
+//! that the account's home fits the call.
+
+mod account_sync;
+mod acl;
+mod checkpoint;
+mod download;
+mod error;
+mod filler;
+mod mirror;
+mod mirror_folder;
+mod pass;
+mod plan;
+mod progress;
+mod rate_limit;
+mod remote;
+mod report;
+mod rollback;
+mod rollback_folders;
+mod scripts;
+mod stragglers;
+mod subscriptions;
+mod survey;
+#[cfg(test)]
+mod tests;
+mod uid_ranges;
+mod uidls;
+
+pub use account_sync::{AccountSync, SyncOptions, SyncStores};
+pub use checkpoint::forget;
+pub use error::SyncError;
+pub use progress::{Progress, ProgressHandle};
+pub use rate_limit::RateLimit;
+pub use remote::{Connecting, OldServer, OldServerEndpoints};
+pub use report::{FINDINGS_MAX, Finding, Survey, SurveyedFolder, SyncItem, SyncReport};

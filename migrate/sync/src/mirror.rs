@@ -1,0 +1,352 @@
+//! The pass that makes the account here a mirror of the old one.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use mailrook_imap_client::MailboxStatus;
+use mailrook_migrate_mailbox::Folder;
+use mailrook_types::{MailboxName, UidSet};
+
+use crate::{
+    SyncError, SyncItem,
+    checkpoint::{Link, Marks, Stage},
+    error::Fault,
+    mirror_folder::GmailIndex,
+    pass::Pass,
+    plan::{Plan, PlannedFolder, folder_item},
+};
+
+/// Maximum rounds of the last delta. Only an old server that still takes mail changes meanwhile,
+/// and that mail is fetched after the cutover.
+const ROUNDS_MAX: u32 = 3;
+
+/// Extent of a pass.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Depth {
+    /// Trusts the old server's counters.
+    Changes,
+    /// Compares every message.
+    Everything,
+}
+
+impl Pass<'_> {
+    /// Runs a pass while the user works on the old server.
+    pub async fn mirror(&mut self, depth: Depth, gmail: &mut GmailIndex) -> Result<(), SyncError> {
+        let plan = Plan::read(self.remote, &mut self.report).await?;
+        let statuses = self.remote.statuses(&plan.sources()).await?;
+        self.mirror_mail(&plan, &statuses, depth, gmail).await?;
+        self.mirror_settings(&plan).await
+    }
+
+    /// Runs the last pass, checks its result, and records the cutover point.
+    pub async fn cut_over(&mut self, gmail: &mut GmailIndex) -> Result<(), SyncError> {
+        let plan = Plan::read(self.remote, &mut self.report).await?;
+        let listed = (self.report.failed, self.report.failures.clone());
+        let mut statuses = self.remote.statuses(&plan.sources()).await?;
+        let mut before = Vec::new();
+        for _ in 0..ROUNDS_MAX {
+            (self.report.failed, self.report.failures) = listed.clone();
+            self.mirror_mail(&plan, &statuses, Depth::Changes, gmail)
+                .await?;
+            before = std::mem::replace(&mut statuses, self.remote.statuses(&plan.sources()).await?);
+            if before == statuses {
+                break;
+            }
+        }
+        let folders = self.mail.folders().await?.folders;
+        for ((planned, status), before) in plan.folders.iter().zip(&statuses).zip(&before) {
+            let folder = folders.iter().find(|folder| folder.name == planned.name);
+            if self.report.is_complete()
+                && let Some(difference) = difference(planned, folder, *status, status == before)
+            {
+                self.report.fail(folder_item(&planned.source), difference);
+            }
+        }
+        self.mirror_settings(&plan).await?;
+        let linked: HashSet<_> = self
+            .checkpoint
+            .links
+            .iter()
+            .map(|link| link.mailbox)
+            .collect();
+        let unlinked = folders
+            .iter()
+            .filter(|folder| !linked.contains(&Some(folder.id)));
+        self.checkpoint.placeholders = unlinked.map(|folder| folder.id).collect();
+        self.checkpoint.stage = Stage::CutOver;
+        Ok(())
+    }
+
+    async fn mirror_settings(&mut self, plan: &Plan) -> Result<(), SyncError> {
+        self.save().await?;
+        let result = self.mirror_subscriptions(plan).await;
+        self.settle(SyncItem::Subscriptions, result)?;
+        self.mirror_acls().await?;
+        let result = self.mirror_scripts(plan).await;
+        self.settle(SyncItem::Sieve, result)?;
+        let result = self.mirror_uidls().await;
+        self.settle(SyncItem::Uidls, result).map(drop)
+    }
+
+    async fn mirror_mail(
+        &mut self,
+        plan: &Plan,
+        statuses: &[Option<MailboxStatus>],
+        depth: Depth,
+        gmail: &mut GmailIndex,
+    ) -> Result<(), SyncError> {
+        let folders = self.mail.folders().await?.folders;
+        let local: BTreeMap<_, _> = folders
+            .into_iter()
+            .map(|folder| (folder.name.clone(), folder))
+            .collect();
+        self.check_for_mail(plan, statuses, &local)?;
+        self.count(plan, statuses, &local);
+
+        let sources: HashSet<_> = plan.sources().into_iter().collect();
+        let links = &self.checkpoint.links;
+        let has_same_folders = links.len() == sources.len()
+            && links.iter().all(|link| sources.contains(&link.source[..]));
+        let known: HashMap<_, _> = links
+            .iter()
+            .map(|link| (link.source.clone(), link.clone()))
+            .collect();
+        for (planned, status) in plan.folders.iter().zip(statuses) {
+            let mut link = known.get(&planned.source).cloned();
+            // The labels that are folders decide which messages are archived.
+            if let Some(link) = link
+                .as_mut()
+                .filter(|_| planned.is_all_mail && !has_same_folders)
+            {
+                link.marks = None;
+            }
+            let folder = local.get(&planned.name);
+            if depth == Depth::Changes && is_unchanged(planned, link.as_ref(), folder, *status) {
+                continue;
+            }
+            let result = self
+                .mirror_folder(plan, planned, link, *status, depth, gmail)
+                .await;
+            let is_inbox_refused = planned.name.is_inbox()
+                && status.is_none()
+                && result.as_ref().is_err_and(Fault::is_nonexistent);
+            match result {
+                Err(fault) if is_inbox_refused => {
+                    let reason = fault.into_reason()?;
+                    return Err(SyncError::Refused(format!(
+                        "the old server refuses to open INBOX: {reason}; for a master login at Dovecot, set acl_user = %u"
+                    )));
+                }
+                result => {
+                    if self.settle(folder_item(&planned.source), result)?.is_none() {
+                        self.link_failed_folder(planned).await?;
+                    }
+                }
+            }
+        }
+        self.remove_deleted_folders(plan).await
+    }
+
+    /// Refuses an account that looks newly created, as it does when its disk is not mounted.
+    fn check_for_mail(
+        &mut self,
+        plan: &Plan,
+        statuses: &[Option<MailboxStatus>],
+        local: &BTreeMap<MailboxName, Folder>,
+    ) -> Result<(), SyncError> {
+        if !statuses
+            .iter()
+            .all(|status| status.is_some_and(|status| status.messages == Some(0)))
+        {
+            return Ok(());
+        }
+        let inbox = plan
+            .folders
+            .iter()
+            .position(|folder| folder.name.is_inbox());
+        let there = inbox.and_then(|at| statuses[at]?.uid_validity);
+        let here = local
+            .get(&MailboxName::inbox())
+            .map(|inbox| inbox.uid_validity);
+        let copied: u64 = local.values().map(|folder| folder.messages).sum();
+        if copied > 0 && there != here {
+            return Err(SyncError::Refused(format!(
+                "the account on the old server is empty and has a new INBOX; the {copied} messages here are kept"
+            )));
+        }
+        self.report.note(SyncItem::FolderList, NO_MESSAGES);
+        Ok(())
+    }
+
+    fn count(
+        &self,
+        plan: &Plan,
+        statuses: &[Option<MailboxStatus>],
+        local: &BTreeMap<MailboxName, Folder>,
+    ) {
+        let (mut total, mut done) = (0, 0);
+        for (planned, status) in plan.folders.iter().zip(statuses) {
+            let here = local.get(&planned.name).map_or(0, |folder| folder.messages);
+            let there = status
+                .and_then(|status| status.messages)
+                .filter(|_| !planned.is_all_mail);
+            total += there.map_or(here, u64::from);
+            done += here;
+        }
+        self.progress.update(|progress| {
+            (progress.messages_total, progress.messages_done) = (total, done.min(total));
+        });
+    }
+
+    /// Records which messages of a failed folder are here, in case the cutover is forced.
+    async fn link_failed_folder(&mut self, planned: &PlannedFolder) -> Result<(), SyncError> {
+        let folders = self.mail.folders().await?.folders;
+        let Some(folder) = folders
+            .into_iter()
+            .find(|folder| folder.name == planned.name)
+        else {
+            return Ok(());
+        };
+        let uids = self.mail.uids(&folder).await?;
+        self.put_link(mirror_link(planned, &folder, uids, None));
+        Ok(())
+    }
+
+    /// Replaces the links that have the same folder on either side.
+    pub fn put_link(&mut self, mut link: Link) {
+        let links = &mut self.checkpoint.links;
+        links.retain(|other| other.source == link.source || other.name != link.name);
+        match links.iter_mut().find(|other| other.source == link.source) {
+            Some(other) => {
+                link.acl = other.acl.take().filter(|_| other.mailbox == link.mailbox);
+                *other = link;
+            }
+            None => links.push(link),
+        }
+    }
+
+    /// Deletes each folder that LIST omits, if STATUS confirms that it is gone.
+    async fn remove_deleted_folders(&mut self, plan: &Plan) -> Result<(), SyncError> {
+        let names: HashSet<_> = plan.folders.iter().map(|folder| &folder.name).collect();
+        let mut folders = self.mail.folders().await?.folders;
+        for folder in folders
+            .clone()
+            .iter()
+            .rev()
+            .filter(|folder| !names.contains(&folder.name))
+        {
+            let link = self
+                .checkpoint
+                .links
+                .iter()
+                .find(|link| link.mailbox == Some(folder.id));
+            let is_needed = folder.special_use.is_some()
+                || folders
+                    .iter()
+                    .any(|other| other.name.is_below(&folder.name));
+            if link.is_none() && folder.messages == 0 && is_needed {
+                continue;
+            }
+            let source = link.map_or_else(
+                || plan.source_name(&folder.name),
+                |link| link.source.clone(),
+            );
+            if plan.folder(&source).is_none() && !plan.skipped.contains(&source) {
+                let reason = match self.remote.status(&source).await {
+                    Err(fault) if fault.is_nonexistent() => None,
+                    Err(fault) => Some(fault.into_reason()?),
+                    Ok(_) => Some("it exists".to_owned()),
+                };
+                if let Some(reason) = reason {
+                    let reason = format!(
+                        "the old server no longer lists it, but has not deleted it: {reason}"
+                    );
+                    self.report.fail(folder_item(&source), reason);
+                    continue;
+                }
+            }
+            self.mail.delete_folder(folder).await?;
+            self.report.removed += folder.messages;
+            folders.retain(|other| other.id != folder.id);
+        }
+        let ids: HashSet<_> = folders.iter().map(|folder| Some(folder.id)).collect();
+        self.checkpoint
+            .links
+            .retain(|link| ids.contains(&link.mailbox));
+        Ok(())
+    }
+}
+
+/// Note for an account without any message, which may be new, or opened with the wrong login.
+pub(crate) const NO_MESSAGES: &str = "the account has no messages on the old server";
+
+/// Creates the link of a folder that has the old server's UIDVALIDITY.
+pub(crate) fn mirror_link(
+    planned: &PlannedFolder,
+    folder: &Folder,
+    accounted: UidSet,
+    marks: Option<Marks>,
+) -> Link {
+    Link {
+        marks,
+        local_modseq: folder.highest_modseq,
+        shared_below: folder.uid_next,
+        accounted,
+        ..Link::new(
+            planned.source.clone(),
+            folder.uid_validity,
+            planned.name.clone(),
+            Some(folder.id),
+        )
+    }
+}
+
+pub(crate) fn marks(status: MailboxStatus) -> Option<Marks> {
+    Some(Marks {
+        messages: status.messages?,
+        uid_next: status.uid_next?,
+        modseq: status.highest_modseq.filter(|modseq| modseq.0 > 0),
+    })
+}
+
+/// True if neither side has changed since a complete pass. Without CONDSTORE, STATUS does not show
+/// changed flags (RFC 7162 §3.1.7).
+fn is_unchanged(
+    planned: &PlannedFolder,
+    link: Option<&Link>,
+    folder: Option<&Folder>,
+    status: Option<MailboxStatus>,
+) -> bool {
+    let (Some(link), Some(folder), Some(status)) = (link, folder, status) else {
+        return false;
+    };
+    (link.mailbox, link.local_modseq) == (Some(folder.id), folder.highest_modseq)
+        && (planned.special_use.is_none() || planned.special_use == folder.special_use)
+        && status.uid_validity == Some(link.validity)
+        && link.marks == marks(status)
+        && link
+            .marks
+            .is_some_and(|marks| marks.modseq.is_some() || marks.messages == 0)
+}
+
+/// Compares the counters of both sides. Those of a folder that is not stable may differ.
+fn difference(
+    planned: &PlannedFolder,
+    folder: Option<&Folder>,
+    status: Option<MailboxStatus>,
+    is_stable: bool,
+) -> Option<String> {
+    let (Some(folder), Some(status)) = (folder, status) else {
+        return Some("it cannot be verified: one side does not report its status".to_owned());
+    };
+    if status.uid_validity != Some(folder.uid_validity) {
+        return Some("its UIDVALIDITY differs between the two sides".to_owned());
+    }
+    let (here, there) = (folder.messages, status.messages.map_or(0, u64::from));
+    if is_stable && here != there && !planned.is_all_mail {
+        return Some(format!(
+            "the old server counts {there} messages, but {here} are here"
+        ));
+    }
+    (is_stable && status.uid_next > Some(folder.uid_next))
+        .then(|| "its UIDNEXT is higher on the old server".to_owned())
+}

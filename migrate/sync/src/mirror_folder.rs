@@ -1,0 +1,313 @@
+//! Mirroring of one folder: the difference of the UID sets says what to copy and what to remove.
+
+use std::collections::{BTreeMap, HashMap};
+
+use mailrook_imap_client::{FetchItems, FetchedMessage, MailboxStatus};
+use mailrook_migrate_mailbox::{
+    Folder, ForeignNumbers, MessageIndexEntry, UidChoice, internal_date,
+};
+use mailrook_types::{Flags, MailboxId, ModSeq, Uid, UidSet};
+use tokio::sync::mpsc;
+
+use crate::{
+    checkpoint::Link,
+    download::{Batch, download},
+    error::Fault,
+    mirror::{Depth, marks, mirror_link},
+    pass::{Pass, Writer, local_flags, note_dropped},
+    plan::{Plan, PlannedFolder, folder_item},
+    remote::{Access, Listing, imap},
+    uid_ranges::{WINDOW, below, span, take_first},
+};
+
+/// Maximum messages in a [`GmailIndex`], about 25 MB. Further ones are downloaded once per label.
+const GMAIL_INDEX_MAX: usize = 900_000;
+
+/// Location of a copy of each Gmail message, by X-GM-MSGID. Gmail limits downloads per day.
+#[derive(Default)]
+pub(crate) struct GmailIndex(HashMap<u64, (MailboxId, Uid)>);
+
+impl GmailIndex {
+    fn insert(&mut self, message: &FetchedMessage, mailbox: MailboxId) {
+        if let Some(id) = message.gmail_id.filter(|_| self.0.len() < GMAIL_INDEX_MAX) {
+            self.0.insert(id, (mailbox, message.uid));
+        }
+    }
+}
+
+/// A folder during its pass.
+struct Scan<'a> {
+    plan: &'a Plan,
+    planned: &'a PlannedFolder,
+    folder: Folder,
+    here: UidSet,
+    /// Messages that belong here.
+    wanted: UidSet,
+    gmail: &'a mut GmailIndex,
+}
+
+impl Pass<'_> {
+    /// Mirrors a folder. `status` must have been read before this call.
+    pub async fn mirror_folder(
+        &mut self,
+        plan: &Plan,
+        planned: &PlannedFolder,
+        link: Option<Link>,
+        status: Option<MailboxStatus>,
+        depth: Depth,
+        gmail: &mut GmailIndex,
+    ) -> Result<(), Fault> {
+        let failed_before = self.report.failed;
+        let listing = self.remote.open(&planned.source, Access::Read).await?;
+        let status = status.filter(|status| status.uid_validity == Some(listing.validity));
+        let numbers = ForeignNumbers {
+            uid_validity: listing.validity,
+            uid_next: listing.uid_next,
+            highest_modseq: listing.modseq.unwrap_or_default(),
+        };
+        let folder = self.open_mirror(planned, numbers).await?;
+        // Counters that went backwards belong to a restored folder, or to another one.
+        let last = link.filter(|link| link.mailbox == Some(folder.id) && depth == Depth::Changes);
+        let last = last.and_then(|link| link.marks);
+        let last =
+            last.filter(|last| last.uid_next <= listing.uid_next && last.modseq <= listing.modseq);
+        let mut scan = Scan {
+            plan,
+            planned,
+            here: self.mail.uids(&folder).await?,
+            folder,
+            wanted: listing.uids.clone(),
+            gmail,
+        };
+        let since = last.and_then(|last| last.modseq);
+        if !self
+            .compare(&mut scan, &listing, since, last.is_none())
+            .await?
+        {
+            let reason = "copied again: a UID names another message than before";
+            self.report.note(folder_item(&planned.source), reason);
+            self.mail.reset_folder(&scan.folder).await?;
+            (scan.folder, scan.here) = (self.open_mirror(planned, numbers).await?, UidSet::new());
+            self.compare(&mut scan, &listing, None, false).await?;
+        }
+        let mut missing = scan.wanted.difference(&scan.here);
+        if plan.is_gmail {
+            self.copy_known(&mut scan, &mut missing).await?;
+        }
+        self.copy(&mut scan, &mut missing).await?;
+        let gone = scan.here.difference(&scan.wanted);
+        if !gone.is_empty() {
+            self.report.removed += gone.len();
+            self.mail.expunge(&scan.folder, gone).await?;
+        }
+        let folder = self.open_mirror(planned, numbers).await?;
+        let is_complete = missing.is_empty() && self.report.failed == failed_before;
+        let marks = status.and_then(marks).filter(|_| is_complete);
+        let accounted = below(listing.uid_next).difference(&missing);
+        self.put_link(mirror_link(planned, &folder, accounted, marks));
+        Ok(())
+    }
+
+    /// Opens the folder here under the old server's numbers.
+    async fn open_mirror(
+        &mut self,
+        planned: &PlannedFolder,
+        numbers: ForeignNumbers,
+    ) -> Result<Folder, Fault> {
+        for _ in 0..2 {
+            let opened = self
+                .mail
+                .open_folder(&planned.name, planned.special_use, Some(numbers))
+                .await?;
+            if opened.keeps_uids {
+                return Ok(opened.folder);
+            }
+            // The claim has made sure that the folder holds only copies.
+            self.mail.reset_folder(&opened.folder).await?;
+        }
+        Err(Fault::Item(
+            "the store does not accept its UIDVALIDITY".to_owned(),
+        ))
+    }
+
+    /// Brings the flags up to date, and for All Mail finds the archived messages. Returns false if
+    /// a date shows that the folder is a different one with the same UIDVALIDITY.
+    async fn compare(
+        &mut self,
+        scan: &mut Scan<'_>,
+        listing: &Listing,
+        changed_since: Option<ModSeq>,
+        with_dates: bool,
+    ) -> Result<bool, Fault> {
+        let items = FetchItems {
+            date: with_dates,
+            changed_since,
+            ..FetchItems::FLAGS
+        };
+        let mut rest = listing.uids.clone();
+        if !scan.planned.is_all_mail {
+            rest = rest.intersection(&scan.here);
+        } else if changed_since.is_some() {
+            scan.wanted = rest.intersection(&scan.here);
+        }
+        // Few messages have changed, so a round trip can cover more.
+        let size = if changed_since.is_some() {
+            10 * WINDOW
+        } else {
+            WINDOW
+        };
+        while let Some(window) = take_first(&mut rest, size) {
+            let range = span(&window);
+            let mut fetched = imap!(self.remote, client => client.fetch_all(&range, items))?;
+            fetched.retain(|message| window.contains(message.uid));
+            if scan.planned.is_all_mail {
+                let (filed, archived): (Vec<_>, Vec<_>) = fetched
+                    .iter()
+                    .partition(|message| scan.plan.has_folder(message));
+                let uids = |messages: Vec<&FetchedMessage>| {
+                    messages
+                        .iter()
+                        .map(|message| message.uid)
+                        .collect::<UidSet>()
+                };
+                scan.wanted = scan.wanted.union(&uids(archived)).difference(&uids(filed));
+            }
+            fetched.retain(|message| scan.here.contains(message.uid));
+            let entries = self
+                .index(
+                    &scan.folder,
+                    fetched.iter().map(|message| message.uid).collect(),
+                )
+                .await?;
+            let mut changes = Vec::new();
+            for message in &fetched {
+                let Some(entry) = entries.get(&message.uid) else {
+                    continue;
+                };
+                let date = message.date.map(|date| date.time);
+                let date = date
+                    .filter(|date| internal_date(Some(*date), b"") == *date && date.as_secs() > 0);
+                if date.is_some_and(|date| date.as_secs() != entry.internal_date.as_secs()) {
+                    return Ok(false);
+                }
+                scan.gmail.insert(message, scan.folder.id);
+                if let Some(flags) = &message.flags {
+                    let flags = local_flags(flags, &scan.planned.source, &mut self.report);
+                    if !is_same_flags(&flags, &entry.flags) {
+                        changes.push((message.uid, flags));
+                    }
+                }
+            }
+            if !changes.is_empty() {
+                self.report.flags_changed += changes.len() as u64;
+                let dropped = self.mail.set_flags(&scan.folder, changes).await?;
+                note_dropped(&dropped, &scan.planned.source, &mut self.report);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Reads the index entries of a bounded set of messages.
+    pub async fn index(
+        &mut self,
+        folder: &Folder,
+        mut uids: UidSet,
+    ) -> Result<BTreeMap<Uid, MessageIndexEntry>, Fault> {
+        let mut entries = BTreeMap::new();
+        while !uids.is_empty() {
+            let page = self.mail.index(folder, uids.clone()).await?;
+            let Some(last) = page.last() else {
+                break;
+            };
+            uids = uids.difference(&UidSet::from_range(Uid::MIN..=last.uid));
+            entries.extend(page.into_iter().map(|entry| (entry.uid, entry)));
+        }
+        Ok(entries)
+    }
+
+    /// Downloads and stores `missing`, and leaves in it the messages that are still missing.
+    async fn copy(&mut self, scan: &mut Scan<'_>, missing: &mut UidSet) -> Result<(), Fault> {
+        let mut writer = Writer {
+            mail: &self.mail,
+            folder: &scan.folder,
+            source: &scan.planned.source,
+            report: &mut self.report,
+            progress: self.progress,
+        };
+        let (sender, receiver) = mpsc::channel::<Batch>(1);
+        let downloading = download(self.remote, missing.clone(), &self.rate, sender);
+        let (gmail, mailbox) = (&mut *scan.gmail, scan.folder.id);
+        let writing = async move {
+            let mut receiver = receiver;
+            while let Some(batch) = receiver.recv().await {
+                for (uid, reason) in &batch.failures {
+                    writer.fail(*uid, reason);
+                }
+                for message in &batch.messages {
+                    gmail.insert(message, mailbox);
+                }
+                let written = writer.write(batch.messages, UidChoice::Keep).await?;
+                *missing = missing.difference(&written);
+            }
+            Ok::<_, Fault>(())
+        };
+        let (downloaded, written) = tokio::join!(downloading, writing);
+        written.and(downloaded)
+    }
+
+    /// Copies the Gmail messages that are here under another label, and removes them from `missing`.
+    async fn copy_known(&mut self, scan: &mut Scan<'_>, missing: &mut UidSet) -> Result<(), Fault> {
+        let mut rest = missing.clone();
+        while !scan.gmail.0.is_empty()
+            && let Some(window) = take_first(&mut rest, WINDOW)
+        {
+            let mut known: BTreeMap<MailboxId, BTreeMap<Uid, FetchedMessage>> = BTreeMap::new();
+            for message in
+                imap!(self.remote, client => client.fetch_all(&window, FetchItems::METADATA))?
+            {
+                if let Some((mailbox, uid)) = message.gmail_id.and_then(|id| scan.gmail.0.get(&id))
+                {
+                    known.entry(*mailbox).or_default().insert(*uid, message);
+                }
+            }
+            for other in self.mail.folders().await?.folders {
+                let mut messages = known.remove(&other.id).unwrap_or_default();
+                while !messages.is_empty() {
+                    let page = self
+                        .mail
+                        .read_messages(&other, messages.keys().copied().collect())
+                        .await?;
+                    if page.is_empty() {
+                        break;
+                    }
+                    let mut batch = Vec::new();
+                    for stored in page {
+                        if let Some(mut message) = messages.remove(&stored.entry.uid)
+                            && stored.damage.is_none()
+                        {
+                            message.body = Some(stored.content);
+                            batch.push(message);
+                        }
+                    }
+                    let mut writer = Writer {
+                        mail: &self.mail,
+                        folder: &scan.folder,
+                        source: &scan.planned.source,
+                        report: &mut self.report,
+                        progress: self.progress,
+                    };
+                    *missing = missing.difference(&writer.write(batch, UidChoice::Keep).await?);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_same_flags(a: &Flags, b: &Flags) -> bool {
+    a.system == b.system
+        && a.keywords.len() == b.keywords.len()
+        && a.keywords
+            .iter()
+            .all(|keyword| b.keywords.contains(keyword))
+}

@@ -1,0 +1,235 @@
+//! The folders of the old server that belong to the account, and their names here.
+
+use std::collections::{BTreeMap, HashSet};
+
+use mailrook_imap_client::{FetchedMessage, ListEntry, Namespace, Namespaces};
+use mailrook_imap_proto::utf7;
+use mailrook_migrate_mailbox::{
+    ForeignFolder, NameEncoding, foreign_name, map_folders, split_name,
+};
+use mailrook_types::{MailboxName, SpecialUse};
+
+use crate::{
+    SyncError, SyncItem, SyncReport,
+    remote::{Remote, imap},
+};
+
+/// Top-level folders of Exchange whose items are not mail.
+const EXCHANGE_NON_MAIL: [&str; 5] = ["Calendar", "Contacts", "Files", "Journal", "Tasks"];
+
+/// Result of listing the old server.
+pub(crate) struct Plan {
+    /// Folders to copy: those with a special use first, and Gmail's All Mail last.
+    pub folders: Vec<PlannedFolder>,
+    pub is_gmail: bool,
+    /// Listed names that are not copied.
+    pub skipped: HashSet<Vec<u8>>,
+    namespaces: Namespaces,
+    /// Gmail labels whose messages are in a folder other than All Mail.
+    labels: HashSet<Vec<u8>>,
+}
+
+#[derive(Clone)]
+pub(crate) struct PlannedFolder {
+    pub source: Vec<u8>,
+    pub name: MailboxName,
+    pub special_use: Option<SpecialUse>,
+    /// True for Gmail's All Mail, of which only the messages without a folder are copied.
+    pub is_all_mail: bool,
+}
+
+impl Plan {
+    /// Lists the old server. Folders that are skipped or renamed are noted in the report.
+    pub async fn read(remote: &mut Remote, report: &mut SyncReport) -> Result<Plan, SyncError> {
+        remote.close().await?;
+        let namespaces = imap!(remote, client => client.namespaces())?;
+        let mut entries = imap!(remote, client => client.list())?;
+        let client = remote.client().await?;
+        let is_exchange = client.is_exchange();
+        let mut plan = Plan {
+            folders: Vec::new(),
+            is_gmail: client.is_gmail(),
+            skipped: HashSet::new(),
+            namespaces,
+            labels: HashSet::new(),
+        };
+        if is_exchange {
+            let reason = "Exchange does not list folders with '/' in their name; rename them there";
+            report.note(SyncItem::FolderList, reason);
+        }
+        entries.sort_by(|a, b| (plan.is_all_mail(a), &a.name).cmp(&(plan.is_all_mail(b), &b.name)));
+        entries.retain(ListEntry::is_selectable);
+        entries.dedup_by(|a, b| a.name == b.name);
+        entries.retain(|entry| {
+            let Some(reason) = plan.reason_to_skip(entry, is_exchange) else {
+                return true;
+            };
+            report.note(folder_item(&entry.name), format!("skipped: {reason}"));
+            plan.skipped.insert(entry.name.clone());
+            false
+        });
+        plan.map(&entries, report);
+        if !plan.folders.iter().any(|folder| folder.name.is_inbox()) {
+            return Err(SyncError::Refused(
+                "the old server lists no INBOX; for a master login at Dovecot, set acl_user = %u"
+                    .to_owned(),
+            ));
+        }
+        if plan.is_gmail && !plan.folders.iter().any(|folder| folder.is_all_mail) {
+            let reason = "Gmail hides All Mail, and with it the archived messages; enable \"Show in IMAP\" for it";
+            report.fail(SyncItem::FolderList, reason);
+        }
+        Ok(plan)
+    }
+
+    pub fn sources(&self) -> Vec<&[u8]> {
+        self.folders
+            .iter()
+            .map(|folder| &folder.source[..])
+            .collect()
+    }
+
+    /// Names here by name on the old server.
+    pub fn names(&self) -> BTreeMap<Vec<u8>, MailboxName> {
+        let pairs = self
+            .folders
+            .iter()
+            .map(|folder| (folder.source.clone(), folder.name.clone()));
+        pairs.collect()
+    }
+
+    pub fn folder(&self, source: &[u8]) -> Option<&PlannedFolder> {
+        self.folders.iter().find(|folder| folder.source == source)
+    }
+
+    /// True if a message of All Mail is also in a folder. Labels may be hidden from IMAP.
+    pub fn has_folder(&self, message: &FetchedMessage) -> bool {
+        let mut labels = message.gmail_labels.iter().flatten();
+        labels.any(|label| self.labels.contains(label))
+    }
+
+    /// True unless the name is in the namespace of other users or of public folders (RFC 2342 §5).
+    pub fn is_personal(&self, name: &[u8]) -> bool {
+        let longest = |namespaces: &[Namespace]| {
+            let prefixes = namespaces.iter().map(|namespace| &namespace.prefix);
+            prefixes
+                .filter(|prefix| name.starts_with(prefix))
+                .map(Vec::len)
+                .max()
+        };
+        let foreign = longest(&self.namespaces.other_users).max(longest(&self.namespaces.shared));
+        name == b"INBOX" || longest(&self.namespaces.personal) >= foreign
+    }
+
+    /// Maps a name that is not among the folders.
+    pub fn local_name(&self, source: &[u8], encoding: NameEncoding) -> MailboxName {
+        let folder = ForeignFolder {
+            levels: split_name(source, self.prefix(), self.delimiter()),
+            special_use: None,
+        };
+        map_folders(&[folder], encoding).remove(0).name
+    }
+
+    /// Returns the name that a new folder gets on the old server.
+    pub fn source_name(&self, name: &MailboxName) -> Vec<u8> {
+        foreign_name(
+            name,
+            self.prefix(),
+            self.delimiter(),
+            NameEncoding::ModifiedUtf7,
+        )
+    }
+
+    /// True if `name` is a descendant of `ancestor` on the old server.
+    pub fn is_below(&self, name: &[u8], ancestor: &[u8]) -> bool {
+        let next = name.strip_prefix(ancestor).and_then(<[u8]>::first);
+        next.is_some_and(|next| Some(*next) == self.delimiter())
+    }
+
+    fn prefix(&self) -> &[u8] {
+        self.namespaces
+            .personal
+            .first()
+            .map_or(&[], |namespace| &namespace.prefix[..])
+    }
+
+    fn delimiter(&self) -> Option<u8> {
+        self.namespaces.personal.first()?.delimiter
+    }
+
+    fn is_all_mail(&self, entry: &ListEntry) -> bool {
+        self.is_gmail && entry.has_attribute("\\All")
+    }
+
+    fn reason_to_skip(&self, entry: &ListEntry, is_exchange: bool) -> Option<&'static str> {
+        let is_non_mail =
+            |top: &&str| entry.name == top.as_bytes() || self.is_below(&entry.name, top.as_bytes());
+        if !self.is_personal(&entry.name) {
+            Some("it belongs to another user or is public")
+        } else if self.is_gmail
+            && (entry.has_attribute("\\Flagged") || entry.has_attribute("\\Important"))
+        {
+            Some("it only shows messages of other folders")
+        } else if is_exchange && EXCHANGE_NON_MAIL.iter().any(is_non_mail) {
+            Some("it holds no mail")
+        } else {
+            None
+        }
+    }
+
+    fn map(&mut self, entries: &[ListEntry], report: &mut SyncReport) {
+        let foreign = |entry: &ListEntry| match self.is_all_mail(entry) {
+            true => ForeignFolder {
+                levels: vec![b"Archive".to_vec()],
+                special_use: Some(SpecialUse::Archive),
+            },
+            false => ForeignFolder {
+                levels: split_name(&entry.name, self.prefix(), entry.delimiter),
+                special_use: entry
+                    .attributes
+                    .iter()
+                    .find_map(|attribute| SpecialUse::parse(attribute)),
+            },
+        };
+        let foreign: Vec<_> = entries.iter().map(foreign).collect();
+        for (entry, mapped) in entries
+            .iter()
+            .zip(map_folders(&foreign, NameEncoding::ModifiedUtf7))
+        {
+            if let Some(reason) = mapped.renamed {
+                let reason = format!("renamed to {:?}: {reason}", mapped.name.as_str());
+                report.note(folder_item(&entry.name), reason);
+            }
+            if self.is_gmail {
+                // <https://developers.google.com/workspace/gmail/imap/imap-extensions>
+                let system: &[&str] = match &entry.name[..] {
+                    b"INBOX" => &["\\Inbox"],
+                    _ if entry.has_attribute("\\Sent") => &["\\Sent"],
+                    _ if entry.has_attribute("\\Drafts") => &["\\Draft", "\\Drafts"],
+                    _ => &[],
+                };
+                self.labels
+                    .extend(system.iter().map(|label| label.as_bytes().to_vec()));
+                self.labels.insert(entry.name.clone());
+            }
+            let is_all_mail = self.is_all_mail(entry);
+            self.folders.push(PlannedFolder {
+                source: entry.name.clone(),
+                name: mapped.name,
+                special_use: mapped.special_use,
+                is_all_mail,
+            });
+        }
+        self.folders
+            .sort_by_key(|folder| (folder.is_all_mail, folder.special_use.is_none()));
+    }
+}
+
+/// Decodes a folder name of the old server for people, and for Sieve (RFC 5228 §4.1).
+pub(crate) fn readable(source: &[u8]) -> String {
+    utf7::decode(source).unwrap_or_else(|| String::from_utf8_lossy(source).into_owned())
+}
+
+pub(crate) fn folder_item(source: &[u8]) -> SyncItem {
+    SyncItem::Folder(readable(source))
+}

@@ -1,0 +1,34 @@
+//! Progress counters that another task reads while an operation runs.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+/// Handle on the progress of an [`AccountSync`](crate::AccountSync). Clones share the counters.
+#[derive(Clone, Debug, Default)]
+pub struct ProgressHandle(Arc<Mutex<Progress>>);
+
+impl ProgressHandle {
+    /// Current values.
+    pub fn get(&self) -> Progress {
+        *self.0.lock()
+    }
+
+    /// Changes the values.
+    pub fn update(&self, change: impl FnOnce(&mut Progress)) {
+        change(&mut self.0.lock());
+    }
+}
+
+/// Progress of the current or last pass.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// Messages on the old server.
+    pub messages_total: u64,
+    /// Messages that are here, including those of earlier passes.
+    pub messages_done: u64,
+    /// Messages copied since the [`AccountSync`](crate::AccountSync) was created.
+    pub copied: u64,
+    /// Size of those messages.
+    pub copied_bytes: u64,
+}

@@ -1,0 +1,148 @@
+//! Results of the operations of [`AccountSync`](crate::AccountSync).
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// Maximum failures, and notes, that a report names. Further failures are counted, and are named
+/// by a later pass once the first ones are resolved.
+pub const FINDINGS_MAX: usize = 100;
+
+/// Maximum length of a finding's text, which may quote the old server.
+const REASON_BYTES_MAX: usize = 400;
+
+/// Outcome of an operation that ran to its end.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SyncReport {
+    /// Folders of the account.
+    pub folders: u64,
+    /// Messages in these folders, copied now or earlier.
+    pub messages: u64,
+    /// Messages that this operation copied.
+    pub copied: u64,
+    /// Size of the copied messages.
+    pub copied_bytes: u64,
+    /// Messages whose flags it changed.
+    pub flags_changed: u64,
+    /// Messages that it removed.
+    pub removed: u64,
+    /// Number of items that failed. The next operation retries them.
+    pub failed: u64,
+    /// The first [`FINDINGS_MAX`] of them.
+    pub failures: Vec<Finding>,
+    /// Deliberate deviations, such as a renamed folder. They are not failures.
+    pub notes: Vec<Finding>,
+}
+
+impl SyncReport {
+    /// True if nothing failed.
+    pub fn is_complete(&self) -> bool {
+        self.failed == 0
+    }
+
+    /// Records a failure.
+    pub fn fail(&mut self, item: SyncItem, reason: impl fmt::Display) {
+        self.failed += 1;
+        if self.failures.len() < FINDINGS_MAX {
+            self.failures.push(Finding::new(item, &reason));
+        }
+    }
+
+    /// Records a note, unless the report has it already.
+    pub fn note(&mut self, item: SyncItem, reason: impl fmt::Display) {
+        let note = Finding::new(item, &reason);
+        if self.notes.len() < FINDINGS_MAX && !self.notes.contains(&note) {
+            self.notes.push(note);
+        }
+    }
+}
+
+/// Failure or note about one item.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    /// Affected item.
+    pub item: SyncItem,
+    /// Explanation for the administrator, on one line.
+    pub reason: String,
+}
+
+impl Finding {
+    fn new(item: SyncItem, reason: &dyn fmt::Display) -> Finding {
+        let mut reason = reason.to_string().replace(char::is_control, " ");
+        reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+        Finding { item, reason }
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.item, self.reason)
+    }
+}
+
+/// Part of an account. Callers may store it, so variants are only appended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SyncItem {
+    /// Folder with this name.
+    Folder(String),
+    /// One message.
+    Message {
+        /// Name of its folder.
+        folder: String,
+        /// UID on the side that it is copied from.
+        uid: u32,
+    },
+    /// The list of folders.
+    FolderList,
+    /// The subscriptions.
+    Subscriptions,
+    /// ACL of the folder with this name.
+    Acl(String),
+    /// The Sieve scripts as a whole.
+    Sieve,
+    /// Sieve script with this name.
+    Script(String),
+    /// The POP3 UIDLs.
+    Uidls,
+}
+
+impl fmt::Display for SyncItem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            SyncItem::Folder(name) => write!(f, "folder {name:?}"),
+            SyncItem::Message { folder, uid } => write!(f, "UID {uid} in {folder:?}"),
+            SyncItem::FolderList => f.write_str("folder list"),
+            SyncItem::Subscriptions => f.write_str("subscriptions"),
+            SyncItem::Acl(name) => write!(f, "ACL of {name:?}"),
+            SyncItem::Sieve => f.write_str("Sieve scripts"),
+            SyncItem::Script(name) => write!(f, "Sieve script {name:?}"),
+            SyncItem::Uidls => f.write_str("POP3 UIDLs"),
+        }
+    }
+}
+
+/// Contents of an account on the old server, as found by a dry run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Survey {
+    /// Folders that would be copied.
+    pub folders: Vec<SurveyedFolder>,
+    /// Names of the Sieve scripts.
+    pub scripts: Vec<String>,
+    /// Totals, with the failures and notes that are foreseeable.
+    pub report: SyncReport,
+}
+
+/// Folder in a [`Survey`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SurveyedFolder {
+    /// Name on the old server.
+    pub source: String,
+    /// Name here.
+    pub name: String,
+    /// Special-use attribute, such as `\Sent`.
+    pub special_use: Option<&'static str>,
+    /// Number of messages.
+    pub messages: u64,
+    /// Total size, as estimated by the old server.
+    pub bytes: u64,
+}

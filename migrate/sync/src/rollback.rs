@@ -1,0 +1,430 @@
+//! The reverse sync: applies the changes since the cutover to the old server.
+//!
+//! Both sides have given out UIDs from the cutover point on, under the same UIDVALIDITY, and
+//! clients have cached ours. So the old server must end up with no message in that range:
+//!
+//! 1. Its stragglers are fetched, which makes the account here complete.
+//! 2. Its UIDNEXT is raised to ours.
+//! 3. Every message that it lacks is appended, the stragglers too.
+//! 4. Only then are the stragglers' originals, and the messages deleted here, expunged.
+//!
+//! Before each APPEND, the checkpoint records the messages' fingerprints. After a crash, step 1
+//! recognises those that arrived.
+
+use std::collections::{BTreeMap, HashSet};
+
+use mailrook_imap_client::{ClientError, FetchItems, InternalDate, NewMessage, StoreMode};
+use mailrook_migrate_mailbox::{Folder, StoredMessage};
+use mailrook_types::{Flags, Timestamp, Uid, UidSet, UidValidity};
+
+use crate::{
+    SyncError, SyncItem, SyncReport,
+    checkpoint::Link,
+    error::Fault,
+    pass::{Pass, message_item},
+    plan::{Plan, folder_item},
+    remote::{Access, Attempts, Listing, imap, validity_changed},
+    uid_ranges::{WINDOW, below, take_first},
+};
+
+/// Messages that are appended between two checkpoints.
+const APPENDS_MAX: u64 = 200;
+
+/// Maximum attempts to raise UIDNEXT while the old server keeps receiving mail.
+const ADVANCES_MAX: u32 = 10;
+
+/// Outcome of an APPEND: the new UID, or the reason for the refusal.
+pub(crate) type Appended = Result<(UidValidity, Uid), String>;
+
+impl Pass<'_> {
+    pub async fn sync_back(&mut self) -> Result<(), SyncError> {
+        self.remote.close().await?;
+        let client = self.remote.client().await?;
+        if !client.has_capability("UIDPLUS") && !client.has_capability("IMAP4rev2") {
+            return Err(SyncError::Refused(NO_UIDPLUS.to_owned()));
+        }
+        // A message that cannot be fetched is on the old server anyway.
+        let plan = self.fetch_stragglers().await?;
+        self.report = SyncReport::default();
+        self.return_folders(&plan).await?;
+
+        let folders = self.mail.folders().await?.folders;
+        let (mut live, mut retired) = (Vec::new(), Vec::new());
+        for (at, link) in self.checkpoint.links.iter().enumerate() {
+            match folders
+                .iter()
+                .find(|folder| Some(folder.id) == link.mailbox)
+            {
+                Some(folder) => live.push((at, folder)),
+                None => retired.push(at),
+            }
+        }
+        for &at in &retired {
+            let result = self.drain(&plan, at).await;
+            self.settle(self.item(at), result)?;
+        }
+        // Dates of the messages that the old server refused.
+        let mut refused = HashSet::new();
+        let mut can_remove = self.report.is_complete();
+        for &(at, folder) in &live {
+            let result = self.return_messages(&plan, at, folder, &mut refused).await;
+            can_remove &= self.settle(self.item(at), result)?.is_some();
+        }
+        if can_remove {
+            for &(at, folder) in &live {
+                let result = self.remove_obsolete(&plan, at, folder, &refused).await;
+                self.settle(self.item(at), result)?;
+            }
+        }
+        if self.report.is_complete() {
+            for &at in retired.iter().rev() {
+                let item = self.item(at);
+                let result = self.delete_retired(at).await;
+                self.settle(item, result)?;
+            }
+        }
+        let result = self.return_subscriptions(&plan).await;
+        self.settle(SyncItem::Subscriptions, result)?;
+        self.return_acls().await?;
+        let result = self.return_scripts(&plan).await;
+        self.settle(SyncItem::Sieve, result).map(drop)
+    }
+
+    pub fn item(&self, at: usize) -> SyncItem {
+        folder_item(&self.checkpoint.links[at].source)
+    }
+
+    /// Opens the link's folder and fetches its stragglers. Those that fail are not reported: the
+    /// caller finds them among the unaccounted UIDs if they matter.
+    pub async fn drain(&mut self, plan: &Plan, at: usize) -> Result<Listing, Fault> {
+        let source = self.checkpoint.links[at].source.clone();
+        let listing = self.remote.open(&source, Access::Write).await?;
+        self.fetch_quietly(plan, at, &listing).await?;
+        Ok(listing)
+    }
+
+    async fn fetch_quietly(
+        &mut self,
+        plan: &Plan,
+        at: usize,
+        listing: &Listing,
+    ) -> Result<(), Fault> {
+        let report = std::mem::take(&mut self.report);
+        let result = self.fetch_unaccounted(plan, at, listing).await;
+        self.report = report;
+        result
+    }
+
+    /// Reads the current counters of a folder here.
+    async fn current(&mut self, folder: &Folder) -> Result<Folder, Fault> {
+        Ok(self
+            .mail
+            .open_folder(&folder.name, None, None)
+            .await?
+            .folder)
+    }
+
+    /// Runs steps 2 and 3 for one folder, and stores the changed flags.
+    async fn return_messages(
+        &mut self,
+        plan: &Plan,
+        at: usize,
+        folder: &Folder,
+        refused: &mut HashSet<i64>,
+    ) -> Result<(), Fault> {
+        let (listing, folder) = self.clear_cached_uids(plan, at, folder).await?;
+        let here = self.mail.uids(&folder).await?;
+        let link = &mut self.checkpoint.links[at];
+        // After an abandoned rollback, this side has given out the UIDs of its copies too.
+        let floor = floor(plan, link, &folder);
+        link.returned.retain(|local, there| {
+            there >= floor && here.contains(local) && listing.uids.contains(there)
+        });
+        let shared = shared_uids(link, &here).intersection(&listing.uids);
+        let returned: UidSet = link.returned.iter().map(|(local, _)| local).collect();
+        let mut unsent = here.difference(&shared).difference(&returned);
+        if folder.highest_modseq != link.local_modseq {
+            self.return_flags(at, &folder, shared.union(&returned))
+                .await?;
+        }
+        while let Some(mut batch) = take_first(&mut unsent, APPENDS_MAX) {
+            while !batch.is_empty() {
+                let page = self.mail.read_messages(&folder, batch.clone()).await?;
+                let last = page.last().map_or(Uid::MAX, |last| last.entry.uid);
+                batch = batch.difference(&UidSet::from_range(Uid::MIN..=last));
+                self.return_batch(at, &folder, page, refused).await?;
+            }
+        }
+        Ok(self.save().await?)
+    }
+
+    /// Raises the old server's UIDNEXT to ours, and fetches every straggler below that. Leaves the
+    /// folder open for writing.
+    async fn clear_cached_uids(
+        &mut self,
+        plan: &Plan,
+        at: usize,
+        folder: &Folder,
+    ) -> Result<(Listing, Folder), Fault> {
+        let source = self.checkpoint.links[at].source.clone();
+        let mut in_the_way = UidSet::new();
+        for _ in 0..ADVANCES_MAX {
+            let listing = self.remote.open(&source, Access::Write).await?;
+            let folder = self.current(folder).await?;
+            let link = &self.checkpoint.links[at];
+            let floor = floor(plan, link, &folder);
+            let unaccounted = listing.uids.difference(&link.accounted);
+            let before =
+                std::mem::replace(&mut in_the_way, unaccounted.intersection(&below(floor)));
+            in_the_way = in_the_way.difference(&below(link.shared_below));
+            let is_in_doubt = !link.sending.is_empty() && !unaccounted.is_empty();
+            if link.validity != listing.validity
+                || is_in_doubt
+                || in_the_way != before && !in_the_way.is_empty()
+            {
+                self.fetch_quietly(plan, at, &listing).await?;
+                self.checkpoint.links[at].sending.clear();
+            } else if listing.uid_next < floor {
+                self.advance_uid_next(at, listing.uid_next, floor, !plan.is_gmail)
+                    .await?;
+            } else {
+                for uid in in_the_way.iter() {
+                    let reason = "it cannot be fetched from the old server, and clients know its UID for another message";
+                    self.report
+                        .fail(message_item(folder.name.to_string(), uid), reason);
+                }
+                return Ok((listing, folder));
+            }
+        }
+        Err(Fault::Item(
+            "the old server keeps receiving mail for it".to_owned(),
+        ))
+    }
+
+    async fn return_flags(
+        &mut self,
+        at: usize,
+        folder: &Folder,
+        mut uids: UidSet,
+    ) -> Result<(), Fault> {
+        while let Some(window) = take_first(&mut uids, WINDOW) {
+            let entries = self.index(folder, window).await?;
+            let link = &self.checkpoint.links[at];
+            let mut groups: BTreeMap<Vec<String>, UidSet> = BTreeMap::new();
+            for entry in entries
+                .values()
+                .filter(|entry| entry.modseq > link.local_modseq)
+            {
+                let there = link.returned.get(entry.uid).unwrap_or(entry.uid);
+                groups
+                    .entry(flag_names(&entry.flags))
+                    .or_default()
+                    .insert(there);
+            }
+            for (flags, uids) in &groups {
+                imap!(self.remote, client => client.store(uids, StoreMode::Replace, flags))?;
+                self.report.flags_changed += uids.len();
+            }
+        }
+        Ok(())
+    }
+
+    async fn return_batch(
+        &mut self,
+        at: usize,
+        folder: &Folder,
+        mut page: Vec<StoredMessage>,
+        refused: &mut HashSet<i64>,
+    ) -> Result<(), Fault> {
+        let mut fail = |report: &mut SyncReport, message: &StoredMessage, reason: &str| {
+            refused.insert(message.entry.internal_date.as_secs());
+            report.fail(
+                message_item(folder.name.to_string(), message.entry.uid),
+                reason,
+            );
+        };
+        for message in &page {
+            if let Some(damage) = &message.damage {
+                fail(&mut self.report, message, damage);
+            }
+        }
+        page.retain(|message| message.damage.is_none());
+        let link = &mut self.checkpoint.links[at];
+        let intent = |message: &StoredMessage| {
+            (
+                message.entry.uid,
+                fingerprint(&message.content, message.entry.internal_date),
+            )
+        };
+        link.sending = page.iter().map(intent).collect();
+        let (source, validity) = (link.source.clone(), link.validity);
+        self.save().await?;
+
+        let flags: Vec<_> = page
+            .iter()
+            .map(|message| flag_names(&message.entry.flags))
+            .collect();
+        let messages: Vec<_> = (page.iter().zip(&flags))
+            .map(|(message, flags)| NewMessage {
+                body: &message.content,
+                flags,
+                date: Some(InternalDate {
+                    time: message.entry.internal_date,
+                    zone_minutes: 0,
+                }),
+            })
+            .collect();
+        let results = self.append(&source, &messages).await?;
+        let link = &mut self.checkpoint.links[at];
+        for (message, result) in page.iter().zip(results) {
+            match result {
+                Ok((reported, _)) if reported != validity => return Err(validity_changed()),
+                Ok((_, uid)) => {
+                    link.returned.push(message.entry.uid, uid);
+                    link.accounted.insert(uid);
+                    self.report.copied += 1;
+                    self.report.copied_bytes += message.content.len() as u64;
+                }
+                Err(reason) => fail(&mut self.report, message, &reason),
+            }
+        }
+        link.sending.clear();
+        Ok(())
+    }
+
+    /// Appends messages, and repeats those that were throttled. After an error, any may be stored.
+    pub async fn append(
+        &mut self,
+        source: &[u8],
+        messages: &[NewMessage<'_>],
+    ) -> Result<Vec<Appended>, Fault> {
+        let results = imap!(once self.remote, client => client.append_all(source, messages))?;
+        let mut appended = Vec::new();
+        for (message, mut result) in messages.iter().zip(results) {
+            if let Err(throttled @ ClientError::Throttled { .. }) = &result {
+                // One pause covers the whole batch; the commands below pause as they need to.
+                if !appended.iter().any(|(was_throttled, _)| *was_throttled) {
+                    Attempts::new(0).retry(throttled.clone()).await?;
+                }
+                result = match imap!(once self.remote, client => client.append(source, *message)) {
+                    Ok(uid) => Ok(uid),
+                    Err(Fault::Remote(error @ ClientError::Refused { .. })) => Err(error),
+                    Err(fault) => return Err(fault),
+                };
+                appended.push((true, result));
+            } else {
+                appended.push((false, result));
+            }
+        }
+        let outcome = |(_, result): (bool, Result<Option<_>, ClientError>)| match result {
+            Ok(Some(uid)) => Ok(Ok(uid)),
+            Ok(None) => Err(Fault::Item(
+                "the old server does not report the UID of an appended message".to_owned(),
+            )),
+            Err(error) => Ok(Err(error.to_string())),
+        };
+        appended.into_iter().map(outcome).collect()
+    }
+
+    /// Runs step 4 for one folder, and verifies the result.
+    async fn remove_obsolete(
+        &mut self,
+        plan: &Plan,
+        at: usize,
+        folder: &Folder,
+        refused: &HashSet<i64>,
+    ) -> Result<(), Fault> {
+        let here = self.mail.uids(folder).await?;
+        let link = self.checkpoint.links[at].clone();
+        let listing = self.remote.open(&link.source, Access::Write).await?;
+        if listing.validity != link.validity {
+            return Err(validity_changed());
+        }
+        let returned: UidSet = link.returned.iter().map(|(_, there)| there).collect();
+        let kept = shared_uids(&link, &here)
+            .union(&returned)
+            .intersection(&listing.uids);
+        if refused.is_empty() && kept.len() < here.len() {
+            let (there, here) = (kept.len(), here.len());
+            return Err(Fault::Item(format!(
+                "the old server has only {there} of its {here} messages"
+            )));
+        }
+        // Depending on the user's settings, expunging from All Mail deletes under every label.
+        if plan
+            .folder(&link.source)
+            .is_some_and(|planned| planned.is_all_mail)
+        {
+            return Ok(());
+        }
+        let mut rest = listing.uids.intersection(&link.accounted).difference(&kept);
+        let mut removed = UidSet::new();
+        while let Some(mut window) = take_first(&mut rest, WINDOW) {
+            // A refused message may have been moved from this folder. A move keeps its date.
+            if !refused.is_empty() {
+                let messages =
+                    imap!(self.remote, client => client.fetch_all(&window, FetchItems::METADATA))?;
+                let is_safe = |date: InternalDate| !refused.contains(&date.time.as_secs());
+                let safe = messages
+                    .iter()
+                    .filter(|message| message.date.is_some_and(is_safe));
+                window = safe.map(|message| message.uid).collect();
+            }
+            imap!(self.remote, client => client.expunge(&window))?;
+            removed = removed.union(&window);
+        }
+        self.report.removed += removed.len();
+        if !removed.is_empty() {
+            let left = imap!(self.remote, client => client.uids())?
+                .intersection(&removed)
+                .len();
+            if left > 0 {
+                return Err(Fault::Item(format!(
+                    "the old server does not expunge {left} messages"
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reason why a rollback is impossible.
+pub(crate) const NO_UIDPLUS: &str =
+    "a rollback is impossible: the old server lacks the IMAP extension UIDPLUS";
+
+/// Returns the UID below which clients may know messages of ours under the old server's name and
+/// UIDVALIDITY for this folder.
+fn floor(plan: &Plan, link: &Link, folder: &Folder) -> Uid {
+    let is_all_mail = plan
+        .folder(&link.source)
+        .is_some_and(|planned| planned.is_all_mail);
+    match link.validity == folder.uid_validity && !is_all_mail {
+        true => folder.uid_next,
+        false => Uid::MIN,
+    }
+}
+
+/// Returns the messages here that have the same UID on the old server, if it still has them.
+fn shared_uids(link: &Link, here: &UidSet) -> UidSet {
+    here.intersection(&below(link.shared_below))
+}
+
+fn flag_names(flags: &Flags) -> Vec<String> {
+    let system = flags.system.names().map(str::to_owned);
+    system
+        .chain(flags.keywords.iter().map(ToString::to_string))
+        .collect()
+}
+
+/// Identifies an appended message. It ignores the bytes that servers change: CR, and NUL, which
+/// Dovecot serves as 0x80.
+pub(crate) fn fingerprint(content: &[u8], date: Timestamp) -> [u8; 16] {
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(&date.as_secs().to_be_bytes());
+    for piece in content.split(|byte| matches!(byte, b'\r' | 0 | 0x80)) {
+        hasher.update(piece);
+    }
+    let mut print = [0; 16];
+    hasher.finalize_xof().fill(&mut print);
+    print
+}

@@ -1,0 +1,195 @@
+//! Folders in a rollback: renaming, creating and deleting them on the old server.
+//!
+//! Names may have been swapped or reused, and RENAME takes the children along. So every folder that
+//! must move or go is first *parked* under a temporary name, children first. The others are then put
+//! in place, parents first. A parked folder also receives no mail, so deleting it loses none.
+
+use std::{cmp::Reverse, collections::HashSet};
+
+use mailrook_migrate_mailbox::Folder;
+use mailrook_types::{MailboxName, SpecialUse};
+
+use crate::{
+    SyncError, SyncItem,
+    checkpoint::{Link, Renaming},
+    error::Fault,
+    pass::Pass,
+    plan::Plan,
+    remote::{Access, imap},
+};
+
+impl Pass<'_> {
+    /// Gives every folder here a link to a folder with its name on the old server.
+    pub async fn return_folders(&mut self, plan: &Plan) -> Result<(), SyncError> {
+        self.drop_deleted_links(plan).await?;
+        let folders = self.mail.folders().await?.folders;
+        for at in self.links_to_park(plan, &folders) {
+            self.checkpoint.parked += 1;
+            let name = format!(
+                "Mailrook-rollback-{}-{}",
+                self.checkpoint.shard_token, self.checkpoint.parked
+            );
+            let name =
+                MailboxName::parse(&name).expect("letters, digits and hyphens are a valid name");
+            let result = self.rename(at, plan.source_name(&name), None).await;
+            if self.settle(self.item(at), result)?.is_none() {
+                // Its parents would take it along.
+                return Ok(());
+            }
+        }
+        for folder in &folders {
+            let result = self.put_in_place(plan, folder).await;
+            self.settle(SyncItem::Folder(folder.name.to_string()), result)?;
+        }
+        self.save().await
+    }
+
+    /// Forgets the folders that were deleted on the old server, so that they are created again.
+    async fn drop_deleted_links(&mut self, plan: &Plan) -> Result<(), SyncError> {
+        let listed: HashSet<_> = plan.sources().into_iter().collect();
+        for at in (0..self.checkpoint.links.len()).rev() {
+            let source = self.checkpoint.links[at].source.clone();
+            if !listed.contains(&source[..]) && !self.exists(&source).await? {
+                self.checkpoint.links.remove(at);
+            }
+        }
+        Ok(())
+    }
+
+    pub async fn exists(&mut self, source: &[u8]) -> Result<bool, Fault> {
+        match self.remote.status(source).await {
+            Err(fault) if fault.is_nonexistent() => Ok(false),
+            result => result.map(|_| true),
+        }
+    }
+
+    /// Returns the links whose folder was renamed or deleted here, and their descendants.
+    fn links_to_park(&self, plan: &Plan, folders: &[Folder]) -> Vec<usize> {
+        let links = &self.checkpoint.links;
+        let is_in_place = |link: &Link| {
+            let mut folders = folders.iter();
+            folders.any(|folder| {
+                Some(folder.id) == link.mailbox && Some(&folder.name) == link.name.as_ref()
+            })
+        };
+        let moving: Vec<_> = links
+            .iter()
+            .filter(|link| link.name.is_some() && !is_in_place(link))
+            .collect();
+        let must_move = |link: &Link| {
+            let mut moving = moving.iter();
+            moving.any(|other| {
+                other.source == link.source || plan.is_below(&link.source, &other.source)
+            })
+        };
+        let mut parked: Vec<_> = (0..links.len())
+            .filter(|at| must_move(&links[*at]))
+            .collect();
+        parked.sort_by_key(|at| Reverse(links[*at].source.len()));
+        parked
+    }
+
+    async fn put_in_place(&mut self, plan: &Plan, folder: &Folder) -> Result<(), Fault> {
+        let links = &self.checkpoint.links;
+        let at = links
+            .iter()
+            .position(|link| link.mailbox == Some(folder.id));
+        let is_unused = folder.messages == 0 && self.checkpoint.placeholders.contains(&folder.id);
+        if at.map_or(is_unused, |at| links[at].name.is_some()) {
+            return Ok(());
+        }
+        let listed = plan
+            .folders
+            .iter()
+            .find(|planned| planned.name == folder.name);
+        let mut source = listed.map_or_else(
+            || plan.source_name(&folder.name),
+            |planned| planned.source.clone(),
+        );
+        while self.checkpoint.position(&source).is_some() || plan.skipped.contains(&source) {
+            source.push(b'_');
+        }
+        let exists = self.exists(&source).await?;
+        match at {
+            Some(at) if !exists => return self.rename(at, source, Some(folder.name.clone())).await,
+            // The name was taken on the old server, so the messages are appended there.
+            Some(at) => self.checkpoint.links[at].mailbox = None,
+            None if exists => {}
+            None => {
+                let special_use = folder.special_use.map(SpecialUse::attribute);
+                imap!(once self.remote, client => client.create(&source, special_use))?;
+            }
+        }
+        let validity = self.remote.status(&source).await?.uid_validity;
+        let validity = validity
+            .ok_or_else(|| Fault::Item("the old server reports no UIDVALIDITY".to_owned()))?;
+        let link = Link::new(source, validity, folder.name.clone(), Some(folder.id));
+        self.checkpoint.links.push(link);
+        Ok(())
+    }
+
+    async fn rename(
+        &mut self,
+        at: usize,
+        to: Vec<u8>,
+        name: Option<MailboxName>,
+    ) -> Result<(), Fault> {
+        let from = self.checkpoint.links[at].source.clone();
+        let status = self.remote.status(&from).await?;
+        self.checkpoint.renaming = Some(Renaming {
+            from: from.clone(),
+            to: to.clone(),
+            name,
+            counters: (status.messages, status.uid_next),
+        });
+        self.save().await?;
+        let result = imap!(once self.remote, client => client.rename(&from, &to));
+        match self.finish_renaming().await? {
+            true => Ok(()),
+            false => result.and(Err(Fault::Item(
+                "the old server did not rename it".to_owned(),
+            ))),
+        }
+    }
+
+    /// Finds out whether the recorded RENAME has happened, and if so updates its link.
+    pub async fn finish_renaming(&mut self) -> Result<bool, SyncError> {
+        let Some(renaming) = self.checkpoint.renaming.clone() else {
+            return Ok(false);
+        };
+        let status = match self.remote.status(&renaming.to).await {
+            Err(fault) if fault.is_nonexistent() => None,
+            result => Some(result?),
+        };
+        if let Some((status, at)) = status.zip(self.checkpoint.position(&renaming.from)) {
+            let link = &mut self.checkpoint.links[at];
+            // RFC 9051 §6.3.6 lets RENAME change the UIDVALIDITY. With the same counters as before,
+            // the messages have not been renumbered.
+            if (status.messages, status.uid_next) == renaming.counters {
+                link.validity = status.uid_validity.unwrap_or(link.validity);
+            }
+            (link.source, link.name) = (renaming.to, renaming.name);
+        }
+        self.checkpoint.renaming = None;
+        self.save().await?;
+        Ok(status.is_some())
+    }
+
+    /// Deletes a parked folder that has no counterpart here.
+    pub async fn delete_retired(&mut self, at: usize) -> Result<(), Fault> {
+        let source = self.checkpoint.links[at].source.clone();
+        let listing = self.remote.open(&source, Access::Read).await?;
+        let link = &self.checkpoint.links[at];
+        if listing.validity != link.validity || !listing.uids.difference(&link.accounted).is_empty()
+        {
+            let reason =
+                "it was deleted here, but has messages on the old server that were never fetched";
+            return Err(Fault::Item(reason.to_owned()));
+        }
+        self.remote.close().await?;
+        imap!(once self.remote, client => client.delete(&source))?;
+        self.report.removed += listing.uids.len();
+        self.checkpoint.links.remove(at);
+        Ok(())
+    }
+}

@@ -1,0 +1,227 @@
+//! Sieve scripts, in both directions. The folder names in them follow the folders.
+
+use std::collections::BTreeMap;
+
+use mailrook_imap_client::{ClientError, SieveClient};
+use mailrook_imap_proto::utf7;
+use mailrook_migrate_mailbox::NameEncoding;
+use mailrook_sieve::rename_mailboxes;
+use mailrook_sieve_store::{AccountSieve, ScriptRef, ScriptSelection};
+use mailrook_types::MailboxName;
+
+use crate::{
+    SyncItem,
+    error::Fault,
+    pass::Pass,
+    plan::{Plan, readable},
+    remote::Remote,
+};
+
+/// Note for a back end whose scripts are out of reach.
+pub(crate) const NO_MANAGESIEVE: &str = "not copied: the back end has no ManageSieve endpoint";
+
+/// Scripts on the old server.
+pub(crate) struct RemoteScripts {
+    /// Texts by name, or the reason why one cannot be read.
+    pub texts: BTreeMap<String, Result<Vec<u8>, String>>,
+    active: Option<String>,
+}
+
+impl Remote {
+    /// Reads all scripts, and keeps the connection; `None` without ManageSieve.
+    pub async fn scripts(&mut self) -> Result<Option<RemoteScripts>, Fault> {
+        // The server may have closed an idle connection.
+        if let Some(mut client) = self.sieve.take()
+            && let Ok(scripts) = read_scripts(&mut client).await
+        {
+            self.sieve = Some(client);
+            return Ok(Some(scripts));
+        }
+        let Some(mut client) = self.server.managesieve().await.map_err(Fault::Remote)? else {
+            return Ok(None);
+        };
+        let scripts = read_scripts(&mut client).await.map_err(Fault::Remote)?;
+        self.sieve = Some(client);
+        Ok(Some(scripts))
+    }
+}
+
+async fn read_scripts(client: &mut SieveClient) -> Result<RemoteScripts, ClientError> {
+    let (mut texts, mut active) = (BTreeMap::new(), None);
+    for entry in client.list().await? {
+        let text = match client.get(&entry.name).await {
+            Err(ClientError::Refused { text, .. }) => Err(text),
+            result => Ok(result?),
+        };
+        if entry.active {
+            active = Some(entry.name.clone());
+        }
+        texts.insert(entry.name, text);
+    }
+    Ok(RemoteScripts { texts, active })
+}
+
+impl Pass<'_> {
+    pub async fn mirror_scripts(&mut self, plan: &Plan) -> Result<(), Fault> {
+        let Some(there) = self.remote.scripts().await? else {
+            self.report.note(SyncItem::Sieve, NO_MANAGESIEVE);
+            return Ok(());
+        };
+        let account = self.account;
+        let here = self.stores.sieve.list(account).await?;
+        // The shard does not fence scripts, so a deposed worker must stop here.
+        self.entry.require_current(&*self.stores.tables).await?;
+        let names = plan
+            .names()
+            .into_iter()
+            .map(|(source, name)| (readable(&source).into_bytes(), name));
+        let names: BTreeMap<_, _> = names.collect();
+        let mut copied = Vec::new();
+        for (name, text) in &there.texts {
+            let rename = |source: &[u8]| {
+                let name = names.get(source).cloned();
+                let name = name.unwrap_or_else(|| plan.local_name(source, NameEncoding::Utf8));
+                Some(name.as_str().as_bytes().to_vec())
+            };
+            let text = text.as_ref().map(|text| rename_mailboxes(text, &rename));
+            let result = match text {
+                Ok(text) => self.put_script(&here, name, &text).await,
+                Err(reason) => Err(Fault::Item(reason.clone())),
+            };
+            let digest = self.settle(SyncItem::Script(name.clone()), result)?;
+            let kept = here
+                .scripts
+                .iter()
+                .find(|info| info.name == *name)
+                .map(|info| info.digest);
+            copied.extend(digest.or(kept).map(|digest| (name.clone(), digest)));
+        }
+        let sieve = &self.stores.sieve;
+        let active = there
+            .active
+            .filter(|active| copied.iter().any(|(name, _)| name == active));
+        if active != active_name(&here) {
+            sieve
+                .activate(account, active.clone().map(ScriptRef::Name), None)
+                .await?;
+        }
+        for info in here
+            .scripts
+            .iter()
+            .filter(|info| !there.texts.contains_key(&info.name))
+        {
+            sieve
+                .delete(account, ScriptRef::Name(info.name.clone()), None)
+                .await?;
+        }
+        (self.checkpoint.scripts, self.checkpoint.active_script) = (copied, active);
+        Ok(())
+    }
+
+    /// Stores a script if it differs, and returns its digest.
+    async fn put_script(
+        &mut self,
+        here: &AccountSieve,
+        name: &str,
+        text: &[u8],
+    ) -> Result<[u8; 32], Fault> {
+        let digest = *blake3::hash(text).as_bytes();
+        if !here
+            .scripts
+            .iter()
+            .any(|info| info.name == name && info.digest == digest)
+        {
+            self.stores
+                .sieve
+                .put(self.account, name, text, None)
+                .await?;
+        }
+        Ok(digest)
+    }
+
+    pub async fn return_scripts(&mut self, plan: &Plan) -> Result<(), Fault> {
+        let here = self
+            .stores
+            .sieve
+            .snapshot(self.account, ScriptSelection::All)
+            .await?;
+        if here.sieve.vacation.is_enabled || !here.sieve.forwarding.targets.is_empty() {
+            let reason = "the vacation reply and the forwarding that were set here do not apply on the old server";
+            self.report.note(SyncItem::Sieve, reason);
+        }
+        let (before, active) = (self.checkpoint.scripts.clone(), active_name(&here.sieve));
+        let now: Vec<_> = here
+            .sieve
+            .scripts
+            .iter()
+            .map(|info| (info.name.clone(), info.digest))
+            .collect();
+        if now == before && active == self.checkpoint.active_script {
+            return Ok(());
+        }
+        let (Some(there), Some(mut client)) =
+            (self.remote.scripts().await?, self.remote.sieve.take())
+        else {
+            self.report.note(SyncItem::Sieve, NO_MANAGESIEVE);
+            return Ok(());
+        };
+        let links = self.checkpoint.links.clone();
+        let rename = |name: &[u8]| {
+            let name = MailboxName::parse(str::from_utf8(name).ok()?).ok()?;
+            let link = links.iter().find(|link| link.name.as_ref() == Some(&name));
+            let source = link.map_or_else(|| plan.source_name(&name), |link| link.source.clone());
+            Some(utf7::decode(&source).map_or(source, String::into_bytes))
+        };
+        // Until a script's command has succeeded, the record says that it differs.
+        let unsent = now.iter().filter(|script| !before.contains(script));
+        let unsent: Vec<_> = unsent.map(|(name, _)| name.clone()).collect();
+        let record = &mut self.checkpoint.scripts;
+        record.retain(|(name, _)| !unsent.contains(name));
+        record.extend(unsent.iter().map(|name| (name.clone(), [0; 32])));
+        for (_, digest) in record.iter_mut().filter(|script| !now.contains(script)) {
+            *digest = [0; 32];
+        }
+        let must_activate = active != self.checkpoint.active_script;
+        if must_activate {
+            self.checkpoint.active_script = Some(String::new());
+        }
+        self.save().await?;
+
+        let failed_before = self.report.failed;
+        for info in here
+            .sieve
+            .scripts
+            .iter()
+            .filter(|info| unsent.contains(&info.name))
+        {
+            let text = rename_mailboxes(here.text(info.id).unwrap_or_default(), &rename);
+            let result = client.put(&info.name, &text).await.map_err(Fault::Remote);
+            self.settle(SyncItem::Script(info.name.clone()), result)?;
+        }
+        if self.report.failed > failed_before {
+            return Ok(());
+        }
+        if must_activate && active != there.active {
+            client
+                .activate(active.as_deref())
+                .await
+                .map_err(Fault::Remote)?;
+        }
+        for (name, _) in &before {
+            if there.texts.contains_key(name) && now.iter().all(|(other, _)| other != name) {
+                client.delete(name).await.map_err(Fault::Remote)?;
+            }
+        }
+        (self.checkpoint.scripts, self.checkpoint.active_script) = (now, active);
+        self.remote.sieve = Some(client);
+        Ok(())
+    }
+}
+
+fn active_name(sieve: &AccountSieve) -> Option<String> {
+    let active = sieve
+        .scripts
+        .iter()
+        .find(|info| Some(info.id) == sieve.active);
+    active.map(|info| info.name.clone())
+}

@@ -1,0 +1,237 @@
+//! Fetching of mail that reaches the old server after the cutover.
+//!
+//! A straggler is any message whose UID the link has not accounted for. The store remembers its
+//! origin in the same commit, so one that is fetched again after a crash is not added again.
+
+use std::collections::HashSet;
+
+use mailrook_imap_client::{FetchItems, FetchedMessage};
+use mailrook_migrate_mailbox::{Folder, MessageOrigin, UidChoice};
+use mailrook_types::{Uid, UidSet};
+use tokio::sync::mpsc;
+
+use crate::{
+    SyncError,
+    checkpoint::Link,
+    download::{Batch, download},
+    error::Fault,
+    filler::is_filler,
+    pass::{Pass, Writer},
+    plan::{Plan, PlannedFolder, folder_item},
+    remote::{Access, Listing, imap},
+    rollback::fingerprint,
+    uid_ranges::{WINDOW, below, take_first},
+};
+
+/// Details that are read from the store at once.
+const DETAILS_PAGE: u32 = 1_000;
+
+impl Pass<'_> {
+    /// Lists the old server, and fetches the stragglers of all folders.
+    pub async fn fetch_stragglers(&mut self) -> Result<Plan, SyncError> {
+        self.finish_renaming().await?;
+        let plan = Plan::read(self.remote, &mut self.report).await?;
+        // The notes about the folders were made before the cutover.
+        self.report.notes.clear();
+        let statuses = self.remote.statuses(&plan.sources()).await?;
+        for (planned, status) in plan.folders.iter().zip(statuses) {
+            let link = self
+                .checkpoint
+                .position(&planned.source)
+                .map(|at| &self.checkpoint.links[at]);
+            let has_news = status.is_none_or(|status| match (link, status.uid_next) {
+                (Some(link), Some(uid_next)) => {
+                    status.uid_validity != Some(link.validity)
+                        || !below(uid_next).difference(&link.accounted).is_empty()
+                }
+                (Some(_), None) => true,
+                (None, _) => status.messages != Some(0),
+            });
+            if has_news {
+                let result = self.fetch_from(&plan, planned).await;
+                self.settle(folder_item(&planned.source), result)?;
+            }
+        }
+        let listed: HashSet<_> = plan.sources().into_iter().collect();
+        for at in 0..self.checkpoint.links.len() {
+            let source = self.checkpoint.links[at].source.clone();
+            if !listed.contains(&source[..]) && self.exists(&source).await? {
+                let reason = "the old server no longer lists it, but has not deleted it";
+                self.report.fail(folder_item(&source), reason);
+            }
+        }
+        Ok(plan)
+    }
+
+    async fn fetch_from(&mut self, plan: &Plan, planned: &PlannedFolder) -> Result<(), Fault> {
+        let listing = self.remote.open(&planned.source, Access::Read).await?;
+        let at = match self.checkpoint.position(&planned.source) {
+            Some(at) => at,
+            None => {
+                let folder = self
+                    .mail
+                    .open_folder(&planned.name, None, None)
+                    .await?
+                    .folder;
+                let links = &mut self.checkpoint.links;
+                let is_free = links.iter().all(|link| link.mailbox != Some(folder.id));
+                let mailbox = is_free.then_some(folder.id);
+                links.push(Link {
+                    is_renumbered: true,
+                    ..Link::new(
+                        planned.source.clone(),
+                        listing.validity,
+                        planned.name.clone(),
+                        mailbox,
+                    )
+                });
+                links.len() - 1
+            }
+        };
+        self.fetch_unaccounted(plan, at, &listing).await
+    }
+
+    /// Fetches the stragglers of the link's folder, which must be open.
+    pub async fn fetch_unaccounted(
+        &mut self,
+        plan: &Plan,
+        at: usize,
+        listing: &Listing,
+    ) -> Result<(), Fault> {
+        let link = &mut self.checkpoint.links[at];
+        if link.validity != listing.validity {
+            link.renumber(listing.validity);
+            let reason =
+                "its UIDVALIDITY has changed on the old server, so deleted messages may return";
+            self.report.note(folder_item(&link.source), reason);
+        }
+        link.accounted = link
+            .accounted
+            .union(&below(listing.uid_next).difference(&listing.uids));
+        let mut new = listing.uids.difference(&link.accounted);
+        if plan
+            .folder(&link.source)
+            .is_some_and(|planned| planned.is_all_mail)
+        {
+            let filed = self.filed_messages(plan, new.clone()).await?;
+            new = new.difference(&filed);
+            let link = &mut self.checkpoint.links[at];
+            link.accounted = link.accounted.union(&filed);
+        }
+        if !new.is_empty() {
+            self.add_stragglers(at, new).await?;
+        }
+        let link = &mut self.checkpoint.links[at];
+        if listing.uids.difference(&link.accounted).is_empty() {
+            link.is_renumbered = false;
+            link.sending.clear();
+        }
+        Ok(self.save().await?)
+    }
+
+    /// Returns those of Gmail's messages that are also in another folder.
+    async fn filed_messages(&mut self, plan: &Plan, mut uids: UidSet) -> Result<UidSet, Fault> {
+        let mut filed = UidSet::new();
+        while let Some(window) = take_first(&mut uids, WINDOW) {
+            let messages =
+                imap!(self.remote, client => client.fetch_all(&window, FetchItems::FLAGS))?;
+            filed.extend(
+                messages
+                    .iter()
+                    .filter(|message| plan.has_folder(message))
+                    .map(|message| message.uid),
+            );
+        }
+        Ok(filed)
+    }
+
+    async fn add_stragglers(&mut self, at: usize, uids: UidSet) -> Result<(), Fault> {
+        let folders = self.mail.folders().await?.folders;
+        let link = &self.checkpoint.links[at];
+        // Like a delivery, mail for a deleted folder goes to INBOX.
+        let folder = folders
+            .iter()
+            .find(|folder| Some(folder.id) == link.mailbox);
+        let folder = folder.or_else(|| {
+            folders
+                .iter()
+                .find(|folder| Some(&folder.name) == link.name.as_ref())
+        });
+        let folder = folder.or_else(|| folders.iter().find(|folder| folder.name.is_inbox()));
+        let folder = folder.ok_or_else(|| Fault::Item("the account has no INBOX".to_owned()))?;
+        let (source, validity) = (link.source.clone(), link.validity.get().to_be_bytes());
+        let present = match link.is_renumbered {
+            true => self.body_digests(folder).await?,
+            false => HashSet::new(),
+        };
+        let origin = |uid: Uid| {
+            let identity = [&validity[..], &uid.get().to_be_bytes()[..], &source[..]].concat();
+            UidChoice::New(MessageOrigin::new(&identity))
+        };
+        let mut writer = Writer {
+            mail: &self.mail,
+            folder,
+            source: &source,
+            report: &mut self.report,
+            progress: self.progress,
+        };
+        let (sender, receiver) = mpsc::channel::<Batch>(1);
+        let downloading = download(self.remote, uids, &self.rate, sender);
+        let (entry, checkpoint, tables) =
+            (&mut self.entry, &mut self.checkpoint, &*self.stores.tables);
+        let writing = async move {
+            let mut receiver = receiver;
+            while let Some(mut batch) = receiver.recv().await {
+                for (uid, reason) in &batch.failures {
+                    writer.fail(*uid, reason);
+                }
+                let link = &mut checkpoint.links[at];
+                batch
+                    .messages
+                    .retain(|message| !account_for_own(link, message, &present));
+                let written = writer.write(batch.messages, origin).await?;
+                link.accounted = link.accounted.union(&written);
+                entry.save(tables, checkpoint).await?;
+            }
+            Ok::<_, Fault>(())
+        };
+        let (downloaded, written) = tokio::join!(downloading, writing);
+        written.and(downloaded)
+    }
+
+    /// Returns a digest of each message's content in a folder.
+    async fn body_digests(&mut self, folder: &Folder) -> Result<HashSet<[u8; 32]>, Fault> {
+        let (mut digests, mut first) = (HashSet::new(), Some(Uid::MIN));
+        while let Some(uid) = first {
+            let uids = UidSet::from_range(uid..=Uid::MAX);
+            let page = self
+                .stores
+                .mailstore
+                .details(self.account, folder.id, uids, DETAILS_PAGE);
+            let page = page.await?.unwrap_or_default();
+            first = page.last().and_then(|last| last.uid.next());
+            digests.extend(page.iter().map(|detail| detail.hash.0));
+        }
+        Ok(digests)
+    }
+}
+
+/// Accounts for a message that came from here, and returns true if it is one.
+fn account_for_own(link: &mut Link, message: &FetchedMessage, present: &HashSet<[u8; 32]>) -> bool {
+    let body = message.body.as_deref().unwrap_or_default();
+    let date = message.date.filter(|_| !link.sending.is_empty());
+    let print = date.map(|date| fingerprint(body, date.time));
+    if let Some(at) = link
+        .sending
+        .iter()
+        .position(|(_, sent)| Some(*sent) == print)
+    {
+        link.returned.push(link.sending.remove(at).0, message.uid);
+    } else if !is_filler(body)
+        && (present.is_empty() || !present.contains(blake3::hash(body).as_bytes()))
+    {
+        return false;
+    }
+    link.accounted.insert(message.uid);
+    true
+}

@@ -1,0 +1,8 @@
+//! Tests with the in-memory store, against Debian's servers and the mocks of hosted services.
+
+mod bad_input;
+mod interruptions;
+mod providers;
+mod relay;
+mod rig;
+mod round_trip;

@@ -1,0 +1,246 @@
+//! An old server that answers wrongly, incompletely, or not at all.
+
+use std::{fs, path::Path};
+
+use mailrook_imap_client::StoreMode;
+use mailrook_migrate_mailbox::Grantee;
+use mailrook_store_api::shard::{AccountOperation, MailboxRef};
+use mailrook_tests::old_server::{OldServer as Server, OldServerOptions, Software};
+use mailrook_types::Rights;
+
+use super::rig::*;
+use crate::{AccountSync, OldServer, SyncError, SyncItem};
+
+/// Returns a worker that has copied INBOX and the folders `A` and `B`, with two messages each.
+async fn synced(server: &Server) -> (Rig, AccountSync) {
+    let mut rig = Rig::imap_only(server, 0).await;
+    let mut client = rig.old_client().await;
+    append(&mut client, "INBOX", 1..=2).await;
+    for (folder, first) in [("A", 3), ("B", 5)] {
+        client.create(folder.as_bytes(), None).await.unwrap();
+        append(&mut client, folder, [first, first + 1]).await;
+    }
+    let mut worker = rig.worker();
+    assert_eq!(complete(worker.sync().await).copied, 6);
+    (rig, worker)
+}
+
+fn edit(rig: &Rig, edit: impl Fn(&str) -> Option<String> + Send + 'static) {
+    *rig.control.edit.lock() = Some(Box::new(edit));
+}
+
+fn is_list_of(line: &str, folder: &str) -> bool {
+    line.starts_with("* LIST") && line.trim_end().ends_with(&format!(" {folder}"))
+}
+
+#[tokio::test]
+async fn incomplete_answers_delete_nothing() {
+    let server = Server::dovecot(1).unwrap();
+    let (rig, mut worker) = synced(&server).await;
+    let before = rig.here().await;
+
+    edit(&rig, |line| is_list_of(line, "A").then(String::new));
+    let report = worker.final_delta().await.unwrap();
+    assert_eq!(report.failed, 1);
+    assert_eq!(report.failures[0].item, SyncItem::Folder("A".to_owned()));
+
+    edit(&rig, |line| is_list_of(line, "INBOX").then(String::new));
+    assert!(
+        worker
+            .sync()
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("acl_user")
+    );
+
+    edit(&rig, |line| {
+        line.starts_with("* ESEARCH")
+            .then(|| line.replace("ALL 1:2", "ALL 1"))
+    });
+    let report = worker.verify().await.unwrap();
+    assert_eq!(report.failed, 3);
+    assert!(
+        report.failures[0]
+            .reason
+            .contains("only 1 of its 2 messages")
+    );
+
+    edit(&rig, |line| {
+        line.starts_with("* STATUS B")
+            .then(|| line.replace("MESSAGES 2", "MESSAGES 3"))
+    });
+    let report = worker.final_delta().await.unwrap();
+    assert!(
+        report.failures[0]
+            .reason
+            .contains("counts 3 messages, but 2 are here")
+    );
+    assert_eq!(rig.here().await, before);
+
+    edit(&rig, |_| None);
+    assert_eq!(complete(worker.final_delta().await).copied, 0);
+}
+
+#[tokio::test]
+async fn account_that_reappears_empty_deletes_nothing() {
+    let mut server = Server::dovecot(1).unwrap();
+    let (rig, mut worker) = synced(&server).await;
+    let before = rig.here().await;
+    server.kill9().unwrap();
+    fs::remove_dir_all(server.maildir(&server.accounts()[0])).unwrap();
+    server.restart().unwrap();
+    // Within the same second, the new INBOX would get the UIDVALIDITY of the old one.
+    let old = before["INBOX"].validity.to_string();
+    edit(&rig, move |line| Some(line.replace(&old, "7")));
+    assert!(
+        matches!(worker.sync().await, Err(SyncError::Refused(text)) if text.contains("is empty"))
+    );
+    assert_eq!(rig.here().await, before);
+}
+
+#[tokio::test]
+async fn verification_finds_folders_that_swapped_names_under_one_uidvalidity() {
+    let server = Server::dovecot(1).unwrap();
+    let (rig, mut worker) = synced(&server).await;
+    let (there, mut client) = (rig.there().await, rig.old_client().await);
+    let (a, b) = (
+        there["A"].validity.to_string(),
+        there["B"].validity.to_string(),
+    );
+    edit(&rig, move |line| Some(line.replace(&b, &a)));
+    complete(worker.sync().await);
+    for (from, to) in [("A", "C"), ("B", "A"), ("C", "B")] {
+        client.rename(from.as_bytes(), to.as_bytes()).await.unwrap();
+    }
+    assert_eq!(complete(worker.verify().await).copied, 4);
+    assert_eq!(contents(&rig.here().await), contents(&rig.there().await));
+}
+
+#[tokio::test]
+async fn new_uidvalidity_after_the_cutover_duplicates_nothing() {
+    let mut server = Server::dovecot(1).unwrap();
+    let (rig, mut worker) = synced(&server).await;
+    complete(worker.final_delta().await);
+    append(&mut rig.old_client().await, "A", [7]).await;
+    server.kill9().unwrap();
+    remove_indexes(&server.maildir(&server.accounts()[0]).join(".A"));
+    remove_indexes(&server.maildir(&server.accounts()[0]).join(".B"));
+    server.restart().unwrap();
+    assert_ne!(
+        rig.there().await["A"].validity,
+        rig.here().await["A"].validity
+    );
+    assert_eq!(complete(worker.fetch_stragglers().await).copied, 1);
+    complete(worker.sync_back().await);
+    assert_eq!(contents(&rig.there().await), contents(&rig.here().await));
+    assert_eq!(rig.folder("A").await.messages, 3);
+}
+
+fn remove_indexes(folder: &Path) {
+    for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
+        if entry.file_name().to_string_lossy().starts_with("dovecot") {
+            fs::remove_file(entry.path()).unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn message_that_the_old_server_refuses_keeps_its_original_there() {
+    let mut options = OldServerOptions::new(Software::Dovecot, 1);
+    options.more = "protocol imap {\n mail_plugins = acl quota\n}\nplugin {\n quota = maildir\n quota_rule = *:messages=6\n}\n".to_owned();
+    let server = Server::start(options).unwrap();
+    let (rig, mut worker) = synced(&server).await;
+    complete(worker.final_delta().await);
+    worker.release().await.unwrap();
+    let mailbox = rig.folder("A").await.id;
+    let to = MailboxRef::Name(name("Drafts"));
+    rig.execute(AccountOperation::Copy {
+        mailbox,
+        uids: uids(&[1]),
+        to,
+        remove_originals: true,
+    })
+    .await
+    .unwrap();
+    rig.execute(AccountOperation::Remove {
+        mailbox,
+        uids: uids(&[2]),
+    })
+    .await
+    .unwrap();
+    let report = worker.sync_back().await.unwrap();
+    assert_eq!(report.failed, 1, "{report:?}");
+    assert!(
+        report.failures[0].reason.contains("Quota exceeded"),
+        "{report:?}"
+    );
+    assert_eq!(
+        rig.there().await["A"].messages.keys().collect::<Vec<_>>(),
+        [&1]
+    );
+    // Expunging the deleted message has made room.
+    complete(worker.sync_back().await);
+    assert_eq!(contents(&rig.there().await), contents(&rig.here().await));
+}
+
+#[tokio::test]
+async fn acl_and_script_without_an_equivalent_are_named() {
+    let server = Server::dovecot(2).unwrap();
+    let mut rig = Rig::new(&server, 0).await;
+    let mut client = rig.old_client().await;
+    append(&mut client, "INBOX", [1]).await;
+    client.select(b"INBOX").await.unwrap();
+    client
+        .store(&uids(&[1]), StoreMode::Add, &strings(&["odd"]))
+        .await
+        .unwrap();
+    let entries = [
+        ("anyone", "lrt"),
+        ("-user2@example.test", "r"),
+        ("$staff", "lr"),
+        ("gone@example.test", "lr"),
+    ];
+    for (identifier, rights) in entries {
+        client.set_acl(b"INBOX", identifier, rights).await.unwrap();
+    }
+    let mut sieve = rig.direct.managesieve().await.unwrap().unwrap();
+    sieve.put("good", b"keep;\r\n").await.unwrap();
+    let home = server.maildir(&server.accounts()[0]);
+    fs::write(
+        home.with_file_name("sieve").join("bad.sieve"),
+        "nonsense;\n",
+    )
+    .unwrap();
+    edit(&rig, |line| Some(line.replace("odd", "\\Indexed")));
+
+    let report = rig.worker().sync().await.unwrap();
+    let failed: Vec<_> = report
+        .failures
+        .iter()
+        .map(|failure| &failure.item)
+        .collect();
+    assert_eq!(failed, [&SyncItem::Script("bad".to_owned())]);
+    assert_eq!(
+        rig.stores
+            .sieve
+            .list(rig.account)
+            .await
+            .unwrap()
+            .scripts
+            .len(),
+        1
+    );
+    let notes = format!("{:?}", report.notes);
+    for text in [
+        "$staff is left out",
+        "gone@example.test is left out",
+        "denied to user2",
+        "keyword Indexed",
+    ] {
+        assert!(notes.contains(text), "{notes}");
+    }
+    let acl = rig.mail().acl(&rig.folder("INBOX").await).await.unwrap();
+    assert_eq!(acl, [(Grantee::Anyone, Rights::parse("lt").unwrap())]);
+    assert_eq!(rig.here().await["INBOX"].messages[&1].flags, ["Indexed"]);
+}

@@ -1,0 +1,223 @@
+//! Gmail's labels, Microsoft 365's throttling, and messages that cannot be fetched.
+
+use std::time::Duration;
+
+use mailrook_imap_client::mock::{Breakage, MockServer};
+use mailrook_store_api::shard::{AccountOperation, MailboxRef};
+use mailrook_types::SpecialUse;
+use tokio::time::Instant;
+
+use super::rig::*;
+use crate::{OldServerEndpoints, SyncError, SyncItem};
+
+async fn rig(server: &MockServer) -> Rig {
+    Rig::with(OldServerEndpoints {
+        imap: server.endpoint(),
+        pop3: None,
+        managesieve: None,
+        login: server.login(USER),
+    })
+    .await
+}
+
+fn add(server: &MockServer, folders: &[&str], n: u32) -> u64 {
+    server.account(USER, |account| {
+        account.add(folders, body(n).as_bytes(), &[])
+    })
+}
+
+#[track_caller]
+fn assert_holds(here: &Snapshot, expected: &[(&str, &[u32])]) {
+    let bodies = |messages: Vec<&Message>| {
+        messages
+            .iter()
+            .map(|message| message.body.clone())
+            .collect::<Vec<_>>()
+    };
+    let found: Vec<_> = contents(here)
+        .into_iter()
+        .map(|(name, messages)| (name, bodies(messages)))
+        .collect();
+    let expected = expected
+        .iter()
+        .map(|(name, numbers)| (*name, numbers.iter().copied().map(body).collect::<Vec<_>>()));
+    assert_eq!(found, expected.collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn gmail_message_is_downloaded_once_and_filed_by_its_labels() {
+    let gmail = MockServer::gmail().await;
+    let first = add(&gmail, &["INBOX", "Work", "\\Sent"], 1);
+    let second = add(&gmail, &[], 2);
+    add(&gmail, &["\\Important"], 3);
+    add(&gmail, &["\\Junk"], 4);
+    let mut rig = rig(&gmail).await;
+    let mut worker = rig.worker();
+    assert_eq!(worker.survey().await.unwrap().report.messages, 6);
+    complete(worker.sync().await);
+    assert_eq!(gmail.counters().bodies, 4);
+    let expected: [(&str, &[u32]); 5] = [
+        ("Archive", &[2, 3]),
+        ("INBOX", &[1]),
+        ("Work", &[1]),
+        ("[Gmail]/Gesendet", &[1]),
+        ("[Gmail]/Spam", &[4]),
+    ];
+    assert_holds(&rig.here().await, &expected);
+    assert_eq!(
+        rig.folder("[Gmail]/Gesendet").await.special_use,
+        Some(SpecialUse::Sent)
+    );
+
+    gmail.account(USER, |account| account.set_folders(first, &[]));
+    gmail.account(USER, |account| account.set_folders(second, &["Work"]));
+    complete(worker.final_delta().await);
+    assert_holds(
+        &rig.here().await,
+        &[("Archive", &[1, 3]), ("Work", &[2]), ("[Gmail]/Spam", &[4])],
+    );
+
+    add(&gmail, &["INBOX"], 5);
+    add(&gmail, &[], 6);
+    assert_eq!(complete(worker.fetch_stragglers().await).copied, 2);
+    let here = rig.here().await;
+    assert_holds(
+        &here,
+        &[
+            ("Archive", &[1, 3, 6]),
+            ("INBOX", &[5]),
+            ("Work", &[2]),
+            ("[Gmail]/Spam", &[4]),
+        ],
+    );
+}
+
+#[tokio::test]
+async fn gmail_download_limit_ends_the_pass_and_keeps_its_progress() {
+    let gmail = MockServer::gmail().await;
+    for n in 1..=5 {
+        add(&gmail, &["INBOX"], n);
+    }
+    gmail.limit_download(Some(2 * body(1).len() as u64 + 1));
+    let mut rig = rig(&gmail).await;
+    assert!(matches!(
+        rig.worker().sync().await,
+        Err(SyncError::Throttled { .. })
+    ));
+    assert_eq!(rig.folder("INBOX").await.messages, 2);
+    gmail.limit_download(None);
+    assert_eq!(complete(rig.worker().sync().await).copied, 3);
+}
+
+#[tokio::test]
+async fn microsoft_throttling_and_expired_tokens_only_delay() {
+    let microsoft = MockServer::microsoft365().await;
+    add(&microsoft, &["INBOX"], 1);
+    add(&microsoft, &["Calendar"], 2);
+    let wait = Duration::from_millis(20);
+    // The pause begins at each command of a pass in turn.
+    for commands in 0..24 {
+        let mut rig = rig(&microsoft).await;
+        let throttled = microsoft.counters().throttled;
+        microsoft.throttle(commands, wait);
+        let mut worker = rig.worker();
+        complete(worker.sync().await);
+        assert!(microsoft.counters().throttled > throttled);
+        microsoft.expire_tokens();
+        let report = complete(worker.final_delta().await);
+        assert!(
+            report
+                .notes
+                .iter()
+                .any(|note| note.item == SyncItem::Folder("Calendar".to_owned()))
+        );
+        assert_holds(&rig.here().await, &[("INBOX", &[1])]);
+    }
+}
+
+#[tokio::test]
+async fn bad_messages_are_named_and_retried_and_stop_nothing() {
+    let server = MockServer::microsoft365().await;
+    let ids: Vec<_> = (1..=9).map(|n| add(&server, &["INBOX"], n)).collect();
+    let breakages = [
+        Breakage::Nil,
+        Breakage::Disconnect,
+        Breakage::Empty,
+        Breakage::Refuse,
+    ];
+    let set = |at: usize, breakage| {
+        server.account(USER, |account| {
+            account.change(ids[at], |message| message.breakage = breakage)
+        })
+    };
+    for (at, breakage) in [1, 3, 5, 7].into_iter().zip(breakages) {
+        set(at, Some(breakage));
+    }
+    let mut rig = rig(&server).await;
+    let mut worker = rig.worker();
+    let report = worker.sync().await.unwrap();
+    let failed: Vec<_> = report
+        .failures
+        .iter()
+        .map(|failure| failure.item.to_string())
+        .collect();
+    assert_eq!(
+        failed,
+        [2, 4, 6, 8].map(|uid| format!("UID {uid} in \"INBOX\""))
+    );
+    assert_holds(&rig.here().await, &[("INBOX", &[1, 3, 5, 7, 9])]);
+
+    set(1, None);
+    assert_eq!(worker.final_delta().await.unwrap().failed, 3);
+    assert_eq!(rig.here().await["INBOX"].messages[&2].body, body(2));
+
+    // After a forced cutover the others are stragglers, and a rollback leaves those alone that fail.
+    set(3, None);
+    let report = worker.fetch_stragglers().await.unwrap();
+    assert_eq!((report.copied, report.failed), (1, 2));
+    assert_eq!(rig.here().await["INBOX"].messages[&10].body, body(4));
+    let (mailbox, to) = (
+        rig.folder("INBOX").await.id,
+        MailboxRef::Name(name("Archive")),
+    );
+    rig.execute(AccountOperation::Copy {
+        mailbox,
+        uids: uids(&[1]),
+        to,
+        remove_originals: true,
+    })
+    .await
+    .unwrap();
+    complete(worker.sync_back().await);
+    let there = |folder: &str| {
+        server
+            .account(USER, |account| account.contents(folder))
+            .into_iter()
+            .map(|(uid, _)| uid)
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(
+        (there("INBOX"), there("Archive")),
+        (vec![2, 3, 5, 6, 7, 8, 9, 11], vec![2])
+    );
+}
+
+#[tokio::test]
+async fn rate_limit_slows_the_copy_but_not_the_last_delta() {
+    let server = MockServer::microsoft365().await;
+    add(&server, &["INBOX"], 1);
+    let mut rig = rig(&server).await;
+    let mut worker = rig.worker();
+    worker.survey().await.unwrap();
+    rig.options.rate_limit.set(Some(body(1).len() as u64));
+    let start = Instant::now();
+    complete(worker.sync().await);
+    assert!(start.elapsed() >= Duration::from_secs(1));
+    // At this rate the message would take days.
+    server.account(USER, |account| {
+        account.add(&["INBOX"], &[b'x'; 1 << 18], &[])
+    });
+    rig.options.rate_limit.set(Some(1));
+    let delta = tokio::time::timeout(Duration::from_secs(60), worker.final_delta());
+    assert_eq!(complete(delta.await.unwrap()).copied, 1);
+}

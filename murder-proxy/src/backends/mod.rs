@@ -1,0 +1,167 @@
+//! Proxy for users who live at external back ends.
+//!
+//! A session authenticates as usual until the directory names a back end. [`ExternalBackends`] then
+//! logs in there, and `relay` copies bytes for the rest of the session. `health` checks the back
+//! ends in the background, with the probes of `probe`.
+
+mod connector;
+mod health;
+mod password_check;
+mod probe;
+mod relay;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
+
+use futures::future::BoxFuture;
+use mailrook_auth::{ForwardedLogin, LoginFailure};
+use mailrook_imap_client::{ClientError, Login, Origin};
+use mailrook_imap_server::{BackendProxy, BackendSession, ProxiedClient};
+use mailrook_net::{PeerAddress, client_prefix_of};
+use mailrook_store_api::meta::BackendRecord;
+use mailrook_types::Address;
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+pub use connector::BackendConnector;
+use health::{BackendHealth, LoginOutcome};
+pub use probe::{check_backend, check_backend_login};
+use relay::Relay;
+
+/// Time for a login at a back end. Dovecot delays a refusal by up to 15 seconds.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Maximum number of logins of one user and client address that wait for a back end. This ends a
+/// loop of proxies that pass on no TTL.
+const PENDING_LOGINS_MAX: usize = 32;
+
+/// User, and the prefix of the client's address.
+type LoginSource = (Address, Option<IpAddr>);
+
+/// A node's proxy to all back ends, and its view of their health.
+#[derive(Debug, Default)]
+pub struct ExternalBackends {
+    health: BackendHealth,
+    connectors: Mutex<HashMap<String, (u64, Arc<BackendConnector>)>>,
+    pending_logins: Mutex<HashMap<LoginSource, usize>>,
+}
+
+/// Counts a login in [`ExternalBackends::pending_logins`] until it is dropped.
+struct PendingLogin<'a>(&'a ExternalBackends, LoginSource);
+
+impl BackendProxy for ExternalBackends {
+    fn log_in<'a>(
+        &'a self,
+        login: &'a ForwardedLogin,
+        client: ProxiedClient,
+    ) -> BoxFuture<'a, Result<Box<dyn BackendSession>, LoginFailure>> {
+        Box::pin(async move {
+            let backend = &login.backend.backend.name;
+            let source = (
+                login.address.clone(),
+                client.peer.ip().map(client_prefix_of),
+            );
+            let pending = PendingLogin::admit(self, source).filter(|_| client.ttl > 1);
+            let result = match pending {
+                Some(_pending) => timeout(LOGIN_TIMEOUT, self.connect(login, client))
+                    .await
+                    .unwrap_or_else(|_| Err(outage("no reply to the login"))),
+                None => Err(outage(
+                    "too many proxies or concurrent logins; the back end may lead back here",
+                )),
+            };
+            let (outcome, result) = match result {
+                Ok(relay) => (
+                    LoginOutcome::Accepted,
+                    Ok(Box::new(relay) as Box<dyn BackendSession>),
+                ),
+                Err(ClientError::LoginRefused(_)) if login.password.is_some() => {
+                    (LoginOutcome::Rejected, Err(LoginFailure::Credentials))
+                }
+                Err(error) => {
+                    tracing::info!(user = %login.address, backend, %error, "cannot pass a login on to its back end");
+                    let outcome = LoginOutcome::Unavailable(error.to_string());
+                    (outcome, Err(LoginFailure::Unavailable))
+                }
+            };
+            self.health.record_login(backend, client.protocol, outcome);
+            result
+        })
+    }
+}
+
+impl ExternalBackends {
+    async fn connect(
+        &self,
+        login: &ForwardedLogin,
+        client: ProxiedClient,
+    ) -> Result<Relay, ClientError> {
+        let connector = self.connector(&login.backend).map_err(outage)?;
+        let credentials = match &login.password {
+            Some(password) => {
+                let password = String::from_utf8_lossy(password.as_sent());
+                Login::password(&login.login_name, &*password)
+            }
+            None => connector.master_login(&login.login_name).ok_or_else(|| {
+                outage(
+                    "the client sent no plaintext password, and the back end has no master login",
+                )
+            })?,
+        };
+        let origin = match client.peer {
+            PeerAddress::Tcp { address, local } => Some(Origin {
+                client: address,
+                server: local,
+                session_id: client.session.to_string(),
+                ttl: u32::from(client.ttl - 1),
+            }),
+            PeerAddress::Unix => None,
+        };
+        let logged_in = connector.log_in(client.protocol, &credentials, origin);
+        let (connection, capabilities) = logged_in.await?;
+        Ok(Relay::new(connection, &capabilities))
+    }
+
+    /// Returns the connector for the current settings of a back end. It is kept for its TLS sessions
+    /// and tokens.
+    pub fn connector(&self, record: &BackendRecord) -> Result<Arc<BackendConnector>, String> {
+        let name = &record.backend.name;
+        if let Some((epoch, connector)) = self.connectors.lock().get(name)
+            && *epoch == record.epoch
+        {
+            return Ok(Arc::clone(connector));
+        }
+        let connector = Arc::new(BackendConnector::new(record.backend.clone())?);
+        let entry = (record.epoch, Arc::clone(&connector));
+        self.connectors.lock().insert(name.clone(), entry);
+        Ok(connector)
+    }
+}
+
+impl PendingLogin<'_> {
+    fn admit(backends: &ExternalBackends, source: LoginSource) -> Option<PendingLogin<'_>> {
+        let mut pending = backends.pending_logins.lock();
+        let count = pending.entry(source.clone()).or_default();
+        (*count < PENDING_LOGINS_MAX).then(|| {
+            *count += 1;
+            PendingLogin(backends, source)
+        })
+    }
+}
+
+impl Drop for PendingLogin<'_> {
+    fn drop(&mut self) {
+        let mut pending = self.0.pending_logins.lock();
+        match pending.get_mut(&self.1) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => {
+                pending.remove(&self.1);
+            }
+        }
+    }
+}
+
+fn outage(text: impl Into<String>) -> ClientError {
+    ClientError::Temporary(text.into())
+}

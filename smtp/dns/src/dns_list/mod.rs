@@ -1,7 +1,0 @@
-//! DNS block and allow lists (RFC 5782), and the confirmed reverse name of an address.
-
-mod dnsbl;
-mod reverse_dns;
-
-pub use dnsbl::{DnsList, DnsListError, DnsListStatus, check_address, check_domain};
-pub use reverse_dns::{NAMES_MAX, ReverseDnsStatus, check_reverse_dns, reverse_query_name};

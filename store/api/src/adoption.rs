@@ -1,0 +1,110 @@
+//! Writing and reading mail that is adopted from another server or from files.
+
+use std::sync::Arc;
+
+use mailrook_mailbox::{
+    AccountOperation, AdoptionAnswer, AdoptionChange, AdoptionOperation, AdoptionQuery,
+    AppendBatch, BodySource, LEVEL_ADOPTION, MailboxRef, MailboxStatus, NewMessage,
+    ReplacementMessage, ShardAnswer, ShardQuery, StoredUidl, UidChoice,
+};
+use mailrook_types::{
+    AccountId, Flags, MailboxId, MailboxName, ModSeq, Timestamp, Uid, UidValidity,
+};
+
+use crate::{Mailstore, PreparedMessage, StoreError, mailstore::none_if_absent, unexpected_reply};
+
+/// Messages to adopt into one mailbox.
+#[derive(Clone, Debug)]
+pub struct AdoptionRequest {
+    /// Fencing token of the migration; `None` for an import.
+    pub token: Option<u64>,
+    /// Target mailbox.
+    pub mailbox: MailboxRef,
+    /// UIDVALIDITY that the mailbox must have.
+    pub uid_validity: UidValidity,
+    /// Messages in order, each with its flags and INTERNALDATE.
+    pub messages: Vec<(UidChoice, Arc<PreparedMessage>, Flags, Timestamp)>,
+}
+
+impl AdoptionRequest {
+    /// Returns the operation that adopts the messages, given their form in a command.
+    pub fn to_operation(&self, messages: ReplacementMessage) -> AccountOperation {
+        let change = AdoptionChange::AddMessages {
+            messages,
+            uid_validity: self.uid_validity,
+            uids: self.messages.iter().map(|(uid, ..)| *uid).collect(),
+        };
+        let token = self.token;
+        AccountOperation::Adopt(AdoptionOperation { token, change })
+    }
+
+    /// Returns the operation with all bodies inline.
+    pub(crate) fn to_inline_operation(&self) -> AccountOperation {
+        let messages = self.messages.iter();
+        let messages = messages.map(|(_, message, flags, date)| NewMessage {
+            body: message.to_new_body(BodySource::Inline(message.chunks().to_vec())),
+            prefix: Vec::new(),
+            internal_date: *date,
+            flags: flags.clone(),
+        });
+        self.to_operation(ReplacementMessage::Carried(AppendBatch {
+            mailbox: self.mailbox.clone(),
+            messages: messages.collect(),
+        }))
+    }
+}
+
+/// Typed wrappers for queries. They return `None` if the account or the mailbox does not exist.
+impl dyn Mailstore {
+    /// Runs a query about adopted mail. Requires feature level [`LEVEL_ADOPTION`].
+    pub async fn query_adoption(
+        &self,
+        account: AccountId,
+        query: AdoptionQuery,
+    ) -> Result<Option<AdoptionAnswer>, StoreError> {
+        let query = ShardQuery::Adoption { account, query };
+        match self.query(account, query).await? {
+            ShardAnswer::Adoption(answer) => Ok(Some(answer)),
+            other => none_if_absent(other),
+        }
+    }
+
+    /// Returns the counters of INBOX, and the MODSEQ of the last change of a stored UIDL, which is
+    /// zero if the account never had one.
+    pub async fn maildrop_status(
+        &self,
+        account: AccountId,
+    ) -> Result<Option<(MailboxStatus, ModSeq)>, StoreError> {
+        if !self.has_feature_level(LEVEL_ADOPTION).await? {
+            let status = self.status(account, MailboxRef::Name(MailboxName::inbox()));
+            return Ok(status.await?.map(|status| (status, ModSeq::ZERO)));
+        }
+        match self
+            .query_adoption(account, AdoptionQuery::Maildrop)
+            .await?
+        {
+            Some(AdoptionAnswer::Maildrop {
+                status,
+                uidls_modseq,
+            }) => Ok(Some((status, uidls_modseq))),
+            Some(other) => Err(unexpected_reply(&other)),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns the next page of stored UIDLs after a UID, ascending; empty after the last page.
+    /// Requires feature level [`LEVEL_ADOPTION`].
+    pub async fn uidls(
+        &self,
+        account: AccountId,
+        mailbox: MailboxId,
+        after: Option<Uid>,
+    ) -> Result<Option<Vec<StoredUidl>>, StoreError> {
+        let query = AdoptionQuery::Uidls(mailbox, after);
+        match self.query_adoption(account, query).await? {
+            Some(AdoptionAnswer::Uidls(uidls)) => Ok(Some(uidls)),
+            Some(other) => Err(unexpected_reply(&other)),
+            None => Ok(None),
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! Queue of outgoing mail on a real node whose groups lose every second reply: messages are queued once, and sent ones
+//! are gone.
+
+use std::{sync::Arc, time::Duration};
+
+use mailrook_mailbox::{
+    ClaimedDeliveryJob, DeduplicationKey, DeliveryJobReport, JobClaimRequest, JobReportOutcome,
+    LEVEL_IRREGULAR_ADDRESSES, LEVEL_QUEUE, NewDeliveryJob, QueuedEnvelope, QueuedMessageOrigin,
+    QueuedRecipient, TransportRequirements,
+};
+use mailrook_store_api::{
+    EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, PreparedMessage, StoreError,
+};
+use mailrook_store_client::StoreClient;
+use mailrook_types::{Address, ReversePath, ShardId, StoreClientId, Timestamp};
+
+use crate::client::{
+    exactly_once::forgetful_client,
+    rig::{message, open, raise_level},
+};
+
+fn mail(message: &Arc<PreparedMessage>, to: &[&str]) -> OutgoingMessage {
+    let job = |text: &&str| {
+        let address = Address::parse_lenient(text).unwrap();
+        NewDeliveryJob {
+            destination: address.domain.clone(),
+            recipients: vec![QueuedRecipient {
+                address,
+                original_recipient: None,
+                notify: None,
+                last_diagnostic: None,
+            }],
+            due: None,
+        }
+    };
+    OutgoingMessage {
+        envelope: QueuedEnvelope {
+            reverse_path: ReversePath::Address(Address::parse("sender@example.test").unwrap()),
+            prefix: b"Received: here\r\n".to_vec(),
+            envid: None,
+            return_full: None,
+            requirements: TransportRequirements::default(),
+            account: None,
+            origin: QueuedMessageOrigin::Submission,
+            log_id: "id".to_owned(),
+            received: Timestamp::now(),
+            expires: Timestamp::now().saturating_add(Duration::from_secs(86_400)),
+        },
+        message: Arc::clone(message),
+        jobs: to.iter().map(job).collect(),
+    }
+}
+
+fn wish() -> JobClaimRequest {
+    JobClaimRequest {
+        runner: StoreClientId(77),
+        lease_ms: 60_000,
+        limit: 100,
+        per_destination_max: 100,
+    }
+}
+
+fn delivered(claim: mailrook_mailbox::JobClaimId, job: &ClaimedDeliveryJob) -> JobReportWithDsn {
+    JobReportWithDsn {
+        report: DeliveryJobReport {
+            job: job.id,
+            claim,
+            delivered: job.recipients.iter().map(|(place, _)| *place).collect(),
+            failed: Vec::new(),
+            deferred: Vec::new(),
+            retry_at: Timestamp(0),
+            delay_dsn_sent: false,
+            dsn: None,
+            destination_backoff_until: None,
+        },
+        dsn: None,
+        other_reports: Vec::new(),
+    }
+}
+
+/// Number of messages in all shards.
+async fn messages(client: &StoreClient) -> u64 {
+    let mut messages = 0;
+    for shard in client.shards().await.unwrap() {
+        messages += client.summary(shard).await.unwrap().messages;
+    }
+    messages
+}
+
+/// Reads a queued message back.
+async fn octets(client: &StoreClient, shard: ShardId, job: &ClaimedDeliveryJob) -> Vec<u8> {
+    let mut octets = Vec::new();
+    for number in 0.. {
+        let chunks = client
+            .read_body_chunks(shard, job.hash, number, 1)
+            .await
+            .unwrap();
+        match chunks.unwrap().pop() {
+            Some(chunk) => octets.extend(mailrook_store_api::decompress_chunk(chunk).unwrap()),
+            None => break,
+        }
+    }
+    octets
+}
+
+#[tokio::test]
+async fn a_message_is_queued_once_and_claimed_on_its_shard() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = open(dir.path()).await;
+    let client = forgetful_client(&node).await;
+    let key = Some(DeduplicationKey([5; 32]));
+    let to = ["a@one.test", "b@two.test"];
+    let text = message("to others");
+    let early = client.enqueue(mail(&text, &to), key, None).await;
+    assert!(
+        matches!(&early, Err(StoreError::Unavailable(why)) if why.contains("feature level 8")),
+        "{early:?}"
+    );
+    raise_level(&client, LEVEL_QUEUE).await;
+    let queued = client.enqueue(mail(&text, &to), key, None).await.unwrap();
+    assert!(queued.message.is_some());
+    let again = client.enqueue(mail(&text, &to), key, None).await.unwrap();
+    assert_eq!((again.message, again.shard), (None, queued.shard));
+    assert_eq!(messages(&client).await, 1);
+    // Older programs cannot read that address.
+    let odd = ["a@mail_out.test"];
+    let early = client.enqueue(mail(&text, &odd), None, None).await;
+    assert!(
+        matches!(&early, Err(StoreError::Unavailable(why)) if why.contains("feature level 9")),
+        "{early:?}"
+    );
+    // The sender has received the acknowledgement: the same bytes are another message.
+    client
+        .confirm_enqueue_acks(queued.confirmations)
+        .await
+        .unwrap();
+    let other = client.enqueue(mail(&text, &to), key, Some(wish())).await;
+    let EnqueueReceipt { claimed, shard, .. } = other.unwrap();
+    assert_eq!(messages(&client).await, 2);
+    assert!(client.next_claim_time(shard).await.unwrap().unwrap() <= Timestamp::now());
+    let mut jobs: Vec<_> = claimed
+        .into_iter()
+        .map(|claimed| (claimed.claim.unwrap(), claimed.jobs))
+        .collect();
+    // Jobs claimed by commands without an answer are taken; these are the rest.
+    let rest = client.claim_jobs(shard, wish()).await.unwrap();
+    jobs.extend(rest.claim.map(|claim| (claim, rest.jobs)));
+    for (claim, jobs) in jobs {
+        for job in &jobs {
+            assert_eq!(
+                octets(&client, shard, job).await,
+                b"Subject: to others\r\n\r\nto others\r\n"
+            );
+            let lost = client
+                .renew_claims(shard, StoreClientId(77), vec![claim], 60_000)
+                .await;
+            assert_eq!(lost.unwrap(), []);
+            let outcomes = client
+                .report_jobs(shard, vec![delivered(claim, job)])
+                .await
+                .unwrap();
+            assert!(matches!(
+                outcomes[..],
+                [JobReportOutcome::Applied | JobReportOutcome::JobNotFound]
+            ));
+        }
+    }
+    raise_level(&client, LEVEL_IRREGULAR_ADDRESSES).await;
+    let queued = client.enqueue(mail(&text, &odd), None, None).await.unwrap();
+    let summary = client.summary(queued.shard).await.unwrap();
+    let destinations = summary.destinations.iter();
+    let names: Vec<_> = destinations.map(|at| at.destination.as_str()).collect();
+    assert!(names.contains(&"mail_out.test"), "{names:?}");
+    node.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_large_message_goes_ahead_in_chunks_and_so_does_a_large_report() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = open(dir.path()).await;
+    let client = crate::client::rig::client_of(
+        node.groups().map(|group| (group.shard(), group)).collect(),
+        mailrook_store_client::StoreClientOptions::default(),
+    )
+    .await;
+    raise_level(&client, LEVEL_QUEUE).await;
+    // Random bytes, so that compression does not shorten the message.
+    let noise: Vec<u8> = (0..700_000u32)
+        .flat_map(|n| n.wrapping_mul(2_654_435_761).to_le_bytes())
+        .map(|byte| byte | 0x80)
+        .collect();
+    let large = Arc::new(PreparedMessage::new(&noise).unwrap());
+    let queued = client.enqueue(mail(&large, &["a@one.test"]), None, Some(wish()));
+    let queued = queued.await.unwrap();
+    let (shard, claimed) = (queued.shard, queued.claimed.unwrap());
+    let job = &claimed.jobs[0];
+    assert_eq!(octets(&client, shard, job).await, noise);
+    let claim = claimed.claim.unwrap();
+    let mut failed = delivered(claim, job);
+    failed.report.failed = std::mem::take(&mut failed.report.delivered);
+    let mut report = noise.clone();
+    report[0] = 0x81;
+    let report = Arc::new(PreparedMessage::new(&report).unwrap());
+    failed.dsn = Some(mail(&report, &["sender@example.test"]));
+    let outcomes = client.report_jobs(shard, vec![failed]).await.unwrap();
+    assert_eq!(outcomes, [JobReportOutcome::Applied]);
+    let next = client.claim_jobs(shard, wish()).await.unwrap();
+    assert_eq!(next.jobs[0].destination.as_str(), "example.test");
+    assert_eq!(octets(&client, shard, &next.jobs[0]).await[0], 0x81);
+    assert_eq!(messages(&client).await, 1);
+    node.shutdown().await;
+}

@@ -1,0 +1,4 @@
+//! Tests of this crate's public interface, in one binary to save compiling and linking.
+
+mod client;
+mod survival;

@@ -1,0 +1,216 @@
+//! Simulation of a whole cluster in one process, determined by a seed: real nodes with their groups, controllers and
+//! clients on a simulated network, disks and clocks.
+//!
+//! A failure prints its seed: `MAILROOK_SIM_SEED=7` repeats it, and `MAILROOK_SIM_SEEDS=1000` tries that many.
+//! `RUST_LOG=mailrook=debug,openraft=info` prints a log.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+#![allow(clippy::print_stdout, reason = "a test says how it went")]
+
+mod boot;
+mod chance;
+mod copies;
+mod disk;
+mod faults;
+mod front;
+mod host;
+mod invariants;
+mod ledger;
+mod network;
+mod partial_partitions;
+mod run;
+mod tables;
+mod watch;
+mod world;
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::Instant,
+};
+
+use front::Retry;
+use mailrook_cluster::FaultInjection;
+use run::{NodeTraffic, Scenario, measure_traffic, run, run_clock_jumps, run_old_copy};
+
+/// Default number of seeds: one for each size of cluster and number of shards. `test --long` raises it to 1,000.
+const SEEDS: u64 = 8;
+
+/// Number of seeds within which each injected bug must be found.
+const CAUGHT_WITHIN: u64 = 20;
+
+fn number(name: &str) -> Option<u64> {
+    std::env::var(name).ok()?.parse().ok()
+}
+
+fn log() {
+    // An earlier test may have set it up.
+    let _ = tracing_subscriber::fmt()
+        .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
+        .with_timer(host::Moment)
+        .with_test_writer()
+        .try_init();
+}
+
+fn sound(seed: u64) -> Scenario {
+    Scenario {
+        seed,
+        injected_fault: None,
+        retry: Retry::Never,
+    }
+}
+
+/// Runs one seed.
+fn try_seed(seed: u64) -> Result<(), String> {
+    let begun = Instant::now();
+    let evidence = run(sound(seed))
+        .map_err(|broken| format!("repeat with MAILROOK_SIM_SEED={seed}: {broken}"))?;
+    println!(
+        "seed {seed}: {} s simulated in {:?}, {} messages, {} of {} appends acknowledged, {} reads",
+        evidence.simulated_ms / 1000,
+        begun.elapsed(),
+        evidence.messages,
+        evidence.ledger.acknowledged_count(),
+        evidence.ledger.appends.len(),
+        evidence.ledger.reads.len(),
+    );
+    Ok(())
+}
+
+#[test]
+fn the_invariants_hold_under_all_faults() {
+    log();
+    if let Some(seed) = number("MAILROOK_SIM_SEED") {
+        return try_seed(seed).unwrap();
+    }
+    let seeds = number("MAILROOK_SIM_SEEDS").unwrap_or(SEEDS);
+    let next = AtomicU64::new(1);
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let broken = std::thread::scope(|scope| {
+        let worker = || {
+            let mut broken = Vec::new();
+            loop {
+                let seed = next.fetch_add(1, Ordering::Relaxed);
+                if seed > seeds {
+                    return broken;
+                }
+                broken.extend(try_seed(seed).err());
+            }
+        };
+        let workers: Vec<_> = (0..threads).map(|_| scope.spawn(worker)).collect();
+        let ended = workers.into_iter().map(|worker| worker.join().unwrap());
+        ended.flatten().collect::<Vec<String>>()
+    });
+    assert!(broken.is_empty(), "{}", broken.join("\n\n"));
+}
+
+#[test]
+fn an_old_copy_of_a_disk_loses_nothing() {
+    log();
+    for seed in 1..=4 {
+        run_old_copy(seed).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
+    }
+}
+
+#[test]
+fn clocks_that_jump_on_all_nodes_leave_no_trace() {
+    log();
+    for seed in 1..=2 {
+        run_clock_jumps(seed).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
+    }
+}
+
+#[test]
+fn a_run_is_a_function_of_its_seed() {
+    for seed in [3, 4] {
+        let trace = || run(sound(seed)).map(|evidence| (evidence.trace, evidence.messages));
+        assert_eq!(trace(), trace(), "seed {seed}");
+    }
+}
+
+/// Sizes of the clusters whose traffic is compared.
+const FEW_NODES: u64 = 4;
+const MANY_NODES: u64 = 8;
+
+/// Largest growth of a node's traffic. Traffic with all others would double. A little more than before is right, as a
+/// session needs fewer messages at a node with a copy: these are three of four nodes, and three of eight.
+const GROWTH_MAX: f64 = 1.2;
+
+/// `MAILROOK_SIM_NODES=3,12,48` prints the traffic of clusters of these sizes instead.
+#[test]
+fn a_node_sends_no_more_in_a_larger_cluster() {
+    log();
+    let measure = |nodes: u64| {
+        let traffic = measure_traffic(1, nodes).unwrap_or_else(|error| panic!("{nodes}: {error}"));
+        println!("{nodes} nodes, per node and second: {traffic}");
+        traffic
+    };
+    if let Ok(sizes) = std::env::var("MAILROOK_SIM_NODES") {
+        for nodes in sizes.split(',') {
+            measure(nodes.parse().unwrap());
+        }
+        return;
+    }
+    let (few, many) = (measure(FEW_NODES), measure(MANY_NODES));
+    for (name, value) in NodeTraffic::VALUES {
+        let growth = value(&many) / value(&few);
+        assert!(growth <= GROWTH_MAX, "{name}: {growth:.2} times as much");
+    }
+}
+
+/// Tries seeds until one breaks `invariant`, as the injected bug must.
+fn caught(injected_fault: Option<FaultInjection>, retry: Retry, invariant: &str) {
+    let broken = (1..=CAUGHT_WITHIN).find_map(|seed| {
+        let scenario = Scenario {
+            seed,
+            injected_fault,
+            retry,
+        };
+        let broken = run(scenario).err()?;
+        println!("seed {seed}: {broken}");
+        broken.contains(invariant).then_some(seed)
+    });
+    assert!(
+        broken.is_some(),
+        "{injected_fault:?}, {retry:?}: {CAUGHT_WITHIN} seeds do not break {invariant}"
+    );
+}
+
+#[test]
+fn acknowledging_before_a_quorum_is_caught() {
+    let injected_fault = Some(FaultInjection::AckBeforeQuorum);
+    caught(
+        injected_fault,
+        Retry::Never,
+        "no_acknowledged_command_is_lost",
+    );
+}
+
+#[test]
+fn forgetting_the_operation_id_is_caught() {
+    caught(None, Retry::UnderANewId, "each_operation_once");
+}
+
+#[test]
+fn reading_without_a_barrier_is_caught() {
+    let injected_fault = Some(FaultInjection::ReadWithoutBarrier);
+    caught(injected_fault, Retry::Never, "reads_are_linearizable");
+}
+
+#[test]
+fn forgetting_a_vote_is_caught() {
+    caught(
+        Some(FaultInjection::ForgetVote),
+        Retry::Never,
+        "votes_never_go_back",
+    );
+}
+
+#[test]
+fn cutting_the_log_too_early_is_caught() {
+    // The node's own check of its log finds it, before anything is started on it.
+    caught(
+        Some(FaultInjection::CutUnflushed),
+        Retry::Never,
+        "the Raft log was purged up to",
+    );
+}

@@ -1,0 +1,255 @@
+//! Adoption of mail from another server or from files, with its UIDs, UIDVALIDITY and POP3 UIDLs:
+//! operations, replies and queries. The rules of [`crate::command`] for new variants apply.
+//!
+//! Every operation is idempotent, so that any process can resume an import or a migration.
+
+use std::fmt;
+
+use mailrook_types::{
+    Flags, Keyword, MailboxId, MailboxName, ModSeq, Rights, SpecialUse, Uid, UidSet, UidValidity,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{AclEntry, AclGrantee, MailboxStatus, ReplacementMessage};
+
+/// Feature level since which mail can be adopted.
+pub const LEVEL_ADOPTION: u32 = 13;
+
+/// Claim of a migration's worker on an account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MigrationFence {
+    /// Fencing token. Only the worker with the highest one may write.
+    pub token: u64,
+    /// True while the account's home is elsewhere: nobody else changes its mailboxes, and other
+    /// users do not see them.
+    pub is_exclusive: bool,
+}
+
+/// Operation of an import or a migration.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdoptionOperation {
+    /// Fencing token of the migration; `None` for an import.
+    pub token: Option<u64>,
+    /// The change.
+    pub change: AdoptionChange,
+}
+
+/// Change that an import or a migration makes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AdoptionChange {
+    /// Stores the operation's token as the account's fence. Refused if the stored token is higher,
+    /// or is the same and has given up exclusivity that this claim would take again.
+    Claim {
+        /// See [`MigrationFence::is_exclusive`].
+        is_exclusive: bool,
+    },
+    /// Creates a mailbox if it is missing, and adopts the source's numbers if no UID can then name
+    /// two messages. Answered by [`AdoptionReply::Opened`].
+    OpenMailbox {
+        /// Name of the mailbox.
+        name: MailboxName,
+        /// Special use to take over; `None` leaves the mailbox's use as it is.
+        special_use: Option<SpecialUse>,
+        /// Numbers of the source's mailbox, if it has any.
+        numbers: Option<ForeignNumbers>,
+    },
+    /// Raises UIDNEXT to the adopted value.
+    FinishMailbox(MailboxId),
+    /// Replaces a mailbox, even INBOX, with a new one. Requires an exclusive fence.
+    ResetMailbox(MailboxName, MailboxId),
+    /// Deletes a mailbox, if the name still has this ID.
+    DeleteMailbox(MailboxName, MailboxId),
+    /// Renames the first mailbox to the second name.
+    RenameMailbox(MailboxName, MailboxName),
+    /// Subscribes to a name, or with `false` unsubscribes.
+    Subscribe(MailboxName, bool),
+    /// Replaces a grantee's rights to a mailbox.
+    SetAcl(MailboxId, AclGrantee, Rights),
+    /// Adds the messages that are not there yet, regardless of the quota. Answered by
+    /// [`AdoptionReply::Added`].
+    AddMessages {
+        /// The messages and their mailbox.
+        messages: ReplacementMessage,
+        /// UIDVALIDITY that the mailbox must have.
+        uid_validity: UidValidity,
+        /// Choice for each message, in order.
+        uids: Vec<UidChoice>,
+    },
+    /// Replaces the flags of each set of messages. Answered by [`AdoptionReply::FlagsSet`].
+    SetFlags(MailboxId, Vec<(UidSet, Flags)>),
+    /// Expunges messages regardless of their flags.
+    Expunge(MailboxId, UidSet),
+    /// Stores the UIDLs of existing messages.
+    SetUidls(MailboxId, Vec<StoredUidl>),
+}
+
+/// Numbers of a mailbox on another server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForeignNumbers {
+    /// UIDVALIDITY.
+    pub uid_validity: UidValidity,
+    /// UIDNEXT, which must be above every UID that the source has assigned.
+    pub uid_next: Uid,
+    /// HIGHESTMODSEQ; zero if it is unknown.
+    pub highest_modseq: ModSeq,
+}
+
+/// Digest of a message's identity in its source. A mailbox remembers the origins of the messages
+/// that it gave new UIDs for as long as it exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct MessageOrigin(pub [u8; 16]);
+
+impl MessageOrigin {
+    /// Hashes an identity that is the same in every run and differs between the messages that go to
+    /// one mailbox, even identical ones: the source's UIDVALIDITY and UID, the unique part of a
+    /// Maildir file name, or a digest of the content with the number of its occurrence.
+    pub fn new(identity: &[u8]) -> MessageOrigin {
+        let mut hasher = blake3::Hasher::new_derive_key("mailrook message origin 1");
+        let mut digest = [0; 16];
+        hasher.update(identity).finalize_xof().fill(&mut digest);
+        MessageOrigin(digest)
+    }
+}
+
+/// UID that an adopted message is to get.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UidChoice {
+    /// This UID, or the message fails.
+    Keep(Uid),
+    /// This UID if it is available, otherwise a new one.
+    Prefer(Uid, MessageOrigin),
+    /// A new UID.
+    New(MessageOrigin),
+}
+
+/// Unique ID of a message in POP3 (RFC 1939 §7).
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Uidl(Box<str>);
+
+impl Uidl {
+    /// Maximum length. The RFC allows 70 characters, but some servers use whole file names.
+    pub const LEN_MAX: usize = 255;
+
+    /// Validates a UIDL; `None` unless it has 1 to [`Uidl::LEN_MAX`] characters from `!` to `~`.
+    pub fn parse(text: &[u8]) -> Option<Uidl> {
+        let is_valid =
+            (1..=Uidl::LEN_MAX).contains(&text.len()) && text.iter().all(u8::is_ascii_graphic);
+        is_valid.then(|| Uidl(String::from_utf8_lossy(text).into()))
+    }
+
+    /// Returns the UIDL of a message without a stored one. Its parts are never reused.
+    pub fn derived(uid_validity: UidValidity, uid: Uid) -> Uidl {
+        Uidl(format!("{:08x}{:08x}", uid_validity.get(), uid.get()).into())
+    }
+
+    /// Returns the UIDL as text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for Uidl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl TryFrom<String> for Uidl {
+    type Error = &'static str;
+    fn try_from(text: String) -> Result<Uidl, &'static str> {
+        Uidl::parse(text.as_bytes()).ok_or("a UIDL has 1 to 255 visible ASCII characters")
+    }
+}
+
+impl From<Uidl> for String {
+    fn from(uidl: Uidl) -> String {
+        uidl.0.into()
+    }
+}
+
+/// UIDL that a message had on another server.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredUidl {
+    /// UID of the message here.
+    pub uid: Uid,
+    /// Position in the maildrop. POP3 lists the messages with stored UIDLs first, by this number and
+    /// then by UID.
+    pub order: u32,
+    /// The UIDL.
+    pub uidl: Uidl,
+}
+
+/// Reply to an [`AdoptionOperation`] that returns more than its success.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AdoptionReply {
+    /// The mailbox is ready for messages.
+    Opened {
+        /// Counters of the mailbox, without keywords.
+        status: MailboxStatus,
+        /// Special use of the mailbox.
+        special_use: Option<SpecialUse>,
+        /// True if the mailbox has the source's numbers.
+        keeps_uids: bool,
+    },
+    /// Messages were added.
+    Added(AdoptedMessages),
+    /// Flags were set, except for these keywords, which exceed the mailbox's limit.
+    FlagsSet(Vec<Keyword>),
+}
+
+/// Result of [`AdoptionChange::AddMessages`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdoptedMessages {
+    /// Outcome for each message, in order.
+    pub outcomes: Vec<AdoptionOutcome>,
+    /// Keywords that were left out because they exceed the mailbox's limit.
+    pub dropped_keywords: Vec<Keyword>,
+}
+
+/// Outcome of adopting one message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AdoptionOutcome {
+    /// The message was added under this UID.
+    Added(Uid),
+    /// The message was added under this UID before.
+    Present(Uid),
+    /// The UID belongs to another message, or a client may have seen that it does not exist.
+    UidUnavailable,
+}
+
+/// Query about adopted mail.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AdoptionQuery {
+    /// Fence of the account. Answered by [`AdoptionAnswer::Fence`].
+    Fence,
+    /// Counters of INBOX for a POP3 login. Answered by [`AdoptionAnswer::Maildrop`].
+    Maildrop,
+    /// Next page of a mailbox's stored UIDLs after a UID. Answered by [`AdoptionAnswer::Uidls`].
+    Uidls(MailboxId, Option<Uid>),
+    /// New UIDs that a mailbox gave to messages. Answered by [`AdoptionAnswer::Origins`].
+    Origins(MailboxId, Vec<MessageOrigin>),
+    /// ACL of a mailbox, even under an exclusive fence. Answered by [`AdoptionAnswer::Acl`].
+    Acl(MailboxId),
+}
+
+/// Answer to an [`AdoptionQuery`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AdoptionAnswer {
+    /// Last claim, if there was one.
+    Fence(Option<MigrationFence>),
+    /// State of the maildrop.
+    Maildrop {
+        /// Counters of INBOX.
+        status: MailboxStatus,
+        /// MODSEQ of the last change of a stored UIDL; zero if the account never had one.
+        uidls_modseq: ModSeq,
+    },
+    /// UIDLs by ascending UID; empty after the last page. Messages that were expunged moments ago
+    /// may be among them.
+    Uidls(Vec<StoredUidl>),
+    /// UID for each origin, in order.
+    Origins(Vec<Option<Uid>>),
+    /// Entries of the ACL, ascending by grantee.
+    Acl(Vec<AclEntry>),
+}

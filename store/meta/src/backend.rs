@@ -1,0 +1,248 @@
+//! External back ends: other mail servers that hold the mail of some of the cluster's users.
+
+use std::fmt;
+
+use mailrook_types::Address;
+use serde::{Deserialize, Serialize};
+
+/// Minimum feature level for back ends, and for homes other than this cluster.
+pub const LEVEL_BACKENDS: u32 = 13;
+
+/// Maximum number of back ends: enough for a relay with one per customer.
+pub const BACKENDS_MAX: u64 = 1000;
+
+/// Maximum encoded size of a back end, with its CA certificates and credentials.
+pub const BACKEND_BYTES_MAX: usize = 64 << 10;
+
+/// Maximum length of a back end's name.
+pub const BACKEND_NAME_BYTES_MAX: usize = 64;
+
+/// Maximum length of a login name at a back end: that of an address (RFC 5321 §4.5.3.1).
+pub const BACKEND_LOGIN_BYTES_MAX: usize = 320;
+
+/// Back end as the directory stores it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackendRecord {
+    /// The administrator's settings.
+    pub backend: Backend,
+    /// Version of the settings. It increases with every change, and is never reused.
+    pub epoch: u64,
+    /// Number of accounts whose home names this back end, including those that are switching.
+    pub accounts: u64,
+    /// Number of domains whose unknown users live at this back end.
+    pub domains: u64,
+}
+
+/// Settings of a back end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backend {
+    /// Unique name, of lower-case ASCII letters, digits, `.`, `-` and `_`.
+    pub name: String,
+    /// IMAP server, for proxied logins and migration.
+    pub imap: Option<BackendEndpoint>,
+    /// POP3 server.
+    pub pop3: Option<BackendEndpoint>,
+    /// ManageSieve server.
+    pub managesieve: Option<BackendEndpoint>,
+    /// Server that takes the users' mail.
+    pub delivery: Option<BackendDelivery>,
+    /// Trusted certificates in PEM, in place of the system's CAs.
+    pub ca_pem: Option<String>,
+    /// Name that the servers' certificates must have, in place of each endpoint's host.
+    pub tls_name: Option<String>,
+    /// Method of passing on the client's address.
+    pub client_address: ClientAddressForwarding,
+    /// Template of login names: `%u` is the address, `%n` its local part, `%d` its domain and `%%`
+    /// a percent sign.
+    pub login_format: String,
+    /// Credentials with which the cluster can log in as any user.
+    pub credentials: Option<BackendCredentials>,
+}
+
+/// Address of one of a back end's servers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackendEndpoint {
+    /// Host name, or IP address without brackets.
+    pub host: String,
+    /// TCP port.
+    pub port: u16,
+    /// Encryption of the connection.
+    pub tls: BackendTls,
+}
+
+/// Encryption of connections to a back end. With TLS, the certificate is always verified.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackendTls {
+    /// The handshake precedes the greeting (RFC 8314 §3).
+    Implicit,
+    /// STARTTLS or STLS is required.
+    StartTls,
+    /// No encryption.
+    Plaintext,
+}
+
+/// Server that takes the mail of a back end's users.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackendDelivery {
+    /// Protocol of the server.
+    pub protocol: DeliveryProtocol,
+    /// Address of the server.
+    pub endpoint: BackendEndpoint,
+    /// True to ask the server whether a recipient exists before accepting mail for it.
+    pub verify_recipients: bool,
+}
+
+/// Protocol for delivery to a back end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeliveryProtocol {
+    /// LMTP (RFC 2033).
+    Lmtp,
+    /// SMTP (RFC 5321).
+    Smtp,
+    /// SMTP as a backup MX (RFC 5321 §5.1). The endpoint's host is a mail domain, and the servers
+    /// are those of its MX hosts that are preferred to this cluster. TLS follows the domain's DANE
+    /// and MTA-STS policies, not the endpoint.
+    BackupMx,
+}
+
+/// Method of telling a back end the address of the client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ClientAddressForwarding {
+    /// IMAP `ID` or `XCLIENT`, if the server announces it.
+    InBand,
+    /// Every connection begins with a PROXY protocol header, also those without a client.
+    ProxyProtocol,
+    /// The address is not passed on.
+    Off,
+}
+
+/// Credentials with which the cluster can log in to a back end as any user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackendCredentials {
+    /// A master user or administrator.
+    Master {
+        /// Name of the master user.
+        user: String,
+        /// Password of the master user.
+        password: BackendSecret,
+        /// Way of naming the user on whose behalf the master logs in.
+        style: MasterLoginStyle,
+    },
+    /// XOAUTH2 with the client credentials grant (RFC 6749 §4.4), as for Microsoft 365.
+    OAuthClient {
+        /// Token endpoint.
+        token_url: String,
+        /// Id of the application.
+        client_id: String,
+        /// Secret of the application.
+        client_secret: BackendSecret,
+    },
+    /// XOAUTH2 with a signed assertion for each user (RFC 7523 §2.1), as for Google Workspace.
+    OAuthServiceAccount {
+        /// Token endpoint.
+        token_url: String,
+        /// Issuer of the assertions.
+        client_email: String,
+        /// RSA key in PEM.
+        private_key: BackendSecret,
+    },
+}
+
+/// Way in which a master user names the user on whose behalf it logs in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MasterLoginStyle {
+    /// SASL PLAIN with the user as authorization identity (RFC 4616 §2): Dovecot and Cyrus.
+    Authzid,
+    /// `user*master`, with this separator: Dovecot's `auth_master_user_separator`.
+    UserFirst(char),
+    /// `master\user`, with this separator: Exchange.
+    MasterFirst(char),
+}
+
+/// Password or key for a back end. Its `Debug` output does not show it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackendSecret(String);
+
+impl Backend {
+    /// Returns a back end with default settings and no servers.
+    pub fn new(name: impl Into<String>) -> Backend {
+        Backend {
+            name: name.into(),
+            imap: None,
+            pop3: None,
+            managesieve: None,
+            delivery: None,
+            ca_pem: None,
+            tls_name: None,
+            client_address: ClientAddressForwarding::InBand,
+            login_format: "%u".to_owned(),
+            credentials: None,
+        }
+    }
+
+    /// Forms the login name of `address` from [`Backend::login_format`]. For an account, use
+    /// [`ExternalHome::login_name`](crate::ExternalHome::login_name).
+    pub fn login_name(&self, address: &Address) -> String {
+        let (local, domain) = (address.local.as_str(), address.domain.as_str());
+        let expand = |part: &str| {
+            let mut pieces = part.split('%');
+            let mut name = pieces.next().unwrap_or_default().to_owned();
+            for piece in pieces {
+                match piece.split_at_checked(1) {
+                    Some(("u", rest)) => name.extend([local, "@", domain, rest]),
+                    Some(("n", rest)) => name.extend([local, rest]),
+                    Some(("d", rest)) => name.extend([domain, rest]),
+                    _ => name.extend(["%", piece]),
+                }
+            }
+            name
+        };
+        let parts: Vec<String> = self.login_format.split("%%").map(expand).collect();
+        parts.join("%")
+    }
+
+    /// Name that the certificate of `endpoint` must have.
+    pub fn tls_name_of<'a>(&'a self, endpoint: &'a BackendEndpoint) -> &'a str {
+        self.tls_name.as_deref().unwrap_or(&endpoint.host)
+    }
+
+    /// True if the back end has a server for mail clients.
+    pub fn takes_logins(&self) -> bool {
+        self.imap.is_some() || self.pop3.is_some() || self.managesieve.is_some()
+    }
+}
+
+impl BackendRecord {
+    /// True if an account or a domain names this back end.
+    pub fn is_in_use(&self) -> bool {
+        self.accounts + self.domains > 0
+    }
+}
+
+/// Prints `host:port`, with brackets around an IPv6 address.
+impl fmt::Display for BackendEndpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.host.contains(':') {
+            true => write!(f, "[{}]:{}", self.host, self.port),
+            false => write!(f, "{}:{}", self.host, self.port),
+        }
+    }
+}
+
+impl BackendSecret {
+    /// Wraps a password or key.
+    pub fn new(secret: impl Into<String>) -> BackendSecret {
+        BackendSecret(secret.into())
+    }
+
+    /// The password or key itself.
+    pub fn reveal(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for BackendSecret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("BackendSecret(..)")
+    }
+}

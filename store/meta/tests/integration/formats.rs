@@ -1,0 +1,178 @@
+//! Data written by earlier releases can be read, and is written with the same bytes: variants and fields are only ever
+//! appended.
+
+#![allow(clippy::unwrap_used, reason = "tests may")]
+
+use mailrook_meta::{
+    Credential, CredentialScope, IdempotentMetaCommand, MetaAnswer, MetaCommand, MetaQuery,
+    MetaRefusal, MetaReply, NewAccount,
+};
+use mailrook_types::{
+    AccountId, Address, Domain, NodeId, OperationId, ShardId, StoreClientId, Timestamp,
+};
+
+fn address(text: &str) -> Address {
+    Address::parse(text).unwrap()
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn bytes(hex: &str) -> Vec<u8> {
+    (0..hex.len())
+        .step_by(2)
+        .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
+        .collect()
+}
+
+fn new_account() -> NewAccount {
+    NewAccount {
+        address: address("u@a.test"),
+        credential: Some(Credential {
+            name: "main".to_owned(),
+            scopes: vec![CredentialScope::Pop3],
+            verifier: vec![1, 2],
+            version: 3,
+            created: Timestamp(5),
+        }),
+        quota_storage_bytes: Some(300),
+        quota_messages: None,
+    }
+}
+
+#[test]
+fn commands_of_the_first_release() {
+    let domain = Domain::parse("a.test").unwrap();
+    for (command, golden) in [
+        (
+            MetaCommand::GrantClient { nonce: [7; 16] },
+            "000007070707070707070707070707070707",
+        ),
+        (
+            MetaCommand::SetShards(vec![ShardId(1), ShardId(300)]),
+            "00010201ac02",
+        ),
+        (MetaCommand::AddDomain(domain), "000206612e74657374"),
+        (
+            MetaCommand::AddAccount(new_account()),
+            "0005087540612e7465737401046d61696e0101020102030a01ac0200",
+        ),
+        (MetaCommand::EndRemoval(AccountId(9)), "000f09"),
+    ] {
+        assert_eq!(hex(&command.encode()), golden, "{command:?}");
+        assert_eq!(MetaCommand::decode(&bytes(golden)), Ok(command));
+    }
+}
+
+#[test]
+fn an_operation_of_the_first_release() {
+    let op = OperationId {
+        client: StoreClientId(1),
+        sequence: 2,
+        number: 3,
+        lowest_unanswered: 3,
+    };
+    let command = MetaCommand::EndRemoval(AccountId(9));
+    assert_eq!(
+        hex(&IdempotentMetaCommand { op, command }.encode()),
+        "01010203030f09"
+    );
+}
+
+#[test]
+fn replies_of_the_first_release() {
+    for (reply, golden) in [
+        (MetaReply::Done, "0000"),
+        (MetaReply::Client(StoreClientId(5)), "000105"),
+        (MetaReply::Refused(MetaRefusal::NoShards), "000408"),
+        (MetaReply::Refused(MetaRefusal::StaleOperation), "00040a"),
+    ] {
+        assert_eq!(hex(&reply.encode()), golden, "{reply:?}");
+        assert_eq!(MetaReply::decode(&bytes(golden)), Ok(reply));
+    }
+}
+
+#[test]
+fn queries_and_answers_of_the_first_release() {
+    for (query, golden) in [
+        (MetaQuery::Shards, "0007"),
+        (MetaQuery::Setting("x".to_owned()), "00080178"),
+        (
+            MetaQuery::Removals {
+                after: None,
+                limit: 10,
+            },
+            "0009000a",
+        ),
+    ] {
+        assert_eq!(hex(&query.encode()), golden, "{query:?}");
+        assert_eq!(MetaQuery::decode(&bytes(golden)), Ok(query));
+    }
+    for (answer, golden) in [
+        (MetaAnswer::Shards(vec![(ShardId(1), 2)]), "0006010102"),
+        (MetaAnswer::Removals(Vec::new()), "000800"),
+    ] {
+        assert_eq!(hex(&answer.encode()), golden, "{answer:?}");
+        assert_eq!(MetaAnswer::decode(&bytes(golden)), Ok(answer));
+    }
+}
+
+/// The variants of the first release come first and keep their numbers.
+#[test]
+fn new_variants_come_behind_the_old_ones() {
+    let command = MetaCommand::SetCopies(3).encode();
+    assert!(command[1] > MetaCommand::EndRemoval(AccountId(9)).encode()[1]);
+    let reply = MetaReply::Epoch(1).encode();
+    assert!(reply[1] > MetaReply::Refused(MetaRefusal::NoShards).encode()[1]);
+    let refusal = MetaReply::Refused(MetaRefusal::NoSuchJoinToken).encode();
+    assert!(refusal[2] > MetaReply::Refused(MetaRefusal::StaleOperation).encode()[2]);
+    let forget = MetaCommand::ForgetSlotMove { id: 1 }.encode();
+    assert!(forget[1] > MetaCommand::SkipIds { by: 1 }.encode()[1]);
+    assert!(MetaQuery::SlotMove.encode()[1] > MetaQuery::ClusterTrust.encode()[1]);
+    assert!(MetaAnswer::SlotMove(None).encode()[1] > MetaAnswer::ClusterTrust(None).encode()[1]);
+    assert!(
+        MetaAnswer::IsJoinTokenValid(true).encode()[1] > MetaAnswer::SlotMove(None).encode()[1]
+    );
+    let lets_in = MetaQuery::IsJoinTokenValid {
+        secret_hash: [0; 32],
+        node: NodeId(1),
+    };
+    assert!(lets_in.encode()[1] > MetaQuery::SlotMove.encode()[1]);
+    let code = MetaCommand::UseRecoveryCode {
+        account: AccountId(1),
+        code_hash: [0; 32],
+    };
+    assert_eq!(code.encode()[1], 44);
+    assert_eq!(MetaQuery::SecondFactor(AccountId(1)).encode()[1], 23);
+    assert_eq!(MetaAnswer::SecondFactor(None).encode()[1], 21);
+    assert_eq!(MetaCommand::RevokeSessions(AccountId(1)).encode()[1], 45);
+    assert_eq!(MetaCommand::RecheckSessions(AccountId(1)).encode()[1], 46);
+    assert_eq!(MetaQuery::Revocations { after: None }.encode()[1], 24);
+    assert!(
+        MetaQuery::SlotMap.encode()[1] > 9,
+        "the first release had ten queries"
+    );
+    assert!(
+        MetaAnswer::SlotMap(None).encode()[1] > 8,
+        "and nine answers"
+    );
+}
+
+#[test]
+fn shared_scripts_keep_their_format() {
+    let (name, text) = ("a".to_owned(), b"k".to_vec());
+    let script = mailrook_meta::SharedScript {
+        name: name.clone(),
+        text: text.clone(),
+    };
+    assert_eq!(hex(&mailrook_kv::encode(&script)), "0161016b");
+    let put = MetaCommand::PutSharedScript {
+        domain: Some(Domain::parse("a.test").unwrap()),
+        name,
+        text: Some(text),
+    };
+    assert_eq!(hex(&put.encode()[1..]), "300106612e74657374016101016b");
+    assert_eq!(MetaQuery::SharedScripts(None).encode()[1], 25);
+    assert_eq!(MetaAnswer::SharedScripts(Vec::new()).encode()[1], 23);
+}

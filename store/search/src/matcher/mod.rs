@@ -1,0 +1,219 @@
+//! Matching of stored messages against a search text, cheapest data first.
+//!
+//! A search checks each message's [signature](MessageMatcher::test_signature), then [its
+//! envelope](EnvelopeMatcher), and only then [the parts](SearchedParts) that can contain the text.
+
+mod envelope;
+mod searched_parts;
+
+use mailrook_mime::SearchScope;
+use mailrook_types::{BodyPart, PartContent, PartFields};
+
+pub use self::{
+    envelope::{EnvelopeField, EnvelopeMatcher},
+    searched_parts::{SearchedParts, SearchedRange},
+};
+use crate::{SearchSignature, TextMatcher};
+
+/// Result of a test for one message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MatchResult {
+    /// Undecided: more of the message has to be read.
+    Unknown,
+    /// The message as received does not match, but the header fields added to this copy are not tested yet.
+    UnlessInPrefix,
+    /// The message does not match.
+    No,
+    /// The message matches.
+    Yes,
+}
+
+impl From<bool> for MatchResult {
+    fn from(holds: bool) -> MatchResult {
+        match holds {
+            true => MatchResult::Yes,
+            false => MatchResult::No,
+        }
+    }
+}
+
+/// Matcher for one search key, which looks for a string in a given part of each message.
+#[derive(Clone, Debug)]
+pub struct MessageMatcher {
+    scope: TextScope,
+    matcher: TextMatcher,
+}
+
+/// Part of a message in which a text is searched.
+#[derive(Clone, Debug)]
+enum TextScope {
+    /// Header fields of one name.
+    Field {
+        name: String,
+        envelope: Option<EnvelopeField>,
+        /// True if the field may be among the header fields prepended to a recipient's copy.
+        in_prefix: bool,
+    },
+    Body,
+    /// Headers and bodies.
+    Text,
+}
+
+impl MessageMatcher {
+    /// Search key `FROM`, `SUBJECT` and the like.
+    pub fn for_envelope(field: EnvelopeField, needle: &str) -> MessageMatcher {
+        // The envelope lacks quotes, comments and the like, so that only the header can match them.
+        let is_in_envelope = !needle.contains(['"', '(', ')', '\\', ',', ';', ':', '<', '>']);
+        let by_envelope = field == EnvelopeField::Subject || is_in_envelope;
+        MessageMatcher {
+            scope: TextScope::Field {
+                name: field.name().to_owned(),
+                envelope: by_envelope.then_some(field),
+                in_prefix: false,
+            },
+            matcher: TextMatcher::new(needle),
+        }
+    }
+
+    /// Search key `HEADER`. An empty text matches any message that has the field.
+    pub fn for_header(name: &str, needle: &str) -> MessageMatcher {
+        MessageMatcher {
+            scope: TextScope::Field {
+                name: name.to_owned(),
+                envelope: None,
+                in_prefix: !is_author_field(name),
+            },
+            matcher: TextMatcher::new(needle),
+        }
+    }
+
+    /// Search key `BODY`.
+    pub fn for_body(needle: &str) -> MessageMatcher {
+        MessageMatcher {
+            scope: TextScope::Body,
+            matcher: TextMatcher::new(needle),
+        }
+    }
+
+    /// Search key `TEXT`.
+    pub fn for_text(needle: &str) -> MessageMatcher {
+        MessageMatcher {
+            scope: TextScope::Text,
+            matcher: TextMatcher::new(needle),
+        }
+    }
+
+    /// True if the result depends only on a header field.
+    pub fn is_for_header(&self) -> bool {
+        matches!(self.scope, TextScope::Field { .. })
+    }
+
+    /// Tests a message by its stored search signature, which can only exclude it.
+    pub fn test_signature(&self, signature: &[u8]) -> MatchResult {
+        let scope = match self.scope {
+            TextScope::Field { .. } => SearchScope::Header,
+            TextScope::Body => SearchScope::Body,
+            TextScope::Text => SearchScope::Text,
+        };
+        // An empty text has no n-grams; the exact search handles it at no cost.
+        if SearchSignature::bytes_may_contain(signature, scope, self.matcher.ngrams()) {
+            MatchResult::Unknown
+        } else if self.may_be_in_prefix() {
+            MatchResult::UnlessInPrefix
+        } else {
+            MatchResult::No
+        }
+    }
+
+    fn may_be_in_prefix(&self) -> bool {
+        match self.scope {
+            TextScope::Field { in_prefix, .. } => in_prefix,
+            TextScope::Body => false,
+            TextScope::Text => true,
+        }
+    }
+
+    /// Continues a test with the header fields that were added to this copy.
+    pub fn test_prefix(&self, result: MatchResult, prefix: &[u8]) -> MatchResult {
+        if result == MatchResult::No || !self.may_be_in_prefix() {
+            return result;
+        }
+        match result {
+            _ if self.matches_prefix(prefix) => MatchResult::Yes,
+            MatchResult::UnlessInPrefix => MatchResult::No,
+            result => result,
+        }
+    }
+
+    fn matches_prefix(&self, prefix: &[u8]) -> bool {
+        match &self.scope {
+            _ if prefix.is_empty() => false,
+            TextScope::Field { name, .. } => self.matcher.matches_header_field(prefix, name),
+            TextScope::Body => false,
+            TextScope::Text => {
+                let end = u32::try_from(prefix.len()).unwrap_or(u32::MAX);
+                let only_header = BodyPart {
+                    header_start: 0,
+                    body_start: end,
+                    body_end: end,
+                    fields: PartFields::default(),
+                    content: PartContent::Basic,
+                };
+                self.matcher.matches_text(prefix, &only_header)
+            }
+        }
+    }
+
+    /// Tests a message against its envelope; `None` if that is inconclusive.
+    pub fn test_envelope(&self, texts: &mut EnvelopeMatcher<'_>) -> Option<bool> {
+        match self.scope {
+            TextScope::Field {
+                envelope: Some(field),
+                ..
+            } => texts.matches_field(field, &self.matcher),
+            _ => None,
+        }
+    }
+
+    /// Tests a message against its raw header; `None` if that is inconclusive.
+    pub fn test_header(&self, raw_header: &[u8]) -> Option<bool> {
+        match &self.scope {
+            TextScope::Field { name, .. } => {
+                Some(self.matcher.matches_header_field(raw_header, name))
+            }
+            TextScope::Body | TextScope::Text => None,
+        }
+    }
+
+    /// Tests a message by its bytes, or by those of its [`SearchedParts`].
+    pub fn matches(&self, raw: &[u8], structure: &BodyPart) -> bool {
+        match &self.scope {
+            TextScope::Field { name, .. } => self.matcher.matches_header_field(raw, name),
+            TextScope::Body => self.matcher.matches_body(raw, structure),
+            TextScope::Text => self.matcher.matches_text(raw, structure),
+        }
+    }
+}
+
+/// True if the field is one of RFC 5322 §3.6 that no server adds to a copy, so that a negative search signature is
+/// sufficient.
+fn is_author_field(name: &str) -> bool {
+    const NAMES: [&str; 13] = [
+        "Date",
+        "From",
+        "Sender",
+        "Reply-To",
+        "To",
+        "Cc",
+        "Bcc",
+        "Message-ID",
+        "In-Reply-To",
+        "References",
+        "Subject",
+        "Comments",
+        "Keywords",
+    ];
+    NAMES
+        .iter()
+        .any(|known| known.eq_ignore_ascii_case(name.trim()))
+}

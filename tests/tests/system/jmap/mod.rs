@@ -1,0 +1,23 @@
+//! JMAP on three nodes: a client of others at its work, news of mail that another node took, and nodes that are killed
+//! between the calls of a client.
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test")]
+
+mod jmap_client;
+mod news;
+mod nodes;
+mod nodes_die;
+mod replayed_clients;
+mod sieve;
+
+use nodes::Nodes;
+
+/// One test, as the start of a cluster takes longer than each part.
+#[test]
+fn clients_read_write_and_follow_mail_whichever_node_dies() {
+    let mut nodes = Nodes::start();
+    jmap_client::works(&nodes);
+    replayed_clients::send_mail(&nodes);
+    news::arrive_at_another_node(&nodes);
+    sieve::script_is_shared_with_other_protocols_and_files_mail(&nodes);
+    nodes_die::between_all_calls(&mut nodes);
+}

@@ -1,0 +1,17 @@
+//! Whole-system scenarios. Each module starts its own servers.
+
+mod backends;
+mod backup;
+mod bad_input;
+mod checker;
+mod comes_back;
+mod import_export;
+mod jmap;
+mod kill9;
+mod migration;
+mod moves;
+mod outgoing;
+mod reachable;
+mod relaying;
+mod sieve;
+mod survival_clients;

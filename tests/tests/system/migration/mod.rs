@@ -1,0 +1,8 @@
+//! `mailrook migrate`, from real servers behind the proxy.
+
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test")]
+
+mod old_clients;
+mod site;
+mod under_load;
+mod user;

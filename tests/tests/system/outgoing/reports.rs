@@ -1,0 +1,40 @@
+//! Undeliverable mail comes back to its sender, and no report is sent about a report.
+
+use mailrook_tests::outside::Step;
+
+use crate::outgoing::Shared;
+
+#[test]
+fn a_refusal_comes_back_to_the_sender() {
+    let mut shared = Shared::get();
+    let world = shared.world();
+    let remote = world.outside.remote("refusing.example").unwrap();
+    remote.answer(Step::Rcpt, "550 5.1.1 nobody of that name", 1);
+    let to = "nobody@refusing.example";
+    world.submit(0, 5, to, "lost cause").unwrap();
+    let report = world.inbox_has(5, "Subject: lost cause");
+    for part in [
+        "multipart/report",
+        "Final-Recipient: rfc822; nobody@refusing.example",
+        "Action: failed",
+        "Status: 5.1.1",
+        "nobody of that name",
+        "Subject: lost cause",
+    ] {
+        let found = report.to_lowercase().contains(&part.to_lowercase());
+        assert!(found, "{part} is missing: {report}");
+    }
+    world.queue_is_empty();
+    assert_eq!(remote.count(), 0);
+}
+
+#[test]
+fn a_domain_that_does_not_exist_is_said_at_once() {
+    let mut shared = Shared::get();
+    let world = shared.world();
+    let to = "someone@no-such-domain.example";
+    world.submit(1, 5, to, "nowhere").unwrap();
+    let report = world.inbox_has(5, to);
+    assert!(report.contains("Subject: nowhere"), "{report}");
+    world.queue_is_empty();
+}

@@ -1,0 +1,210 @@
+//! Blob contents: raw messages, decoded message parts, and uploads.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures::{StreamExt, future::BoxFuture, stream, stream::BoxStream};
+use mailrook_jmap::Id;
+use mailrook_mime::{TransferDecoder, find_part, parse_structure, slice_range};
+use mailrook_store_api::{
+    BODY_READ_MAX, BodyReadAhead, Mailstore, StoreError, StoreFuture, UploadError,
+};
+use mailrook_types::{AccountId, BlobHash, BodyPart};
+use std::sync::Arc;
+
+use crate::{
+    MailMethods,
+    blob_id::{BlobId, BlobSource},
+    email::decode_detail,
+};
+
+/// Storage for files that users upload to create emails.
+pub trait UploadSource: Send + Sync {
+    /// Returns a file of this account; `None` if there is none, or if it has expired.
+    fn read<'a>(&'a self, account: AccountId, id: &'a Id) -> StoreFuture<'a, Option<Bytes>>;
+
+    /// Stores a file as if the user had uploaded it, and returns its id.
+    fn write(&self, account: AccountId, file: Bytes) -> BoxFuture<'_, Result<Id, UploadError>>;
+}
+
+/// Blob that can be read.
+pub struct Blob {
+    store: Arc<dyn Mailstore>,
+    account: AccountId,
+    content: BlobContent,
+}
+
+enum BlobContent {
+    Memory(Bytes),
+    /// A range of a stored message body, preceded by the header fields added at delivery, if any.
+    Stored {
+        prefix: Bytes,
+        hash: BlobHash,
+        range: Range<u32>,
+        encoding: Box<str>,
+    },
+}
+
+impl MailMethods {
+    /// Finds a blob in an account. Blobs of other accounts are not found.
+    ///
+    /// # Errors
+    /// Fails if the store is unavailable.
+    pub async fn find_blob(&self, account: AccountId, id: &Id) -> Result<Option<Blob>, StoreError> {
+        let Some(BlobId { source, parts }) = BlobId::parse(id) else {
+            return Ok(None);
+        };
+        let mut parts = parts.iter();
+        let mut blob = match source {
+            BlobSource::Upload(id) => {
+                let file = self.uploads.read(account, &id).await?;
+                file.map(|file| self.blob(account, BlobContent::Memory(file)))
+            }
+            BlobSource::Message(message) => {
+                let found = self.store.emails(account, vec![message], true).await?;
+                let email = found.unwrap_or_default().into_iter().next();
+                let Some(stored) = email.and_then(|email| email.detail) else {
+                    return Ok(None);
+                };
+                let whole = BlobContent::Stored {
+                    prefix: stored.prefix.clone().into(),
+                    hash: stored.hash,
+                    range: 0..stored.body_size,
+                    encoding: "8bit".into(),
+                };
+                match parts.next() {
+                    None => Some(self.blob(account, whole)),
+                    Some(numbers) => {
+                        let structure = decode_detail(&stored)?.structure;
+                        part_range(&structure, numbers).map(|(range, encoding)| {
+                            let part = BlobContent::Stored {
+                                prefix: Bytes::new(),
+                                hash: stored.hash,
+                                range,
+                                encoding,
+                            };
+                            self.blob(account, part)
+                        })
+                    }
+                }
+            }
+        };
+        for numbers in parts {
+            let Some(message) = blob else {
+                return Ok(None);
+            };
+            let raw = message.read_all().await?;
+            let (_, structure) = parse_structure(&raw);
+            blob = part_range(&structure, numbers).map(|(range, encoding)| {
+                let part = slice_range(&raw, range.start as usize..range.end as usize);
+                // An unknown encoding leaves the part as it is.
+                let decoded = mailrook_mime::decode_transfer(&encoding, part);
+                let file = decoded.unwrap_or_else(|_| part.to_vec());
+                self.blob(account, BlobContent::Memory(file.into()))
+            });
+        }
+        Ok(blob)
+    }
+
+    fn blob(&self, account: AccountId, content: BlobContent) -> Blob {
+        Blob {
+            store: Arc::clone(&self.store),
+            account,
+            content,
+        }
+    }
+}
+
+/// Byte range of a part's body, and its transfer encoding.
+fn part_range(structure: &BodyPart, numbers: &[u32]) -> Option<(Range<u32>, Box<str>)> {
+    let part = find_part(structure, numbers)?;
+    let Range { start, end } = part.body();
+    let offset = |at: usize| u32::try_from(at).unwrap_or(u32::MAX);
+    Some((offset(start)..offset(end), part.encoding().into()))
+}
+
+impl Blob {
+    /// Size in bytes; `None` if it is only known after reading, as for a part that must be decoded.
+    pub fn size(&self) -> Option<u64> {
+        match &self.content {
+            BlobContent::Memory(bytes) => Some(bytes.len() as u64),
+            BlobContent::Stored {
+                prefix,
+                range,
+                encoding,
+                ..
+            } => {
+                let is_plain =
+                    TransferDecoder::new(encoding).is_ok_and(|decoder| decoder.is_identity());
+                is_plain.then_some(prefix.len() as u64 + range.len() as u64)
+            }
+        }
+    }
+
+    /// Reads all bytes.
+    pub(crate) async fn read_all(self) -> Result<Vec<u8>, StoreError> {
+        let mut pieces = self.into_stream();
+        let mut all = Vec::new();
+        while let Some(piece) = pieces.next().await {
+            all.extend_from_slice(&piece?);
+        }
+        Ok(all)
+    }
+
+    /// Streams the bytes on demand, in pieces of at most a megabyte. Pieces from a remote node are
+    /// fetched several at a time.
+    pub fn into_stream(self) -> BoxStream<'static, Result<Bytes, StoreError>> {
+        let Blob {
+            store,
+            account,
+            content,
+        } = self;
+        let (prefix, hash, range, encoding) = match content {
+            BlobContent::Memory(bytes) => return stream::iter([Ok(bytes)]).boxed(),
+            BlobContent::Stored {
+                prefix,
+                hash,
+                range,
+                encoding,
+            } => (prefix, hash, range, encoding),
+        };
+        let decoder =
+            TransferDecoder::new(&encoding).unwrap_or_else(|_| TransferDecoder::identity());
+        let read_ahead = Arc::new(BodyReadAhead::default());
+        read_ahead.plan(hash, range.end, range.clone());
+        let state = (range, Some(decoder));
+        let pieces = stream::try_unfold(state, move |(range, decoder)| {
+            let (store, read_ahead) = (Arc::clone(&store), Arc::clone(&read_ahead));
+            async move {
+                let Some(mut decoder) = decoder else {
+                    return Ok(None);
+                };
+                let mut decoded = Vec::new();
+                if range.is_empty() {
+                    decoder.finish(&mut decoded);
+                    return Ok(Some((Bytes::from(decoded), (range, None))));
+                }
+                let end = range.end.min(range.start.saturating_add(BODY_READ_MAX));
+                let mut read = Vec::new();
+                read_ahead
+                    .read_into(&*store, account, hash, range.start..end, &mut read)
+                    .await?;
+                match decoder.is_identity() {
+                    true => decoded = read,
+                    false => decoder.push(&read, &mut decoded),
+                }
+                Ok(Some((
+                    Bytes::from(decoded),
+                    (end..range.end, Some(decoder)),
+                )))
+            }
+        });
+        stream::iter([Ok(prefix)])
+            .chain(pieces)
+            .filter(|piece| {
+                let is_empty = matches!(piece, Ok(bytes) if bytes.is_empty());
+                futures::future::ready(!is_empty)
+            })
+            .boxed()
+    }
+}

@@ -1,0 +1,141 @@
+//! `Email/copy` (RFC 8621 §4.7).
+
+use std::collections::BTreeMap;
+
+use mailrook_jmap::{
+    Arguments, CallContext, CopyArguments, CopyResponse, Id, Invocation, MethodError,
+    MethodErrorType, SetError, SetErrorType,
+};
+use mailrook_store_api::shard::EmailRecord;
+use mailrook_types::{AccountId, MessageId};
+use serde_json::{Map, Value, json};
+
+use super::{
+    create::{MailboxNames, NewEmail, created_value},
+    place::{email_flags, take_keywords, take_mailboxes},
+    set::{is_successor, set, take_received},
+};
+use crate::{
+    MailMethods,
+    blob_id::BlobId,
+    error::{store_error, store_set_error},
+    index::visible_copies,
+};
+
+/// Runs `Email/copy`, and `Email/set` for the originals if the client wants them destroyed.
+pub(crate) async fn copy(
+    methods: &MailMethods,
+    mut arguments: Arguments,
+    context: &mut CallContext,
+) -> Result<Vec<Invocation>, MethodError> {
+    let copy = CopyArguments::take(&mut arguments, &context.limits)?;
+    arguments.finish()?;
+    let from = context
+        .account(&copy.from_account_id)
+        .map_err(|_| MethodErrorType::FromAccountNotFound)?;
+    let to = context.account(&copy.account_id)?;
+    let from_state = methods.state(from).await?;
+    let old_state = methods.state(to).await?;
+    let differs = |expected: &Option<String>, state: &str| {
+        expected.as_ref().is_some_and(|expected| expected != state)
+    };
+    if differs(&copy.if_from_in_state, &from_state) || differs(&copy.if_in_state, &old_state) {
+        return Err(MethodErrorType::StateMismatch.into());
+    }
+    let names = methods.mailbox_names(to).await.map_err(store_error)?;
+    let (mut created, mut not_created) = (BTreeMap::new(), BTreeMap::new());
+    let (mut originals, mut steps) = (Vec::new(), 0);
+    for (creation, properties) in copy.create {
+        let copied = copy_email(methods, from, to, &names, &creation, properties, context).await;
+        match copied {
+            Ok((original, email, taken)) => {
+                steps += taken;
+                originals.push(original);
+                let (id, properties) = created_value(&email);
+                context.record_created(creation.clone(), id);
+                created.insert(creation, properties);
+            }
+            Err(error) => {
+                not_created.insert(creation, error);
+            }
+        }
+    }
+    let new_state = methods.state(to).await?;
+    let response = CopyResponse {
+        from_account_id: copy.from_account_id.clone(),
+        account_id: copy.account_id,
+        old_state: is_successor(&old_state, &new_state, steps).then_some(old_state),
+        new_state,
+        created,
+        not_created,
+    };
+    let mut responses = vec![Invocation::reply("Email/copy", &response)];
+    if copy.on_success_destroy_original && !originals.is_empty() {
+        let arguments = json!({
+            "accountId": copy.from_account_id,
+            "ifInState": copy.destroy_from_if_in_state,
+            "destroy": originals,
+        });
+        if let Value::Object(arguments) = arguments {
+            responses.extend(set(methods, Arguments::new(arguments), context).await?);
+        }
+    }
+    Ok(responses)
+}
+
+async fn copy_email(
+    methods: &MailMethods,
+    from: AccountId,
+    to: AccountId,
+    names: &MailboxNames,
+    creation: &Id,
+    mut properties: Map<String, Value>,
+    context: &CallContext,
+) -> Result<(Id, EmailRecord, u64), SetError> {
+    let not_found = || SetError::from(SetErrorType::NotFound);
+    let id = properties.remove("id");
+    let id = id
+        .as_ref()
+        .and_then(Value::as_str)
+        .and_then(|id| Id::parse(id).ok());
+    let id = id.ok_or_else(|| {
+        SetError::invalid_properties(["id"], "the id of the email to copy is required")
+    })?;
+    let mailboxes = take_mailboxes(&mut properties, context)?;
+    let flags = take_keywords(&mut properties)?;
+    let received = take_received(&mut properties)?;
+    properties.retain(|_, value| !value.is_null());
+    if let Some(name) = properties.keys().next() {
+        let text = "only mailboxIds, keywords and receivedAt of a copy can be set";
+        return Err(SetError::invalid_properties([name], text));
+    }
+    let message = MessageId::parse(id.as_str()).ok_or_else(not_found)?;
+    let emails = methods
+        .store
+        .emails(from, vec![message], false)
+        .await
+        .map_err(store_set_error)?;
+    let email = emails.unwrap_or_default().into_iter().next();
+    let visible = email.filter(|email| visible_copies(email).next().is_some());
+    let original = visible.ok_or_else(not_found)?;
+    let blob = Id::parse(&BlobId::message(message).to_string()).map_err(|_| not_found())?;
+    let blob = methods
+        .find_blob(from, &blob)
+        .await
+        .map_err(store_set_error)?;
+    let raw = blob
+        .ok_or_else(not_found)?
+        .read_all()
+        .await
+        .map_err(store_set_error)?;
+    let steps = if mailboxes.len() > 1 { 2 } else { 1 };
+    let copy = NewEmail {
+        raw,
+        mailboxes,
+        flags: flags.unwrap_or_else(|| email_flags(&original)),
+        received: received.unwrap_or(original.received),
+        key: context.creation_key(creation),
+    };
+    let copy = methods.create_email(to, names, copy).await?;
+    Ok((id, copy, steps))
+}

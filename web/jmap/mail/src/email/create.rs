@@ -1,0 +1,206 @@
+//! Idempotent storage of new emails.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mailrook_jmap::{Id, SetError, SetErrorType};
+use mailrook_store_api::{
+    DeliveryRequest, MailboxRecipient, Mailstore, MessageLocation, OperationTracker,
+    PreparedMessage, StoreError,
+    shard::{
+        AccountOperation, AccountOperationReply, CommandRefusal, DeduplicationKey, DeliveryOutcome,
+        EmailRecord, EmailUpdate, MailboxesUpdate,
+    },
+    unexpected_reply,
+};
+use mailrook_types::{AccountId, Flags, MailboxId, MailboxName, MessageId, Timestamp, UidSet};
+use serde_json::{Map, Value, json};
+
+use crate::{
+    MailMethods,
+    blob_id::BlobId,
+    error::{refusal_error, store_set_error},
+    ids::{email_id, thread_id},
+};
+
+/// Maximum size of a message parsed on an I/O thread, which takes under a millisecond.
+const INLINE_MAX: usize = 32 << 10;
+
+/// Email to store.
+pub(crate) struct NewEmail {
+    pub(crate) raw: Vec<u8>,
+    /// Target mailboxes; never empty.
+    pub(crate) mailboxes: Vec<MailboxId>,
+    pub(crate) flags: Flags,
+    pub(crate) received: Timestamp,
+    /// Idempotency key, for recognizing a retried request.
+    pub(crate) key: [u8; 32],
+}
+
+/// Names of an account's mailboxes, which deliveries use to address them.
+pub(crate) type MailboxNames = std::collections::HashMap<MailboxId, MailboxName>;
+
+impl MailMethods {
+    /// Reads the names of all mailboxes.
+    pub(crate) async fn mailbox_names(
+        &self,
+        account: AccountId,
+    ) -> Result<MailboxNames, StoreError> {
+        let list = self.store.mailboxes(account).await?.unwrap_or_default();
+        let name =
+            |mailbox: mailrook_store_api::shard::MailboxInfo| (mailbox.status.id, mailbox.name);
+        Ok(list.mailboxes.into_iter().map(name).collect())
+    }
+
+    /// Stores an email as a delivery, because only deliveries are deduplicated when retried through
+    /// another node.
+    pub(crate) async fn create_email(
+        &self,
+        account: AccountId,
+        names: &MailboxNames,
+        email: NewEmail,
+    ) -> Result<EmailRecord, SetError> {
+        if email.raw.len() > self.message_bytes_max {
+            let max = self.message_bytes_max;
+            let text =
+                format!("a message can be at most {max} bytes long, including encoded attachments");
+            return Err(SetError::new(SetErrorType::TooLarge, text));
+        }
+        let unknown = || SetError::invalid_properties(["mailboxIds"], "there is no such mailbox");
+        let mailboxes: Option<Vec<&MailboxName>> =
+            email.mailboxes.iter().map(|id| names.get(id)).collect();
+        let name = *mailboxes
+            .as_deref()
+            .and_then(<[_]>::first)
+            .ok_or_else(unknown)?;
+        let message = prepare(email.raw).await.map_err(store_set_error)?;
+        let delivery = DeliveryRequest {
+            message: Arc::new(message),
+            received: email.received,
+            key: Some(DeduplicationKey(email.key)),
+            begun: None,
+            recipients: vec![MailboxRecipient {
+                account,
+                mailbox: Some(name.clone()),
+                instead_of: None,
+                prefix: Bytes::new(),
+                flags: email.flags,
+            }],
+            confirmed_acks: Vec::new(),
+        };
+        let store = &*self.store;
+        let mut sequence = store
+            .open_operation_sequence()
+            .await
+            .map_err(store_set_error)?;
+        let outcomes = store
+            .deliver(&mut sequence, delivery)
+            .await
+            .map_err(store_set_error)?;
+        let outcome = outcomes.into_iter().next().unwrap_or_else(|| {
+            Err(StoreError::Internal(
+                "the delivery returned no result".to_owned(),
+            ))
+        });
+        let location = match outcome.map_err(store_set_error)? {
+            DeliveryOutcome::Delivered(at) | DeliveryOutcome::Duplicate(at) => MessageLocation {
+                mailbox: at.mailbox,
+                uid: at.uid,
+            },
+            DeliveryOutcome::Refused(refusal) => return Err(refusal_error(&refusal)),
+        };
+        let created = find_email(store, account, location)
+            .await
+            .map_err(store_set_error)?;
+        let created = created.ok_or_else(|| {
+            let text = "the email was already created, and has since been moved or destroyed";
+            SetError::new(SetErrorType::NotFound, text)
+        })?;
+        // A delivery goes to one mailbox, and to the inbox if that was destroyed meanwhile.
+        let is_elsewhere = |id: &&MailboxId| **id != location.mailbox;
+        let add: Vec<MailboxId> = email
+            .mailboxes
+            .iter()
+            .filter(is_elsewhere)
+            .copied()
+            .collect();
+        if !add.is_empty() {
+            let is_wanted = email.mailboxes.contains(&location.mailbox);
+            let remove = if is_wanted {
+                Vec::new()
+            } else {
+                vec![location.mailbox]
+            };
+            let mut change = async |mailboxes| {
+                change_mailboxes(store, &mut sequence, account, created.message, mailboxes).await
+            };
+            if let Err(refusal) = change(MailboxesUpdate::Change { add, remove }).await? {
+                // An email is created in all its mailboxes or in none, so roll back. It is fine if
+                // the email is already gone.
+                let _ = change(MailboxesUpdate::Set(Vec::new())).await?;
+                return Err(refusal_error(&refusal));
+            }
+        }
+        Ok(created)
+    }
+}
+
+async fn change_mailboxes(
+    store: &dyn Mailstore,
+    sequence: &mut OperationTracker,
+    account: AccountId,
+    message: MessageId,
+    mailboxes: MailboxesUpdate,
+) -> Result<Result<(), CommandRefusal>, SetError> {
+    let update = AccountOperation::UpdateEmails(vec![EmailUpdate {
+        message,
+        flags: None,
+        mailboxes: Some(mailboxes),
+    }]);
+    let reply = store.execute_operation(sequence, account, update).await;
+    match reply.map_err(store_set_error)? {
+        Ok(AccountOperationReply::EmailsUpdated(updated)) => {
+            Ok(updated.outcomes.into_iter().collect())
+        }
+        Ok(other) => Err(store_set_error(unexpected_reply(&other))),
+        Err(refusal) => Ok(Err(refusal)),
+    }
+}
+
+async fn prepare(raw: Vec<u8>) -> Result<PreparedMessage, StoreError> {
+    if raw.len() <= INLINE_MAX {
+        return PreparedMessage::new(&raw);
+    }
+    let prepare = tokio::task::spawn_blocking(move || PreparedMessage::new(&raw));
+    let failed = |error| StoreError::Internal(format!("cannot prepare a message: {error}"));
+    prepare.await.map_err(failed)?
+}
+
+async fn find_email(
+    store: &dyn Mailstore,
+    account: AccountId,
+    location: MessageLocation,
+) -> Result<Option<EmailRecord>, StoreError> {
+    let uid = UidSet::from_range(location.uid..=location.uid);
+    let entries = store.index(account, location.mailbox, uid, 1).await?;
+    let Some(entry) = entries.unwrap_or_default().into_iter().next() else {
+        return Ok(None);
+    };
+    let emails = store.emails(account, vec![entry.message], false).await?;
+    Ok(emails.unwrap_or_default().into_iter().next())
+}
+
+/// Properties returned to the client for a new email.
+pub(crate) fn created_value(email: &EmailRecord) -> (Id, Map<String, Value>) {
+    let id = email_id(email.message);
+    let properties = [
+        ("id", json!(id)),
+        ("blobId", json!(BlobId::message(email.message).to_string())),
+        ("threadId", json!(thread_id(email.thread))),
+        ("size", json!(email.size)),
+    ];
+    let properties = properties
+        .into_iter()
+        .map(|(name, value)| (name.to_owned(), value));
+    (id, properties.collect())
+}

@@ -1,0 +1,498 @@
+//! `Mailbox/set` (RFC 8621 §2.5).
+//!
+//! The mailbox tree is read once for a call's creations, and once for its updates and destructions.
+//! The call's own changes are applied to that in-memory tree.
+
+use std::collections::{HashMap, HashSet};
+
+use mailrook_jmap::{
+    Arguments, CallContext, Id, IdReference, Invocation, MethodError, SetArguments, SetError,
+    SetErrorType, SetResponse, sort_creations,
+};
+use mailrook_store_api::{
+    OperationTracker,
+    shard::{AccountOperation, AccountOperationReply, LEVEL_SPECIAL_USE, MailboxRef, NewMailbox},
+};
+use mailrook_types::{AccountId, MailboxId, MailboxName, SpecialUse};
+use serde_json::{Map, Value, json};
+
+use super::{
+    get::get,
+    input::MailboxInput,
+    sort_order::{default_sort_order, sort_order_update},
+    tree::{MailboxNode, MailboxTree, parse_role, role_of},
+};
+use crate::{
+    MailMethods,
+    email::is_successor,
+    error::{refusal_error, store_error, store_set_error},
+    ids::mailbox_id,
+    whole_object::{get_fixed, remove_unchanged},
+};
+
+/// Properties of a mailbox that can be changed.
+const SETTABLE: [&str; 5] = ["name", "parentId", "role", "sortOrder", "isSubscribed"];
+
+/// Runs `Mailbox/set`.
+pub(crate) async fn set(
+    methods: &MailMethods,
+    mut arguments: Arguments,
+    context: &mut CallContext,
+) -> Result<Vec<Invocation>, MethodError> {
+    let set = SetArguments::take(&mut arguments, &context.limits)?;
+    let removes_emails = arguments.take_or("onDestroyRemoveEmails", false)?;
+    arguments.finish()?;
+    let account = context.account(&set.account_id)?;
+    let old_state = methods.state(account).await?;
+    set.check_state(&old_state)?;
+    let sequence = methods
+        .store
+        .open_operation_sequence()
+        .await
+        .map_err(store_error)?;
+    let mut setter = MailboxSetter {
+        methods,
+        account_id: set.account_id.clone(),
+        account,
+        sequence,
+        tree: methods.mailbox_tree(account).await?,
+        created: HashMap::new(),
+        releasing_role: HashSet::new(),
+        steps: 0,
+    };
+    let mut response = SetResponse::new(set.account_id, None, String::new());
+    for (creation, properties) in sort_creations(set.create, "parentId") {
+        match setter.create(properties, context).await? {
+            Ok((id, properties)) => {
+                context.record_created(creation.clone(), id);
+                response.created.insert(creation, properties);
+            }
+            Err(error) => {
+                response.not_created.insert(creation, error);
+            }
+        }
+    }
+    if !setter.created.is_empty() && set.update.len() + set.destroy.len() > 0 {
+        setter.created.clear();
+        setter.tree = methods.mailbox_tree(account).await?;
+    }
+    for (reference, patch) in &set.update {
+        if let Some(node) = setter.find(context.resolve(reference).as_ref())
+            && patch
+                .get("role")
+                .is_some_and(|role| *role != json!(node.role()))
+        {
+            setter.releasing_role.insert(node.id());
+        }
+    }
+    for (reference, patch) in set.update {
+        let id = context.resolve(&reference);
+        match setter.update(id.as_ref(), patch, context).await? {
+            Ok(()) => response.updated.extend(id.map(|id| (id, None))),
+            Err(error) => {
+                response.not_updated.insert(reference, error);
+            }
+        }
+    }
+    for reference in setter.children_first(set.destroy, context) {
+        let id = context.resolve(&reference);
+        match setter.destroy(id.as_ref(), removes_emails).await? {
+            Ok(()) => response.destroyed.extend(id),
+            Err(error) => {
+                response.not_destroyed.insert(reference, error);
+            }
+        }
+    }
+    response.new_state = methods.state(account).await?;
+    // Omit the old state after a concurrent change, so that the client fetches the changes.
+    let is_alone = is_successor(&old_state, &response.new_state, setter.steps);
+    response.old_state = is_alone.then_some(old_state);
+    Ok(vec![Invocation::reply("Mailbox/set", &response)])
+}
+
+struct MailboxSetter<'a> {
+    methods: &'a MailMethods,
+    account_id: Id,
+    account: AccountId,
+    sequence: OperationTracker,
+    tree: MailboxTree,
+    /// Names of the mailboxes that were created since the tree was read.
+    created: HashMap<MailboxId, MailboxName>,
+    /// Mailboxes whose role this call changes, so that another mailbox may claim the role first.
+    releasing_role: HashSet<MailboxId>,
+    /// Number of MODSEQ increments that the changes caused.
+    steps: u64,
+}
+
+/// Outcome of a change. The inner error affects one record; the outer error aborts the method.
+type Outcome<T> = Result<Result<T, SetError>, MethodError>;
+
+impl MailboxSetter<'_> {
+    async fn execute(&mut self, operation: AccountOperation) -> Outcome<AccountOperationReply> {
+        let is_annotation = matches!(operation, AccountOperation::Annotate { .. });
+        let store = &*self.methods.store;
+        let reply = store
+            .execute_operation(&mut self.sequence, self.account, operation)
+            .await;
+        match reply {
+            Ok(Ok(reply)) => {
+                let is_unchanged = is_annotation && reply == AccountOperationReply::Done;
+                self.steps += u64::from(!is_unchanged);
+                Ok(Ok(reply))
+            }
+            Ok(Err(refusal)) => Ok(Err(refusal_error(&refusal))),
+            Err(error @ mailrook_store_api::StoreError::Unavailable(_)) => Err(store_error(error)),
+            Err(error) => Ok(Err(store_set_error(error))),
+        }
+    }
+
+    fn find(&self, id: Option<&Id>) -> Option<MailboxNode> {
+        self.tree.find(MailboxId::parse(id?.as_str())?).cloned()
+    }
+
+    /// Full name of a mailbox below a parent.
+    fn full_name(&self, parent: Option<MailboxId>, name: &str) -> Result<MailboxName, SetError> {
+        let wrong = |text: &dyn std::fmt::Display| SetError::invalid_properties(["name"], text);
+        if name.contains(MailboxName::SEPARATOR) {
+            return Err(wrong(&"a name cannot contain \"/\""));
+        }
+        let full = match parent {
+            None => name.to_owned(),
+            Some(parent) => {
+                let existing = || self.tree.find(parent).map(|node| &node.info.name);
+                let parent = self.created.get(&parent).or_else(existing).ok_or_else(|| {
+                    SetError::invalid_properties(["parentId"], "there is no such mailbox")
+                })?;
+                format!("{parent}{}{name}", MailboxName::SEPARATOR)
+            }
+        };
+        MailboxName::parse(&full).map_err(|error| wrong(&error))
+    }
+
+    async fn create(
+        &mut self,
+        mut properties: Map<String, Value>,
+        context: &CallContext,
+    ) -> Outcome<(Id, Map<String, Value>)> {
+        // Clients that send entire objects include server-set properties.
+        let mut told = server_set_properties();
+        properties.retain(|name, value| !value.is_null() && !told.contains_key(name));
+        let sent = properties.clone();
+        let (input, new) = match self.new_mailbox(properties, context) {
+            Ok(new) => new,
+            Err(error) => return Ok(Err(error)),
+        };
+        let create = AccountOperation::CreateMailbox(new.clone());
+        let id = match self.execute(create).await? {
+            Ok(AccountOperationReply::Created(id)) => id,
+            Ok(other) => return Err(store_error(mailrook_store_api::unexpected_reply(&other))),
+            Err(error) => return self.explain_refusal(new.name, error).await.map(Err),
+        };
+        self.created.insert(id, new.name);
+        if let Some(order) = input.sort_order
+            && let Err(error) = self.set_sort_order(id, order).await?
+        {
+            return Ok(Err(error));
+        }
+        told.insert("id".to_owned(), json!(mailbox_id(id)));
+        // RFC 8620 §5.3: also return the defaults of omitted properties.
+        let role = new.special_use.map(role_of);
+        for (name, default) in [
+            ("parentId", Value::Null),
+            ("role", Value::Null),
+            ("sortOrder", json!(default_sort_order(role.as_deref()))),
+            ("isSubscribed", json!(new.subscribed)),
+        ] {
+            if !sent.contains_key(name) {
+                told.insert(name.to_owned(), default);
+            }
+        }
+        Ok(Ok((mailbox_id(id), told)))
+    }
+
+    fn new_mailbox(
+        &self,
+        properties: Map<String, Value>,
+        context: &CallContext,
+    ) -> Result<(MailboxInput, NewMailbox), SetError> {
+        let input = MailboxInput::parse(properties, context)?;
+        let missing = || SetError::invalid_properties(["name"], "a mailbox name is required");
+        let name = input.name.as_deref().ok_or_else(missing)?;
+        let new = NewMailbox {
+            name: self.full_name(input.parent.flatten(), name)?,
+            special_use: special_use(input.role.as_ref().and_then(Option::as_deref))?,
+            subscribed: input.is_subscribed.unwrap_or(true),
+        };
+        Ok((input, new))
+    }
+
+    /// Maps the store's refusal to create a mailbox to `alreadyExists` if a mailbox with that name
+    /// exists.
+    async fn explain_refusal(
+        &self,
+        name: MailboxName,
+        error: SetError,
+    ) -> Result<SetError, MethodError> {
+        let existing = self
+            .methods
+            .store
+            .status(self.account, MailboxRef::Name(name));
+        let existing = existing.await.map_err(store_error)?;
+        Ok(existing.map_or(error, |existing| {
+            // The webmail shows the description.
+            SetError::new(
+                SetErrorType::AlreadyExists,
+                "a mailbox with this name already exists",
+            )
+            .with("existingId", json!(mailbox_id(existing.id)))
+        }))
+    }
+
+    async fn set_sort_order(&mut self, mailbox: MailboxId, order: Option<u32>) -> Outcome<()> {
+        let annotate = AccountOperation::Annotate {
+            mailbox,
+            annotations: vec![sort_order_update(order)],
+        };
+        Ok(self.execute(annotate).await?.map(|_| ()))
+    }
+
+    async fn subscribe(&mut self, name: MailboxName, subscribed: bool) -> Outcome<()> {
+        let subscribe = AccountOperation::Subscribe { name, subscribed };
+        Ok(self.execute(subscribe).await?.map(|_| ()))
+    }
+
+    async fn update(
+        &mut self,
+        id: Option<&Id>,
+        mut patch: Map<String, Value>,
+        context: &CallContext,
+    ) -> Outcome<()> {
+        let Some(node) = self.find(id) else {
+            return Ok(Err(SetErrorType::NotFound.into()));
+        };
+        let id = mailbox_id(node.id());
+        if let Some(arguments) = get_fixed(&patch, &SETTABLE, &self.account_id, &id)
+            && let Ok(answers) = get(self.methods, arguments, context).await
+        {
+            remove_unchanged(&mut patch, &SETTABLE, &answers);
+        }
+        let (input, name, special_use) = match self.check_patch(&node, patch, context) {
+            Ok(checked) => checked,
+            Err(error) => return Ok(Err(error)),
+        };
+        // Check before the rename, so that a refused patch changes nothing.
+        if special_use != node.info.special_use {
+            let may_change = self.methods.store.has_feature_level(LEVEL_SPECIAL_USE);
+            if !may_change.await.map_err(store_error)? {
+                let text = "roles cannot be changed until all nodes are upgraded";
+                return Ok(Err(SetError::invalid_properties(["role"], text)));
+            }
+        }
+        if name != node.info.name {
+            if let Err(error) = self.rename(&node.info.name, &name).await? {
+                return Ok(Err(error));
+            }
+            if let Some(moved) = self.tree.find_mut(node.id()) {
+                moved.parent = input.parent.unwrap_or(node.parent);
+                moved.name = input.name.unwrap_or_else(|| node.name.clone());
+            }
+        }
+        if special_use != node.info.special_use
+            && let Err(error) = self.set_special_use(node.id(), special_use).await?
+        {
+            return Ok(Err(error));
+        }
+        if let Some(is_subscribed) = input.is_subscribed.filter(|new| *new != node.is_subscribed) {
+            if let Err(error) = self.subscribe(name, is_subscribed).await? {
+                return Ok(Err(error));
+            }
+            if let Some(changed) = self.tree.find_mut(node.id()) {
+                changed.is_subscribed = is_subscribed;
+            }
+        }
+        match input.sort_order {
+            Some(order) => self.set_sort_order(node.id(), order).await,
+            None => Ok(Ok(())),
+        }
+    }
+
+    /// Validates a patch. Returns it with the mailbox's resulting full name and special use.
+    fn check_patch(
+        &self,
+        node: &MailboxNode,
+        patch: Map<String, Value>,
+        context: &CallContext,
+    ) -> Result<(MailboxInput, MailboxName, Option<SpecialUse>), SetError> {
+        let input = MailboxInput::parse(patch, context)?;
+        let special_use = match &input.role {
+            Some(role) if *role != node.role() => self.check_role(node, role.as_deref())?,
+            _ => node.info.special_use,
+        };
+        if node.info.name.is_inbox() && input.is_subscribed == Some(false) {
+            let text = "the inbox cannot be unsubscribed, because mail is delivered to it";
+            return Err(SetError::invalid_properties(["isSubscribed"], text));
+        }
+        let parent = input.parent.unwrap_or(node.parent);
+        let name = input.name.as_deref().unwrap_or(&node.name);
+        if parent == node.parent && name == node.name {
+            return Ok((input, node.info.name.clone(), special_use));
+        }
+        if node.info.name.is_inbox() {
+            let text = "the inbox cannot be renamed or moved, because mail is delivered to it";
+            return Err(SetError::invalid_properties(["name"], text));
+        }
+        let name = self.full_name(parent, name)?;
+        Ok((input, name, special_use))
+    }
+
+    /// Validates a new role, which must be unique in the account (RFC 8621 §2).
+    fn check_role(
+        &self,
+        node: &MailboxNode,
+        role: Option<&str>,
+    ) -> Result<Option<SpecialUse>, SetError> {
+        if node.info.name.is_inbox() {
+            return Err(SetError::invalid_properties(
+                ["role"],
+                "the role of the inbox cannot be changed",
+            ));
+        }
+        let wanted = special_use(role)?;
+        let keeps_it = |other: &&MailboxNode| {
+            other.info.special_use == wanted && !self.releasing_role.contains(&other.id())
+        };
+        match wanted.and(self.tree.nodes.iter().find(keeps_it)) {
+            None => Ok(wanted),
+            Some(holder) => {
+                let text = format!(
+                    "{} already has this role: set its role to null first",
+                    holder.id()
+                );
+                Err(SetError::invalid_properties(["role"], text))
+            }
+        }
+    }
+
+    async fn set_special_use(
+        &mut self,
+        mailbox: MailboxId,
+        special_use: Option<SpecialUse>,
+    ) -> Outcome<()> {
+        let operation = AccountOperation::SetSpecialUse {
+            mailbox,
+            special_use,
+        };
+        if let Err(error) = self.execute(operation).await? {
+            return Ok(Err(error));
+        }
+        self.releasing_role.remove(&mailbox);
+        for node in &mut self.tree.nodes {
+            if node.id() == mailbox {
+                node.info.special_use = special_use;
+            } else if node.info.special_use == special_use {
+                node.info.special_use = None;
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    /// Renames a mailbox. Subscriptions are by name, so those of the mailbox and its children are
+    /// renamed too.
+    async fn rename(&mut self, from: &MailboxName, to: &MailboxName) -> Outcome<()> {
+        let rename = AccountOperation::RenameMailbox {
+            from: from.clone(),
+            to: to.clone(),
+        };
+        if let Err(error) = self.execute(rename).await? {
+            return Ok(Err(error));
+        }
+        let mut subscribed = Vec::new();
+        for node in &mut self.tree.nodes {
+            let old = &node.info.name;
+            if old != from && !old.is_below(from) {
+                continue;
+            }
+            let new = format!("{to}{}", &old.as_str()[from.as_str().len()..]);
+            if let Ok(new) = MailboxName::parse(&new) {
+                let old = std::mem::replace(&mut node.info.name, new.clone());
+                subscribed.extend(node.is_subscribed.then_some((old, new)));
+            }
+        }
+        for (old, new) in subscribed {
+            // The mailbox is already renamed, so ignore a refused subscription.
+            let _ = self.subscribe(new, true).await?;
+            let _ = self.subscribe(old, false).await?;
+        }
+        Ok(Ok(()))
+    }
+
+    /// Sorts mailboxes so that children are destroyed before their parents.
+    fn children_first(
+        &self,
+        mut destroy: Vec<IdReference>,
+        context: &CallContext,
+    ) -> Vec<IdReference> {
+        destroy.sort_by_cached_key(|reference| {
+            let node = self.find(context.resolve(reference).as_ref());
+            std::cmp::Reverse(node.map(|node| node.info.name))
+        });
+        destroy.dedup();
+        destroy
+    }
+
+    async fn destroy(&mut self, id: Option<&Id>, removes_emails: bool) -> Outcome<()> {
+        let Some(node) = self.find(id) else {
+            return Ok(Err(SetErrorType::NotFound.into()));
+        };
+        if node.info.name.is_inbox() {
+            let text = "the inbox cannot be destroyed, because mail is delivered to it";
+            return Ok(Err(SetError::new(SetErrorType::Forbidden, text)));
+        }
+        let is_child = |other: &MailboxNode| other.info.name.is_below(&node.info.name);
+        if self.tree.nodes.iter().any(is_child) {
+            return Ok(Err(SetErrorType::MailboxHasChild.into()));
+        }
+        let name = node.info.name.clone();
+        let destroy = AccountOperation::DestroyMailbox {
+            name: name.clone(),
+            mailbox: node.id(),
+            removes_messages: removes_emails,
+        };
+        if let Err(error) = self.execute(destroy).await? {
+            return Ok(Err(error));
+        }
+        self.tree.nodes.retain(|other| other.id() != node.id());
+        if node.is_subscribed {
+            // The mailbox is already deleted, so ignore a refused unsubscription.
+            let _ = self.subscribe(name, false).await?;
+        }
+        Ok(Ok(()))
+    }
+}
+
+fn special_use(role: Option<&str>) -> Result<Option<SpecialUse>, SetError> {
+    let unknown = || {
+        let text = "expected archive, drafts, junk, sent, trash or null";
+        SetError::invalid_properties(["role"], text)
+    };
+    role.map(|role| parse_role(role).ok_or_else(unknown))
+        .transpose()
+}
+
+/// Properties of a new mailbox that only the server sets. The caller fills in the id.
+fn server_set_properties() -> Map<String, Value> {
+    let rights = json!({
+        "mayReadItems": true, "mayAddItems": true, "mayRemoveItems": true, "maySetSeen": true,
+        "maySetKeywords": true, "mayCreateChild": true, "mayRename": true, "mayDelete": true,
+        "maySubmit": true,
+    });
+    let properties = [
+        ("id", Value::Null),
+        ("totalEmails", json!(0)),
+        ("unreadEmails", json!(0)),
+        ("totalThreads", json!(0)),
+        ("unreadThreads", json!(0)),
+        ("myRights", rights),
+    ];
+    Map::from_iter(properties.map(|(name, value)| (name.to_owned(), value)))
+}

@@ -1,0 +1,30 @@
+//! `FilterCondition` of emails (RFC 8621 §4.4.1).
+
+use mailrook_jmap::{Id, UtcDate};
+use serde::Deserialize;
+
+/// Conditions that must all match.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub(crate) struct EmailCondition {
+    pub(crate) in_mailbox: Option<Id>,
+    pub(crate) in_mailbox_other_than: Option<Vec<Id>>,
+    pub(crate) before: Option<UtcDate>,
+    pub(crate) after: Option<UtcDate>,
+    pub(crate) min_size: Option<u64>,
+    pub(crate) max_size: Option<u64>,
+    pub(crate) all_in_thread_have_keyword: Option<String>,
+    pub(crate) some_in_thread_have_keyword: Option<String>,
+    pub(crate) none_in_thread_have_keyword: Option<String>,
+    pub(crate) has_keyword: Option<String>,
+    pub(crate) not_keyword: Option<String>,
+    pub(crate) has_attachment: Option<bool>,
+    pub(crate) text: Option<String>,
+    pub(crate) from: Option<String>,
+    pub(crate) to: Option<String>,
+    pub(crate) cc: Option<String>,
+    pub(crate) bcc: Option<String>,
+    pub(crate) subject: Option<String>,
+    pub(crate) body: Option<String>,
+    pub(crate) header: Option<Vec<String>>,
+}

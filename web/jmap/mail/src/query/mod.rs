@@ -1,0 +1,22 @@
+//! `Email/query` and `Email/queryChanges` (RFC 8621 §4.4 and §4.5).
+//!
+//! `filter` compiles the conditions into tests. Most need only the account's index. `scan` runs the
+//! rest on the remaining messages, in result order, and stops when the requested window is full.
+
+mod changes;
+mod condition;
+mod filter;
+mod run;
+mod scan;
+mod sort;
+mod words;
+
+pub(crate) use self::{
+    changes::query_changes,
+    condition::EmailCondition,
+    filter::EmailFilter,
+    run::query,
+    scan::SEARCH_MEMORY_KIB,
+    sort::{SORT_PROPERTIES, SortKeyCache},
+    words::parse_words,
+};

@@ -1,0 +1,224 @@
+//! `Email/query` (RFC 8621 §4.4).
+
+use mailrook_jmap::{
+    Arguments, CallContext, Comparator, Filter, Invocation, MethodError, QueryArguments,
+    QueryResponse,
+};
+use mailrook_types::{AccountId, MailboxId, MessageId, ModSeq, ThreadId};
+use rustc_hash::FxHashSet;
+
+use super::{
+    EmailCondition, EmailFilter,
+    scan::{Candidate, MessageScan},
+    sort::EmailOrder,
+};
+use crate::{
+    MailMethods,
+    error::{store_error, unknown_account},
+    ids::email_id,
+    index::{AccountIndex, EmailRow},
+};
+
+/// Maximum number of ids in a response, 10 MB of JSON. It must cover an entire mailbox, because
+/// aerc sets no limit and never requests a second window.
+const RESULTS_MAX: u64 = 1_000_000;
+
+/// Size of the first batch of messages to evaluate. Small, because the newest messages often fill
+/// the window.
+const FIRST_PAGE: usize = 64;
+const PAGE_MAX: usize = 1_024;
+
+/// Runs `Email/query`.
+pub(crate) async fn query(
+    methods: &MailMethods,
+    mut arguments: Arguments,
+    context: &CallContext,
+) -> Result<Vec<Invocation>, MethodError> {
+    let query = QueryArguments::<EmailCondition>::take(&mut arguments)?;
+    let collapse_threads = arguments.take_or("collapseThreads", false)?;
+    arguments.finish()?;
+    let account = context.account(&query.account_id)?;
+    let limit = query.limit.unwrap_or(u64::MAX).min(RESULTS_MAX);
+    // Only a prefix of the result is needed, unless the query uses an anchor, a negative position
+    // or the total.
+    let is_window = query.anchor.is_none() && query.position >= 0 && !query.calculate_total;
+    let end = u64::try_from(query.position)
+        .unwrap_or_default()
+        .saturating_add(limit);
+    let search = EmailSearch {
+        filter: query.filter.as_ref(),
+        sort: &query.sort,
+        collapse_threads,
+        wanted: match is_window {
+            true => usize::try_from(end).unwrap_or(usize::MAX),
+            false => usize::MAX,
+        },
+    };
+    let found = search.run(methods, account).await?;
+    let anchor = |id: &mailrook_jmap::Id| {
+        let message = MessageId::parse(id.as_str())?;
+        found.emails.iter().position(|email| *email == message)
+    };
+    let start = query.start(found.emails.len(), anchor)?;
+    let window = found.emails[start..].iter();
+    let ids = window
+        .take(usize::try_from(limit).unwrap_or(usize::MAX))
+        .map(|email| email_id(*email));
+    let is_cut = ids.len() as u64 == limit;
+    let response = QueryResponse {
+        account_id: query.account_id.clone(),
+        query_state: found.modseq.to_string(),
+        can_calculate_changes: found.can_calculate_changes,
+        position: start as u64,
+        ids: ids.collect(),
+        total: query.calculate_total.then_some(found.emails.len() as u64),
+        limit: (is_cut && query.limit != Some(limit)).then_some(limit),
+    };
+    Ok(vec![Invocation::reply("Email/query", &response)])
+}
+
+/// Search for emails.
+pub(super) struct EmailSearch<'a> {
+    pub(super) filter: Option<&'a Filter<EmailCondition>>,
+    pub(super) sort: &'a [Comparator],
+    pub(super) collapse_threads: bool,
+    /// Number of results after which the search may stop.
+    pub(super) wanted: usize,
+}
+
+/// Result of a search.
+pub(super) struct FoundEmails {
+    /// Emails in order.
+    pub(super) emails: Vec<MessageId>,
+    /// State at which the result was computed.
+    pub(super) modseq: ModSeq,
+    /// True if changes to the result can be derived from email changes.
+    pub(super) can_calculate_changes: bool,
+    /// False if a change of one email can add, remove or move another one.
+    pub(super) is_by_email: bool,
+}
+
+impl EmailSearch<'_> {
+    pub(super) async fn run(
+        &self,
+        methods: &MailMethods,
+        account: AccountId,
+    ) -> Result<FoundEmails, MethodError> {
+        let store = &*methods.store;
+        let index = methods
+            .indexes
+            .read(store, account)
+            .await
+            .map_err(store_error)?;
+        let index = index.ok_or_else(unknown_account)?;
+        let (filter, order, mut found, mut candidates) = {
+            let index = index.get();
+            let filter = EmailFilter::compile(self.filter, &index)?;
+            let order = EmailOrder::compile(self.sort, &index)?;
+            let mut found = FoundEmails {
+                emails: Vec::new(),
+                modseq: index.modseq,
+                can_calculate_changes: filter.message_tests.is_empty(),
+                is_by_email: filter.is_by_email && order.is_by_email && !self.collapse_threads,
+            };
+            let rows = possible_rows(&index, &filter, &order);
+            if order.by_received_alone().is_some() && filter.message_tests.is_empty() {
+                found.emails = self.results(rows).take(self.wanted).collect();
+                return Ok(found);
+            }
+            let candidate = |row: &EmailRow| Candidate {
+                row: *row,
+                mailbox: *index.mailboxes(row).first().unwrap_or(&MailboxId(0)),
+            };
+            let candidates: Vec<Candidate> = rows.map(candidate).collect();
+            (filter, order, found, candidates)
+        };
+        let is_in_order = order.by_received_alone().is_some();
+        if !filter.message_tests.is_empty() {
+            let scan = MessageScan {
+                store,
+                account,
+                filter: &filter,
+                memory: &methods.search_memory,
+            };
+            // If the messages still have to be sorted, the search cannot stop early.
+            let wanted = if is_in_order { self.wanted } else { usize::MAX };
+            candidates = self
+                .keep_matches(&scan, candidates, wanted)
+                .await
+                .map_err(store_error)?;
+        }
+        if !is_in_order {
+            let sorted = order
+                .sort(store, account, &methods.sort_keys, candidates)
+                .await;
+            candidates = sorted.map_err(store_error)?;
+        }
+        let rows = candidates.iter().map(|candidate| &candidate.row);
+        found.emails = self.results(rows).collect();
+        Ok(found)
+    }
+
+    /// Emails of the matching rows; only the first of each thread if threads are collapsed.
+    fn results<'r>(
+        &self,
+        rows: impl Iterator<Item = &'r EmailRow>,
+    ) -> impl Iterator<Item = MessageId> {
+        let mut threads = ThreadFilter::new(self.collapse_threads);
+        rows.filter(move |row| threads.admits(row))
+            .map(|row| row.message)
+    }
+
+    /// Evaluates emails in batches until enough match.
+    async fn keep_matches(
+        &self,
+        scan: &MessageScan<'_>,
+        candidates: Vec<Candidate>,
+        wanted: usize,
+    ) -> Result<Vec<Candidate>, mailrook_store_api::StoreError> {
+        let mut threads = ThreadFilter::new(self.collapse_threads);
+        let (mut matches, mut count) = (Vec::new(), 0);
+        let (mut rest, mut page_len) = (&candidates[..], FIRST_PAGE);
+        while !rest.is_empty() && count < wanted {
+            let (page, later) = rest.split_at(rest.len().min(page_len));
+            let hits = scan.decide(page).await?;
+            for (candidate, _) in page.iter().zip(hits).filter(|(_, hit)| *hit) {
+                count += usize::from(threads.admits(&candidate.row));
+                matches.push(*candidate);
+            }
+            rest = later;
+            page_len = (page_len * 2).min(PAGE_MAX);
+        }
+        Ok(matches)
+    }
+}
+
+/// Emails that the index does not exclude, sorted if the index provides the order.
+fn possible_rows<'i>(
+    index: &'i AccountIndex,
+    filter: &EmailFilter,
+    order: &EmailOrder,
+) -> impl Iterator<Item = &'i EmailRow> {
+    let mut rows = index.by_received();
+    let is_descending = order.by_received_alone() == Some(false);
+    let ordered = std::iter::from_fn(move || match is_descending {
+        true => rows.next_back(),
+        false => rows.next(),
+    });
+    let results = filter.unknown_results();
+    ordered.filter(move |row| filter.decide(row, &results) != Some(false))
+}
+
+/// Filter that lets the first email of each thread pass, if threads are collapsed.
+struct ThreadFilter(Option<FxHashSet<ThreadId>>);
+
+impl ThreadFilter {
+    fn new(collapses: bool) -> ThreadFilter {
+        ThreadFilter(collapses.then(FxHashSet::default))
+    }
+
+    fn admits(&mut self, row: &EmailRow) -> bool {
+        let threads = self.0.as_mut();
+        threads.is_none_or(|threads| threads.insert(row.thread))
+    }
+}

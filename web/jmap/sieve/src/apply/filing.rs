@@ -1,0 +1,279 @@
+//! Carrying out of a script's decisions as updates of emails.
+
+use std::collections::{BTreeSet, HashMap};
+
+use mailrook_sieve::Store;
+use mailrook_store_api::{
+    Mailstore, OperationTracker, StoreError,
+    shard::{
+        AccountOperation, AccountOperationReply, CommandRefusal, EmailLocation, EmailRecord,
+        EmailUpdate, MailboxesUpdate, NewMailbox,
+    },
+    unexpected_reply,
+};
+use mailrook_types::{
+    AccountId, FlagUpdate, Flags, Keyword, MailboxId, MailboxName, SpecialUse, SystemFlags, Uid,
+};
+
+use super::{
+    Counts,
+    evaluate::{Decision, Verdict},
+};
+
+/// A page ends once it has tried to create this many mailboxes, as each takes a commit.
+const CREATIONS_MAX: usize = 16;
+
+/// Mailboxes of an account.
+#[derive(Clone, Default)]
+pub(super) struct Mailboxes {
+    names: HashMap<MailboxName, MailboxId>,
+    special_uses: Vec<(SpecialUse, MailboxId)>,
+}
+
+impl Mailboxes {
+    async fn read(store: &dyn Mailstore, account: AccountId) -> Result<Mailboxes, StoreError> {
+        let mut mailboxes = Mailboxes::default();
+        for info in store
+            .mailboxes(account)
+            .await?
+            .unwrap_or_default()
+            .mailboxes
+        {
+            let id = info.status.id;
+            mailboxes.names.insert(info.name, id);
+            mailboxes
+                .special_uses
+                .extend(info.special_use.map(|special_use| (special_use, id)));
+        }
+        Ok(mailboxes)
+    }
+
+    pub(super) fn by_name(&self, name: &str) -> Option<MailboxId> {
+        self.names.get(&MailboxName::parse(name).ok()?).copied()
+    }
+
+    pub(super) fn by_use(&self, wanted: SpecialUse) -> Option<MailboxId> {
+        let found = self.special_uses.iter().find(|(known, _)| *known == wanted);
+        found.map(|(_, id)| *id)
+    }
+}
+
+/// Files the emails of one page.
+pub(super) struct Filer<'a> {
+    store: &'a dyn Mailstore,
+    sequence: OperationTracker,
+    account: AccountId,
+    /// Mailbox that the script is applied to.
+    source: MailboxId,
+    mailboxes: Mailboxes,
+    creations: usize,
+}
+
+/// Update of an email, and how to count it.
+struct Change {
+    update: EmailUpdate,
+    adds_flags: bool,
+    is_discard: bool,
+}
+
+/// Result for one email. The inner error is the reason why the email stays as it is.
+type Outcome<T> = Result<Result<T, String>, StoreError>;
+
+impl<'a> Filer<'a> {
+    pub(super) async fn new(
+        store: &'a dyn Mailstore,
+        account: AccountId,
+        source: MailboxId,
+    ) -> Result<Filer<'a>, StoreError> {
+        let sequence = store.open_operation_sequence().await?;
+        let mailboxes = Mailboxes::read(store, account).await?;
+        Ok(Filer {
+            store,
+            sequence,
+            account,
+            source,
+            mailboxes,
+            creations: 0,
+        })
+    }
+
+    pub(super) fn mailboxes(&self) -> Mailboxes {
+        self.mailboxes.clone()
+    }
+
+    /// Carries out the first verdicts, at least one. Returns the counts and the last UID done.
+    pub(super) async fn file(
+        &mut self,
+        verdicts: Vec<Verdict>,
+    ) -> Result<(Counts, Option<Uid>), StoreError> {
+        let (mut counts, mut last, mut changes) = (Counts::default(), None, Vec::new());
+        for Verdict { uid, decision } in verdicts {
+            let planned = match decision {
+                None => Ok(None),
+                Some(Err(reason)) => Err(reason),
+                Some(Ok(decision)) => self.plan(decision).await?,
+            };
+            match planned {
+                Ok(change) => changes.extend(change),
+                Err(reason) => counts.add_failure(reason),
+            }
+            counts.examined += 1;
+            last = Some(uid);
+            if self.creations >= CREATIONS_MAX {
+                break;
+            }
+        }
+        let outcomes = self.update(&changes).await?;
+        for (change, outcome) in changes.iter().zip(outcomes) {
+            let moves = change.update.mailboxes.is_some();
+            match outcome {
+                Ok(()) => {
+                    counts.filed += usize::from(moves && !change.is_discard);
+                    counts.trashed += usize::from(moves && change.is_discard);
+                    counts.flagged += usize::from(change.adds_flags);
+                }
+                // The email was destroyed meanwhile.
+                Err(CommandRefusal::NoSuchMessage) => {}
+                Err(refusal) => counts.add_failure(refusal.to_string()),
+            }
+        }
+        Ok((counts, last))
+    }
+
+    async fn plan(&mut self, decision: Decision) -> Outcome<Option<Change>> {
+        let mut targets = BTreeSet::new();
+        for store in &decision.stores {
+            match self.target(store).await? {
+                Ok(mailbox) => targets.insert(mailbox),
+                Err(reason) => return Ok(Err(reason)),
+            };
+        }
+        let is_discard = targets.is_empty() && decision.discards;
+        if is_discard {
+            match self.mailboxes.by_use(SpecialUse::Trash) {
+                Some(trash) => targets.insert(trash),
+                None => return Ok(Err("the account has no Trash mailbox".to_owned())),
+            };
+        } else if targets.is_empty() {
+            // The script only redirects or rejects.
+            return Ok(Ok(None));
+        }
+        let flags = new_flags(&decision, self.source);
+        let change = Change::new(&decision.email, self.source, &targets, flags, is_discard);
+        Ok(Ok(change))
+    }
+
+    /// Finds or creates the mailbox of a `keep` or `fileinto`.
+    async fn target(&mut self, store: &Store) -> Outcome<MailboxId> {
+        if store.keep {
+            return Ok(Ok(self.source));
+        }
+        let special_use = store.special_use.as_deref().and_then(SpecialUse::parse);
+        let by_use = special_use.and_then(|wanted| self.mailboxes.by_use(wanted));
+        if let Some(found) = by_use.or_else(|| self.mailboxes.by_name(&store.mailbox)) {
+            return Ok(Ok(found));
+        }
+        let missing = format!("the mailbox {:?} does not exist", store.mailbox);
+        let name = match MailboxName::parse(&store.mailbox) {
+            Ok(name) if store.create => name,
+            Ok(_) => return Ok(Err(missing)),
+            Err(error) => return Ok(Err(format!("{missing}: {error}"))),
+        };
+        self.creations += 1;
+        let create = AccountOperation::CreateMailbox(NewMailbox {
+            name,
+            special_use,
+            subscribed: true,
+        });
+        let created = (self.store).execute_operation(&mut self.sequence, self.account, create);
+        match created.await? {
+            Ok(_) | Err(CommandRefusal::MailboxExists) => {}
+            Err(refusal) => return Ok(Err(format!("{missing} and cannot be created: {refusal}"))),
+        }
+        self.mailboxes = Mailboxes::read(self.store, self.account).await?;
+        Ok(self.mailboxes.by_name(&store.mailbox).ok_or(missing))
+    }
+
+    /// Makes the changes in one operation, and returns the outcome of each.
+    async fn update(
+        &mut self,
+        changes: &[Change],
+    ) -> Result<Vec<Result<(), CommandRefusal>>, StoreError> {
+        if changes.is_empty() {
+            return Ok(Vec::new());
+        }
+        let updates = changes.iter().map(|change| change.update.clone());
+        let update = AccountOperation::UpdateEmails(updates.collect());
+        let updated = (self.store).execute_operation(&mut self.sequence, self.account, update);
+        match updated.await? {
+            Ok(AccountOperationReply::EmailsUpdated(updated)) => Ok(updated.outcomes),
+            Ok(other) => Err(unexpected_reply(&other)),
+            Err(refusal) => Ok(vec![Err(refusal); changes.len()]),
+        }
+    }
+}
+
+impl Change {
+    /// Puts an email of `source` into `targets` instead; `None` if nothing would change.
+    fn new(
+        email: &EmailRecord,
+        source: MailboxId,
+        targets: &BTreeSet<MailboxId>,
+        flags: Flags,
+        is_discard: bool,
+    ) -> Option<Change> {
+        let mailbox = |copy: &EmailLocation| copy.mailbox;
+        let is_visible = |copy: &&EmailLocation| !copy.flags.system.contains(SystemFlags::DELETED);
+        let all: BTreeSet<MailboxId> = email.locations.iter().map(mailbox).collect();
+        let visible: BTreeSet<MailboxId> = email
+            .locations
+            .iter()
+            .filter(is_visible)
+            .map(mailbox)
+            .collect();
+        let add: Vec<MailboxId> = targets.difference(&visible).copied().collect();
+        let mut remove = vec![source];
+        let adds_flags = flags != Flags::default();
+        let mut updates = Vec::from_iter(adds_flags.then_some((FlagUpdate::Add, flags)));
+        // A target may hold a copy that is marked as deleted, and the next EXPUNGE would then lose
+        // the email. Undeleting affects all copies, so the other deleted ones are removed.
+        if add.iter().any(|target| all.contains(target)) {
+            updates.push((FlagUpdate::Remove, Flags::system(SystemFlags::DELETED)));
+            remove.extend(all.difference(&visible));
+        }
+        remove.retain(|mailbox| !targets.contains(mailbox));
+        let moves = !add.is_empty() || !remove.is_empty();
+        let update = EmailUpdate {
+            message: email.message,
+            flags: (!updates.is_empty()).then_some(updates),
+            mailboxes: moves.then_some(MailboxesUpdate::Change { add, remove }),
+        };
+        (moves || adds_flags).then_some(Change {
+            update,
+            adds_flags,
+            is_discard,
+        })
+    }
+}
+
+/// Flags of all stores that the email lacks in `source`. `\Deleted` is left out, because it would
+/// hide the email and let it be expunged.
+fn new_flags(decision: &Decision, source: MailboxId) -> Flags {
+    let mut flags = Flags::default();
+    for name in decision.stores.iter().flat_map(|store| &store.flags) {
+        if let Some(system) = SystemFlags::parse(name) {
+            flags.system |= system;
+        } else if let Ok(keyword) = Keyword::parse(name) {
+            flags.insert_keyword(keyword);
+        }
+    }
+    flags.system = flags.system - SystemFlags::DELETED;
+    let mut copies = decision.email.locations.iter();
+    if let Some(copy) = copies.find(|copy| copy.mailbox == source) {
+        flags.system = flags.system - copy.flags.system;
+        flags
+            .keywords
+            .retain(|keyword| !copy.flags.keywords.contains(keyword));
+    }
+    flags
+}

@@ -1,0 +1,6 @@
+//! The methods over the in-memory store.
+
+mod apply;
+mod rig;
+mod scripts;
+mod settings;

@@ -1,0 +1,37 @@
+//! Mapping of submission errors to JMAP errors.
+
+use mailrook_jmap::{Id, SetError, SetErrorType};
+use mailrook_smtp_server::SubmissionRefusal;
+use serde_json::json;
+
+/// Error for a rejected message. The enhanced status code (RFC 3463) determines the error type.
+pub(crate) fn refusal_error(refusal: SubmissionRefusal, message_bytes_max: u64) -> SetError {
+    match refusal {
+        SubmissionRefusal::Sender(reply) => SetError::new(SetErrorType::ForbiddenMailFrom, reply),
+        SubmissionRefusal::Recipients(addresses, reply) => {
+            let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+            SetError::new(SetErrorType::InvalidRecipients, reply)
+                .with("invalidRecipients", json!(addresses))
+        }
+        SubmissionRefusal::Message(reply) if reply.contains(" 5.7.1 ") => {
+            SetError::new(SetErrorType::ForbiddenFrom, reply)
+        }
+        SubmissionRefusal::Message(reply) if reply.contains(" 5.3.4 ") => {
+            SetError::new(SetErrorType::TooLarge, reply).with("maxSize", json!(message_bytes_max))
+        }
+        SubmissionRefusal::Message(reply) => SetError::new(SetErrorType::InvalidEmail, reply),
+        SubmissionRefusal::Deferred(reply) => SetError::new(SetErrorType::RateLimit, reply),
+        SubmissionRefusal::Unavailable(reply) => {
+            SetError::new(SetErrorType::ServerUnavailable, reply)
+        }
+    }
+}
+
+/// Error for a rejected submission that was already queued for some or all recipients
+/// (RFC 8620 §5.4).
+pub(crate) fn queued_error(id: &Id, refusal: &SetError) -> SetError {
+    let reason = refusal.description.as_deref().unwrap_or("no reason given");
+    let text =
+        format!("the message was queued for some or all recipients, and then rejected: {reason}");
+    SetError::new(SetErrorType::AlreadyExists, text).with("existingId", json!(id))
+}

@@ -1,0 +1,332 @@
+//! Identities (RFC 8621 §6): one for each address that the user may send from, and those that the user adds.
+//!
+//! User changes are stored as an account annotation (RFC 5464), so that they are moved, backed up
+//! and counted with the mail.
+
+use std::collections::BTreeMap;
+
+use mailrook_jmap::{
+    Arguments, CallContext, ChangesArguments, GetArguments, Id, Invocation, MethodError,
+    MethodErrorType, PatchObject, SetArguments, SetError, SetErrorType, SetResponse,
+    collection::{changes_response, digest_state, get_response},
+};
+use mailrook_jmap_mail::store_error;
+use mailrook_store_api::shard::{AccountOperation, AnnotationUpdate, SERVER_MAILBOX_ID};
+use mailrook_types::{AccountId, Address};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::SubmissionMethods;
+
+/// Annotation that stores the identities that differ from the defaults.
+const ENTRY: &str = "/private/vendor/mailrook/identities";
+
+/// Maximum number of identities per account.
+const IDENTITIES_MAX: usize = 100;
+
+/// Name and address in the header of a message.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct EmailAddress {
+    #[serde(default)]
+    name: Option<String>,
+    email: String,
+}
+
+/// Properties of an identity that users set.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct Identity {
+    /// Sender address. Immutable.
+    pub(crate) email: String,
+    #[serde(default)]
+    name: String,
+    #[serde(default)]
+    reply_to: Option<Vec<EmailAddress>>,
+    #[serde(default)]
+    bcc: Option<Vec<EmailAddress>>,
+    #[serde(default)]
+    text_signature: String,
+    #[serde(default)]
+    html_signature: String,
+}
+
+impl Identity {
+    fn new(email: &Address) -> Identity {
+        Identity {
+            email: email.to_string(),
+            name: String::new(),
+            reply_to: None,
+            bcc: None,
+            text_signature: String::new(),
+            html_signature: String::new(),
+        }
+    }
+
+    /// Parses an identity sent by a client.
+    fn parse(mut object: Map<String, Value>) -> Result<Identity, SetError> {
+        // `null` means the default. `id` and `mayDelete` are server-set, but meli sends them.
+        object.retain(|name, value| !value.is_null() && name != "id" && name != "mayDelete");
+        serde_json::from_value(Value::Object(object)).map_err(|error| {
+            let text = error.to_string();
+            let names = [
+                "email",
+                "name",
+                "replyTo",
+                "bcc",
+                "textSignature",
+                "htmlSignature",
+            ];
+            let named = names.into_iter().filter(|name| text.contains(*name));
+            SetError::invalid_properties(named, text.clone())
+        })
+    }
+
+    fn to_object(&self, id: &Id, may_delete: bool) -> Value {
+        let mut object = json!(self);
+        object["id"] = json!(id);
+        object["mayDelete"] = json!(may_delete);
+        object
+    }
+}
+
+/// Identities of a user.
+pub(crate) struct Identities {
+    /// All identities, by id.
+    pub(crate) all: BTreeMap<Id, Identity>,
+    /// Addresses that the user may send from.
+    senders: Vec<Address>,
+}
+
+impl Identities {
+    /// Id of an address's default identity.
+    fn id_of(address: &Address) -> Id {
+        let digest = blake3::hash(address.to_lowercase().to_string().as_bytes());
+        let text = format!("I{}", &digest.to_hex()[..16]);
+        Id::parse(&text).expect("hexadecimal digits form a valid id")
+    }
+
+    fn is_given(&self, id: &Id) -> bool {
+        self.senders
+            .iter()
+            .any(|sender| Identities::id_of(sender) == *id)
+    }
+
+    fn may_send(&self, email: &str) -> bool {
+        let address = Address::parse(email).map(|address| address.to_lowercase());
+        address.is_ok_and(|address| self.senders.iter().any(|own| own.to_lowercase() == address))
+    }
+
+    fn to_objects(&self) -> Vec<(Id, Value)> {
+        let all = self.all.iter();
+        all.map(|(id, identity)| (id.clone(), identity.to_object(id, !self.is_given(id))))
+            .collect()
+    }
+
+    /// Creates an identity, and returns its id and the server-set properties.
+    fn create(
+        &mut self,
+        key: [u8; 32],
+        object: Map<String, Value>,
+    ) -> Result<(Id, Map<String, Value>), SetError> {
+        let identity = Identity::parse(object)?;
+        if !self.may_send(&identity.email) {
+            let text = format!("you may not send from {}", identity.email);
+            return Err(SetError::new(SetErrorType::ForbiddenFrom, text));
+        }
+        if self.all.len() >= IDENTITIES_MAX {
+            return Err(SetErrorType::OverQuota.into());
+        }
+        let text = format!("I{}", &blake3::Hash::from(key).to_hex()[..24]);
+        let id = Id::parse(&text).map_err(|_| SetErrorType::InvalidProperties)?;
+        let mut created = Map::new();
+        if let Value::Object(object) = identity.to_object(&id, true) {
+            created = object;
+        }
+        self.all.insert(id.clone(), identity);
+        Ok((id, created))
+    }
+
+    fn update(&mut self, id: &Id, patch: Map<String, Value>) -> Result<(), SetError> {
+        let identity = self.all.get(id).ok_or(SetErrorType::NotFound)?;
+        let before = identity.to_object(id, !self.is_given(id));
+        let Value::Object(mut object) = before.clone() else {
+            return Err(SetErrorType::NotFound.into());
+        };
+        PatchObject::parse(patch)?.apply(&mut object)?;
+        // Server-set properties may be sent back unchanged.
+        let fixed = ["id", "mayDelete", "email"];
+        let changed = fixed
+            .into_iter()
+            .filter(|name| object.get(*name) != before.get(name));
+        let changed: Vec<&str> = changed.collect();
+        if !changed.is_empty() {
+            return Err(SetError::invalid_properties(
+                changed,
+                "these properties are immutable",
+            ));
+        }
+        self.all.insert(id.clone(), Identity::parse(object)?);
+        Ok(())
+    }
+
+    fn destroy(&mut self, id: &Id) -> Result<(), SetError> {
+        if self.is_given(id) {
+            let text = "the identity of one of your own addresses cannot be destroyed";
+            return Err(SetError::new(SetErrorType::Forbidden, text));
+        }
+        self.all.remove(id).ok_or(SetErrorType::NotFound)?;
+        Ok(())
+    }
+}
+
+impl SubmissionMethods {
+    /// Reads the identities of an account.
+    pub(crate) async fn identities(
+        &self,
+        account: AccountId,
+        senders: &[Address],
+    ) -> Result<Identities, MethodError> {
+        let annotations = self
+            .mailstore
+            .annotations(account, Some(SERVER_MAILBOX_ID), true);
+        let annotations = annotations.await.map_err(store_error)?;
+        let annotations = annotations.ok_or(MethodErrorType::AccountNotFound)?;
+        let stored = annotations
+            .iter()
+            .find(|annotation| annotation.entry == ENTRY);
+        // An IMAP client may have overwritten the annotation. In that case, use the default
+        // identities.
+        let stored: Option<BTreeMap<Id, Identity>> =
+            stored.and_then(|annotation| serde_json::from_slice(&annotation.value).ok());
+        let mut identities = Identities {
+            all: stored.unwrap_or_default(),
+            senders: senders.to_vec(),
+        };
+        for sender in senders {
+            let given = identities.all.entry(Identities::id_of(sender));
+            given.or_insert_with(|| Identity::new(sender));
+        }
+        // The user may have lost the right to send from an address.
+        let all = std::mem::take(&mut identities.all);
+        let usable = all.into_iter();
+        identities.all = usable
+            .filter(|(_, identity)| identities.may_send(&identity.email))
+            .collect();
+        Ok(identities)
+    }
+
+    async fn write_identities(
+        &self,
+        account: AccountId,
+        identities: &Identities,
+    ) -> Result<(), MethodError> {
+        let value = serde_json::to_vec(&identities.all).unwrap_or_default();
+        let annotate = AccountOperation::Annotate {
+            mailbox: SERVER_MAILBOX_ID,
+            annotations: vec![AnnotationUpdate {
+                entry: ENTRY.to_owned(),
+                value: Some(value),
+            }],
+        };
+        let written = async {
+            let mut sequence = self.mailstore.open_operation_sequence().await?;
+            self.mailstore
+                .execute_operation(&mut sequence, account, annotate)
+                .await
+        };
+        match written.await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(refusal)) => Err(MethodError::new(MethodErrorType::RequestTooLarge, refusal)),
+            Err(error) => Err(store_error(error)),
+        }
+    }
+
+    pub(crate) async fn get_identities(
+        &self,
+        mut arguments: Arguments,
+        context: &CallContext,
+    ) -> Result<Invocation, MethodError> {
+        let get = GetArguments::take(&mut arguments, &context.limits)?;
+        arguments.finish()?;
+        let all = self.identities_of(context, &get.account_id).await?.1;
+        let response = get_response(get, all.to_objects());
+        Ok(Invocation::reply("Identity/get", &response))
+    }
+
+    pub(crate) async fn identity_changes(
+        &self,
+        mut arguments: Arguments,
+        context: &CallContext,
+    ) -> Result<Invocation, MethodError> {
+        let changes = ChangesArguments::take(&mut arguments)?;
+        arguments.finish()?;
+        let all = self.identities_of(context, &changes.account_id).await?.1;
+        let response = changes_response(changes, &all.to_objects())?;
+        Ok(Invocation::reply("Identity/changes", &response))
+    }
+
+    async fn identities_of(
+        &self,
+        context: &CallContext,
+        id: &Id,
+    ) -> Result<(AccountId, Identities), MethodError> {
+        let account = context.account(id)?;
+        let user = self.sender(account).await?;
+        Ok((account, self.identities(account, &user.senders).await?))
+    }
+
+    pub(crate) async fn set_identities(
+        &self,
+        mut arguments: Arguments,
+        context: &mut CallContext,
+    ) -> Result<Invocation, MethodError> {
+        let set = SetArguments::take(&mut arguments, &context.limits)?;
+        arguments.finish()?;
+        let (account, mut identities) = self.identities_of(context, &set.account_id).await?;
+        let old_state = digest_state(&identities.to_objects());
+        set.check_state(&old_state)?;
+        let mut response = SetResponse::new(set.account_id, Some(old_state), String::new());
+        for (creation, object) in set.create {
+            match identities.create(context.creation_key(&creation), object) {
+                Ok((id, properties)) => {
+                    context.record_created(creation.clone(), id);
+                    response.created.insert(creation, properties);
+                }
+                Err(error) => {
+                    response.not_created.insert(creation, error);
+                }
+            }
+        }
+        for (reference, patch) in set.update {
+            let id = context.resolve(&reference);
+            let updated = match &id {
+                Some(id) => identities.update(id, patch),
+                None => Err(SetErrorType::NotFound.into()),
+            };
+            match (updated, id) {
+                (Ok(()), Some(id)) => {
+                    response.updated.insert(id, None);
+                }
+                (Err(error), _) => {
+                    response.not_updated.insert(reference, error);
+                }
+                (Ok(()), None) => {}
+            }
+        }
+        for reference in set.destroy {
+            let id = context.resolve(&reference);
+            let id = id.ok_or_else(|| SetError::from(SetErrorType::NotFound));
+            match id.and_then(|id| identities.destroy(&id).map(|()| id)) {
+                Ok(id) => response.destroyed.push(id),
+                Err(error) => {
+                    response.not_destroyed.insert(reference, error);
+                }
+            }
+        }
+        response.new_state = digest_state(&identities.to_objects());
+        if response.old_state.as_ref() != Some(&response.new_state) {
+            self.write_identities(account, &identities).await?;
+        }
+        Ok(Invocation::reply("Identity/set", &response))
+    }
+}

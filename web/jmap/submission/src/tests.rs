@@ -1,0 +1,355 @@
+//! Methods over the in-memory store, with the real delivery behind them.
+
+use std::time::Duration;
+
+use mailrook_auth::LoginServices;
+use mailrook_jmap::{AccessibleAccount, CORE_CAPABILITY, Id, Limits, Request, execute};
+use mailrook_net::{BlockingPool, LoginThrottle, LoginThrottleSettings, SessionRegistry};
+use mailrook_sasl::{FakeSaltKey, PasswordCache};
+use mailrook_smtp_server::{OutgoingMailDependencies, SmtpServerDependencies, SmtpServerSettings};
+use mailrook_store_api::{
+    AppendRequest, PreparedMessage,
+    memory::MemoryCluster,
+    meta::{MetaCommand, MetaReply, NewAccount},
+    shard::MailboxRef,
+};
+use mailrook_types::{Address, Domain, Flags, MailboxName, Timestamp};
+use serde_json::Map;
+
+use super::*;
+
+mod clients;
+mod concurrent_attempts;
+mod taking_back;
+
+/// Answers calls with their arguments.
+struct EchoedEmails;
+
+impl Methods for EchoedEmails {
+    fn call<'a>(
+        &'a self,
+        call: Invocation,
+        _: &'a mut CallContext,
+    ) -> BoxFuture<'a, Result<Vec<Invocation>, MethodError>> {
+        std::future::ready(Ok(vec![call])).boxed()
+    }
+}
+
+struct Rig {
+    cluster: MemoryCluster,
+    methods: SubmissionMethods,
+    account: AccountId,
+    requests: std::cell::Cell<u8>,
+}
+
+fn address(text: &str) -> Address {
+    Address::parse(text).unwrap()
+}
+
+impl Rig {
+    /// User `u@a.test` with the alias `sales@a.test`.
+    async fn new() -> Rig {
+        let cluster = MemoryCluster::new();
+        let account = NewAccount {
+            address: address("u@a.test"),
+            credential: None,
+            quota_storage_bytes: Some(1_000_000),
+            quota_messages: None,
+        };
+        let alias = MetaCommand::AddAlias {
+            address: address("sales@a.test"),
+            targets: vec![address("u@a.test")],
+        };
+        for command in [
+            MetaCommand::AddDomain(Domain::parse("a.test").unwrap()),
+            MetaCommand::AddAccount(account),
+            alias,
+        ] {
+            let reply = cluster.command(command).await.unwrap();
+            assert!(!matches!(reply, MetaReply::Refused(_)), "{reply:?}");
+        }
+        let record = cluster.account_by_address(&address("u@a.test")).await;
+        let record = record.unwrap().unwrap();
+        cluster.create_account(&record).unwrap();
+        let store = Arc::new(cluster.clone());
+        let smtp = SmtpServerDependencies {
+            mailstore: Arc::clone(&store) as _,
+            directory: Arc::clone(&store) as _,
+            logins: LoginServices {
+                cache: Arc::new(PasswordCache::new(1, Duration::from_secs(1)).unwrap()),
+                fake_salts: FakeSaltKey::new([7; 32]),
+                throttle: Arc::new(LoginThrottle::new(LoginThrottleSettings::default())),
+                hashing: BlockingPool::new(1, 10),
+                tokens: None,
+                default_domain: None,
+                app_password_uses: Arc::default(),
+                foreign_passwords: Arc::default(),
+                masters: Vec::new(),
+            },
+            blocking_pool: BlockingPool::new(1, 10),
+            sessions: SessionRegistry::new(),
+            filter: None,
+            sieve: None,
+            outgoing: Some(OutgoingMailDependencies {
+                queue: Arc::clone(&store) as _,
+                runner: None,
+                backends: None,
+                tables: Arc::clone(&store) as _,
+                lifetime: Duration::from_secs(86_400),
+                signers: None,
+            }),
+        };
+        let settings = SmtpServerSettings::new(Domain::parse("mx.a.test").unwrap());
+        let methods = SubmissionMethods {
+            mailstore: Arc::clone(&store) as _,
+            directory: Arc::clone(&store) as _,
+            tables: Arc::clone(&store) as _,
+            queue: store,
+            submitter: Arc::new(SmtpServer::new(settings, smtp)),
+            emails: Arc::new(EchoedEmails),
+            message_bytes_max: 1 << 20,
+        };
+        Rig {
+            cluster,
+            methods,
+            account: record.id,
+            requests: std::cell::Cell::new(0),
+        }
+    }
+
+    /// Calls a method in a request of its own, and returns the responses.
+    async fn call(&self, name: &str, mut arguments: Value) -> Value {
+        self.requests.set(self.requests.get() + 1);
+        arguments["accountId"] = json!(self.account.to_string());
+        let request = json!({"using": [CORE_CAPABILITY], "methodCalls": [[name, arguments, "c"]]});
+        let limits = Arc::new(Limits::default());
+        let request = request.to_string();
+        let request = Request::parse(request.as_bytes(), &limits, &[CORE_CAPABILITY]).unwrap();
+        let account = AccessibleAccount {
+            id: Id::parse(&self.account.to_string()).unwrap(),
+            account: self.account,
+        };
+        let mut context = CallContext::new(limits, vec![account]);
+        context.request_key = [self.requests.get(); 32];
+        let response = execute(request, &self.methods, context).await;
+        serde_json::to_value(response).unwrap()["methodResponses"].take()
+    }
+
+    async fn get(&self, name: &str) -> Vec<Value> {
+        let answer = self.call(name, json!({"ids": null})).await;
+        answer[0][1]["list"].as_array().unwrap().clone()
+    }
+
+    /// Adds a draft, and returns its id.
+    async fn draft(&self, from: &str, to: &str) -> String {
+        let store: &dyn Mailstore = &self.cluster;
+        let text = format!("From: {from}\r\nTo: {to}\r\nSubject: x\r\n\r\ntext\r\n");
+        let message = PreparedMessage::new(text.as_bytes()).unwrap();
+        let mut sequence = store.open_operation_sequence().await.unwrap();
+        let append = AppendRequest {
+            mailbox: MailboxRef::Name(MailboxName::parse("Drafts").unwrap()),
+            messages: vec![(Arc::new(message), Flags::default(), Timestamp(0))],
+        };
+        let appended = store.append(&mut sequence, self.account, append).await;
+        let appended = appended.unwrap().unwrap();
+        let entries = store
+            .index(self.account, appended.mailbox, appended.uids, 1)
+            .await;
+        entries.unwrap().unwrap()[0].message.to_string()
+    }
+
+    async fn messages(&self) -> u64 {
+        let store: &dyn Mailstore = &self.cluster;
+        store.quota(self.account).await.unwrap().unwrap().messages
+    }
+}
+
+#[tokio::test]
+async fn users_have_an_identity_for_each_address() {
+    let rig = Rig::new().await;
+    let identities = rig.get("Identity/get").await;
+    let mut emails: Vec<&str> = identities
+        .iter()
+        .map(|one| one["email"].as_str().unwrap())
+        .collect();
+    emails.sort_unstable();
+    assert_eq!(emails, ["sales@a.test", "u@a.test"]);
+    assert!(identities.iter().all(|one| one["mayDelete"] == false));
+
+    let own = identities[0]["id"].as_str().unwrap();
+    let set = json!({
+        "update": {own: {"name": "Ursula", "htmlSignature": "<b>U</b>"}},
+        "create": {
+            "n": {"email": "Sales@a.test", "name": "Night shift"},
+            "x": {"email": "ceo@a.test"},
+            "y": {"email": "u@a.test", "colour": "red"},
+        },
+        "destroy": [own],
+    });
+    let answer = rig.call("Identity/set", set).await;
+    let answer = &answer[0][1];
+    assert_eq!(answer["updated"], json!({own: null}), "{answer}");
+    assert_eq!(answer["notCreated"]["x"]["type"], "forbiddenFrom");
+    assert_eq!(answer["notCreated"]["y"]["type"], "invalidProperties");
+    assert_eq!(answer["notDestroyed"][own]["type"], "forbidden");
+    let added = answer["created"]["n"]["id"].as_str().unwrap();
+
+    let identities = rig.get("Identity/get").await;
+    let find = |id: &str| identities.iter().find(|one| one["id"] == id).unwrap();
+    assert_eq!(
+        (&find(own)["name"], &find(added)["name"]),
+        (&json!("Ursula"), &json!("Night shift"))
+    );
+    let answer = rig.call("Identity/set", json!({"destroy": [added]})).await;
+    assert_eq!(answer[0][1]["destroyed"], json!([added]));
+    assert_eq!(rig.get("Identity/get").await.len(), 2);
+}
+
+#[tokio::test]
+async fn an_email_is_sent_and_then_changed() {
+    let rig = Rig::new().await;
+    let identity = rig.get("Identity/get").await[0]["id"].clone();
+    let email = rig.draft("u@a.test", "sales@a.test, far@b.test").await;
+    let before = rig.messages().await;
+    let create = |email: &str| json!({"identityId": identity, "emailId": email});
+    let sent = json!({
+        "create": {"s": create(&email), "t": create("e999")},
+        "onSuccessUpdateEmail": {"#s": {"keywords/$draft": null}, "#t": {"x": 1}},
+    });
+    let answer = rig.call("EmailSubmission/set", sent).await;
+    assert_eq!(
+        answer[0][1]["created"]["s"]["undoStatus"], "final",
+        "{answer}"
+    );
+    assert_eq!(answer[0][1]["notCreated"]["t"]["type"], "invalidProperties");
+    let change = json!({"accountId": rig.account.to_string(), "update": {&*email: {"keywords/$draft": null}}});
+    assert_eq!(answer[1], json!(["Email/set", change, "c"]));
+    assert_eq!(rig.messages().await, before + 1);
+
+    let forged = rig.draft("ceo@a.test", "u@a.test").await;
+    let answer = rig
+        .call(
+            "EmailSubmission/set",
+            json!({"create": {"s": create(&forged)}}),
+        )
+        .await;
+    assert_eq!(
+        answer[0][1]["notCreated"]["s"]["type"], "forbiddenFrom",
+        "{answer}"
+    );
+    assert_eq!(answer.as_array().unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_held_message_can_be_taken_back() {
+    let rig = Rig::new().await;
+    let identity = rig.get("Identity/get").await[0]["id"].clone();
+    let email = rig.draft("u@a.test", "u@a.test").await;
+    let before = rig.messages().await;
+    let envelope = json!({
+        "mailFrom": {"email": "u@a.test", "parameters": {"HOLDFOR": "3600"}},
+        "rcptTo": [{"email": "u@a.test"}, {"email": "far@b.test"}],
+    });
+    let submission = json!({"identityId": identity, "emailId": email, "envelope": envelope});
+    let answer = rig
+        .call("EmailSubmission/set", json!({"create": {"s": submission}}))
+        .await;
+    let created = &answer[0][1]["created"]["s"];
+    assert_eq!(created["undoStatus"], "pending", "{answer}");
+    let id = created["id"].as_str().unwrap();
+    assert_eq!(rig.messages().await, before, "delivered too early");
+    assert_eq!(rig.get("EmailSubmission/get").await[0]["id"], id);
+
+    let find = async |filter: Value| {
+        let arguments =
+            json!({"filter": filter, "sort": [{"property": "sentAt", "isAscending": false}]});
+        rig.call("EmailSubmission/query", arguments).await[0][1].take()
+    };
+    let (now, later) = ("2020-01-01T00:00:00Z", "2120-01-01T00:00:00Z");
+    let pending =
+        json!({"undoStatus": "pending", "emailIds": [email], "after": now, "before": later});
+    let found = find(pending).await;
+    assert_eq!(found["ids"], json!([id]));
+    for other in [
+        json!({"undoStatus": "final"}),
+        json!({"threadIds": []}),
+        json!({"before": now}),
+    ] {
+        assert_eq!(find(other).await["ids"], json!([]));
+    }
+    let since = json!({"sinceQueryState": found["queryState"]});
+    let same = rig
+        .call("EmailSubmission/queryChanges", since.clone())
+        .await;
+    assert_eq!(
+        (&same[0][1]["removed"], &same[0][1]["added"]),
+        (&json!([]), &json!([]))
+    );
+
+    let cancel = json!({"update": {id: {"undoStatus": "canceled"}}});
+    let answer = rig.call("EmailSubmission/set", cancel).await;
+    assert_eq!(answer[0][1]["updated"], json!({id: null}), "{answer}");
+    assert_eq!(
+        rig.get("EmailSubmission/get").await[0]["undoStatus"],
+        "canceled"
+    );
+    let changed = rig.call("EmailSubmission/queryChanges", since).await;
+    assert_eq!(changed[0][1]["type"], "cannotCalculateChanges");
+    let queue: &dyn MailQueue = &rig.cluster;
+    for shard in queue.shards().await.unwrap() {
+        assert_eq!(queue.summary(shard).await.unwrap().jobs, 0);
+    }
+}
+
+#[tokio::test]
+async fn quotas_are_those_of_the_account() {
+    let rig = Rig::new().await;
+    rig.draft("u@a.test", "u@a.test").await;
+    let quotas = rig.get("Quota/get").await;
+    assert_eq!(quotas.len(), 1);
+    for (filter, count) in [
+        (
+            json!({"name": "stor", "type": "Mail", "scope": "account"}),
+            1,
+        ),
+        (json!({"resourceType": "count"}), 0),
+    ] {
+        let query = json!({"filter": filter, "sort": [{"property": "used"}]});
+        let found = rig.call("Quota/query", query).await;
+        assert_eq!(
+            found[0][1]["ids"].as_array().unwrap().len(),
+            count,
+            "{found}"
+        );
+    }
+    let wanted: Map<String, Value> = quotas[0].as_object().unwrap().clone();
+    assert_eq!(
+        (&wanted["hardLimit"], &wanted["resourceType"]),
+        (&json!(1_000_000), &json!("octets"))
+    );
+    assert!(wanted["used"].as_u64().unwrap() > 0);
+}
+
+/// RFC 8621 §6.4.
+#[tokio::test]
+async fn identities_have_signatures_and_copies() {
+    let rig = Rig::new().await;
+    let joe = json!({
+        "name": "Joe Bloggs",
+        "email": "u@a.test",
+        "replyTo": null,
+        "bcc": [{"name": null, "email": "joe+archive@example.com"}],
+        "textSignature": "-- \nJoe Bloggs\nMaster of Email",
+        "htmlSignature": "<div><b>Joe Bloggs</b></div><div>Master of Email</div>",
+    });
+    let answer = rig
+        .call("Identity/set", json!({"create": {"k": joe}}))
+        .await;
+    let id = answer[0][1]["created"]["k"]["id"].clone();
+    let answer = rig.call("Identity/get", json!({"ids": [id, "none"]})).await;
+    let mut expected = joe;
+    expected["id"] = id;
+    expected["mayDelete"] = json!(true);
+    assert_eq!(answer[0][1]["list"], json!([expected]));
+    assert_eq!(answer[0][1]["notFound"], json!(["none"]));
+}
