@@ -51,11 +51,11 @@ const frames = {
   },
 };
 
-/** With the late parts importing all of the rest, esbuild puts that into one file, not one for each set of users. */
+/** The lazy chunk imports all other code, so esbuild emits that code as one file, not one per set of importers. */
 const oneFirstFile = {
   name: "one first file",
   setup(builder) {
-    builder.onLoad({ filter: /late-parts\.ts$/ }, ({ path }) => ({
+    builder.onLoad({ filter: /lazy-chunk\.ts$/ }, ({ path }) => ({
       contents: `import "../main.tsx";\n${readFileSync(path, "utf8")}`,
       loader: "ts",
     }));

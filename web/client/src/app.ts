@@ -1,9 +1,9 @@
-/** The signed-in client: where the user is, and what their commands do. */
+/** State of the signed-in client: navigation, selection, and the user's commands. */
 import { batch, computed, effect, signal } from "@preact/signals";
 import { failureReason } from "./failure-reason.ts";
 import type { Connection } from "./jmap/connection.ts";
 import { fetchAnswer, isSignedOut, SignedOut } from "./jmap/http.ts";
-import { newId, type Outbox, TakenBack } from "./jmap/outbox.ts";
+import { Canceled, newId, type Outbox } from "./jmap/outbox.ts";
 import type {
   Email,
   EmailSummary,
@@ -17,8 +17,10 @@ import type {
 } from "./jmap/types.ts";
 import { type EmailChange, type EmailChanges, patchOf, removalFrom } from "./mail/changes.ts";
 import type { Composition } from "./mail/composition.ts";
+import { Filters } from "./mail/filters.ts";
 import { loadRows } from "./mail/list-rows.ts";
 import { MessageList } from "./mail/message-list.ts";
+import type { Rule } from "./mail/rule-script.ts";
 import { parseSearch } from "./mail/search.ts";
 import { settings } from "./mail/settings.ts";
 import { MailStore } from "./mail/store.ts";
@@ -26,7 +28,7 @@ import { removeSnapshot, type Snapshot } from "./offline/snapshot.ts";
 import { type Route, routeOf, showRoute } from "./route.ts";
 import { formatCount, t } from "./texts/index.ts";
 
-/** Time for second thoughts. */
+/** Duration of the undo window. */
 const UNDO_MS = 10_000;
 
 export interface Notice {
@@ -43,26 +45,33 @@ export class App {
   readonly composition = signal<Composition | null>(null);
   readonly unreadOnly = signal(false);
   readonly identities = signal<Identity[]>([]);
-  /** The menu of folders to move to is open. */
+  /** True while the "move to folder" menu is open. */
   readonly isMoving = signal(false);
   readonly isHelpOpen = signal(false);
-  /** Work that would be lost if the page went; the browser asks before it lets it go. */
+  /** The rule that the rule editor was opened with. */
+  readonly editedRule = signal<{ rule: Rule; isNew: boolean } | null>(null);
+  /** The rules that the "apply to a folder" dialog was opened with. */
+  readonly appliedRules = signal<Rule[] | null>(null);
+  /** Work that would be lost on unload; the browser prompts before leaving the page. */
   readonly unsaved = new Set<object>();
+  /** Forms with changes that would also be lost by opening another view. */
+  readonly unsavedForms = new Set<object>();
   readonly store: MailStore;
+  readonly filters: Filters;
   private readonly stopped = new AbortController();
   private noticeTimer: ReturnType<typeof setTimeout> | undefined;
   private syncing: Promise<void> | null = null;
   private syncAgain = false;
   private lastToggled: Id | null = null;
 
-  /** The folder in view; the inbox while a link names one that is gone. */
+  /** The current folder; falls back to the inbox if the URL names a deleted one. */
   readonly mailbox = computed<Mailbox | undefined>(() => {
     const { mailbox } = this.route.value;
     const all = this.store.mailboxes.value;
     return all.find(({ id, role }) => id === mailbox || role === mailbox) ?? all.find(({ role }) => role === "inbox");
   });
 
-  /** Changes with the folder, the search and the settings, not with each message that is opened. */
+  /** Changes with the folder, the search and the settings, but not when a message is opened. */
   private readonly listKey = computed(() => {
     const { search } = this.route.value;
     return JSON.stringify([
@@ -95,12 +104,13 @@ export class App {
   ) {
     this.store = new MailStore(connection, outbox, (error) => this.reportFailure(error), localStorage);
     this.store.onChanged = () => this.sync();
+    this.filters = new Filters(this.store);
     if (!snapshot) return;
     this.store.restore(snapshot);
     this.identities.value = snapshot.identities;
   }
 
-  /** Loads what is shown first. It never fails: the list tells of its own failure. */
+  /** Loads the initial view. Never rejects: the list displays its own errors. */
   async load(): Promise<void> {
     const mailboxes = this.store.refreshMailboxes().catch((error) => this.reportFailure(error));
     this.connection
@@ -109,17 +119,21 @@ export class App {
         this.identities.value = list;
       })
       .catch(() => {});
-    // Folders of the last visit let one request ask for all.
+    // With folders cached from the last visit, a single request can fetch everything.
     if (!this.list.peek()) await mailboxes;
     await this.list.peek()?.show(0, 0);
   }
 
-  /** Begins to listen; returns the signal that ends it. */
+  /** Starts listening for events; returns the signal that aborts the listeners. */
   start(): AbortSignal {
     const { signal: stop } = this.stopped;
-    addEventListener("popstate", () => this.followAddress(), { signal: stop });
+    addEventListener("popstate", () => this.followHistory(), { signal: stop });
     addEventListener("pagehide", () => this.outbox.flush(), { signal: stop });
-    addEventListener("beforeunload", (event) => this.unsaved.size > 0 && event.preventDefault(), { signal: stop });
+    addEventListener(
+      "beforeunload",
+      (event) => this.unsaved.size + this.unsavedForms.size > 0 && event.preventDefault(),
+      { signal: stop },
+    );
     const ends = [
       effect(() => {
         this.listKey.value;
@@ -134,6 +148,7 @@ export class App {
       effect(() => {
         if (isSignedOut.value) this.onSignedOut();
       }),
+      this.filters.followRenames((error) => this.notify(t("rulesNotUpdated", { reason: failureReason(error) }))),
     ];
     stop.addEventListener("abort", () => ends.map((end) => end()));
     return stop;
@@ -157,7 +172,7 @@ export class App {
     }
     await this.outbox.finish();
     await fetchAnswer("/auth/logout", { method: "POST" }).catch(() => {});
-    // Nothing of the account stays behind, on the screen or in the browser.
+    // Leave no account data on the screen or in browser storage.
     this.stop();
     this.store.forget();
     await removeSnapshot().catch(() => {});
@@ -168,7 +183,18 @@ export class App {
     this.route.value = routeOf(location.hash);
   }
 
+  /** The address has already changed, so staying means putting it back. */
+  private followHistory(): void {
+    if (this.mayOpen(routeOf(location.hash).view)) this.followAddress();
+    else showRoute(this.route.peek());
+  }
+
+  private mayOpen(view: Route["view"]): boolean {
+    return view === this.route.peek().view || this.unsavedForms.size === 0 || confirm(t("discardChanges"));
+  }
+
   go(change: Partial<Route>): void {
+    if (change.view && !this.mayOpen(change.view)) return;
     showRoute({ ...this.route.peek(), ...change });
     this.followAddress();
   }
@@ -177,7 +203,7 @@ export class App {
     this.go({ view: "mail", mailbox, search: "", threadId: null });
   }
 
-  /** Reads all that is in view anew. Calls during a run are answered by one more run. */
+  /** Reloads everything in view. Calls made during a sync are coalesced into one more sync. */
   sync(): Promise<void> {
     if (this.syncing) {
       this.syncAgain = true;
@@ -185,7 +211,7 @@ export class App {
     }
     const run = async () => {
       do {
-        // The server's lists do not know yet what is on its way.
+        // Query results do not reflect pending changes yet.
         await this.outbox.idle(true);
         this.syncAgain = false;
         const { threadId } = this.route.peek();
@@ -221,11 +247,11 @@ export class App {
   }
 
   reportFailure(error: unknown): void {
-    if (error instanceof TakenBack || error instanceof SignedOut) return;
+    if (error instanceof Canceled || error instanceof SignedOut) return;
     this.notify(t("refused", { reason: failureReason(error) }));
   }
 
-  /** Emails that a command is for: the selected rows', or the open conversation's. */
+  /** Emails that a command applies to: those of the selected rows, or of the open conversation. */
   get targets(): EmailSummary[] {
     if (this.selecting.peek()) return [];
     const list = this.list.peek();
@@ -263,7 +289,7 @@ export class App {
     });
   }
 
-  /** The row to read on with when these are gone. */
+  /** The row to open next once these rows are removed. */
   private nextAfter(ids: Id[]): Id | null {
     const list = this.list.peek();
     const { threadId } = this.route.peek();
@@ -285,7 +311,7 @@ export class App {
     this.selection.value = new Set();
     if (next === null) return;
     const email = this.store.email(next);
-    // On a small screen the list is the better place to go on from.
+    // On a small screen, return to the list instead.
     if (email && !isNarrow()) this.openEmail(email);
     else this.go({ threadId: null, emailId: null });
   }
@@ -310,7 +336,7 @@ export class App {
     this.go({ threadId: null, emailId: null });
   }
 
-  /** The message that a key to answer is for: the latest of the open conversation. */
+  /** The message that reply shortcuts apply to: the latest in the open conversation. */
   latestOpenEmail(): Email | undefined {
     const { threadId, emailId } = this.route.peek();
     if (emailId) return this.store.fullEmail(emailId);
@@ -334,12 +360,12 @@ export class App {
     return this.store.isInConversation(email, this.list.peek()?.query.mailboxId ?? null);
   }
 
-  /** Loads what reading needs, marks it as read, and fetches the neighbours. Returns the ids of what was unread. */
+  /** Loads a conversation, marks it as read, and prefetches its neighbours. Returns the ids that were unread. */
   async openConversation(threadId: Id, emailId: Id | null): Promise<Id[]> {
     const { store } = this;
     if (store.threadEmails(threadId).length === 0) await store.loadThread(threadId);
     const emails = store.threadEmails(threadId).filter((email) => !emailId || email.id === emailId);
-    // What was fetched ahead is on the screen already, and counts as read however soon the user goes on.
+    // Prefetched mail is already displayed, and counts as read even if the user leaves immediately.
     if (!emails.every((email) => store.fullEmail(email.id))) {
       await store.loadFullEmails(emails.map((email) => email.id));
       if (this.route.peek().threadId !== threadId) return [];
@@ -385,7 +411,7 @@ export class App {
     const source = this.list.peek()?.query.mailboxId;
     const changes: EmailChanges = new Map();
     for (const email of emails) {
-      // In a folder, mail moves from there to here; a search result leaves every folder.
+      // In a folder view, mail leaves only that folder; a search result leaves all its folders.
       const left = source && source in email.mailboxIds ? [source] : Object.keys(email.mailboxIds);
       const mailboxIds = Object.fromEntries(left.map((id) => [id, false]));
       if (left.some((id) => id !== mailbox.id))
@@ -406,7 +432,7 @@ export class App {
     if (!trash || emails.length === 0 || !emails.every(isGarbage)) this.moveToRole("trash", t("deleted"), emails);
     else if (this.selection.peek().size === 0) this.destroy(emails, trash);
     else {
-      // Selected rows may be out of view, and their mail taken out of the trash elsewhere.
+      // Selected rows may be out of view, and another client may have moved their mail out of the trash.
       this.store.readPlaces(emails.map((email) => email.id)).then(
         (found) => this.destroy(found.filter(isGarbage), trash),
         (error) => this.reportFailure(error),
@@ -424,14 +450,14 @@ export class App {
     if (leaving.size > 0) this.store.change(leaving);
     this.leaveMoved(next);
     this.notify(t("deletedForever"), () => {
-      this.outbox.takeBack(outboxId);
+      this.outbox.cancel(outboxId);
       if (inverse.size > 0) this.store.change(inverse);
-      // The store takes the change back when the outbox has told it.
+      // The store rolls the change back once the outbox has notified it.
       queueMicrotask(() => this.returnMoved(origin));
     });
   }
 
-  /** Removes all that a folder holds for good. It may be too much to take back, so it is asked before. */
+  /** Permanently deletes all mail in a folder. This may be too large to undo, so the user confirms first. */
   async emptyMailbox(mailbox: Mailbox): Promise<void> {
     if (!confirm(t("emptyConfirm", { count: formatCount(mailbox.totalEmails) }))) return;
     const { maxObjectsInGet, maxObjectsInSet } = this.connection.limits;
@@ -461,7 +487,7 @@ export class App {
 
   toggleStar(emails = this.targets): void {
     const isFlagged = emails.some((email) => email.keywords.$flagged);
-    // A conversation is starred by its latest message, and loses all its stars.
+    // Starring a conversation flags its latest message; unstarring clears the flag on all messages.
     const changed = isFlagged ? emails.filter((email) => email.keywords.$flagged) : latestOfThreads(emails);
     this.changeEmails(changed, { keywords: { $flagged: !isFlagged } });
   }
@@ -478,7 +504,7 @@ export class App {
     this.lastToggled = id;
   }
 
-  /** Selects the rows from the one that was last selected to this. */
+  /** Selects the rows from the last selected row to this one. */
   selectUpTo(id: Id): void {
     void this.selectRows([this.lastToggled ?? id, id]);
   }
@@ -500,14 +526,14 @@ export class App {
     }
   }
 
-  /** Opens the window to write in; the one before is kept as a draft. */
+  /** Opens the composer; a message that was already open is kept as a draft. */
   write(composition: Composition): void {
     const before = this.composition.peek();
     this.composition.value = composition;
     if (before) this.keepDraft(before);
   }
 
-  /** Saves a message whose window is closed. If the server refuses it, it comes back as soon as no other is open. */
+  /** Saves a message whose composer was closed. If the server refuses it, it reopens once no other composer is open. */
   keepDraft(composition: Composition): void {
     composition.save().catch((error) => {
       this.reportFailure(error);

@@ -1,9 +1,9 @@
-/** Keys for everything, those of Gmail where it has them. */
+/** Keyboard shortcuts, matching Gmail's where it has them. */
 import type { App } from "./app.ts";
 import type { Texts } from "./texts/en.ts";
 import { startWriting, writeFrom } from "./ui/drafts.ts";
 
-/** Time for the second key of a pair such as `g i`. */
+/** Timeout for the second key of a sequence such as `g i`. */
 const PAIR_MS = 1_000;
 
 interface Shortcut {
@@ -24,7 +24,7 @@ function messageHeads(): HTMLElement[] {
   return [...document.querySelectorAll<HTMLElement>("[data-folds]")];
 }
 
-/** The message that keys are for: the one with the focus, or else the latest. */
+/** The message that shortcuts apply to: the focused one, or else the latest. */
 function currentHead(heads: HTMLElement[]): number {
   const focused = heads.findIndex((head) => head.closest("article")?.contains(document.activeElement));
   return focused < 0 ? heads.length - 1 : focused;
@@ -68,7 +68,7 @@ export const SHORTCUTS: Shortcut[] = [
   { keys: "?", label: "key.help", run: (app) => (app.isHelpOpen.value = !app.isHelpOpen.value) },
 ];
 
-/** Keys that may be held down. The others would go through one message after the other. */
+/** Keys that may auto-repeat. Any other held key would act on one message after another. */
 const REPEATED = ["j", "k", "n", "p"];
 
 const ALIASES: Record<string, string> = { Delete: "#", ArrowDown: "j", ArrowUp: "k", y: "e", "]": "e", Escape: "u" };
@@ -76,14 +76,17 @@ const ALIASES: Record<string, string> = { Delete: "#", ArrowDown: "j", ArrowUp: 
 function isTyping(target: EventTarget | null): boolean {
   if (!(target instanceof HTMLElement)) return false;
   const isField = target.matches("input:not([type=checkbox]), textarea, select");
-  // A picture in the editor is detached by the key that deletes it.
-  return isField || !target.isConnected || target.isContentEditable || target.closest(".composer, .menu") !== null;
+  // The key that deletes an image in the editor also detaches it from the DOM.
+  return (
+    isField || !target.isConnected || target.isContentEditable || target.closest(".composer, .menu, .fields") !== null
+  );
 }
 
 export function listenForKeys(app: App, signal: AbortSignal): void {
   let before = { key: "", at: 0 };
   const follow = (event: KeyboardEvent) => {
     if (event.ctrlKey || event.metaKey || event.altKey || isTyping(event.target)) return;
+    if (document.querySelector(".form-dialog")) return;
     if (event.key === "Escape" && app.isHelpOpen.peek()) {
       app.isHelpOpen.value = false;
       return;

@@ -1,4 +1,4 @@
-/** Start of the client: an account if the browser is signed in, the form to sign in otherwise. */
+/** Entry point: shows the account if the browser is signed in, and the sign-in form otherwise. */
 import { signal, useSignalEffect } from "@preact/signals";
 import { render } from "preact";
 import { App } from "./app.ts";
@@ -7,12 +7,12 @@ import { isSignedOut, SignedOut, sleep } from "./jmap/http.ts";
 import { Outbox } from "./jmap/outbox.ts";
 import { listenForKeys } from "./keyboard.ts";
 import { settings } from "./mail/settings.ts";
-import { followNews } from "./news.ts";
-import { keepMail } from "./offline/keeper.ts";
+import { syncMailCache } from "./offline/mail-cache.ts";
 import { readSnapshot, removeSnapshot } from "./offline/snapshot.ts";
+import { followPush } from "./push.ts";
 import { language } from "./texts/index.ts";
 import { AppContext } from "./ui/context.ts";
-import { fetchLateParts } from "./ui/late.ts";
+import { prefetchLazyChunk } from "./ui/lazy-loader.ts";
 import { Shell } from "./ui/shell.tsx";
 import { SignIn } from "./ui/sign-in.tsx";
 import { WaitingLine } from "./ui/waiting-line.tsx";
@@ -20,10 +20,10 @@ import "./styles/index.css";
 
 type Place = { app: App } | { app: null; isReturn: boolean };
 
-/** Time for which the page stays blank, rather than drawing an empty list just before its rows come. */
+/** Maximum time that the page stays blank, to avoid flashing an empty list just before its rows arrive. */
 const BLANK_MS_MAX = 150;
 
-/** A search may take long, and must not hold up news. */
+/** A search may be slow, and must not delay the start of push. */
 const ROWS_WAIT_MS_MAX = 1_000;
 
 /** Time for the browser to draw the first rows. */
@@ -31,7 +31,7 @@ const DRAWING_MS = 100;
 
 const place = signal<Place | null>(null);
 
-/** The server does not know this browser. It may be on a lost device: only changes that wait stay in it. */
+/** Handles a missing or revoked session. The device may be lost, so only pending changes are kept in the browser. */
 function leave(isReturn: boolean): void {
   place.peek()?.app?.stop();
   place.peek()?.app?.store.forget();
@@ -39,7 +39,7 @@ function leave(isReturn: boolean): void {
   place.value = { app: null, isReturn };
 }
 
-/** First the rows; what else the client needs would delay them. */
+/** Loads the rows first, because loading the rest of the client would delay them. */
 async function begin(app: App, hasKeptMail: boolean): Promise<void> {
   const loaded = app.load();
   if (!hasKeptMail) await Promise.race([loaded, sleep(BLANK_MS_MAX)]);
@@ -49,14 +49,14 @@ async function begin(app: App, hasKeptMail: boolean): Promise<void> {
   if (!hasKeptMail) await Promise.race([loaded, sleep(ROWS_WAIT_MS_MAX)]);
   await sleep(DRAWING_MS);
   if (app.isStopped) return;
-  followNews(app, stop);
-  const parts = await fetchLateParts().catch(() => null);
+  followPush(app, stop);
+  const parts = await prefetchLazyChunk().catch(() => null);
   parts?.prepareFrame();
   installWorker();
-  void keepMail(app);
+  void syncMailCache(app);
 }
 
-/** The worker has the client's files at hand for the next visit. */
+/** The service worker caches the client's files for the next visit. */
 function installWorker(): void {
   navigator.serviceWorker?.register("worker.js").catch(() => {});
 }
@@ -66,7 +66,7 @@ async function enter(): Promise<void> {
   try {
     const snapshot = settings.value.keepsMail ? await readSnapshot().catch(() => null) : null;
     const connection = await Connection.open(snapshot?.session ?? null);
-    // Another user may have signed in on another page.
+    // Another user may have signed in from another tab.
     const own = snapshot?.session.username === connection.session.username ? snapshot : null;
     const app = new App(connection, await Outbox.open(connection), () => leave(true), own);
     await begin(app, own !== null);

@@ -1,12 +1,12 @@
 declare module "*.css";
 
-/** Address of the document in the built client. */
+/** URL of the document in the built client. */
 declare module "*.html" {
   const url: string;
   export default url;
 }
 
-/** A `data:` address. */
+/** A `data:` URL. */
 declare module "*.svg" {
   const address: string;
   export default address;

@@ -1,13 +1,13 @@
-/** Addresses within the client, so that the browser's back, reload and bookmarks work: `#/inbox/T12`. */
+/** Client-side routes such as `#/inbox/T12`, so that back, reload and bookmarks work. */
 import type { Id } from "./jmap/types.ts";
 
 export interface Route {
-  view: "mail" | "settings";
+  view: "mail" | "settings" | "filters";
   /** Id or role. */
   mailbox: string;
   search: string;
   threadId: Id | null;
-  /** Set where single emails are listed. */
+  /** Set if the list shows individual emails instead of conversations. */
   emailId: Id | null;
 }
 
@@ -15,7 +15,7 @@ const START: Route = { view: "mail", mailbox: "inbox", search: "", threadId: nul
 
 export function routeOf(hash: string): Route {
   const [place = "", ...rest] = hash.replace(/^#\/?/, "").split("/").map(decodeURIComponent);
-  if (place === "settings") return { ...START, view: "settings" };
+  if (place === "settings" || place === "filters") return { ...START, view: place };
   if (place === "search") {
     const [search = "", threadId = null, emailId = null] = rest;
     return { ...START, search, threadId, emailId };
@@ -25,13 +25,13 @@ export function routeOf(hash: string): Route {
 }
 
 export function hashOf(route: Route): string {
-  if (route.view === "settings") return "#/settings";
+  if (route.view !== "mail") return `#/${route.view}`;
   const place = route.search ? ["search", route.search] : [route.mailbox];
   const parts = [...place, route.threadId, route.threadId && route.emailId].filter((part) => part !== null);
   return `#/${parts.map((part) => encodeURIComponent(part)).join("/")}`;
 }
 
-/** Shows the route in the address bar. Reading on from message to message leaves one step to go back. */
+/** Shows the route in the address bar. Moving from message to message adds only one history entry. */
 export function showRoute(route: Route): void {
   const before = routeOf(location.hash);
   const isNextMessage = before.threadId !== null && route.threadId !== null && before.mailbox === route.mailbox;

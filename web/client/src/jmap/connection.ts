@@ -1,5 +1,5 @@
-/** Requests to the JMAP API: calls that are made at the same time travel together. */
-import { fetchAnswer, isPassing, untilAnswered, whenUnanswered } from "./http.ts";
+/** JMAP API client: method calls made in the same tick are batched into one request. */
+import { fetchAnswer, isTransient, untilAnswered, whenUnanswered } from "./http.ts";
 import { postCalls } from "./post-calls.ts";
 import type { CoreCapability, Id, Session, Upload } from "./types.ts";
 
@@ -10,7 +10,14 @@ const USING = [
   "urn:ietf:params:jmap:quota",
 ];
 
-/** RFC 8620 §5.1 suggests no lower limits than these. */
+/** Capabilities by data type. A request names them only if it needs them, because older nodes in a cluster lack them. */
+export const FILTER_CAPABILITIES = {
+  VacationResponse: "urn:ietf:params:jmap:vacationresponse",
+  SieveScript: "urn:ietf:params:jmap:sieve",
+  Forwarding: "urn:mailrook:jmap:filters",
+};
+
+/** Minimum limits suggested by RFC 8620 §5.1. */
 const LIMITS_SUGGESTED: CoreCapability = {
   maxSizeUpload: 50_000_000,
   maxCallsInRequest: 16,
@@ -21,7 +28,7 @@ const LIMITS_SUGGESTED: CoreCapability = {
 export type Arguments = Record<string, unknown>;
 export type Invocation = [name: string, args: Arguments, callId: string];
 
-/** Error that answers one method call (RFC 8620 §3.6.2). */
+/** Method-level error (RFC 8620 §3.6.2). */
 export class MethodError extends Error {
   constructor(
     readonly type: string,
@@ -48,7 +55,7 @@ export class Call<T> {
       this.resolve = resolve;
       this.reject = reject;
     });
-    // Who made several calls may await only the last; the others' failures are the same one.
+    // A caller may await only the last of several calls; the others fail with the same error.
     this.result.catch(() => {});
   }
 
@@ -70,7 +77,7 @@ export class Call<T> {
   }
 }
 
-/** Calls that travel in one request, in their order. */
+/** Method calls that are sent in one request, in order. */
 export class Batch {
   readonly calls: Call<unknown>[] = [];
 
@@ -99,10 +106,10 @@ export class Connection {
     this.limits = { ...LIMITS_SUGGESTED, ...(session.capabilities["urn:ietf:params:jmap:core"] as object) };
   }
 
-  /** With a session of an earlier visit, the server may be away. */
+  /** With a session cached from an earlier visit, this works while the server is unreachable. */
   static async open(earlier: Session | null): Promise<Connection> {
     const answer: Promise<Session> = fetchAnswer("/jmap/session").then((response) => response.json());
-    // Whoever is signed out meanwhile hears it by `isSignedOut`.
+    // A sign-out in the meantime is reported through `isSignedOut`.
     answer.catch(() => {});
     const instead = earlier && whenUnanswered().then(() => earlier);
     return new Connection(await (instead ? Promise.race([answer, instead]) : answer));
@@ -113,13 +120,18 @@ export class Connection {
   }
 
   /**
-   * The request that is being gathered; it leaves when the running code has ended. `calls` is how many the caller adds:
-   * they refer to each other, and so must not be parted.
+   * The current batch, which is sent when the running code yields. `calls` is the number of calls that the caller will
+   * add: they reference each other, so they must be in the same request.
    */
   batch(calls = 1): Batch {
     if (this.gathering && this.gathering.calls.length + calls <= this.limits.maxCallsInRequest) return this.gathering;
+    this.gathering = this.separateBatch();
+    return this.gathering;
+  }
+
+  /** A batch that no other caller shares, for calls whose failure must not affect others. */
+  separateBatch(): Batch {
     const batch = this.emptyBatch();
-    this.gathering = batch;
     queueMicrotask(() => {
       if (this.gathering === batch) this.gathering = null;
       void this.send(batch);
@@ -145,7 +157,9 @@ export class Connection {
   }
 
   encode(batch: Batch): string {
-    const using = USING.filter((name) => name in this.session.capabilities);
+    const hasFilters = batch.calls.some(({ invocation: [name] }) => (name.split("/")[0] ?? "") in FILTER_CAPABILITIES);
+    const wanted = hasFilters ? [...USING, ...Object.values(FILTER_CAPABILITIES)] : USING;
+    const using = wanted.filter((name) => name in this.session.capabilities);
     return JSON.stringify({ using, methodCalls: batch.calls.map((call) => call.invocation) });
   }
 
@@ -157,12 +171,12 @@ export class Connection {
     return (await fetchAnswer(this.downloadUrl(blobId, name, type), {}, { timeoutMs: 300_000 })).blob();
   }
 
-  /** Uploads a file, from its beginning if the server dies on the way: the same bytes are the same blob. */
+  /** Uploads a file, restarting if the server fails midway. This is idempotent: equal bytes give the same blob. */
   upload(file: Blob, onProgress: (share: number) => void, signal: AbortSignal): Promise<Upload> {
     return untilAnswered(() => this.tryUpload(file, onProgress, signal), signal);
   }
 
-  /** One try; null if nobody answered. `XMLHttpRequest`, as `fetch` does not tell how far it is. */
+  /** One attempt; null if there was no response. Uses `XMLHttpRequest` because `fetch` reports no upload progress. */
   private tryUpload(file: Blob, onProgress: (share: number) => void, signal: AbortSignal): Promise<Upload | null> {
     return new Promise((resolve, reject) => {
       const request = new XMLHttpRequest();
@@ -173,7 +187,7 @@ export class Connection {
       request.upload.onprogress = (event) => onProgress(event.loaded / Math.max(event.total, 1));
       request.onload = () => {
         if (request.status === 200 || request.status === 201) resolve(request.response);
-        else if (isPassing(request.status)) resolve(null);
+        else if (isTransient(request.status)) resolve(null);
         else reject(new Error(`${request.status}`));
       };
       request.onerror = () => resolve(null);

@@ -1,12 +1,12 @@
 /**
- * Push (RFC 8620 §7.3). The browser's own `EventSource` can send no header, and the server accepts its cookie only
- * beside one, so the stream is read here.
+ * Push (RFC 8620 §7.3). The server accepts its cookie only with a custom header, which `EventSource` cannot send, so
+ * this module parses the stream itself.
  */
 import { fetchOnce, isSignedOut, sleep } from "./http.ts";
 import type { StateChange } from "./types.ts";
 
 /** Data types whose changes are shown. */
-const TYPES = "Email,Mailbox,Thread";
+const TYPES = "Email,Mailbox,Thread,SieveScript,VacationResponse,Forwarding";
 
 const PING_SECONDS = 30;
 const OPEN_TIMEOUT_MS = 20_000;
@@ -20,7 +20,7 @@ export interface ServerEvent {
   data: string;
 }
 
-/** Cuts a stream into events as it arrives (WHATWG HTML §9.2.6). */
+/** Incremental parser for server-sent events (WHATWG HTML §9.2.6). */
 export class EventParser {
   private rest = "";
 
@@ -42,8 +42,9 @@ function parseEvent(block: string): ServerEvent {
 }
 
 /**
- * Tells of changes until `signal` says stop; null stands for a time without a stream, now over. Only one page
- * of a browser has a stream, and tells the others: over HTTP/1.1, a few streams would take all connections to a server.
+ * Reports changes until `signal` aborts; null means that the stream has (re)connected and changes may have been missed.
+ * Only one tab opens a stream, and broadcasts to the others: over HTTP/1.1, a few streams would use up the browser's
+ * connections to the server.
  */
 export function followChanges(template: string, tell: (change: StateChange | null) => void, signal: AbortSignal): void {
   const channel = new BroadcastChannel(CHANNEL);
@@ -54,9 +55,9 @@ export function followChanges(template: string, tell: (change: StateChange | nul
     channel.postMessage(change);
   };
   const listen = () => listenForChanges(template, tellAll, () => tellAll(null), signal);
-  // Rejected when the page stops to wait for its turn.
+  // Rejects when the page stops waiting for the lock.
   navigator.locks.request(CHANNEL, { signal }, listen).catch(() => {});
-  // Another page's stream may have been open for long.
+  // Another tab's stream may have been open for a long time.
   tell(null);
 }
 
@@ -75,7 +76,7 @@ async function listenForChanges(
         onOpen();
       });
     } catch {
-      // Whoever is needed says so by the next request; here only time helps.
+      // The next API request reports any error that needs the user; here, just retry later.
     }
     await sleep(delay);
     delay = Math.min(delay * 2, RETRY_DELAY_MS_MAX);
@@ -96,14 +97,14 @@ async function readStream(
   };
   const request = { signal: abort.signal, headers: { Accept: "text/event-stream" } };
   const response = await within(OPEN_TIMEOUT_MS, fetchOnce(url, request));
-  // A stream ends with its session, so that the page of a browser that was signed out from elsewhere closes by itself.
+  // The stream ends with its session, so a page whose session was revoked remotely signs out by itself.
   if (response.status === 401) isSignedOut.value = true;
   if (!response.ok || !response.body) throw new Error(`${response.status}`);
   onOpen();
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   const parser = new EventParser();
   for (;;) {
-    // A connection whose server is gone without a word is noticed by the pings that stay away.
+    // A server that dies silently is detected by missing pings.
     const { done, value } = await within(PING_SECONDS * 2_500, reader.read());
     if (done) return;
     for (const event of parser.push(value)) {

@@ -1,22 +1,22 @@
 /**
- * HTTP requests that outlive a server.
+ * HTTP requests that survive a server failure.
  *
- * A front end may die at any moment, and another then answers at the same address. So a request that found nobody is
- * sent again, byte for byte: the server knows it by its `Idempotency-Key`, and carries it out once.
+ * A front end may fail at any time, and another then serves the same address. So a request without a response is
+ * retried byte for byte: the server recognises it by its `Idempotency-Key`, and executes it once.
  */
 
 import { effect, signal } from "@preact/signals";
 
-/** Time at which the oldest request without an answer was sent, once it has failed or is late; null while all is well. */
+/** Send time of the oldest request that has failed or is overdue and still has no response; null if there is none. */
 export const unansweredSince = signal<number | null>(null);
 
 /** The server has refused the browser's session. */
 export const isSignedOut = signal(false);
 
-/** The server does not know this browser, or knows it no more. */
+/** The browser has no valid session. */
 export class SignedOut extends Error {}
 
-/** The server has refused a request. Sending it again would change nothing. */
+/** The server has refused a request permanently; a retry would not help. */
 export class RequestRefused extends Error {
   constructor(
     readonly status: number,
@@ -27,45 +27,45 @@ export class RequestRefused extends Error {
   }
 }
 
-/** A request that the server takes a moment later. */
+/** The server is busy; the request can be retried shortly. */
 class TooManyRequests extends Error {}
 
 const ANSWER_TIMEOUT_MS = 20_000;
-/** A machine that has lost its power refuses nothing: silence is all that tells of it. */
+/** A machine that loses power sends no reset, so only a delayed response reveals the failure. */
 const LATE_MS = 1_000;
 const RETRY_DELAY_MS_MIN = 100;
 const RETRY_DELAY_MS_MAX = 5_000;
 
-/** Header that no form of another site can send; the server accepts the browser's cookie only beside it. */
+/** CSRF protection: a cross-site form cannot send this header, and the server accepts the cookie only with it. */
 const OWN_REQUEST = { "X-Mailrook": "1" };
 
 export function sleep(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
-/** Replies of a proxy or a node that is about to stop: another try reaches another node. */
-export function isPassing(status: number): boolean {
+/** True for transient statuses from a proxy or a stopping node: a retry reaches another node. */
+export function isTransient(status: number): boolean {
   return status === 429 || status === 502 || status === 503 || status === 504;
 }
 
 async function refusalOf(response: Response): Promise<Error> {
   if (response.status === 401) return new SignedOut();
   const problem = await response.json().catch(() => ({}));
-  // Another page of the same user is busy (RFC 8620 §3.6.1).
+  // Another tab of the same user has hit the concurrency limit (RFC 8620 §3.6.1).
   if (problem.limit?.startsWith("maxConcurrent")) return new TooManyRequests();
   return new RequestRefused(response.status, problem.type ?? "", problem.detail ?? "");
 }
 
-export interface Patience {
-  /** Time for one try. */
+export interface Timing {
+  /** Timeout for one attempt. */
   timeoutMs?: number;
-  /** The answer may take seconds though the server is well. */
+  /** The response may take seconds even from a healthy server. */
   isSlow?: boolean;
 }
 
 let waiting = 0;
 
-/** Notes a request that was sent at this time and has no answer. Returns the function that ends its wait. */
+/** Registers an unanswered request sent at `since`. Returns a function that unregisters it. */
 function beginWait(since: number): () => void {
   waiting += 1;
   unansweredSince.value ??= since;
@@ -75,7 +75,7 @@ function beginWait(since: number): () => void {
   };
 }
 
-/** Resolves as soon as a request has failed, or is late. */
+/** Resolves as soon as a request has failed or is overdue. */
 export function whenUnanswered(): Promise<void> {
   return new Promise((resolve) => {
     const end = effect(() => {
@@ -86,31 +86,31 @@ export function whenUnanswered(): Promise<void> {
   });
 }
 
-/** One try: a response that counts, or null if nobody answered. */
-async function attempt(url: string, init: RequestInit, patience: Patience): Promise<Response | null> {
+/** Makes one attempt. Returns a final response, or null if the request should be retried. */
+async function attempt(url: string, init: RequestInit, timing: Timing): Promise<Response | null> {
   const abort = new AbortController();
-  const timer = setTimeout(() => abort.abort(), patience.timeoutMs ?? ANSWER_TIMEOUT_MS);
+  const timer = setTimeout(() => abort.abort(), timing.timeoutMs ?? ANSWER_TIMEOUT_MS);
   init.signal?.addEventListener("abort", () => abort.abort(), { once: true });
   let endWait: (() => void) | undefined;
   const begun = Date.now();
-  const late = patience.isSlow ? undefined : setTimeout(() => (endWait = beginWait(begun)), LATE_MS);
+  const late = timing.isSlow ? undefined : setTimeout(() => (endWait = beginWait(begun)), LATE_MS);
   try {
     const response = await fetch(url, { ...init, signal: abort.signal, headers: { ...OWN_REQUEST, ...init.headers } });
     clearTimeout(late);
-    if (isPassing(response.status)) return null;
-    // The body belongs to the answer: a server that dies in the middle of it has not answered.
+    if (isTransient(response.status)) return null;
+    // Read the body here: a response that is cut off counts as no response.
     return new Response(response.status === 204 ? null : await response.blob(), response);
   } catch {
     return null;
   } finally {
     clearTimeout(timer);
     clearTimeout(late);
-    // After the caller has begun its own wait, so that the line does not flicker between two tries.
+    // Deferred until the caller has begun its own wait, so that the status line does not flicker between attempts.
     if (endWait) setTimeout(endWait);
   }
 }
 
-/** Calls `ask` until it returns an answer; null stands for none. */
+/** Calls `ask` until it returns a non-null result. */
 export async function untilAnswered<T>(ask: () => Promise<T | null>, stop?: AbortSignal | null): Promise<T> {
   let delay = RETRY_DELAY_MS_MIN;
   let endWait: (() => void) | undefined;
@@ -129,15 +129,15 @@ export async function untilAnswered<T>(ask: () => Promise<T | null>, stop?: Abor
   }
 }
 
-/** Sends a request until it is answered, be it by a refusal. */
-export function fetchReply(url: string, init: RequestInit = {}, patience: Patience = {}): Promise<Response> {
-  return untilAnswered(() => attempt(url, init, patience), init.signal);
+/** Retries a request until it gets a response, which may be an error. */
+export function fetchReply(url: string, init: RequestInit = {}, timing: Timing = {}): Promise<Response> {
+  return untilAnswered(() => attempt(url, init, timing), init.signal);
 }
 
-/** Sends a request until it is answered; throws {@link SignedOut} or {@link RequestRefused}. */
-export function fetchAnswer(url: string, init: RequestInit = {}, patience: Patience = {}): Promise<Response> {
+/** Retries a request until it gets a response; throws {@link SignedOut} or {@link RequestRefused}. */
+export function fetchAnswer(url: string, init: RequestInit = {}, timing: Timing = {}): Promise<Response> {
   const ask = async () => {
-    const response = await attempt(url, init, patience);
+    const response = await attempt(url, init, timing);
     if (!response || response.ok) return response;
     const refusal = await refusalOf(response);
     if (refusal instanceof SignedOut) isSignedOut.value = true;
@@ -147,14 +147,14 @@ export function fetchAnswer(url: string, init: RequestInit = {}, patience: Patie
   return untilAnswered(ask, init.signal);
 }
 
-/** Sends a request that must not be repeated; throws as {@link fetchAnswer} does, or when nobody answers. */
+/** Sends a request that must not be retried; throws like {@link fetchAnswer}, and also if there is no response. */
 export async function fetchChecked(url: string, init: RequestInit): Promise<Response> {
   const response = await fetchOnce(url, init);
   if (!response.ok) throw await refusalOf(response);
   return response;
 }
 
-/** Sends a request once; for what only makes sense at this moment. */
+/** Sends a request without retries, for requests that are pointless later. */
 export async function fetchOnce(url: string, init: RequestInit = {}): Promise<Response> {
   return fetch(url, { ...init, headers: { ...OWN_REQUEST, ...init.headers } });
 }

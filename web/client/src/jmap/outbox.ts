@@ -1,12 +1,11 @@
 /**
- * Changes on their way to the server.
+ * Queue of changes pending at the server.
  *
- * An entry holds the bytes of its request. It leaves the box when the server has answered, and is sent again, byte for
- * byte, until then: after a lost connection, a server's death, or a reload of the page. Entries go one after the other,
- * so that the last word of the user is the last that the server hears. An entry may wait for a time first: until then it
- * can be taken back.
+ * An entry holds the bytes of its request, and is retried byte for byte until the server responds: after a lost
+ * connection, a server failure or a page reload. Entries are sent one at a time, so the server applies them in the
+ * user's order. An entry may be delayed, and can be canceled until it is sent.
  *
- * Each page has a box of its own. The next page takes over what a closed one has left.
+ * Each page has its own outbox. The next page adopts the entries of closed pages.
  */
 
 import { takeSentNote } from "../offline/sent-entries.ts";
@@ -29,16 +28,16 @@ export interface StoredEntry {
 interface Waiting {
   entry: StoredEntry;
   isAbandoned: boolean;
-  /** True once the server may have the entry, which then cannot be taken back. */
+  /** True once the server may have received the entry, which then cannot be canceled. */
   hasLeft?: boolean;
   resolve: (responses: Invocation[]) => void;
   reject: (error: unknown) => void;
 }
 
-/** The change was taken back before it left. */
-export class TakenBack extends Error {}
+/** The change was canceled before it was sent. */
+export class Canceled extends Error {}
 
-/** New id. That of an entry is also its request's `Idempotency-Key`. */
+/** Generates an id. An entry's id is also its request's `Idempotency-Key`. */
 export function newId(): string {
   return crypto.randomUUID().replaceAll("-", "").slice(0, 20);
 }
@@ -61,18 +60,18 @@ export class Outbox {
     this.sendNext();
   }
 
-  /** A box of this page, with the entries of pages that are gone. */
+  /** Opens this page's outbox, adopting the entries of closed pages. */
   static async open(connection: Connection): Promise<Outbox> {
     const prefix = `mailrook.outbox.${connection.accountId}.`;
     const key = prefix + newId();
     const life = new AbortController();
-    // Held until the box is closed, or the page is gone.
+    // The lock is held until the outbox or the page is closed.
     void navigator.locks.request(key, () => new Promise((resolve) => life.signal.addEventListener("abort", resolve)));
     const entries: StoredEntry[] = [];
     for (const other of Object.keys(localStorage).filter((name) => name.startsWith(prefix))) {
       await navigator.locks.request(other, { ifAvailable: true }, (lock) => {
         if (!lock) return;
-        // While the lock is held, as a browser that starts opens several pages at once.
+        // Read under the lock, because a starting browser opens several pages at once.
         entries.push(...readStored<StoredEntry[]>(localStorage, other, []));
         writeStored(localStorage, key, entries);
         localStorage.removeItem(other);
@@ -85,17 +84,14 @@ export class Outbox {
     return this.entries.length === 0;
   }
 
-  /**
-   * Resolves when nothing is on its way, or, if so asked, nothing but mail that is being sent. What waits for its time
-   * does not count.
-   */
+  /** Resolves when no entry is pending. Ignores delayed entries and, with `besideMail`, outgoing mail. */
   async idle(besideMail = false): Promise<void> {
     const counts = ({ entry }: Waiting) => entry.notBefore <= Date.now() && !(besideMail && entry.draftId);
     const isBusy = () => this.entries.some(counts);
     while (isBusy()) await new Promise<void>((resolve) => this.idleWaiters.push(resolve));
   }
 
-  /** Sends the calls that `build` adds. The id serves to take it back. */
+  /** Sends the calls that `build` adds. The id can be used to cancel them. */
   send(build: (batch: Batch) => void, delayMs = 0, id = newId(), draftId: Id | null = null): Promise<Invocation[]> {
     const batch = this.connection.emptyBatch();
     build(batch);
@@ -107,36 +103,36 @@ export class Outbox {
     });
   }
 
-  /** True if the entry had not left yet. */
-  takeBack(id: string): boolean {
+  /** Cancels an entry. Returns true if it had not been sent yet. */
+  cancel(id: string): boolean {
     const found = this.entries.find((waiting) => waiting.entry.id === id && !waiting.hasLeft);
     if (!found) return false;
     this.remove(found);
-    found.reject(new TakenBack());
+    found.reject(new Canceled());
     this.sendNext();
     return true;
   }
 
-  /** Sends all that is left, without waiting for its time. */
+  /** Sends all remaining entries, ignoring their delays. */
   async finish(): Promise<void> {
     for (const { entry } of this.entries) entry.notBefore = 0;
     this.sendNext();
     await this.idle();
   }
 
-  /** Ends the waiting; what is left goes with the next box. */
+  /** Stops processing; the next outbox adopts the remaining entries. */
   close(): void {
     clearTimeout(this.timer);
     this.life.abort();
   }
 
-  /** Sends what waits for its time, as the page is about to go: nobody is left who could take it back. */
+  /** Sends delayed entries on unload, when the user can no longer cancel them. */
   flush(): void {
     const url = this.connection.session.apiUrl;
     const entries = this.entries.map(({ entry: { id, body } }) => ({ id, body }));
-    // The page may come back from the browser's history.
+    // The page may be restored from the back/forward cache.
     for (const waiting of this.entries) waiting.hasLeft = true;
-    // What comes too late goes with the next visit; what arrives twice is carried out once.
+    // Entries that miss the unload are sent on the next visit; the server deduplicates any that arrive twice.
     const worker = navigator.serviceWorker?.controller;
     if (worker) {
       if (entries.length > 0) worker.postMessage({ url, entries } satisfies LastRequests);
@@ -165,7 +161,7 @@ export class Outbox {
     else void this.sendEntry(next);
   }
 
-  /** True if a closed page has sent the entry with its last breath, perhaps longer ago than the server remembers. */
+  /** True if a closed page sent the entry on unload, possibly too long ago for the server to deduplicate it. */
   private async isSent({ id, draftId }: StoredEntry): Promise<boolean> {
     if (await takeSentNote(id).catch(() => false)) return true;
     if (!draftId) return false;
@@ -182,12 +178,12 @@ export class Outbox {
       const { id, body } = waiting.entry;
       const responses = isSent ? [] : await postCalls(this.connection.session.apiUrl, body, id);
       this.remove(waiting);
-      // Of several calls, the first carries the others: mail that was sent stays sent if moving it fails afterwards.
+      // The first call decides the outcome: sent mail stays sent even if moving it fails afterwards.
       const [name, result] = responses[0] ?? [];
       if (name === "error") waiting.reject(new MethodError(String(result?.type)));
       else waiting.resolve(responses);
     } catch (error) {
-      // After signing in again it can still go; anything else would be refused each time.
+      // Keep the entry only if it can succeed after signing in again; any other refusal is permanent.
       if (!(error instanceof SignedOut)) this.remove(waiting);
       waiting.reject(error);
       if (error instanceof SignedOut) return;

@@ -1,9 +1,9 @@
-/** Method calls that outlive a back end: a front end may be there while the store behind it is not. */
+/** Method calls that survive a back end failure: a front end may be up while its store is unavailable. */
 import type { Arguments, Invocation } from "./connection.ts";
 import { fetchAnswer, isSignedOut, SignedOut, untilAnswered } from "./http.ts";
 import type { Id } from "./types.ts";
 
-/** Errors of a front end that has not reached the store (RFC 8620 §3.6.2). */
+/** Error types from a front end that could not reach the store (RFC 8620 §3.6.2). */
 const STORE_AWAY: unknown[] = ["serverUnavailable", "serverPartialFail"];
 
 /** Entries of an argument that maps ids to objects. */
@@ -11,13 +11,13 @@ function entriesOf(byId: unknown): [Id, Arguments][] {
   return Object.entries(byId ?? {});
 }
 
-/** True if the store did not answer for a call, or for one of its records. */
+/** True if the store was unavailable for a call, or for one of its records. */
 function hasMissedStore([name, result]: Invocation): boolean {
   const refused = [result.notUpdated, result.notDestroyed].flatMap(entriesOf).map(([, error]) => error);
   return (name === "error" ? [result] : refused).some((error) => STORE_AWAY.includes(error.type));
 }
 
-/** Request to the API. The server takes the same key and body for a retry, and carries it out once. */
+/** Builds an API request. The server treats the same key and body as a retry, and executes it once. */
 export function apiRequest(body: string, key: string): RequestInit {
   return { method: "POST", headers: { "Content-Type": "application/json", "Idempotency-Key": `"${key}"` }, body };
 }
@@ -25,7 +25,7 @@ export function apiRequest(body: string, key: string): RequestInit {
 async function postOnce(url: string, body: string, key: string): Promise<Invocation[]> {
   const response = await fetchAnswer(url, apiRequest(body, key));
   const responses: Invocation[] = (await response.json()).methodResponses;
-  // Another user has signed in on another page.
+  // Another user has signed in from another tab.
   if (responses.some(([name, result]) => name === "error" && result.type === "accountNotFound")) {
     isSignedOut.value = true;
     throw new SignedOut();
@@ -40,7 +40,7 @@ function queuedWithoutUpdate([sent, ...following]: Invocation[]): Id[] {
   return [...created, ...queuedBefore].map(([creation]) => creation);
 }
 
-/** Changes that a call asks for once its messages are sent (RFC 8621 §7.5), as a call of their own. */
+/** Turns a submission's on-success changes (RFC 8621 §7.5) into a separate call. */
 function changesAfterSending([name, args, callId]: Invocation, responses: Invocation[]): Invocation[] {
   if (name !== "EmailSubmission/set") return [];
   const queued = queuedWithoutUpdate(responses.filter((response) => response[2] === callId));
@@ -52,16 +52,16 @@ function changesAfterSending([name, args, callId]: Invocation, responses: Invoca
   return [["Email/set", { accountId: args.accountId, update: Object.fromEntries(update) }, callId]];
 }
 
-/** Sends method calls until they have reached the store. Returns their responses. */
+/** Retries method calls until they reach the store. Returns their responses. */
 export async function postCalls(url: string, body: string, key: string = crypto.randomUUID()): Promise<Invocation[]> {
   const responses = await untilAnswered(async () => {
     const responses = await postOnce(url, body, key);
-    // A request that has created something gets the same answer each time.
+    // Retrying a request that has created something returns the same cached response.
     const hasCreated = responses.some(([, result]) => entriesOf(result.created).length > 0);
     return !hasCreated && responses.some(hasMissedStore) ? null : responses;
   });
   if (responses.some((response) => hasMissedStore(response) || response[1].notCreated)) {
-    // Mail that was sent and stays among the drafts would be sent again.
+    // Sent mail that stayed in Drafts might be sent again by the user.
     const { using, methodCalls } = JSON.parse(body) as { using: string[]; methodCalls: Invocation[] };
     const rest = methodCalls.flatMap((call) => changesAfterSending(call, responses));
     if (rest.length > 0) await postCalls(url, JSON.stringify({ using, methodCalls: rest }));

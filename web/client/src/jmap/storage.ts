@@ -1,6 +1,6 @@
-/** What the browser keeps between visits. It may be full, switched off, or hold what another version wrote. */
+/** Browser storage that persists between visits. It may be full, disabled, or hold data from another version. */
 
-/** Part of `Storage` that is needed. */
+/** The subset of `Storage` that the client uses. */
 export type EntryStorage = Pick<Storage, "getItem" | "setItem" | "removeItem">;
 
 export function readStored<T>(storage: EntryStorage, key: string, fallback: T): T {
@@ -11,7 +11,7 @@ export function readStored<T>(storage: EntryStorage, key: string, fallback: T): 
   }
 }
 
-/** Stores a value, or removes it if it is null. Without storage, only the next visit lacks it. */
+/** Stores a value, or removes it if it is null. Errors are ignored: they only affect the next visit. */
 export function writeStored(storage: EntryStorage, key: string, value: unknown): void {
   try {
     if (value === null) storage.removeItem(key);

@@ -1,4 +1,4 @@
-/** Objects of RFC 8620 and RFC 8621, as far as the client reads or writes them. */
+/** The objects of RFC 8620, 8621 and 9661, limited to the properties that the client uses. */
 
 export type Id = string;
 
@@ -38,7 +38,7 @@ export interface EmailAddress {
   email: string;
 }
 
-/** Set of names, as JMAP writes it. */
+/** A set of strings in JMAP's representation. */
 export type NameSet = Record<string, true>;
 
 export interface EmailSummary {
@@ -73,7 +73,7 @@ export interface BodyValue {
   isTruncated?: boolean;
 }
 
-/** Email with all that reading and answering need. */
+/** Email with all properties needed for reading and replying. */
 export interface Email extends EmailSummary {
   blobId: Id;
   messageId: string[] | null;
@@ -82,7 +82,7 @@ export interface Email extends EmailSummary {
   bcc: EmailAddress[] | null;
   replyTo: EmailAddress[] | null;
   sentAt: string | null;
-  /** Absent in mail that an older version has kept for offline use. */
+  /** Absent in mail that an older version cached for offline use. */
   bodyStructure?: BodyPart;
   textBody: BodyPart[];
   htmlBody: BodyPart[];
@@ -112,6 +112,48 @@ export interface Quota {
   used: number;
   hardLimit: number;
   scope: string;
+}
+
+/** RFC 8621 §8. */
+export interface VacationResponse {
+  isEnabled: boolean;
+  fromDate: string | null;
+  toDate: string | null;
+  subject: string | null;
+  textBody: string | null;
+  htmlBody: string | null;
+}
+
+/** RFC 9661 §2.1. */
+export interface SieveScript {
+  id: Id;
+  name: string;
+  blobId: Id;
+  isActive: boolean;
+}
+
+/** Mailrook's extension; see docs/jmap.md. */
+export interface Forwarding {
+  targets: string[];
+  keepCopy: boolean;
+}
+
+/** Account capability of Mailrook's extension. */
+export interface FiltersCapability {
+  mayForwardToRemote: boolean;
+  maxForwardingTargets: number;
+  maxEmailsInApply: number;
+}
+
+/** Result of `SieveScript/apply` for one page of a mailbox. */
+export interface ApplyResponse {
+  cursor: string | null;
+  examined: number;
+  filed: number;
+  flagged: number;
+  failed: number;
+  firstFailure: string | null;
+  remaining: number;
 }
 
 export interface SearchSnippet {

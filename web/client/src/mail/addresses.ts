@@ -1,15 +1,15 @@
-/** Names and addresses, as people write and read them. */
+/** Parsing and display of names and addresses. */
 import type { EmailAddress } from "../jmap/types.ts";
 
 export function displayName(address: EmailAddress): string {
   return address.name?.trim() || address.email;
 }
 
-/** The part that tells people apart in a narrow row. */
+/** Short form of a name, for narrow rows. */
 export function shortName(address: EmailAddress): string {
   const name = address.name?.trim();
   if (!name) return address.email.split("@")[0] ?? address.email;
-  // "Winter, Anna" as directories write it
+  // Directories write "Winter, Anna".
   const given = name.includes(",") ? name.split(",")[1]?.trim() : name;
   return (given || name).split(/\s+/)[0] ?? name;
 }
@@ -26,7 +26,7 @@ export function withoutDuplicates(addresses: EmailAddress[], excluded: EmailAddr
   return kept;
 }
 
-/** No more than a check against slips: the server knows better. */
+/** Only catches typos; the server does the real validation. */
 export function isAddress(text: string): boolean {
   return /^[^\s@<>,;]+@[^\s@<>,;]+$/.test(text);
 }
@@ -48,11 +48,11 @@ export interface MailtoLink {
   body: string;
 }
 
-/** Reads a `mailto:` link (RFC 6068). A plus sign means itself there, and not a space as in forms. */
+/** Parses a `mailto:` link (RFC 6068). A plus sign is literal there, not a space as in forms. */
 export function parseMailto(link: string): MailtoLink {
   const { pathname, searchParams } = new URL(link.replaceAll("+", "%2B"));
   const fields = new Map([...searchParams].map(([name, value]) => [name.toLowerCase(), value]));
-  // It takes a stray percent sign for itself, where `decodeURIComponent` would fail.
+  // `URLSearchParams` keeps a stray percent sign, where `decodeURIComponent` would throw.
   const receivers = new URLSearchParams(`to=${pathname.replaceAll("&", "%26")}`).get("to") ?? "";
   return {
     to: [...parseAddresses(receivers), ...parseAddresses(fields.get("to") ?? "")],

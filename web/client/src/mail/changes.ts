@@ -1,7 +1,7 @@
-/** Changes of emails: shown before the server has answered, and undone by their opposite. */
+/** Optimistic email changes: shown before the server responds, and undone by their inverse. */
 import type { EmailSummary, Id, NameSet } from "../jmap/types.ts";
 
-/** Names that an email gains (true) or loses (false). */
+/** Keywords or mailbox ids to add (true) or remove (false). */
 export type NameChanges = Record<string, boolean>;
 
 export interface EmailChange {
@@ -33,7 +33,7 @@ function opposite(names: NameSet, changes: NameChanges = {}): NameChanges {
   return Object.fromEntries(undone.map(([name, isSet]) => [name, !isSet]));
 }
 
-/** The change that leads back to the email as it is. */
+/** The change that restores the email's current state. */
 export function inverseOf(email: Pick<EmailSummary, "keywords" | "mailboxIds">, change: EmailChange): EmailChange {
   return {
     keywords: opposite(email.keywords, change.keywords),
@@ -41,7 +41,7 @@ export function inverseOf(email: Pick<EmailSummary, "keywords" | "mailboxIds">, 
   };
 }
 
-/** A JSON pointer's part (RFC 6901 §3), as keys of a patch are pointers (RFC 8620 §5.3). */
+/** Escapes a JSON Pointer segment (RFC 6901 §3), since patch keys are pointers (RFC 8620 §5.3). */
 function pointerPart(name: string): string {
   return name.replaceAll("~", "~0").replaceAll("/", "~1");
 }
@@ -56,7 +56,7 @@ export function patchOf(change: EmailChange): Record<string, true | null> {
   return patch;
 }
 
-/** Removal of emails from a folder for good: those that are in others, too, only leave it. */
+/** Permanently removes emails from a folder. Emails that are also in other folders are not destroyed. */
 export function removalFrom(
   mailboxId: Id,
   emails: Pick<EmailSummary, "id" | "mailboxIds">[],

@@ -1,7 +1,7 @@
-/** One message while it is written: its draft is saved at the server as the writer pauses. */
+/** A message being composed. Its draft is saved to the server when the user pauses typing. */
 import { type Signal, signal } from "@preact/signals";
 import { type Batch, MethodError } from "../jmap/connection.ts";
-import { newId, TakenBack } from "../jmap/outbox.ts";
+import { Canceled, newId } from "../jmap/outbox.ts";
 import type { Email, GetResponse, Id, Identity } from "../jmap/types.ts";
 import { patchOf } from "./changes.ts";
 import { type Attachment, type Draft, emailOf, type Picture, type SentText } from "./drafts.ts";
@@ -10,7 +10,7 @@ import { createdId, missingBlobs, Submission } from "./submission.ts";
 
 const SAVE_DELAY_MS = 2_000;
 
-/** Time in which discarding can be taken back. */
+/** Undo window for discarding a draft. */
 const DISCARD_DELAY_MS = 10_000;
 
 export interface FileUpload {
@@ -35,14 +35,14 @@ export class Composition {
   readonly draft: Signal<Draft>;
   readonly uploads = signal<FileUpload[]>([]);
   readonly saveState = signal<SaveState>("clean");
-  /** Kept by the editor. */
+  /** Updated by the editor. */
   sentText: SentText = { html: "", text: "", pictures: [] };
   private timer: ReturnType<typeof setTimeout> | undefined;
   private saving: Promise<void> = Promise.resolve();
   private submission: Submission | null = null;
-  /** Takes the mark off the email that this answers, if sending has put it there. */
+  /** Removes the keyword that sending has set on the original email, if any. */
   private unmark: () => void = () => {};
-  /** Number of the latest try to send. Taking it back counts, too, so that a try that still waits ends by itself. */
+  /** Number of the latest send attempt. Canceling also increments it, which aborts an attempt that is still waiting. */
   private attempt = 0;
   private removalId: string | null = null;
   private isDiscarded = false;
@@ -53,9 +53,9 @@ export class Composition {
     private readonly store: MailStore,
     readonly identities: Identity[],
     draft: Draft,
-    /** The draft as it is saved; null before the first time. */
+    /** Id of the saved draft; null before the first save. */
     private emailId: Id | null = null,
-    /** Holds this while something of it is neither at the server nor in the outbox. */
+    /** Contains this composition while it has changes that are neither on the server nor in the outbox. */
     private readonly unsaved = new Set<object>(),
   ) {
     this.draft = signal(draft);
@@ -69,7 +69,7 @@ export class Composition {
     return this.identities.find((identity) => identity.id === this.current.identityId) ?? this.identities[0];
   }
 
-  /** The files, and the pictures that are still in the text. Nothing else is saved or sent. */
+  /** The files, and the inline images that are still in the text. Nothing else is saved or sent. */
   get shownAttachments(): Attachment[] {
     const { pictures } = this.sentText;
     return this.current.attachments.filter(({ cid }) => !cid || pictures.some((picture) => picture.cid === cid));
@@ -88,7 +88,7 @@ export class Composition {
     this.timer = setTimeout(() => void this.save().catch(() => {}), SAVE_DELAY_MS);
   }
 
-  /** Saves what has changed. Emails cannot be changed (RFC 8621 §4): a new one takes the old one's place. */
+  /** Saves pending changes. Emails are immutable (RFC 8621 §4), so a new draft replaces the old one. */
   save(): Promise<void> {
     clearTimeout(this.timer);
     this.saving = this.saving.catch(() => {}).then(() => this.saveChanges());
@@ -102,7 +102,7 @@ export class Composition {
     let attachments: Attachment[];
     try {
       const mailbox = await this.store.roleMailbox("drafts");
-      // A picture is back by undo, was pasted from another message, or its upload has failed.
+      // An image was restored by undo, was pasted from another message, or failed to upload.
       for (let picture = this.missingPicture(); picture; picture = this.missingPicture()) {
         await this.attach(fileOf(picture), picture.cid);
       }
@@ -130,14 +130,14 @@ export class Composition {
       this.saveState.value = "changed";
       throw error;
     }
-    // If this fails, the earlier drafts stay until the next version, with their files.
+    // If this fails, the earlier drafts and their files are kept until the next save.
     await this.adoptFiles(attachments).then(
       () => void this.removeEarlier().catch(() => {}),
       () => {},
     );
   }
 
-  /** Pictures whose blobs are gone are uploaded again from the editor. Files cannot be, so the writer must decide. */
+  /** Images whose blobs are gone are uploaded again from the editor. Files cannot be, so the user must decide. */
   private forgetMissing(blobIds: Id[]): void {
     const attachments = this.current.attachments.filter(({ blobId, cid }) => !cid || !blobIds.includes(blobId));
     this.draft.value = { ...this.current, attachments };
@@ -145,7 +145,7 @@ export class Composition {
     if (names.length > 0) throw new MethodError("attachmentsGone", names.join(", "));
   }
 
-  /** Goes on with the files as the saved draft has them: those of an earlier one go with it, and uploads expire. */
+  /** Switches to the saved draft's blobs: an earlier draft's blobs are deleted with it, and uploads expire. */
   private async adoptFiles(saved: Attachment[]): Promise<void> {
     if (saved.length === 0) return;
     const args = { ids: [this.emailId], properties: ["attachments"], bodyProperties: ["blobId", "cid"] };
@@ -159,14 +159,14 @@ export class Composition {
     this.draft.value = { ...this.current, attachments: this.current.attachments.map(adopt) };
   }
 
-  /** Removes earlier drafts. Not in one request with the new one, which may have found no room. */
+  /** Deletes earlier drafts. Uses a separate request, because saving the new draft may have exceeded the quota. */
   private async removeEarlier(): Promise<void> {
     const destroy = this.earlierIds.splice(0);
     if (destroy.length > 0) await this.store.outbox.send((batch) => batch.call("Email/set", { destroy }));
     await this.store.onChanged();
   }
 
-  /** Uploads a file; with a `cid`, it is shown in the text. */
+  /** Uploads a file; with a `cid`, it is shown inline. */
   async attach(file: File, cid: string | null = null): Promise<void> {
     if (file.size > this.store.connection.limits.maxSizeUpload) throw new FileTooLarge("tooLarge");
     const upload: FileUpload = {
@@ -191,7 +191,7 @@ export class Composition {
     }
   }
 
-  /** Sends the message; resolves when the server has it. For some seconds more, {@link takeBack} stops it. */
+  /** Sends the message; resolves when the server has accepted it. {@link cancel} works for a few more seconds. */
   async send(): Promise<void> {
     this.attempt += 1;
     const { attempt } = this;
@@ -203,14 +203,14 @@ export class Composition {
     const { origin, to, cc, bcc } = this.current;
     if (!draftId || !identity) throw new MethodError("serverFail");
     const [drafts, sent] = [await store.roleMailbox("drafts"), await store.roleMailbox("sent")];
-    if (attempt !== this.attempt) throw new TakenBack();
+    if (attempt !== this.attempt) throw new Canceled();
     const asDraft = (isDraft: boolean) =>
       patchOf({ keywords: { $draft: isDraft }, mailboxIds: { [drafts.id]: isDraft, [sent.id]: !isDraft } });
     const marked = origin && !store.email(origin.id)?.keywords[origin.keyword] ? origin : null;
     const follow = (batch: Batch) =>
       marked && batch.call("Email/set", { update: { [marked.id]: patchOf({ keywords: { [marked.keyword]: true } }) } });
     this.unmark = () => marked && store.change(new Map([[marked.id, { keywords: { [marked.keyword]: false } }]]));
-    const email = { draftId, onSent: asDraft(false), onTakenBack: asDraft(true) };
+    const email = { draftId, onSent: asDraft(false), onCanceled: asDraft(true) };
     this.submission = new Submission(store.outbox, { identity, recipients: [...to, ...cc, ...bcc], email, follow });
     this.unsaved.delete(this);
     try {
@@ -222,22 +222,22 @@ export class Composition {
     this.removeEarlier().catch(() => {});
   }
 
-  /** Resolves to true if the message is a draft again, and to false if it has left. */
-  async takeBack(): Promise<boolean> {
+  /** Undoes sending. Resolves to true if the message is a draft again, and to false if it was already sent. */
+  async cancel(): Promise<boolean> {
     this.attempt += 1;
     if (!this.submission) return true;
-    const isBack = await this.submission.takeBack();
-    if (isBack) this.unmark();
-    return isBack;
+    const wasCanceled = await this.submission.cancel();
+    if (wasCanceled) this.unmark();
+    return wasCanceled;
   }
 
-  /** Removes the draft after the time in which {@link restore} still can. */
+  /** Deletes the draft after a delay, during which {@link restore} can undo this. */
   async discard(): Promise<void> {
     this.isDiscarded = true;
     clearTimeout(this.timer);
     this.unsaved.delete(this);
     for (const upload of this.uploads.value) upload.abort.abort();
-    // A last save that is under way would stay behind.
+    // Wait for a save in flight, which would otherwise leave a draft behind.
     await this.saving.catch(() => {});
     if (!this.isDiscarded) return;
     this.removalId = newId();
@@ -246,9 +246,9 @@ export class Composition {
 
   restore(): void {
     this.isDiscarded = false;
-    if (this.removalId) this.store.outbox.takeBack(this.removalId);
+    if (this.removalId) this.store.outbox.cancel(this.removalId);
     this.removalId = null;
-    // The last words were not saved, as nobody seemed to need them.
+    // The latest edits were not saved while the draft was being discarded.
     if (this.saveState.value === "changed") this.change({});
   }
 }

@@ -27,10 +27,10 @@ export function matchingAddresses(known: EmailAddress[], typed: string, excluded
   });
 }
 
-/** By store, as another user may sign in on the same page. */
+/** Cached per store, because another user may sign in on the same page. */
 const loaded = new WeakMap<MailStore, Promise<EmailAddress[]>>();
 
-/** Reads them once; after a failure, anew. */
+/** Loads the contacts once; a failed load is retried on the next call. */
 export function loadContacts(store: MailStore): Promise<EmailAddress[]> {
   const contacts = loaded.get(store) ?? readContacts(store);
   loaded.set(store, contacts);

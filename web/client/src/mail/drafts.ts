@@ -1,4 +1,4 @@
-/** Messages that are being written: new, as answers, and forwarded ones; and how JMAP takes them. */
+/** Drafts of new messages, replies and forwards, and their JMAP representation. */
 import type { BodyPart, Email, EmailAddress, Id, Identity } from "../jmap/types.ts";
 import { isSameAddress, withoutDuplicates } from "./addresses.ts";
 import { fileName } from "./file-names.ts";
@@ -9,11 +9,11 @@ export interface Attachment {
   type: string;
   size: number;
   charset?: string;
-  /** Set if the text shows it. */
+  /** Set for inline images. */
   cid: string | null;
 }
 
-/** Image in the editor that is sent as a part of its own. */
+/** Image in the editor that is sent as a separate MIME part. */
 export interface Picture {
   cid: string;
   name: string;
@@ -21,7 +21,7 @@ export interface Picture {
   data: string;
 }
 
-/** The text as it is sent, in both forms. */
+/** The outgoing body, as HTML and plain text. */
 export interface SentText {
   html: string;
   text: string;
@@ -34,12 +34,12 @@ export interface Draft {
   cc: EmailAddress[];
   bcc: EmailAddress[];
   subject: string;
-  /** As the editor has it: with its pictures in it. */
+  /** The editor's HTML, with images embedded. */
   html: string;
   attachments: Attachment[];
   inReplyTo: string[] | null;
   references: string[] | null;
-  /** The email that this answers or forwards, and the keyword that says so. */
+  /** The email that this replies to or forwards, and the keyword to set on it. */
   origin: { id: Id; keyword: "$answered" | "$forwarded" } | null;
 }
 
@@ -63,7 +63,7 @@ export function escapeHtml(text: string): string {
   return text.replace(/[&<>"]/g, (character) => entities[character] ?? character);
 }
 
-/** One line, with the white space that HTML would collapse. */
+/** Converts one line to HTML, preserving white space that would otherwise collapse. */
 function lineToHtml(line: string): string {
   return escapeHtml(line)
     .replace(/^ | (?=[ \t]|$)|(?<=\t) /g, "&nbsp;")
@@ -88,7 +88,7 @@ export function identityFor(email: Email, identities: Identity[]): Identity | un
   return received ?? identities[0];
 }
 
-/** Subject with one prefix, however many the conversation has gathered. */
+/** Subject with a single prefix, however many the conversation has accumulated. */
 export function prefixedSubject(prefix: string, subject: string | null): string {
   const bare = (subject ?? "").replace(/^((re|aw|fwd?|wg|sv|antw)(\[\d+\])?\s*:\s*)+/i, "").trim();
   return `${prefix}: ${bare}`;
@@ -108,7 +108,7 @@ export function replyTo(email: Email, toAll: boolean, identities: Identity[], qu
   const identity = identityFor(email, identities);
   const draft = emptyDraft(identity);
   const sender = email.replyTo?.length ? email.replyTo : (email.from ?? []);
-  // An answer to one's own message goes on to those who had it.
+  // A reply to one's own message goes to its original recipients.
   const isOwn = sender.some((address) => identities.some((own) => isSameAddress(own, address)));
   const to = isOwn ? (email.to ?? []) : sender;
   const others = isOwn ? (email.cc ?? []) : [...(email.to ?? []), ...(email.cc ?? [])];
@@ -149,7 +149,7 @@ export function forward(email: Email, identities: Identity[], quotation: Quotati
   };
 }
 
-/** A saved draft, to be written on. */
+/** Converts a saved draft for further editing. */
 export function continued(email: Email, html: string, attachments: Attachment[], identities: Identity[]): Draft {
   const sender = email.from?.[0];
   const identity = identities.find((own) => sender && isSameAddress(own, sender)) ?? identities[0];
@@ -211,7 +211,7 @@ export function emailOf(draft: Draft, sent: SentText, identity: Identity | undef
 const ATTACHMENT_WORDS =
   /\b(attach(ed|ment|ments|ing)?|enclosed|anhang|anhänge|angehängt|anbei|beigefügt|im anhang)\b/i;
 
-/** True if the writer's own words speak of an attachment and there is none. */
+/** True if the user's own text mentions an attachment and there is none. */
 export function isAttachmentForgotten(draft: Draft, ownText: string): boolean {
   return draft.attachments.length === 0 && ATTACHMENT_WORDS.test(`${draft.subject}\n${ownText.replace(/^>.*$/gm, "")}`);
 }

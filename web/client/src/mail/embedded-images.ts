@@ -1,13 +1,13 @@
-/** Images of a message itself, as `data:` addresses: the frame may load nothing. */
+/** A message's embedded images, as `data:` URLs, because the frame may not load anything. */
 import type { Connection } from "../jmap/connection.ts";
 import type { BodyPart, Email } from "../jmap/types.ts";
 import { bodyParts, htmlTexts, type PartImages, partKey, partsByCid } from "./message-parts.ts";
 import { decodeCid, type EmbeddedImages } from "./sanitized-html.ts";
 
-/** Formats that can only be pictures. SVG can be more. */
+/** Raster formats only: SVG can contain active content. */
 export const RASTER = /^image\/(png|jpe?g|gif|webp|avif)$/i;
 
-/** Bytes that are downloaded to show one message. Images beyond are listed. */
+/** Download limit for displaying one message. Further images are listed as attachments. */
 const BYTES_MAX = 30_000_000;
 
 export async function dataUrl(blob: Blob, type: string): Promise<string> {

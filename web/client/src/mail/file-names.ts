@@ -1,4 +1,4 @@
-/** Names under which the parts of a message are listed, saved and forwarded. */
+/** File names for listing, saving and forwarding the parts of a message. */
 import type { Connection } from "../jmap/connection.ts";
 import type { BodyPart, Email, Id } from "../jmap/types.ts";
 import { contentParts } from "./message-parts.ts";
@@ -27,7 +27,7 @@ const EXTENSIONS: Record<string, string> = {
   "video/quicktime": "mov",
 };
 
-/** Subtypes that are their own extension. A list, so that no sender can choose `exe`. */
+/** Subtypes that double as the extension. An allowlist, so that a sender cannot choose `exe`. */
 const OWN_EXTENSION = /\/(avif|bmp|csv|gif|heic|html|jpg|json|mp4|ogg|pdf|png|rtf|tiff|wav|webm|webp|xml|zip)$/;
 
 function isMessage({ type }: BodyPart): boolean {
@@ -47,7 +47,7 @@ export function fileName(part: BodyPart, stem = "unnamed"): string {
   return `${stem}.${EXTENSIONS[type] ?? OWN_EXTENSION.exec(type)?.[1] ?? fallback}`;
 }
 
-/** Names the nameless attached messages of these emails after their subjects. Those that cannot be read stay nameless. */
+/** Names unnamed attached messages after their subjects. Unreadable ones stay unnamed. */
 export async function nameAttachedMessages(connection: Connection, emails: Email[]): Promise<void> {
   const parts = emails.flatMap(contentParts).filter((part) => isMessage(part) && !part.name);
   const blobIds = [...new Set(parts.flatMap(({ blobId }) => blobId ?? []))].slice(0, connection.limits.maxObjectsInGet);

@@ -6,7 +6,7 @@ const BLOCKS =
 
 const PARAGRAPHS = /^(p|h[1-6])$/;
 
-/** True if the element's own markup preserves white space; `inherited` if it says nothing. */
+/** True if the element's own markup preserves white space; `inherited` if it does not specify. */
 export function preservesSpace(element: HTMLElement, inherited: boolean): boolean {
   const { whiteSpace } = element.style;
   return whiteSpace ? /^(pre|break-spaces)/.test(whiteSpace) : inherited || element.localName === "pre";
@@ -154,13 +154,13 @@ class LineWriter {
       else if (child instanceof Text) item.addText(child.data, false);
       item.endBlock();
       if (item.lines.length === 0) continue;
-      // The editor nests a list beside the items, not in one.
+      // The editor nests a list as a sibling of the items, not inside one.
       const marker = child.nodeName !== "LI" ? "  " : number === null ? "• " : `${number++}. `;
       this.addLines(item.lines.map((line, index) => (index === 0 ? marker : " ".repeat(marker.length)) + line));
     }
   }
 
-  /** Cells of one line each are separated by tabs. Longer ones are layout, and follow each other. */
+  /** Single-line cells are separated by tabs. Multi-line cells are treated as layout, and output in sequence. */
   private addRow(row: HTMLTableRowElement, isPreserved: boolean): void {
     const shown = [...row.cells].filter((cell) => !isHidden(cell));
     const cells = shown.map((cell) => withoutOuterBlanks(linesOf(cell, preservesSpace(cell, isPreserved))));

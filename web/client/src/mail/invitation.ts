@@ -1,4 +1,4 @@
-/** Invitations in mail (iCalendar, RFC 5545; iMIP, RFC 6047): what the card shows, and the answer to the organizer. */
+/** Calendar invitations (iCalendar, RFC 5545; iMIP, RFC 6047): parsing for the card, and the reply to the organizer. */
 import type { EmailAddress } from "../jmap/types.ts";
 
 export type Participation = "ACCEPTED" | "TENTATIVE" | "DECLINED";
@@ -14,7 +14,7 @@ export interface Invitation {
   repeats: boolean;
   organizer: EmailAddress | null;
   attendees: (EmailAddress & { participation: string })[];
-  /** Lines that an answer repeats. */
+  /** Lines that a reply must echo. */
   identifyingLines: string[];
 }
 
@@ -23,7 +23,7 @@ interface Property {
   parameters: Record<string, string>;
   value: string;
   line: string;
-  /** Components that it stands in, the innermost last. */
+  /** Enclosing components, innermost last. */
   path: string;
 }
 
@@ -32,7 +32,7 @@ const PROPERTY = /^([\w-]+)((?:;[\w-]+=(?:"[^"]*"|[^";:,]*)(?:,(?:"[^"]*"|[^";:,
 function parseProperties(text: string): Property[] {
   const properties: Property[] = [];
   const components: string[] = [];
-  // A long line goes on after a line break and a blank.
+  // Unfold continuation lines.
   for (const line of text.replace(/\r?\n[ \t]/g, "").split(/\r?\n/)) {
     const [, name = "", parameters = "", value = ""] = PROPERTY.exec(line) ?? [];
     if (name.toUpperCase() === "BEGIN") components.push(value.toUpperCase());
@@ -55,7 +55,7 @@ function addressOf({ parameters, value }: Property): EmailAddress {
   return { name: parameters.CN || null, email: value.replace(/^mailto:/i, "") };
 }
 
-/** Minutes that a zone of the browser's is ahead of UTC; null if it does not know it. */
+/** UTC offset of a time zone in minutes; null if the browser does not know the zone. */
 function knownOffset(zone: string, utc: number): number | null {
   try {
     const format = new Intl.DateTimeFormat("en", { timeZone: zone, timeZoneName: "longOffset" });
@@ -69,7 +69,7 @@ function knownOffset(zone: string, utc: number): number | null {
 
 const WEEKDAYS = ["SU", "MO", "TU", "WE", "TH", "FR", "SA"];
 
-/** The time of a year at which a rule such as `BYMONTH=3;BYDAY=-1SU` sets in. */
+/** The time in a given year at which a rule such as `BYMONTH=3;BYDAY=-1SU` takes effect. */
 function ruleStart(rule: string, year: number): number {
   const month = Number(/BYMONTH=(\d+)/.exec(rule)?.[1] ?? 1) - 1;
   const [, nth = "1", day = "SU"] = /BYDAY=(-?\d+)?(\w\w)/.exec(rule) ?? [];
@@ -82,7 +82,7 @@ function ruleStart(rule: string, year: number): number {
   return first.setUTCDate(1 + ((weekday - first.getUTCDay() + 7) % 7) + (Number(nth) - 1) * 7);
 }
 
-/** Offset by the rules that the invitation brings for a zone of its own, as Exchange names them. */
+/** UTC offset for a custom time zone that the invitation defines itself, as Exchange does. */
 function definedOffset(zone: string, local: number, properties: Property[]): number {
   const start = properties.findIndex(({ name, value }) => name === "TZID" && value === zone);
   const rest = properties.slice(start + 1);
@@ -103,7 +103,7 @@ function definedOffset(zone: string, local: number, properties: Property[]): num
     return [{ begins, minutes: offset.startsWith("-") ? -minutes : minutes }];
   });
   parts.sort((a, b) => a.begins - b.begins);
-  // Before the first change of a year, that of the year before still holds.
+  // Before the year's first transition, the previous year's last one applies.
   return (parts.findLast(({ begins }) => begins <= local) ?? parts.at(-1))?.minutes ?? 0;
 }
 
@@ -114,7 +114,7 @@ function dateOf(property: Property | undefined, properties: Property[]): Date | 
     .slice(1, 7)
     .map((part) => Number(part ?? 0));
   const zone = property.parameters.TZID;
-  // A day, or a time without a zone, is the reader's own.
+  // Dates and floating times are in the user's local time zone.
   if (!digits[7] && !zone) return new Date(year, month - 1, day, hour, minute, second);
   const local = Date.UTC(year, month - 1, day, hour, minute, second);
   if (digits[7] || !zone) return new Date(local);
@@ -147,7 +147,7 @@ export function parseInvitation(text: string): Invitation | null {
   };
 }
 
-/** RFC 5545 §3.1: 75 octets a line; fewer characters than that, as some take more than one. */
+/** Lines are limited to 75 octets (RFC 5545 §3.1). Folds earlier, to allow for multi-byte characters. */
 function fold(line: string): string {
   return line.replace(/(.{35})(?=.)/gu, "$1\r\n ");
 }

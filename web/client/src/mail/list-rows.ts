@@ -3,7 +3,7 @@ import type { EmailSummary, GetResponse, Id, QueryResponse, Thread } from "../jm
 import { type ListQuery, MEMBER_PROPERTIES, SORT } from "./message-list.ts";
 import { inParts, type MailStore } from "./store.ts";
 
-/** Ids asked for at once. A server may return fewer, and then names its limit (RFC 8620 §5.5). */
+/** Ids per request. A server may return fewer, and then reports its limit (RFC 8620 §5.5). */
 const QUERY_ROWS = 10_000;
 
 /** Ids of the rows between two rows, both included; of all rows if `ends` is null. */
@@ -17,12 +17,12 @@ async function queryRows(store: MailStore, query: ListQuery, ends: Id[] | null, 
     hasMore = found.ids.length > 0 && found.ids.length >= (found.limit ?? QUERY_ROWS);
   }
   if (!ends) return ids;
-  // An end may have left the list.
+  // Either end row may no longer be in the list.
   const rows = ends.map((end) => ids.indexOf(end)).filter((row) => row >= 0);
   return rows.length > 0 ? ids.slice(Math.min(...rows), Math.max(...rows) + 1) : [];
 }
 
-/** Returns the ids of the rows, once the store has all emails that a command on them changes. */
+/** Returns the row ids, after loading all emails that a command on those rows would change. */
 export async function loadRows(store: MailStore, query: ListQuery, ends: Id[] | null, signal: AbortSignal) {
   const get = async <T>(name: string, ids: Id[], properties?: string[]) => {
     const objects: T[] = [];

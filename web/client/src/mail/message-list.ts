@@ -1,11 +1,11 @@
-/** Window on the result of a query, which may have 100,000 rows: pages are loaded as they come into view. */
+/** Window onto a query result, which may have 100,000 rows. Pages are loaded as they scroll into view. */
 import { signal } from "@preact/signals";
 import type { EmailSummary, Filter, GetResponse, Id, QueryResponse, SearchSnippet, Thread } from "../jmap/types.ts";
 import { type MailStore, SUMMARY_PROPERTIES } from "./store.ts";
 
 const PAGE_ROWS = 40;
 
-/** Properties of a conversation's other emails, for its row. */
+/** Properties of a conversation's other emails that its row needs. */
 export const MEMBER_PROPERTIES = ["id", "threadId", "mailboxIds", "keywords", "from", "to", "subject", "receivedAt"];
 
 export const SORT = [{ property: "receivedAt", isAscending: false }];
@@ -14,16 +14,16 @@ export interface ListQuery {
   mailboxId: Id | null;
   filter: Filter;
   isByThread: boolean;
-  /** Found words are marked in rows. */
+  /** True if rows highlight search matches. */
   hasSnippets: boolean;
 }
 
 export class MessageList {
-  /** Null until the first answer. Of a search, the rows that are found so far: it goes on as they come into view. */
+  /** Null until the first response. For a search, the number of rows found so far, which grows while scrolling. */
   readonly total = signal<number | null>(null);
   readonly failure = signal<unknown>(null);
   readonly snippets = new Map<Id, SearchSnippet>();
-  /** State of the emails that the latest answer showed. */
+  /** Email state string from the latest response. */
   state = "";
   private ids: (Id | undefined)[] = [];
   private readonly freshPages = new Set<number>();
@@ -38,7 +38,7 @@ export class MessageList {
     readonly query: ListQuery,
   ) {}
 
-  /** Rows of an earlier visit, until the server tells them. */
+  /** Shows cached rows from an earlier visit until the server responds. */
   seed(ids: Id[]): void {
     this.ids = [...ids];
     this.total.value = ids.length;
@@ -49,7 +49,7 @@ export class MessageList {
     return this.hasMore ? null : this.total.value;
   }
 
-  /** The rows that were read since the last change. */
+  /** The rows loaded since the last change. */
   get loadedIds(): Id[] {
     return this.ids.filter((id, row): id is Id => !!id && this.freshPages.has(Math.floor(row / PAGE_ROWS)));
   }
@@ -80,7 +80,7 @@ export class MessageList {
     return this.ids.findIndex((id) => id !== undefined && this.store.email(id)?.threadId === threadId);
   }
 
-  /** Emails whose people a row names: all of the conversation, as far as it is shown. */
+  /** Emails whose participants a row lists: all visible emails of the conversation. */
   rowConversation(id: Id): EmailSummary[] {
     const email = this.store.email(id);
     const members = email && this.query.isByThread ? this.store.threadEmails(email.threadId) : [];
@@ -89,7 +89,7 @@ export class MessageList {
       : this.rowEmails(id);
   }
 
-  /** Emails that a command on a row is for: its conversation's in this mailbox, or only its own. */
+  /** Emails that a command on a row applies to: the conversation's emails in this mailbox, or only the row's own. */
   rowEmails(id: Id): EmailSummary[] {
     const email = this.store.email(id);
     if (!email) return [];
@@ -100,7 +100,7 @@ export class MessageList {
     return own.length > 0 ? own : [email];
   }
 
-  /** Loads what a view from the first to the last row needs. */
+  /** Loads the pages that cover the given rows. */
   async show(firstRow: number, lastRow: number): Promise<void> {
     this.firstRow = firstRow;
     this.lastRow = lastRow;
@@ -114,18 +114,18 @@ export class MessageList {
     await Promise.all(loads);
   }
 
-  /** Reads the rows in view anew; the others when they come into view. */
+  /** Reloads the visible rows; other rows are reloaded when they scroll into view. */
   async refresh(): Promise<void> {
     this.generation += 1;
     this.freshPages.clear();
     await this.show(this.firstRow, this.lastRow);
   }
 
-  /** Takes out the rows whose emails have left the mailbox. */
+  /** Removes the rows whose emails have left the mailbox. */
   withdrawMoved(): void {
     if (this.total.value === null) return;
     this.withdrawn = [];
-    // Rows that are under way know nothing of it.
+    // Responses in flight do not reflect the removal.
     this.generation += 1;
     for (let row = this.ids.length - 1; row >= 0; row -= 1) {
       const id = this.ids[row];
@@ -137,7 +137,7 @@ export class MessageList {
     this.store.revision.value += 1;
   }
 
-  /** Puts the rows back that were taken out last, as their emails have come back. */
+  /** Restores the most recently removed rows, after their emails have moved back. */
   returnMoved(): void {
     this.generation += 1;
     const returned = this.withdrawn.filter(({ id }) => this.isListed(id) && !this.ids.includes(id));
@@ -169,7 +169,7 @@ export class MessageList {
 
   private async readPage(page: number, isCurrent: () => boolean): Promise<void> {
     const { filter, isByThread, hasSnippets } = this.query;
-    // To count what a search finds, the server would read all mail. One more row tells whether there is another page.
+    // Counting search results would make the server read all mail. One extra row shows whether there is another page.
     const isSearch = this.query.mailboxId === null;
     const batch = this.store.connection.batch(5);
     const query = batch.call<QueryResponse>("Email/query", {
@@ -193,7 +193,7 @@ export class MessageList {
       properties: MEMBER_PROPERTIES,
     });
     const [found, rows] = [await query.result, await emails.result];
-    // Without them a row only tells less: very long conversations exceed the server's limit of a request.
+    // These are optional for a row, and very long conversations exceed the server's request limit.
     const [threadList, memberList, snippetList] = await Promise.all([
       threads.result.catch(() => null),
       members.result.catch(() => null),
@@ -221,12 +221,12 @@ export class MessageList {
     this.store.revision.value += 1;
   }
 
-  /** Rows that a search is known to have, now that it has found so many from a position on. */
+  /** Known number of search results, given that `count` rows were found from `position` on. */
   private countFound(position: number, count: number): number {
     const known = this.total.peek() ?? 0;
     if (count > PAGE_ROWS && known >= position + count) return known;
     this.hasMore = count > PAGE_ROWS;
-    // An empty page may lie far behind the end.
+    // An empty page may be far past the end.
     return count === 0 ? Math.min(known, position) : position + count;
   }
 }

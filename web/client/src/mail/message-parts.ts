@@ -31,7 +31,7 @@ function textOf(email: Email, part: BodyPart): string | undefined {
   return isText ? email.bodyValues[part.partId ?? ""]?.value : undefined;
 }
 
-/** The HTML form of the body, unless it has no HTML to show. Either form may mix text and media (RFC 8621 §4.1.4). */
+/** The HTML alternative of the body, unless it has no HTML to show. Either may mix text and media (RFC 8621 §4.1.4). */
 export function bodyParts(email: Email): BodyPart[] {
   const hasHtml = email.htmlBody.some((part) => part.type === "text/html" && textOf(email, part)?.trim());
   return hasHtml || email.textBody.length === 0 ? email.htmlBody : email.textBody;
@@ -41,7 +41,7 @@ function leavesOf(part: BodyPart): BodyPart[] {
   return part.subParts?.length ? part.subParts.flatMap(leavesOf) : [part];
 }
 
-/** All leaves but the text of the other form. The RFC's suggested algorithm leaves some out of all three lists. */
+/** All leaves except the other alternative's text. The RFC's suggested algorithm omits some from all three lists. */
 export function contentParts(email: Email): BodyPart[] {
   const forms = [...email.htmlBody, ...email.textBody];
   const texts = new Set(forms.filter((part) => textOf(email, part) !== undefined).map(partKey));
@@ -50,7 +50,7 @@ export function contentParts(email: Email): BodyPart[] {
   return [...new Map(parts.map((part) => [partKey(part), part])).values()];
 }
 
-/** Parts by Content-ID. Of several with the same, the first counts. */
+/** Parts by Content-ID. For duplicate ids, the first part wins. */
 export function partsByCid(email: Email): Map<string, BodyPart> {
   const parts = contentParts(email).filter((part) => textOf(email, part) === undefined);
   return new Map(parts.toReversed().flatMap((part) => (part.cid ? [[part.cid, part]] : [])));

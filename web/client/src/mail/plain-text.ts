@@ -1,10 +1,10 @@
-/** Plain text of a message, cut into what is shown differently: text, quotes, signature, links. */
+/** Splits a plain-text message into text, quotes, signature and links, for display. */
 
 export type TextBlock = { kind: "text" | "quote" | "signature"; text: string; isFolded: boolean };
 
 export type TextSpan = { text: string; link: string | null };
 
-/** A shorter quote costs no more room than its fold. */
+/** Folding a shorter quote saves no space. */
 const FOLDED_LINES_MIN = 4;
 
 const ATTRIBUTION = /^(On|Am|Le|El|Il|Op|Den|\d{1,4}[-./]).{5,200}:$/;
@@ -26,7 +26,7 @@ export function textBlocks(text: string, mayFold = true): TextBlock[] {
     else blocks.push({ kind, lines: [line] });
   }
   const result = blocks.flatMap((block, index): TextBlock[] => {
-    // Only what ends the message is folded: an answer between quotes needs them.
+    // Only a trailing quote is folded: inline replies need their context.
     const isFolded = mayFold && block.kind === "quote" && index === blocks.length - 1 && index > 0;
     const isLong = block.lines.length >= FOLDED_LINES_MIN;
     return [{ kind: block.kind, text: block.lines.join("\n"), isFolded: isFolded && isLong }];
@@ -36,7 +36,7 @@ export function textBlocks(text: string, mayFold = true): TextBlock[] {
   return result.filter((block) => block.text.trim() !== "");
 }
 
-/** "On Monday, Anna wrote:" goes into the fold with the quote that it introduces. */
+/** Moves an attribution ("On Monday, Anna wrote:") into the quote that it introduces. */
 function takeAttribution(blocks: TextBlock[]): void {
   const [before, quote] = blocks.slice(-2);
   if (!before || !quote?.isFolded) return;
@@ -50,7 +50,7 @@ function takeAttribution(blocks: TextBlock[]): void {
   }
 }
 
-/** An address begins where a word does, and its parts have lengths: a megabyte without a space is read once only. */
+/** Addresses must start at a word boundary and have bounded parts, so matching stays linear on long unbroken text. */
 const LINK = /\b(?:https?:\/\/|www\.)[^\s<>"]+|(?<![\w.+-])[\w.+-]{1,64}@[\w-]{1,63}(?:\.[\w-]{1,63})+/gi;
 
 const PUNCTUATION = ".,;:!?'*";
@@ -65,7 +65,7 @@ export function textSpans(text: string): TextSpan[] {
   const spans: TextSpan[] = [];
   let end = 0;
   for (const match of text.matchAll(LINK)) {
-    // Punctuation after a link belongs to the sentence, a bracket only if the link has not opened it.
+    // Trailing punctuation is not part of the link, except a bracket that the link itself opened.
     let found = withoutPunctuation(match[0]);
     if (found.endsWith(")") && !found.includes("(")) found = found.slice(0, -1);
     const link = /^https?:/i.test(found) ? found : found.includes("@") ? `mailto:${found}` : `https://${found}`;

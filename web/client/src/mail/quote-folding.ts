@@ -1,15 +1,17 @@
-/** Folds the quoted conversation at the end of a reply. In doubt nothing folds: new text must never be hidden. */
+/**
+ * Folds the quoted conversation at the end of a reply. When in doubt, nothing is folded: new text must stay visible.
+ */
 
 const QUOTES = "blockquote[type=cite], .gmail_quote, .yahoo_quoted, #divRplyFwdMsg ~ *, .protonmail_quote";
 
-/** Containers of an attribution line and a `blockquote`. Inline answers and forwarded text go into them, too. */
+/** Containers of an attribution line and a `blockquote`. They can also contain inline replies and forwarded text. */
 const WRAPPERS = "div.gmail_quote, div.protonmail_quote";
 
 const REPLY_PREFIX = /^\s*(\[[^\]]*\]\s*)*(re|aw|sv|antw|odp|res|rif|r|ynt|回复|答复|回覆)(\[\d+\])?\s*[:：]/i;
 
 const FORWARD_HEADING = /forwarded|weitergeleitet|transféré|réexpédié|reenviad|inoltrat|doorgestuurd|encaminhad/i;
 
-/** Characters on either side of a quote's start in which a heading is looked for. */
+/** Number of characters searched for a heading, on either side of a quote's start. */
 const HEADING_CHARS = 60;
 
 const ATTRIBUTION_CHARS_MAX = 300;
@@ -46,7 +48,7 @@ export function foldQuotes(body: HTMLElement, label: string): void {
   if (!quote || !hasOnlyQuotedText(quote)) return;
   const [before = "", after = ""] = around(body, quote).map((range) => range.toString().trim());
   const heading = `${before.slice(-HEADING_CHARS)} ${quote.textContent?.trim().slice(0, HEADING_CHARS)}`;
-  // An answer between quotes needs them.
+  // Inline replies need their quotes for context.
   const isInterleaved = [...body.querySelectorAll("blockquote[type=cite]")].some((other) => !quote.contains(other));
   if (before === "" || after.length > SIGNATURE_CHARS_MAX || isInterleaved || FORWARD_HEADING.test(heading)) return;
   const details = document.createElement("details");

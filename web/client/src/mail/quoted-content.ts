@@ -1,4 +1,4 @@
-/** Content of a message as the editor takes it: for a reply, a forward, or a draft that is continued. */
+/** Converts a message's content for the editor: for a reply, a forward, or a reopened draft. */
 import type { Connection } from "../jmap/connection.ts";
 import type { BodyPart, Email, GetResponse } from "../jmap/types.ts";
 import { t } from "../texts/index.ts";
@@ -14,7 +14,7 @@ export interface QuotedContent {
   attachments: Attachment[];
 }
 
-/** Long texts are truncated for reading. They must not be sent so. */
+/** Long bodies are truncated for display, but must be sent in full. */
 async function withWholeText(connection: Connection, email: Email): Promise<Email> {
   if (!Object.values(email.bodyValues).some((value) => value.isTruncated)) return email;
   const args = { ids: [email.id], properties: ["bodyValues"], fetchTextBodyValues: true, fetchHTMLBodyValues: true };
@@ -23,7 +23,7 @@ async function withWholeText(connection: Connection, email: Email): Promise<Emai
   return { ...email, bodyValues: list[0].bodyValues };
 }
 
-/** Without `hasFiles`, as for a reply, only the text and the pictures within its HTML are taken. */
+/** Without `hasFiles`, as for a reply, only the text and its inline images are included. */
 export async function quotedContent(
   connection: Connection,
   shown: Email,
@@ -59,7 +59,7 @@ export async function quotedContent(
     return `<div><img src="${segment.data}" data-cid="${picture.cid}" alt="${escapeHtml(picture.name)}"></div>`;
   });
   const others = hasFiles ? files.filter((file) => !pictures.some(({ blobId }) => blobId === file.blobId)) : [];
-  // A file loses its Content-ID: with one, it would count as a picture of the text, which recipients are not offered.
+  // Drop a file's Content-ID: with one, recipients' clients would treat it as inline and not list it.
   const attachments = [...pictures, ...others.map((file) => attachmentOf(file, null))];
   const only = segments.length === 1 && segments[0] && bodies.get(segments[0].part);
   return { html: only ? only.innerHTML : html.join(""), attachments };

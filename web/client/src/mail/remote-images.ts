@@ -1,14 +1,14 @@
 /**
- * Images that a message takes from other sites. The server fetches them, so that no sender meets the reader's browser,
- * and they enter the frame as `data:` addresses: it may load nothing.
+ * Remote images in a message. The server proxies them, so senders never see the user's browser. They are inserted as
+ * `data:` URLs, because the frame may not load anything.
  */
 import { fetchAnswer } from "../jmap/http.ts";
 import { dataUrl, RASTER } from "./embedded-images.ts";
 
-/** A browser has six connections to a server; news and changes need one each. */
+/** A browser opens at most six connections per server; push and API requests need one each. */
 const AT_ONCE = 4;
 
-/** Bounds for one message. Long newsletters have a hundred images, and some megabytes. */
+/** Limits per message. Long newsletters have about a hundred images, totalling a few megabytes. */
 const IMAGES_MAX = 200;
 const BYTES_MAX = 30_000_000;
 
@@ -23,7 +23,7 @@ async function fetchImage(address: string, signal: AbortSignal): Promise<Blob | 
   }
 }
 
-/** Fetches images in their order, and hands each over as it comes. Returns how many are missing. */
+/** Fetches images in order, and inserts each as it arrives. Returns the number that are missing. */
 export async function loadRemoteImages(
   addresses: string[],
   onImage: (address: string, data: string) => void,

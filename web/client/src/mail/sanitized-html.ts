@@ -1,17 +1,17 @@
 /**
- * HTML of a message, made harmless.
+ * Sanitizes a message's HTML.
  *
- * This is one of two walls. The other is the document that shows it: its own policy lets nothing run and nothing load.
- * Each is meant to be enough alone.
+ * This is one of two layers of defence. The other is the Content Security Policy of the displaying document, which
+ * blocks all scripts and loads. Each is meant to be sufficient alone.
  */
 import DOMPurify from "dompurify";
 
 export interface SanitizedHtml {
   /** `<body>` of the message, its style sheets first. */
   body: HTMLElement;
-  /** Places that want an image of another site, by its address, in the order of the text. They are empty until then. */
+  /** Placeholders for remote images, by URL, in document order. They stay empty until the image is loaded. */
   remoteImages: RemoteImages;
-  /** The message brings colours of its own, and so needs the white paper that it was made for. */
+  /** The message sets its own colours, so it needs the white background that it was designed for. */
   hasOwnColours: boolean;
 }
 
@@ -28,21 +28,21 @@ const FORBIDDEN_TAGS = [
   "source",
 ];
 const REMOTE = /^\s*(https?:)?\/\//i;
-/** Functions of CSS that take an address. Only `url()` takes a single one, which may be `data:`. */
+/** CSS functions that take a URL. Only `url()` takes exactly one, which may be `data:`. */
 const ADDRESS_IN_STYLE = /(?:url\((?![ \t\n]*['"]?data:)|image\(|image-set\(|src\()([^)]*)\)?/gi;
 
 /** Lengths relative to the viewport's height. The frame is as high as its content, so they get a fixed one. */
 const VIEWPORT_LENGTH = /(?<=[\s:(,])(-?[\d.]{1,8})[sld]?v(?:h|b|min|max)\b/gi;
 const VIEWPORT_HEIGHT_PX = 600;
 
-/** Characters of images in the elements of one message, which may all name the same large one. */
+/** Limit on image data inserted into one message, whose elements may all reference the same large image. */
 const PLACED_CHARS_MAX = 60_000_000;
 const COLOURS = /(^|[\s;{"])(background|background-color|color)\s*:|bgcolor=/i;
 
-/** Addresses that a link may lead to. One without a scheme would lead into this site. */
+/** Allowed link targets. A URL without a scheme would resolve to this site. */
 const LINK = /^(https?:|mailto:|tel:|#)/i;
 
-/** Images of the message itself, by their `cid:`, as `data:` addresses. */
+/** The message's embedded images as `data:` URLs, by `cid:`. */
 export type EmbeddedImages = Map<string, string>;
 
 function prepareLink(link: Element): void {
@@ -52,17 +52,17 @@ function prepareLink(link: Element): void {
     link.setAttribute("href", address);
     link.setAttribute("target", "_blank");
     link.setAttribute("rel", "noopener noreferrer");
-    // The text of a link may promise another place.
+    // Show the real target, because the link text may be misleading.
     link.setAttribute("title", address);
   }
 }
 
-/** Puts an image, given as a `data:` address, into its place. */
+/** Fills a placeholder with an image, given as a `data:` URL. */
 type ImagePlace = (data: string) => void;
 
 export type RemoteImages = Map<string, ImagePlace[]>;
 
-/** Notes a place for the image at this address. Returns false if that is not one of another site. */
+/** Registers a placeholder for the image at this URL. Returns false if the URL is not remote. */
 function wantImage(remote: RemoteImages, written: string, place: ImagePlace): boolean {
   if (!REMOTE.test(written)) return false;
   const address = written.trim().replace(/^\/\//, "https://");
@@ -98,9 +98,9 @@ function prepareImages(body: HTMLElement, embedded: EmbeddedImages, remote: Remo
   }
 }
 
-/** Takes the addresses out of styles and backgrounds. */
+/** Strips URLs from styles and backgrounds. */
 function prepareStyles(body: HTMLElement, remote: RemoteImages): void {
-  // An image in a style becomes a property of the body, so that its data is there once, however often it is named.
+  // An image in a style becomes a custom property on the body, so its data is stored once however often it is used.
   const properties = new Map<string, string>();
   const propertyFor = (_: string, quoted: string) => {
     const address = quoted.replace(/^[\s'"]+/, "").split(/['"]/, 1)[0] ?? "";
@@ -110,7 +110,7 @@ function prepareStyles(body: HTMLElement, remote: RemoteImages): void {
     properties.set(address, name);
     return `var(${name}, none)`;
   };
-  // A style that hides addresses behind escapes is dropped whole. Fonts are no images.
+  // A style that hides URLs behind escapes is dropped entirely. Fonts are not treated as images.
   const withoutAddresses = (style: string) =>
     style.includes("\\")
       ? ""
@@ -128,7 +128,7 @@ function prepareStyles(body: HTMLElement, remote: RemoteImages): void {
 
 export interface SanitizeOptions {
   embedded?: EmbeddedImages;
-  /** Window whose policy the text is parsed under. */
+  /** Window under whose Content Security Policy the HTML is parsed. */
   view?: Window & typeof globalThis;
 }
 
@@ -160,7 +160,7 @@ export function isHidden(element: HTMLElement): boolean {
   return element.hasAttribute("hidden") || display === "none" || opacity === "0" || isClipped || isInvisible;
 }
 
-/** Style sheets count only while the element is in a frame. */
+/** Style sheets apply only while the element is in a frame. */
 function isShown(element: HTMLElement | null): boolean {
   if (!element) return true;
   return !isHidden(element) && getComputedStyle(element).display !== "none" && isShown(element.parentElement);

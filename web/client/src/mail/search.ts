@@ -1,4 +1,4 @@
-/** Search terms as people type them: `from:anna before:2025-03-01 has:attachment "annual report" -draft`. */
+/** Search query syntax: `from:anna before:2025-03-01 has:attachment "annual report" -draft`. */
 import type { Filter, FilterCondition, Mailbox } from "../jmap/types.ts";
 
 /** Operators in the order in which the help lists them. */
@@ -37,7 +37,7 @@ function mailboxCondition(name: string, mailboxes: Mailbox[]): FilterCondition |
   return found ? { inMailbox: found.id } : null;
 }
 
-/** The condition of an operator; null if its value means nothing, and the term is searched as text. */
+/** The filter condition for an operator; null if its value is invalid, in which case the term is searched as text. */
 function conditionOf(operator: Operator, value: string, mailboxes: Mailbox[]): FilterCondition | null {
   switch (operator) {
     case "from":
@@ -63,7 +63,7 @@ function conditionOf(operator: Operator, value: string, mailboxes: Mailbox[]): F
   }
 }
 
-/** The filter for what somebody typed. Mail in junk and trash is found only if they ask for that folder. */
+/** Parses a query into a filter. Junk and Trash are searched only if the query names that folder. */
 export function parseSearch(text: string, mailboxes: Mailbox[]): Filter {
   const conditions: Filter[] = [];
   let namesMailbox = false;

@@ -1,14 +1,14 @@
-/** Settings of this browser. */
+/** Per-browser settings. */
 import { effect, signal } from "@preact/signals";
 import { readStored, writeStored } from "../jmap/storage.ts";
 
 export interface Settings {
-  /** Null: as the browser says. */
+  /** Null means the browser's language. */
   language: "en" | "de" | null;
   theme: "auto" | "light" | "dark";
   isByThread: boolean;
   hasNotifications: boolean;
-  /** The latest mail is kept in this browser. */
+  /** True if recent mail is cached in this browser for offline use. */
   keepsMail: boolean;
 }
 

@@ -1,4 +1,4 @@
-/** Emails, threads and mailboxes that the client knows, with the user's latest changes already in them. */
+/** Client-side cache of emails, threads and mailboxes, with the user's pending changes applied. */
 import { type Signal, signal } from "@preact/signals";
 import { type Arguments, type Batch, type Connection, type Invocation, MethodError } from "../jmap/connection.ts";
 import { newId, type Outbox } from "../jmap/outbox.ts";
@@ -48,28 +48,28 @@ const FULL_PROPERTIES = [
   "bodyValues",
 ];
 
-/** Without the counts of threads, for which a server looks at every email. */
+/** Omits thread counts, which make the server scan every email. */
 const MAILBOX_PROPERTIES = ["id", "name", "parentId", "role", "sortOrder", "totalEmails", "unreadEmails"];
 
 const BODY_PROPERTIES = ["partId", "blobId", "size", "name", "type", "charset", "disposition", "cid", "subParts"];
 
-/** Longer texts are cut; the whole message can be downloaded. */
+/** Longer bodies are truncated; the full message can still be downloaded. */
 const BODY_BYTES_MAX = 1_000_000;
 
-/** Emails whose texts are kept. */
+/** Maximum number of emails whose bodies are cached. */
 const FULL_EMAILS_MAX = 1_000;
 
 /** A server may refuse a change that the client has already shown. */
 export type RefusalHandler = (error: unknown) => void;
 
 export interface StoreContent {
-  /** With their texts. */
+  /** Includes the bodies. */
   emails: Email[];
   summaries: EmailSummary[];
   threads: Thread[];
 }
 
-/** Cuts a list to a server's limit for one call. */
+/** Splits a list into chunks that fit the server's per-call limit. */
 export function inParts<T>(items: T[], size: number): T[][] {
   return Array.from({ length: Math.ceil(items.length / size) }, (_, part) =>
     items.slice(part * size, (part + 1) * size),
@@ -77,9 +77,9 @@ export function inParts<T>(items: T[], size: number): T[][] {
 }
 
 export class MailStore {
-  /** Grows with each change of emails or threads; who shows them reads it. */
+  /** Incremented on each change to emails or threads; views read it to subscribe. */
   readonly revision = signal(0);
-  /** At first those of the last visit, so that the first request can ask for a list already. */
+  /** Initialised from the last visit, so that the first request can already query a list. */
   readonly mailboxes: Signal<Mailbox[]>;
   mailboxState = "";
   private readonly storageKey: string;
@@ -99,7 +99,7 @@ export class MailStore {
     this.mailboxes = signal(readStored<Mailbox[]>(storage, this.storageKey, []));
   }
 
-  /** Called after the server has carried out a change; reads what is shown anew. */
+  /** Called after the server has applied a change, to reload the view. */
   onChanged: () => Promise<void> = async () => {};
 
   email(id: Id): EmailSummary | undefined {
@@ -117,7 +117,7 @@ export class MailStore {
     return (this.threads.get(threadId) ?? []).flatMap((id) => this.emails.get(id) ?? []);
   }
 
-  /** Junk and deleted mail of a conversation is shown only in its own folder. */
+  /** Spam and deleted mail in a conversation is shown only in its own folder. */
   isInConversation({ mailboxIds }: EmailSummary, currentMailbox: Id | null): boolean {
     const hidden = [this.mailboxByRole("trash")?.id, this.mailboxByRole("junk")?.id];
     const places = Object.keys(mailboxIds);
@@ -132,7 +132,7 @@ export class MailStore {
     return this.mailboxes.value.find((mailbox) => mailbox.role === role);
   }
 
-  /** Takes emails over as the server tells them, and applies to them what it has not heard yet. */
+  /** Stores emails from the server, and reapplies pending changes to them. */
   receiveEmails(emails: Partial<EmailSummary>[]): void {
     for (const part of emails) {
       let email = { ...this.emails.get(part.id ?? ""), ...part } as EmailSummary;
@@ -150,11 +150,11 @@ export class MailStore {
     this.revision.value += 1;
   }
 
-  /** The mailbox for a role, which is made if the account has none. */
+  /** The mailbox with this role, which is created if the account has none. */
   async roleMailbox(role: MailboxRole): Promise<Mailbox> {
     const known = this.mailboxByRole(role);
     if (known) return known;
-    // The name that most mail programs give it, in any language.
+    // The name that most mail clients use, regardless of language.
     const name = role.replace(/^./, (letter) => letter.toUpperCase());
     await this.connection.call("Mailbox/set", { create: { [newId()]: { name, role, parentId: null } } });
     await this.refreshMailboxes();
@@ -177,7 +177,7 @@ export class MailStore {
     writeStored(this.storage, this.storageKey, null);
   }
 
-  /** All that is known, as it can be read without a server. */
+  /** All cached data, for offline use. */
   content(): StoreContent {
     const threads = [...this.threads].map(([id, emailIds]) => ({ id, emailIds }));
     return { emails: [...this.fullEmails.values()], summaries: [...this.emails.values()], threads };
@@ -189,7 +189,7 @@ export class MailStore {
     this.receiveEmails(summaries);
   }
 
-  /** Loads a whole conversation: its emails' summaries, and the texts that are not known yet. */
+  /** Loads a conversation: its emails' summaries, and any bodies that are not cached. */
   async loadThread(threadId: Id): Promise<void> {
     const batch = this.connection.batch(2);
     const thread = batch.call<GetResponse<Thread>>("Thread/get", { ids: [threadId] });
@@ -203,7 +203,7 @@ export class MailStore {
     await this.loadFullEmails(found.list.map((email) => email.id));
   }
 
-  /** Loads the texts that are not known yet. One that is under way already is waited for. */
+  /** Loads bodies that are not cached, and waits for those already in flight. */
   async loadFullEmails(ids: Id[]): Promise<void> {
     const missing = ids.filter((id) => !this.fullEmails.has(id) && !this.loading.has(id));
     if (missing.length > 0) {
@@ -224,7 +224,7 @@ export class MailStore {
     });
     await nameAttachedMessages(this.connection, list);
     for (const email of list) this.fullEmails.set(email.id, email);
-    // Maps keep the order of insertion: the first is the oldest.
+    // Maps iterate in insertion order, so the first key is the oldest.
     for (const id of this.fullEmails.keys()) {
       if (this.fullEmails.size <= FULL_EMAILS_MAX) break;
       if (!ids.includes(id)) this.fullEmails.delete(id);
@@ -234,7 +234,7 @@ export class MailStore {
     );
   }
 
-  /** Reads where emails are now: rows out of view are not kept up to date. Returns those that still exist. */
+  /** Reloads the emails' mailboxes, because rows out of view may be stale. Returns the emails that still exist. */
   async readPlaces(ids: Id[]): Promise<EmailSummary[]> {
     const read = (part: Id[]) =>
       this.connection.call<GetResponse<EmailSummary>>("Email/get", { ids: part, properties: ["mailboxIds"] });
@@ -244,7 +244,7 @@ export class MailStore {
     return found.flatMap(({ id }) => this.emails.get(id) ?? []);
   }
 
-  /** Changes emails: at once on the screen, then at the server. */
+  /** Changes emails optimistically: first on the screen, then on the server. */
   change(changes: EmailChanges): void {
     const patches = [...changes].map(([id, change]) => [id, patchOf(change)]);
     const parts = inParts(patches, this.connection.limits.maxObjectsInSet);
@@ -254,7 +254,7 @@ export class MailStore {
     );
   }
 
-  /** Destroys emails for good after a time in which it can be taken back. */
+  /** Permanently deletes emails after a delay, during which this can be canceled. */
   destroy(ids: Id[], delayMs: number, outboxId: string): void {
     const removal = (id: Id): EmailChange => ({
       mailboxIds: Object.fromEntries(Object.keys(this.emails.get(id)?.mailboxIds ?? {}).map((name) => [name, false])),
@@ -263,7 +263,7 @@ export class MailStore {
     void this.carryOut(new Map(ids.map((id) => [id, removal(id)])), calls, delayMs, outboxId);
   }
 
-  /** The changes that lead back to how the emails are. */
+  /** The changes that restore the emails' current state. */
   inverseOf(changes: EmailChanges): EmailChanges {
     const inverse: EmailChanges = new Map();
     for (const [id, change] of changes) {
@@ -279,7 +279,7 @@ export class MailStore {
     this.showChanges(changes);
     try {
       const responses: Invocation[] = [];
-      // One request after the other, so that canceling the first cancels all.
+      // Requests are sent in sequence, so that canceling the first cancels all.
       for (const [index, part] of inParts(calls, this.connection.limits.maxCallsInRequest).entries()) {
         const build = (batch: Batch) => part.map((args) => batch.call("Email/set", args));
         responses.push(...(await (index === 0 ? this.outbox.send(build, delayMs, outboxId) : this.outbox.send(build))));
@@ -296,7 +296,7 @@ export class MailStore {
       this.showChanges(inverse);
       this.onRefusal(error);
     }
-    // Answers that were under way meanwhile do not know the change, so it stays applied until a later one has come.
+    // Responses that were already in flight lack the change, so it stays applied until a newer one arrives.
     await this.onChanged().catch(() => {});
     this.pending.delete(changes);
   }
@@ -310,7 +310,7 @@ export class MailStore {
     this.revision.value += 1;
   }
 
-  /** Keeps the folders' counts right until the server tells them. */
+  /** Adjusts the folders' unread counts until the server reports new ones. */
   private countUnread(changes: EmailChanges): void {
     const difference = new Map<Id, number>();
     const count = (email: EmailSummary, step: number) => {

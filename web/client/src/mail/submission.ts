@@ -1,21 +1,21 @@
 /**
- * Mail on its way out. The server holds it back for some seconds (RFC 4865), in which it can be taken back: once the
- * server has answered, the mail goes whatever becomes of the browser.
+ * Mail submission. The server holds a message for a few seconds (RFC 4865) to allow undo send. Once the server has
+ * accepted it, the message is sent even if the browser closes.
  */
 import { type Arguments, type Batch, type Invocation, MethodError } from "../jmap/connection.ts";
-import { newId, type Outbox, TakenBack } from "../jmap/outbox.ts";
+import { Canceled, newId, type Outbox } from "../jmap/outbox.ts";
 import type { EmailAddress, Id, Identity, SetResponse } from "../jmap/types.ts";
 import { withoutDuplicates } from "./addresses.ts";
 
-/** The ten seconds for which undo is offered, and time for its request while a node dies. */
+/** The ten-second undo window, plus time for the undo request to survive a node failure. */
 const HOLD_SECONDS = 15;
 
 export interface SubmissionPlan {
   identity: Identity;
   recipients: EmailAddress[];
-  /** A saved draft, with the patches that make it sent mail and a draft again; or an Email object to create. */
-  email: { draftId: Id; onSent: Arguments; onTakenBack: Arguments } | { create: object };
-  /** Adds calls to the request, which may leave after the page is gone. */
+  /** A saved draft, with the patches that mark it as sent and revert it to a draft; or an Email object to create. */
+  email: { draftId: Id; onSent: Arguments; onCanceled: Arguments } | { create: object };
+  /** Adds calls to the same request, which may be sent after the page has closed. */
   follow?: (batch: Batch) => void;
 }
 
@@ -23,12 +23,12 @@ function setResponse(responses: Invocation[], name: string): Partial<SetResponse
   return responses.find((candidate) => candidate[0] === name)?.[1] ?? {};
 }
 
-/** Blobs for whose lack an email was not created (RFC 8621 §4.6). */
+/** Missing blobs that prevented an email from being created (RFC 8621 §4.6). */
 export function missingBlobs(responses: Invocation[], creationId: string): Id[] {
   return setResponse(responses, "Email/set").notCreated?.[creationId]?.notFound ?? [];
 }
 
-/** Created object of a response, or the error that stood in its way. */
+/** Id of the object that a response created; throws if the creation failed. */
 export function createdId(responses: Invocation[], name: string, creationId: string): Id {
   const { created, notCreated } = setResponse(responses, name);
   const id = created?.[creationId]?.id;
@@ -54,7 +54,7 @@ function submissionId(responses: Invocation[], creationId: string): Id {
 }
 
 export class Submission {
-  /** Its id, once the server has the mail. */
+  /** Resolves to the submission's id once the server has accepted the mail. */
   readonly accepted: Promise<Id>;
   private readonly creationId = newId();
 
@@ -83,19 +83,19 @@ export class Submission {
     follow?.(batch);
   }
 
-  /** Resolves to false if it is too late. */
-  async takeBack(): Promise<boolean> {
-    this.outbox.takeBack(this.creationId);
+  /** Cancels the submission. Resolves to false if it is too late. */
+  async cancel(): Promise<boolean> {
+    this.outbox.cancel(this.creationId);
     const id = await this.accepted.catch((error) => {
       if (error instanceof PerhapsSent) return error.id;
-      if (error instanceof TakenBack || error instanceof MethodError) return null;
-      // After any other failure the mail may still go.
+      if (error instanceof Canceled || error instanceof MethodError) return null;
+      // After any other error, the mail may still be sent.
       throw error;
     });
     if (!id) return true;
     const { email } = this.plan;
     const then =
-      "create" in email ? { onSuccessDestroyEmail: [id] } : { onSuccessUpdateEmail: { [id]: email.onTakenBack } };
+      "create" in email ? { onSuccessDestroyEmail: [id] } : { onSuccessUpdateEmail: { [id]: email.onCanceled } };
     const args = { update: { [id]: { undoStatus: "canceled" } }, ...then };
     const responses = await this.outbox.send((batch) => batch.call("EmailSubmission/set", args));
     const refusal = setResponse(responses, "EmailSubmission/set").notUpdated?.[id];

@@ -1,6 +1,6 @@
 /**
- * Notes of what the worker has sent for pages that were closed, as the next page finds it in the outbox still. The server
- * knows a repetition only until the answer was heard.
+ * Records the entries that the service worker has sent for closed pages, because the next page still finds them in the
+ * outbox. The server recognises a retry only until its response has been received.
  */
 const CACHE = "sent";
 
@@ -12,9 +12,9 @@ export async function noteSent(id: string): Promise<void> {
   await (await caches.open(CACHE)).put(place(id), new Response());
 }
 
-/** True if the entry was sent. The note is removed, as nobody else asks. */
+/** True if the entry was sent. Removes the record, which has no other reader. */
 export async function takeSentNote(id: string): Promise<boolean> {
-  // Only pages from a secure address have caches, and a worker.
+  // Caches and service workers exist only in secure contexts.
   if (!("caches" in globalThis)) return false;
   return (await caches.open(CACHE)).delete(place(id));
 }

@@ -1,4 +1,4 @@
-/** The latest mail, kept in the browser for times without a server; only if the user wants it. */
+/** Snapshot of recent mail in the browser, for offline use. Stored only if the user has enabled it. */
 import type { Id, Identity, Session } from "../jmap/types.ts";
 import type { StoreContent } from "../mail/store.ts";
 

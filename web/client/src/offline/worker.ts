@@ -1,6 +1,6 @@
 /**
- * Keeps the client's files in the browser, so that the page opens while no server answers, and a page that is open has
- * all its parts, whatever version the servers have. It also sends what a page could not send before it was closed.
+ * Service worker. It caches the client's files, so that the page opens offline, and an open page can load all its
+ * modules whichever version the servers run. It also sends the requests that a page had pending when it closed.
  */
 import { postCalls } from "../jmap/post-calls.ts";
 import { noteSent } from "./sent-entries.ts";
@@ -9,7 +9,7 @@ import { noteSent } from "./sent-entries.ts";
 declare const FILES: string[];
 declare const VERSION: string;
 
-/** Parts of a service worker's world that are used here; the types of pages do not know them. */
+/** The parts of the service worker API used here, which the DOM type definitions lack. */
 interface WorkerScope {
   skipWaiting(): Promise<void>;
   clients: {
@@ -26,7 +26,7 @@ interface OpenPage {
 }
 
 interface WorkerEvent {
-  /** Its data is the address of the conversation. */
+  /** Its `data` is the conversation's URL. */
   notification: Notification;
   data: LastRequests;
   request: Request;
@@ -38,13 +38,13 @@ const scope = globalThis as unknown as WorkerScope;
 
 const PREFIX = "mailrook-";
 
-/** The version before is kept for pages that are still open. */
+/** The previous version is kept for pages that are still open. */
 const VERSIONS_KEPT = 2;
 
-/** A server that takes longer for the page is as good as none. */
+/** After this timeout, the server is treated as unreachable. */
 const PAGE_TIMEOUT_MS = 3_000;
 
-/** Requests to the API that a page leaves behind, in their order. */
+/** API requests that a closing page hands over, in order. */
 export interface LastRequests {
   url: string;
   entries: { id: string; body: string }[];
@@ -62,7 +62,7 @@ async function install(): Promise<void> {
   try {
     await cache.addAll(FILES);
   } catch (error) {
-    // It would count as a version.
+    // An incomplete cache would count as a version.
     await caches.delete(PREFIX + VERSION);
     throw error;
   }
@@ -80,7 +80,7 @@ async function kept(request: Request | string): Promise<Response> {
   return own ?? (await caches.match(request)) ?? fetch(request);
 }
 
-/** The newest page that can be had. */
+/** The newest available version of the page. */
 async function page(request: Request): Promise<Response> {
   const abort = new AbortController();
   const timer = setTimeout(() => abort.abort(), PAGE_TIMEOUT_MS);
@@ -108,6 +108,6 @@ scope.addEventListener("fetch", (event) => {
   const { pathname, origin } = new URL(event.request.url);
   if (event.request.method !== "GET" || origin !== location.origin) return;
   if (pathname === "/") event.respondWith(page(event.request));
-  // Their names change with their content.
+  // These file names contain a content hash.
   else if (/-[A-Z0-9]{8}\.\w+$/.test(pathname)) event.respondWith(kept(event.request));
 });

@@ -17,7 +17,7 @@ function browserLanguage(): Language {
 
 export const language = computed<Language>(() => settings.value.language ?? browserLanguage());
 
-/** Region as the browser has it, as dates differ between countries of one language. */
+/** Uses the browser's region, because date formats differ between countries with the same language. */
 const locale = computed(() => navigator.languages.find((name) => name.startsWith(language.value)) ?? language.value);
 
 export function t(key: keyof Texts, values: Record<string, string | number> = {}): string {
@@ -37,7 +37,7 @@ function formatDate(date: Date, options: Intl.DateTimeFormatOptions): string {
   return dateFormat(options).format(date);
 }
 
-/** As short as tells the day: a time today, a day this year, a date before. */
+/** Shortest unambiguous form: the time for today, the day for this year, otherwise the full date. */
 export function shortDate(text: string): string {
   const [date, now] = [new Date(text), new Date()];
   if (date.toDateString() === now.toDateString()) return formatDate(date, { hour: "numeric", minute: "2-digit" });
@@ -53,11 +53,16 @@ export function mediumDate(text: string): string {
   return formatDate(new Date(text), { dateStyle: "medium", timeStyle: "short" });
 }
 
-/** Days, or times with their day, from the first to the last. */
+/** Formats a calendar day such as "2026-03-29". */
+export function formatDay(day: string): string {
+  return formatDate(new Date(`${day}T12:00`), { dateStyle: "medium" });
+}
+
+/** Formats a range of dates, or of dates with times. */
 export function formatPeriod(start: Date, end: Date | null, isAllDay: boolean): string {
   const day: Intl.DateTimeFormatOptions = { weekday: "short", day: "numeric", month: "long", year: "numeric" };
   const format = dateFormat(isAllDay ? day : { ...day, hour: "numeric", minute: "2-digit" });
-  // The end of whole days is the day after them (RFC 5545 §3.6.1).
+  // The end date of an all-day event is exclusive (RFC 5545 §3.6.1).
   const last = isAllDay && end ? new Date(end.getTime() - 1) : end;
   return last && last > start ? format.formatRange(start, last) : format.format(start);
 }

@@ -1,4 +1,4 @@
-/** The files of a message, each a button that saves it. */
+/** A message's attachments, each shown as a download button. */
 import type { BodyPart } from "../jmap/types.ts";
 import { fileName } from "../mail/file-names.ts";
 import { formatSize, t } from "../texts/index.ts";

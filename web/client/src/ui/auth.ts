@@ -1,4 +1,4 @@
-/** Requests about the user's own logins, under `/auth/`. */
+/** Requests under `/auth/`, which manage the user's credentials and sessions. */
 import { fetchAnswer, fetchChecked } from "../jmap/http.ts";
 
 export interface BrowserSession {
@@ -24,7 +24,7 @@ export async function readAuth<T>(path: string): Promise<T> {
   return (await fetchAnswer(`/auth/${path}`)).json();
 }
 
-/** Changes something. Not repeated: a password or code that was made for a lost answer would never be seen. */
+/** Sends a change without retries: a password or code generated for a lost response would never be seen. */
 export async function changeAuth<T>(method: "POST" | "DELETE", path: string, body: object | null = null): Promise<T> {
   const headers = { "Content-Type": "application/json" };
   const response = await fetchChecked(`/auth/${path}`, {

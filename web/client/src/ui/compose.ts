@@ -1,4 +1,4 @@
-/** Beginnings of a message: from nothing, from a link, from another message. */
+/** Starts a message: blank, from a `mailto:` link, or from another message. */
 import type { App } from "../app.ts";
 import type { Email } from "../jmap/types.ts";
 import { displayName, formatAddress, parseMailto } from "../mail/addresses.ts";
@@ -23,7 +23,7 @@ export function writeTo(app: App, link: string): void {
   write(app, { ...draft, to, cc, subject, html: textToHtml(body) + draft.html });
 }
 
-/** Head of a forwarded message, as mail programs write and recognise it. */
+/** Header block of a forwarded message, in the format that mail clients write and recognise. */
 function forwardedHead(email: Email): string {
   const line = (label: string, value: string) => `<div><b>${label}:</b> ${escapeHtml(value)}</div>`;
   return [

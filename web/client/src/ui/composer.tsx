@@ -1,4 +1,4 @@
-/** Window to write in. */
+/** The composer window. */
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
 import type { EmailAddress } from "../jmap/types.ts";
@@ -63,7 +63,7 @@ function Files({ composition }: { composition: Composition }) {
   );
 }
 
-/** Reason not to send yet, in the writer's words; null if there is none. */
+/** User-facing reason why the draft cannot be sent yet; null if it can. */
 function obstacleOf({ to, cc, bcc }: Draft): string | null {
   const recipients = [...to, ...cc, ...bcc];
   const invalid = recipients.find((recipient) => !isAddress(recipient.email));
@@ -124,7 +124,7 @@ export function Composer({ composition }: { composition: Composition }) {
     app.composition.value = null;
     followSending(app, {
       accepted: composition.send(),
-      takeBack: () => composition.takeBack(),
+      cancel: () => composition.cancel(),
       doneText: t("messageSent"),
       onUnsent: () => app.write(composition),
     });

@@ -1,8 +1,8 @@
-/** A conversation on one page: read messages as a line each, the others open. */
+/** Conversation view: read messages are collapsed to one line, and the others are expanded. */
 import { useSignal } from "@preact/signals";
 import { useLayoutEffect, useRef } from "preact/hooks";
 import type { Email, EmailAddress, EmailSummary, Id } from "../jmap/types.ts";
-import { displayName, formatAddress } from "../mail/addresses.ts";
+import { displayName, formatAddress, isSameAddress } from "../mail/addresses.ts";
 import { messageFileName } from "../mail/file-names.ts";
 import { formatSize, longDate, mediumDate, shortDate, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
@@ -12,6 +12,7 @@ import { Icon, IconButton, type IconName } from "./icons.tsx";
 import { calendarPart, InvitationCard } from "./invitation-card.tsx";
 import { MessageBody } from "./message-body.tsx";
 import { MoveMenu } from "./move-menu.tsx";
+import { filterLike } from "./rule-editor.tsx";
 
 function Addresses({ label, addresses }: { label: string; addresses: EmailAddress[] | null }) {
   if (!addresses?.length) return null;
@@ -110,6 +111,9 @@ function Toolbar({ emails }: { emails: EmailSummary[] }) {
   const isFlagged = emails.some((email) => email.keywords.$flagged);
   const isTrash = app.mailbox.value?.role === "trash";
   const isJunk = app.mailbox.value?.role === "junk";
+  const isOwn = ({ from }: EmailSummary) =>
+    from?.some((sender) => app.identities.value.some((own) => isSameAddress(own, sender)));
+  const received = emails.findLast((email) => !isOwn(email)) ?? emails.at(-1);
   return (
     <div class="toolbar" role="toolbar" aria-label={t("more")}>
       <IconButton icon="back" label={t("back")} shortcut="u" class="to-list" onClick={() => app.closeConversation()} />
@@ -142,6 +146,13 @@ function Toolbar({ emails }: { emails: EmailSummary[] }) {
           app.closeConversation();
         }}
       />
+      {app.filters.isSupported && received && (
+        <IconButton
+          icon="filter"
+          label={t("filterLike")}
+          onClick={() => void filterLike(app, received).catch((error) => app.reportFailure(error))}
+        />
+      )}
     </div>
   );
 }

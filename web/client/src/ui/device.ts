@@ -1,7 +1,7 @@
-/** Names of browsers, as their owners know them. */
+/** Readable browser names for `User-Agent` headers. */
 import { t } from "../texts/index.ts";
 
-// The first that fits counts: browsers also name those that they want to be taken for.
+// The first match wins, because browsers also name the browsers that they imitate.
 const BROWSERS: [RegExp, string][] = [
   [/Edg(e|A|iOS)?\//, "Edge"],
   [/OPR\//, "Opera"],
@@ -21,7 +21,7 @@ const SYSTEMS: [RegExp, string][] = [
   [/Linux/, "Linux"],
 ];
 
-/** Browser and system of a `User-Agent` header; the header itself if it names none that is known. */
+/** Browser and operating system from a `User-Agent` header; the raw header if it is not recognised. */
 export function describeDevice(userAgent: string): string {
   const find = (names: [RegExp, string][]) => names.find(([pattern]) => pattern.test(userAgent))?.[1];
   const [browser, system] = [find(BROWSERS), find(SYSTEMS)];

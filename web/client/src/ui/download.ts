@@ -1,9 +1,9 @@
-/** Files go to disk, never into this page's origin: whatever their type, the browser only saves them. */
+/** Attachments are always saved to disk, whatever their type, and never opened in this page's origin. */
 import type { App } from "../app.ts";
 import type { Id } from "../jmap/types.ts";
 
 export async function saveFile(app: App, blobId: Id, name: string): Promise<void> {
-  // The server takes the browser's cookie only with a header, which a plain link cannot send.
+  // The server accepts the cookie only with a custom header, which a plain link cannot send.
   const blob = await app.connection.download(blobId, name, "application/octet-stream");
   const link = document.createElement("a");
   link.href = URL.createObjectURL(new Blob([blob], { type: "application/octet-stream" }));

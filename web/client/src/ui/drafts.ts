@@ -1,19 +1,19 @@
-/** Ways to the window to write in. */
+/** Functions that open the composer. */
 import type { App } from "../app.ts";
 import type { Email, EmailSummary } from "../jmap/types.ts";
-import { needLateParts } from "./late.ts";
+import { requireLazyChunk } from "./lazy-loader.ts";
 
 export function startWriting(app: App) {
-  void needLateParts().then(({ writeNew }) => writeNew(app));
+  void requireLazyChunk().then(({ writeNew }) => writeNew(app));
 }
 
 export function writeFrom(app: App, kind: "reply" | "replyAll" | "forward" | "continue", email: Email) {
-  needLateParts()
+  requireLazyChunk()
     .then(({ answer }) => answer(app, kind, email))
     .catch((error) => app.reportFailure(error));
 }
 
-/** A draft is opened to be written on. */
+/** Opens a draft for editing. */
 export async function continueDraft(app: App, email: EmailSummary) {
   await app.store.loadFullEmails([email.id]);
   const full = app.store.fullEmail(email.id);

@@ -1,4 +1,4 @@
-/** Editor of a message's text, by Squire. */
+/** Rich-text editor for the message body, based on Squire. */
 import DOMPurify from "dompurify";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import Squire from "squire-rte";
@@ -9,7 +9,7 @@ import { removeHidden } from "../mail/sanitized-html.ts";
 import { t } from "../texts/index.ts";
 import { IconButton } from "./icons.tsx";
 
-/** The text as it is sent: pictures by their Content-ID, images from the web by their URL. */
+/** The outgoing body: inline images are referenced by Content-ID, and remote images by URL. */
 function sentText(root: HTMLElement): SentText {
   // A document without a window loads no images.
   const copy = document.implementation.createHTMLDocument().importNode(root, true);
@@ -82,7 +82,7 @@ function sanitizeToFragment(html: string): DocumentFragment {
 
 interface EditorProps {
   html: string;
-  /** Of the identity that writes; another one takes the place of the one in the text. */
+  /** Signature of the sending identity. Changing it replaces the signature in the text. */
   signature: string;
   hasFocus: boolean;
   onStart: (sent: SentText) => void;
@@ -95,7 +95,7 @@ export function Editor({ html, signature, hasFocus, onStart, onChange, onImage, 
   const root = useRef<HTMLDivElement>(null);
   const squire = useRef<Squire | null>(null);
 
-  // Before it is drawn: letters that are typed without the focus act as keys.
+  // Focus before the first paint: keys typed without focus would trigger shortcuts.
   useLayoutEffect(() => {
     if (!root.current) return;
     const editor = new Squire(root.current, { sanitizeToDOMFragment: sanitizeToFragment });
@@ -107,7 +107,7 @@ export function Editor({ html, signature, hasFocus, onStart, onChange, onImage, 
     let known = editor.getHTML();
     const read = () => {
       const edited = editor.getHTML();
-      // Setting up is an input, too.
+      // Initialisation also fires an input event.
       if (edited === known) return;
       known = edited;
       onChange(edited, sentText(editor.getRoot()));

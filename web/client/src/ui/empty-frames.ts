@@ -1,13 +1,15 @@
 /**
- * Frames with the empty document that shows a message. Loading one takes longer than all else of showing the message, so
- * one is kept ready where the browser can move it without loading it anew.
+ * Empty iframes for displaying messages. Loading one takes longer than the rest of rendering a message, so a spare is
+ * preloaded if the browser can move an iframe without reloading it.
  */
 import messageFrame from "../frames/message.html";
 
-/** Never `allow-scripts`. Same origin, so that this page can fill the document and measure it; it can do nothing itself. */
+/**
+ * Never add `allow-scripts`. Same origin lets this page fill and measure the document, which cannot run code itself.
+ */
 const SANDBOX = "allow-same-origin allow-popups allow-popups-to-escape-sandbox";
 
-/** The message is on the screen by then. */
+/** Long enough for the current message to be rendered first. */
 const SPARE_DELAY_MS = 100;
 
 const RETRY_DELAY_MS_MIN = 1_000;
@@ -31,7 +33,7 @@ function createFrame(): HTMLIFrameElement {
   frame.className = "message-frame";
   frame.referrerPolicy = "no-referrer";
   frame.src = messageFrame;
-  // Its front end may die or fall silent, and not every browser tells of that.
+  // The front end may fail or hang during the load, and not every browser reports that.
   const checkAfter = (delay: number) =>
     setTimeout(() => {
       if (!frame.isConnected || documentOf(frame)) return;
@@ -52,7 +54,7 @@ export function prepareFrame(): void {
   spare = hidingPlace.appendChild(createFrame());
 }
 
-/** Puts a frame that has never held a message into a place. */
+/** Adds an unused frame to `place`. */
 export function addFrame(place: MovingElement): HTMLIFrameElement {
   const frame = spare ?? createFrame();
   if (spare && place.moveBefore) place.moveBefore(frame, null);

@@ -1,4 +1,4 @@
-/** `ref` of a field that is there to be typed in at once. The attribute `autofocus` only works as a page loads. */
+/** `ref` callback that focuses a field on mount. The `autofocus` attribute only works during page load. */
 export function takeFocus(element: HTMLElement | null): void {
   element?.focus();
 }

@@ -1,4 +1,4 @@
-/** Folders with their counts. */
+/** Folder list with message counts. */
 import { useSignal } from "@preact/signals";
 import { newId } from "../jmap/outbox.ts";
 import type { Id, Mailbox, MailboxRole, SetResponse } from "../jmap/types.ts";
@@ -35,7 +35,7 @@ export interface FolderRow {
   depth: number;
 }
 
-/** Folders as they are shown: those with a role first, then the others by name, each before what is in it. */
+/** Folders in display order: those with a role first, then the rest by name, with parents before their children. */
 export function folderRows(mailboxes: Mailbox[]): FolderRow[] {
   const rank = ({ role }: Mailbox) => (role === null ? ROLE_ORDER.length : ROLE_ORDER.indexOf(role));
   const ids = new Set(mailboxes.map((mailbox) => mailbox.id));
@@ -54,7 +54,7 @@ export function folderRows(mailboxes: Mailbox[]): FolderRow[] {
 }
 
 function Count({ mailbox }: { mailbox: Mailbox }) {
-  // Of drafts, all wait to be sent.
+  // Drafts shows the total, because every draft is still to be sent.
   const count = mailbox.role === "drafts" ? mailbox.totalEmails : mailbox.unreadEmails;
   const isQuiet = mailbox.role === "trash" || mailbox.role === "sent" || mailbox.role === "archive";
   if (count === 0 || isQuiet) return null;

@@ -1,4 +1,4 @@
-/** List of the keys. */
+/** List of keyboard shortcuts. */
 import { useEffect, useRef } from "preact/hooks";
 import { SHORTCUTS } from "../keyboard.ts";
 import { t } from "../texts/index.ts";

@@ -1,4 +1,4 @@
-/** Drawn signs of one width of line. */
+/** Line icons with a uniform stroke width. */
 const PATHS = {
   inbox: "M4 5h16v14H4zM4 14h5l1 2h4l1-2h5",
   archive: "M4 5h16v4H4zM5.5 9v10h13V9M10 13h4",
@@ -14,6 +14,9 @@ const PATHS = {
   clip: "M18.5 11l-7 7a4 4 0 01-5.7-5.7l7.5-7.5a2.7 2.7 0 013.8 3.8l-7.3 7.3a1.3 1.3 0 01-1.9-1.9L14.5 7.5",
   search: "M10.5 4.5a6 6 0 100 12 6 6 0 000-12zM15 15l5 5",
   settings: "M4 7h9M17 7h3M4 17h3M11 17h9M15 5v4M9 15v4",
+  filter: "M4.5 5.5h15L14 12.5V19l-4-2v-4.5z",
+  up: "M6 14.5l6-6 6 6",
+  down: "M6 9.5l6 6 6-6",
   menu: "M4 7h16M4 12h16M4 17h16",
   back: "M14.5 5.5L8 12l6.5 6.5",
   close: "M6 6l12 12M18 6L6 18",
@@ -55,7 +58,7 @@ export interface IconButtonProps {
   onClick: (event: MouseEvent) => void;
 }
 
-/** Button without words; its label is read out, and shown when the pointer rests on it. */
+/** Icon-only button. Its label is used by screen readers and as the tooltip. */
 export function IconButton({ icon, label, shortcut, isFilled, isPressed, class: style, ...rest }: IconButtonProps) {
   return (
     <button

@@ -1,4 +1,4 @@
-/** Card for an invitation, with the answers that can be given. */
+/** Card for a calendar invitation, with its reply buttons. */
 import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import type { BodyPart, Email, Identity } from "../jmap/types.ts";
@@ -11,7 +11,7 @@ import { useApp } from "./context.ts";
 import { Icon } from "./icons.tsx";
 import { followSending } from "./sending.ts";
 
-/** Larger ones are no invitations. */
+/** Larger calendar parts are not treated as invitations. */
 const CALENDAR_BYTES_MAX = 500_000;
 
 const ANSWERS: { participation: Participation; label: "accept" | "maybe" | "decline"; keyword: string }[] = [
@@ -26,7 +26,7 @@ export function calendarPart(email: Email): BodyPart | undefined {
   );
 }
 
-/** The Email object of an answer: its calendar part beside a text, as programs expect it (RFC 6047 §2.4). */
+/** The Email object of a reply: a text part and the calendar part, as mail clients expect (RFC 6047 §2.4). */
 function answerEmail(invitation: Invitation, identity: Identity, participation: Participation, mailboxId: string) {
   const label = ANSWERS.find((answer) => answer.participation === participation)?.label ?? "accept";
   const subject = `${t(`${label}Done`)}: ${invitation.summary}`;
@@ -82,7 +82,7 @@ export function InvitationCard({ email, part }: { email: Email; part: BodyPart }
     const submission = new Submission(app.store.outbox, { identity, recipients: [organizer], email: { create } });
     followSending(app, {
       accepted: submission.accepted,
-      takeBack: () => submission.takeBack(),
+      cancel: () => submission.cancel(),
       doneText: t(`${label}Done`),
       onUnsent: () => app.changeEmails([email], { keywords: { [keyword]: false } }),
     });

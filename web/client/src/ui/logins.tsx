@@ -1,4 +1,4 @@
-/** The account's logins: password, second factor, passwords of devices, browsers that are signed in. */
+/** The account's security settings: password, second factor, app passwords, signed-in browsers. */
 import { type Signal, useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { renderSVG } from "uqr";
@@ -8,7 +8,7 @@ import { useApp } from "./context.ts";
 import { describeDevice } from "./device.ts";
 import { Group } from "./settings-group.tsx";
 
-/** Something of `/auth/`, and a way to change it after which it is read anew. */
+/** Loads a resource under `/auth/`, and provides a function that changes and then reloads it. */
 function useAuth<T>(path: string, initial: T) {
   const app = useApp();
   const value: Signal<T> = useSignal(initial);
@@ -39,7 +39,7 @@ function valuesOf(event: SubmitEvent): Record<string, string> {
   return values;
 }
 
-/** The server asks for the password before it changes how the user signs in. */
+/** The server requires the current password before it changes any sign-in method. */
 function PasswordField() {
   return (
     <label>
@@ -74,7 +74,7 @@ function Password() {
   );
 }
 
-/** Secrets that the server tells once. */
+/** Secrets that the server reveals only once. */
 function Secrets({ text, hint }: { text: string; hint: string }) {
   return (
     <div class="secrets">

@@ -1,4 +1,4 @@
-/** Preact's `memo` without its layer for React: draws a component anew only when a property has changed. */
+/** Preact's `memo` without the React compatibility layer: re-renders a component only when a prop has changed. */
 import { Component, type ComponentChildren, createElement, type FunctionComponent } from "preact";
 
 function isSame(one: unknown, other: unknown): boolean {

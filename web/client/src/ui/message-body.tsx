@@ -16,7 +16,7 @@ import { MessageFrame } from "./message-frame.tsx";
 
 const NO_IMAGES: Map<string, string> = new Map();
 
-/** The message's own images; null while they load. */
+/** The message's embedded images; null while they load. */
 function useImages(email: Email): PartImages | null {
   const app = useApp();
   const images = useSignal<PartImages | null>(null);
@@ -36,7 +36,7 @@ function mergeRemoteImages(results: Iterable<SanitizedHtml>): RemoteImages {
   return merged;
 }
 
-/** Line above a message with images of other sites: offers to show them, and tells if some cannot be had. */
+/** Banner above a message with remote images: offers to load them, and reports any that failed. */
 function RemoteImagesLine({ images }: { images: RemoteImages }) {
   const isWanted = useSignal(false);
   const missing = useSignal(0);
@@ -115,7 +115,7 @@ export function MessageBody({ email }: { email: Email }) {
   const frames = useSignal<ReadonlyMap<string, SanitizedHtml>>(new Map());
   const embedded = useMemo(() => {
     const byCid = imagesByCid(email, images ?? NO_IMAGES);
-    // Another map would fill the frames again.
+    // A new map would re-render the frames.
     return byCid.size > 0 ? byCid : NO_IMAGES;
   }, [images]);
   const { segments, files } = useMemo(() => {

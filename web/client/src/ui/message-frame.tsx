@@ -1,4 +1,4 @@
-/** HTML of a message in a document of its own, whose policy lets nothing run and nothing load. */
+/** Displays a message's HTML in an iframe whose Content Security Policy blocks all scripts and loads. */
 import { useLayoutEffect, useRef } from "preact/hooks";
 import type { Email } from "../jmap/types.ts";
 import { foldQuotes } from "../mail/quote-folding.ts";
@@ -6,15 +6,15 @@ import { type EmbeddedImages, type SanitizedHtml, sanitizeHtml } from "../mail/s
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { addFrame, documentOf } from "./empty-frames.ts";
-import { needLateParts } from "./late.ts";
+import { requireLazyChunk } from "./lazy-loader.ts";
 
-/** Below this share of its size nobody can read a page that was made for a wide screen. */
+/** Smallest scale at which a message designed for a wide screen is still readable. */
 const SCALE_MIN = 0.45;
 
 function fitToWidth(body: HTMLElement): void {
   body.style.zoom = "1";
   const { clientWidth, scrollWidth } = body.ownerDocument.documentElement;
-  // What sticks out is measured without the margin beside it.
+  // `scrollWidth` omits the margin next to overflowing content.
   const wanted = scrollWidth + Number.parseFloat(getComputedStyle(body).paddingInlineEnd || "0");
   if (scrollWidth > clientWidth + 4) body.style.zoom = String(Math.max(SCALE_MIN, clientWidth / wanted));
 }
@@ -22,22 +22,22 @@ function fitToWidth(body: HTMLElement): void {
 /** Text width that fits on A4 and on Letter with the browser's margins. */
 const PRINT_WIDTH_PX = 680;
 
-/** Overrides templates that fill the window: here the window follows the content. */
+/** Overrides templates that fill the viewport: here the viewport's height follows the content. */
 const CONTENT_HEIGHT = { height: "auto", "min-height": "0", "max-height": "none" };
 
 /** Measures in a frame without height, so that the result cannot depend on the previous one. */
 function fitToContent(frame: HTMLIFrameElement, place: HTMLElement, body: HTMLElement): void {
   const root = body.ownerDocument.documentElement;
-  // Keeps the scroll position meanwhile.
+  // Preserves the scroll position during the measurement.
   place.style.minHeight = `${frame.offsetHeight}px`;
   frame.style.height = "0";
   fitToWidth(body);
-  // A margin below, as a scroll bar would otherwise come and go.
+  // Extra space at the bottom keeps a scroll bar from flickering.
   frame.style.height = `${Math.ceil(Math.max(root.getBoundingClientRect().height, root.scrollHeight)) + 2}px`;
   place.style.minHeight = "";
 }
 
-/** The page is laid out for paper after the last script has run, so the frame gets a width that is known before. */
+/** Print layout happens after the last script has run, so the frame gets a fixed width in advance. */
 function listenForPrint(frame: HTMLIFrameElement, body: HTMLElement, measure: () => void, signal: AbortSignal): void {
   let folds: HTMLDetailsElement[] = [];
   const prepare = (isPrinting: boolean) => {
@@ -95,14 +95,14 @@ export function MessageFrame({ email, html, images, mayFold, onSanitized }: Mess
         const link = (event.target as Element).closest("a[href^='mailto:']");
         if (!link) return;
         event.preventDefault();
-        void needLateParts().then(({ writeTo }) => writeTo(app, link.getAttribute("href") ?? ""));
+        void requireLazyChunk().then(({ writeTo }) => writeTo(app, link.getAttribute("href") ?? ""));
       },
       { signal },
     );
     onSanitized(result);
   }
 
-  // The document is filled anew when images or the message change.
+  // The document is refilled when the message or its images change.
   useLayoutEffect(() => {
     if (!place.current) return;
     placed.current ??= addFrame(place.current);

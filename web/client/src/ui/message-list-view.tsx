@@ -1,4 +1,4 @@
-/** The list: of 100,000 rows, those in view are in the page. */
+/** Virtualised message list: only the rows in view are in the DOM, even with 100,000 rows. */
 import { useSignal, useSignalEffect } from "@preact/signals";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import type { Id } from "../jmap/types.ts";
@@ -10,13 +10,13 @@ import { MessageRow } from "./message-row.tsx";
 /** Height of a row, as the style sheet sets it. */
 export const ROW_HEIGHT_PX = 84;
 
-/** Rows beyond the edges, so that a turn of the wheel finds them drawn. */
+/** Extra rows rendered outside the viewport, so that they are ready for a scroll step. */
 const MARGIN_ROWS = 8;
 
-/** Rows beyond the edges that are loaded while the list moves: half a second of quick scrolling. */
+/** Rows prefetched outside the viewport while scrolling: half a second of fast scrolling. */
 const AHEAD_ROWS = 30;
 
-/** While the list flies by, only the rows where it rests are worth a request. */
+/** Debounce delay: during fast scrolling, only the rows where the list stops are requested. */
 const REST_MS = 40;
 
 function Placeholder({ top }: { top: number }) {
@@ -49,7 +49,7 @@ export function MessageListView({ list }: { list: MessageList }) {
   const timer = useRef<ReturnType<typeof setTimeout>>(undefined);
 
   function load() {
-    // The first rows come sooner alone.
+    // The first rows load faster without prefetching.
     const ahead = first.peek() > 0 ? AHEAD_ROWS : 0;
     void list.show(Math.max(0, first.peek() - ahead), first.peek() + count.peek() + ahead);
   }
@@ -74,12 +74,12 @@ export function MessageListView({ list }: { list: MessageList }) {
     return () => observer.disconnect();
   }, [list]);
 
-  // Without any rows, the list itself says so.
+  // If nothing has loaded yet, the list displays the error itself.
   useEffect(() => {
     if (list.failure.value && list.total.peek() !== null) app.notify(t("loadFailed"));
   }, [list.failure.value]);
 
-  // The open message stays in view as the keys move on.
+  // Keep the open message in view during keyboard navigation.
   useSignalEffect(() => {
     const { threadId, emailId } = app.route.value;
     const element = scroller.current;
@@ -92,7 +92,7 @@ export function MessageListView({ list }: { list: MessageList }) {
     }
   });
 
-  // New mail pushes rows down: those that are being read stay where they are.
+  // New mail pushes rows down; keep the visible rows in place.
   useLayoutEffect(() => {
     const element = scroller.current;
     if (!element) return;

@@ -23,11 +23,11 @@ function peopleOf(emails: EmailSummary[], own: string, isOutgoing: boolean): str
   if (senders.length === 1 && senders[0]) return isOwn(senders[0]) ? t("me") : displayName(senders[0]);
   const names = senders.map((sender) => (isOwn(sender) ? t("me") : shortName(sender)));
   if (names.length <= NAMES_MAX) return names.join(", ");
-  // The first says who began, the last who spoke last.
+  // Keep the first and the most recent participants.
   return `${names[0]} … ${names.slice(1 - NAMES_MAX).join(", ")}`;
 }
 
-/** Text with what was found in `<mark>`: the server's markup is read as text (RFC 8621 §5). */
+/** Text with search matches in `<mark>`. The server's markup is parsed as text, not as HTML (RFC 8621 §5). */
 function Marked({ text }: { text: string }) {
   const entities: Record<string, string> = { "&lt;": "<", "&gt;": ">", "&amp;": "&", "&quot;": '"', "&#39;": "'" };
   const plain = (part: string) => part.replace(/&(lt|gt|amp|quot|#39);/g, (entity) => entities[entity] ?? entity);
@@ -45,7 +45,7 @@ interface RowProps {
   emails: EmailSummary[];
   conversation: EmailSummary[];
   snippet: SearchSnippet | undefined;
-  /** As the route names it. */
+  /** The mailbox as named in the route. */
   mailbox: string;
   top: number;
   position: number;
@@ -53,7 +53,7 @@ interface RowProps {
   isOpen: boolean;
   isSelected: boolean;
   isOutgoing: boolean;
-  /** The row is found by a search, which goes through all folders. */
+  /** True if the row is a result of a search across all folders. */
   isFound: boolean;
 }
 
@@ -76,7 +76,7 @@ export const MessageRow = memo((props: RowProps) => {
       aria-posinset={props.position}
       aria-setsize={props.total ?? -1}
       onContextMenu={(event) => {
-        // A long press of a finger; the pointer of a mouse has the box to tick, and its own menu.
+        // Handle only a long touch; mouse users have the checkbox and the browser's context menu.
         if ((event as unknown as PointerEvent).pointerType !== "touch") return;
         event.preventDefault();
         app.toggleSelected(email.id);

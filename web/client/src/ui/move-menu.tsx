@@ -1,4 +1,4 @@
-/** Folders to move mail to, narrowed down by typing. */
+/** Folder picker for moving mail, filtered by typing. */
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
 import { t } from "../texts/index.ts";

@@ -1,4 +1,4 @@
-/** Field for addresses: each becomes a chip, and people already written to are offered. */
+/** Recipient field: each address becomes a chip, and previous recipients are suggested. */
 import { useSignal } from "@preact/signals";
 import { useLayoutEffect, useRef } from "preact/hooks";
 import type { EmailAddress } from "../jmap/types.ts";
@@ -22,7 +22,7 @@ export function Recipients({ label, name, addresses, contacts, hasFocus = false,
   const typed = useSignal("");
   const chosen = useSignal(0);
   const input = useRef<HTMLInputElement>(null);
-  // Before it is drawn: letters that are typed without the focus act as keys.
+  // Focus before the first paint: keys typed without focus would trigger shortcuts.
   useLayoutEffect(() => {
     if (hasFocus) takeFocus(input.current);
   }, []);
@@ -99,7 +99,7 @@ export function Recipients({ label, name, addresses, contacts, hasFocus = false,
               role="option"
               tabIndex={-1}
               aria-selected={index === chosen.value}
-              // Before the field loses its focus, and takes what was typed for an address.
+              // Runs before blur, which would commit the typed text as an address.
               onPointerDown={(event) => {
                 event.preventDefault();
                 add([offer]);

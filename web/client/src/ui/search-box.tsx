@@ -1,4 +1,4 @@
-/** Search field, with its operators at hand while nothing is typed. */
+/** Search field, which suggests operators while it is empty. */
 import { useSignal, useSignalEffect } from "@preact/signals";
 import { useRef } from "preact/hooks";
 import { OPERATORS } from "../mail/search.ts";
@@ -6,7 +6,7 @@ import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { Icon, IconButton } from "./icons.tsx";
 
-/** Beginnings that can be completed by typing, or are whole. */
+/** Suggestions: complete terms, or prefixes for the user to complete. */
 const EXAMPLES: Record<(typeof OPERATORS)[number], string> = {
   from: "from:",
   to: "to:",

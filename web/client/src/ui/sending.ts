@@ -1,34 +1,34 @@
-/** What the user is told while mail goes out, and when it is taken back. */
+/** Notices shown while mail is sent, and on undo send. */
 import type { App } from "../app.ts";
 import { failureReason } from "../failure-reason.ts";
-import { TakenBack } from "../jmap/outbox.ts";
+import { Canceled } from "../jmap/outbox.ts";
 import { PerhapsSent } from "../mail/submission.ts";
 import { t } from "../texts/index.ts";
 
 export interface Sending {
-  /** Resolves when the server has the mail. */
+  /** Resolves when the server has accepted the mail. */
   accepted: Promise<unknown>;
-  /** Resolves to false if it is too late. */
-  takeBack: () => Promise<boolean>;
-  /** What is said once the server has it. */
+  /** Cancels sending. Resolves to false if it is too late. */
+  cancel: () => Promise<boolean>;
+  /** Notice shown once the server has accepted the mail. */
   doneText: string;
-  /** Called if nobody gets the mail: it was refused, or taken back. */
+  /** Called if the mail is not sent to anyone, because it was refused or canceled. */
   onUnsent: () => void;
 }
 
-export function followSending(app: App, { accepted, takeBack, doneText, onUnsent }: Sending): void {
-  let isTakenBack = false;
+export function followSending(app: App, { accepted, cancel, doneText, onUnsent }: Sending): void {
+  let isCanceled = false;
   const undo = () => {
-    isTakenBack = true;
+    isCanceled = true;
     app.notify(t("takingBack"));
-    // The mail goes if the page does so before the server has heard this.
+    // If the page closes before the cancellation reaches the server, the mail is sent.
     app.unsaved.add(accepted);
-    takeBack()
+    cancel()
       .finally(() => app.unsaved.delete(accepted))
       .then(
-        (isBack) => {
-          app.notify(t(isBack ? "undone" : "tooLate"));
-          if (isBack) onUnsent();
+        (wasCanceled) => {
+          app.notify(t(wasCanceled ? "undone" : "tooLate"));
+          if (wasCanceled) onUnsent();
         },
         (error) => app.reportFailure(error),
       );
@@ -37,11 +37,11 @@ export function followSending(app: App, { accepted, takeBack, doneText, onUnsent
   const sending = app.notice.peek();
   accepted.then(
     () => {
-      // A later step of the user keeps its own undo.
-      if (!isTakenBack && [sending, null].includes(app.notice.peek())) app.notify(doneText, undo);
+      // Do not replace the undo notice of a later action.
+      if (!isCanceled && [sending, null].includes(app.notice.peek())) app.notify(doneText, undo);
     },
     (error) => {
-      if (isTakenBack || error instanceof TakenBack) return;
+      if (isCanceled || error instanceof Canceled) return;
       if (error instanceof PerhapsSent) return app.notify(t("perhapsSent"), undo);
       onUnsent();
       app.notify(t("notSent", { reason: failureReason(error) }));

@@ -1,6 +1,6 @@
 import type { ComponentChildren } from "preact";
 
-/** Settings of one subject. */
+/** A titled group of settings. */
 export function Group({ title, children }: { title: string; children: ComponentChildren }) {
   return (
     <section class="settings-group">

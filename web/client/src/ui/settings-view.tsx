@@ -1,4 +1,4 @@
-/** Settings: of this browser, of the account, and the browsers that are signed in. */
+/** Settings page: browser settings, account settings, and signed-in browsers. */
 import { useSignal } from "@preact/signals";
 import { Fragment } from "preact";
 import { useEffect } from "preact/hooks";

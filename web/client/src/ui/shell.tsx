@@ -1,4 +1,4 @@
-/** The window: folders, list, and what is read. On small screens one of them at a time. */
+/** Main layout: folders, message list and reading pane. Small screens show one at a time. */
 import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { formatCount, t } from "../texts/index.ts";
@@ -7,13 +7,14 @@ import { startWriting } from "./drafts.ts";
 import { Folders, mailboxName } from "./folders.tsx";
 import { Help } from "./help.tsx";
 import { Icon, IconButton } from "./icons.tsx";
-import { lateParts, needLateParts } from "./late.ts";
+import { lazyChunk, requireLazyChunk } from "./lazy-loader.ts";
 import { MailboxMenu } from "./mailbox-menu.tsx";
 import { MessageListView } from "./message-list-view.tsx";
 import { MoveMenu } from "./move-menu.tsx";
+import { Reminders } from "./reminders.tsx";
 import { SearchBox } from "./search-box.tsx";
 
-/** Puts a text in front of the page's own title. */
+/** Prefixes the page title with `text`. */
 function useTabTitle(text: string): void {
   useEffect(() => {
     const own = document.title;
@@ -84,7 +85,7 @@ function ListPane({ onMenu }: { onMenu: () => void }) {
   const { search } = app.route.value;
   const mailbox = app.mailbox.value;
   const title = search ? t("searchResults", { query: search }) : mailbox ? mailboxName(mailbox) : "";
-  // A tab that is out of sight shows only the first letters.
+  // A background tab shows only the first few characters of the title.
   const unread = app.store.mailboxByRole("inbox")?.unreadEmails;
   useTabTitle(`${unread ? `(${formatCount(unread)}) ` : ""}${title}`);
   return (
@@ -93,6 +94,7 @@ function ListPane({ onMenu }: { onMenu: () => void }) {
         <IconButton icon="menu" label={t("menu")} class="open-menu" onClick={onMenu} />
         <SearchBox />
       </div>
+      {app.filters.isSupported && <Reminders />}
       {app.selecting.value ? (
         <SelectingBar />
       ) : app.selection.value.size > 0 ? (
@@ -123,8 +125,14 @@ export function Shell() {
   const isMenuOpen = useSignal(false);
   const { view, threadId, emailId } = app.route.value;
   const composition = app.composition.value;
-  const { Composer, Conversation, SettingsView } = lateParts.value ?? {};
-  if (!lateParts.value && (composition || threadId || view === "settings")) void needLateParts();
+  const editedRule = app.editedRule.value;
+  const appliedRules = app.appliedRules.value;
+  const { ApplyDialog, Composer, Conversation, FiltersView, RuleEditor, SettingsView } = lazyChunk.value ?? {};
+  if (!lazyChunk.value && (composition || threadId || appliedRules || view !== "mail")) void requireLazyChunk();
+  const open = (view: "settings" | "filters") => {
+    isMenuOpen.value = false;
+    app.go({ view });
+  };
   const write = () => startWriting(app);
   return (
     <div class={`shell ${threadId ? "reading" : ""} ${isMenuOpen.value ? "menu-open" : ""}`}>
@@ -134,14 +142,13 @@ export function Shell() {
           {t("compose")}
         </button>
         <Folders onPick={() => (isMenuOpen.value = false)} />
-        <button
-          type="button"
-          class="quiet to-settings"
-          onClick={() => {
-            isMenuOpen.value = false;
-            app.go({ view: "settings" });
-          }}
-        >
+        {app.filters.isSupported && (
+          <button type="button" class="quiet to-settings to-filters" onClick={() => open("filters")}>
+            <Icon name="filter" />
+            {t("filters")}
+          </button>
+        )}
+        <button type="button" class="quiet to-settings" onClick={() => open("settings")}>
           <Icon name="settings" />
           {t("settings")}
         </button>
@@ -151,6 +158,8 @@ export function Shell() {
       )}
       {view === "settings" ? (
         SettingsView && <SettingsView />
+      ) : view === "filters" ? (
+        FiltersView && <FiltersView />
       ) : (
         <main class="panes">
           <ListPane onMenu={() => (isMenuOpen.value = true)} />
@@ -169,6 +178,8 @@ export function Shell() {
         </button>
       )}
       {composition && Composer && <Composer key={composition} composition={composition} />}
+      {editedRule && RuleEditor && <RuleEditor key={editedRule} {...editedRule} />}
+      {appliedRules && ApplyDialog && <ApplyDialog key={appliedRules} rules={appliedRules} />}
       {app.isHelpOpen.value && <Help />}
       <NoticeLine />
     </div>

@@ -1,13 +1,13 @@
-/** Form to sign in. Its fields are named as browsers and password managers expect them. */
+/** Sign-in form. Its fields have the names that browsers and password managers expect. */
 import { useSignal } from "@preact/signals";
 import icon from "../icon.svg";
 import { fetchReply } from "../jmap/http.ts";
 import { t } from "../texts/index.ts";
 import { takeFocus } from "./focus.ts";
 
-type Refusal = { type: "credentials" | "codeRequired" | "wait"; retryAfter?: number };
+type Refusal = { type: "credentials" | "codeRequired" | "wait" | "homeElsewhere"; retryAfter?: number };
 
-/** Answers to wrong passwords are delayed. */
+/** The server delays responses to wrong passwords. */
 const ANSWER_TIMEOUT_MS = 60_000;
 
 async function signIn(form: FormData): Promise<Refusal | null> {
@@ -42,6 +42,7 @@ export function SignIn({ isReturn, onSignedIn }: { isReturn: boolean; onSignedIn
         needsCode.value = true;
         message.value = hadCode ? t("wrongCode") : "";
       } else if (refusal.type === "wait") message.value = t("waitBeforeSignIn", { seconds: refusal.retryAfter ?? 60 });
+      else if (refusal.type === "homeElsewhere") message.value = t("homeElsewhere");
       else message.value = t("wrongCredentials");
     } catch {
       message.value = t("waiting");

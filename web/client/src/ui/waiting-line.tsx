@@ -1,9 +1,9 @@
-/** Line that tells of a server that does not answer, wherever the user is. */
+/** Status line, shown in every view while the server is not responding. */
 import { useSignal, useSignalEffect } from "@preact/signals";
 import { unansweredSince } from "../jmap/http.ts";
 import { t } from "../texts/index.ts";
 
-/** A wait shorter than this is not worth a word. */
+/** Shorter waits are not shown. */
 const SILENT_WAIT_MS = 2_000;
 
 export function WaitingLine() {

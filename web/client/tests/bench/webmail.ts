@@ -184,7 +184,7 @@ async function measureWriting(): Promise<void> {
   await page.context().close();
 }
 
-async function measureNews(): Promise<void> {
+async function measurePush(): Promise<void> {
   const page = await openInbox();
   let count = 0;
   const news = async (before: () => void = () => {}) => {
@@ -242,7 +242,7 @@ try {
   await signIn();
   console.log(`${cpus()[0]?.model}, ${cpus().length} cores; Chromium ${browser.version()}; ${MESSAGES} messages\n`);
   console.log("| what | median (lowest–highest) |\n|---|---|");
-  const parts = [measureSizes, measureList, measureReading, measureSearch, measureWriting, measureNews, measureOffline];
+  const parts = [measureSizes, measureList, measureReading, measureSearch, measureWriting, measurePush, measureOffline];
   for (const part of parts) await part();
 } finally {
   await browser.close();

@@ -19,7 +19,8 @@ import { MimeTree, markersIn } from "./mime-trees.ts";
 
 const program = process.env.MAILROOK_BIN;
 const skip = !program && "MAILROOK_BIN names no program";
-const [FIRST_SEED = 1, LAST_SEED = FIRST_SEED] = (process.env.MAILROOK_MIME_SEEDS ?? "1-25").split("-").map(Number);
+const SEEDS = process.env.MAILROOK_MIME_SEEDS ?? (process.env.MAILROOK_LONG ? "1-25" : "1-12");
+const [FIRST_SEED = 1, LAST_SEED = FIRST_SEED] = SEEDS.split("-").map(Number);
 
 const TIMEOUT_MS = 30_000;
 

@@ -10,7 +10,7 @@ import { JmapServer } from "../server/jmap.ts";
 import { allTricks, hostileHtml } from "./hostile-html.ts";
 
 /** Those that are read one by one; `hostile.test.ts` has many more. */
-const HOSTILE_MESSAGES = 25;
+const HOSTILE_MESSAGES = process.env.MAILROOK_LONG ? 25 : 8;
 
 const server = new WebServer(new JmapServer(400));
 const { jmap } = server;

@@ -8,7 +8,7 @@ import { type AddressInfo, connect, createServer, type Server, type Socket } fro
 import { createInterface } from "node:readline";
 import { text } from "node:stream/consumers";
 import type { Arguments, Invocation } from "../../src/jmap/connection.ts";
-import { isPassing, untilAnswered } from "../../src/jmap/http.ts";
+import { isTransient, untilAnswered } from "../../src/jmap/http.ts";
 import type { Email, Mailbox, MailboxRole, Session, SetResponse, Upload } from "../../src/jmap/types.ts";
 
 export interface Account {
@@ -174,7 +174,9 @@ export class Cluster {
       const asked = request(url, options).end(body);
       try {
         const [response] = (await once(asked, "response")) as [IncomingMessage];
-        return isPassing(response.statusCode ?? 0) ? null : { status: response.statusCode, text: await text(response) };
+        return isTransient(response.statusCode ?? 0)
+          ? null
+          : { status: response.statusCode, text: await text(response) };
       } catch {
         return null;
       }

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { TakenBack } from "../../src/jmap/outbox.ts";
+import { Canceled } from "../../src/jmap/outbox.ts";
 import type { Email, GetResponse, Identity } from "../../src/jmap/types.ts";
 import { Composition } from "../../src/mail/composition.ts";
 import { attachmentOf, emptyDraft } from "../../src/mail/drafts.ts";
@@ -72,8 +72,8 @@ test("a message that is taken back at any moment, and sent again, is sent once",
   const { server, store, drafts } = await openDrafts();
   const composition = new Composition(store, [ANNA], { ...emptyDraft(ANNA), to: [ANNA], bcc: [ANNA] });
   const whileSaved = composition.send();
-  assert.ok(await composition.takeBack());
-  await assert.rejects(whileSaved, TakenBack);
+  assert.ok(await composition.cancel());
+  await assert.rejects(whileSaved, Canceled);
   await composition.send();
   assert.deepEqual([server.sent.length, await drafts()], [1, []]);
   const [[, { create }]] = JSON.parse(server.requests.find((body) => body.includes("HOLDFOR")) ?? "").methodCalls;
@@ -81,11 +81,11 @@ test("a message that is taken back at any moment, and sent again, is sent once",
     mailFrom: { email: ANNA.email, parameters: { HOLDFOR: "15" } },
     rcptTo: [{ email: ANNA.email }],
   });
-  assert.ok(await composition.takeBack());
+  assert.ok(await composition.cancel());
   assert.deepEqual([server.sent.length, (await drafts()).length], [0, 1]);
   await composition.send();
   server.held.clear();
-  assert.ok(!(await composition.takeBack()), "its time is over");
+  assert.ok(!(await composition.cancel()), "its time is over");
   assert.deepEqual([server.sent.length, await drafts()], [1, []]);
 });
 
@@ -104,11 +104,11 @@ test("a message that is refused after the server has queued it is not called uns
     }
     return Response.json(answer);
   };
-  const email = { draftId, onSent: {}, onTakenBack: {} };
+  const email = { draftId, onSent: {}, onCanceled: {} };
   const submission = new Submission(outbox, { identity: ANNA, recipients: [ANNA], email });
   await assert.rejects(submission.accepted, PerhapsSent);
   assert.equal(account.server.sent.length, 1);
-  assert.ok(await submission.takeBack());
+  assert.ok(await submission.cancel());
   assert.equal(account.server.sent.length, 0);
 });
 

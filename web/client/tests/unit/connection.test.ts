@@ -3,7 +3,7 @@ import { test } from "node:test";
 import type { Invocation } from "../../src/jmap/connection.ts";
 import { EventParser } from "../../src/jmap/events.ts";
 import { isSignedOut, SignedOut, unansweredSince } from "../../src/jmap/http.ts";
-import { type StoredEntry, TakenBack } from "../../src/jmap/outbox.ts";
+import { Canceled, type StoredEntry } from "../../src/jmap/outbox.ts";
 import type { Email, GetResponse, SetResponse } from "../../src/jmap/types.ts";
 import { TestAccount } from "./account.ts";
 
@@ -111,9 +111,9 @@ test("what waits for its time can be taken back", async () => {
   const account = new TestAccount();
   const { outbox } = account.connect();
   const delayed = outbox.send((batch) => batch.call("Core/echo", {}), 60_000, "mine");
-  assert.ok(outbox.takeBack("mine"));
-  await assert.rejects(delayed, TakenBack);
-  assert.ok(!outbox.takeBack("mine"));
+  assert.ok(outbox.cancel("mine"));
+  await assert.rejects(delayed, Canceled);
+  assert.ok(!outbox.cancel("mine"));
   assert.equal(account.requests.length, 0);
 });
 
@@ -123,7 +123,7 @@ test("what has left with a page that comes back cannot be taken back", async () 
   void outbox.send((batch) => batch.call("Core/echo", {}), 60_000, "mine");
   globalThis.navigator ??= {} as Navigator;
   outbox.flush();
-  assert.ok(!outbox.takeBack("mine"));
+  assert.ok(!outbox.cancel("mine"));
   await outbox.finish();
 });
 

@@ -1,4 +1,4 @@
-/** Keeps the latest mail of the inbox in this browser up to date, if the user wants it there. */
+/** Keeps the offline cache of recent inbox mail up to date, if the user has enabled it. */
 import type { App } from "../app.ts";
 import { sleep, unansweredSince } from "../jmap/http.ts";
 import { MessageList } from "../mail/message-list.ts";
@@ -31,7 +31,7 @@ async function takeSnapshot(app: App): Promise<void> {
   await writeSnapshot({ ...app.store.content(), session, identities: app.identities.value, inboxRows });
 }
 
-export async function keepMail(app: App): Promise<void> {
+export async function syncMailCache(app: App): Promise<void> {
   let kept = -1;
   for (;;) {
     const revision = app.store.revision.peek();

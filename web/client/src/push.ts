@@ -1,4 +1,4 @@
-/** Changes from elsewhere: they are shown, and new mail is announced if the user wants it. */
+/** Handles pushed changes: updates the view, and shows a notification for new mail if enabled. */
 import type { App } from "./app.ts";
 import type { Connection } from "./jmap/connection.ts";
 import { followChanges } from "./jmap/events.ts";
@@ -14,7 +14,7 @@ async function readStates(connection: Connection): Promise<Record<string, string
   return { Email: emails.state, Mailbox: mailboxes.state };
 }
 
-/** The newest unread mail in the inbox, if it came at this time or later. */
+/** The newest unread email in the inbox that was received at or after `after`. */
 async function newestUnread(store: MailStore, after: string): Promise<EmailSummary | undefined> {
   const inbox = store.mailboxByRole("inbox");
   if (!inbox) return;
@@ -32,12 +32,12 @@ async function newestUnread(store: MailStore, after: string): Promise<EmailSumma
 async function showNotification(email: EmailSummary): Promise<void> {
   const title = email.from?.[0] ? displayName(email.from[0]) : t("newMail");
   const options = { body: email.subject ?? "", tag: "mail", data: `/#/inbox/${email.threadId}` };
-  // By the worker, as phones allow no other way.
+  // Mobile browsers allow notifications only through the service worker.
   await (await navigator.serviceWorker.ready).showNotification(title, options);
 }
 
-/** Follows the account until `stop`, beginning with what has changed since the list was loaded. */
-export function followNews(app: App, stop: AbortSignal): void {
+/** Applies pushed changes until `stop` aborts, starting with any changes since the list was loaded. */
+export function followPush(app: App, stop: AbortSignal): void {
   const { connection, store } = app;
   let announcedUntil = `${new Date().toISOString().slice(0, 19)}Z`;
 
@@ -50,13 +50,14 @@ export function followNews(app: App, stop: AbortSignal): void {
   }
 
   async function show(change: StateChange | null): Promise<void> {
+    app.filters.sync(change && (change.changed[connection.accountId] ?? {})).catch(() => {});
     const states = change ? change.changed[connection.accountId] : await readStates(connection);
-    // The answer to one's own change has told it already.
+    // Already up to date from the response to the client's own change.
     if (states?.Email === app.list.peek()?.state && states?.Mailbox === store.mailboxState) return;
     await Promise.all([app.sync(), announce()]);
   }
 
-  // If the server refuses, what is shown stays as it is, and the next news are another try.
+  // On an error the view stays as it is, and the next push triggers another attempt.
   const take = (change: StateChange | null) => show(change).catch(() => {});
   addEventListener("online", () => take(null), { signal: stop });
   followChanges(connection.session.eventSourceUrl, take, stop);
