@@ -1,0 +1,49 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  ci:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      # Debian 12 with the workspace's rust-version.
+      image: rust:1.95-bookworm
+      # The cluster tests need network namespaces and loop devices.
+      options: --privileged --init --volume /dev:/dev
+    env:
+      MAILROOK_CACHE: /var/cache/mailrook
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /var/cache/mailrook
+            /usr/local/cargo/registry
+          key: ci-${{ hashFiles('Cargo.lock', 'web/client/package-lock.json') }}
+          restore-keys: ci-
+      - name: Prepare
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          rustup component add clippy rustfmt
+      - name: Check and test
+        run: .ci/run
