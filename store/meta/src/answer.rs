@@ -7,7 +7,7 @@ use mailrook_types::{Address, Timestamp};
 
 use crate::{
     AccountRecord, LoginAccount, MetaAnswer, MetaQuery, NodeRecord, key,
-    resolve::{ExpansionError, FallbackRules, expand, resolve},
+    resolve::{ExpansionError, FallbackRules, domain_backend_of, expand, resolve},
     revocations,
     tables::{NodeRow, ReferrerKind, Tables},
 };
@@ -144,8 +144,9 @@ fn login(tables: Tables<'_>, name: &str) -> Result<MetaAnswer, KvError> {
         return Ok(MetaAnswer::Login(None));
     };
     let Some(record) = tables.account_by_address(&address)? else {
-        let domain = tables.domain(&address.domain)?;
-        return Ok(match domain.and_then(|row| row.record.backend) {
+        // A back end may take an alias or a subaddress for its account, which may be disabled or
+        // have moved here.
+        return Ok(match domain_backend_of(tables, &address)? {
             Some(backend) => MetaAnswer::BackendLogin { address, backend },
             None => MetaAnswer::Login(None),
         });

@@ -30,6 +30,11 @@ pub const SETTING_ABUSE: &str = "abuse";
 /// they are set.
 pub(crate) const VISITED_MAX: usize = 10_000;
 
+/// Characters with which a local part names a further host: `user%host`, `host!user` and
+/// `"user@host"`. A back end that trusts this cluster would relay such mail for anyone; compare
+/// Postfix's `allow_untrusted_routing`.
+const ROUTING_OPERATORS: [char; 3] = ['%', '!', '@'];
+
 /// Result of resolving an address by one step, without following aliases.
 enum AddressMeaning {
     Account(Box<AccountRecord>, Option<MailboxName>),
@@ -85,6 +90,21 @@ pub(crate) fn resolve(
         Err(ExpansionError::TooMany) => Ok(RecipientResolution::TooManyTargets),
         Err(ExpansionError::Failed(error)) => Err(error),
     }
+}
+
+/// Returns the domain's back end, if `address` is one of the unknown users who live there.
+pub(crate) fn domain_backend_of(
+    tables: Tables<'_>,
+    address: &Address,
+) -> Result<Option<String>, KvError> {
+    let rules = FallbackRules {
+        catch_all: false,
+        settings: false,
+    };
+    Ok(match address_meaning(tables, address, rules)? {
+        AddressMeaning::Backend(backend) => Some(backend),
+        _ => None,
+    })
 }
 
 fn find(tables: Tables<'_>, address: &Address) -> Result<RecipientResolution, ExpansionError> {
@@ -244,7 +264,10 @@ fn address_meaning(
         }
     }
     if let Some(backend) = domain.record.backend {
-        return Ok(AddressMeaning::Backend(backend));
+        return Ok(match address.local.as_str().contains(ROUTING_OPERATORS) {
+            true => AddressMeaning::Unknown,
+            false => AddressMeaning::Backend(backend),
+        });
     }
     if let Some(setting) = reserved_setting(&user.local) {
         return reserved_meaning(tables, &user, setting, rules);
@@ -255,9 +278,10 @@ fn address_meaning(
     })
 }
 
-/// Appends a mailbox name as a subaddress, if the result is a valid address.
+/// Appends a mailbox name as a subaddress, if the result is a valid address that routes nowhere else.
 fn with_subaddress(address: Address, mailbox: Option<MailboxName>) -> Address {
     let user = address.local.as_str();
+    let mailbox = mailbox.filter(|name| !name.as_str().contains(ROUTING_OPERATORS));
     let local = mailbox.map(|mailbox| format!("{user}{SUBADDRESS_SEPARATOR}{mailbox}"));
     match local.and_then(|local| LocalPart::parse(&local).ok()) {
         Some(local) => Address { local, ..address },

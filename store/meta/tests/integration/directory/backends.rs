@@ -1,8 +1,9 @@
 //! Back ends, and the homes of accounts and domains.
 
 use mailrook_meta::{
-    AccountHome, AccountRecord, Backend, BackendCredentials, BackendEndpoint, BackendSecret,
-    BackendTls, DomainRecord, ExternalHome, LEVEL_BACKENDS, MasterLoginStyle,
+    AccountHome, AccountRecord, Backend, BackendCredentials, BackendDelivery, BackendEndpoint,
+    BackendRecord, BackendSecret, BackendTls, ClientAddressForwarding, DeliveryProtocol,
+    DomainRecord, ExternalHome, ExternalRecipient, LEVEL_BACKENDS, MasterLoginStyle,
 };
 use mailrook_types::Timestamp;
 
@@ -116,6 +117,49 @@ fn external_users_are_never_local_recipients() {
             .refused(assign_domain(Some("old")))
             .contains("not both")
     );
+}
+
+#[test]
+fn sender_specified_routing_never_reaches_a_back_end() {
+    let mut directory = with_backend();
+    let away = directory.account("away@example.test");
+    directory.done(set_home(away, 0, AccountHome::Backend(old())));
+    directory.done(assign_domain(Some("old")));
+    for local in ["u%far.test", "far.test!u", "\"u@far.test\"", "u+x%far.test"] {
+        let answer = directory.ask(MetaQuery::Resolve(address(&format!(
+            "{local}@example.test"
+        ))));
+        assert!(
+            matches!(
+                answer,
+                MetaAnswer::Resolution(RecipientResolution::NoSuchUser)
+            ),
+            "{local}: {answer:?}"
+        );
+    }
+    for local in [
+        "away+x%far.test",
+        "away+x.far.test!u",
+        "\"away+x@far.test\"",
+    ] {
+        let found = external(&directory, &format!("{local}@example.test"));
+        assert_eq!(found, ["away@example.test false"]);
+    }
+}
+
+#[test]
+fn other_names_of_an_account_do_not_log_in_at_the_domains_back_end() {
+    let mut directory = with_backend();
+    directory.account("u@example.test");
+    directory.alias("info@example.test", &["u@example.test"]);
+    directory.done(assign_domain(Some("old")));
+    for local in ["info", "u+x", "u%example.test", "\"u@example.test\""] {
+        let login = directory.ask(MetaQuery::Login(format!("{local}@example.test")));
+        assert!(
+            matches!(login, MetaAnswer::Login(None)),
+            "{local}: {login:?}"
+        );
+    }
 }
 
 #[test]
@@ -247,4 +291,97 @@ fn back_ends_and_homes_keep_their_format() {
         hex(&record),
         "01087540612e7465737402020102036f6c6400090000000300"
     );
+}
+
+#[test]
+fn back_end_settings_and_routes_keep_their_format() {
+    let endpoint = |tls| BackendEndpoint {
+        host: "h".to_owned(),
+        port: 24,
+        tls,
+    };
+    let backend = Backend {
+        pop3: Some(endpoint(BackendTls::StartTls)),
+        delivery: Some(BackendDelivery {
+            protocol: DeliveryProtocol::BackupMx,
+            endpoint: endpoint(BackendTls::Plaintext),
+            verify_recipients: true,
+        }),
+        ca_pem: Some("c".to_owned()),
+        tls_name: Some("t".to_owned()),
+        client_address: ClientAddressForwarding::Off,
+        ..Backend::new("old")
+    };
+    let record = BackendRecord {
+        backend,
+        epoch: 7,
+        accounts: 8,
+        domains: 9,
+    };
+    assert_eq!(
+        hex(&record),
+        "036f6c6400010168180100010201681802010101630101740202257500070809"
+    );
+    let credentials = (
+        BackendCredentials::OAuthClient {
+            token_url: "a".to_owned(),
+            client_id: "b".to_owned(),
+            client_secret: BackendSecret::new("c"),
+        },
+        BackendCredentials::OAuthServiceAccount {
+            token_url: "a".to_owned(),
+            client_email: "b".to_owned(),
+            private_key: BackendSecret::new("c"),
+        },
+    );
+    assert_eq!(hex(&credentials), "0101610162016302016101620163");
+    let variants = (MasterLoginStyle::UserFirst('*'), DeliveryProtocol::Lmtp);
+    assert_eq!(hex(&variants), "01012a00");
+    let split = DomainRecord {
+        domain: domain("a.test"),
+        catch_all: None,
+        created: Timestamp(0),
+        backend: Some("old".to_owned()),
+    };
+    assert_eq!(hex(&split), "06612e7465737402036f6c6400");
+    let resolution = RecipientResolution::Local {
+        accounts: Vec::new(),
+        elsewhere: Vec::new(),
+        external: vec![ExternalRecipient {
+            address: address("u@a.test"),
+            account: Some(AccountId(5)),
+            backend: "old".to_owned(),
+            is_switching: false,
+        }],
+    };
+    assert_eq!(hex(&resolution), "04000001087540612e746573740105036f6c6400");
+}
+
+#[test]
+fn back_end_commands_keep_their_format() {
+    assert_eq!(hex(&put(backend(), 7)), format!("31{}07", hex(&backend())));
+    let add = MetaCommand::AddAccountWithHome {
+        account: NewAccount {
+            address: address("u@a.test"),
+            credential: None,
+            quota_storage_bytes: None,
+            quota_messages: None,
+        },
+        home: AccountHome::Backend(old()),
+    };
+    let replace = MetaCommand::ReplaceVerifier {
+        account: AccountId(5),
+        name: "m".to_owned(),
+        before: vec![3],
+        verifier: vec![4],
+    };
+    for (command, stored) in [
+        (MetaCommand::RemoveBackend("old".to_owned()), "32036f6c64"),
+        (set_home(AccountId(5), 7, AccountHome::Here), "33050700"),
+        (assign_domain(None), "340c6578616d706c652e7465737400"),
+        (add, "35087540612e7465737400000001036f6c6400"),
+        (replace, "3605016d01030104"),
+    ] {
+        assert_eq!(hex(&command), stored);
+    }
 }
