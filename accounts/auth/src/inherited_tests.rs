@@ -272,6 +272,21 @@ async fn submission_asks_the_back_end_once_and_follows_its_changes() {
 }
 
 #[tokio::test]
+async fn wrong_guesses_are_throttled_while_the_back_end_is_down() {
+    for (credential, failures) in [(import_hash("main", HASH).ok(), 1), (None, 0)] {
+        let site = Site::with_ann(credential, at_old()).await;
+        site.set_old_password(None);
+        let context = LoginContext {
+            ip: Some(IpAddr::from([192, 0, 2, 1])),
+            ..site.context(Smtp)
+        };
+        let step = LoginDriver::with_password(ANN.as_bytes(), b"wrong", context).await;
+        assert_eq!(outcome(step).map(drop), Err(Unavailable));
+        assert_eq!(site.services.throttle.stats().failures, failures);
+    }
+}
+
+#[tokio::test]
 async fn a_password_is_still_learned_after_the_cutover() {
     let site = Site::with_ann(None, at_old()).await;
     site.cut_over().await;

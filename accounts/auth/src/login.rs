@@ -21,7 +21,9 @@ use mailrook_sasl::{
 };
 use mailrook_store_api::{
     AccountDirectory,
-    meta::{AccountRecord, Credential, CredentialScope, LoginAccount, LoginTarget},
+    meta::{
+        AccountRecord, Credential, CredentialScope, ForeignPassword, LoginAccount, LoginTarget,
+    },
 };
 use mailrook_types::{Address, Domain};
 
@@ -493,7 +495,17 @@ impl LoginDriver {
         };
         let mut index = None;
         if let Some(account) = &self.account {
-            index = inherited.check(&account.record, self.scope).await?;
+            let checked = inherited.check(&account.record, self.scope).await;
+            // The password that is known here would have succeeded, so even a temporary failure
+            // tells the client that its guess was wrong.
+            if checked.is_err()
+                && let Some(attempt) = self.attempt
+                && let Some((_, known)) = inherited_password(&account.record, self.scope)
+                && !matches!(known.foreign(), Some(ForeignPassword::AtBackend(_)))
+            {
+                logins.throttle.record_failure(attempt);
+            }
+            index = checked?;
         } else if self.scope == CredentialScope::Smtp
             && let Some(name) = &self.user
         {
