@@ -87,8 +87,8 @@ pub use queue::{
 pub use reply::{AdminReply, ErrorBody, ReloadResult};
 pub use request::AdminRequest;
 pub use restore::{
-    RESTORE_BYTES_MAX, RestoreBatch, RestoreReply, RestoreStep, RestoredPassword,
-    RestoredSecondFactor, RestoredUidl, StoredMessageInfo,
+    RESTORE_BYTES_MAX, RESTORE_STAGING_PREFIX, RestoreBatch, RestoreReply, RestoreStep,
+    RestoredPassword, RestoredSecondFactor, RestoredUidl, StoredMessageInfo,
 };
 pub use scrub::{DamagedMessage, ReplicaDamage, ScrubStatus};
 pub use secret::Secret;

@@ -9,6 +9,9 @@ use crate::{ForwardingInfo, PasswordScope, Secret};
 /// Maximum size of a batch, and thus of a message: the store's limit plus 1 MiB for metadata.
 pub const RESTORE_BYTES_MAX: usize = (1 << 30) + (1 << 20);
 
+/// Start of the temporary address under which a removed account is restored.
+pub const RESTORE_STAGING_PREFIX: &str = "restoring-";
+
 /// Step of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "step", rename_all = "kebab-case", deny_unknown_fields)]

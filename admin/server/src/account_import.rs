@@ -11,7 +11,7 @@ use mailrook_admin_api::{
 use mailrook_auth::{import_hash, import_password};
 use mailrook_store_api::meta::{
     AccountHome, AccountRecord, Credential, ExternalHome, ForeignPassword, LEVEL_FOREIGN_PASSWORDS,
-    MetaAnswer, MetaCommand, MetaQuery, MetaRefusal, NewAccount,
+    LoginTarget, MetaAnswer, MetaCommand, MetaQuery, MetaRefusal, NewAccount,
 };
 
 use super::request_handler::{AdminError, AdminResult, RequestHandler, unexpected_answer};
@@ -111,7 +111,15 @@ impl RequestHandler {
             let enabled = false;
             commands.push(MetaCommand::SetEnabled { address, enabled });
         }
-        let outcome = ImportOutcome::new(ImportResult::Added);
+        let mut outcome = ImportOutcome::new(ImportResult::Added);
+        let name = account.address.to_string();
+        if account.backend.is_none()
+            && let LoginTarget::Backend { backend, .. } = self.directory.login_target(&name).await?
+        {
+            outcome.notes.push(format!(
+                "lives here, and no longer sees any mail at back end {backend}"
+            ));
+        }
         Ok(ImportPlan { commands, outcome })
     }
 

@@ -4,12 +4,13 @@ use std::net::IpAddr;
 
 use mailrook_admin_api::{
     AccountHomeInfo, AdminReply, BackendChange, BackendDeliveryTarget, BackendInfo, BackendLogin,
-    BackendSecurity, BackendServer, BackendSetting, ClientAddressMethod,
+    BackendSecurity, BackendServer, BackendSetting, ClientAddressMethod, RESTORE_STAGING_PREFIX,
 };
 use mailrook_store_api::meta::{
-    AccountHome, Backend, BackendCredentials, BackendDelivery, BackendEndpoint, BackendRecord,
-    BackendSecret, BackendTls, ClientAddressForwarding, DeliveryProtocol, ExternalHome,
-    MasterLoginStyle, MetaCommand, MetaRefusal, MetaReply, NewAccount,
+    AccountHome, AccountRecord, Backend, BackendCredentials, BackendDelivery, BackendEndpoint,
+    BackendRecord, BackendSecret, BackendTls, ClientAddressForwarding, Credential,
+    DeliveryProtocol, ExternalHome, ForeignPassword, MasterLoginStyle, MetaCommand, MetaRefusal,
+    MetaReply, NewAccount,
 };
 use mailrook_types::{Address, Domain};
 use murder_proxy::{BackendConnector, check_backend, check_backend_login};
@@ -153,6 +154,46 @@ impl RequestHandler {
             self.fence_empty_account(record.id).await?;
         }
         Ok(reply)
+    }
+
+    /// Refuses to rename an account whose login name at a back end is formed from its address: its
+    /// mail, its password checks and a rollback would go to another user there.
+    pub(super) async fn check_rename_at_backend(
+        &self,
+        record: &AccountRecord,
+    ) -> Result<(), AdminError> {
+        let address = &record.address;
+        if address.local.as_str().starts_with(RESTORE_STAGING_PREFIX) {
+            return Ok(());
+        }
+        let foreign = record.credentials.iter().find_map(Credential::foreign);
+        let reason = if let Some(migrations) = self.host.migrations()
+            && record.home_epoch != 0
+            && migrations.is_migrating(record.id).await?
+        {
+            format!("{address} is being migrated: rename it after `mailrook migrate finish`")
+        } else if let Some(ExternalHome {
+            backend,
+            login: None,
+        }) = record.home.external()
+        {
+            format!(
+                "back end {backend} knows {address} by this address; first set its login name \
+                 there: mailrook backend assign {backend} {address} --login NAME"
+            )
+        } else if let Some(ForeignPassword::AtBackend(ExternalHome {
+            backend,
+            login: None,
+        })) = foreign
+        {
+            format!(
+                "back end {backend} checks the password of {address} under this address: wait for \
+                 the first login, or set a password"
+            )
+        } else {
+            return Ok(());
+        };
+        Err(AdminError::Refused(reason))
     }
 
     async fn known_backend(&self, name: &str) -> Result<BackendRecord, AdminError> {

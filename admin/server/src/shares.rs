@@ -74,7 +74,11 @@ impl RequestHandler {
     /// Changes an account's address. Mailboxes shared with everyone in the old domain must not
     /// become visible to the users of a new domain.
     pub(super) async fn rename_account(&self, from: Address, to: Address) -> AdminResult {
-        let shares = match self.directory.account_by_address(&from).await? {
+        let record = self.directory.account_by_address(&from).await?;
+        if let Some(record) = &record {
+            self.check_rename_at_backend(record).await?;
+        }
+        let shares = match record {
             Some(record) if record.address.domain != to.domain => {
                 Some(RevokedDomainAccess::revoke(&*self.mailstore, record.id).await?)
             }

@@ -2,7 +2,9 @@
 
 use std::collections::HashMap;
 
-use mailrook_admin_api::{AccountInfo, AdminReply, AdminRequest, RestoreReply, RestoreStep};
+use mailrook_admin_api::{
+    AccountInfo, AdminReply, AdminRequest, RESTORE_STAGING_PREFIX, RestoreReply, RestoreStep,
+};
 use mailrook_admin_cli::{CliError, Context};
 use mailrook_store_api::meta::AccountRecord;
 use mailrook_types::{Address, Domain};
@@ -163,11 +165,14 @@ pub(super) fn origin(record: &AccountRecord) -> String {
 /// Temporary address under which a removed account is restored, so that no new mail arrives before
 /// the old messages.
 pub(super) fn staging_address(record: &AccountRecord) -> Result<Address, CliError> {
-    let address = format!("restoring-{}@{}", record.id, record.address.domain);
+    let address = format!(
+        "{RESTORE_STAGING_PREFIX}{}@{}",
+        record.id, record.address.domain
+    );
     Address::parse(&address).map_err(|error| CliError::Refused(format!("{address}: {error}")))
 }
 
 /// True for an address created by [`staging_address`].
 pub(super) fn is_staging_address(address: &Address) -> bool {
-    address.to_string().starts_with("restoring-")
+    address.to_string().starts_with(RESTORE_STAGING_PREFIX)
 }

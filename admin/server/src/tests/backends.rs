@@ -99,3 +99,44 @@ async fn a_home_is_set_and_shown() {
     server.ask(home(None)).await;
     assert!(!import.fence().await.unwrap().unwrap().is_exclusive);
 }
+
+#[tokio::test]
+async fn a_rename_never_changes_the_login_name_at_a_back_end() {
+    let server = start();
+    server.ask(add(json!({"imap": imap("old.test")}))).await;
+    let domain = json!({"command": "domain-add", "domain": "a.test", "without_keys": true});
+    server.ask(domain).await;
+    for (from, backend, login, to, refusal) in [
+        ("u@a.test", Some("old"), None, "v@a.test", Some("--login")),
+        ("u@a.test", None, None, "v@a.test", Some("set a password")),
+        ("u@a.test", Some("old"), Some("u"), "v@a.test", None),
+        ("restoring-7@a.test", Some("old"), None, "w@a.test", None),
+    ] {
+        let home =
+            json!({"command": "account-home", "address": from, "backend": backend, "login": login});
+        server.ask(home).await;
+        let rename = json!({"command": "account-rename", "from": from, "to": to});
+        let reply = server.ask(rename).await;
+        match refusal {
+            Some(text) => assert!(reply["refused"].to_string().contains(text), "{reply}"),
+            None => assert_eq!(reply["account"]["user"], to, "{reply}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_import_reports_taking_an_address_over_from_a_back_end() {
+    let server = start();
+    server.ask(add(json!({"imap": imap("old.test")}))).await;
+    let domain = json!({"command": "domain-add", "domain": "a.test", "without_keys": true});
+    server.ask(domain).await;
+    let assign = json!({"command": "domain-backend", "domain": "a.test", "backend": "old"});
+    server.ask(assign).await;
+    let accounts = json!([{"address": "u@a.test"}, {"address": "v@a.test", "backend": "old"}]);
+    let import = json!({"command": "account-import", "accounts": accounts, "dry_run": true});
+    let reply = server.ask(import).await;
+    let note = "lives here, and no longer sees any mail at back end old";
+    let outcomes = &reply["imported_accounts"];
+    assert_eq!(outcomes[0]["notes"], json!([note]), "{reply}");
+    assert_eq!(outcomes[1]["notes"], json!([]));
+}
