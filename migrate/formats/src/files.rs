@@ -4,8 +4,8 @@ use std::{
     ffi::OsString,
     fs::{self, DirBuilder, File, FileType, OpenOptions},
     io::{self, Read},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
-    path::Path,
+    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
+    path::{Path, PathBuf},
 };
 
 use mailrook_imap_proto::utf7;
@@ -19,6 +19,25 @@ use crate::{MESSAGE_BYTES_MAX, Problem};
 /// Reason for not reading a symbolic link.
 pub(crate) const SYMLINK: &str =
     "symbolic links are not followed; import the target itself, or copy it here";
+
+/// Resolves the path that the administrator named. A link in it must belong to root or to the owner
+/// of its target: a user could replace `~/Maildir` by a link to another user's.
+pub(crate) fn resolve_root(path: &Path) -> io::Result<PathBuf> {
+    let mut resolved = PathBuf::new();
+    for level in std::path::absolute(path)?.components() {
+        let next = resolved.join(level);
+        let owner = next.symlink_metadata()?.uid();
+        resolved = fs::canonicalize(&next)?;
+        if owner != 0 && owner != resolved.metadata()?.uid() {
+            return Err(io::Error::other(format!(
+                "{} is a user's symbolic link to {}, which has another owner; if that is right, import the target itself",
+                next.display(),
+                resolved.display()
+            )));
+        }
+    }
+    Ok(resolved)
+}
 
 /// Opens a regular file for reading. No level of the path may be a symbolic link: the owner could
 /// replace a directory after it was listed. A FIFO does not block.

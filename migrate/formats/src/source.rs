@@ -2,13 +2,13 @@
 
 use std::{
     ffi::OsString,
-    fs::{self, FileType},
+    fs::FileType,
     path::{Path, PathBuf},
 };
 
 use mailrook_types::MailboxName;
 
-use crate::{Entry, Folder, Format, Levels, Problem, maildir, manifest::Manifest, mbox};
+use crate::{Entry, Folder, Format, Levels, Problem, files, maildir, manifest::Manifest, mbox};
 
 /// Mail of one account in files.
 #[derive(Debug, Default)]
@@ -49,7 +49,7 @@ impl Source {
     /// # Errors
     /// Fails if there is no folder in this format.
     pub fn open(format: Format, path: &Path) -> Result<Source, Problem> {
-        let mut root = fs::canonicalize(path).map_err(|error| Problem::at(path, error))?;
+        let mut root = files::resolve_root(path).map_err(|error| Problem::at(path, error))?;
         if format == Format::Maildir {
             root = maildir::find_root(root);
         }

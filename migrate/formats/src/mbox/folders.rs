@@ -65,7 +65,9 @@ pub(crate) fn find_folders(root: &Path, source: &mut Source) -> Result<(), Probl
                     .any(|suffix| name.ends_with(suffix.as_bytes()));
             let child = |name: &[u8]| [levels.clone(), vec![files::decode_level(name)]].concat();
             if kind.is_dir() {
-                if !is_metadata || source.is_export {
+                let holds_mail = name.ends_with(b".sbd") || name.ends_with(b".mbox");
+                let is_index = name.starts_with(b".") || name.ends_with(b".mozmsgs");
+                if holds_mail || !is_index || source.is_export {
                     pending.push((path, child(strip(name, &[".sbd", ".mbox"]))));
                 }
             } else if is_apple && name == b"mbox" {

@@ -1,6 +1,6 @@
 use std::{
     fs::File,
-    os::unix::fs::symlink,
+    os::unix::fs::{lchown, symlink},
     process::Command,
     time::{Duration, UNIX_EPOCH},
 };
@@ -381,4 +381,17 @@ fn decompression_is_bounded() {
             .to_string()
             .contains("LZ4 chunk")
     );
+}
+
+#[test]
+fn a_users_link_to_another_users_maildir_is_refused() {
+    let root = tree(&[("bob/cur/a:2,", "A: b\n")]);
+    let (link, target) = (root.path().join("alice"), root.path().join("bob"));
+    symlink(&target, &link).unwrap();
+    assert!(lchown(&target, Some(1), None).is_ok(), "[skip: needs root]");
+    for (owner, is_followed) in [(0, true), (1, true), (2, false)] {
+        lchown(&link, Some(owner), None).unwrap();
+        let opened = Source::open(Format::Maildir, &link.join(""));
+        assert_eq!(opened.is_ok(), is_followed, "{opened:?}");
+    }
 }

@@ -325,3 +325,16 @@ fn folder_paths_stay_inside_the_directory() {
         assert_eq!(folder_path(name.split('/')), path);
     }
 }
+
+#[test]
+fn directories_named_like_metadata_keep_their_folders() {
+    let files = [
+        ".NET.mbox/mbox",
+        ".old.sbd/A",
+        "web.html/B",
+        "C.mozmsgs/1.wdseml",
+    ];
+    let root = tree(&files.map(|file| (file, FROM)));
+    let source = Source::open(Format::Mbox, root.path()).unwrap();
+    assert_eq!(folder_names(&source), [".NET", ".old|A", "web.html|B"]);
+}
