@@ -203,10 +203,41 @@ fn transports_become_routes_and_back_ends_without_passwords() {
         user = "site"
         password_file = "/etc/mailrook/smtp.isp.test.password""#,
     );
-    for name in ["fax.test", "unused.test", "[smtp.isp.test]:submission"] {
+    for name in [
+        "fax.test",
+        "unused.test",
+        "relayhost",
+        "[smtp.isp.test]:submission",
+    ] {
         assert!(noted(&translation).contains(&name), "{translation:#?}");
     }
     assert!(!translation.to_script().contains("hunter2"));
+}
+
+#[test]
+fn routes_to_one_next_hop_share_its_login() {
+    let translation = postfix(
+        "relayhost = [isp.test]:587\nsmtp_sasl_password_maps = hash:/etc/postfix/sasl\n\
+         transport_maps = hash:/etc/postfix/transport\n",
+        &[
+            ("sasl", "[isp.test]:587 site:hunter2\n"),
+            ("transport", "a.test smtp:[isp.test]:587\n"),
+        ],
+    );
+    assert_eq!(translation.settings.matches("user = \"site\"").count(), 2);
+}
+
+#[test]
+fn a_domain_alias_does_not_override_single_aliases() {
+    let translation = postfix(
+        "virtual_alias_domains = example.net\nvirtual_alias_maps = hash:/etc/postfix/virtual\n",
+        &[(
+            "virtual",
+            "@example.net @example.org\ninfo@example.net ann@a.test\n",
+        )],
+    );
+    assert!(!translation.settings.contains("rewrite"));
+    assert_eq!(noted(&translation), ["@example.net"]);
 }
 
 #[test]

@@ -225,7 +225,10 @@ fn password_databases(dir: &ConfigDir, settings: &mut Settings, plan: &mut Plan)
         // Master users and banned users must not become accounts.
         let flags = ["/master", "/deny"].map(|name| settings.take(&sibling(name)));
         if flags.iter().flatten().any(|flag| flag.value == "yes") {
-            plan.note(&driver, "master and deny databases have no equivalent");
+            plan.note(
+                &driver,
+                "not imported: see login.masters and `mailrook account disable`",
+            );
         } else if let Some(args) = args.filter(|_| driver.value == "passwd-file") {
             passwd_file(dir, &args, plan);
         } else {

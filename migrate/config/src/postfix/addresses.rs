@@ -88,8 +88,16 @@ pub(super) fn translate(main: &mut MainCf<'_>, hosted: &HostedDomains, plan: &mu
     }
     let origin = origin(main);
     let (mut aliases, mut catch_alls) = (Aliases::new(), Vec::new());
+    let with_aliases: HashSet<String> = (hosted.virtual_aliases.iter())
+        .flat_map(|entry| Address::parse(&entry.name))
+        .map(|address| address.domain.to_string())
+        .collect();
     for entry in &hosted.virtual_aliases {
         let added = match entry.name.strip_prefix('@') {
+            // Postfix prefers the entry for a single address, but a rewrite rule would hide it.
+            Some(domain) if entry.value.starts_with('@') && with_aliases.contains(&domain.to_lowercase()) => {
+                Err("a [[rewrite]] would override this domain's own aliases: add an alias for each user".to_owned())
+            }
             Some(domain) => catch_all(entry, domain, &origin, plan).map(|c| catch_alls.extend(c)),
             None => hosted_address(&entry.name, plan).and_then(|address| {
                 aliases.insert(address, targets(entry, &origin)?);

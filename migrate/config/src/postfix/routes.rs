@@ -27,6 +27,8 @@ struct Routes<'a> {
     plan: &'a mut Plan,
     /// Entries of `smtp_sasl_password_maps`.
     logins: Vec<Setting>,
+    /// Indices of the logins that a route has.
+    used_logins: HashSet<usize>,
     backends: HashSet<String>,
 }
 
@@ -44,6 +46,7 @@ pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
     let mut routes = Routes {
         plan,
         logins,
+        used_logins: HashSet::new(),
         backends: HashSet::new(),
     };
     for entry in &transports {
@@ -63,7 +66,16 @@ pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
             .filter(|relay| relay.value.contains(':'))
         {
             Some(relay) => routes.add_transport(relay, domain.as_str()),
-            None => routes.add_backup_mx(domain.as_str(), domain.as_str()),
+            None => {
+                routes.add_backup_mx(domain.as_str(), domain.as_str());
+                if let Some(relay) = &relay_host {
+                    let reason = format!(
+                        "does not apply to the relay domain {domain}, whose mail goes to its MX \
+                         hosts: see `mailrook backend set --smtp`"
+                    );
+                    routes.plan.note(relay, reason);
+                }
+            }
         }
     }
     if let Some(relay) = relay_host.filter(|_| !has_transport("*")) {
@@ -72,8 +84,10 @@ pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
             None => routes.plan.note(&relay, "expected one [host]:port"),
         }
     }
-    for login in &routes.logins {
-        routes.plan.note(login, "no route has this next hop");
+    for (at, login) in routes.logins.iter().enumerate() {
+        if !routes.used_logins.contains(&at) {
+            routes.plan.note(login, "no route has this next hop");
+        }
     }
 }
 
@@ -152,14 +166,16 @@ impl Routes<'_> {
                 .any(|key| login.name.eq_ignore_ascii_case(key))
         };
         if let Some(at) = self.logins.iter().position(is_for_hop) {
-            let login = self.logins.remove(at);
+            let login = &self.logins[at];
             let user = login
                 .value
                 .split_once(':')
                 .map_or("", |(user, _password)| user);
             let file = format!("/etc/mailrook/{}.password", hop.host);
-            self.plan
-                .note(&login, format!("write the password into {file}"));
+            if self.used_logins.insert(at) {
+                self.plan
+                    .note(login, format!("write the password into {file}"));
+            }
             fields.extend([("user", user.into()), ("password_file", file.into())]);
         }
         self.plan.append(from, "outgoing.route", fields);
