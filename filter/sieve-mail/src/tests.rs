@@ -286,9 +286,9 @@ fn mime_reason_sets_only_content_fields() {
     ] {
         assert_eq!(texts(&mime(headless)), [headless]);
     }
-    let both = vacation_mime_reason(Some("Grüße"), Some("<b>Grüße</b>"));
+    let both = vacation_mime_reason(Some("Grüße"), "<b>Grüße</b>");
     assert_eq!(texts(&mime(&both)), ["Grüße\n", "<b>Grüße</b>\n"]);
-    let derived = vacation_mime_reason(None, Some("<p>a &amp; b</p>"));
+    let derived = vacation_mime_reason(None, "<p>a &amp; b</p>");
     assert_eq!(texts(&mime(&derived))[0], "a & b\n");
 }
 

@@ -108,16 +108,10 @@ pub fn vacation_reply(vacation: &Vacation, trigger: &Trigger<'_>, to: &Address) 
 
 /// Turns the text and HTML of the vacation setting into a reason for `vacation :mime`. A missing
 /// text is derived from the HTML (RFC 8621 §8).
-pub fn vacation_mime_reason(text: Option<&str>, html: Option<&str>) -> String {
-    let text = text.filter(|text| !text.trim().is_empty());
-    let entity = match html.filter(|html| !html.trim().is_empty()) {
-        None => text_entity("plain", text.unwrap_or("I am away at the moment.")),
-        Some(html) => {
-            let text = text.map_or_else(|| render_html(html).trim().to_owned(), str::to_owned);
-            let (text, html) = (text_entity("plain", &text), text_entity("html", html));
-            multipart("multipart/alternative", &[&text, &html])
-        }
-    };
+pub fn vacation_mime_reason(text: Option<&str>, html: &str) -> String {
+    let text = text.map_or_else(|| render_html(html).trim().to_owned(), str::to_owned);
+    let (text, html) = (text_entity("plain", &text), text_entity("html", html));
+    let entity = multipart("multipart/alternative", &[&text, &html]);
     // The entity is ASCII.
     String::from_utf8_lossy(&entity).into_owned()
 }

@@ -1,16 +1,13 @@
 //! Translation of vacation and forwarding into Sieve. The scripts require neither `variables` nor
 //! `encoded-character`, so `${…}` in a user's text stays literal.
 
-use base64::{Engine, engine::general_purpose::STANDARD};
+use mailrook_sieve_mail::vacation_mime_reason;
 use mailrook_types::Timestamp;
 
 use crate::{AccountSieve, Forwarding, Vacation};
 
 /// Body of a reply for which the user gave no text (RFC 8621 §8).
 const DEFAULT_TEXT: &str = "I am away and will read your message when I return.";
-
-/// Bytes that fill one base64 line of 76 characters (RFC 2045 §6.8).
-const BASE64_LINE_BYTES: usize = 57;
 
 /// Returns the script for an account's vacation, or `None` if it is off. The script checks the
 /// dates itself. Its handle changes with the setting, so senders get a new reply after an edit.
@@ -60,29 +57,10 @@ fn date_test(relation: &str, time: Timestamp) -> String {
 fn reason(vacation: &Vacation) -> String {
     let [text, html] = [&vacation.text_body, &vacation.html_body]
         .map(|body| body.as_deref().filter(|body| !body.trim().is_empty()));
-    let entity = match (text, html) {
-        (text, None) => return quoted(text.unwrap_or(DEFAULT_TEXT)),
-        (None, Some(html)) => mime_part("html", html),
-        // The boundary cannot occur in base64.
-        (Some(text), Some(html)) => format!(
-            "Content-Type: multipart/alternative; boundary=\"=_vacation\"\r\n\r\n\
-             --=_vacation\r\n{}--=_vacation\r\n{}--=_vacation--\r\n",
-            mime_part("plain", text),
-            mime_part("html", html),
-        ),
-    };
-    format!(":mime {}", quoted(&entity))
-}
-
-fn mime_part(subtype: &str, body: &str) -> String {
-    let mut part = format!(
-        "Content-Type: text/{subtype}; charset=utf-8\r\nContent-Transfer-Encoding: base64\r\n\r\n"
-    );
-    for line in with_crlf(body).as_bytes().chunks(BASE64_LINE_BYTES) {
-        STANDARD.encode_string(line, &mut part);
-        part += "\r\n";
+    match html {
+        None => quoted(text.unwrap_or(DEFAULT_TEXT)),
+        Some(html) => format!(":mime {}", quoted(&vacation_mime_reason(text, html))),
     }
-    part
 }
 
 /// Quotes a string (RFC 5228 §2.4.2).

@@ -274,9 +274,20 @@ fn generated_vacation_keeps_its_text_and_dates() {
     vacation.text_body = Some("x".repeat(VACATION_BODY_BYTES_MAX));
     vacation.html_body = Some("<p>".to_owned());
     let html = reply(&vacation, 1_000).unwrap();
-    assert!(html.mime && html.reason.ends_with("\r\nPHA+\r\n--=_vacation--\r\n"));
+    assert!(html.mime && html.reason.contains("\r\n\r\n<p>\r\n\r\n--"));
     vacation.is_enabled = false;
     assert_eq!(reply(&vacation, 1_000), None);
+}
+
+#[test]
+fn html_vacation_gets_a_plain_text_part() {
+    let vacation = Vacation {
+        is_enabled: true,
+        html_body: Some("<p>a &amp; b</p>".to_owned()),
+        ..Vacation::default()
+    };
+    let reason = reply(&vacation, 0).unwrap().reason;
+    assert!(reason.contains("\r\n\r\na & b\r\n"), "{reason}");
 }
 
 #[test]
