@@ -21,8 +21,11 @@ const FIELD_NAME_LEN_MAX: usize = 76;
 /// no notification. The caller applies the site's rules for forwarding to the recipients.
 ///
 /// # Errors
-/// The message is automatic, or no recipient is left.
+/// The message is spam or automatic, or no recipient is left.
 pub fn notification(notify: &Notify, trigger: &Trigger<'_>) -> Result<GeneratedMail, Suppression> {
+    if trigger.is_spam {
+        return Err(Suppression::Spam);
+    }
     trigger.check_not_auto_submitted()?;
     let mut recipients = Vec::new();
     add_recipients(&mut recipients, &notify.to);

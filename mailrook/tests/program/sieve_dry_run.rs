@@ -42,8 +42,12 @@ impl Files {
     }
 
     fn run(&self, options: &str) -> (i32, String, String) {
+        self.run_from("bob@example.net", options)
+    }
+
+    fn run_from(&self, sender: &str, options: &str) -> (i32, String, String) {
         let line = format!(
-            "--config missing.toml sieve test script.sieve message.eml --from bob@example.net \
+            "--config missing.toml sieve test script.sieve message.eml --from {sender} \
              --to alice@example.org {options}"
         );
         let mut command = mailrook(&Vec::from_iter(line.split_whitespace()));
@@ -211,4 +215,18 @@ fn spamtest_reads_the_status_field() {
     let message = format!("X-Spam-Status: No, score=2.5 required=5.0\n{MESSAGE}");
     let (_, report) = Files::new(script, message).json("");
     assert_eq!(report["actions"][0]["action"], "discard");
+}
+
+#[test]
+fn redirected_bounce_is_also_kept() {
+    let files = Files::new(r#"redirect "c@example.net";"#, MESSAGE);
+    let (_, text, _) = files.run_from("<>", "");
+    assert!(text.contains("keep \"INBOX\""), "{text}");
+}
+
+#[test]
+fn spam_causes_no_notification() {
+    let script = r#"require "enotify"; notify "mailto:c@example.net";"#;
+    let (_, report) = Files::new(script, format!("X-Spam-Status: Yes\n{MESSAGE}")).json("");
+    assert_eq!(report["actions"][0]["suppressed"], "spam");
 }

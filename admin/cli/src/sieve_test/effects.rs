@@ -5,7 +5,7 @@ use mailrook_sieve_mail::{
     GeneratedMail, Suppression, Trigger, check_vacation, is_redirect_loop, notification,
     parse_mailbox, reject_notice, reject_reply_text, vacation_period, vacation_reply,
 };
-use mailrook_types::Address;
+use mailrook_types::{Address, ReversePath};
 
 use super::{account::AssumedAccount, report::Effect};
 
@@ -56,19 +56,30 @@ pub(super) fn describe(
         }
     };
     let mut effects: Vec<Effect> = actions.iter().map(describe).collect();
-    let is_left_out = |effect: &Effect| effect.action == "redirect" && effect.sent == Some(false);
-    if effects.iter().any(is_left_out) && effects.iter().all(|effect| effect.mailbox.is_none()) {
+    if let Some(why) = reason_to_keep(&effects, trigger)
+        && effects.iter().all(|effect| effect.mailbox.is_none())
+    {
         let keep = Store {
             keep: true,
             ..Store::default()
         };
         effects.push(Effect {
-            notes: vec!["kept because a redirect is left out".to_owned()],
+            notes: vec![format!("kept because {why}")],
             content: Some(trigger.message.to_vec()),
             ..store(&keep, account)
         });
     }
     effects
+}
+
+/// Reason why delivery would keep a message that the script redirects.
+fn reason_to_keep(effects: &[Effect], trigger: &Trigger<'_>) -> Option<&'static str> {
+    let mut redirects = effects.iter().filter(|effect| effect.action == "redirect");
+    redirects.find_map(|redirect| match (redirect.sent, trigger.sender) {
+        (Some(false), _) => Some("a redirect is left out"),
+        (_, ReversePath::Null) => Some("a failed redirect could not bounce"),
+        _ => None,
+    })
 }
 
 /// Code and text of the reason why delivery would leave out a redirect.

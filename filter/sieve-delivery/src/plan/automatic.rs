@@ -4,9 +4,8 @@
 use bytes::Bytes;
 use mailrook_sieve::{Action, Notify, Vacation};
 use mailrook_sieve_mail::{
-    GeneratedMail, ScriptFailure, SenderTrust, Suppression, Trigger, check_vacation,
-    header_recipients, notification, parse_mailbox, reject_notice, vacation_key, vacation_period,
-    vacation_reply,
+    GeneratedMail, ScriptFailure, SenderTrust, Trigger, check_vacation, header_recipients,
+    notification, parse_mailbox, reject_notice, vacation_key, vacation_period, vacation_reply,
 };
 use mailrook_store_api::{
     StoreError,
@@ -87,11 +86,7 @@ impl Planner<'_> {
         let attempt = self.attempt;
         let mut parts = self.trigger_parts().await?;
         parts.aliases = attempt.own(Vec::new(), notify.from.as_deref()).await?;
-        let mail = match attempt.recipient.is_junk {
-            true => Err(Suppression::Spam),
-            false => notification(notify, &parts.trigger(&attempt)),
-        };
-        let mail = match mail {
+        let mail = match notification(notify, &parts.trigger(&attempt)) {
             Ok(mail) => mail,
             Err(why) => {
                 self.plan.events.push(Event::NotNotified(why.to_string()));
