@@ -330,7 +330,9 @@ impl Attempt<'_> {
         let Some(outcome) = self.evaluate(&chain, knowledge).await? else {
             return Ok(Preparation::TooHeavy);
         };
-        let plan = self.plan(&chain, &outcome, knowledge).await?;
+        let plan = self.plan(&chain, &outcome, knowledge).await;
+        // No command is sent, so the shard could never report that the user has changed the scripts.
+        let plan = plan.inspect_err(|_| cache.forget(self.copy.account))?;
         Ok(Preparation::Planned(Box::new(plan)))
     }
 

@@ -62,15 +62,17 @@ impl Attempt<'_> {
         let job = Arc::new(self.job(chain));
         let mut facts = Facts::default();
         let (mut mailboxes, mut is_first) = (None, true);
+        let mut needs_body = chain.scripts.iter().any(|entry| entry.script.needs_body());
         // The engine ends this loop after `ROUNDS_MAX` runs.
         loop {
             let run = match knowledge.is_heavy {
                 true => self.run_heavy(&job, &mut facts).await?,
-                false => match job.run_inline(&mut facts, std::mem::take(&mut is_first))? {
+                false => match job.run_inline(&mut facts, needs_body, is_first)? {
                     Some(run) => run,
                     None => return Ok(None),
                 },
             };
+            is_first = false;
             let needs = match run {
                 Run::Done(outcome) => return Ok(Some(outcome)),
                 Run::Needs(needs) => needs,
@@ -79,6 +81,7 @@ impl Attempt<'_> {
                 match need {
                     Need::Script(script) => {
                         let found = chain.included(&script);
+                        needs_body |= matches!(&found, Some(Ok(found)) if found.needs_body());
                         facts.set_script(script, found);
                     }
                     Need::Answer(question) => {
@@ -173,9 +176,12 @@ impl Attempt<'_> {
 
 impl Job {
     /// Returns `None` if the run needs more than an async thread can spare.
-    fn run_inline(&self, facts: &mut Facts, is_first: bool) -> Result<Option<Run>, StoreError> {
-        let mut scripts = self.chain.scripts.iter();
-        let needs_body = scripts.any(|entry| entry.script.needs_body());
+    fn run_inline(
+        &self,
+        facts: &mut Facts,
+        needs_body: bool,
+        is_first: bool,
+    ) -> Result<Option<Run>, StoreError> {
         let Some(text) = self.text.start(needs_body)? else {
             return Ok(None);
         };

@@ -183,7 +183,8 @@ impl Planner<'_> {
         }
         let is_all_redirected = self.redirect(&outcome.actions).await?;
         if self.plan.actions.filings.is_empty() && !self.is_rejected() {
-            if !is_all_redirected {
+            // RFC 5228 §2.10.6: an error never loses the message, and the notice says so.
+            if !is_all_redirected || !self.plan.failures.is_empty() {
                 self.keep();
             } else if self.could_vanish() {
                 self.plan.actions.filings.push(Filing::default());

@@ -90,6 +90,11 @@ impl ScriptCache {
         self.accounts.get(&account)
     }
 
+    /// Makes the next delivery read the account's scripts again.
+    pub(crate) fn forget(&self, account: AccountId) {
+        self.accounts.invalidate(&account);
+    }
+
     /// Returns the account's scripts after the shard has refused the state `stale`.
     pub(crate) async fn reload(
         &self,

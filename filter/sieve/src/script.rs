@@ -53,7 +53,7 @@ impl Script {
         &self.redirects
     }
 
-    /// True if the script may read more than the header, or includes another script.
+    /// True if the script may read more than the header. The scripts that it includes do not count.
     pub fn needs_body(&self) -> bool {
         self.needs_body
     }

@@ -31,6 +31,9 @@ struct Redirect<'a> {
     target: Address,
     local: Vec<Address>,
     remote: Vec<Address>,
+    /// True if the target is a group with the account itself, which keeps the message instead of
+    /// getting it a second time.
+    includes_owner: bool,
 }
 
 /// Reason for not redirecting.
@@ -93,6 +96,7 @@ impl Planner<'_> {
                         is_complete = false;
                         continue;
                     }
+                    is_complete &= !redirect.includes_owner;
                     let mut known = groups.iter();
                     let is_alike = |other: &Action| {
                         other.header == action.header
@@ -159,29 +163,28 @@ impl Planner<'_> {
             return Ok(Err(Refusal::Fault(EDITS_REFUSED.to_owned())));
         }
         let directory = &attempt.service.dependencies.directory;
+        let mut includes_owner = false;
         let (local, remote) = match directory.resolve(&target).await? {
             RecipientResolution::NotLocal => (Vec::new(), vec![target.clone()]),
             RecipientResolution::Local {
-                accounts,
+                mut accounts,
                 elsewhere,
                 external,
-            } => match &accounts[..] {
-                // A subaddress of the account itself would only run the same script again.
-                [only]
-                    if only.account == attempt.copy.account
-                        && elsewhere.is_empty()
-                        && external.is_empty() =>
-                {
+            } => {
+                includes_owner = accounts.iter().any(|to| to.account == attempt.copy.account);
+                accounts.retain(|to| to.account != attempt.copy.account);
+                if elsewhere.is_empty() && !includes_owner {
+                    (vec![target.clone()], elsewhere)
+                } else if accounts.is_empty() && elsewhere.is_empty() && external.is_empty() {
+                    // A subaddress of the account itself would only run the same script again.
                     return Ok(Err(Refusal::Expected("mail loop")));
-                }
-                _ if elsewhere.is_empty() => (vec![target.clone()], elsewhere),
-                // An alias with remote members is expanded here, so that they pass the same checks.
-                _ => {
-                    let local = accounts.iter().map(|to| to.address.clone());
+                } else {
+                    // Expanded here, so that the account is left out and remote members are checked.
+                    let local = accounts.into_iter().map(|to| to.address);
                     let external = external.into_iter().map(|to| to.address);
                     (local.chain(external).collect(), elsewhere)
                 }
-            },
+            }
             RecipientResolution::NoSuchUser => {
                 return Ok(Err(Refusal::Fault("no such user".to_owned())));
             }
@@ -199,6 +202,7 @@ impl Planner<'_> {
             target,
             local,
             remote,
+            includes_owner,
         }))
     }
 

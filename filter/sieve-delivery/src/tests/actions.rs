@@ -2,14 +2,15 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use mailrook_sieve_store::SieveConfig;
+use mailrook_sieve_store::{ScriptRef, SieveConfig};
 use mailrook_store_api::{
-    MailQueue, StoreError,
+    AccountDirectory, MailQueue, StoreError,
+    meta::MetaCommand,
     shard::{CommandRefusal, DeliveryOutcome, MailboxRef, SenderStatus, SieveDeliveryRefusal},
 };
 use mailrook_types::{MailboxName, ReversePath, ShardId, Uid, UidSet};
 
-use super::rig::{A, B, Mail, Rig, SENDER, mail};
+use super::rig::{A, B, Mail, Rig, SENDER, address, mail};
 
 #[tokio::test]
 async fn steady_deliveries_need_one_request_and_see_changes_at_once() {
@@ -374,5 +375,79 @@ async fn mail_that_cannot_bounce_is_kept_whatever_the_target() {
         rig.deliver(&rig.node(), &bounce).await;
         assert_eq!(rig.count(A, "INBOX").await, 1, "{target}");
         assert_eq!(rig.queued().await, [target, target]);
+    }
+}
+
+#[tokio::test]
+async fn failed_action_overrides_a_discard() {
+    let rig = Rig::new().await;
+    rig.script(A, r#"notify "mailto:n@remote.test"; discard;"#)
+        .await;
+    let node = rig.node_with(SieveConfig {
+        remote_forwarding: false,
+        ..SieveConfig::default()
+    });
+    rig.deliver(&node, &mail(1)).await;
+    assert_eq!(rig.count(A, "INBOX").await, 2, "kept, with a notice");
+}
+
+#[tokio::test]
+async fn script_that_does_not_compile_keeps_the_message() {
+    let rig = Rig::new().await;
+    let account = rig.id(A).await;
+    let restored = rig.store.restore_script(account, "old", b"frob;".to_vec());
+    restored.await.unwrap();
+    let script = Some(ScriptRef::Name("old".to_owned()));
+    rig.store.activate(account, script, None).await.unwrap();
+    rig.site_script("after", "discard;").await;
+    rig.deliver(&rig.node(), &mail(1)).await;
+    assert_eq!(rig.count(A, "INBOX").await, 2, "kept, with a notice");
+}
+
+#[tokio::test]
+async fn forwarding_to_own_group_leaves_one_copy() {
+    for keep_copy in [true, false] {
+        let rig = Rig::new().await;
+        let group = MetaCommand::AddAlias {
+            address: address("team@example.test"),
+            targets: vec![address(A), address(B)],
+        };
+        rig.cluster.command(group).await.unwrap();
+        rig.forward(&["team@example.test"], keep_copy).await;
+        rig.deliver(&rig.node(), &mail(1)).await;
+        assert_eq!(rig.count(A, "INBOX").await, 1);
+        assert_eq!(rig.queued().await, [B]);
+    }
+}
+
+#[tokio::test]
+async fn replacing_a_script_that_defers_mail_takes_effect() {
+    let rig = Rig::new().await;
+    let node = rig.node();
+    rig.script(A, r#"vacation "unsignable";"#).await;
+    assert!(rig.try_deliver(&node, &mail(1)).await.unwrap()[0].is_err());
+    rig.script(A, "keep;").await;
+    rig.deliver(&node, &mail(1)).await;
+    assert_eq!(rig.count(A, "INBOX").await, 1);
+}
+
+#[tokio::test]
+async fn include_is_heavy_only_if_it_reads_a_large_body() {
+    let mut large = mail(1);
+    large.text += &"some hay for the stack\r\n".repeat(20_000);
+    large.text += "needle\r\n";
+    for (test, is_heavy) in [
+        (r#"exists "subject""#, false),
+        (r#"body :contains "needle""#, true),
+    ] {
+        let rig = Rig::new().await;
+        let rule = format!(r#"if {test} {{ fileinto "Archive"; }}"#);
+        rig.site_script("rule", &rule).await;
+        rig.site_script("before", r#"include :global "rule";"#)
+            .await;
+        let node = rig.node();
+        rig.deliver(&node, &large).await;
+        assert_eq!(rig.count(A, "Archive").await, 1, "{test}");
+        assert_eq!(node.metrics().heavy_runs.load(Relaxed) > 0, is_heavy);
     }
 }

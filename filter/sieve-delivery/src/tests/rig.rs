@@ -75,8 +75,13 @@ impl Outbound for TestOutbound {
         })
     }
 
-    fn sign<'a>(&'a self, _: &'a Domain, _: Bytes) -> StoreFuture<'a, Vec<u8>> {
-        Box::pin(async { Ok(Vec::new()) })
+    fn sign<'a>(&'a self, _: &'a Domain, message: Bytes) -> StoreFuture<'a, Vec<u8>> {
+        Box::pin(async move {
+            match message.ends_with(b"unsignable\r\n") {
+                true => Err(StoreError::Internal("invalid key".to_owned())),
+                false => Ok(Vec::new()),
+            }
+        })
     }
 
     fn recipients_this_hour(&self, _: AccountId) -> u64 {

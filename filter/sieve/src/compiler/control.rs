@@ -161,7 +161,6 @@ impl Compiler<'_> {
         if !self.is_unreachable {
             self.script.includes.push(script.clone());
         }
-        self.read_body();
         Ok(CommandKind::Include {
             script,
             once: arguments.has_tag("once"),

@@ -213,10 +213,10 @@ fn script_tells_what_it_needs() {
         "if body \"a\" {}",
         "foreverypart {}",
         "if exists :mime :anychild \"a\" {}",
-        "include \"a\";",
     ] {
         assert!(script(source).needs_body(), "{source}");
     }
+    assert!(!script("include \"a\";").needs_body());
     let script = script("include :global \"a\";\nredirect \"A <a@B.c>\"; redirect \"${x}\";");
     assert_eq!(
         (script.includes()[0].global, &script.includes()[0].name[..]),

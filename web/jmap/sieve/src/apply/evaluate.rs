@@ -91,7 +91,7 @@ impl Evaluator {
     }
 
     pub(super) fn needs_body(&self) -> bool {
-        self.script.needs_body()
+        self.script.needs_body() || !self.script.includes().is_empty()
     }
 
     /// Runs the script for the first emails of a page: at least one, and no more once they have
