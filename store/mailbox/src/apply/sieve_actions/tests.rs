@@ -3,9 +3,9 @@ use mailrook_types::{Address, ReversePath, Timestamp};
 use super::*;
 use crate::{
     AccountAdminOperation, AccountOperation, DeduplicationKey, DeliveryAckConfirmation,
-    DeliveryOutcome, NewDeliveryJob, QueueAnswer, QueueQuery, QueuedEnvelope, QueuedMessageOrigin,
-    QueuedRecipient, QuotaLimit, ShardAnswer, ShardCommand, ShardQuery, ShardReply, SieveMail,
-    TrackingId, TransportRequirements,
+    DeliveryOutcome, MessageProvenance, NewDeliveryJob, QueueAnswer, QueueQuery, QueuedEnvelope,
+    QueuedMessageOrigin, QueuedRecipient, QuotaLimit, SenderStatus, ShardAnswer, ShardCommand,
+    ShardQuery, ShardReply, SieveMail, TrackingId, TransportRequirements,
     limits::{MAILBOXES_MAX, TRACKING_IDS_PER_BUCKET},
     testing::*,
 };
@@ -221,6 +221,53 @@ fn encoding_is_stable() {
     };
     let stored = [3, 0, 0, 0, 1, 1, 1, b'a', 0, 1, 0, 0, 0, 1, 4, 0, 0];
     assert_eq!(postcard::from_bytes(&stored), Ok(actions));
+}
+
+/// Origins are stored in the queue, commands in the log, and refusals in the reply cache.
+#[test]
+fn sieve_variants_keep_their_encoding() {
+    use mailrook_kv::encode;
+
+    let provenance = MessageProvenance {
+        sender: SenderStatus::Submitted,
+        is_author_verified: true,
+        is_forwarding_refused: false,
+        is_junk: true,
+        spam_percent: Some(9),
+    };
+    let origins = [
+        QueuedMessageOrigin::Deferred(DeduplicationKey([8; 32]), MessageProvenance::default()),
+        QueuedMessageOrigin::LocalRedirect(provenance),
+        QueuedMessageOrigin::Automatic,
+    ];
+    let stored = [&[5][..], &[8; 32], &[0; 5], &[6, 3, 1, 0, 1, 1, 9], &[7]];
+    assert_eq!(encode(&origins), stored.concat());
+    assert_eq!(
+        encode(&[SenderStatus::Forged, SenderStatus::Verified]),
+        [1, 2]
+    );
+
+    let refusals = [
+        SieveDeliveryRefusal::StaleState,
+        SieveDeliveryRefusal::WrongAssumptions(Vec::new()),
+        SieveDeliveryRefusal::MissingMailboxes(Vec::new()),
+        SieveDeliveryRefusal::Rejected("n".to_owned()),
+    ];
+    assert_eq!(encode(&refusals), [0, 1, 0, 2, 0, 3, 1, b'n']);
+
+    let delivery = World::new().delivery(7);
+    let stored = [&[14][..], &encode(&delivery), &[1, 4, 1, 0, 1]].concat();
+    let command = ShardCommand::DeliverWithSieve {
+        delivery,
+        begun: Some(Timestamp(2)),
+        actions: vec![None],
+        is_salvage: true,
+    };
+    assert_eq!(encode(&command), stored);
+
+    let mail = everything().outgoing.remove(0);
+    let stored = [encode(&mail.envelope), encode(&mail.jobs), vec![0]];
+    assert_eq!(encode(&mail), stored.concat());
 }
 
 #[test]
