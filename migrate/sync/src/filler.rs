@@ -8,6 +8,7 @@ use crate::{
     error::Fault,
     pass::Pass,
     remote::{imap, validity_changed},
+    uid_ranges::take_first,
 };
 
 /// Fillers that are appended at once.
@@ -67,10 +68,12 @@ impl Pass<'_> {
             }
             while can_copy
                 && let Some(next) = after(&fillers).filter(|next| *next < floor)
-                && 2 * fillers.len() <= u64::from(FILLERS_MAX.min(floor.get() - next.get()))
+                && 2 * fillers.len() <= u64::from(FILLERS_MAX)
+                && let Some(needed) =
+                    take_first(&mut fillers.clone(), u64::from(floor.get() - next.get()))
             {
                 imap!(self.remote, client => client.noop())?;
-                match imap!(once self.remote, client => client.copy(&fillers, &source)) {
+                match imap!(once self.remote, client => client.copy(&needed, &source)) {
                     Ok(Some(copied)) if copied.destination.first() >= Some(next) => {
                         fillers = fillers.union(&copied.destination);
                     }

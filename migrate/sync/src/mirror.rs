@@ -124,7 +124,7 @@ impl Pass<'_> {
                 continue;
             }
             let result = self
-                .mirror_folder(plan, planned, link, *status, depth, gmail)
+                .mirror_folder(plan, planned, link.zip(folder), *status, depth, gmail)
                 .await;
             let is_inbox_refused = planned.name.is_inbox()
                 && status.is_none()
@@ -319,13 +319,18 @@ fn is_unchanged(
     let (Some(link), Some(folder), Some(status)) = (link, folder, status) else {
         return false;
     };
-    (link.mailbox, link.local_modseq) == (Some(folder.id), folder.highest_modseq)
-        && (planned.special_use.is_none() || planned.special_use == folder.special_use)
+    is_unchanged_here(planned, link, folder)
         && status.uid_validity == Some(link.validity)
         && link.marks == marks(status)
         && link
             .marks
             .is_some_and(|marks| marks.modseq.is_some() || marks.messages == 0)
+}
+
+/// True if the folder here is as the last pass left it, and has its special use.
+pub(crate) fn is_unchanged_here(planned: &PlannedFolder, link: &Link, folder: &Folder) -> bool {
+    (link.mailbox, link.local_modseq) == (Some(folder.id), folder.highest_modseq)
+        && (planned.special_use.is_none() || planned.special_use == folder.special_use)
 }
 
 /// Compares the counters of both sides. Those of a folder that is not stable may differ.

@@ -13,7 +13,7 @@ use crate::{
     checkpoint::Link,
     download::{Batch, download},
     error::Fault,
-    mirror::{Depth, marks, mirror_link},
+    mirror::{Depth, is_unchanged_here, marks, mirror_link},
     pass::{Pass, Writer, local_flags, note_dropped},
     plan::{Plan, PlannedFolder, folder_item},
     remote::{Access, Listing, imap},
@@ -52,12 +52,12 @@ impl Pass<'_> {
         &mut self,
         plan: &Plan,
         planned: &PlannedFolder,
-        link: Option<Link>,
+        known: Option<(Link, &Folder)>,
         status: Option<MailboxStatus>,
         depth: Depth,
         gmail: &mut GmailIndex,
     ) -> Result<(), Fault> {
-        let failed_before = self.report.failed;
+        let (failed_before, changes_before) = (self.report.failed, self.report.changes());
         let listing = self.remote.open(&planned.source, Access::Read).await?;
         let status = status.filter(|status| status.uid_validity == Some(listing.validity));
         let numbers = ForeignNumbers {
@@ -65,7 +65,19 @@ impl Pass<'_> {
             uid_next: listing.uid_next,
             highest_modseq: listing.modseq.unwrap_or_default(),
         };
-        let folder = self.open_mirror(planned, numbers).await?;
+        // Opening is a commit, and without CONDSTORE the last delta visits every folder.
+        let current = known.as_ref().filter(|(link, folder)| {
+            let last = link
+                .marks
+                .map(|last| (link.validity, last.uid_next, last.modseq));
+            is_unchanged_here(planned, link, folder)
+                && last == Some((listing.validity, listing.uid_next, listing.modseq))
+        });
+        let folder = match current {
+            Some((_, folder)) => Folder::clone(folder),
+            None => self.open_mirror(planned, numbers).await?,
+        };
+        let link = known.map(|(link, _)| link);
         // Counters that went backwards belong to a restored folder, or to another one.
         let last = link.filter(|link| link.mailbox == Some(folder.id) && depth == Depth::Changes);
         let last = last.and_then(|link| link.marks);
@@ -100,7 +112,10 @@ impl Pass<'_> {
             self.report.removed += gone.len();
             self.mail.expunge(&scan.folder, gone).await?;
         }
-        let folder = self.open_mirror(planned, numbers).await?;
+        let folder = match self.report.changes() == changes_before {
+            true => scan.folder,
+            false => self.open_mirror(planned, numbers).await?,
+        };
         let is_complete = missing.is_empty() && self.report.failed == failed_before;
         let marks = status.and_then(marks).filter(|_| is_complete);
         let accounted = below(listing.uid_next).difference(&missing);

@@ -48,6 +48,13 @@ impl Claim {
         if checkpoint.lease_token > token {
             return Err(SyncError::Fenced);
         }
+        // A restore that rebuilds the shard drops its fence, and gives the folders' IDs to others.
+        // Without links, folders are matched by name, and messages by content.
+        if fence.is_none() {
+            checkpoint.links.clear();
+            checkpoint.placeholders.clear();
+            checkpoint.uidls_done = None;
+        }
         checkpoint.stage = match (purpose, checkpoint.stage) {
             (Purpose::Release, stage) => stage,
             (Purpose::Mirror, Stage::Live) => {

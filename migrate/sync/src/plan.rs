@@ -36,6 +36,8 @@ pub(crate) struct PlannedFolder {
     pub special_use: Option<SpecialUse>,
     /// True for Gmail's All Mail, of which only the messages without a folder are copied.
     pub is_all_mail: bool,
+    /// True if the folder probably shows the messages of other folders (RFC 6154 §2).
+    pub is_virtual: bool,
 }
 
 impl Plan {
@@ -213,11 +215,19 @@ impl Plan {
                 self.labels.insert(entry.name.clone());
             }
             let is_all_mail = self.is_all_mail(entry);
+            let is_virtual = ["\\All", "\\Flagged", "\\Important"]
+                .iter()
+                .any(|name| entry.has_attribute(name));
+            if is_virtual && !is_all_mail {
+                let reason = "it seems to be virtual, and becomes an ordinary folder with copies; hide it on the old server to avoid that";
+                report.note(folder_item(&entry.name), reason);
+            }
             self.folders.push(PlannedFolder {
                 source: entry.name.clone(),
                 name: mapped.name,
                 special_use: mapped.special_use,
                 is_all_mail,
+                is_virtual,
             });
         }
         self.folders

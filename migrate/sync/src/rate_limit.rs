@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
 
 /// Unused time that may be made up for in a burst.
 const BURST: Duration = Duration::from_secs(1);
@@ -17,6 +20,8 @@ struct Budget {
     bytes_per_second: Option<u64>,
     /// Time at which everything consumed so far is paid for.
     paid_at: Option<Instant>,
+    /// Signals a new limit to those who wait.
+    changes: watch::Sender<()>,
 }
 
 impl RateLimit {
@@ -27,14 +32,18 @@ impl RateLimit {
         limit
     }
 
-    /// Changes the limit for all clones.
+    /// Changes the limit for all clones. A different limit cancels the waits under the old one.
     pub fn set(&self, bytes_per_second: Option<u64>) {
-        self.0.lock().bytes_per_second = bytes_per_second;
+        let mut budget = self.0.lock();
+        if budget.bytes_per_second != bytes_per_second {
+            (budget.bytes_per_second, budget.paid_at) = (bytes_per_second, None);
+            budget.changes.send_replace(());
+        }
     }
 
     /// Accounts for transferred bytes, and waits until the rate is back within the limit.
     pub async fn consume(&self, bytes: u64) {
-        let until = {
+        let (until, mut changes) = {
             let mut budget = self.0.lock();
             let Some(rate) = budget.bytes_per_second else {
                 return;
@@ -43,8 +52,9 @@ impl RateLimit {
             let earliest = now.checked_sub(BURST).unwrap_or(now);
             let from = budget.paid_at.map_or(now, |paid_at| paid_at.max(earliest));
             let cost = Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64);
-            *budget.paid_at.insert(from + cost)
+            budget.paid_at = Some(from + cost);
+            (from + cost, budget.changes.subscribe())
         };
-        tokio::time::sleep_until(until).await;
+        let _ = timeout_at(until, changes.changed()).await;
     }
 }

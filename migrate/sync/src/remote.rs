@@ -145,6 +145,9 @@ pub(crate) struct Remote {
     pub server: Arc<dyn OldServer>,
     /// Kept between passes, so that the last delta needs no login.
     pub sieve: Option<SieveClient>,
+    /// Refusal of the POP3 login. Servers delay such a reply by seconds, so the last delta must not
+    /// ask again.
+    pop3_refusal: Option<ClientError>,
     client: Option<ImapClient>,
     /// Folder to open again after reconnecting.
     open: Option<(Vec<u8>, Access, UidValidity)>,
@@ -171,6 +174,7 @@ impl Remote {
         Remote {
             server,
             sieve: None,
+            pop3_refusal: None,
             client: None,
             open: None,
         }
@@ -200,6 +204,18 @@ impl Remote {
             }
         }
         Ok(self.client.insert(client))
+    }
+
+    /// Logs in by POP3, unless that was refused before.
+    pub async fn pop3(&mut self) -> Result<Option<Pop3Client>, ClientError> {
+        if let Some(refusal) = &self.pop3_refusal {
+            return Err(refusal.clone());
+        }
+        let result = self.server.pop3().await;
+        if let Err(refusal @ ClientError::LoginRefused(_)) = &result {
+            self.pop3_refusal = Some(refusal.clone());
+        }
+        result
     }
 
     pub fn is_connected(&self) -> bool {

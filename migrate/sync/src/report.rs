@@ -40,6 +40,11 @@ impl SyncReport {
         self.failed == 0
     }
 
+    /// Number of messages that were copied, changed or removed.
+    pub(crate) fn changes(&self) -> u64 {
+        self.copied + self.flags_changed + self.removed
+    }
+
     /// Records a failure.
     pub fn fail(&mut self, item: SyncItem, reason: impl fmt::Display) {
         self.failed += 1;

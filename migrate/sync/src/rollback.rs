@@ -350,10 +350,10 @@ impl Pass<'_> {
                 "the old server has only {there} of its {here} messages"
             )));
         }
-        // Depending on the user's settings, expunging from All Mail deletes under every label.
+        // Expunging from a virtual folder, such as Gmail's All Mail, deletes the originals.
         if plan
             .folder(&link.source)
-            .is_some_and(|planned| planned.is_all_mail)
+            .is_some_and(|planned| planned.is_virtual)
         {
             return Ok(());
         }

@@ -23,7 +23,17 @@ impl Pass<'_> {
     pub async fn return_folders(&mut self, plan: &Plan) -> Result<(), SyncError> {
         self.drop_deleted_links(plan).await?;
         let folders = self.mail.folders().await?.folders;
+        // Names on the old server that could not be vacated.
+        let mut stuck: Vec<Vec<u8>> = Vec::new();
         for at in self.links_to_park(plan, &folders) {
+            let source = self.checkpoint.links[at].source.clone();
+            if stuck.iter().any(|child| plan.is_below(child, &source)) {
+                let item = self.item(at);
+                self.report
+                    .fail(item, "a folder below it could not be renamed");
+                stuck.push(source);
+                continue;
+            }
             self.checkpoint.parked += 1;
             let name = format!(
                 "Mailrook-rollback-{}-{}",
@@ -33,12 +43,11 @@ impl Pass<'_> {
                 MailboxName::parse(&name).expect("letters, digits and hyphens are a valid name");
             let result = self.rename(at, plan.source_name(&name), None).await;
             if self.settle(self.item(at), result)?.is_none() {
-                // Its parents would take it along.
-                return Ok(());
+                stuck.push(source);
             }
         }
         for folder in &folders {
-            let result = self.put_in_place(plan, folder).await;
+            let result = self.put_in_place(plan, folder, &stuck).await;
             self.settle(SyncItem::Folder(folder.name.to_string()), result)?;
         }
         self.save().await
@@ -89,7 +98,12 @@ impl Pass<'_> {
         parked
     }
 
-    async fn put_in_place(&mut self, plan: &Plan, folder: &Folder) -> Result<(), Fault> {
+    async fn put_in_place(
+        &mut self,
+        plan: &Plan,
+        folder: &Folder,
+        stuck: &[Vec<u8>],
+    ) -> Result<(), Fault> {
         let links = &self.checkpoint.links;
         let at = links
             .iter()
@@ -106,6 +120,11 @@ impl Pass<'_> {
             || plan.source_name(&folder.name),
             |planned| planned.source.clone(),
         );
+        if stuck.contains(&source) {
+            let reason =
+                "its name is taken on the old server by a folder that could not be renamed";
+            return Err(Fault::Item(reason.to_owned()));
+        }
         while self.checkpoint.position(&source).is_some() || plan.skipped.contains(&source) {
             source.push(b'_');
         }

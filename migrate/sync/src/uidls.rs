@@ -37,7 +37,7 @@ impl Pass<'_> {
         if self.checkpoint.uidls_done == state {
             return Ok(());
         }
-        let mut client = match self.remote.server.pop3().await {
+        let mut client = match self.remote.pop3().await {
             Ok(Some(client)) => client,
             Ok(None) => {
                 self.report.note(

@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use mailrook_imap_client::StoreMode;
 use mailrook_migrate_mailbox::Grantee;
-use mailrook_store_api::shard::{AccountOperation, MailboxRef};
+use mailrook_store_api::shard::{AccountOperation, MailboxRef, NewMailbox};
 use mailrook_tests::old_server::{OldServer as Server, OldServerOptions, Software};
 use mailrook_types::Rights;
 
@@ -243,4 +243,86 @@ async fn acl_and_script_without_an_equivalent_are_named() {
     let acl = rig.mail().acl(&rig.folder("INBOX").await).await.unwrap();
     assert_eq!(acl, [(Grantee::Anyone, Rights::parse("lt").unwrap())]);
     assert_eq!(rig.here().await["INBOX"].messages[&1].flags, ["Indexed"]);
+}
+
+async fn create_here(rig: &Rig, folder: &str, messages: &[u32]) {
+    let new = NewMailbox {
+        name: name(folder),
+        special_use: None,
+        subscribed: false,
+    };
+    rig.execute(AccountOperation::CreateMailbox(new))
+        .await
+        .unwrap();
+    for n in messages {
+        rig.append_here(folder, *n).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn rollback_expunges_nothing_from_a_virtual_folder() {
+    let server = Server::dovecot(1).unwrap();
+    let (rig, mut worker) = synced(&server).await;
+    edit(&rig, |line| {
+        is_list_of(line, "A").then(|| "* LIST (\\All) \"/\" A\r\n".to_owned())
+    });
+    let notes = complete(worker.final_delta().await).notes;
+    assert!(notes.iter().any(|note| note.reason.contains("virtual")));
+    worker.release().await.unwrap();
+    for folder in ["A", "B"] {
+        let (mailbox, uids) = (rig.folder(folder).await.id, uids(&[1, 2]));
+        rig.execute(AccountOperation::Remove { mailbox, uids })
+            .await
+            .unwrap();
+    }
+    complete(worker.sync_back().await);
+    let there = rig.there().await;
+    assert_eq!(["A", "B"].map(|name| there[name].messages.len()), [2, 0]);
+}
+
+#[tokio::test]
+async fn failed_rename_in_a_rollback_stops_no_other_folder() {
+    let server = Server::dovecot(1).unwrap();
+    let (rig, mut worker) = synced(&server).await;
+    complete(worker.final_delta().await);
+    worker.release().await.unwrap();
+    let (from, to) = (name("A"), name("C"));
+    rig.execute(AccountOperation::RenameMailbox { from, to })
+        .await
+        .unwrap();
+    create_here(&rig, "A", &[7]).await;
+    create_here(&rig, "New", &[8]).await;
+    edit(&rig, |line| {
+        line.starts_with("* STATUS A ").then(String::new)
+    });
+    let report = worker.sync_back().await.unwrap();
+    assert_eq!(report.failed, 2, "{report:?}");
+    assert!(report.failures[1].reason.contains("its name is taken"));
+    assert_eq!(rig.there().await["New"].messages.len(), 1);
+
+    edit(&rig, |_| None);
+    complete(worker.sync_back().await);
+    assert_eq!(contents(&rig.there().await), contents(&rig.here().await));
+}
+
+#[tokio::test]
+async fn rebuilt_shard_is_matched_by_name_and_content() {
+    let server = Server::dovecot(1).unwrap();
+    let (before, mut worker) = synced(&server).await;
+    complete(worker.final_delta().await);
+    // The checkpoint survives. The folders have swapped their IDs, and message 2 is lost.
+    let mut rig = Rig::imap_only(&server, 0).await;
+    assert_eq!(rig.account, before.account);
+    rig.stores.tables = before.stores.tables.clone();
+    rig.append_here("INBOX", 1).await.unwrap();
+    create_here(&rig, "B", &[5, 6]).await;
+    create_here(&rig, "A", &[3, 4]).await;
+    append(&mut rig.old_client().await, "A", [7]).await;
+    let expected = rig.there().await;
+
+    let mut worker = rig.worker();
+    assert_eq!(complete(worker.fetch_stragglers().await).copied, 2);
+    assert_eq!(contents(&rig.here().await), contents(&expected));
+    complete(worker.sync_back().await);
+    assert_eq!(contents(&rig.there().await), contents(&expected));
 }

@@ -1,14 +1,23 @@
 //! Gmail's labels, Microsoft 365's throttling, and messages that cannot be fetched.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
 
-use mailrook_imap_client::mock::{Breakage, MockServer};
+use mailrook_imap_client::{
+    ClientError, ImapClient, Pop3Client, SieveClient,
+    mock::{Breakage, MockServer},
+};
 use mailrook_store_api::shard::{AccountOperation, MailboxRef};
 use mailrook_types::SpecialUse;
 use tokio::time::Instant;
 
 use super::rig::*;
-use crate::{OldServerEndpoints, SyncError, SyncItem};
+use crate::{AccountSync, Connecting, OldServer, OldServerEndpoints, SyncError, SyncItem};
 
 async fn rig(server: &MockServer) -> Rig {
     Rig::with(OldServerEndpoints {
@@ -115,8 +124,12 @@ async fn microsoft_throttling_and_expired_tokens_only_delay() {
     add(&microsoft, &["INBOX"], 1);
     add(&microsoft, &["Calendar"], 2);
     let wait = Duration::from_millis(20);
+    let mut unthrottled = rig(&microsoft).await;
+    complete(unthrottled.worker().sync().await);
+    let total = microsoft.counters().commands;
+    assert!(total > 10);
     // The pause begins at each command of a pass in turn.
-    for commands in 0..24 {
+    for commands in 0..total {
         let mut rig = rig(&microsoft).await;
         let throttled = microsoft.counters().throttled;
         microsoft.throttle(commands, wait);
@@ -220,4 +233,54 @@ async fn rate_limit_slows_the_copy_but_not_the_last_delta() {
     rig.options.rate_limit.set(Some(1));
     let delta = tokio::time::timeout(Duration::from_secs(60), worker.final_delta());
     assert_eq!(complete(delta.await.unwrap()).copied, 1);
+}
+
+#[tokio::test]
+async fn unchanged_folder_costs_no_commit_without_condstore() {
+    let server = MockServer::microsoft365().await;
+    add(&server, &["INBOX"], 1);
+    let mut rig = rig(&server).await;
+    let mut worker = rig.worker();
+    complete(worker.sync().await);
+    // Every commit after the claim fails.
+    let cluster = rig.cluster.clone();
+    *rig.control.edit.lock() = Some(Box::new(move |_| {
+        cluster.set_loses_replies(true);
+        None
+    }));
+    rig.control.sent.lock().clear();
+    complete(worker.sync().await);
+    assert!(rig.control.sent.lock().contains(" UID FETCH "));
+}
+
+/// Server that refuses POP3 logins, and counts them.
+struct Pop3Refuser(OldServerEndpoints, AtomicU32);
+
+impl OldServer for Pop3Refuser {
+    fn imap(&self) -> Connecting<'_, ImapClient> {
+        self.0.imap()
+    }
+
+    fn pop3(&self) -> Connecting<'_, Option<Pop3Client>> {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        Box::pin(async { Err(ClientError::LoginRefused("no access".to_owned())) })
+    }
+
+    fn managesieve(&self) -> Connecting<'_, Option<SieveClient>> {
+        self.0.managesieve()
+    }
+}
+
+#[tokio::test]
+async fn last_delta_does_not_repeat_a_refused_pop3_login() {
+    let server = MockServer::microsoft365().await;
+    add(&server, &["INBOX"], 1);
+    let rig = rig(&server).await;
+    let old = Arc::new(Pop3Refuser(rig.direct.clone(), AtomicU32::new(0)));
+    let (stores, options) = (rig.stores.clone(), rig.options.clone());
+    let mut worker = AccountSync::new(stores, rig.account, old.clone(), options);
+    complete(worker.verify().await);
+    let notes = complete(worker.final_delta().await).notes;
+    assert!(notes.iter().any(|note| note.item == SyncItem::Uidls));
+    assert_eq!(old.1.load(Ordering::Relaxed), 1);
 }

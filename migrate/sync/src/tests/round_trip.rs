@@ -409,7 +409,7 @@ async fn rollback_skips_a_large_range_of_uids_with_few_appends() {
         there["INBOX"].messages.keys().collect::<Vec<_>>(),
         [&1, &513]
     );
-    assert!(rig.control.sent.lock().matches(" APPEND ").count() < 250);
+    assert!(rig.control.sent.lock().matches(" APPEND ").count() < 150);
 }
 
 #[tokio::test]
@@ -457,4 +457,21 @@ async fn rate_limit_is_shared_by_its_clones() {
     limit.set(None);
     clone.consume(1 << 30).await;
     assert_eq!(start.elapsed(), Duration::from_secs(107));
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_rate_limit_applies_at_once() {
+    let (limit, start) = (RateLimit::new(Some(1)), Instant::now());
+    let correct = async {
+        for rate in [1, 1_000] {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            limit.set(Some(rate));
+        }
+    };
+    let copy = async {
+        limit.consume(100_000).await;
+        limit.consume(3_000).await;
+    };
+    tokio::join!(copy, correct);
+    assert_eq!(start.elapsed().as_secs(), 5);
 }
