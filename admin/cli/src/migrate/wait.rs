@@ -18,7 +18,10 @@ use super::{
 };
 use crate::{CliError, Context};
 
-/// Shortest pause between two polls.
+/// First pause between two polls. It grows with the wait, to which it adds at most a twentieth.
+const POLL_INTERVAL_FIRST: Duration = Duration::from_millis(10);
+
+/// Pause between two polls in a long wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Time without a response after which the command stops waiting. It covers a node restart.
@@ -61,7 +64,8 @@ async fn until_settled(
     show: &impl Fn(&str),
 ) -> Result<Vec<MigrationInfo>, CliError> {
     let mut all: Vec<MigrationInfo> = Vec::new();
-    let mut responded = Instant::now();
+    let started = Instant::now();
+    let mut responded = started;
     while !users.is_empty() {
         let began = Instant::now();
         match poll(&users).await {
@@ -82,8 +86,9 @@ async fn until_settled(
             Err(error) => return Err(error),
         }
         if !users.is_empty() {
+            let pause = (started.elapsed() / 20).clamp(POLL_INTERVAL_FIRST, POLL_INTERVAL);
             // Polling thousands of accounts must not keep the server busy.
-            sleep((began.elapsed() * 4).clamp(POLL_INTERVAL, UNREACHABLE_MAX / 4)).await;
+            sleep((began.elapsed() * 4).clamp(pause, UNREACHABLE_MAX / 4)).await;
         }
     }
     Ok(all)
@@ -114,6 +119,20 @@ mod tests {
         let users = vec![migration("a").user, migration("b").user];
         let settled = until_settled(users, poll, &|_| {}).await.unwrap();
         assert_eq!(settled, [migration("a"), migration("b")]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn wait_ends_soon_after_a_quick_migration() {
+        let start = Instant::now();
+        let poll = async |_: &[Address]| {
+            Ok(vec![MigrationInfo {
+                pending: start.elapsed() < Duration::from_millis(410),
+                ..migration("a")
+            }])
+        };
+        let users = vec![migration("a").user];
+        until_settled(users, poll, &|_| {}).await.unwrap();
+        assert!(start.elapsed() < Duration::from_millis(440));
     }
 
     #[tokio::test(start_paused = true)]
