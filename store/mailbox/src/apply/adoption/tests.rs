@@ -463,3 +463,67 @@ fn stored_samples_stay_readable() {
     assert_eq!((record.order, record.uidl.as_str()), (5, "abc"));
     assert_eq!(OriginRecord::decode(&[0, 3]).unwrap(), OriginRecord(uid(3)));
 }
+
+#[test]
+fn logged_adoption_operations_keep_their_encoding() {
+    use AdoptionChange::*;
+    let (id, uid_validity) = (MailboxId(9), UidValidity::new(5).unwrap());
+    let open = OpenMailbox {
+        name: name("A"),
+        special_use: None,
+        numbers: Some(ForeignNumbers {
+            uid_validity,
+            uid_next: uid(6),
+            highest_modseq: ModSeq(7),
+        }),
+    };
+    let from = MessageOrigin([8; 16]);
+    let add = AddMessages {
+        messages: ReplacementMessage::Carried(AppendBatch {
+            mailbox: MailboxRef::Id(id),
+            messages: Vec::new(),
+        }),
+        uid_validity,
+        uids: vec![
+            UidChoice::Keep(uid(3)),
+            UidChoice::Prefer(uid(4), from),
+            UidChoice::New(from),
+        ],
+    };
+    let added = [
+        &[8, 0, 0, 9, 0, 5, 3, 0, 3, 1, 4][..],
+        &from.0,
+        &[2],
+        &from.0,
+    ]
+    .concat();
+    let uidl = StoredUidl {
+        uid: uid(3),
+        order: 4,
+        uidl: Uidl::parse(b"A").unwrap(),
+    };
+    for (change, bytes) in [
+        (Claim { is_exclusive: true }, vec![0, 1]),
+        (open, vec![1, 1, 65, 0, 1, 5, 6, 7]),
+        (FinishMailbox(id), vec![2, 9]),
+        (ResetMailbox(name("A"), id), vec![3, 1, 65, 9]),
+        (DeleteMailbox(name("A"), id), vec![4, 1, 65, 9]),
+        (RenameMailbox(name("A"), name("B")), vec![5, 1, 65, 1, 66]),
+        (Subscribe(name("A"), true), vec![6, 1, 65, 1]),
+        (
+            SetAcl(id, AclGrantee::Anyone, Rights::READ),
+            vec![7, 9, 1, 2],
+        ),
+        (add, added),
+        (SetFlags(id, Vec::new()), vec![9, 9, 0]),
+        (Expunge(id, set("2")), vec![10, 9, 1, 2, 2]),
+        (SetUidls(id, vec![uidl]), vec![11, 9, 1, 3, 4, 1, 65]),
+    ] {
+        let token = Some(7);
+        let operation = AccountOperation::Adopt(AdoptionOperation { token, change });
+        assert_eq!(
+            mailrook_kv::encode(&operation),
+            [vec![25, 1, 7], bytes].concat()
+        );
+    }
+}
