@@ -29,6 +29,7 @@ impl CommandHandler<'_, '_> {
                 (present.accounts, present.domains)
             }
         };
+        check_unique_logins(&backend, domains)?;
         let epoch = self.next_epoch()?;
         self.put_backend_record(&BackendRecord {
             backend,
@@ -85,7 +86,9 @@ impl CommandHandler<'_, '_> {
     ) -> HandlerResult {
         let mut row = self.require_domain(&domain)?;
         if let Some(name) = &backend {
-            self.require_backend(name)?;
+            let record = self.require_backend(name)?;
+            let added = u64::from(row.record.backend != backend);
+            check_unique_logins(&record.backend, record.domains + added)?;
             if row.record.catch_all.is_some() {
                 return Err(MetaRefusal::CatchAllWithBackend(domain).into());
             }
@@ -155,6 +158,19 @@ fn check_epoch(before: u64, now: u64) -> Result<(), HandlerError> {
         true => Ok(()),
         false => Err(MetaRefusal::EpochChanged { before, now }.into()),
     }
+}
+
+/// Refuses to map several domains to the same login names: a user whose account is disabled or cut
+/// over could still log in under another of those domains.
+fn check_unique_logins(backend: &Backend, domains: u64) -> Result<(), HandlerError> {
+    let format = backend.login_format.replace("%%", "-");
+    if domains > 1 && backend.takes_logins() && !format.contains("%u") && !format.contains("%d") {
+        return Err(invalid(
+            "a back end whose login format omits the domain can serve only one domain: assign the \
+             others to a second back end that has only --lmtp or --smtp",
+        ));
+    }
+    Ok(())
 }
 
 fn check_backend(backend: &Backend) -> Result<(), HandlerError> {

@@ -385,3 +385,32 @@ fn back_end_commands_keep_their_format() {
         assert_eq!(hex(&command), stored);
     }
 }
+
+#[test]
+fn login_format_without_a_domain_serves_only_one_domain() {
+    let mut directory = Directory::new();
+    directory.done(MetaCommand::RaiseFeatureLevel { to: LEVEL_BACKENDS });
+    directory.done(MetaCommand::AddDomain(domain("second.test")));
+    let short = Backend {
+        login_format: "%n".to_owned(),
+        ..backend()
+    };
+    let second = || MetaCommand::SetDomainBackend {
+        domain: domain("second.test"),
+        backend: Some("old".to_owned()),
+    };
+    let epoch_of = |reply| match reply {
+        MetaReply::Epoch(epoch) => epoch,
+        other => panic!("{other:?}"),
+    };
+    let epoch = epoch_of(directory.done(put(short.clone(), 0)));
+    directory.done(assign_domain(Some("old")));
+    directory.done(assign_domain(Some("old")));
+    let refusal = directory.refused(second()).to_string();
+    assert!(refusal.contains("only one domain"), "{refusal}");
+
+    let epoch = epoch_of(directory.done(put(backend(), epoch)));
+    directory.done(second());
+    let refusal = directory.refused(put(short, epoch)).to_string();
+    assert!(refusal.contains("only one domain"), "{refusal}");
+}
