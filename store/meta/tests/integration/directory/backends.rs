@@ -403,14 +403,14 @@ fn login_format_without_a_domain_serves_only_one_domain() {
         MetaReply::Epoch(epoch) => epoch,
         other => panic!("{other:?}"),
     };
-    let epoch = epoch_of(directory.done(put(short.clone(), 0)));
+    let epoch = epoch_of(directory.apply(put(short.clone(), 0)));
     directory.done(assign_domain(Some("old")));
     directory.done(assign_domain(Some("old")));
-    let refusal = directory.refused(second()).to_string();
+    let refusal = directory.refused(second());
     assert!(refusal.contains("only one domain"), "{refusal}");
 
-    let epoch = epoch_of(directory.done(put(backend(), epoch)));
+    let epoch = epoch_of(directory.apply(put(backend(), epoch)));
     directory.done(second());
-    let refusal = directory.refused(put(short, epoch)).to_string();
+    let refusal = directory.refused(put(short, epoch));
     assert!(refusal.contains("only one domain"), "{refusal}");
 }
