@@ -30,7 +30,10 @@ const NAMES: [(Column, &str); 11] = [
     (Column::Active, "active enabled status aktiv"),
     (Column::Disabled, "disabled locked suspended gesperrt"),
     (Column::Aliases, "aliases alias aliase"),
-    (Column::Targets, "goto destination targets target"),
+    (
+        Column::Targets,
+        "goto destination targets target forwarding",
+    ),
     (Column::Backend, "backend"),
     (Column::BackendLogin, "backendlogin"),
 ];
@@ -170,13 +173,22 @@ impl Header {
             quota_unit: None,
         };
         header.index(Column::Address)?;
-        let is_postfixadmin = names
-            .iter()
-            .any(|name| name == "maildir" || name == "localpart");
+        let has = |known: &str| names.iter().any(|name| name == known);
+        // A table with passwords lists accounts, even if it also names their forwarding.
+        if header.index(Column::Password).is_some() {
+            header
+                .columns
+                .retain(|(_, index)| names[*index] != "forwarding");
+        }
+        // iRedMail's `mailbox` has PostfixAdmin's columns too, but another unit.
+        let implied_unit = match has("storagenode") {
+            true => Some("MiB"),
+            false => (has("maildir") || has("localpart")).then_some("B"),
+        };
         let unit = header
             .index(Column::Quota)
             .and_then(|index| units[index].clone());
-        header.quota_unit = unit.or_else(|| is_postfixadmin.then(|| "B".to_owned()));
+        header.quota_unit = unit.or_else(|| implied_unit.map(str::to_owned));
         Some(header)
     }
 
@@ -329,6 +341,8 @@ impl Cells<'_> {
             return Ok(());
         }
         let catch_all = name.strip_prefix('@').or(name.strip_prefix("*@"));
+        // iRedMail writes a catch-all as the bare domain.
+        let catch_all = catch_all.or(self.get(Column::Domain).filter(|domain| *domain == name));
         let domain = match catch_all {
             Some(domain) => Domain::parse(domain).map_err(|error| error.to_string())?,
             None => self.address()?.domain,

@@ -157,6 +157,7 @@ fn parse(text: &str, defaults: &Defaults) -> Result<AccountFile, String> {
         return Err("the file has no accounts or aliases".to_owned());
     }
     mark_duplicates(&mut file.rows);
+    merge_targets(&mut file.rows);
     Ok(file)
 }
 
@@ -176,6 +177,44 @@ fn mark_duplicates(rows: &mut [Row]) {
             true => ImportOutcome::noted(ImportResult::Skipped, format!("repeats line {line}")),
             false => failed(format!("line {line} has this address with other values")),
         });
+    }
+}
+
+/// Merges the rows of an address into its first. Many tables have a row for each target, but a
+/// forwarding and a catch-all are set as a whole.
+fn merge_targets(rows: &mut [Row]) {
+    let mut aliases: HashMap<Address, (usize, &mut Vec<Address>)> = HashMap::new();
+    let mut catch_alls = HashMap::new();
+    for row in rows {
+        match &mut row.entry {
+            Entry::Alias {
+                address,
+                targets,
+                may_forward: true,
+            } => {
+                let Some((line, merged)) = aliases.get_mut(&address.to_lowercase()) else {
+                    aliases.insert(address.to_lowercase(), (row.line, targets));
+                    continue;
+                };
+                for target in targets.iter() {
+                    if !merged.contains(target) {
+                        merged.push(target.clone());
+                    }
+                }
+                let note = format!("merged into line {line}");
+                row.outcome = Some(ImportOutcome::noted(ImportResult::Skipped, note));
+            }
+            Entry::CatchAll { domain, target } => {
+                let first = catch_alls.entry(domain.clone());
+                let (line, known) = first.or_insert((row.line, target.to_lowercase()));
+                if *known != target.to_lowercase() {
+                    row.outcome = Some(failed(format!(
+                        "a catch-all takes one target, and line {line} has another; add an alias for these, and name that"
+                    )));
+                }
+            }
+            _ => {}
+        }
     }
 }
 

@@ -209,3 +209,39 @@ fn quotas_are_read_or_refused_but_never_guessed() {
         assert_eq!(values::quota(text, unit).ok(), bytes, "{text}");
     }
 }
+
+#[test]
+fn rows_of_one_address_are_merged() {
+    let table = "source,destination\na@a.test,a@a.test\n@a.test,a\nA@a.test,x@b.test\n@a.test,b\n";
+    let lines = lines(table, &Defaults::default());
+    let expected = [
+        "2 a@a.test to a@a.test, x@b.test",
+        "3 @a.test to a@a.test",
+        "4 A@a.test Skipped: merged into line 2",
+    ];
+    assert_eq!(lines[..3], expected);
+    assert!(lines[3].contains("Failed: a catch-all takes one target"));
+}
+
+#[test]
+fn iredmail_tables_give_mebibytes_and_aliases() {
+    let mailbox = "username,storagenode,maildir,quota\na@a.test,vmail1,a/,2048\n";
+    assert_eq!(
+        lines(mailbox, &plaintext()),
+        ["2 a@a.test no password; quota 2.1 GB"]
+    );
+    let forwardings =
+        "address,forwarding,domain\nb@a.test,a@a.test,a.test\na.test,a@a.test,a.test\n";
+    assert_eq!(
+        lines(forwardings, &plaintext()),
+        ["2 b@a.test to a@a.test", "3 @a.test to a@a.test"]
+    );
+    let accounts = "email,password,forwarding\na@a.test,secret,x@b.test\n";
+    assert_eq!(lines(accounts, &plaintext()), ["2 a@a.test password PLAIN"]);
+}
+
+#[test]
+fn a_mask_is_not_a_password() {
+    let table = "Email Address [Required],Password [Required]\na@a.test,****\n";
+    assert_eq!(lines(table, &plaintext()), ["2 a@a.test no password"]);
+}

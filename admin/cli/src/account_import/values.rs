@@ -74,7 +74,8 @@ pub(super) fn password(
     let trimmed = field.trim();
     let secret = |text: &str| Secret::new(text.to_owned());
     match ImportedPassword::parse(trimmed, default_scheme, user.trim()) {
-        _ if trimmed.is_empty() => Ok(None),
+        // Google Workspace exports `****` in place of every password.
+        _ if trimmed.chars().all(|c| matches!(c, '*' | '•')) => Ok(None),
         Ok(ImportedPassword::Hash(hash)) => Ok(Some(ImportedSecret::Hash(secret(hash.reveal())))),
         Ok(ImportedPassword::Plaintext(_)) if trimmed != field => Err(
             "the password begins or ends with a space; remove it, or write the password in Base64 \
