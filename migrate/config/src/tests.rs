@@ -348,3 +348,32 @@ fn script_passes_every_word_to_the_command_unchanged() {
     let written = fs::read_to_string(dir.path().join("mailrook-migrated.toml")).unwrap();
     assert_eq!(written, translation.settings);
 }
+
+#[test]
+fn a_blocklist_that_only_warns_rejects_nothing() {
+    let translation = postfix(
+        "smtpd_client_restrictions = warn_if_reject reject_rbl_client a.test, reject_rbl_client b.test\n",
+        &[],
+    );
+    assert_settings(
+        &translation,
+        r#"filter.list = [{ zone = "b.test", points = 5.0, refuse = true }]"#,
+    );
+    assert_eq!(noted(&translation), ["smtpd_client_restrictions"]);
+}
+
+#[test]
+fn dkim_ports_inline_tables_and_shared_mailboxes_get_one_note_each() {
+    let translation = postfix(
+        "smtpd_milters = inet:localhost:8891\nvirtual_mailbox_domains = inline:{ b.test=1, c.test }, a.test\n\
+         virtual_mailbox_maps = hash:/etc/postfix/boxes\n",
+        &[(
+            "boxes",
+            "a@a.test a/\nb@a.test a/\nc@a.test OK\nd@a.test OK\n",
+        )],
+    );
+    assert_eq!(
+        noted(&translation),
+        ["smtpd_milters", "virtual_mailbox_domains", "b@a.test"]
+    );
+}

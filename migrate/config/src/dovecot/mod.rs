@@ -128,7 +128,10 @@ pub(crate) fn translate(dir: &ConfigDir, plan: &mut Plan) -> Result<(), String> 
         }
     }
     if let Some(realm) = settings.take("auth_default_realm") {
-        plan.set(&realm, "login.default_domain", realm.value.as_str());
+        match realm.value.as_str() {
+            "" => plan.not_needed(&realm),
+            domain => plan.set(&realm, "login.default_domain", domain),
+        }
     }
     if let Some(networks) = settings.take("haproxy_trusted_networks") {
         let list: Vec<&str> = networks.items().collect();

@@ -75,7 +75,15 @@ pub(super) fn listed_domains(main: &mut MainCf<'_>, name: &str, plan: &mut Plan)
 }
 
 pub(super) fn translate(main: &mut MainCf<'_>, hosted: &HostedDomains, plan: &mut Plan) {
+    let mut owners = BTreeMap::new();
     for entry in &hosted.mailboxes {
+        // If Dovecot delivers, the value is unused, and often a placeholder such as `OK`.
+        let owner = *owners.entry(&entry.value).or_insert(&entry.name);
+        if *owner != entry.name && entry.value.contains('/') {
+            let reason =
+                format!("shares the mailbox of {owner}: make it an alias or catch-all instead");
+            plan.note(entry, reason);
+        }
         match hosted_address(&entry.name, plan) {
             Ok(address) if plan.accounts.contains(&address) => {}
             Ok(address) => {

@@ -96,7 +96,7 @@ impl<'a> MainCf<'a> {
     /// Reads the entries of all tables in a list. Of several entries with one key, the first counts.
     pub(super) fn tables(&self, list: &Setting, plan: &mut Plan) -> Vec<Setting> {
         let mut entries = Vec::new();
-        for table in list.items() {
+        for table in table_items(list) {
             entries.extend(self.table(list, table, plan));
         }
         let mut seen = std::collections::HashSet::new();
@@ -107,7 +107,7 @@ impl<'a> MainCf<'a> {
     /// Reads a list of names, which may include files and the keys of tables.
     pub(super) fn names(&self, list: &Setting, plan: &mut Plan) -> Vec<String> {
         let mut names = Vec::new();
-        for item in list.items() {
+        for item in table_items(list) {
             if item.starts_with('/') {
                 let lines = self.lines(list, item, plan);
                 names.extend(lines.iter().flat_map(Setting::items).map(str::to_owned));
@@ -157,6 +157,16 @@ impl<'a> MainCf<'a> {
             Vec::new()
         })
     }
+}
+
+/// Splits a list of tables, but not within braces, as in `inline:{ a=b, c=d }`.
+fn table_items(list: &Setting) -> impl Iterator<Item = &str> {
+    let mut depth = 0;
+    let items = list.value.split(move |c: char| {
+        depth += i32::from(c == '{') - i32::from(c == '}');
+        depth <= 0 && (c == ',' || c.is_whitespace())
+    });
+    items.filter(|item| !item.is_empty())
 }
 
 /// Returns the name of the reference that follows a `$`, and the length of that reference.

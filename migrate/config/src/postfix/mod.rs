@@ -52,6 +52,7 @@ const ADVICE: &[(&str, &str)] = &[
         "relay_recipient_maps",
         "not read: the back end is asked whether a recipient exists",
     ),
+    ("*_backoff_time", "see outgoing.retry"),
     ("postscreen_*", "see [filter] and [[filter.list]]"),
 ];
 

@@ -69,6 +69,9 @@ const BUILT_IN_RESTRICTIONS: [&str; 10] = [
     "reject_sender_login_mismatch",
 ];
 
+/// Ports in the sample configurations of OpenDKIM and OpenDMARC.
+const DKIM_DMARC_PORTS: [&str; 2] = [":8891", ":8893"];
+
 /// Postfix's default `queue_directory`, against which it resolves the paths of sockets.
 const QUEUE_DIRECTORY: &str = "/var/spool/postfix";
 
@@ -89,6 +92,9 @@ pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
             };
             match values.iter().any(matches) {
                 true => plan.not_needed(&setting),
+                false if name == "smtp_tls_security_level" => {
+                    plan.note(&setting, "set tls in each [[outgoing.route]]");
+                }
                 false => plan.note(&setting, format!("no equivalent of {}", setting.value)),
             }
         }
@@ -194,6 +200,13 @@ fn milters(main: &mut MainCf<'_>, plan: &mut Plan) {
                 );
                 continue;
             }
+            if DKIM_DMARC_PORTS.iter().any(|port| milter.ends_with(port)) {
+                let reason = format!(
+                    "{milter} has the usual port of OpenDKIM or OpenDMARC; if it is either, remove \
+                     its [[hook]]: DKIM and DMARC are built in"
+                );
+                plan.note(&list, reason);
+            }
             let address = match milter.split_once(':') {
                 Some(("inet", address)) => address.to_owned(),
                 Some(("unix" | "local", path)) if path.starts_with('/') => format!("unix:{path}"),
@@ -223,6 +236,11 @@ fn restrictions(list: &Setting, plan: &mut Plan) {
             continue;
         }
         is_built_in = false;
+        // The restriction that follows only logs, so it must not become one that rejects.
+        if item == "warn_if_reject" {
+            unknown.extend([item].into_iter().chain(items.next()));
+            continue;
+        }
         // A zone with `=` selects return codes, which needs a decision about their scores.
         let zone = (item == "reject_rbl_client").then(|| items.next());
         match zone.flatten() {
