@@ -53,6 +53,7 @@ impl Export {
                 "the directory is not empty; export to a new one",
             ));
         }
+        files::create(&root.join(Manifest::INCOMPLETE_MARKER))?;
         Ok(Export {
             format,
             root: root.to_owned(),
@@ -65,7 +66,7 @@ impl Export {
         &mut self,
         name: &MailboxName,
         folder: &Folder,
-    ) -> io::Result<Box<dyn FolderWriter>> {
+    ) -> io::Result<Box<dyn FolderWriter + '_>> {
         let relative = match self.format {
             Format::Maildir => maildir::folder_path(name),
             Format::Mbox => mbox::folder_path(name.as_str().split(MailboxName::SEPARATOR)),
@@ -76,9 +77,12 @@ impl Export {
             Format::Mbox => Box::new(mbox::Writer::create(&path, folder)?),
         };
         let (name, folder) = (name.clone(), folder.clone());
-        self.folders
-            .insert(relative, ManifestFolder { name, folder });
-        Ok(writer)
+        let listed = self.folders.entry(relative).or_insert(ManifestFolder {
+            name,
+            messages: 0,
+            folder,
+        });
+        Ok(Box::new(CountingWriter { writer, listed }))
     }
 
     /// Completes the export, and returns once it is on disk.
@@ -100,6 +104,24 @@ impl Export {
             subscriptions,
         };
         let mut file = files::create(&self.root.join(Manifest::FILE))?;
-        file.write_all(&serde_json::to_vec_pretty(&manifest)?)
+        file.write_all(&serde_json::to_vec_pretty(&manifest)?)?;
+        fs::remove_file(self.root.join(Manifest::INCOMPLETE_MARKER))
+    }
+}
+
+/// Writer that counts a folder's messages for the manifest, including one that it fails to write.
+struct CountingWriter<'a> {
+    writer: Box<dyn FolderWriter>,
+    listed: &'a mut ManifestFolder,
+}
+
+impl FolderWriter for CountingWriter<'_> {
+    fn write(&mut self, message: &Message) -> io::Result<()> {
+        self.listed.messages += 1;
+        self.writer.write(message)
+    }
+
+    fn finish(self: Box<Self>) -> io::Result<()> {
+        self.writer.finish()
     }
 }

@@ -20,12 +20,17 @@ pub(crate) struct Manifest {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ManifestFolder {
     pub(crate) name: MailboxName,
+    /// Number of messages, by which an import notices lost or truncated files.
+    #[serde(default)]
+    pub(crate) messages: u64,
     #[serde(flatten)]
     pub(crate) folder: Folder,
 }
 
 impl Manifest {
     pub(crate) const FILE: &str = "mailrook-export.json";
+    /// Empty file that exists until the manifest is written. No folder has such a path.
+    pub(crate) const INCOMPLETE_MARKER: &str = "..incomplete";
     pub(crate) const VERSION: u32 = 1;
 
     /// Reads the manifest in `root`, if there is one.

@@ -32,6 +32,8 @@ pub struct SourceFolder {
     pub path: PathBuf,
     /// Metadata from the manifest of an export.
     pub listed: Folder,
+    /// Number of messages according to the manifest, or 0.
+    listed_messages: u64,
     format: Format,
 }
 
@@ -61,6 +63,10 @@ impl Source {
             is_export: manifest.is_some(),
             ..Source::default()
         };
+        if root.join(Manifest::INCOMPLETE_MARKER).exists() {
+            let reason = "the export was interrupted, and may lack mail; export the account again";
+            source.problems.push(Problem::at(&root, reason));
+        }
         match format {
             Format::Maildir => maildir::find_folders(&root, &mut source)?,
             Format::Mbox => mbox::find_folders(&root, &mut source)?,
@@ -77,6 +83,7 @@ impl Source {
             levels,
             path,
             listed: Folder::default(),
+            listed_messages: 0,
             format,
         });
     }
@@ -110,6 +117,7 @@ impl Source {
                 Ok(at) => {
                     self.folders[at].levels = levels(&listed.name);
                     self.folders[at].listed = listed.folder;
+                    self.folders[at].listed_messages = listed.messages;
                 }
                 Err(_) => self.problems.push(Problem::at(
                     &path,
@@ -133,7 +141,24 @@ impl SourceFolder {
             Format::Mbox => mbox::open_file(&self.path, &self.listed)?,
         };
         reader.folder.special_use = self.listed.special_use;
+        reader.entries = self.report_missing(reader.entries);
         Ok(reader)
+    }
+
+    /// Appends a failure if there are fewer messages than the manifest lists.
+    fn report_missing(
+        &self,
+        entries: Box<dyn Iterator<Item = Entry>>,
+    ) -> Box<dyn Iterator<Item = Entry>> {
+        let (path, listed, mut found) = (self.path.clone(), self.listed_messages, 0);
+        Box::new(entries.map(Some).chain([None]).filter_map(move |entry| {
+            found += u64::from(!matches!(entry, None | Some(Entry::Warning(_))));
+            if entry.is_some() || found >= listed {
+                return entry;
+            }
+            let reason = format!("only {found} of the {listed} exported messages are left");
+            Some(Entry::Failed(Problem::at(&path, reason)))
+        }))
     }
 }
 

@@ -137,7 +137,7 @@ impl<R: Read> Splitter<R> {
         }
         let (has_date, is_bare) = (
             separator::date(line).is_some(),
-            line.trim_ascii() == b"From",
+            matches!(line.trim_ascii(), b"From" | b"From -"),
         );
         let (len, needs_no_date) = (line.len(), is_bare || self.is_undated);
         let next = self.line(at + len);

@@ -338,3 +338,9 @@ fn directories_named_like_metadata_keep_their_folders() {
     let source = Source::open(Format::Mbox, root.path()).unwrap();
     assert_eq!(folder_names(&source), [".NET", ".old|A", "web.html|B"]);
 }
+
+#[test]
+fn thunderbirds_undated_separator_may_follow_dated_ones() {
+    let found = parse(format!("{FROM}A: 1\n\nFrom - \nA: 2\n"));
+    assert_eq!(found.texts(), ["A: 1\r\n", "A: 2\r\n"]);
+}

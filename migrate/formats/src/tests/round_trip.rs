@@ -192,3 +192,33 @@ fn version_1_is_read_and_a_missing_folder_is_named() {
     assert_eq!(found.flags(), ["\\Seen k27"]);
     assert_eq!(found.texts(), ["A: b\n"]);
 }
+
+#[test]
+fn an_interrupted_or_truncated_export_is_reported() {
+    for format in [Format::Maildir, Format::Mbox] {
+        let root = tree(&[]);
+        let mut export = Export::create(format, root.path()).unwrap();
+        let mut writer = export
+            .add_folder(&MailboxName::inbox(), &Folder::default())
+            .unwrap();
+        let message = Message {
+            uid: Uid::new(1),
+            content: b"A: 1\r\n".to_vec(),
+            ..Message::default()
+        };
+        writer.write(&message).unwrap();
+        writer.finish().unwrap();
+        let source = Source::open(format, root.path()).unwrap();
+        assert!(source.problems[0].reason.contains("interrupted"));
+
+        export.write_manifest(Vec::new()).unwrap();
+        match format {
+            Format::Maildir => fs::remove_dir_all(root.path().join("cur")).unwrap(),
+            Format::Mbox => fs::write(root.path().join("INBOX.mbox"), "").unwrap(),
+        }
+        let source = Source::open(format, root.path()).unwrap();
+        assert!(source.problems.is_empty());
+        let found = Found::collect(source.folders[0].open().unwrap());
+        assert!(found.failures[0].reason.contains("only 0 of the 1"));
+    }
+}
