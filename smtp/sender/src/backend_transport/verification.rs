@@ -10,6 +10,7 @@ use futures::{
     FutureExt,
     future::{BoxFuture, Shared},
 };
+use mailrook_net::LogLineLimiter;
 use mailrook_routing::tls::MessageTlsPreference;
 use mailrook_smtp_proto::client::RemoteReply;
 use mailrook_store_api::meta::{ExternalRecipient, RecipientResolution};
@@ -38,6 +39,9 @@ const EXISTING_LIFETIME: Duration = Duration::from_secs(31 * 86_400);
 
 /// Maximum number of entries in each cache: some tens of megabytes.
 const ENTRIES_MAX: u64 = 100_000;
+
+/// Limit on the log lines about failed probes, which any client can trigger.
+static LOG_LIMITER: LogLineLimiter = LogLineLimiter::new();
 
 /// Resolution of an address, checked with its back end.
 #[derive(Debug, PartialEq, Eq)]
@@ -164,7 +168,9 @@ async fn ask(target: BackendTarget) -> Verdict {
         Err(failure) => failure.to_string(),
     };
     let backend = &server.backend.name;
-    tracing::debug!(backend, reason, "cannot verify a recipient");
+    if let Some(suppressed) = LOG_LIMITER.try_take(Instant::now().into_std()) {
+        tracing::warn!(backend, reason, suppressed, "cannot verify a recipient");
+    }
     None
 }
 
