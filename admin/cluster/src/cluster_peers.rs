@@ -80,7 +80,8 @@ impl ClusterPeers {
         away * 2 > others.len()
     }
 
-    fn others(&self) -> Vec<PeerNodeStatus> {
+    /// Address and link state of each other node.
+    pub fn others(&self) -> Vec<PeerNodeStatus> {
         let peers = self.tls.peers();
         let known = self.book.others().into_iter();
         let present = known.filter(|(_, known)| !known.removed);

@@ -31,6 +31,9 @@ pub enum FaultsRequest {
 pub struct NodeFaults {
     /// Running nodes to which this node has no direct connection.
     broken_links: Vec<NodeId>,
+    /// Nodes that this node cannot connect to, and takes to be down.
+    #[serde(default)]
+    unreached: Vec<NodeId>,
     /// Shards whose replica has unrepaired damage.
     damaged_shards: Vec<ShardId>,
 }
@@ -55,8 +58,18 @@ impl NodeFaults {
                 .map(|(node, _)| *node)
                 .filter(is_broken)
                 .collect(),
+            unreached: (members.iter().map(|(node, _)| *node))
+                .filter(|node| network.route(*node) == LinkRoute::Unreached)
+                .collect(),
             damaged_shards: damage.map(|damage| ShardId(damage.shard)).collect(),
         }
+    }
+
+    /// Running nodes to which the reporting node has no direct connection. The `requester` is
+    /// running, even if the reporting node takes it to be down.
+    fn disconnected_peers(&self, requester: NodeId) -> impl Iterator<Item = NodeId> {
+        let requester = self.unreached.contains(&requester).then_some(requester);
+        self.broken_links.iter().copied().chain(requester)
     }
 }
 
@@ -87,7 +100,7 @@ pub(crate) async fn fetch_faults(
     let responses = join_all(calls).await;
     let mut all = MaskedFaults::default();
     for (node, faults) in responses.into_iter().flatten().chain([(own_id, own)]) {
-        let links = faults.broken_links.into_iter().map(|peer| (node, peer));
+        let links = faults.disconnected_peers(own_id).map(|peer| (node, peer));
         all.broken_links.extend(links);
         let replicas = faults.damaged_shards.into_iter().map(|shard| (shard, node));
         all.damaged_replicas.extend(replicas);
@@ -96,4 +109,21 @@ pub(crate) async fn fetch_faults(
             .extend(record.map(|record| (node, record.zone.clone())));
     }
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn link_to_an_unreached_requester_is_broken() {
+        let faults = NodeFaults {
+            broken_links: vec![NodeId(2)],
+            unreached: vec![NodeId(3), NodeId(4)],
+            damaged_shards: Vec::new(),
+        };
+        let peers = |requester| Vec::from_iter(faults.disconnected_peers(NodeId(requester)));
+        assert_eq!(peers(1), [NodeId(2)]);
+        assert_eq!(peers(3), [NodeId(2), NodeId(3)]);
+    }
 }

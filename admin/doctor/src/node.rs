@@ -261,7 +261,9 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
                 ),
                 None => {
                     format!(
-                        "Restart the node. If it is permanently lost: mailrook node replace {name}"
+                        "Start the node, or check the network and firewalls on the way to {}. If it is \
+                         permanently lost: mailrook node replace {name}",
+                        node.address
                     )
                 }
             };

@@ -1,13 +1,14 @@
 //! Health reports between nodes, as JSON. Fields may only be added.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
 use mailrook_admin_api::{Finding, ReplicaCatchUp, ServerStatus, Severity, Subsystem};
 use mailrook_admin_cluster::LocalNode;
 use mailrook_config::Config;
 use mailrook_control::{PeerCallError, PeerService, call_peer};
-use mailrook_transport::LinkState;
+use mailrook_transport::{LinkRoute, LinkState};
+use mailrook_types::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::settings::{self, SettingDigests};
@@ -31,6 +32,9 @@ pub struct HealthReport {
     /// Replicas of that node that are catching up.
     #[serde(default)]
     pub catch_ups: Vec<ReplicaCatchUp>,
+    /// Names of the nodes that it cannot connect to and takes to be down, with the address tried.
+    #[serde(default)]
+    unreached: BTreeMap<String, String>,
 }
 
 impl HealthReport {
@@ -40,7 +44,22 @@ impl HealthReport {
             problems: mailrook_doctor::problems(local),
             catch_ups: local.catch_ups.clone(),
             settings: settings::digests(config),
+            unreached: BTreeMap::new(),
         }
+    }
+
+    /// Adds the nodes that this node cannot connect to. A node whose cluster port is blocked still
+    /// reaches all others, and learns of the fault only from their reports.
+    #[must_use]
+    pub fn with_unreached(mut self, store: Option<&LocalNode>) -> HealthReport {
+        let Some(store) = store else {
+            return self;
+        };
+        self.unreached = (store.peers.iter().flat_map(|peers| peers.others()))
+            .filter(|peer| store.network.route(NodeId(peer.id)) == LinkRoute::Unreached)
+            .map(|peer| (peer.name, peer.address))
+            .collect();
+        self
     }
 }
 
@@ -76,7 +95,7 @@ fn read_report(
         Err(PeerCallError::Unreachable(cause)) if link == LinkState::Up => {
             let found = format!("The health report is missing: {cause}.");
             let problem = Finding::new(Severity::Warning, "node", &name, found)
-                .with_advice("The node may be overloaded. Run `mailrook status` there.");
+                .with_advice("Run `mailrook status` there. The node may be overloaded, or the link may drop large packets: check its MTU.");
             Some(HealthReport {
                 problems: vec![problem.in_subsystem(Subsystem::Replica)],
                 ..HealthReport::default()
@@ -92,7 +111,7 @@ pub fn merge_reports(
     own: &HealthReport,
     others: &[(String, HealthReport)],
 ) -> Vec<Finding> {
-    let mut merged = Vec::new();
+    let mut merged = Vec::from_iter(inbound_problem(own_name, others));
     for (name, report) in others {
         // Each node has its own disk, so identical disk findings are not duplicates.
         let is_shared = |problem: &Finding| {
@@ -115,6 +134,21 @@ pub fn merge_reports(
     merged
 }
 
+/// Reports the nodes that respond to this node, but cannot connect to it.
+fn inbound_problem(own_name: &str, others: &[(String, HealthReport)]) -> Option<Finding> {
+    // The member list has names in lower case.
+    let own_name = own_name.to_ascii_lowercase();
+    let (names, addresses): (Vec<&str>, Vec<&String>) = (others.iter())
+        .filter_map(|(name, report)| Some((name.as_str(), report.unreached.get(&own_name)?)))
+        .unzip();
+    let (names, address) = (names.join(", "), addresses.first()?);
+    let found = format!("{names} cannot connect to {own_name} at {address}.");
+    let finding = Finding::new(Severity::Warning, "node", &own_name, found).with_advice(
+        "Open the cluster port in this node's firewall, and check `listen` and `advertise` in [cluster].",
+    );
+    Some(finding.in_subsystem(Subsystem::Replica))
+}
+
 #[cfg(test)]
 mod tests {
     use std::path::Path;
@@ -129,9 +163,24 @@ mod tests {
         let problem = |found: &&str| Finding::new(Severity::Broken, "node", &"m.test", *found);
         HealthReport {
             problems: problems.iter().map(problem).collect(),
-            catch_ups: Vec::new(),
             settings: settings::digests(&config),
+            ..HealthReport::default()
         }
+    }
+
+    #[test]
+    fn node_that_accepts_no_connections_learns_it_from_its_peers() {
+        let others = [("n2", "n1"), ("n3", "n1"), ("n4", "n5")].map(|(name, unreached)| {
+            let mut report = report("", &[]);
+            report.unreached = [(unreached.to_owned(), "10.0.0.1:7424".to_owned())].into();
+            (name.to_owned(), report)
+        });
+        let merged = merge_reports("N1", &report("", &[]), &others);
+        assert_eq!(
+            merged[0].found,
+            "n2, n3 cannot connect to n1 at 10.0.0.1:7424."
+        );
+        assert_eq!(merge_reports("n6", &report("", &[]), &others), []);
     }
 
     #[test]

@@ -34,7 +34,8 @@ pub fn services(running: &Arc<RunningServer>, local: &LocalNode) -> PeerServices
         async move {
             let server = server?;
             let status = server.refreshed_local_status().await;
-            Ok(HealthReport::of(&status, &server.config.read()))
+            let report = HealthReport::of(&status, &server.config.read());
+            Ok(report.with_unreached(server.local_node().as_ref()))
         }
     });
     let scrub = Arc::downgrade(&running.scrub);
