@@ -79,6 +79,9 @@ pub async fn examine_host(
     running: Option<&RunningServerFacts<'_>>,
     try_out: Option<&Domain>,
 ) -> Vec<Finding> {
+    if site.is_store_only {
+        return sorted(running.map_or(Vec::new(), |running| node::judge(running.status)));
+    }
     let own = async {
         let Some(running) = running else {
             return Vec::new();
@@ -113,6 +116,14 @@ pub async fn examine_domain(
     domain: &Domain,
     registered: Option<&ServerDomainFacts>,
 ) -> Vec<Finding> {
+    if site.is_store_only {
+        // MX and SPF records would be compared with an address that handles no mail.
+        let found = format!(
+            "The DNS records of {domain} are not checked on a node that only holds replicas."
+        );
+        let finding = Finding::new(Severity::Advice, "domain", domain, found);
+        return vec![finding.with_advice("Run `mailrook doctor` on a node with the `front` role.")];
+    }
     let Ok(name) = DnsName::parse(domain.as_str()) else {
         let found = format!(
             "{domain} is an address literal: it has no DNS records, and few MTAs send mail to it."
@@ -145,8 +156,36 @@ pub async fn examine_domain(
     sorted([all, spf, dkim, dmarc, sts, dane, tlsrpt, clients].concat())
 }
 
-/// Sorts findings by severity, most severe first, keeping the order of equal ones.
+/// Sorts findings by severity, most severe first, keeping the order of equal ones. Drops repeats.
 fn sorted(mut findings: Vec<Finding>) -> Vec<Finding> {
     findings.sort_by_key(|finding| finding.severity);
+    findings.dedup();
     findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn store_only_node_needs_no_certificate_ports_or_dns() {
+        let mut site = testing::Test::new().site;
+        (site.is_store_only, site.chain) = (true, Vec::new());
+        let status = testing::status();
+        let running = RunningServerFacts {
+            status: &status,
+            listeners: Vec::new(),
+            skipped_services: Vec::new(),
+            reporter: None,
+        };
+        assert_eq!(
+            examine_host(&site, Some(&running), None).await,
+            node::judge(&status)
+        );
+        let found = examine_domain(&site, &Domain::parse("example.test").unwrap(), None).await;
+        assert_eq!(
+            testing::short(&found),
+            testing::told(&[(Severity::Advice, "domain example.test")])
+        );
+    }
 }

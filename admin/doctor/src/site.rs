@@ -14,7 +14,7 @@ use mailrook_dns::{
 };
 use mailrook_net::{Certificates, is_public_address};
 use mailrook_routing::mta_sts::{HttpsPolicyFetcher, MtaStsPolicyFetcher};
-use mailrook_types::Domain;
+use mailrook_types::{Domain, NodeRole};
 use rustls::{RootCertStore, pki_types::CertificateDer};
 
 use super::OrderedName;
@@ -23,6 +23,9 @@ use super::OrderedName;
 pub struct SiteFacts {
     /// HELO name.
     pub hostname: Domain,
+    /// True on a witness, or any other node that only holds replicas. Such a node needs no
+    /// certificate, mail ports or public DNS records.
+    pub is_store_only: bool,
     /// All names of the site's mail servers.
     pub names: BTreeSet<DnsName>,
     /// Source addresses of outbound mail, as remote hosts see them.
@@ -158,6 +161,7 @@ impl SiteFacts {
         let own = nodes.iter().map(String::as_str).chain([hostname.as_str()]);
         let own = own.filter_map(|name| DnsName::parse(name).ok());
         Ok(SiteFacts {
+            is_store_only: config.roles == [NodeRole::Store] && config.listen.https.is_empty(),
             names: own
                 .chain(config.outgoing.own_names.iter().cloned())
                 .collect(),

@@ -50,6 +50,7 @@ impl Test {
                 addresses: vec![[198, 51, 100, 7].into()],
                 translated: false,
             },
+            is_store_only: false,
             smart_host: None,
             reports_from: None,
             chain: vec![leaf],
