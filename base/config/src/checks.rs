@@ -11,6 +11,9 @@ use super::{
     reader::TableReader, relay::has_strangers,
 };
 
+/// Maximum length of a zone's name that the meta group accepts.
+const ZONE_BYTES_MAX: usize = 63;
+
 /// Services that use implicit TLS.
 const IMPLICIT_TLS_SERVICES: &[&str] = &["submissions", "imaps", "pop3s", "https"];
 
@@ -191,7 +194,7 @@ pub fn admin(config: &Config, admin: &TableReader<'_, '_>) {
     }
 }
 
-/// Checks that the cluster listeners are TCP and that the advertised address is valid.
+/// Checks that the cluster listeners are TCP, and that the advertised address and the zone are valid.
 pub fn cluster(config: &Config, cluster: &TableReader<'_, '_>) {
     for address in &config.cluster.listen {
         if !matches!(address, ListenAddress::Tcp(_) | ListenAddress::Any(_)) {
@@ -211,6 +214,23 @@ pub fn cluster(config: &Config, cluster: &TableReader<'_, '_>) {
             config.cluster.advertise
         );
         cluster.reader.report(cluster.line_of("advertise"), text);
+    }
+    if config.cluster.listen.is_empty() {
+        return;
+    }
+    let (advertise, zone) = (&config.cluster.advertise, &config.cluster.zone);
+    if (advertise.parse::<SocketAddr>()).is_ok_and(|address| address.ip().is_unspecified()) {
+        let text = format!(
+            "cluster.advertise must be an address that other nodes can connect to, not the wildcard {advertise:?}"
+        );
+        cluster.reader.report(cluster.line_of("advertise"), text);
+    }
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._/-".contains(&byte);
+    if zone.len() > ZONE_BYTES_MAX || !zone.bytes().all(is_allowed) {
+        let text = format!(
+            "cluster.zone must be up to {ZONE_BYTES_MAX} ASCII letters, digits and \"._/-\", such as \"rack-1\", not {zone:?}"
+        );
+        cluster.reader.report(cluster.line_of("zone"), text);
     }
 }
 

@@ -602,6 +602,22 @@ fn roles_that_cannot_be_are_named() {
 }
 
 #[test]
+fn unusable_zone_and_advertised_address_are_refused() {
+    let text = |key: &str, value: &str| format!("{LEAST}{CLUSTER}\n{key} = \"{value}\"");
+    for (key, value) in [
+        ("zone", "rack 1"),
+        ("zone", "Zürich"),
+        ("zone", &"z".repeat(64)),
+        ("advertise", "0.0.0.0:7424"),
+        ("advertise", "[::]:7424"),
+    ] {
+        let found = problems(&text(key, value));
+        assert!(found.contains(&format!("cluster.{key} must be")), "{found}");
+    }
+    assert!(parse(&text("zone", "EU/rack_1.a-b")).is_ok());
+}
+
+#[test]
 fn certificates_are_whole_and_there() {
     let host = "hostname = \"m.test\"\n";
     assert_eq!(
