@@ -175,7 +175,7 @@ pub enum NodeCommand {
     #[command(
         after_help = "Example:\n  mailrook node replace node3.example.org\n  mailrook node token\n\nThe node \
          is removed from the cluster permanently: if it comes back, it is refused and keeps its \
-         data. Its replicas are\nrebuilt without waiting for heal_after. A replacement machine \
+         data. Its replicas are\nrebuilt without waiting for --heal-after. A replacement machine \
          joins with a token, and may reuse the name.\nFor a node that still works, use `mailrook \
          node drain` instead."
     )]

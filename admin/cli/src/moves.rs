@@ -575,7 +575,7 @@ pub fn rebalance(arguments: &RebalanceArguments, context: &Context) -> Result<()
         &json!({"shards": shards, "moves": results, "unreached": unreached}),
         || {
             let then = match (asked.is_empty(), waited) {
-                (true, _) => "The shards are balanced: nothing to move.".to_owned(),
+                (true, _) => "No account is worth moving.".to_owned(),
                 (false, true) => result_text(&asked, &moves),
                 (false, false) => asked_table(&asked),
             };

@@ -50,7 +50,7 @@ const MOVES_PAGE: u32 = 1000;
 const MOVE_IN_PROGRESS: &str = "an account was being moved to this shard; run the command again when `mailrook mailbox move list` is empty";
 const RECENTLY_DELETED: &str = "mail deleted in the last five minutes is kept for clients that are still reading it; run the command again";
 const STILL_PURGING: &str = "a large deletion was still in progress; run the command again";
-const QUARANTINED: &str = "the quarantine directory in the node's data directory is not empty; delete its contents once you \
+const QUARANTINED: &str = "store/quarantine in the node's data directory is not empty; delete its contents once you \
  no longer need them";
 
 /// Request from the node that coordinates the erasure.

@@ -162,14 +162,8 @@ fn join_as_node(context: &Context, token: &str) -> Result<(), CliError> {
     let reply = json!({ "cluster": format!("{:032x}", joined.cluster), "node": node.0 });
     context.output.print(&reply, || {
         format!(
-            "{} has joined the cluster with {}. Start it: {}",
+            "{} has joined the cluster. Start it: {}",
             config.cluster.name,
-            joined
-                .nodes
-                .iter()
-                .filter(|node| node.is_member())
-                .count()
-                .saturating_sub(1),
             context.start_command(&config)
         )
     });
