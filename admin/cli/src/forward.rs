@@ -20,7 +20,7 @@ pub enum Command {
         #[arg(value_parser = Address::parse)]
         address: Address,
         /// Addresses to forward to
-        #[arg(required = true, value_name = "TARGET", value_parser = Address::parse_lenient)]
+        #[arg(required = true, value_name = "TARGET", value_delimiter = ',', value_parser = Address::parse_lenient)]
         targets: Vec<Address>,
         /// Also deliver the mail to the account
         #[arg(long)]

@@ -1,5 +1,7 @@
 //! `mailrook account vacation …`
 
+use std::io;
+
 use chrono::{
     DateTime, Datelike, Days, Local, NaiveDate, NaiveDateTime, NaiveTime, TimeDelta, TimeZone,
     Weekday,
@@ -28,7 +30,7 @@ pub enum Command {
         /// Subject of the reply [default: derived from the incoming message]
         #[arg(long, value_name = "TEXT")]
         subject: Option<String>,
-        /// Text of the reply
+        /// Text of the reply, or - for standard input
         #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
         text: String,
         /// First day [default: now]
@@ -68,6 +70,12 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             from,
             until,
         } => {
+            let text = match text.as_str() {
+                "-" => io::read_to_string(io::stdin()).map_err(|error| {
+                    CliError::Refused(format!("cannot read standard input: {error}"))
+                })?,
+                _ => text,
+            };
             if text.trim().is_empty() {
                 return Err(CliError::Usage(format!(
                     "--text is empty; give the text of the reply, or turn it off with `mailrook \

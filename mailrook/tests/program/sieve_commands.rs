@@ -103,6 +103,10 @@ fn broken_includes_and_forwarding_targets_are_reported() {
     assert!(code == 1 && said.contains("lower case"), "{said}");
     let (code, _, said) = run("account vacation set ann@a.test --text=", "");
     assert!(code != 0 && said.contains("--text is empty"), "{said}");
+    let (_, said, _) = run("account vacation set ann@a.test --text -", "Away.\nAnn");
+    assert!(said.contains("Away.\nAnn"), "{said}");
+    let said = done("account forward set ann@a.test bob@a.test,x@c.test");
+    assert!(said.contains("to bob@a.test, x@c.test"), "{said}");
 
     done("account forward set ann@a.test bob@a.test");
     done("account rename bob@a.test rob@a.test");
