@@ -1,10 +1,14 @@
-//! Finds the running script that includes another (RFC 6609).
+//! Dependencies between scripts through `include` (RFC 6609).
 
 use std::collections::BTreeMap;
 
+use mailrook_sieve::{Diagnostic, Script};
 use mailrook_types::AccountId;
 
 use crate::{AFTER, BEFORE, SieveError, SieveStore};
+
+/// Missing includes reported for one script; more would not fit a ManageSieve response.
+const MISSING_INCLUDES_MAX: usize = 10;
 
 impl SieveStore {
     /// Returns the name of a script that includes the account's script `name`, and that is active
@@ -39,6 +43,36 @@ impl SieveStore {
         }
         let roots = vec![AFTER.to_owned(), BEFORE.to_owned()];
         self.find_includer(texts, roots, true, name).await
+    }
+
+    /// Warns of missing includes, which are no error on upload (RFC 6609 §3.2). Without an
+    /// account, only global ones are checked.
+    pub(crate) async fn check_includes(
+        &self,
+        account: Option<AccountId>,
+        script: &Script,
+    ) -> Result<Vec<Diagnostic>, SieveError> {
+        let mut missing = script.required_includes().to_vec();
+        missing.retain(|(_, included)| included.global || account.is_some());
+        if missing.iter().any(|(_, included)| included.global) {
+            for stored in self.shared_scripts(None).await? {
+                missing.retain(|(_, included)| !included.global || included.name != stored.name);
+            }
+        }
+        if let Some(account) = account.filter(|_| !missing.is_empty()) {
+            for stored in self.list(account).await?.scripts {
+                missing.retain(|(_, included)| included.global || included.name != stored.name);
+            }
+        }
+        let warnings = missing.into_iter().map(|(line, included)| Diagnostic {
+            line,
+            column: 1,
+            message: format!(
+                "the included script {:?} does not exist; this one fails until it is stored",
+                included.name
+            ),
+        });
+        Ok(warnings.take(MISSING_INCLUDES_MAX).collect())
     }
 
     /// Follows the includes of one location, compiling each script at most once.

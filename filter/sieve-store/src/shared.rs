@@ -70,8 +70,10 @@ impl SieveStore {
             return Err(SieveError::TooLarge(SHARED_SCRIPT_BYTES_MAX as u64));
         }
         let script = self.compile_unrestricted(text).await?;
+        let mut warnings = self.check_includes(None, &script).await?;
+        warnings.extend_from_slice(script.warnings());
         self.write_shared(domain, name, Some(text.to_vec())).await?;
-        Ok(script.warnings().to_vec())
+        Ok(warnings)
     }
 
     /// Deletes a script of a domain, or of the site.

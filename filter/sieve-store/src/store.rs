@@ -55,7 +55,7 @@ pub struct SavedScript {
     pub id: ScriptId,
     /// State numbers before and after.
     pub changed: SieveChanged,
-    /// Warnings of the compiler, and about the targets of redirects.
+    /// Warnings of the compiler, and about the targets of redirects and includes.
     pub warnings: Vec<Diagnostic>,
 }
 
@@ -342,6 +342,7 @@ impl SieveStore {
         let mut warnings = self
             .check_redirects(account, &script, stored, bad_target)
             .await?;
+        warnings.extend(self.check_includes(Some(account), &script).await?);
         warnings.extend_from_slice(script.warnings());
         warnings.sort_by_key(|warning| warning.line);
         Ok(warnings)

@@ -376,6 +376,26 @@ async fn a_target_domain_needs_a_dot_unless_it_is_local_or_routed() {
 }
 
 #[tokio::test]
+async fn a_missing_include_is_a_warning_unless_optional() {
+    let (_, store, ann) = start(SieveConfig::default()).await;
+    let text = br#"require "include"; include :optional "other";
+        include "part";
+        include :global "part";"#;
+    let lines =
+        |warnings: Vec<Diagnostic>| Vec::from_iter(warnings.iter().map(|warning| warning.line));
+    let saved = store.put(ann, "main", text, None).await.unwrap();
+    assert_eq!(lines(saved.warnings), [2, 3]);
+    assert_eq!(
+        lines(store.put_shared(None, BEFORE, text).await.unwrap()),
+        [3]
+    );
+    store.put(ann, "part", b"keep;", None).await.unwrap();
+    assert_eq!(lines(store.check(ann, text).await.unwrap()), [3]);
+    store.put_shared(None, "part", b"keep;").await.unwrap();
+    assert!(store.check(ann, text).await.unwrap().is_empty());
+}
+
+#[tokio::test]
 async fn includers_are_found_from_the_running_scripts() {
     let (_, store, ann) = start(SieveConfig::default()).await;
     for (name, included) in [(BEFORE, "b"), ("b", "c"), ("c", "b"), ("unused", "d")] {

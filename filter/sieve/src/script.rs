@@ -31,6 +31,7 @@ pub struct Script {
     pub(crate) fingerprint: u64,
     pub(crate) warnings: Vec<Diagnostic>,
     pub(crate) includes: Vec<ScriptRef>,
+    pub(crate) required_includes: Vec<(u32, ScriptRef)>,
     pub(crate) redirects: Vec<(u32, String)>,
     pub(crate) needs_body: bool,
     pub(crate) memory_bytes: usize,
@@ -45,6 +46,11 @@ impl Script {
     /// Returns the scripts that `include` commands name. They need not exist until the run.
     pub fn includes(&self) -> &[ScriptRef] {
         &self.includes
+    }
+
+    /// Returns line and script of each `include` without `:optional`.
+    pub fn required_includes(&self) -> &[(u32, ScriptRef)] {
+        &self.required_includes
     }
 
     /// Returns line and address of each `redirect` whose address has no variable, so that a

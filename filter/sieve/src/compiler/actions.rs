@@ -2,6 +2,7 @@
 
 use super::arguments::Arguments;
 use super::comparisons::MatchOptions;
+use super::lints::check_mailbox_encoding;
 use super::strings::check_literals;
 use super::{Compiled, Compiler};
 use crate::address::parse_outgoing;
@@ -62,6 +63,11 @@ impl Compiler<'_> {
         store.create = arguments.has_tag("create");
         if is_fileinto {
             store.mailbox = Some(self.text(arguments, "the mailbox")?);
+            self.warn_unless(
+                arguments.at,
+                store.mailbox.as_slice(),
+                check_mailbox_encoding,
+            );
         }
         Ok(store)
     }

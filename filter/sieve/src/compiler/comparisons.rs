@@ -1,6 +1,7 @@
 //! Tests with a match type: their options, their source of values and their keys.
 
 use super::arguments::Arguments;
+use super::lints::check_regex_escapes;
 use super::strings::check_literals;
 use super::{Compiled, Compiler};
 use crate::address::AddressPart;
@@ -288,6 +289,9 @@ impl Compiler<'_> {
                 .problem("\"i;ascii-numeric\" works only with ':is', ':value' and ':count'"));
         }
         let texts = self.texts(arguments, "the keys")?;
+        if rule.match_type == MatchType::Regex {
+            self.warn_unless(arguments.at, &texts, check_regex_escapes);
+        }
         let Some(mut keys) = texts.iter().map(Text::literal).collect::<Option<Vec<_>>>() else {
             let keys = Keys::Variable(texts);
             return Ok(Matcher { rule, keys });

@@ -26,7 +26,7 @@ impl Compiler<'_> {
     fn require(&mut self, node: &Node) -> Compiled<()> {
         let mut arguments = Arguments::new(node);
         for (at, name) in arguments.strings("the extensions")? {
-            let unknown = || at.problem(format!("the extension {} is not supported", quoted(name)));
+            let unknown = || at.problem(unknown_extension(name));
             let extensions = self.available(name).ok_or_else(unknown);
             let extensions = self.report(extensions).unwrap_or_default();
             self.enable(extensions);
@@ -87,6 +87,9 @@ impl Compiler<'_> {
         required_block(node)?;
         if node.name != "else" {
             return self.test(arguments.test()?);
+        }
+        if node.tests.first().is_some_and(|test| test.name == "if") {
+            return Err(node.at.problem("write 'elsif' instead of 'else if'"));
         }
         arguments.end_without_test()?;
         Ok(Test {
@@ -160,6 +163,11 @@ impl Compiler<'_> {
         };
         if !self.is_unreachable {
             self.script.includes.push(script.clone());
+            if !arguments.has_tag("optional") {
+                self.script
+                    .required_includes
+                    .push((arguments.at.line, script.clone()));
+            }
         }
         Ok(CommandKind::Include {
             script,
@@ -208,6 +216,14 @@ impl Compiler<'_> {
     /// Notes that the script needs more than the header.
     pub(super) fn read_body(&mut self) {
         self.script.needs_body |= !self.is_unreachable;
+    }
+}
+
+fn unknown_extension(name: &[u8]) -> String {
+    match name {
+        b"redirect" | b"keep" | b"discard" | b"stop" | b"header" | b"address" | b"size"
+        | b"exists" => format!("{} is built in; remove it from 'require'", quoted(name)),
+        _ => format!("the extension {} is not supported", quoted(name)),
     }
 }
 

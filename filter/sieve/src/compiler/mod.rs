@@ -9,6 +9,7 @@ mod changes;
 mod comparisons;
 mod conditions;
 mod control;
+mod lints;
 mod strings;
 
 use std::hash::{DefaultHasher, Hasher};

@@ -1,6 +1,7 @@
 //! String arguments: encoded characters (RFC 5228 §2.4.2.4), then variables (RFC 5229 §3).
 
 use super::arguments::Arguments;
+use super::lints::check_utf8;
 use super::{Compiled, Compiler};
 use crate::bytes::{is_identifier, is_word_byte, lossy, quoted};
 use crate::diagnostic::Position;
@@ -66,6 +67,9 @@ impl Compiler<'_> {
     }
 
     pub(super) fn template(&mut self, at: Position, source: &[u8]) -> Compiled<Text> {
+        if let Err(cause) = check_utf8(source) {
+            self.warn(at.problem(cause));
+        }
         let bytes = match self.has("encoded-character") {
             true => decode_characters(source).map_err(|cause| at.problem(cause))?,
             false => source.to_vec(),

@@ -89,8 +89,9 @@ impl<'s> Lexer<'s> {
             Some(_) => {
                 let text = lossy(truncated(self.rest(), 4));
                 let character: String = text.chars().take(1).collect();
+                let hint = character_hint(&character);
                 let character = quoted(character.as_bytes());
-                return Err(start.problem(format!("unexpected character {character}")));
+                return Err(start.problem(format!("unexpected character {character}{hint}")));
             }
         };
         if matches!(&token, Token::String(text) if text.contains(&0)) {
@@ -164,6 +165,9 @@ impl<'s> Lexer<'s> {
             _ => 1,
         };
         self.take(usize::from(unit > 1));
+        if matches!(self.rest().first(), Some(b'b' | b'B')) {
+            return Err(start.problem("the unit of a number is K, M or G, without 'B'"));
+        }
         let number = lossy(digits).parse::<u64>().ok();
         number
             .and_then(|number| number.checked_mul(unit))
@@ -208,6 +212,16 @@ impl<'s> Lexer<'s> {
             }
             text.extend(b"\r\n");
         }
-        Err(start.problem("'text:' has no closing line with a single '.'"))
+        Err(start.problem("'text:' has no closing line with a single '.' and no spaces"))
+    }
+}
+
+/// Remedy for a character that comes from a word processor, a web page or another language.
+fn character_hint(character: &str) -> &'static str {
+    match character {
+        "“" | "”" | "„" | "‘" | "’" | "'" => "; put strings in straight double quotes",
+        "\u{a0}" => "; replace the no-break space with a plain one",
+        "/" => "; a comment starts with '#' or '/*'",
+        _ => "",
     }
 }

@@ -81,6 +81,13 @@ fn invalid_scripts_are_refused() {
         ("keep\nstop;", "is a ';' or ',' missing"),
         ("if true { keep;", "'}' for the '{' of line 1"),
         ("}", "expected a command"),
+        ("if false {} else if true {}", "write 'elsif'"),
+        ("if size :over 5MB {}", "K, M or G"),
+        ("require \"redirect\";", "built in"),
+        ("fileinto “a”;", "straight double quotes"),
+        ("\u{a0}keep;", "no-break space"),
+        ("// a", "a comment starts"),
+        ("reject text:\na\n. \n;", "no spaces"),
         ("/* a", "no closing"),
         ("reject \"a\\", "no closing"),
         ("reject text:\na", "no closing"),
@@ -183,6 +190,30 @@ fn disabled_extension_cannot_be_reached_by_another_name() {
         summary(&outcome_with(&guarded.unwrap(), MESSAGE, |_| {})),
         "keep"
     );
+}
+
+#[test]
+fn latin1_is_a_warning_in_strings_but_not_in_comments() {
+    let source = b"# B\xfcro\nif header \"subject\" \"B\xfcro\" {}";
+    let script = compile(source, &CompileOptions::default()).unwrap();
+    assert_eq!(
+        Vec::from_iter(script.warnings().iter().map(|warning| warning.line)),
+        [2]
+    );
+}
+
+#[test]
+fn modified_utf7_and_perl_digit_classes_are_warnings() {
+    for (source, count) in [
+        (r#"fileinto "B&APw-ro";"#, 1),
+        (r#"fileinto "R&-D";"#, 1),
+        (r#"fileinto "R&D-Team"; fileinto "Büro";"#, 0),
+        (r#"if header :regex "a" "\\d+" {}"#, 1),
+        (r#"if header :regex "a" "\\\\d" {}"#, 0),
+        (r#"if header :is "a" "\\d${hex:fc}" {}"#, 0),
+    ] {
+        assert_eq!(script(source).warnings().len(), count, "{source}");
+    }
 }
 
 #[test]
