@@ -71,8 +71,9 @@ impl SieveTransfer<'_> {
     ) -> Result<(), CliError> {
         let is_partial =
             !self.restore.selection.is_everything() || self.restore.into_folder.is_some();
+        let past_names = Vec::from_iter(past.sieve.scripts.iter().map(|info| info.name.as_str()));
         for info in &past.sieve.scripts {
-            let Some(name) = restored_name(&info.name, &hex(info.digest), live) else {
+            let Some(name) = restored_name(&info.name, &hex(info.digest), live, &past_names) else {
                 continue;
             };
             let mut what = format!("Sieve script {:?}", info.name);
@@ -206,15 +207,27 @@ pub(super) fn restore_domain_scripts(
 
 /// Returns the name under which a script from the backup is added, or `None` if the account has
 /// it. The suffix depends only on the text, so a repeated restore adds nothing.
-fn restored_name(name: &str, digest: &str, live: &[SieveScriptInfo]) -> Option<String> {
-    if live.iter().any(|script| script.digest == digest) {
+fn restored_name(
+    name: &str,
+    digest: &str,
+    live: &[SieveScriptInfo],
+    past_names: &[&str],
+) -> Option<String> {
+    let stem: String = name.chars().take(NAME_CHARS_MAX).collect();
+    let suffixed = format!("{stem}-restored-{digest:.8}");
+    // The same text under a new name is a rename. Under another name of the backup, it is a
+    // different script, which an `include` of this one would not find.
+    let is_same = |now: &str| now == name || now == suffixed || !past_names.contains(&now);
+    if live
+        .iter()
+        .any(|script| script.digest == digest && is_same(&script.name))
+    {
         return None;
     }
     if live.iter().all(|script| script.name != name) {
         return Some(name.to_owned());
     }
-    let stem: String = name.chars().take(NAME_CHARS_MAX).collect();
-    Some(format!("{stem}-restored-{digest:.8}"))
+    Some(suffixed)
 }
 
 fn hex(digest: [u8; 32]) -> String {
@@ -233,7 +246,9 @@ mod tests {
             bytes: 5,
             digest: "aaaaaaaaaa".to_owned(),
         }];
-        let name = |name, digest| restored_name(name, digest, &live);
+        let name = |name, digest| restored_name(name, digest, &live, &[name]);
+        let twin = restored_name("twin", "aaaaaaaaaa", &live, &["rules", "twin"]);
+        assert_eq!(twin.unwrap(), "twin");
         assert_eq!(name("rules", "aaaaaaaaaa"), None);
         assert_eq!(name("renamed", "aaaaaaaaaa"), None);
         assert_eq!(name("other", "bbbbbbbbbb").unwrap(), "other");
