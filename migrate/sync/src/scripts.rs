@@ -79,7 +79,7 @@ impl Pass<'_> {
         let mut copied = Vec::new();
         for (name, text) in &there.texts {
             let rename = |source: &[u8]| {
-                let name = names.get(source).cloned();
+                let name = find_folder(&names, source).cloned();
                 let name = name.unwrap_or_else(|| plan.local_name(source, NameEncoding::Utf8));
                 Some(name.as_str().as_bytes().to_vec())
             };
@@ -224,4 +224,24 @@ fn active_name(sieve: &AccountSieve) -> Option<String> {
         .iter()
         .find(|info| Some(info.id) == sieve.active);
     active.map(|info| info.name.clone())
+}
+
+/// Looks up a folder by its name in a script. That is UTF-8, or modified UTF-7 in Cyrus without
+/// `sieve_utf8fileinto`.
+fn find_folder<'a, T>(folders: &'a BTreeMap<Vec<u8>, T>, name: &[u8]) -> Option<&'a T> {
+    folders
+        .get(name)
+        .or_else(|| folders.get(readable(name).as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn script_folders_are_found_in_utf8_before_modified_utf7() {
+        let folders = BTreeMap::from(["Büro", "R&D", "R&-D"].map(|name| (name.into(), name)));
+        assert_eq!(find_folder(&folders, b"B&APw-ro"), Some(&"Büro"));
+        assert_eq!(find_folder(&folders, b"R&-D"), Some(&"R&-D"));
+    }
 }
