@@ -48,11 +48,11 @@ fn parse(bytes: &[u8]) -> Result<Vec<MigrationAccount>, String> {
         line.is_empty() || line.starts_with('#') || line.starts_with("sep=")
     };
     let mut lines = (1..).zip(text.lines()).filter(|(_, line)| !is_filler(line));
-    let first = lines.clone().next().map_or("", |(_, line)| line);
-    let header = Columns::find(first);
-    if header.is_some() {
-        lines.next();
-    }
+    // Titles may precede the header row, as for `account import`.
+    let mut leading = lines.clone().take_while(|(_, line)| !line.contains('@'));
+    let header_at = leading.position(|(_, line)| Columns::find(line).is_some());
+    let header_row = header_at.and_then(|at| lines.nth(at)).map(|(_, line)| line);
+    let header = header_row.and_then(Columns::find);
     let columns = header.unwrap_or(Columns {
         address: 0,
         login: None,
@@ -63,7 +63,7 @@ fn parse(bytes: &[u8]) -> Result<Vec<MigrationAccount>, String> {
     let mut positions = HashMap::new();
     for (number, line) in lines {
         // An address has no separator, so the first one in the line is the right one.
-        let model = if columns.width.is_some() { first } else { line };
+        let model = header_row.unwrap_or(line);
         match columns.account(&cells(line, model)) {
             Ok(account) => match positions.get(&account.user.to_lowercase()) {
                 None => {
@@ -117,7 +117,7 @@ impl Columns {
             let mut titles = titles.split(' ');
             titles.find_map(|title| names.iter().position(|name| name == title))
         };
-        let address = position(ADDRESS_TITLES).filter(|_| !line.contains('@'))?;
+        let address = position(ADDRESS_TITLES)?;
         Some(Columns {
             address,
             login: position(LOGIN_TITLES).filter(|login| *login != address),
@@ -189,6 +189,8 @@ mod tests {
         );
         let sheet = "\u{feff}sep=;\nName;E-Mail;Login;Password\nJö;a@x.org;jo;pä,ss\n;;;\n";
         assert_eq!(parsed(sheet.as_bytes()), ["a@x.org/jo/pä,ss"]);
+        let titled = b"Staff, first wave;\n;\naddress;password\na@x.org;pw\n";
+        assert_eq!(parsed(titled), ["a@x.org//pw"]);
         let utf16: Vec<u8> = sheet.encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(parsed(&utf16), ["a@x.org/jo/pä,ss"]);
     }

@@ -63,7 +63,7 @@ impl Report {
         self.migrations = by_user.collect();
     }
 
-    /// Prints the report, and fails if the command failed for any account.
+    /// Prints the report, and fails if the command failed for any account, or applied to none.
     pub(super) fn print(&self, context: &Context) -> Result<(), CliError> {
         let migrations: Vec<_> = self.migrations.values().cloned().collect();
         let value = json!({"accounts": self.outcomes, "migrations": migrations});
@@ -79,7 +79,14 @@ impl Report {
             };
             table + &self.outcomes.iter().filter_map(refusal).collect::<String>()
         });
+        self.result()
+    }
+
+    fn result(&self) -> Result<(), CliError> {
         match self.failed_accounts() {
+            0 if self.outcomes.iter().all(|outcome| outcome.skipped) => {
+                Err(CliError::Refused("every account was skipped".to_owned()))
+            }
             0 => Ok(()),
             failed => Err(CliError::Refused(format!(
                 "failed for {failed} of {}",
@@ -190,6 +197,21 @@ mod tests {
         ] {
             assert_eq!(report(action, reached).failed_accounts(), failed);
         }
+    }
+
+    #[test]
+    fn command_that_skips_every_account_fails() {
+        let mut report = report(None, Some(migration("a")));
+        report.allows_skipping = true;
+        report.outcomes.push(MigrationOutcome {
+            user: migration("b").user,
+            error: Some("the account lives here".to_owned()),
+            skipped: true,
+            preview: None,
+        });
+        assert!(report.result().is_ok());
+        report.outcomes.remove(0);
+        assert!(report.result().is_err());
     }
 
     #[test]
