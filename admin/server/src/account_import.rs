@@ -156,7 +156,10 @@ impl RequestHandler {
         }
         let backend = record.home.external().map(|home| &home.backend);
         if account.backend.is_some() && account.backend.as_ref() != backend {
-            plan.note("keeps its present home");
+            plan.note(match backend {
+                Some(_) => "keeps its present back end",
+                None => "stays here: unless it has been migrated, run `mailrook backend assign`",
+            });
         }
         Ok(plan)
     }

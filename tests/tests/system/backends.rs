@@ -101,7 +101,7 @@ fn dovecot_serves_its_users_through_the_proxy() {
     ok(&node, &add);
     let (status, text) = run(&node, "backend check old");
     assert!(
-        status == 1 && text.contains("3 of 4 checks failed"),
+        status == 1 && text.contains("3 of 4 checks failed") && text.contains("--ca-file"),
         "{text}"
     );
     ok(

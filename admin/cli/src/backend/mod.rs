@@ -298,10 +298,18 @@ fn check(request: &AdminRequest, context: &Context) -> Result<(), CliError> {
         let empty = "Nothing was checked: the primary of a backup MX is not probed.";
         table(&["SERVICE", "ADDRESS", "RESULT"], &rows, empty)
     });
-    match probes.iter().filter(|probe| probe.error.is_some()).count() {
+    let errors = || probes.iter().filter_map(|probe| probe.error.as_deref());
+    let hint = match errors().any(|error| error.contains("invalid peer certificate")) {
+        true => {
+            "; `backend set` takes a self-signed certificate with --ca-file, and a certificate's \
+             name with --tls-name"
+        }
+        false => "",
+    };
+    match errors().count() {
         0 => Ok(()),
         failed => Err(CliError::Refused(format!(
-            "{failed} of {} checks failed",
+            "{failed} of {} checks failed{hint}",
             probes.len()
         ))),
     }

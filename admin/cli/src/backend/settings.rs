@@ -163,7 +163,8 @@ impl Settings {
 fn google_login(path: &Path) -> Result<BackendLogin, CliError> {
     let text = read_file(path)?;
     let text = text.trim_start_matches('\u{feff}');
-    let key: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
+    let key: serde_json::Value = serde_json::from_str(text)
+        .map_err(|error| CliError::Refused(format!("{} is not JSON: {error}", path.display())))?;
     let field = |name: &str| {
         key[name].as_str().map(str::to_owned).ok_or_else(|| {
             CliError::Refused(format!(
@@ -243,6 +244,14 @@ impl Service {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn google_key_with_a_syntax_error_names_the_line() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "{\"token_uri\": \"x\",\n}").unwrap();
+        let result = google_login(file.path());
+        assert!(matches!(result, Err(CliError::Refused(text)) if text.contains("line 2")));
+    }
 
     #[test]
     fn a_server_uses_tls_unless_plaintext_is_named() {

@@ -140,3 +140,18 @@ async fn an_import_reports_taking_an_address_over_from_a_back_end() {
     assert_eq!(outcomes[0]["notes"], json!([note]), "{reply}");
     assert_eq!(outcomes[1]["notes"], json!([]));
 }
+
+#[tokio::test]
+async fn an_import_reports_an_account_that_stays_here() {
+    let server = start();
+    server.ask(add(json!({"imap": imap("old.test")}))).await;
+    let domain = json!({"command": "domain-add", "domain": "a.test", "without_keys": true});
+    server.ask(domain).await;
+    let import = |backend: Option<&str>| {
+        let accounts = json!([{"address": "u@a.test", "backend": backend}]);
+        json!({"command": "account-import", "accounts": accounts, "dry_run": false})
+    };
+    server.ask(import(None)).await;
+    let reply = server.ask(import(Some("old"))).await.to_string();
+    assert!(reply.contains("mailrook backend assign"), "{reply}");
+}
