@@ -346,6 +346,7 @@ fn export_then_import_changes_nothing() {
     } else {
         1
     };
+    let grantee = node.add_account("grantee").unwrap();
     for seed in 0..seeds {
         let original = node.add_account(&format!("original{seed}")).unwrap();
         // Its INBOX then has both stored and derived UIDLs.
@@ -363,7 +364,7 @@ fn export_then_import_changes_nothing() {
             "RENAME Sent Postausgang",
             "UNSUBSCRIBE Trash",
             "SUBSCRIBE missing",
-            "SETACL Trash anyone lr",
+            &format!("SETACL Trash {} lr", grantee.user),
         ] {
             imap.ok(command).unwrap();
         }
@@ -384,7 +385,7 @@ fn export_then_import_changes_nothing() {
                 .unwrap()
                 .lines()
                 .concat()
-                .contains("anyone");
+                .contains(&grantee.user);
             (
                 folders(&mut imap),
                 lists,
