@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mailrook_imap_client::ListEntry;
 use mailrook_migrate_mailbox::{FolderList, NameEncoding};
 use mailrook_types::MailboxName;
 
@@ -57,14 +58,15 @@ impl Pass<'_> {
             .filter_map(|link| Some((&link.source, link.name.as_ref()?)))
             .collect();
         let mut subscriptions = BTreeMap::new();
-        for entry in entries {
+        // RFC 3501 §6.3.9: `\Noselect` marks the unsubscribed parent of a subscribed folder.
+        for entry in entries.into_iter().filter(ListEntry::is_selectable) {
             if !plan.is_personal(&entry.name) {
                 let reason =
                     "the subscription is not copied: the folder is another user's or public";
                 self.report.note(folder_item(&entry.name), reason);
             } else if let Some(name) = names.get(&entry.name) {
                 subscriptions.insert(entry.name, (*name).clone());
-            } else if entry.is_selectable() && !plan.skipped.contains(&entry.name) {
+            } else if !plan.skipped.contains(&entry.name) {
                 let name = plan.local_name(&entry.name, NameEncoding::ModifiedUtf7);
                 subscriptions.insert(entry.name, name);
             }
