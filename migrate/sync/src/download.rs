@@ -19,6 +19,11 @@ use crate::{
 /// Age at which a batch is passed on even if it is not full, so that a slow copy makes progress.
 const BATCH_AGE_MAX: Duration = Duration::from_secs(2);
 
+/// Courier's substitute for a message whose file it cannot open. The FETCH still succeeds.
+const COURIER_PLACEHOLDER: &[u8] = b"From: System Administrator <root@localhost>\r\n\
+    Subject: message unavailable\r\n\r\n\
+    This message is no longer available on the server.\r\n";
+
 /// Downloaded messages, each with a body, and failures with their reasons.
 #[derive(Default)]
 pub(crate) struct Batch {
@@ -136,7 +141,7 @@ impl Download<'_> {
             self.todo.remove(message.uid);
             let reason = format!("it is larger than {} MiB", RESPONSE_BYTES_MAX >> 20);
             self.batch.failures.push((message.uid, reason));
-        } else if size > 0 {
+        } else if size > 0 && message.body.as_deref() != Some(COURIER_PLACEHOLDER) {
             self.todo.remove(message.uid);
             self.batch.messages.push(message);
             self.bytes += size;

@@ -94,11 +94,7 @@ impl Pass<'_> {
         depth: Depth,
         gmail: &mut GmailIndex,
     ) -> Result<(), SyncError> {
-        let folders = self.mail.folders().await?.folders;
-        let local: BTreeMap<_, _> = folders
-            .into_iter()
-            .map(|folder| (folder.name.clone(), folder))
-            .collect();
+        let local = self.folders_by_name().await?;
         self.check_for_mail(plan, statuses, &local)?;
         self.count(plan, statuses, &local);
 
@@ -143,7 +139,17 @@ impl Pass<'_> {
                 }
             }
         }
+        // The first count includes messages that the copies have replaced.
+        if self.report.copied > 0 {
+            let local = self.folders_by_name().await?;
+            self.count(plan, statuses, &local);
+        }
         self.remove_deleted_folders(plan).await
+    }
+
+    async fn folders_by_name(&mut self) -> Result<BTreeMap<MailboxName, Folder>, SyncError> {
+        let folders = self.mail.folders().await?.folders.into_iter();
+        Ok(folders.map(|it| (it.name.clone(), it)).collect())
     }
 
     /// Refuses an account that looks newly created, as it does when its disk is not mounted.

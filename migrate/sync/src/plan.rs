@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use mailrook_imap_client::{FetchedMessage, ListEntry, Namespace, Namespaces};
+use mailrook_imap_client::{ClientError, FetchedMessage, ListEntry, Namespace, Namespaces};
 use mailrook_imap_proto::utf7;
 use mailrook_migrate_mailbox::{
     ForeignFolder, NameEncoding, foreign_name, map_folders, split_name,
@@ -22,6 +22,8 @@ pub(crate) struct Plan {
     /// Folders to copy: those with a special use first, and Gmail's All Mail last.
     pub folders: Vec<PlannedFolder>,
     pub is_gmail: bool,
+    /// True if a folder other than INBOX holds either messages or folders, as with mbox.
+    pub forbids_inferiors: bool,
     /// Listed names that are not copied.
     pub skipped: HashSet<Vec<u8>>,
     namespaces: Namespaces,
@@ -51,6 +53,7 @@ impl Plan {
         let mut plan = Plan {
             folders: Vec::new(),
             is_gmail: client.is_gmail(),
+            forbids_inferiors: false,
             skipped: HashSet::new(),
             namespaces,
             labels: HashSet::new(),
@@ -70,6 +73,10 @@ impl Plan {
             plan.skipped.insert(entry.name.clone());
             false
         });
+        drop_deleted_parents(remote, &mut entries, report).await?;
+        plan.forbids_inferiors = entries.len() > 1
+            && (entries.iter())
+                .all(|entry| entry.name == b"INBOX" || entry.has_attribute("\\Noinferiors"));
         plan.map(&entries, report);
         if !plan.folders.iter().any(|folder| folder.name.is_inbox()) {
             return Err(SyncError::Refused(
@@ -242,4 +249,38 @@ pub(crate) fn readable(source: &[u8]) -> String {
 
 pub(crate) fn folder_item(source: &[u8]) -> SyncItem {
     SyncItem::Folder(readable(source))
+}
+
+/// Removes the parents that Dovecot still lists as selectable after a DELETE, against RFC 9051
+/// §6.3.5. Any other error may hide mail, so such a folder stays and fails when it is opened.
+async fn drop_deleted_parents(
+    remote: &mut Remote,
+    entries: &mut Vec<ListEntry>,
+    report: &mut SyncReport,
+) -> Result<(), SyncError> {
+    let parents: Vec<_> = (entries.iter())
+        .filter(|entry| entry.has_attribute("\\HasChildren") && entry.name != b"INBOX")
+        .map(|entry| &entry.name[..])
+        .collect();
+    if parents.is_empty() {
+        return Ok(());
+    }
+    let statuses = match imap!(remote, client => client.statuses(&parents)) {
+        Ok(statuses) => statuses,
+        Err(fault) => return fault.into_reason().map(drop),
+    };
+    let mut deleted = HashSet::new();
+    for (name, status) in parents.iter().zip(statuses) {
+        if let Err(ClientError::Refused { text, .. }) = status
+            && text.starts_with("Mailbox doesn't exist")
+        {
+            report.note(
+                folder_item(name),
+                "it is listed, but only its subfolders exist",
+            );
+            deleted.insert(name.to_vec());
+        }
+    }
+    entries.retain(|entry| !deleted.contains(&entry.name));
+    Ok(())
 }

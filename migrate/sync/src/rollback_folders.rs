@@ -47,7 +47,7 @@ impl Pass<'_> {
             }
         }
         for folder in &folders {
-            let result = self.put_in_place(plan, folder, &stuck).await;
+            let result = self.put_in_place(plan, folder, &folders, &stuck).await;
             self.settle(SyncItem::Folder(folder.name.to_string()), result)?;
         }
         self.save().await
@@ -102,13 +102,17 @@ impl Pass<'_> {
         &mut self,
         plan: &Plan,
         folder: &Folder,
+        folders: &[Folder],
         stuck: &[Vec<u8>],
     ) -> Result<(), Fault> {
         let links = &self.checkpoint.links;
         let at = links
             .iter()
             .position(|link| link.mailbox == Some(folder.id));
-        let is_unused = folder.messages == 0 && self.checkpoint.placeholders.contains(&folder.id);
+        let is_directory =
+            plan.forbids_inferiors && folders.iter().any(|it| it.name.is_below(&folder.name));
+        let is_unused = folder.messages == 0
+            && (is_directory || self.checkpoint.placeholders.contains(&folder.id));
         if at.map_or(is_unused, |at| links[at].name.is_some()) {
             return Ok(());
         }
@@ -125,7 +129,18 @@ impl Pass<'_> {
                 "its name is taken on the old server by a folder that could not be renamed";
             return Err(Fault::Item(reason.to_owned()));
         }
-        while self.checkpoint.position(&source).is_some() || plan.skipped.contains(&source) {
+        // With mbox, no folder can be below or above another one (RFC 9051 §7.3.1).
+        let leaves = || {
+            let sources = links.iter().map(|link| &link.source[..]);
+            sources.filter(|source| plan.forbids_inferiors && *source != b"INBOX")
+        };
+        while let Some(leaf) = leaves().find(|leaf| plan.is_below(&source, leaf)) {
+            source[leaf.len()] = b'_';
+        }
+        while self.checkpoint.position(&source).is_some()
+            || plan.skipped.contains(&source)
+            || leaves().any(|leaf| plan.is_below(leaf, &source))
+        {
             source.push(b'_');
         }
         let exists = self.exists(&source).await?;

@@ -1,6 +1,6 @@
 //! An old server that answers wrongly, incompletely, or not at all.
 
-use std::{fs, path::Path};
+use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
 use mailrook_imap_client::StoreMode;
 use mailrook_migrate_mailbox::Grantee;
@@ -31,6 +31,25 @@ fn edit(rig: &Rig, edit: impl Fn(&str) -> Option<String> + Send + 'static) {
 
 fn is_list_of(line: &str, folder: &str) -> bool {
     line.starts_with("* LIST") && line.trim_end().ends_with(&format!(" {folder}"))
+}
+
+#[tokio::test]
+async fn deleted_parent_that_is_listed_as_selectable_blocks_no_cutover() {
+    let server = Server::dovecot(1).unwrap();
+    let (rig, mut worker) = synced(&server).await;
+    let mut client = rig.old_client().await;
+    client.create(b"A/a", None).await.unwrap();
+    append(&mut client, "A/a", [7]).await;
+    client.delete(b"A").await.unwrap();
+    for (refusal, is_deleted) in [("System I/O error", false), ("Mailbox doesn't exist", true)] {
+        edit(&rig, move |line| match is_list_of(line, "A") {
+            true => Some("* LIST (\\HasChildren) \"/\" A\r\n".to_owned()),
+            false => Some(line.replace("Mailbox doesn't exist", refusal)),
+        });
+        let report = worker.final_delta().await.unwrap();
+        assert_eq!(report.is_complete(), is_deleted, "{report:?}");
+    }
+    rig.assert_mirrored().await;
 }
 
 #[tokio::test]
@@ -325,4 +344,55 @@ async fn rebuilt_shard_is_matched_by_name_and_content() {
     assert_eq!(contents(&rig.here().await), contents(&expected));
     complete(worker.sync_back().await);
     assert_eq!(contents(&rig.there().await), contents(&expected));
+}
+
+#[tokio::test]
+async fn file_that_courier_cannot_open_is_a_failure() {
+    let server = Server::courier(1).unwrap();
+    let mut rig = Rig::imap_only(&server, 0).await;
+    append(&mut rig.old_client().await, "INBOX", [1]).await;
+    let file = server.maildir(&server.accounts()[0]).join("cur/2.x:2,");
+    fs::write(&file, "Subject: 2\n\nmessage 2\n").unwrap();
+    let set_mode = |mode| fs::set_permissions(&file, fs::Permissions::from_mode(mode)).unwrap();
+    set_mode(0o600);
+    let report = rig.worker().sync().await.unwrap();
+    assert_eq!((report.copied, report.failed), (1, 1), "{report:?}");
+
+    set_mode(0o644);
+    assert_eq!(complete(rig.worker().sync().await).copied, 1);
+    rig.assert_mirrored().await;
+}
+
+#[tokio::test]
+async fn rollback_to_mbox_returns_nested_folders() {
+    let mut options = OldServerOptions::new(Software::Dovecot, 1);
+    options.more = "mail_location = mbox:~/mail\n".to_owned();
+    let server = Server::start(options).unwrap();
+    let (rig, mut worker) = synced(&server).await;
+    let mut client = rig.old_client().await;
+    client.create(b"Old/x", None).await.unwrap();
+    complete(worker.final_delta().await);
+    worker.release().await.unwrap();
+    create_here(&rig, "New/x", &[7]).await;
+    create_here(&rig, "A/x", &[8]).await;
+    create_here(&rig, "A/x/y", &[9]).await;
+    rig.append_here("Old", 10).await.unwrap();
+
+    complete(worker.sync_back().await);
+    let there = rig.there().await;
+    let names: Vec<_> = contents(&there).into_keys().collect();
+    assert_eq!(names, ["A", "A_x", "A_x_y", "B", "INBOX", "New/x", "Old_"]);
+}
+
+#[tokio::test]
+async fn progress_omits_replaced_messages() {
+    let server = Server::dovecot(1).unwrap();
+    let (rig, mut worker) = synced(&server).await;
+    let mut client = rig.old_client().await;
+    client.delete(b"A").await.unwrap();
+    client.create(b"A", None).await.unwrap();
+    append(&mut client, "A", 7..=9).await;
+    complete(worker.sync().await);
+    let progress = rig.options.progress.get();
+    assert_eq!((progress.messages_done, progress.messages_total), (7, 7));
 }
