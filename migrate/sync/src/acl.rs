@@ -12,9 +12,6 @@ use crate::{
     remote::imap,
 };
 
-/// Prefix of a user's name in Courier's ACLs.
-const COURIER_USER: &str = "user=";
-
 /// Users of the old server, as far as they have been looked up in the directory.
 struct Users {
     owner: Address,
@@ -176,7 +173,6 @@ impl Pass<'_> {
         name: &str,
         users: &mut Users,
     ) -> Result<Option<Address>, Fault> {
-        let name = name.strip_prefix(COURIER_USER).unwrap_or(name);
         if let Some(address) = users.addresses.get(name) {
             return Ok(address.clone());
         }
@@ -200,8 +196,6 @@ impl Pass<'_> {
         owner: &Address,
     ) -> Result<(), Fault> {
         let here = self.mail.acl(folder).await?;
-        let is_courier = self.remote.client().await?.has_capability("ACL2=UNION");
-        let prefix = if is_courier { COURIER_USER } else { "" };
         let link = &self.checkpoint.links[at];
         let (source, before) = (link.source.clone(), link.acl.clone().unwrap_or_default());
         let mut changes = Vec::new();
@@ -222,9 +216,9 @@ impl Pass<'_> {
                 (None, Grantee::User(address))
                     if !self.login.contains('@') && address.domain == owner.domain =>
                 {
-                    format!("{prefix}{}", address.local)
+                    address.local.to_string()
                 }
-                (None, Grantee::User(address)) => format!("{prefix}{address}"),
+                (None, Grantee::User(address)) => address.to_string(),
                 (None, Grantee::Anyone) => grantee.to_string(),
             };
             changes.push(SharedRights {

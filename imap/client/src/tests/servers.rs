@@ -55,7 +55,8 @@ async fn append(client: &mut ImapClient, body: &[u8]) {
 }
 
 /// Uses every IMAP command, then kills the server and finds the mail again over implicit TLS.
-async fn reads_and_writes(server: &mut OldServer, login: &Login, prefix: &str, other: &str) {
+async fn reads_and_writes(server: &mut OldServer, login: &Login, prefix: &str) {
+    let other = "user2@example.test";
     let mut client = imap(server, login).await.unwrap();
     assert_eq!(
         client.namespaces().await.unwrap().personal[0].prefix,
@@ -189,14 +190,14 @@ async fn last_uidl(server: &OldServer, login: &Login) -> String {
     last.uidl
 }
 
-async fn manages_scripts(server: &OldServer, login: &Login) {
+async fn manages_scripts(server: &OldServer, login: &Login, name: &str) {
     let endpoint = endpoint(
         server.ports().managesieve,
         Security::StartTls(trust(server)),
     );
     let mut client = SieveClient::connect(&endpoint).await.unwrap();
     client.login(login).await.unwrap();
-    let (name, script) = ("Büro 1", "# ü {3}\r\nkeep;\r\n".as_bytes());
+    let script = "# ü {3}\r\nkeep;\r\n".as_bytes();
     client.put(name, script).await.unwrap();
     let invalid = client.put("bad", b"nonsense;\r\nmore;\r\n").await;
     assert!(
@@ -219,10 +220,10 @@ async fn manages_scripts(server: &OldServer, login: &Login) {
 #[tokio::test]
 async fn dovecot_is_read_and_written_by_a_master_user() {
     let (mut server, login) = (OldServer::dovecot(2).unwrap(), master(MasterForm::Plain));
-    reads_and_writes(&mut server, &login, "", "user2@example.test").await;
+    reads_and_writes(&mut server, &login, "").await;
     let login = master(MasterForm::Separator('*'));
     assert!(last_uidl(&server, &login).await.starts_with("00000004"));
-    manages_scripts(&server, &login).await;
+    manages_scripts(&server, &login, "Büro 1").await;
     let wrong = imap(&server, &Login::password(USER, "wrong")).await;
     assert!(matches!(wrong, Err(ClientError::LoginRefused(_))));
 }
@@ -230,9 +231,10 @@ async fn dovecot_is_read_and_written_by_a_master_user() {
 #[tokio::test]
 async fn cyrus_is_read_and_written_by_an_administrator() {
     let (mut server, login) = (OldServer::cyrus(2).unwrap(), master(MasterForm::Plain));
-    reads_and_writes(&mut server, &login, "INBOX.", "user2@example.test").await;
+    reads_and_writes(&mut server, &login, "INBOX.").await;
     assert!(last_uidl(&server, &login).await.ends_with(".4"));
-    manages_scripts(&server, &login).await;
+    // Cyrus 3.6 stores a non-ASCII name as an RFC 2047 encoded word, and then does not find it.
+    manages_scripts(&server, &login, "Office 1").await;
     let wrong = imap(&server, &Login::password(USER, "wrong")).await;
     assert!(matches!(wrong, Err(ClientError::LoginRefused(_))));
 }
@@ -240,7 +242,7 @@ async fn cyrus_is_read_and_written_by_an_administrator() {
 #[tokio::test]
 async fn courier_is_read_and_written_by_the_user() {
     let mut server = OldServer::courier(2).unwrap();
-    reads_and_writes(&mut server, &own(), "INBOX.", "user=user2@example.test").await;
+    reads_and_writes(&mut server, &own(), "INBOX.").await;
     assert!(last_uidl(&server, &own()).await.starts_with("UID"));
 
     let body = b"Subject: nul\r\n\r\na\0b\r\n";

@@ -65,10 +65,14 @@ impl World {
             tokio::join!(user, self.interrupted(|worker| worker.sync().boxed(), 60));
             self.last = last;
         }
+        let mut steps = 150;
         while !self
-            .interrupted(|worker| worker.final_delta().boxed(), 150)
+            .interrupted(|worker| worker.final_delta().boxed(), steps)
             .await
-        {}
+        {
+            steps += 30;
+            assert!(steps < 3_000, "{:?}", self.rig.worker().final_delta().await);
+        }
         self.rig.assert_mirrored().await;
         self.rig.worker().release().await.unwrap();
         self.ledger = bodies(&self.rig.here().await).into_iter().collect();
@@ -145,12 +149,8 @@ impl World {
 
     async fn deliver_there(&mut self) {
         let mut client = self.rig.old_client().await;
-        let entries = client.list().await.unwrap().into_iter();
-        let names =
-            entries.filter(|entry| entry.is_selectable() && !entry.name.starts_with(b"Mailrook"));
-        let names: BTreeSet<_> = names
-            .map(|entry| String::from_utf8(entry.name).unwrap())
-            .collect();
+        let names = self.rig.there().await.into_keys();
+        let names: Vec<_> = names.filter(|name| !name.starts_with("Mailrook")).collect();
         for _ in 0..2 {
             self.last += 1;
             append(

@@ -230,7 +230,16 @@ impl Rig {
             if !entry.is_selectable() {
                 continue;
             }
-            let selected = client.examine(&entry.name).await.unwrap();
+            let selected = match client.examine(&entry.name).await {
+                // Dovecot may list a deleted parent as selectable.
+                Err(error)
+                    if entry.has_attribute("\\HasChildren")
+                        && error.to_string().contains("doesn't exist") =>
+                {
+                    continue;
+                }
+                selected => selected.unwrap(),
+            };
             let mut messages = BTreeMap::new();
             if selected.messages > 0 {
                 for fetched in client

@@ -17,11 +17,12 @@ use crate::{OldServer, RateLimit, SyncError, forget};
 
 const SCRIPT: &str = "require \"fileinto\";\r\nfileinto \"FOLDER\";\r\n";
 
+const COLLEAGUE: &str = "user2@example.test";
+
 /// Names on one server.
 struct Names {
     prefix: &'static str,
     delimiter: &'static str,
-    colleague: &'static str,
 }
 
 impl Names {
@@ -35,7 +36,6 @@ async fn dovecot_account_moves_in_and_back() {
     let names = Names {
         prefix: "",
         delimiter: "/",
-        colleague: "user2@example.test",
     };
     round_trip(&Server::dovecot(2).unwrap(), &names).await;
 }
@@ -45,7 +45,6 @@ async fn cyrus_account_moves_in_and_back() {
     let names = Names {
         prefix: "INBOX.",
         delimiter: ".",
-        colleague: "user2@example.test",
     };
     round_trip(&Server::cyrus(2).unwrap(), &names).await;
 }
@@ -55,7 +54,6 @@ async fn courier_account_moves_in_and_back() {
     let names = Names {
         prefix: "INBOX.",
         delimiter: ".",
-        colleague: "user=user2@example.test",
     };
     round_trip(&Server::courier(2).unwrap(), &names).await;
 }
@@ -101,7 +99,7 @@ async fn round_trip(server: &Server, names: &Names) {
     assert!(!subscribed.contains(&names.of("Gesendet").into_bytes()));
     for (folder, rights) in [("Old", None), ("Lists", Some("lr"))] {
         let acl = client.acl(names.of(folder).as_bytes()).await.unwrap();
-        let entry = acl.iter().find(|entry| entry.identifier == names.colleague);
+        let entry = acl.iter().find(|entry| entry.identifier == COLLEAGUE);
         assert_eq!(entry.map(|entry| entry.rights.as_str()), rights);
     }
     if let Some(mut sieve) = rig.direct.managesieve().await.unwrap() {
@@ -146,7 +144,7 @@ async fn move_in(rig: &mut Rig, names: &Names) {
         .await
         .unwrap();
     client
-        .set_acl(names.of("Lists").as_bytes(), names.colleague, "lrs")
+        .set_acl(names.of("Lists").as_bytes(), COLLEAGUE, "lrs")
         .await
         .unwrap();
     let mut sieve = rig.direct.managesieve().await.unwrap();
@@ -224,7 +222,7 @@ async fn move_in(rig: &mut Rig, names: &Names) {
     );
     let subscriptions = mail.folders().await.unwrap().subscriptions;
     assert!(subscriptions.contains(&name("Lists/Rust")) && !subscriptions.contains(&name("Lists")));
-    let colleague = Grantee::User(Address::parse("user2@example.test").unwrap());
+    let colleague = Grantee::User(Address::parse(COLLEAGUE).unwrap());
     assert_eq!(
         mail.acl(&rig.folder("Lists").await).await.unwrap(),
         [(colleague, Rights::parse("lrs").unwrap())]
