@@ -174,6 +174,16 @@ impl OldServer {
         self.path("etc/ca.pem")
     }
 
+    /// Dovecot's configuration file, for `doveadm -c`.
+    pub fn dovecot_conf(&self) -> PathBuf {
+        self.path("etc/dovecot.conf")
+    }
+
+    /// Its processes.
+    pub fn processes(&self) -> ProcessTree {
+        ProcessTree::new(self.master.iter().map(|(child, _)| child.id()).collect())
+    }
+
     /// The account's Maildir at Dovecot and Courier. Files that a test adds must belong to the user `mail`, or be readable
     /// by all.
     pub fn maildir(&self, account: &Account) -> PathBuf {

@@ -509,13 +509,13 @@ fn fill_account(imap: &mut Imap, messages: usize) -> io::Result<()> {
     Ok(())
 }
 
-fn expect(imap: &mut Imap, messages: usize) -> io::Result<()> {
+pub(super) fn expect(imap: &mut Imap, messages: usize) -> io::Result<()> {
     let exists = imap.ok("SELECT INBOX")?.exists();
     if exists == u32::try_from(messages).ok() {
         return Ok(());
     }
     Err(io::Error::other(format!(
-        "{exists:?} of {messages} messages came back"
+        "{exists:?} of {messages} messages arrived"
     )))
 }
 

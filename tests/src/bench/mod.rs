@@ -8,7 +8,8 @@
 //! `survive` (sessions), `come_back` (mail programs whose own node is lost), `proxy` (access through
 //! another node, idle connections), `moves` (mailboxes between shards) and `growth` (cost of a node
 //! as the cluster grows). `size` measures one server as its mailboxes and its directory
-//! grow, `backup` what backups and restores cost, and `jmap` JMAP beside Cyrus.
+//! grow, `backup` what backups and restores cost, `migration` moving in from Dovecot, and `jmap`
+//! JMAP beside Cyrus.
 
 mod backup;
 mod catch_up;
@@ -20,6 +21,7 @@ mod growth;
 mod jmap;
 mod latency;
 pub mod loads;
+mod migration;
 mod moves;
 mod outgoing;
 mod peer;
@@ -45,6 +47,7 @@ pub use filled_cluster::{Delivered, DeliveryRates, FilledCluster};
 pub use growth::{ClusterCost, NodeCost, PhaseCost, SIZES, growth_table, measure_growth};
 pub use jmap::{JmapOptions, measure_jmap};
 pub use latency::measure_latency;
+pub use migration::{MIGRATION_PARTS, measure_migration};
 pub use moves::{Moves, measure_moves, moves_table};
 pub use outgoing::{PARTS, measure_outgoing};
 pub(crate) use peer::{MAIL_UID, certificates, run_command, uid_of, unpack_packages};
@@ -114,7 +117,7 @@ pub fn run(options: &Options, progress: &mut dyn Write) -> io::Result<Vec<Row>> 
             Fresh::EachRound => fresh_each_round(load, &kinds, options, progress)?,
             Fresh::Once => prepared_once(load, &kinds, options, progress)?,
         };
-        table::collect(load, samples, &mut rows);
+        table::collect(load.name, load.own, samples, &mut rows);
     }
     Ok(rows)
 }

@@ -20,7 +20,7 @@ use crate::corpus::Corpus;
 use crate::harness::{Node, NodeOptions};
 
 /// Messages in the mailbox, 100 MB in all as in the promise.
-const MESSAGES: usize = 10_000;
+pub(super) const MESSAGES: usize = 10_000;
 /// Octets of each message.
 const MESSAGE_BYTES: usize = 10_000;
 /// Messages in one APPEND.
@@ -77,7 +77,7 @@ pub fn measure_moves(rounds: usize, progress: &mut dyn Write) -> io::Result<Move
     Ok(moves)
 }
 
-fn fill(imap: &mut Imap) -> io::Result<()> {
+pub(super) fn fill(imap: &mut Imap) -> io::Result<()> {
     let mut corpus = Corpus::new(SEED);
     for _ in 0..MESSAGES / AT_ONCE {
         let made: Vec<_> = (0..AT_ONCE).map(|_| corpus.fixed(MESSAGE_BYTES)).collect();

@@ -90,7 +90,7 @@ pub fn measure_ways(rounds: usize, progress: &mut dyn Write) -> io::Result<Ways>
         accounts: 1,
         ..ClusterOptions::default()
     })?;
-    let messages = fill(&cluster)?;
+    let messages = fill(cluster.imap(0, 0)?)?;
     let mut ways = Ways::default();
     for round in 1..=rounds {
         let measured = one_round(&cluster, messages)?;
@@ -134,8 +134,8 @@ fn one_round(cluster: &Cluster, messages: usize) -> io::Result<Vec<Figure>> {
 }
 
 /// Fills the mailbox; returns the number of messages.
-fn fill(cluster: &Cluster) -> io::Result<usize> {
-    let (mut corpus, mut imap, mut octets, mut count) = (Corpus::new(7), cluster.imap(0, 0)?, 0, 0);
+pub(super) fn fill(mut imap: Imap) -> io::Result<usize> {
+    let (mut corpus, mut octets, mut count) = (Corpus::new(7), 0, 0);
     while octets < OCTETS {
         let message = corpus.message_up_to(MESSAGE_OCTETS_MAX);
         imap.append("INBOX", "", &message.bytes)?;
@@ -188,7 +188,7 @@ fn measure(
 }
 
 /// Reads the mailbox; returns the number of megabytes.
-fn read(imap: &mut Imap) -> io::Result<f64> {
+pub(super) fn read(imap: &mut Imap) -> io::Result<f64> {
     let mut octets = 0;
     for _ in 0..REPEATS {
         octets += imap.fetch_discarding("UID FETCH 1:* (UID BODY.PEEK[])")?.1;
@@ -200,7 +200,7 @@ fn read(imap: &mut Imap) -> io::Result<f64> {
 }
 
 /// Sends short commands; returns their number.
-fn ask(imap: &mut Imap, client: usize, messages: usize) -> io::Result<f64> {
+pub(super) fn ask(imap: &mut Imap, client: usize, messages: usize) -> io::Result<f64> {
     for turn in 0..COMMANDS {
         let message = (client * 7 + turn) % messages + 1;
         imap.ok(&format!("FETCH {message} (FLAGS)"))?;

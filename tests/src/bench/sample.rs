@@ -88,9 +88,13 @@ pub struct Reading {
 }
 
 impl Meter {
-    /// Starts the clock last, so that reading `/proc` is not measured.
+    /// Starts measuring all processes of a server.
     pub fn start(system: &System) -> Self {
-        let processes = system.processes();
+        Self::of(system.processes())
+    }
+
+    /// Starts the clock last, so that reading `/proc` is not measured.
+    pub fn of(processes: ProcessTree) -> Self {
         let profile = profile(&processes);
         let server_cpu_ms = processes.usage().cpu_ms;
         Self {

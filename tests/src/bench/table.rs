@@ -7,7 +7,6 @@ use std::thread;
 
 use serde_json::{Value, json as object};
 
-use super::loads::Load;
 use super::peer::versions;
 use super::sample::{Better, Metric, Sample, median};
 use super::system::Kind;
@@ -25,16 +24,16 @@ pub struct Row {
 }
 
 /// Sorts the samples of a load into rows, in the order of their first appearance.
-pub fn collect(load: &Load, samples: Vec<(Kind, Sample)>, rows: &mut Vec<Row>) {
+pub fn collect(load: &'static str, own: Kind, samples: Vec<(Kind, Sample)>, rows: &mut Vec<Row>) {
     for (kind, sample) in samples {
         let at = rows
             .iter()
-            .position(|r| r.load == load.name && r.metric == sample.metric)
+            .position(|r| r.load == load && r.metric == sample.metric)
             .unwrap_or_else(|| {
                 rows.push(Row {
-                    load: load.name,
+                    load,
                     metric: sample.metric,
-                    own: load.own,
+                    own,
                     samples: BTreeMap::new(),
                 });
                 rows.len() - 1

@@ -12,13 +12,13 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use mailrook_tests::bench::{
-    BACKUP_PARTS, BackupOptions, Event, FrontEndLoss, JmapOptions, Options, PARTS, SIZE_PARTS,
-    SIZES, SizeOptions, cluster_table, come_back_table, fail_over_table, growth_table,
+    BACKUP_PARTS, BackupOptions, Event, FrontEndLoss, JmapOptions, MIGRATION_PARTS, Options, PARTS,
+    SIZE_PARTS, SIZES, SizeOptions, cluster_table, come_back_table, fail_over_table, growth_table,
     idle_connections_table, json, loads, markdown, measure_backups, measure_bursts,
     measure_catch_up, measure_come_back, measure_fail_over, measure_garbage_collection,
     measure_growth, measure_idle, measure_idle_connections, measure_jmap, measure_latency,
-    measure_moves, measure_outgoing, measure_scrub, measure_size, measure_start_up,
-    measure_survival, measure_ways, moves_table, run, survival_table, ways_table,
+    measure_migration, measure_moves, measure_outgoing, measure_scrub, measure_size,
+    measure_start_up, measure_survival, measure_ways, moves_table, run, survival_table, ways_table,
 };
 use mailrook_tests::harness::raise_file_limit;
 
@@ -31,6 +31,7 @@ Usage: mailrook-bench [--only NAME]… [--quick] [--peer-only | --mailrook-only]
        mailrook-bench cluster [TIMES]
        mailrook-bench catch-up [MEGABYTES [ROUNDS]]
        mailrook-bench moves [ROUNDS]
+       mailrook-bench migration [ROUNDS] [migrate|import|proxy]…
        mailrook-bench survive [TIMES]
        mailrook-bench proxy [ROUNDS] [ways|idle]…
        mailrook-bench outgoing [ROUNDS] [relay|take-over|inbound]…
@@ -59,6 +60,8 @@ leads the account against another one (`ways`, 3 rounds), and the memory of 20,0
 bursts during which a leader is killed, what idle nodes cost, and how fast they are beside the peer. Root is needed for their
 network namespaces. `outgoing` measures submitted mail until a remote has it beside Postfix (`relay`), a dead front end's queue until another one
 sends it (`take-over`), and mail in with all checks beside rspamd (`inbound`), 3 rounds each. `moves` moves a mailbox of 10,000 messages beside `doveadm backup`.
+`migration` measures a migration beside `doveadm sync`, a Maildir import beside `doveadm import`, and proxied IMAP beside Dovecot's proxy
+(3 rounds).
 `growth` measures what a node costs in clusters of 3, 5, 7 and 12 nodes, or of these sizes, with the same small load on each node:
 medians of N windows of ten seconds (3).
 `latency` measures FETCH of so many small messages (1,000), of their headers and of one of 5 MB, in round trips of 50 ms between
@@ -240,14 +243,31 @@ fn latency(arguments: &[String]) -> io::Result<()> {
     Ok(())
 }
 
-fn outgoing(arguments: &[String]) -> io::Result<()> {
+/// Reads a number of rounds and the names of parts, in any order.
+fn rounds_and_parts(
+    arguments: &[String],
+    known: &[&'static str],
+) -> io::Result<(usize, Vec<&'static str>)> {
     let (mut rounds, mut parts) = (3, Vec::new());
     for argument in arguments {
-        match PARTS.iter().find(|part| *part == argument) {
+        match known.iter().find(|part| *part == argument) {
             Some(part) => parts.push(*part),
             None => rounds = argument.parse().map_err(io::Error::other)?,
         }
     }
+    Ok((rounds, parts))
+}
+
+fn migration(arguments: &[String]) -> io::Result<()> {
+    let (rounds, parts) = rounds_and_parts(arguments, &MIGRATION_PARTS)?;
+    raise_file_limit()?;
+    let rows = measure_migration(rounds, &parts, &mut io::stderr())?;
+    println!("{}", markdown(&rows, rounds));
+    Ok(())
+}
+
+fn outgoing(arguments: &[String]) -> io::Result<()> {
+    let (rounds, parts) = rounds_and_parts(arguments, &PARTS)?;
     raise_file_limit()?;
     println!("{}", measure_outgoing(rounds, &parts, &mut io::stderr())?);
     Ok(())
@@ -422,6 +442,7 @@ fn bench() -> io::Result<()> {
         Some(("cluster", rest)) => return cluster(rest),
         Some(("catch-up", rest)) => return catch_up(rest),
         Some(("moves", rest)) => return moves(rest),
+        Some(("migration", rest)) => return migration(rest),
         Some(("survive", rest)) => return survive(rest),
         Some(("proxy", rest)) => return proxy(rest),
         Some(("outgoing", rest)) => return outgoing(rest),

@@ -22,14 +22,12 @@ pub(super) fn configure(server: &mut OldServer) -> io::Result<()> {
     fs::write(server.path("etc/users"), users.collect::<String>())?;
     let master = format!("{MASTER_USER}:{{PLAIN}}{MASTER_PASSWORD}\n");
     fs::write(server.path("etc/masters"), master)?;
-    fs::write(server.path("etc/dovecot.conf"), configuration(server))
+    fs::write(server.dovecot_conf(), configuration(server))
 }
 
 pub(super) fn master(server: &OldServer) -> Command {
     let mut dovecot = Command::new("/usr/sbin/dovecot");
-    dovecot
-        .args(["-F", "-c"])
-        .arg(server.path("etc/dovecot.conf"));
+    dovecot.args(["-F", "-c"]).arg(server.dovecot_conf());
     dovecot
 }
 
