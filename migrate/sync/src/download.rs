@@ -24,6 +24,9 @@ const COURIER_PLACEHOLDER: &[u8] = b"From: System Administrator <root@localhost>
     Subject: message unavailable\r\n\r\n\
     This message is no longer available on the server.\r\n";
 
+/// Start of the subject of Exchange's substitute for an item that it cannot convert to MIME.
+const EXCHANGE_PLACEHOLDER: &[u8] = b"Subject: Retrieval using the IMAP4 protocol failed";
+
 /// Downloaded messages, each with a body, and failures with their reasons.
 #[derive(Default)]
 pub(crate) struct Batch {
@@ -141,7 +144,7 @@ impl Download<'_> {
             self.todo.remove(message.uid);
             let reason = format!("it is larger than {} MiB", RESPONSE_BYTES_MAX >> 20);
             self.batch.failures.push((message.uid, reason));
-        } else if size > 0 && message.body.as_deref() != Some(COURIER_PLACEHOLDER) {
+        } else if size > 0 && !message.body.as_deref().is_some_and(is_placeholder) {
             self.todo.remove(message.uid);
             self.batch.messages.push(message);
             self.bytes += size;
@@ -169,4 +172,15 @@ impl Download<'_> {
         }
         (self.bytes, self.started) = (0, Instant::now());
     }
+}
+
+/// True for a notice that the server sends in place of a message. Delivered mail has a `Received`
+/// field, so no sender can block a migration with such a subject.
+fn is_placeholder(message: &[u8]) -> bool {
+    let has_field = |start: &[u8]| {
+        let lines = message.split(|byte| *byte == b'\n');
+        let mut header = lines.take_while(|line| !matches!(line, [] | [b'\r']));
+        header.any(|line| line.starts_with(start))
+    };
+    message == COURIER_PLACEHOLDER || has_field(EXCHANGE_PLACEHOLDER) && !has_field(b"Received:")
 }

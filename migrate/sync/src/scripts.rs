@@ -83,6 +83,13 @@ impl Pass<'_> {
                 let name = name.unwrap_or_else(|| plan.local_name(source, NameEncoding::Utf8));
                 Some(name.as_str().as_bytes().to_vec())
             };
+            if text
+                .as_ref()
+                .is_ok_and(|text| str::from_utf8(text).is_err())
+            {
+                let reason = "it is not UTF-8, so its non-ASCII strings will not match; convert it";
+                self.report.note(SyncItem::Script(name.clone()), reason);
+            }
             let text = text.as_ref().map(|text| rename_mailboxes(text, &rename));
             let result = match text {
                 Ok(text) => self.put_script(&here, name, &text).await,

@@ -34,6 +34,35 @@ fn is_list_of(line: &str, folder: &str) -> bool {
 }
 
 #[tokio::test]
+async fn exchange_placeholder_is_a_failure_unless_it_was_delivered() {
+    let server = Server::dovecot(1).unwrap();
+    let mut rig = Rig::imap_only(&server, 0).await;
+    let mut imap = server.imap(&server.accounts()[0]).unwrap();
+    let notice = "Subject: Retrieval using the IMAP4 protocol failed for 1\r\n\r\ntext\r\n";
+    for before in ["", "Received: by mx\r\n", "Subject: quoted\r\n\r\n"] {
+        let message = format!("{before}{notice}");
+        imap.append("INBOX", "", message.as_bytes()).unwrap();
+    }
+    let report = rig.worker().sync().await.unwrap();
+    assert_eq!((report.copied, report.failed), (2, 1));
+    assert!(!rig.here().await["INBOX"].messages.contains_key(&1));
+}
+
+#[tokio::test]
+async fn latin1_script_gets_a_note() {
+    let server = Server::dovecot(1).unwrap();
+    let mut rig = Rig::new(&server, 0).await;
+    let mut sieve = rig.direct.managesieve().await.unwrap().unwrap();
+    let script = b"if header :is \"subject\" \"B\xfcro\" { keep; }\r\n";
+    sieve.put("old", script).await.unwrap();
+    let notes = complete(rig.worker().sync().await).notes;
+    assert!(
+        notes.iter().any(|note| note.reason.contains("not UTF-8")),
+        "{notes:?}"
+    );
+}
+
+#[tokio::test]
 async fn deleted_parent_that_is_listed_as_selectable_blocks_no_cutover() {
     let server = Server::dovecot(1).unwrap();
     let (rig, mut worker) = synced(&server).await;
