@@ -16,11 +16,14 @@ use super::settings::{self, SettingDigests};
 /// Timeout for a health report, which a node builds from memory.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Time for a peer to connect back to a node that has just started or become reachable.
+const REDIAL_GRACE: Duration = Duration::from_secs(1);
+
 /// Request for a node's [`HealthReport`].
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "ask", rename_all = "kebab-case")]
 pub enum HealthRequest {
-    /// Requests the node's broken links and damaged replicas.
+    /// Requests the node's problems, settings and catch-ups.
     Health,
 }
 
@@ -69,6 +72,17 @@ pub async fn fetch_reports(store: Option<&LocalNode>) -> Vec<(String, HealthRepo
     let Some(store) = store else {
         return Vec::new();
     };
+    let reports = request_reports(store).await;
+    let others = store.other_members();
+    let is_own = |name: &String| others.iter().all(|(_, other)| other != name);
+    if !(reports.iter()).any(|(_, report)| report.unreached.keys().any(is_own)) {
+        return reports;
+    }
+    tokio::time::sleep(REDIAL_GRACE).await;
+    request_reports(store).await
+}
+
+async fn request_reports(store: &LocalNode) -> Vec<(String, HealthReport)> {
     let network = &store.network;
     let members = store.other_members().into_iter();
     let reports = members.map(|(node, name)| async move {
