@@ -174,8 +174,8 @@ impl Header {
         };
         header.index(Column::Address)?;
         let has = |known: &str| names.iter().any(|name| name == known);
-        // A table with passwords lists accounts, even if it also names their forwarding.
-        if header.index(Column::Password).is_some() {
+        // Only in iRedMail's `forwardings` are these alias targets. Other tables list accounts.
+        if !has("destdomain") {
             header
                 .columns
                 .retain(|(_, index)| names[*index] != "forwarding");

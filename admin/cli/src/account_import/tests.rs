@@ -230,12 +230,13 @@ fn iredmail_tables_give_mebibytes_and_aliases() {
         lines(mailbox, &plaintext()),
         ["2 a@a.test no password; quota 2.1 GB"]
     );
-    let forwardings =
-        "address,forwarding,domain\nb@a.test,a@a.test,a.test\na.test,a@a.test,a.test\n";
+    let forwardings = "address,forwarding,domain,dest_domain\nb@a.test,a@a.test,a.test,a.test\na.test,a@a.test,a.test,a.test\n";
     assert_eq!(
         lines(forwardings, &plaintext()),
         ["2 b@a.test to a@a.test", "3 @a.test to a@a.test"]
     );
+    let accounts = "email,forwarding\na@a.test,x@b.test\n";
+    assert_eq!(lines(accounts, &plaintext()), ["2 a@a.test no password"]);
     let accounts = "email,password,forwarding\na@a.test,secret,x@b.test\n";
     assert_eq!(lines(accounts, &plaintext()), ["2 a@a.test password PLAIN"]);
 }
