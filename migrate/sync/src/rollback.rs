@@ -350,14 +350,18 @@ impl Pass<'_> {
                 "the old server has only {there} of its {here} messages"
             )));
         }
+        let mut rest = listing.uids.intersection(&link.accounted).difference(&kept);
         // Expunging from a virtual folder, such as Gmail's All Mail, deletes the originals.
         if plan
             .folder(&link.source)
             .is_some_and(|planned| planned.is_virtual)
         {
+            if !rest.is_empty() {
+                let reason = "messages that were deleted here stay there: the folder seems virtual";
+                self.report.note(folder_item(&link.source), reason);
+            }
             return Ok(());
         }
-        let mut rest = listing.uids.intersection(&link.accounted).difference(&kept);
         let mut removed = UidSet::new();
         while let Some(mut window) = take_first(&mut rest, WINDOW) {
             // A refused message may have been moved from this folder. A move keeps its date.

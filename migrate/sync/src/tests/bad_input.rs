@@ -323,7 +323,8 @@ async fn rollback_expunges_nothing_from_a_virtual_folder() {
             .await
             .unwrap();
     }
-    complete(worker.sync_back().await);
+    let notes = complete(worker.sync_back().await).notes;
+    assert!(notes.iter().any(|note| note.reason.contains("stay there")));
     let there = rig.there().await;
     assert_eq!(["A", "B"].map(|name| there[name].messages.len()), [2, 0]);
 }

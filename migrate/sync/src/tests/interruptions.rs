@@ -65,13 +65,17 @@ impl World {
             tokio::join!(user, self.interrupted(|worker| worker.sync().boxed(), 60));
             self.last = last;
         }
-        let mut steps = 150;
+        let mut attempts = 0;
         while !self
-            .interrupted(|worker| worker.final_delta().boxed(), steps)
+            .interrupted(|worker| worker.final_delta().boxed(), 150)
             .await
         {
-            steps += 30;
-            assert!(steps < 3_000, "{:?}", self.rig.worker().final_delta().await);
+            attempts += 1;
+            assert!(
+                attempts < 200,
+                "{:?}",
+                self.rig.worker().final_delta().await
+            );
         }
         self.rig.assert_mirrored().await;
         self.rig.worker().release().await.unwrap();
