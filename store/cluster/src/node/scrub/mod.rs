@@ -100,6 +100,8 @@ struct ScrubbedReplica {
     store: Weak<dyn StateStore>,
     folder: PathBuf,
     progress: Mutex<ScrubProgress>,
+    /// Keys of the chunks that the last repair resolved.
+    last_repaired: Mutex<Vec<Vec<u8>>>,
 }
 
 impl ScrubbedReplica {
@@ -111,6 +113,7 @@ impl ScrubbedReplica {
             store,
             folder,
             progress,
+            last_repaired: Mutex::default(),
         })
     }
 

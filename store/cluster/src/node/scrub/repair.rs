@@ -182,6 +182,18 @@ impl Scrubber {
         let mut donors = self.other_voters(&group.status());
         let (mut resolved, mut repaired) = (Vec::new(), 0);
         for chunk in chunks {
+            // A read that overlapped the last repair reports its chunk again. If no donor is
+            // needed, that is the same damage, and is not counted twice.
+            let was_repaired = replica.last_repaired.lock().contains(&chunk.key);
+            if was_repaired
+                && self
+                    .repair_chunk(group, &chunk.key, &mut Vec::new())
+                    .await?
+                    != ChunkRewrite::Unreadable
+            {
+                resolved.push(chunk);
+                continue;
+            }
             match self.repair_chunk(group, &chunk.key, &mut donors).await? {
                 ChunkRewrite::Unreadable => continue,
                 ChunkRewrite::Deleted => {}
@@ -198,6 +210,7 @@ impl Scrubber {
             tracing::error!(shard = %group.shard(), chunks = repaired, cause = first.cause, "the scrub repaired damaged mail; check the disk");
             self.repaired_chunks.fetch_add(repaired, Ordering::Relaxed);
         }
+        *replica.last_repaired.lock() = resolved.iter().map(|chunk| chunk.key.clone()).collect();
         let mut progress = replica.progress.lock();
         progress
             .record

@@ -22,6 +22,7 @@ use super::{
 use crate::{
     ConsensusGroup, GroupError, Node, RaftRole, ReplicaScrubReport, ScrubOptions, ScrubPeers,
     ScrubRequest, ScrubResponse, Scrubber,
+    state::{Damage, DamagedChunk},
 };
 
 const KEYS: std::ops::Range<u8> = 1..11;
@@ -181,6 +182,24 @@ async fn three_replicas_with_different_damage_repair_each_other() {
         until("a second pass", || !scrubbers.report(id).is_pending).await;
         assert!(scrubbers.report(id).damage.is_none());
         assert_eq!(scrubbers.of(id).report().repaired_chunks, 2);
+    }
+    scrubbers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn late_report_of_a_repaired_chunk_is_not_counted_again() {
+    let (cluster, [id, ..]) = filled_cluster().await;
+    let node = &cluster.nodes[&id];
+    damage_body(node, 1);
+    let scrubbers = Scrubbers::start(cluster.nodes.values());
+    let group = node.inner.group(ONE).unwrap();
+    for _ in 0..2 {
+        group.state().report_damage(Damage::Chunk(DamagedChunk {
+            key: 1u64.to_be_bytes().to_vec(),
+            cause: "checksum mismatch".to_owned(),
+        }));
+        until("the repair", || scrubbers.report(id).damage.is_none()).await;
+        assert_eq!(scrubbers.of(id).report().repaired_chunks, 1);
     }
     scrubbers.stop().await;
 }
