@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, env};
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_imap_client::{ImapClient, StoreMode};
 use mailrook_store_api::shard::{AccountOperation, MailboxRef, NewMailbox};
-use mailrook_tests::old_server::OldServer as Server;
+use mailrook_tests::old_server::{OldServer as Server, OldServerOptions, Software};
 use mailrook_types::{FlagUpdate, Flags, SystemFlags};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
@@ -24,7 +24,13 @@ async fn nothing_is_lost_or_doubled_and_no_uid_is_reused() {
         Err(_) if env::var_os("MAILROOK_LONG").is_some() => (0..60).collect(),
         Err(_) => (0..3).collect::<Vec<u64>>(),
     };
-    let server = Server::dovecot(seeds.len()).unwrap();
+    // With concurrent sessions, Dovecot's list index can disagree with the disk about a deleted
+    // folder. `bad_input` covers that deterministically.
+    let server = Server::start(OldServerOptions {
+        more: "mailbox_list_index = no".to_owned(),
+        ..OldServerOptions::new(Software::Dovecot, seeds.len())
+    })
+    .unwrap();
     for (index, seed) in seeds.into_iter().enumerate() {
         println!("seed {seed}");
         let mut world = World {
@@ -232,8 +238,9 @@ impl World {
 /// Makes one change on the old server, which may refuse it.
 async fn change_there(client: &mut ImapClient, rng: &mut StdRng, n: u32) {
     let (from, to) = (pick(rng), pick(rng));
-    if client.select(from.as_bytes()).await.is_err() {
-        return client.create(from.as_bytes(), None).await.unwrap();
+    if let Err(refusal) = client.select(from.as_bytes()).await {
+        let created = client.create(from.as_bytes(), None).await;
+        return created.unwrap_or_else(|error| panic!("{from}: {refusal}, and {error}"));
     }
     let uid = client
         .uids()
