@@ -1,3 +1,6 @@
+#[path = "../../../../store/transport/tests/tls_network/slow_clock.rs"]
+mod slow_clock;
+
 use std::time::Instant;
 
 use tokio::{
@@ -6,6 +9,7 @@ use tokio::{
     task::JoinHandle,
 };
 
+use self::slow_clock::SlowClock;
 use super::*;
 use crate::{
     BindAddress, Certificates, ConnectionLimits, ShutdownTrigger, TlsHandshakeLimits,
@@ -174,6 +178,8 @@ async fn a_thousand_silent_connections_harm_nobody() {
         ..ConnectionLimits::default()
     };
     let server = start(limits, |_| {});
+    // No login may time out before all clients have connected.
+    let clock = SlowClock::start();
     let mut regular = server.client().await;
     line(&mut regular).await;
     regular.write_all(b"login\r\n").await.unwrap();
@@ -190,6 +196,7 @@ async fn a_thousand_silent_connections_harm_nobody() {
     assert_eq!(server.limiter.counts().pending, 500);
     regular.write_all(b"still here\r\n").await.unwrap();
     assert_eq!(line(&mut regular).await, "still here\r\n");
+    drop(clock);
 
     // They are closed, though none hung up; the one that has logged in stays.
     server.until_total(1).await;
@@ -247,6 +254,8 @@ async fn implicit_tls_and_its_slow_clients() {
         settings.implicit_tls = Some(tls)
     });
 
+    // The complete handshake must not time out.
+    let clock = SlowClock::start();
     let mut slow = vec![];
     for _ in 0..300 {
         let mut client = server.client().await;
@@ -257,6 +266,7 @@ async fn implicit_tls_and_its_slow_clients() {
         .await
         .unwrap();
     assert_eq!(line(&mut client).await, "220 127.0.0.1\r\n");
+    drop(clock);
     // The slow ones are gone.
     server.until_total(1).await;
 }

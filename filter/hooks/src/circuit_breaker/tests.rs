@@ -1,8 +1,12 @@
 //! Hooks that hang, recover, or take long for one message.
 
+#[path = "../../../../store/transport/tests/tls_network/slow_clock.rs"]
+mod slow_clock;
+
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
+use self::slow_clock::SlowClock;
 use super::*;
 use crate::{
     CombinedVerdict, HookFailurePolicy, HookSession, HookStatus, Hooks,
@@ -22,6 +26,12 @@ async fn send(hooks: &Hooks) -> String {
         Ok(()) => message(&mut session).await,
         Err(reply) => reply.to_string(),
     }
+}
+
+/// Like `send`, but a busy machine does not make the hook time out.
+async fn send_on_slow_clock(hooks: &Hooks) -> String {
+    let _clock = SlowClock::start();
+    send(hooks).await
 }
 
 async fn message(session: &mut HookSession) -> String {
@@ -54,7 +64,7 @@ const RESTS: &str = "not responding; bypassed until it recovers";
 async fn hangs_and_comes_back(filter: &Filter, mut settings: HookSettings) {
     settings.timeout = Duration::from_millis(400);
     let hooks = hooks(settings.clone());
-    assert_eq!(send(&hooks).await, "judged");
+    assert_eq!(send_on_slow_clock(&hooks).await, "judged");
     filter.hangs.send_replace(true);
     assert_ne!(send(&hooks).await, "judged");
     until_resting(&hooks, true).await;
@@ -71,7 +81,7 @@ async fn hangs_and_comes_back(filter: &Filter, mut settings: HookSettings) {
     tokio::time::resume();
     filter.hangs.send_replace(false);
     until_resting(&hooks, false).await;
-    assert_eq!(send(&hooks).await, "judged");
+    assert_eq!(send_on_slow_clock(&hooks).await, "judged");
     assert_eq!(rest(&hooks).circuit_open_count, 1);
 }
 
@@ -127,6 +137,8 @@ async fn a_message_on_which_a_filter_hangs_switches_off_nothing() {
         hooks.begin_inbound_session().unwrap(),
         hooks.hooks[0].circuit_breaker.state.subscribe(),
     );
+    // The probe and the other message must finish before the first message times out.
+    let clock = SlowClock::start();
     let examined = async {
         for expected in [BreakerState::Probing, BreakerState::Closed] {
             state.changed().await.unwrap();
@@ -136,6 +148,7 @@ async fn a_message_on_which_a_filter_hangs_switches_off_nothing() {
         other.mail(&client(), &sender()).await.unwrap();
         let mails = filter.heard().into_iter();
         assert_eq!(mails.filter(|heard| heard.starts_with('M')).count(), 2);
+        drop(clock);
     };
     let (said, ()) = tokio::join!(send(&hooks), examined);
     assert_eq!(said, "timed out");

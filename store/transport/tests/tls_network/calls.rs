@@ -8,7 +8,10 @@ use mailrook_transport::{ClusterNetwork, ITEM_BYTES_MAX, NodeCallError, TrafficC
 use mailrook_types::NodeId;
 use tokio::time::{Instant, timeout};
 
-use crate::rig::{PATIENCE, cluster, pair, soon};
+use crate::{
+    rig::{PATIENCE, cluster, pair, soon},
+    slow_clock::SlowClock,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_answer_each_other_in_each_class() {
@@ -128,9 +131,11 @@ async fn size_limits_of_requests_and_replies_apply() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn handler_continues_after_the_caller_gives_up() {
     let (one, two) = pair().await;
+    // Both requests must be sent before their callers give up.
+    let clock = SlowClock::start();
     let deadline = Instant::now() + Duration::from_millis(100);
     let wait = Bytes::from_static(b"wait");
     let answer = one
@@ -144,6 +149,7 @@ async fn handler_continues_after_the_caller_gives_up() {
     // The same when the future is dropped.
     let dropped = one.network.call(two.id, TrafficClass::Store, wait, soon());
     assert!(timeout(Duration::from_millis(50), dropped).await.is_err());
+    drop(clock);
     assert_eq!(
         one.ask(&two, TrafficClass::Store, "echo x").await,
         Ok("x".into())

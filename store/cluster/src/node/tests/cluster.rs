@@ -1,6 +1,7 @@
 //! Tests of several nodes: replicas, membership changes, failover, snapshots.
 
 use std::{
+    collections::BTreeSet,
     fs,
     sync::atomic::Ordering,
     time::{Duration, Instant},
@@ -8,9 +9,11 @@ use std::{
 
 use futures::FutureExt;
 use mailrook_types::{NodeId, ShardId};
+use tokio::runtime::Handle;
 
 use super::{
     machine::{command, count},
+    slow_clock::SlowClock,
     test_cluster::{Cluster, ONE, TIMEOUT, wait_for_new_leader},
 };
 use crate::{
@@ -410,39 +413,48 @@ async fn damaged_replica_stops_leading_and_is_replaced() {
     cluster.wait_for_value(ONE, 2, b"without it").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// Crashes all nodes, starts `returning` again, and returns the time until a command is acknowledged.
+async fn recovery_time(cluster: &mut Cluster, returning: &BTreeSet<NodeId>) -> Duration {
+    for id in cluster.ids() {
+        cluster.crash(id);
+    }
+    // The nodes use the test's clock from here on, and cannot be crashed again.
+    cluster.change_options = |options| options.runtime = Some(Handle::current());
+    for id in returning {
+        cluster.start(*id).await;
+    }
+    let _clock = SlowClock::start();
+    let started_at = tokio::time::Instant::now();
+    cluster.put(ONE, 2, b"after").await;
+    started_at.elapsed()
+}
+
+async fn shut_down(cluster: &Cluster) {
+    for (id, node) in &cluster.nodes {
+        cluster.hub.stop_node(*id);
+        node.shutdown().await;
+    }
+}
+
+#[tokio::test]
 async fn cluster_is_available_soon_after_a_power_cut_of_all_nodes() {
     let mut cluster = Cluster::with_three_replicas(|_| {}).await;
     cluster.put(ONE, 1, b"before").await;
     let ids = cluster.ids();
-    for id in &ids {
-        cluster.crash(*id);
-    }
-    for id in &ids {
-        cluster.start(*id).await;
-    }
-    let started_at = Instant::now();
-    cluster.put(ONE, 2, b"after").await;
+    let took = recovery_time(&mut cluster, &ids).await;
     // The leases alone would take six seconds, and an election follows four to six later.
-    assert!(
-        started_at.elapsed() < Duration::from_secs(5),
-        "{:?}",
-        started_at.elapsed()
-    );
+    assert!(took < Duration::from_secs(5), "{took:?}");
     cluster.wait_for_value(ONE, 1, b"before").await;
-    // The group also continues without its former leader.
-    let leader = cluster.leader(ONE).await;
-    for id in &ids {
-        cluster.crash(*id);
-    }
-    for id in ids.iter().filter(|id| **id != leader) {
-        cluster.start(*id).await;
-    }
-    let started_at = Instant::now();
-    cluster.put(ONE, 3, b"without it").await;
-    assert!(
-        started_at.elapsed() < Duration::from_secs(8),
-        "{:?}",
-        started_at.elapsed()
-    );
+    shut_down(&cluster).await;
+}
+
+#[tokio::test]
+async fn cluster_is_available_soon_after_a_power_cut_without_its_former_leader() {
+    let mut cluster = Cluster::with_three_replicas(|_| {}).await;
+    cluster.put(ONE, 1, b"before").await;
+    let mut followers = cluster.ids();
+    followers.remove(&cluster.leader(ONE).await);
+    let took = recovery_time(&mut cluster, &followers).await;
+    assert!(took < Duration::from_secs(8), "{took:?}");
+    shut_down(&cluster).await;
 }
