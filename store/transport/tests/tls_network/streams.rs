@@ -87,15 +87,15 @@ async fn too_long_item_ends_only_its_stream() {
     );
 }
 
-/// Sends until the stream takes no more items, and returns their number.
-async fn fill(stream: &NodeChannel, item: Bytes) -> usize {
+/// Sends until the stream takes no more items, and returns their number. A pause counts as the end
+/// only after `window` items.
+async fn fill(stream: &NodeChannel, item: Bytes, window: usize) -> usize {
+    let limit = |sent: usize| match sent < window {
+        true => PATIENCE,
+        false => Duration::from_millis(300),
+    };
     let mut sent = 0;
-    while let Ok(done) = timeout(
-        Duration::from_millis(300),
-        stream.outgoing.send(item.clone()),
-    )
-    .await
-    {
+    while let Ok(done) = timeout(limit(sent), stream.outgoing.send(item.clone())).await {
         done.unwrap();
         sent += 1;
         assert!(sent < 1000, "without bound");
@@ -107,14 +107,14 @@ async fn fill(stream: &NodeChannel, item: Bytes) -> usize {
 async fn slow_consumer_delays_only_its_own_sender() {
     let (one, two) = pair().await;
     let slow = open(&one, &two, TrafficClass::Store, "keep");
-    let small = fill(&slow, Bytes::from_static(b"x")).await;
+    let small = fill(&slow, Bytes::from_static(b"x"), STREAM_ITEMS_MAX).await;
     // The window, and a few items buffered on either side.
     assert!(
         (STREAM_ITEMS_MAX..STREAM_ITEMS_MAX + 10).contains(&small),
         "{small}"
     );
     let large = open(&one, &two, TrafficClass::Store, "keep");
-    let sent = fill(&large, vec![0; 1 << 20].into()).await;
+    let sent = fill(&large, vec![0; 1 << 20].into(), 4).await;
     // 4 MiB in the window, and a few items buffered on either side.
     assert!((4..14).contains(&sent), "{sent}");
 

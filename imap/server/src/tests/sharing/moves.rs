@@ -210,6 +210,18 @@ async fn messages_are_copied_with_little_memory() {
     bob.send(b"a2 COPY 1:4 INBOX\r\n").await;
     tokio::time::sleep(Duration::from_millis(500)).await;
     let mut other = rig.logged_in_as(BOB).await;
+    let appended = async {
+        loop {
+            other.send(b"b0 STATUS INBOX (MESSAGES)\r\n").await;
+            let lines = other.lines_until("b0 ").await;
+            if lines.iter().any(|line| line.ends_with("(MESSAGES 3)")) {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let waited = tokio::time::timeout(Duration::from_secs(60), appended).await;
+    waited.expect("the first three messages are not appended");
     other
         .play("C: b1 STATUS INBOX (MESSAGES)\nS: * STATUS INBOX (MESSAGES 3)\nS: b1 OK ...")
         .await;

@@ -21,19 +21,24 @@ async fn running_leadership_transfer_is_not_started_twice() {
         .peer_requests
         .drops_transfers
         .store(true, Ordering::Relaxed);
-    cluster.set_free_bytes(leader, 500);
     let started_at = Instant::now();
-    while can_lead_requests() == 0 {
+    cluster.set_free_bytes(leader, 500);
+    let mut before_first_request = started_at;
+    loop {
+        let now = Instant::now();
+        if can_lead_requests() > 0 {
+            break;
+        }
+        before_first_request = now;
         assert!(started_at.elapsed() < TIMEOUT, "nobody is asked");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     // The time is shorter than the limit after which the node gives up.
     tokio::time::sleep(Duration::from_millis(4500)).await;
-    assert!(
-        can_lead_requests() <= 2,
-        "{} were asked",
-        can_lead_requests()
-    );
+    let asked = can_lead_requests();
+    // If the test wakes late, the node may have given up after five seconds and started again.
+    let transfers = 1 + before_first_request.elapsed().as_secs() / 5;
+    assert!(asked <= 2 * transfers, "{asked} were asked");
     cluster
         .peer_requests
         .drops_transfers
