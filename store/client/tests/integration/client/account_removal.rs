@@ -71,11 +71,18 @@ struct World {
 
 impl World {
     async fn open(dir: &Path) -> World {
+        World::open_with(dir, StoreClientOptions::default()).await
+    }
+
+    /// For tests that wait for the deadline. Commands that succeed must meet it too.
+    async fn open_impatient(dir: &Path) -> World {
+        let deadline = Duration::from_secs(6);
+        World::open_with(dir, StoreClientOptions { deadline }).await
+    }
+
+    async fn open_with(dir: &Path, options: StoreClientOptions) -> World {
         let node = open(dir).await;
         let rules = Arc::new(Rules::default());
-        let options = StoreClientOptions {
-            deadline: Duration::from_secs(2),
-        };
         let client = meddled_client(&node, options, || Gate(Arc::clone(&rules))).await;
         let domain = Domain::parse("example.test").unwrap();
         client
@@ -159,7 +166,7 @@ fn user() -> Address {
 async fn a_removal_is_completed_after_a_crash_between_its_steps() {
     let dir = tempfile::tempdir().unwrap();
     let record = {
-        let world = World::open(dir.path()).await;
+        let world = World::open_impatient(dir.path()).await;
         let record = world.add_account(true).await;
         world.rules.cut.store(true, Ordering::SeqCst);
         world.remove_account().await;
@@ -184,7 +191,7 @@ async fn a_removal_is_completed_after_a_crash_between_its_steps() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_incomplete_removal_is_reported_and_completed() {
     let dir = tempfile::tempdir().unwrap();
-    let world = World::open(dir.path()).await;
+    let world = World::open_impatient(dir.path()).await;
     let record = world.add_account(true).await;
     world.rules.cut.store(true, Ordering::SeqCst);
     world.remove_account().await;

@@ -485,13 +485,11 @@ async fn a_change_notifies_watchers() {
     node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn unknown_is_not_absent() {
     let dir = tempfile::tempdir().unwrap();
     let node = open(dir.path()).await;
-    let options = StoreClientOptions {
-        deadline: Duration::from_millis(300),
-    };
+    let options = StoreClientOptions::default();
     let groups = node.groups().map(|group| (group.shard(), group)).collect();
     let client = crate::client::rig::client_of(groups, options).await;
     let account = add_account(&client, "user").await;
@@ -511,7 +509,8 @@ async fn unknown_is_not_absent() {
         "{refused:?}"
     );
     node.shutdown().await;
-    // Without groups there is no answer.
+    // Without groups there is no answer. The paused clock skips the wait for the deadline.
+    tokio::time::pause();
     assert!(matches!(
         store.mailboxes(account).await,
         Err(StoreError::Unavailable(_))
