@@ -129,7 +129,8 @@ fn random_damage_is_found_and_repaired() {
     let seeds = match std::env::var("MAILROOK_SEED") {
         Ok(seed) => vec![seed.parse().expect("a number")],
         Err(_) if std::env::var_os("MAILROOK_LONG").is_some() => (0..1000).collect(),
-        Err(_) => (0..60).collect(),
+        // Each kind of file with each kind of damage.
+        Err(_) => (0..30).collect(),
     };
     for seed in seeds {
         println!("MAILROOK_SEED={seed}");

@@ -100,18 +100,22 @@ async fn lines_without_end() {
 
 #[tokio::test]
 async fn a_maildrop_of_many_messages() {
+    let many: usize = match std::env::var_os("MAILROOK_LONG") {
+        Some(_) => 100_000,
+        None => 30_000,
+    };
     let rig = Rig::new().await;
-    add_copies(&rig, MANY).await;
+    add_copies(&rig, many).await;
     let mut wire = logged_in(&rig).await;
     let listed = lines(&mut wire, "LIST").await;
-    assert_eq!(listed.len(), MANY);
+    assert_eq!(listed.len(), many);
     let ids = lines(&mut wire, "UIDL").await;
-    assert_eq!(ids.len(), MANY);
-    for number in 1..=MANY / 2 {
+    assert_eq!(ids.len(), many);
+    for number in 1..=many / 2 {
         wire.send(format!("DELE {number}\r\n").as_bytes()).await;
         assert!(wire.line().await.unwrap().starts_with("+OK"));
     }
-    let left = MANY - MANY / 2;
+    let left = many - many / 2;
     wire.play(&format!(
         "C: STAT\nS: +OK {left} ...\nC: QUIT\nS: +OK ...\nEND"
     ))
@@ -121,8 +125,6 @@ async fn a_maildrop_of_many_messages() {
         format!("* STATUS INBOX (MESSAGES {left})")
     );
 }
-
-const MANY: usize = 100_000;
 
 /// Appends many copies of a single prepared message, as preparing takes most of the time.
 async fn add_copies(rig: &Rig, count: usize) {
