@@ -247,6 +247,7 @@ impl Server {
             acceptors,
             throttle: Arc::clone(&logins.throttle),
             filter,
+            backend_transport: outgoing.as_ref().map(OutgoingMail::backends),
             sieve_delivery: outgoing.as_ref().map(OutgoingMail::sieve),
             stopping: AtomicBool::new(false),
             client_drain: Arc::new(RwLock::new(client_drain)),

@@ -73,6 +73,7 @@ pub struct RunningServer {
     pub(super) filter: Option<Arc<SpamFilter>>,
     /// Delivery through Sieve scripts; `None` on nodes that accept no mail.
     pub(super) sieve_delivery: Option<Arc<SieveDelivery>>,
+    pub(super) backend_transport: Option<mailrook_sender::BackendTransport>,
     /// Sessions of all nodes.
     pub(super) sessions: Arc<ClusterSessions>,
     /// Logs sessions that stalled waiting for the store.

@@ -55,7 +55,7 @@ mod testing;
 mod tests;
 mod transport;
 
-pub use backend_transport::{BackendTransport, VerifiedResolution, was_routed_to};
+pub use backend_transport::{BackendTransport, RelayDenial, VerifiedResolution, was_routed_to};
 pub use body::{BodyReadError, QueuedBodyReader};
 pub use delivery_result::{AttemptResults, DeliveryDiagnostic, DeliveryResult};
 pub use dsn_generator::DsnGenerator;

@@ -7,6 +7,7 @@ use mailrook_health::{
     catch_ups, failing_catch_up, forgotten_quarantine, garbage_problems, link_problems,
 };
 use mailrook_hooks::HookStatus;
+use mailrook_sender::{BackendTransport, RelayDenial};
 use mailrook_sendmail::SpoolHealth;
 use mailrook_sieve_delivery::SharedScriptFailure;
 use mailrook_types::{Domain, Timestamp};
@@ -53,6 +54,9 @@ impl RunningServer {
         let failure = sieve.and_then(|sieve| sieve.shared_script_failure());
         problems.extend(failure.map(|failure| failing_script(host, &failure)));
         problems.extend(self.acceptors.backends.problems(host));
+        let transport = self.backend_transport.iter();
+        let denials = transport.flat_map(BackendTransport::relay_denials);
+        problems.extend(denials.map(|denial| relay_denied(host, &denial)));
         let spool = self.config.read().local.spool.clone();
         problems.extend(spool_problems(host, &spool, &self.spool_health.read()));
         let store_dir = self.config.read().store_dir();
@@ -83,6 +87,19 @@ fn failing_filter(host: &Domain, status: &HookStatus) -> Option<Finding> {
     };
     let finding = Finding::new(Severity::Warning, "node", host, found);
     Some(finding.with_advice(advice).in_subsystem(Subsystem::Filter))
+}
+
+fn relay_denied(host: &Domain, denial: &RelayDenial) -> Finding {
+    let RelayDenial {
+        backend,
+        domain,
+        reply,
+    } = denial;
+    let found = format!("Back end {backend} does not accept mail for {domain}: {reply}.");
+    let advice = "That mail is deferred or bounces. Add the domain to the server's local or relay \
+                  domains. This clears when it accepts a new recipient, or after an hour.";
+    let finding = Finding::new(Severity::Warning, "node", host, found);
+    finding.with_advice(advice).in_subsystem(Subsystem::Backend)
 }
 
 fn failing_script(host: &Domain, failure: &SharedScriptFailure) -> Finding {

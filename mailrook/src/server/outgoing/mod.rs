@@ -114,6 +114,11 @@ impl OutgoingMail {
         Arc::clone(&self.sieve)
     }
 
+    /// Transport to external back ends, for its health.
+    pub fn backends(&self) -> BackendTransport {
+        self.backends.clone()
+    }
+
     /// Handle of the queue runner, for locally submitted mail and metrics.
     pub fn handle(&self) -> QueueRunnerHandle {
         self.runner.handle()

@@ -23,7 +23,10 @@ use mailrook_store_api::{
 use mailrook_types::{Address, Domain, LocalPart};
 use moka::sync::Cache;
 
-pub use self::{loops::was_routed_to, verification::VerifiedResolution};
+pub use self::{
+    loops::was_routed_to,
+    verification::{RelayDenial, VerifiedResolution},
+};
 use self::{server::DeliveryServer, verification::VerificationCache};
 use crate::{DeliveryDiagnostic, SmtpTransport};
 pub(crate) use session::BackendSession;

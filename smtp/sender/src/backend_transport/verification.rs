@@ -14,7 +14,7 @@ use mailrook_net::LogLineLimiter;
 use mailrook_routing::tls::MessageTlsPreference;
 use mailrook_smtp_proto::client::RemoteReply;
 use mailrook_store_api::meta::{ExternalRecipient, RecipientResolution};
-use mailrook_types::Address;
+use mailrook_types::{Address, Domain};
 use moka::sync::Cache;
 use tokio::time::{Instant, timeout};
 
@@ -40,6 +40,19 @@ const EXISTING_LIFETIME: Duration = Duration::from_secs(31 * 86_400);
 /// Maximum number of entries in each cache: some tens of megabytes.
 const ENTRIES_MAX: u64 = 100_000;
 
+/// Maximum number of relay denials that are remembered.
+const DENIALS_MAX: u64 = 100;
+
+/// Texts with which Postfix, Exim, Exchange, Sendmail and Gmail deny relaying. Their status codes
+/// vary, and Exim sends none.
+const RELAY_DENIAL_TEXTS: [&str; 5] = [
+    "relay access denied",
+    "relay not permitted",
+    "unable to relay",
+    "relaying denied",
+    "relay denied",
+];
+
 /// Limit on the log lines about failed probes, which any client can trigger.
 static LOG_LIMITER: LogLineLimiter = LogLineLimiter::new();
 
@@ -50,6 +63,17 @@ pub struct VerifiedResolution {
     pub resolution: RecipientResolution,
     /// True if only the back end can know whether the user exists, and it gave no answer.
     pub is_unverified: bool,
+}
+
+/// A back end's refusal to relay mail for a domain that is assigned to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RelayDenial {
+    /// Name of the back end.
+    pub backend: String,
+    /// Domain of the recipient.
+    pub domain: Domain,
+    /// The back end's reply.
+    pub reply: String,
 }
 
 /// Answer to a probe: true if the recipient exists; `None` if that is unknown.
@@ -65,6 +89,8 @@ pub(super) struct VerificationCache {
     probes: Cache<Key, Shared<BoxFuture<'static, Verdict>>>,
     /// Time at which each existing recipient was last accepted.
     existing: Cache<Key, Instant>,
+    /// Replies that denied relaying, by back end and domain.
+    denials: Cache<(String, Domain), String>,
 }
 
 impl BackendTransport {
@@ -82,6 +108,20 @@ impl BackendTransport {
             },
             is_unverified: verdict.is_none() && !has_account,
         }
+    }
+
+    /// Lists the relay denials of the last hour that no later probe has contradicted.
+    pub fn relay_denials(&self) -> Vec<RelayDenial> {
+        let denials = self.verified.denials.iter();
+        let mut denials: Vec<_> = denials
+            .map(|(key, reply)| RelayDenial {
+                backend: key.0.clone(),
+                domain: key.1.clone(),
+                reply,
+            })
+            .collect();
+        denials.sort_by_cached_key(|denial| (denial.backend.clone(), denial.domain.to_string()));
+        denials
     }
 
     async fn exists(&self, recipient: &ExternalRecipient) -> Verdict {
@@ -105,7 +145,9 @@ impl VerificationCache {
     pub(super) fn new() -> VerificationCache {
         let probes = Cache::builder().max_capacity(ENTRIES_MAX);
         let existing = Cache::builder().max_capacity(ENTRIES_MAX);
+        let denials = Cache::builder().max_capacity(DENIALS_MAX);
         VerificationCache {
+            denials: denials.time_to_live(REFRESH_AFTER).build(),
             probes: probes.time_to_live(PROBE_LIFETIME).build(),
             existing: existing.time_to_live(EXISTING_LIFETIME).build(),
         }
@@ -113,17 +155,26 @@ impl VerificationCache {
 
     /// Starts a probe, or joins a recent one.
     async fn probe(&self, key: Key, target: BackendTarget) -> Verdict {
-        let existing = self.existing.clone();
+        let (existing, denials) = (self.existing.clone(), self.denials.clone());
         let probe = self.probes.get_with(key.clone(), || {
             let key = key.clone();
             let task = tokio::spawn(async move {
-                let verdict = timeout(PROBE_TIMEOUT, ask(target)).await.ok().flatten();
-                match verdict {
-                    Some(true) => existing.insert(key, Instant::now()),
-                    Some(false) => existing.invalidate(&key),
-                    None => {}
+                let route = (key.1.clone(), key.2.domain.clone());
+                match timeout(PROBE_TIMEOUT, ask(target)).await.ok()?? {
+                    ProbeReply::RelayDenied(reply) => {
+                        denials.insert(route, reply);
+                        None
+                    }
+                    ProbeReply::Accepted => {
+                        denials.invalidate(&route);
+                        existing.insert(key, Instant::now());
+                        Some(true)
+                    }
+                    ProbeReply::NoSuchUser => {
+                        existing.invalidate(&key);
+                        Some(false)
+                    }
                 }
-                verdict
             });
             task.map(|verdict| verdict.ok().flatten()).boxed().shared()
         });
@@ -146,7 +197,14 @@ fn only_external(resolution: &RecipientResolution) -> Option<&ExternalRecipient>
     }
 }
 
-async fn ask(target: BackendTarget) -> Verdict {
+/// Reply to a probe that has a known meaning.
+enum ProbeReply {
+    Accepted,
+    NoSuchUser,
+    RelayDenied(String),
+}
+
+async fn ask(target: BackendTarget) -> Option<ProbeReply> {
     let BackendTarget { server, path } = target;
     let _turn = server.probes.acquire().await.ok()?;
     let options = ConnectionOptions {
@@ -161,17 +219,28 @@ async fn ask(target: BackendTarget) -> Verdict {
         }
         Err(failure) => Err(failure),
     };
-    let reason = match refusal {
-        Ok(None) => return Some(true),
-        Ok(Some(reply)) if means_no_such_user(&reply) => return Some(false),
-        Ok(Some(reply)) => reply.to_string(),
-        Err(failure) => failure.to_string(),
+    let (reason, is_denial) = match refusal {
+        Ok(None) => return Some(ProbeReply::Accepted),
+        Ok(Some(reply)) if denies_relaying(&reply) => (reply.to_string(), true),
+        Ok(Some(reply)) if means_no_such_user(&reply) => return Some(ProbeReply::NoSuchUser),
+        Ok(Some(reply)) => (reply.to_string(), false),
+        Err(failure) => (failure.to_string(), false),
     };
     let backend = &server.backend.name;
     if let Some(suppressed) = LOG_LIMITER.try_take(Instant::now().into_std()) {
         tracing::warn!(backend, reason, suppressed, "cannot verify a recipient");
     }
-    None
+    is_denial.then_some(ProbeReply::RelayDenied(reason))
+}
+
+/// True if the server does not accept the recipient's domain from this node. A reply about the
+/// address (RFC 3463 §3.2) does not count: it may quote any text that the client put there.
+fn denies_relaying(reply: &RemoteReply) -> bool {
+    let text = reply.text.to_ascii_lowercase();
+    reply.enhanced.is_none_or(|code| code.subject != 1)
+        && RELAY_DENIAL_TEXTS
+            .iter()
+            .any(|denial| text.contains(denial))
 }
 
 /// True for a permanent rejection of the address itself (RFC 3463 §3.2, §3.3). Microsoft 365 uses
